@@ -1,8 +1,7 @@
-//! Who has changed what, or was refused: the audit log, and a line for each call in the node's log, from where it can
-//! be shipped.
+//! Records changes and denied calls in the audit log, and also in the node's log for log shipping.
 //!
-//! Every change gets a record. Refused calls cost their caller nothing, so similar ones are recorded once a minute; the
-//! next record says how many were skipped.
+//! Every change gets a record. Rejected calls are cheap to generate, so similar ones are recorded only once a minute,
+//! and the next record says how many were skipped.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -21,17 +20,16 @@ use tonic::{Code, Status};
 
 use super::request_id::RequestId;
 
-/// The log target of the lines.
+/// The `tracing` target of audit lines.
 const TARGET: &str = "rookery::audit";
 
-/// Longest reason that is kept, in characters.
+/// Maximum length of a recorded error, in characters.
 const ERROR_CHARACTERS_MAX: usize = 300;
 
-/// Beyond this many throttles, those of tokens that were not refused lately are dropped.
+/// Once there are this many throttles, idle ones are dropped.
 const THROTTLES_KEPT: usize = 1024;
 
-/// The resource that an answer is about. Handlers put it into the extensions of an answer whose request could not name
-/// it.
+/// A response extension by which a handler reports a resource that the request could not name, such as a new one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AffectedResource(pub SmolStr);
 
@@ -43,26 +41,26 @@ pub struct IdentifiedCaller(pub Arc<OnceLock<Arc<ApiToken>>>);
 /// A call, as the audit log records it.
 #[derive(Debug, Clone, Default)]
 pub struct AuditedCall {
-    /// What was called.
+    /// The method's audit event type.
     pub event_type: &'static str,
     /// The caller's token; `None` if the caller is unknown.
     pub token: Option<Arc<ApiToken>>,
-    /// From where.
+    /// The caller's IP address.
     pub address: Option<IpAddr>,
-    /// What it was about; empty if that is nothing or not known.
+    /// The affected resource; empty if there is none, or it is unknown.
     pub resource_id: String,
     /// The folder of that resource.
     pub folder_id: String,
-    /// What that resource is called.
+    /// The name of that resource.
     pub resource_name: String,
-    /// The id of the call.
+    /// The call's request ID.
     pub request_id: RequestId,
 }
 
 impl AuditedCall {
-    /// Says what the call is about. A resource that the call has deleted keeps the name that it had before.
+    /// Sets the affected resource and looks up its name. If the call deleted the resource, the earlier name is kept.
     pub fn set_resource(&mut self, id: &str, catalog: &Catalog) {
-        // A session is called as its owner is: once it has ended, its id tells nobody whose it was.
+        // Use the owner's name for a session, because the ID of an ended session cannot be traced to its owner.
         let owner = || Some(catalog.session(SessionId::parse(id)?)?.principal.clone());
         let of_entity =
             catalog.principal(id).or_else(owner).map(|entity| catalog.name_of(&entity).to_owned());
@@ -89,14 +87,14 @@ struct RefusalKey {
 #[derive(Default)]
 pub struct Auditor {
     log: AuditLog,
-    /// A throttle for each token and one for callers without a valid one, so that nobody can crowd out the others.
+    /// One throttle per token, and one for all unauthenticated callers, so that no caller can crowd out the others.
     refusals: Mutex<HashMap<Option<TokenId>, LogThrottle<RefusalKey>>>,
-    /// For failed calls that get no record, by their ids.
+    /// Throttles the log lines of failed calls that are not audited, by request ID.
     failures: Mutex<LogThrottle<SmolStr>>,
 }
 
 impl Auditor {
-    /// Writes to this log.
+    /// Creates an auditor that writes to `log`.
     pub fn new(log: AuditLog) -> Self {
         Self { log, ..Self::default() }
     }
@@ -129,8 +127,9 @@ impl Auditor {
         self.log.write(record);
     }
 
-    /// Logs a failed call that gets no record, so that its id can be looked up: at most 100 a minute, the rest at the
-    /// level debug. NOT_FOUND is the usual answer to a look-up by name, and counts only if the caller sent an id.
+    /// Logs a failed call that is not audited, so that its request ID can be looked up. Calls beyond 100 a minute are
+    /// logged at debug level. So is NOT_FOUND, the normal result of a lookup by name, unless the caller sent a request
+    /// ID.
     pub fn log_failure(&self, call: &AuditedCall, status: &Status) {
         let (event_type, code, request_id) = (call.event_type, status.code(), call.request_id.text.as_str());
         let error: String = status.message().chars().take(ERROR_CHARACTERS_MAX).collect();
@@ -142,7 +141,7 @@ impl Auditor {
         }
     }
 
-    /// Records one change of a call that makes many, in the audit log only.
+    /// Records one change of a bulk call, in the audit log only.
     pub fn keep(&self, call: AuditedCall, outcome: Result<(), &Status>) {
         if let Some(record) = self.record(call, outcome) {
             self.log.write(record);

@@ -1,4 +1,4 @@
-//! The body of a request as a whole.
+//! Buffers request bodies, and moves the conversion of large messages off the runtime.
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
@@ -6,14 +6,14 @@ use hyper::body::Body as _;
 use tonic::Status;
 use tonic::body::Body;
 
-/// A body of up to this many times the limit is read to its end before it is refused. Many clients of HTTP/1 read the
-/// answer only after they have sent everything, and would see a broken connection instead of the reason.
+/// An oversized body of up to this many times the limit is drained before it is rejected. Many HTTP/1 clients read the
+/// response only after sending everything, and would otherwise see a broken connection instead of the error.
 const DISCARDED_FACTOR_MAX: u64 = 4;
 
 /// Reads a body to its end.
 ///
 /// # Errors
-/// OUT_OF_RANGE if it has more than `bytes_max` bytes; otherwise the error that the body ends with.
+/// OUT_OF_RANGE if the body exceeds `bytes_max`, or the body's own read error.
 pub async fn collect(mut body: Body, bytes_max: usize) -> Result<Bytes, Status> {
     let declared = body.size_hint().exact();
     match Limited::new(&mut body, bytes_max).collect().await {
@@ -31,7 +31,7 @@ pub async fn collect(mut body: Body, bytes_max: usize) -> Result<Bytes, Status> 
 /// Larger messages are converted on a blocking thread, because the threads of this runtime renew leases.
 const CONVERTED_AT_ONCE_MAX: usize = 32 * 1024;
 
-/// Works on a message of this size, on a thread of its own if that may take long.
+/// Runs `work` for a message of `bytes` bytes: inline if the message is small, otherwise on a blocking thread.
 pub async fn convert<T: Send + 'static>(
     bytes: usize,
     work: impl FnOnce() -> T + Send + 'static,

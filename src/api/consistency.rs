@@ -1,5 +1,4 @@
-//! How recent the state must be from which a call is answered. Like the role, it follows from the method's path; a
-//! caller may relax it through metadata.
+//! The read consistency of API calls. The method determines the level, and a caller can relax it with a header.
 
 use std::time::Duration;
 
@@ -7,31 +6,31 @@ use tonic::codegen::http::HeaderMap;
 
 use super::validate::FieldViolation;
 
-/// Metadata key with which a caller allows old answers, `true` or `false`.
+/// The metadata key that allows stale reads: `true` or `false`.
 pub const ALLOW_STALE: &str = "allow-stale";
 
-/// gRPC's own name for the caller's deadline.
+/// The gRPC header with the caller's timeout.
 const DEADLINE: &str = "grpc-timeout";
 
-/// Longest wait for the newest state, below the time that the server gives a call.
+/// Maximum wait to catch up with the leader. Shorter than the server's call timeout.
 const WAIT_MAX: Duration = Duration::from_secs(25);
 
-/// Longest wait of a call that can be answered without the newest state.
+/// Maximum wait to catch up for [`Consistency::BestEffort`].
 const WAIT_BEST_EFFORT: Duration = Duration::from_secs(1);
 
-/// What a call is answered from.
+/// How recent the local catalog must be before a call is handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Consistency {
-    /// Everything that any node has acknowledged before the call; UNAVAILABLE if that is not known.
+    /// The call sees every change that any node acknowledged earlier, or fails with UNAVAILABLE.
     Linearizable,
-    /// The same if the cluster answers quickly, otherwise what this node knows. For operators, who ask when something
-    /// is wrong, and for changes, which the log decides anyway.
+    /// Linearizable if the cluster responds quickly, otherwise local. Used for diagnostics, which must work during an
+    /// outage, and for writes, which the Raft log validates anyway.
     BestEffort,
-    /// What this node knows.
+    /// The call uses the local catalog without waiting.
     Local,
 }
 
-/// Calls that read and change nothing.
+/// Whether the method name denotes a read-only call.
 pub fn is_read(method: &str) -> bool {
     ["Get", "List", "Watch"].iter().any(|verb| method.starts_with(verb))
 }
@@ -57,13 +56,13 @@ impl Consistency {
             // An export or a read of stored messages must include everything that was acknowledged.
             ("rookery.fleet.v1.FleetService", "Export")
             | ("rookery.messages.v1.MessageService", "ReadStored") => Self::Linearizable,
-            // Asked when something is wrong; the answers say what is missing from them.
+            // Diagnostics must work during an outage, and their responses report missing data.
             (
                 "rookery.fleet.v1.StatusService",
                 "GetDeviceStatus" | "GetBackendStatus" | "ListBacklogs" | "ListRefusedClients"
                 | "ListWarnings",
             ) => Self::BestEffort,
-            // Messages flow also while there is no leader.
+            // Publishing must work even without a leader.
             (_, "Publish") => Self::Local,
             (service, _) if service.starts_with("rookery.admin.v1.") || service.starts_with("grpc.") => {
                 Self::Local
@@ -87,7 +86,7 @@ impl Consistency {
 
     /// How long the call may wait for the newest state; `None` if neither the consistency nor the caller sets a limit.
     pub fn wait_max(self, headers: &HeaderMap) -> Option<Duration> {
-        // A part of the time is kept for the answer.
+        // Leave 10% of the timeout for the response.
         let of_caller = deadline(headers).map(|deadline| deadline.mul_f64(0.9).min(WAIT_MAX));
         match self {
             Self::BestEffort => Some(of_caller.unwrap_or(WAIT_MAX).min(WAIT_BEST_EFFORT)),
@@ -96,7 +95,7 @@ impl Consistency {
     }
 }
 
-/// The time that the caller gives the call: at most eight digits and a unit. The transport refuses any other form.
+/// Parses the caller's timeout: at most eight digits and a unit. The transport rejects any other form.
 pub fn deadline(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(DEADLINE)?.to_str().ok()?;
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;

@@ -1,4 +1,4 @@
-//! From uploaded credentials to what the catalog keeps: certificates are read, passwords checked and hashed.
+//! Prepares uploaded credentials for the catalog: parses certificates, and validates and hashes passwords.
 
 use std::sync::Arc;
 
@@ -12,11 +12,11 @@ use zeroize::Zeroizing;
 use super::error::ApiError;
 use super::validate::FieldViolation;
 
-/// Most certificates in one create request; the catalog's own limit per entity is usually lower (U-D8).
+/// Maximum certificates per create request. The catalog's per-entity limit is usually lower (U-D8).
 pub const CERTIFICATES_PER_REQUEST_MAX: usize = 100;
 
-/// Reads a certificate text: the first certificate in it is the identity (U-A4, U-P10). A text with only certificates
-/// is kept as it is. Of any other text only the certificates are kept, so that no private key is stored.
+/// Parses PEM text, whose first certificate is the identity (U-A4, U-P10). Text with only certificates is kept
+/// unchanged. Any other content is stripped, so that no private key is stored.
 ///
 /// # Errors
 /// A violation of `field` if the text is empty, too long or holds no certificate.
@@ -35,7 +35,7 @@ pub fn read_certificate(field: &str, certificate_data: &str) -> Result<NewCertif
 /// Reads the certificates of a create request.
 ///
 /// # Errors
-/// A violation that names the first bad one.
+/// A violation that names the first invalid certificate.
 pub fn read_certificates<'a>(
     texts: impl ExactSizeIterator<Item = &'a str>,
 ) -> Result<Vec<NewCertificate>, FieldViolation> {

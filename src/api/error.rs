@@ -1,4 +1,4 @@
-//! The one table from domain errors to status codes (U-D9). A refused change is an error of the call, never of an
+//! Maps domain errors to gRPC status codes (U-D9). A rejected change fails the call itself, and never produces a failed
 //! operation (U-P2).
 
 use prost::Message;
@@ -17,7 +17,7 @@ use super::validate::FieldViolation;
 /// Why a call fails.
 #[derive(Debug, thiserror::Error)]
 pub enum ApiError {
-    /// Fields of the request break rules.
+    /// The request has invalid fields.
     #[error("{}", join(.0))]
     Invalid(Vec<FieldViolation>),
     /// The catalog refuses the change, or has no such resource.
@@ -26,28 +26,28 @@ pub enum ApiError {
     /// The message is not accepted.
     #[error(transparent)]
     Publish(#[from] PublishError),
-    /// There is nothing left to cancel (U-P8).
+    /// The operation is complete and cannot be canceled (U-P8).
     #[error("operation {id:?} is already done")]
     OperationDone {
-        /// Its id.
+        /// The operation's ID.
         id: String,
     },
-    /// A fleet file has a registry or broker in another folder than its own.
+    /// A fleet file would move a registry or broker to another folder.
     #[error(
         "{resource} {id:?} is in folder {folder:?} and cannot move: set `folder: {folder}`, or use another ID"
     )]
     OtherFolder {
-        /// Its kind.
+        /// The resource type.
         resource: Resource,
-        /// Its id.
+        /// The resource's ID.
         id: String,
-        /// The folder that it is in.
+        /// The resource's current folder.
         folder: String,
     },
-    /// A patch has nothing to be merged into.
+    /// A twin's stored config is not a JSON object, so it cannot be patched.
     #[error("the stored config is not a JSON object: replace it instead of merging")]
     NoDocument,
-    /// The caller's roles do not allow it.
+    /// The caller lacks the required role.
     #[error("{0}")]
     Denied(String),
     /// A fleet file has resources that belong to no folder.
@@ -56,13 +56,13 @@ pub enum ApiError {
     /// The caller's token was revoked during the call.
     #[error("the token was revoked or has expired")]
     Revoked,
-    /// The node has yet to join or found its cluster, for this reason.
+    /// The node has not joined or bootstrapped a cluster yet, for this reason.
     #[error("this node is waiting for its cluster: {0}")]
     NoCluster(String),
     /// A change of the cluster's members is refused, or not possible now.
     #[error(transparent)]
     Membership(#[from] MembershipError),
-    /// A call about an output fails for a reason that only outputs have.
+    /// An output-specific error.
     #[error(transparent)]
     Output(OutputError),
     /// The new password cannot be hashed now.
@@ -192,7 +192,7 @@ impl From<ApiError> for Status {
     }
 }
 
-/// PERMISSION_DENIED that no role changes: the entity may not use the topic.
+/// PERMISSION_DENIED because the entity may not use the topic, regardless of the caller's role.
 pub fn topic_not_allowed(message: String) -> Status {
     with_detail(Code::PermissionDenied, message, error_info("TOPIC_NOT_ALLOWED"))
 }
@@ -220,7 +220,7 @@ fn bad_request(violations: Vec<FieldViolation>) -> Any {
     any(&pb::BadRequest { field_violations: violations.collect() })
 }
 
-/// Longest message, in bytes: it travels in a header and grows by percent-encoding.
+/// Maximum length of an error message, in bytes. The message is sent in a header, where percent-encoding expands it.
 const MESSAGE_BYTES_MAX: usize = 1400;
 
 fn shortened(message: &str) -> String {

@@ -1,8 +1,8 @@
-//! A live view of messages: an MQTT session of a registry or broker whose client is this module.
+//! Live views of messages. Each view is an in-process MQTT client of a registry or broker.
 //!
-//! So narrowing, limits, forwarding between nodes and the list of sessions work as for any client. The session gets
-//! everything with QoS 0 and is always read at once, so a view never holds up a publisher. Messages that its caller
-//! does not take are dropped and counted.
+//! Permissions, limits, forwarding between nodes and session listing therefore work as for any client. A view
+//! subscribes with QoS 0 and always reads immediately, so it never applies backpressure to publishers. If the API
+//! caller is too slow, messages are dropped and counted.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -34,10 +34,10 @@ use tonic::Status;
 use super::convert;
 use super::error::ApiError;
 
-/// Most messages that a view gets in one second; the rest are dropped.
+/// Maximum messages per second for one view. The rest are dropped.
 pub const MESSAGES_PER_SECOND_MAX: u32 = 500;
 
-/// Most bytes of messages that wait for the caller of a view; the rest are dropped.
+/// Maximum bytes buffered for a view's caller. Further messages are dropped.
 const WAITING_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// How often dropped messages are reported while no others arrive, and the window of [`MESSAGES_PER_SECOND_MAX`].
@@ -58,7 +58,7 @@ pub trait SessionOpener: Send + Sync {
     ) -> BoxFuture<'_, Result<DuplexStream, ApiError>>;
 }
 
-/// Gives stored messages their own time: a packet does not say when it was published.
+/// Looks up the timestamps of stored messages, because a PUBLISH packet carries none.
 pub struct StoredTimes {
     catalog: CatalogHandle,
     reader: Principal,
@@ -66,12 +66,12 @@ pub struct StoredTimes {
 }
 
 impl StoredTimes {
-    /// For a view of this registry or broker that is about to begin.
+    /// Call this just before `reader` subscribes.
     pub fn new(catalog: CatalogHandle, reader: Principal) -> Self {
         Self { catalog, reader, begun: clock::now() }
     }
 
-    /// The message with the time at which it was stored, if it is the stored one of its topic.
+    /// If the message is its topic's stored message, sets its time to when it was stored.
     pub fn corrected(&self, mut message: pb::Message) -> pb::Message {
         let stored_at = self.catalog.read(|catalog| {
             let topic = resolve::canonical(&self.reader, &message.topic, catalog).ok()?;
@@ -88,7 +88,7 @@ impl StoredTimes {
     }
 }
 
-/// The client of one view.
+/// The MQTT client of one view.
 pub struct Viewer {
     stream: DuplexStream,
     received: ReceiveBuffer,
@@ -98,7 +98,7 @@ fn lost() -> Status {
     Status::unavailable("the live view has ended: its session was closed, or the node is shutting down")
 }
 
-/// The caller's input determines the length of what is encoded, so an error is the caller's.
+/// Reports an encoding error as INVALID_ARGUMENT, because the caller's input determines the packet's length.
 fn unusable(error: impl std::fmt::Display) -> Status {
     Status::invalid_argument(format!("filter: {error}"))
 }
@@ -107,7 +107,7 @@ impl Viewer {
     /// Opens the session and subscribes.
     ///
     /// # Errors
-    /// Why there is no session, or no subscription.
+    /// If the CONNECT or SUBSCRIBE fails.
     pub async fn subscribe(stream: DuplexStream, client_id: &str, filters: &[&str]) -> Result<Self, Status> {
         let mut viewer = Self { stream, received: ReceiveBuffer::new(LIMITS) };
         let connect = ConnectRef {
@@ -158,7 +158,7 @@ impl Viewer {
         }
     }
 
-    /// Forwards messages, each as `corrected` makes it, until the caller or the session has gone.
+    /// Passes messages through `corrected` and forwards them, until the caller disconnects or the session ends.
     pub async fn run(mut self, caller: ViewSender, corrected: impl Fn(pb::Message) -> pb::Message) {
         let ViewSender { sender, room } = caller;
         let mut second = interval(SECOND);
@@ -179,7 +179,7 @@ impl Viewer {
                     if frame.packet_type() != PacketType::Publish {
                         continue;
                     }
-                    // Decoded only if there is room: a view of everything must cost little.
+                    // Skip decoding above the rate limit, so that a view of all topics stays cheap.
                     if left == 0 {
                         left_out += 1;
                         continue;
@@ -211,13 +211,13 @@ impl Viewer {
     }
 }
 
-/// The session has ended. A caller that is behind learns this after it has read the remaining answers.
+/// Reports the final drop count and the end of the session, after any buffered responses.
 async fn send_last_message(sender: &mpsc::Sender<Waiting>, room: Arc<Semaphore>, left_out: u64) {
     let answer = pb::FollowResponse { message: None, left_out };
     if let Ok(place) = room.try_acquire_many_owned(0)
         && left_out > 0
     {
-        // An error means that the caller has gone.
+        // Sending fails only if the caller has disconnected.
         let _ = sender.send(Ok((answer, place))).await;
     }
     let _ = sender.send(Err(lost())).await;
@@ -238,7 +238,7 @@ fn refused(reason: Reason) -> Status {
     }
 }
 
-/// An answer, with the permit for its share of the queue.
+/// A buffered response, with the permit for its bytes.
 pub type Waiting = Result<(pb::FollowResponse, OwnedSemaphorePermit), Status>;
 
 /// The channel to the caller of a view.
@@ -272,7 +272,7 @@ mod tests {
         let mut packet = Vec::new();
         let publish = PublishRef { topic: "a", payload: &[7; 20_000], ..PublishRef::default() };
         encode_publish(&mut packet, Version::V5, &publish).unwrap();
-        // The view reads all of it although the answers are not read.
+        // The view keeps reading even though the caller does not.
         for _ in 0..SENT {
             session.write_all(&packet).await.unwrap();
         }

@@ -1,5 +1,4 @@
-//! What every answer says in its headers, by gRPC and REST alike: the id by which the call is found in the logs, and
-//! whether the node's knowledge is old.
+//! Adds headers to every gRPC and REST response: the request ID, and whether the node's data is stale.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -19,10 +18,10 @@ use super::access::method::Method;
 use super::operators::Operators;
 use super::request_id::{REQUEST_ID, RequestId};
 
-/// Since when the node does not serve, in RFC 3339; absent while it does.
+/// The header with the time at which the node stopped serving, in RFC 3339. Absent while the node serves.
 const STALE_SINCE: &str = "stale-since";
 
-/// Wraps the whole API.
+/// The outermost layer of the API.
 #[derive(Clone)]
 pub struct HeadersLayer(pub Arc<dyn Operators>);
 
@@ -34,7 +33,7 @@ impl<S> Layer<S> for HeadersLayer {
     }
 }
 
-/// A service whose answers have the headers.
+/// A service wrapped by [`HeadersLayer`].
 #[derive(Clone)]
 pub struct WithHeaders<S> {
     inner: S,
@@ -73,9 +72,9 @@ where
     }
 }
 
-/// An error of gRPC is usually one block, which clients take for trailers; the official ones, when they send an id,
-/// look for ours in the headers only. Errors that are worth another try stay one block: gRPC never repeats a call that
-/// has had headers.
+/// Splits a trailers-only gRPC error into headers and trailers, because Yandex clients that send a request ID look for
+/// the server's ID only in the headers. Retryable errors stay trailers-only, because gRPC never retries a call once it
+/// has received headers.
 fn with_status_in_trailers(mut response: Response<Body>) -> Response<Body> {
     let code = Status::from_header_map(response.headers()).map(|status| status.code());
     if matches!(code, None | Some(Code::Unavailable | Code::ResourceExhausted)) {

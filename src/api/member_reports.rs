@@ -1,4 +1,4 @@
-//! What the connections of the members of groups hold, as far as their nodes answer.
+//! Fetches the in-memory backlogs of shared subscription members from their nodes.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -9,20 +9,20 @@ use rookery_proto::rookery::node::v1::{AskSessions, Backlog, answer, question};
 
 use super::operators::{Operators, ask, member_name};
 
-/// Connections that a node is asked about at once; it answers for no more.
+/// Connections per request, which is the most that a node reports on.
 const CONNECTIONS_AT_ONCE: usize = 1000;
 
-/// The answers of some nodes.
+/// The backlogs from the nodes that responded.
 #[derive(Debug, Default)]
 pub struct MemberReports {
-    /// By the identifiers of the connections.
+    /// Backlogs by connection ID.
     pub found: HashMap<SessionId, SessionQueues>,
-    /// Those that did not answer, by name.
+    /// The names of the nodes that did not respond.
     pub silent_nodes: Vec<String>,
 }
 
 impl MemberReports {
-    /// Of these connections. One that is in several groups is asked about once.
+    /// Fetches the backlogs. Takes a set, so that a member of several shared subscriptions is queried once.
     pub async fn of(operators: &dyn Operators, connections: &BTreeSet<SessionId>) -> Self {
         let mut nodes = BTreeMap::<u32, Vec<String>>::new();
         for connection in connections {

@@ -1,22 +1,24 @@
-//! The management API: gRPC services over the catalog, REST as another form of the same calls, the access check in
-//! front of both, and the one table from domain errors to status codes.
+//! The management API: gRPC services over the catalog, REST transcoding, authorization, and the mapping from domain
+//! errors to status codes.
 //!
-//! Reading order, as a call travels: [`server`] accepts it from a [`peer`], [`rest`] turns a REST request into one,
-//! [`body`] reads a request whole, [`iam`] finds the token's bearer, [`access`] checks the role, [`consistency`] says
-//! how recent the state must be, [`validate`] checks the fields, and a handler in [`grpc`] answers. [`error`] maps
-//! failures to status codes; [`audit`] and `tracing` record the call under its [`request_id`], which [`headers`] adds
-//! to the answer.
+//! Reading order, following a call: [`server`] accepts the request from a [`peer`], [`rest`] transcodes REST to gRPC,
+//! [`body`] buffers the request, [`iam`] identifies the caller, [`access`] checks the role, [`consistency`] decides
+//! whether to catch up with the leader, [`validate`] checks the fields, and a handler in [`grpc`] responds. [`error`]
+//! maps failures to status codes. [`audit`] and `tracing` record the call under its [`request_id`], which [`headers`]
+//! adds to the response.
 //!
-//! Handlers use [`convert`], [`credential`], [`update_mask`] and [`packed`] between wire and domain, [`publish`] and
-//! [`follow`] to reach the message path, and [`operators`] to reach the node and its cluster.
-//! [`queue_reports`] asks what waits in queues, [`member_reports`] what the members of groups hold, [`output_reports`]
-//! how outputs are doing, and [`partitions`] says how the partitions are. [`twin`] reads a device's config and state,
-//! [`names`] resolves names in topics, and [`offset`] pages lists whose order changes. [`warnings`] collects warnings.
-//! [`usage`] adds up who uses which shared resource. [`sso`] logs people in.
+//! Handlers use these modules:
+//! * [`convert`], [`credential`], [`update_mask`] and [`packed`] convert between API and domain types.
+//! * [`publish`] and [`follow`] are the interfaces to the message path, and [`operators`] to the node and its cluster.
+//! * [`queue_reports`], [`member_reports`] and [`output_reports`] fetch backlogs and counters from partitions and
+//!   nodes.
+//! * [`partitions`], [`problems`], [`warnings`] and [`usage`] compute health and resource usage.
+//! * [`twin`] reads device twins, [`names`] resolves names in topics, and [`offset`] paginates lists whose order
+//!   changes.
+//! * [`sso`] implements single sign-on.
 //!
-//! Invariants: this module knows no socket and no TLS; `net` hands it byte streams. Wire types stop here: below this
-//! module only domain types are seen. Without a token a caller learns the node's health and how to get one, and nothing
-//! else.
+//! Invariants: this module handles neither sockets nor TLS; `net` passes it byte streams. API types stop here, and
+//! lower modules see only domain types. Without a token, a caller can only check the node's health and obtain a token.
 
 pub mod access;
 pub mod audit;

@@ -1,5 +1,5 @@
-//! Pages of a list that is sorted anew for each call, by values that change. Its page token is a position, so an entry
-//! that moves meanwhile may be seen twice or not at all.
+//! Offset pagination, for lists that each call sorts by changing values. An entry that moves between calls may be
+//! returned twice or skipped.
 
 use rookery_engine::domain::catalog::PageError;
 

@@ -1,4 +1,5 @@
-//! What the operators' services need of the node beside its catalog. The composition root provides it.
+//! The API's interface to the node and its cluster, apart from the catalog, and helpers for querying other nodes. The
+//! `app` module implements the interface.
 
 use std::sync::Arc;
 
@@ -23,24 +24,23 @@ use zeroize::Zeroizing;
 pub struct Overview {
     /// Identifier of the cluster; empty while the node belongs to none.
     pub cluster_id: String,
-    /// The answering node.
+    /// This node's Raft ID.
     pub own_id: u64,
-    /// The leader that it knows.
+    /// The leader's Raft ID, if known.
     pub leader_id: Option<u64>,
-    /// How long a node may serve without hearing from a quorum, in milliseconds.
+    /// How long a node may serve without contact with a quorum, in milliseconds.
     pub lease_ms: u32,
     /// How long a node keeps its clients while it is fenced, in milliseconds.
     pub fenced_drop_ms: u32,
     /// The format that the cluster writes.
     pub format: u32,
-    /// The members, by identifier.
+    /// The members, ordered by Raft ID.
     pub members: Vec<ClusterMember>,
 }
 
 /// A session that would get a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Match {
-    /// The session.
     pub session: SessionId,
     /// The topic as it would be delivered.
     pub name: Arc<str>,
@@ -48,10 +48,10 @@ pub struct Match {
     pub qos: QoS,
 }
 
-/// A change of who belongs to the cluster, or of what holds for all of them.
+/// A change to the membership or to a cluster-wide setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberChange {
-    /// Removes the node for good.
+    /// Removes the node permanently.
     Remove(u64),
     /// Makes the learner a voter.
     Promote(u64),
@@ -59,79 +59,78 @@ pub enum MemberChange {
     TransferLeadership(u64),
     /// Sets the duration of leases, in milliseconds.
     SetLease(u32),
-    /// Moves the node's replicas to others, or ends that.
+    /// Starts or cancels moving the node's replicas to other nodes.
     Evacuate(u64, Evacuation),
 }
 
-/// The node and, through it, the cluster.
+/// Operations on this node and its cluster.
 pub trait Operators: Send + Sync + 'static {
     /// The cluster as this node knows it.
     fn overview(&self) -> Overview;
 
-    /// Since when this node does not serve; `None` while it does. Until then its catalog followed the cluster, so what
-    /// that says of sessions is at least as old.
+    /// When this node stopped serving; `None` while it serves. The session data in its catalog is at least that old.
     fn stale_since(&self) -> Option<Timestamp>;
 
-    /// What this node waits for, as long as it belongs to no cluster.
+    /// Why this node has not joined a cluster yet; `None` once it has.
     fn waits_for_cluster(&self) -> Option<String>;
 
     /// The key that signs tokens of service accounts ([`super::iam`]), the same on all nodes.
     fn token_key(&self) -> Zeroizing<[u8; 32]>;
 
-    /// Asks a node, this one included. Ends within five seconds.
+    /// Sends a request to any node, including this one. Times out after five seconds.
     ///
     /// # Errors
-    /// Why there is no answer.
+    /// If the node does not respond.
     fn ask(&self, node_id: u64, question: question::Question) -> BoxFuture<'_, Result<Answer, String>>;
 
-    /// Changes the membership, or what holds for all members.
+    /// Changes the membership or a cluster-wide setting.
     ///
     /// # Errors
-    /// The rule that forbids it, or why it could not be done.
+    /// If the change is not allowed, or the cluster is unavailable.
     fn change(&self, change: MemberChange) -> BoxFuture<'_, Result<(), MembershipError>>;
 
     /// The subscriptions that a message to `topic` would reach, on all nodes; one entry for each delivered copy.
     fn matches(&self, space: &SpaceId, topic: &CanonicalTopic, catalog: &Catalog) -> Vec<Match>;
 
-    /// Switches of the topic rules on this node.
+    /// This node's topic resolution options.
     fn topic_options(&self) -> TopicOptions;
 
-    /// The port on which this node takes MQTT over TLS.
+    /// This node's port for MQTT over TLS.
     fn mqtts_port(&self) -> Option<u16>;
 
-    /// The certificates that clients of this node should trust, as PEM and without anything else that their file may
-    /// have; empty if the operator brings the server's certificate. Blocks on disk.
+    /// The PEM certificates that this node's clients should trust, without any other content of the CA file. Empty if
+    /// the operator supplies the server certificate. Blocks on disk I/O.
     fn server_authority(&self) -> String;
 
-    /// Subscriptions of a space, on all nodes.
+    /// The number of subscriptions in a space, across all nodes.
     fn subscriptions(&self, space: &SpaceId) -> u64;
 
-    /// A backup: the last log entry that it covers, and its file.
+    /// Creates a catalog backup, and returns its last log index and its file.
     ///
     /// # Errors
-    /// Why there is none.
+    /// If the backup cannot be created.
     fn backup(&self) -> BoxFuture<'_, Result<(u64, std::fs::File), String>>;
 
-    /// What follows that file in a backup with queues.
+    /// Starts a backup of the queues, which is appended to the catalog backup.
     fn queue_backup(&self) -> QueueBackup;
 
-    /// Recovers the partitions that have lost their majority, or with `is_dry` says what that would do.
+    /// Recovers the partitions that have lost their quorum. With `is_dry`, only returns the plan.
     ///
     /// # Errors
-    /// Why it could not be done.
+    /// If the recovery is rejected, or the cluster is unavailable.
     fn recover_partitions(
         &self,
         is_dry: bool,
     ) -> BoxFuture<'_, Result<Vec<PartitionRecovery>, MembershipError>>;
 
-    /// The last events, and those to come. A slow reader misses some.
+    /// Returns recent cluster events, and a receiver for new ones. A slow receiver misses events.
     fn events(&self) -> (Vec<ClusterEvent>, broadcast::Receiver<ClusterEvent>);
 }
 
-/// Asks a node and takes the answer apart: a refusal becomes the status that it names.
+/// Sends a request to a node, and converts an error response to a gRPC status.
 ///
 /// # Errors
-/// The refusal, or UNAVAILABLE if there is no answer.
+/// The node's error, or UNAVAILABLE if the node does not respond.
 pub async fn ask(
     operators: &dyn Operators,
     node_id: u64,
@@ -147,16 +146,16 @@ pub async fn ask(
     }
 }
 
-/// What the nodes of a cluster said to one question.
+/// The responses of all nodes to one request.
 #[derive(Debug)]
 pub struct ClusterAnswers<T> {
-    /// Names of nodes, each with its answer.
+    /// Pairs of node name and response.
     pub told: Vec<(String, T)>,
-    /// Nodes that did not answer, or whose release does not know the question.
+    /// Nodes that did not respond, or whose release does not support the request.
     pub silent_nodes: Vec<String>,
 }
 
-/// Asks all members at the same time. `take` extracts the expected answer.
+/// Sends a request to all members concurrently. `take` extracts the expected response type.
 pub async fn ask_all<T>(
     operators: &dyn Operators,
     question: &question::Question,
@@ -178,14 +177,14 @@ pub async fn ask_all<T>(
     answers
 }
 
-/// Names of refusals, for nodes that do not know the numeric codes.
+/// Status code names, for older nodes that do not use the numeric `refused_code`.
 const NAMES: [(&str, Code); 3] = [
     ("NOT_FOUND", Code::NotFound),
     ("INVALID_ARGUMENT", Code::InvalidArgument),
     ("UNAVAILABLE", Code::Unavailable),
 ];
 
-/// The answer of a node that refuses a question, for a node of any release.
+/// Encodes an error response in a form that every release understands.
 pub fn refusal(status: &Status) -> Answer {
     let name = NAMES.iter().find(|(_, code)| *code == status.code()).map_or("INTERNAL", |(name, _)| name);
     let text = format!("{name}: {}", status.message());
@@ -203,7 +202,7 @@ fn status_of(code: i32, text: &str) -> Status {
     }
 }
 
-/// Finds a member by name or identifier; empty means the answering node.
+/// Finds a member by name or Raft ID. An empty string means this node.
 ///
 /// # Errors
 /// NOT_FOUND.
@@ -220,7 +219,7 @@ pub fn find_member(overview: &Overview, node: &str) -> Result<u64, Status> {
     found.ok_or_else(|| Status::not_found(format!("node: the cluster has no member {node:?}")))
 }
 
-/// The name of a member; its identifier if it is no member any more.
+/// The name of a member, or its Raft ID if it is no longer a member.
 pub fn member_name(overview: &Overview, node_id: u64) -> String {
     let member = overview.members.iter().find(|member| member.node_id == node_id);
     member.map_or_else(|| node_id.to_string(), |member| member.name.clone())

@@ -1,4 +1,4 @@
-//! How outputs are doing: what their partitions hold, and what every node says of its part.
+//! Builds the status of outputs from their backlogs in the partitions and the counters on each node.
 
 use std::sync::Arc;
 
@@ -14,13 +14,13 @@ use super::convert::session::drops_by_reason;
 use super::convert::timestamp;
 use super::operators::{ClusterAnswers, Operators, ask_all};
 
-/// An output whose oldest message has waited for so long needs a look.
+/// An output gets a warning once its oldest message has been queued for this long.
 const BEHIND_S: u64 = 5 * 60;
 
-/// For so long after it has dropped something, too.
+/// How long the warning about dropped messages lasts.
 const DROPPED_LATELY_S: u64 = 3600;
 
-/// What the nodes answer to a question about their part of all outputs.
+/// The output reports of all nodes.
 pub struct NodeParts(ClusterAnswers<OutputReports>);
 
 impl NodeParts {
@@ -30,27 +30,27 @@ impl NodeParts {
         Self(ask_all(operators, question, take).await)
     }
 
-    /// What they say of one output.
+    /// Each node's report for one output.
     pub fn of<'a>(&'a self, output: &'a Output) -> impl Iterator<Item = &'a output_reports::Report> {
         self.0.told.iter().flat_map(|(_, it)| &it.reports).filter(|report| report.id == output.id.0)
     }
 }
 
-/// The answers about some outputs.
+/// The backlogs and node reports for a set of outputs.
 pub struct OutputStatuses {
     backlogs: OutputBacklogs,
     parts: NodeParts,
 }
 
 impl OutputStatuses {
-    /// Asks the partitions and the nodes at the same time, so that those that are silent are waited for once.
+    /// Queries partitions and nodes concurrently, so that their timeouts overlap.
     pub async fn of(outputs: &Outputs, operators: &dyn Operators, meant: &[Arc<Output>]) -> Self {
         let question = question::Question::Outputs(AskOutputs {});
         let (backlogs, parts) = tokio::join!(outputs.backlogs(meant), NodeParts::ask(operators, &question));
         Self { backlogs, parts }
     }
 
-    /// What a target has said may quote a message, so it is for editors only.
+    /// Builds an output's status. Only editors see the target's error response, because it may quote a payload.
     pub fn get(&self, output: &Output, is_for_editor: bool) -> pb::OutputStatus {
         let (backlog, now) = (self.backlogs.get(output), clock::now());
         let age_s = |at: Timestamp| now.seconds().saturating_sub(at.seconds());

@@ -1,4 +1,4 @@
-//! The condition of the partitions: the catalog's placement, joined with the leaders that this node hears.
+//! Computes partition health from the placement in the catalog and the heartbeats that this node receives.
 
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::placement::plan::ReplicaHost;
@@ -10,17 +10,17 @@ use smol_str::SmolStr;
 
 use super::operators::{Overview, member_name};
 
-/// One partition. Nodes are given by their Raft identifiers.
+/// The health of one partition. Nodes are given by their Raft IDs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionCondition {
     leader: Option<u64>,
-    /// Empty until it is founded.
+    /// Empty until the partition is initialized.
     voters: Vec<u64>,
     /// The voters that do not serve, or whose replicas do not run.
     missing: Vec<u64>,
     /// The voters that serve, and are catching up.
     behind: Vec<u64>,
-    /// The zones of the voters that run and have caught up; `None` if one has none.
+    /// The zones of the in-sync voters; `None` if any of them has no zone.
     zones: Option<Vec<SmolStr>>,
     wanted: Vec<u64>,
     is_settled: bool,
@@ -65,7 +65,7 @@ pub fn conditions(
     catalog.placements().iter().enumerate().map(condition).collect()
 }
 
-/// What they add up to, without the count of sessions and the losses.
+/// Summarizes partition health. The caller fills in `offline_sessions` and `losses`.
 pub fn summary(partitions: &[PartitionCondition]) -> pb::QueueHealth {
     let count =
         |is_so: fn(&PartitionCondition) -> bool| partitions.iter().filter(|it| is_so(it)).count() as u32;
@@ -125,7 +125,7 @@ pub fn replicas_of(node: u64, partitions: &[PartitionCondition]) -> NodeReplicas
     replicas
 }
 
-/// What each member does for the partitions, by name.
+/// Each member's replica and leader counts, ordered by node name.
 pub fn nodes(
     catalog: &Catalog,
     partitions: &[PartitionCondition],
@@ -160,7 +160,7 @@ impl PartitionCondition {
         };
         let voters = nodes(&placement.voters);
         Self {
-            // The last leader that was heard may have died since.
+            // The last known leader may have failed since its last heartbeat.
             leader: leader.filter(|node| serves(*node)),
             missing: voters.iter().copied().filter(|node| !serves(*node)).collect(),
             voters,
@@ -189,7 +189,7 @@ impl PartitionCondition {
         self.voters.len() - self.missing.len() - self.behind.len()
     }
 
-    /// How many more of its voters may be lost.
+    /// How many more voters the partition can lose and keep its quorum.
     fn spare(&self) -> usize {
         // Only a leader can tell which replicas have caught up.
         if self.leader.is_none() {
@@ -198,7 +198,7 @@ impl PartitionCondition {
         self.in_sync().saturating_sub(self.voters.len() / 2 + 1)
     }
 
-    /// How many more zones may be lost, whichever they are.
+    /// How many more zones the partition can lose in the worst case.
     fn spare_zones(&self) -> Option<u32> {
         let mut zones = self.zones.clone()?;
         zones.sort_unstable();
@@ -221,7 +221,7 @@ impl PartitionCondition {
         }
     }
 
-    /// As the API shows it.
+    /// Converts to the API type, with node names instead of IDs.
     pub fn to_pb(&self, number: u32, overview: &Overview) -> pb::Partition {
         let names = |nodes: &[u64]| {
             let mut names: Vec<String> = nodes.iter().map(|node| member_name(overview, *node)).collect();

@@ -5,7 +5,7 @@ use rookery_proto::rookery::admin::v1 as pb;
 /// A voter that lacks more catalog entries than this has not caught up. Learners are promoted at the same distance.
 const LAG_ENTRIES_MAX: u64 = 500;
 
-/// What can be wrong with a node.
+/// The kind of problem that a node has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProblemKind {
     /// The node does not answer.
@@ -101,7 +101,7 @@ pub fn is_unfit(node: &pb::NodeStatus) -> bool {
 pub fn spare_voters(nodes: &[pb::NodeStatus]) -> u32 {
     let voters = || nodes.iter().filter(|node| node.role == "voter");
     let majority = voters().count() / 2 + 1;
-    // A broken link between healthy nodes costs one of them, also before the leader has evicted it.
+    // A broken link between healthy nodes leads to the eviction of one, so count that node as lost already.
     let is_cut = |problem: &pb::NodeProblem| problem.kind == ProblemKind::PeerUnreachable.as_str();
     let has_broken_link = !nodes.iter().any(is_unfit) && voters().flat_map(|node| &node.problems).any(is_cut);
     let healthy = voters().filter(|node| !is_unfit(node)).count() - usize::from(has_broken_link);

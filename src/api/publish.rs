@@ -1,7 +1,6 @@
-//! The entry point of the API's Publish into the message path (U-P6).
+//! The interface through which the API publishes messages (U-P6).
 //!
-//! The path itself lives in modules that this one does not see, so the code that builds the server hands in a
-//! [`Publisher`].
+//! This module has no access to the message path, so the code that builds the server supplies a [`Publisher`].
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -12,20 +11,19 @@ use rookery_engine::mqtt::qos::QoS;
 /// A message to publish.
 #[derive(Debug, Clone)]
 pub struct ApiMessage<'a> {
-    /// The topic as the publisher names it.
+    /// The topic as the caller sent it, before resolution.
     pub topic: &'a str,
-    /// The payload.
     pub payload: Bytes,
-    /// What comes with it, in the encoding of MQTT 5.
+    /// The properties in MQTT 5 encoding.
     pub properties: Bytes,
     /// 0 or 1.
     pub qos: QoS,
-    /// Whether it is to be stored if the topic is a free one.
+    /// Whether to retain the message, if the topic is a custom topic.
     pub retain: bool,
 }
 
 impl<'a> ApiMessage<'a> {
-    /// A message with QoS 1, as the published API sends them.
+    /// A QoS 1 message, as the Yandex-compatible API publishes it.
     pub fn new(topic: &'a str, payload: Bytes) -> Self {
         Self { topic, payload, properties: Bytes::new(), qos: QoS::AtLeastOnce, retain: false }
     }
@@ -42,7 +40,7 @@ pub trait Publisher: Send + Sync {
         message: ApiMessage<'a>,
     ) -> BoxFuture<'a, Result<PublishReceipt, PublishError>>;
 
-    /// The largest payload that it takes, in bytes.
+    /// The maximum payload size, in bytes.
     fn payload_bytes_max(&self) -> usize;
 }
 
@@ -54,7 +52,7 @@ pub enum PublishError {
     InvalidTopic {
         /// The topic as given.
         topic: String,
-        /// The rule that it breaks.
+        /// The violated rule.
         rule: String,
     },
     /// The topic resolves to nothing, or the principal may not publish there.
@@ -66,7 +64,7 @@ pub enum PublishError {
     /// The payload is larger than any client may send.
     #[error("payload: must have at most {max} bytes (got {bytes})")]
     TooLarge {
-        /// Its size.
+        /// The payload's size.
         bytes: usize,
         /// The limit.
         max: usize,
@@ -74,7 +72,7 @@ pub enum PublishError {
     /// The properties are larger than any client may send.
     #[error("properties: must have at most {max} bytes (got {bytes})")]
     PropertiesTooLarge {
-        /// Their size.
+        /// The size of the properties.
         bytes: usize,
         /// The limit.
         max: usize,
@@ -82,37 +80,34 @@ pub enum PublishError {
     /// The registry is disabled (U-D3).
     #[error("registry {registry_id} is disabled")]
     RegistryDisabled {
-        /// The registry.
         registry_id: String,
     },
     /// The device that would publish is disabled.
     #[error("device {id} is disabled")]
     DeviceDisabled {
-        /// Its id.
         id: String,
     },
-    /// The principal was deleted meanwhile.
+    /// The principal was deleted after the lookup.
     #[error("{id} does not exist")]
     NotFound {
-        /// Its id.
         id: String,
     },
-    /// The store of permanent messages has no room for this one.
+    /// Storing the message would exceed a limit.
     #[error("permanent messages: {limit}")]
     StorageFull {
         /// Which limit is reached.
         limit: String,
     },
-    /// It would become a command, and there is no room for that.
+    /// The message would become a device command, but the mailbox is full.
     #[error("mailbox: {0}")]
     MailboxFull(rookery_engine::domain::catalog::Rejection),
     /// The cluster does not write the format that the message needs.
     #[error(transparent)]
     OldFormat(rookery_engine::store::StoreError),
-    /// Too much work is waiting; worth another try.
+    /// The node is overloaded. The caller can retry.
     #[error("too many messages are waiting")]
     Overloaded,
-    /// The node is stopping or not part of a quorum; worth another try, perhaps elsewhere.
+    /// The node is stopping or has no quorum. The caller can retry, possibly on another node.
     #[error("the node is not serving")]
     Unavailable,
 }

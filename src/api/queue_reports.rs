@@ -1,5 +1,5 @@
-//! What waits in queues, as far as their partitions answer. Operators ask when something is wrong, so a partition
-//! without a leader must not hide the others.
+//! Fetches queue statistics from partitions. Returns partial results, so that during an outage a leaderless partition
+//! does not hide the others.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -9,25 +9,25 @@ use rookery_engine::domain::queue::{QueueAddress, QueueReport};
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::store::queues::{QueueError, Queues};
 
-/// Queues that a partition is asked about at once.
+/// Queues per request to a partition.
 const QUEUES_AT_ONCE: usize = 1000;
 
-/// The answers of some partitions.
+/// The reports from the partitions that responded.
 #[derive(Debug, Default)]
 pub struct QueueReports {
-    /// By their persistent sessions and groups. The queues of a group are summed up, under the address of the first.
+    /// Reports by queue owner. The queues of a shared subscription are summed, under the address of the first.
     pub found: HashMap<SessionId, QueueReport>,
-    /// Those that did not answer, by number.
+    /// The numbers of the partitions that did not respond.
     pub silent_partitions: Vec<u32>,
 }
 
-/// The queue of a persistent session, or those of a group; none of a connection.
+/// The queue of a persistent session, or the queues of a shared subscription. Empty for a connection ID.
 pub fn addresses_of(catalog: &Catalog, owner: SessionId) -> Vec<QueueAddress> {
     if owner.is_group() { catalog.group_queues(owner) } else { QueueAddress::of(owner).into_iter().collect() }
 }
 
 impl QueueReports {
-    /// Of the queues of these persistent sessions and groups.
+    /// Fetches the reports for these persistent sessions and shared subscriptions.
     pub async fn of(queues: &Queues, catalog: &Catalog, owners: impl Iterator<Item = SessionId>) -> Self {
         let mut partitions = BTreeMap::<u16, Vec<QueueAddress>>::new();
         for address in owners.flat_map(|owner| addresses_of(catalog, owner)) {
@@ -39,10 +39,10 @@ impl QueueReports {
         Self::gather(catalog, join_all(asked).await)
     }
 
-    /// Of at least the `count` owners with the most bytes. All groups are asked about: one may be the largest of all
-    /// owners although its part is among the largest in no partition.
+    /// Fetches reports for at least the `count` owners with the most bytes. Queries all shared subscriptions, because
+    /// one can have the largest total without being among the largest in any partition.
     pub async fn largest(queues: &Queues, catalog: &Catalog, count: usize) -> Self {
-        // The two queues of each output may be among the largest, and are not listed.
+        // Request extra entries, because each output has two queues that may rank high but are not listed.
         let count = count.saturating_add(2 * catalog.outputs().count());
         let asked = (0..=u16::MAX).take(catalog.placements().len());
         let asked = asked.map(|partition| async move { (partition, queues.largest(partition, count).await) });
@@ -56,8 +56,8 @@ impl QueueReports {
         all
     }
 
-    /// Of up to `count` stalled sessions and `count` queues with recent drops per partition. A group's report covers
-    /// only the partitions that list the group.
+    /// Fetches reports for up to `count` stalled sessions and `count` queues with recent drops per partition. A shared
+    /// subscription's report covers only the partitions that list it.
     pub async fn troubled(queues: &Queues, catalog: &Catalog, count: usize) -> Self {
         let asked = (0..=u16::MAX).take(catalog.placements().len());
         let asked =
@@ -73,7 +73,7 @@ impl QueueReports {
                 continue;
             };
             for report in reports {
-                // An output's queue has no owner, nor has that of a session or group that has just ended.
+                // Skip output queues, and queues whose owner has just been deleted.
                 let Some(owner) = catalog.queue_owner(report.address) else { continue };
                 all.found.entry(owner.id).and_modify(|sum| add(sum, &report)).or_insert(report);
             }

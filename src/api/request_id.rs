@@ -1,26 +1,26 @@
-//! The id by which a call is found in the logs.
+//! Request IDs, which correlate an API call with its log records.
 
 use smol_str::SmolStr;
 use tonic::codegen::http::HeaderMap;
 
-/// The header that has it, in requests and answers.
+/// The request and response header that carries the ID.
 pub const REQUEST_ID: &str = "x-request-id";
-/// Where the official clients put an id of their own.
+/// The header in which Yandex clients send their own ID.
 const CLIENT_REQUEST_ID: &str = "x-client-request-id";
-/// Longest id that is taken from a caller; a token is longer.
+/// Maximum length of a caller-supplied ID. Shorter than a token, so a token cannot be logged as an ID.
 const REQUEST_ID_BYTES_MAX: usize = 64;
 
-/// The id of a call; it is in the request's extensions.
+/// The ID of a call, stored in the request's extensions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RequestId {
-    /// Letters, digits and `._:-`, so that it can stand in any log.
+    /// Only letters, digits and `._:-`, which are safe in any log format.
     pub text: SmolStr,
-    /// Whether the caller chose it.
+    /// Whether the caller supplied the ID.
     pub is_given: bool,
 }
 
 impl RequestId {
-    /// The caller's id if it is short and plain, otherwise a new one.
+    /// Returns the caller's ID if it is valid, and otherwise generates one.
     pub fn of(headers: &HeaderMap) -> Self {
         let is_plain = |text: &&str| {
             (1..=REQUEST_ID_BYTES_MAX).contains(&text.len())

@@ -1,4 +1,4 @@
-//! The gRPC server: all services behind one access check, with every limit set.
+//! Assembles the API server from its services, middleware layers and limits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,31 +95,31 @@ use rookery_proto::rookery::devices::v1::credential_service_server::CredentialSe
 use rookery_proto::rookery::devices::v1::twin_service_server::TwinServiceServer;
 use rookery_proto::rookery::fleet::v1::history_service_server::HistoryServiceServer;
 
-/// Limits of the API server. Connections as such are limited where they are accepted.
+/// Limits of the API server. The listener limits the number of connections.
 #[derive(Debug, Clone)]
 pub struct ServerLimits {
     /// Calls in progress on one connection; further ones wait. Default: 64.
     pub calls_per_connection_max: usize,
     /// Open HTTP/2 streams of one connection; further ones are refused. Default: 256.
     pub streams_per_connection_max: u32,
-    /// Size of a request; a larger one is answered OUT_OF_RANGE. Default: 4 MiB.
+    /// Maximum request size. Larger requests fail with OUT_OF_RANGE. Default: 4 MiB.
     pub request_bytes_max: usize,
-    /// Size of the headers of a request; larger ones are refused. Default: 16 KiB.
+    /// Maximum size of a request's headers. Default: 16 KiB.
     pub header_bytes_max: u32,
-    /// Time for one call; a slower one is answered CANCELLED. Default: 30 s.
+    /// A call that takes longer fails with CANCELLED. Default: 30 s.
     pub call_timeout: Duration,
-    /// A silent connection is pinged this often. Default: 30 s.
+    /// The ping interval for idle connections. Default: 30 s.
     pub keep_alive_interval: Duration,
     /// A connection that does not answer a ping for this long is closed. Default: 20 s.
     pub keep_alive_timeout: Duration,
     /// Streams that a client may reset before they are accepted; beyond it the connection is closed. Default: 20.
     pub reset_streams_max: usize,
-    /// How long calls in progress may go on after the shutdown signal. Default: 5 s.
+    /// How long running calls may continue after the shutdown signal. Default: 5 s.
     pub shutdown_grace: Duration,
 }
 
 impl ServerLimits {
-    /// The defaults, with requests that hold a payload of this size also as JSON, where it is in base64.
+    /// The default limits, with the request limit raised if needed to fit this payload as Base64 in JSON.
     pub fn for_payload(payload_bytes_max: usize) -> Self {
         const OTHER_FIELDS_BYTES: usize = 128 * 1024;
         let (usual, needed) = (Self::default(), payload_bytes_max.div_ceil(3) * 4 + OTHER_FIELDS_BYTES);
@@ -154,8 +154,8 @@ pub enum ServeError {
     Transport(#[from] tonic::transport::Error),
 }
 
-/// Serves the API on the given byte streams until `shutdown` completes; then no more streams are taken, and calls in
-/// progress have [`ServerLimits::shutdown_grace`] to end.
+/// Serves the API until `shutdown` completes. Then stops accepting connections, and gives running calls
+/// [`ServerLimits::shutdown_grace`] to finish.
 ///
 /// # Errors
 /// [`ServeError`] if the server cannot be built or its transport fails.
@@ -170,7 +170,7 @@ pub async fn serve(
     let services = services(&backend, HealthApi::start(ready, end), &limits)?;
     let rest = RestLayer {
         request_bytes_max: limits.request_bytes_max,
-        // Before the server's own timeout, which answers in gRPC.
+        // Expire before the server's own timeout, which would respond in gRPC format.
         call_timeout: limits.call_timeout.mul_f64(0.95),
     };
     let headers = HeadersLayer(Arc::clone(&backend.operators));
@@ -261,7 +261,7 @@ fn services(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Resu
     Ok(services)
 }
 
-/// Describes what this port serves. The definitions also have the services between nodes, which it does not.
+/// Configures server reflection. Omits the peer services, which are in the descriptors but not served on this port.
 fn reflection(version: &str) -> tonic_reflection::server::Builder<'static> {
     let names = descriptors().services().map(|service| service.full_name().to_owned());
     let others = ["grpc.health.v1.Health".to_owned(), format!("grpc.reflection.{version}.ServerReflection")];

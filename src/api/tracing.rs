@@ -1,4 +1,4 @@
-//! A span around every call that was admitted.
+//! Creates a tracing span for each call that passes the access check.
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};
@@ -12,7 +12,7 @@ use tonic::codegen::http::{HeaderMap, Request, Response};
 use tower::{Layer, Service};
 use tracing::Instrument as _;
 
-/// Wraps the services of the API.
+/// The layer that adds the spans.
 #[derive(Debug, Clone, Copy)]
 pub struct TraceLayer;
 
@@ -24,7 +24,7 @@ impl Layer<Services> for TraceLayer {
     }
 }
 
-/// Services whose calls have spans.
+/// The services, wrapped by [`TraceLayer`].
 #[derive(Clone)]
 pub struct Traced {
     inner: Services,
@@ -57,7 +57,7 @@ impl Service<Request<Body>> for Traced {
     }
 }
 
-/// The status code of gRPC. It is in the headers of an answer without a message, so an error is found there.
+/// Reads the gRPC status code from the headers, where a trailers-only error response has it. Defaults to OK.
 fn status_code(headers: &HeaderMap) -> i64 {
     let code = headers.get("grpc-status").and_then(|code| code.to_str().ok());
     code.and_then(|code| code.parse().ok()).unwrap_or(0)

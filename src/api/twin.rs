@@ -1,4 +1,4 @@
-//! The twin of a device, as it is read from its stored messages.
+//! Reads a device twin from the stored `config` and `state` messages.
 
 use std::sync::Arc;
 
@@ -12,13 +12,13 @@ use rookery_engine::domain::twin::{TwinDocument, TwinError};
 /// The stored messages of a twin, or of a part of it.
 #[derive(Debug, Clone)]
 pub struct StoredTwin {
-    /// What the device should be.
+    /// The desired config.
     pub config: Option<Arc<StoredMessage>>,
-    /// What it says it is.
+    /// The reported state.
     pub state: Option<Arc<StoredMessage>>,
 }
 
-/// The topic of one side of a twin; `part` may be empty.
+/// The `config` or `state` topic of a twin. `part` may be empty.
 pub fn topic(device: &Device, kind: Kind, part: &str) -> String {
     let slash = if part.is_empty() { "" } else { "/" };
     format!("{DEVICES}/{}/{kind}{slash}{part}", device.id)
@@ -29,20 +29,20 @@ pub fn document(message: Option<&Arc<StoredMessage>>) -> Option<TwinDocument> {
     TwinDocument::parse(&message?.payload).ok()
 }
 
-/// The values of a config that a state lacks or has otherwise.
+/// The values in `config` that are missing or different in `state`.
 pub fn difference(config: Option<&TwinDocument>, state: Option<&TwinDocument>) -> TwinDocument {
     config.map(|config| config.difference(state.unwrap_or(&TwinDocument::default()))).unwrap_or_default()
 }
 
 impl StoredTwin {
-    /// As a catalog has it at this time.
+    /// Reads the twin from the catalog, ignoring messages that have expired by `now`.
     pub fn read(catalog: &Catalog, device: &Device, part: &str, now: Timestamp) -> Self {
         let space = SpaceId::Registry(device.registry_id.clone());
         let stored = |kind| catalog.stored_at(&space, &topic(device, kind, part), now).cloned();
         Self { config: stored(Kind::Config), state: stored(Kind::State) }
     }
 
-    /// The index of the config in the log; 0 without one.
+    /// The config's version, which is its log index; 0 if there is no config.
     pub fn version(&self) -> u64 {
         self.config.as_ref().map_or(0, |config| config.index)
     }

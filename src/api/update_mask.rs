@@ -1,8 +1,9 @@
-//! Which fields an Update changes: those of its mask, or all without one. A path that does not exist is refused (U-P5).
+//! Parses update masks. An update changes the masked fields, or all fields if there is no mask. Unknown paths are
+//! rejected (U-P5).
 //!
-//! A path names a field, or one entry of it after a dot: `labels.site`, `log_options.min_level`. A key with other
-//! characters than letters, digits, `_` and `-` is enclosed in backticks, in which a backtick is written twice. An
-//! entry that is named and not given is removed. That is the form of AIP-161.
+//! As in AIP-161, a path names a field or one of its entries: `labels.site`, `log_options.min_level`. A key with
+//! characters other than letters, digits, `_` and `-` is enclosed in backticks, and backticks inside it are doubled. An
+//! entry that is in the mask but not in the request is removed.
 
 use std::collections::BTreeSet;
 
@@ -13,13 +14,13 @@ use super::validate::FieldViolation;
 /// The fields to overwrite.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpdateMask {
-    /// `None`: all of them. Else fields, and entries of fields.
+    /// Pairs of a field and an optional entry key. `None` means all fields.
     paths: Option<BTreeSet<(String, Option<String>)>>,
 }
 
 impl UpdateMask {
-    /// Reads the mask of a request against the updatable fields of the resource, and those of them that have entries.
-    /// Without a mask, or with one that lists nothing, all of them are overwritten.
+    /// Parses a mask. `updatable` lists the allowed fields, and `with_entries` the fields that allow subpaths. A
+    /// missing or empty mask selects all fields.
     ///
     /// # Errors
     /// A violation that names the first path which is not updatable.
@@ -45,12 +46,12 @@ impl UpdateMask {
         Ok(Self { paths: Some(paths) })
     }
 
-    /// Whether the field is to be overwritten as a whole.
+    /// Whether the mask selects the whole field.
     pub fn covers(&self, field: &str) -> bool {
         self.paths.as_ref().is_none_or(|paths| paths.contains(&(field.to_owned(), None)))
     }
 
-    /// The entries of the field that are to be overwritten; none if it is as a whole.
+    /// The selected entries of a field. Empty if the whole field is selected.
     pub fn entries(&self, field: &str) -> impl Iterator<Item = &str> {
         let paths = self.paths.iter().flatten().filter(move |(of, _)| of == field);
         let whole = self.covers(field);
@@ -58,7 +59,7 @@ impl UpdateMask {
     }
 }
 
-/// A field, and the entry after its dot.
+/// Splits a path into its field and optional entry key.
 fn split(path: &str) -> Option<(String, Option<String>)> {
     let Some((field, entry)) = path.split_once('.') else { return Some((path.to_owned(), None)) };
     let key = match entry.strip_prefix('`').and_then(|entry| entry.strip_suffix('`')) {

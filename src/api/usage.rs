@@ -31,14 +31,13 @@ pub fn memory_of(node: &NodeUsage) -> MemoryUse {
 
 /// The use of one resource in the whole cluster.
 pub struct ResourceUsage {
-    /// The resource.
     pub resource: SharedResource,
-    /// Who uses how much.
+    /// The usage of each folder and space.
     pub ledger: UsageLedger,
     /// The cluster's limit, if the resource has one.
     pub limit: Option<u64>,
-    /// The part of the counted amount that really takes up room. Queues share and compress payloads, so their
-    /// backlog can be much larger than the disk.
+    /// The ratio of physical to logical size, at most 1. Queues share and compress payloads, so their backlog can be
+    /// much larger than the disk.
     density: f64,
     /// The disk space that a compaction and a snapshot of the catalog can take at any moment.
     transient_bytes: u64,
@@ -126,7 +125,7 @@ mod tests {
 
     #[test]
     fn a_silent_node_does_not_lower_the_connection_limit() {
-        // During a rolling upgrade, the clients of three nodes were compared with the limit of one.
+        // Guards against comparing the clients of all nodes with the limits of only some, as in a rolling upgrade.
         let nodes = [100, 300]
             .map(|connections_max| (String::new(), NodeUsage { connections_max, ..NodeUsage::default() }));
         assert_eq!(connection_limit(&nodes, 2), Some(400));

@@ -1,7 +1,6 @@
-//! Whether the roles of a token allow a call.
+//! Decides whether a token's roles allow a call.
 //!
-//! A caller that only has roles in folders learns nothing about other folders: their resources are answered as if they
-//! did not exist.
+//! A caller with only per-folder roles learns nothing about other folders: their resources are reported as not found.
 
 use prost_reflect::DynamicMessage;
 use rookery_engine::domain::catalog::Catalog;
@@ -12,27 +11,27 @@ use tonic::Status;
 use super::method::{FolderScope, Method, Needed};
 use super::named::{Name, Named, names_of};
 
-/// What is known before the request is read.
+/// The authorization result before the request body is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// The token allows it, whatever the request is.
+    /// The token allows any request to this method.
     Allowed,
-    /// It depends on the request. `Action` is the most that it may do.
+    /// The result depends on the request, which needs at most this action.
     Depends(ApiAction),
 }
 
 /// Why a call is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AccessRefusal {
-    /// The token does not allow it.
+    /// The token lacks the required role.
     #[error("{0}")]
     Denied(String),
-    /// There is no such thing, or none that the caller may know of.
+    /// The resource does not exist, or is hidden from the caller.
     #[error("{field}: {id:?} does not exist, or this token has no role in its folder")]
     Unknown {
-        /// The field that names it.
+        /// The request field that refers to the resource.
         field: String,
-        /// Its id.
+        /// The resource's ID.
         id: String,
     },
 }
@@ -67,8 +66,8 @@ pub fn before_reading(token: &ApiToken, method: &Method) -> Result<Verdict, Acce
     }
 }
 
-/// Decides about a request: the token must allow it on everything that it names. A request that names nothing is about
-/// all folders, unless its handler checks the folders.
+/// Authorizes a request: the token must allow the action on every resource that the request refers to. A request that
+/// refers to none needs a global role, unless its handler filters by folder.
 ///
 /// # Errors
 /// [`AccessRefusal`].
@@ -106,7 +105,7 @@ fn of_name(token: &ApiToken, action: ApiAction, name: &Name, catalog: &Catalog) 
     }
 }
 
-/// Which role is missing, and where if that is known.
+/// Builds the error message that names the missing role, and the folder if known.
 pub fn denied(token: &ApiToken, action: ApiAction, folder: Option<&FolderId>) -> String {
     let (role, roles) = (action.role(), token.roles());
     match folder {

@@ -1,4 +1,4 @@
-//! A small fleet in two folders, and tokens for it.
+//! Test fixtures: a small fleet in two folders, and tokens for it.
 
 use std::sync::Arc;
 

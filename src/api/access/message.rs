@@ -1,4 +1,4 @@
-//! The request of a call, read before its handler sees it.
+//! Decodes a gRPC request for the access check, before the handler runs.
 
 use bytes::Bytes;
 use http_body_util::Full;
@@ -8,14 +8,14 @@ use tonic::body::Body;
 
 use crate::api::body::collect;
 
-/// Bytes in front of a message: whether it is compressed, and its length.
+/// The size of the gRPC message prefix: a compression flag and a length.
 const HEAD_BYTES: usize = 5;
 
 /// Extracts the single message of a body, and returns the body unchanged. `None` if the message cannot be read, which
 /// the handler will report.
 ///
 /// # Errors
-/// Those of [`collect`].
+/// See [`collect`].
 pub async fn read(
     body: Body,
     request: &MessageDescriptor,
@@ -26,7 +26,7 @@ pub async fn read(
     Ok((message, Body::new(Full::new(bytes))))
 }
 
-/// The content of a body that has one message, uncompressed.
+/// Returns the message bytes, if the body is exactly one uncompressed message.
 fn content(body: &Bytes) -> Option<Bytes> {
     let (head, content) = body.split_first_chunk::<HEAD_BYTES>()?;
     let [is_compressed, length @ ..] = *head;

@@ -1,6 +1,6 @@
-//! Properties of the API methods: which role a call needs, whether a role in a folder is enough, and the name in the
-//! audit log. All of this is derived from their names and definitions, so a new method is covered by default, and is
-//! closed to roles in folders unless its request says which folder it is about.
+//! Access properties of API methods: the required role, whether a per-folder role suffices, and the audit event type.
+//! These are derived from method names and descriptors, so new methods are covered by default. A method requires a
+//! global role unless its request identifies a folder.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -19,10 +19,10 @@ const HEALTH_PREFIX: &str = "/grpc.health.v1.Health/";
 const ADMINISTRATION_PREFIX: &str = "rookery.admin.v1.";
 const LOGIN_SERVICE: &str = "rookery.admin.v1.LoginService";
 
-/// Published methods that only show the attributes of registries, devices and brokers.
+/// Yandex-compatible methods that show only the attributes of registries, devices and brokers.
 const INSPECTIONS: [&str; 5] = ["Get", "GetByName", "List", "ListDeviceTopicAliases", "ListOperations"];
 
-/// The field and the value with which a caller also asks for monitoring data.
+/// The request field and value that select monitoring data.
 const VIEW: (&str, &str) = ("device_view", "FULL");
 
 /// Who may call a method.
@@ -36,48 +36,48 @@ pub enum Needed {
     Action(ApiAction),
 }
 
-/// Where roles in folders count.
+/// How per-folder roles apply to a method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FolderScope {
-    /// Nowhere: the method is about the cluster, or about all folders.
+    /// Only global roles apply, because the method affects the cluster or all folders.
     Cluster,
-    /// In the folders of what the request names.
+    /// The caller needs a role in the folder of every resource that the request refers to.
     Named,
-    /// As `Named`; if the request names nothing, the handler leaves out what the caller may not see.
+    /// Like `Named`, but the request may refer to no resource. The handler then filters the results.
     Filtered,
     /// The handler checks each message of a stream.
     Handler,
 }
 
-/// Why a call may need fewer rights than its method.
+/// Why a specific call may need a weaker role than its method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Relaxation {
     Nothing,
-    /// It does not ask for monitoring data.
+    /// The request may omit monitoring data.
     View,
-    /// It publishes on behalf of a device or registry.
+    /// The request may publish on behalf of a device or registry.
     Publisher,
 }
 
-/// A method.
+/// The access properties of one method.
 #[derive(Debug)]
 pub struct Method {
-    /// Who may call it.
+    /// Who may call the method.
     pub needed: Needed,
-    /// Where roles in folders count.
+    /// How per-folder roles apply.
     pub scope: FolderScope,
-    /// Whether the audit log has all its calls, not only those that were refused.
+    /// Whether all calls are audited, rather than only denied calls.
     pub is_audited: bool,
-    /// Whether it is one of ours that takes one message and answers with one.
+    /// Whether this is a unary method defined in `proto/`.
     pub is_unary: bool,
-    /// What the audit log calls it.
+    /// The event type in the audit log.
     pub event_type: String,
-    /// Its request; `None` for services that are not ours.
+    /// The request type; `None` for health, reflection and unknown methods.
     pub request: Option<MessageDescriptor>,
     relaxation: Relaxation,
 }
 
-/// All methods that the embedded definitions have, by their paths.
+/// All methods in the embedded descriptors, by path.
 static METHODS: LazyLock<HashMap<String, Method>> = LazyLock::new(|| {
     let services = validate::descriptors().services();
     let methods = services.flat_map(|service| service.methods().collect::<Vec<_>>());
@@ -86,7 +86,7 @@ static METHODS: LazyLock<HashMap<String, Method>> = LazyLock::new(|| {
 
 static HEALTH: LazyLock<Method> = LazyLock::new(|| Method::foreign(Needed::Nothing, "Health"));
 static REFLECTION: LazyLock<Method> = LazyLock::new(|| Method::foreign(Needed::Token, "ServerReflection"));
-/// A method that does not exist. Only callers that may make changes learn that.
+/// The fallback for unknown paths. Only callers that may make changes learn that the method does not exist.
 static UNKNOWN: LazyLock<Method> =
     LazyLock::new(|| Method::foreign(Needed::Action(ApiAction::Change), "UnknownMethod"));
 
@@ -152,12 +152,12 @@ impl Method {
         }
     }
 
-    /// Whether what a call does depends on its request.
+    /// Whether the required action depends on the request.
     pub fn is_relaxed(&self) -> bool {
         self.relaxation != Relaxation::Nothing
     }
 
-    /// The action of this call. `action` is the most that its method may do.
+    /// Returns the action that this request needs. `action` is the method's default, and the upper bound.
     pub fn action_of(&self, action: ApiAction, request: &DynamicMessage, catalog: &Catalog) -> ApiAction {
         match self.relaxation {
             Relaxation::Nothing => action,
@@ -183,7 +183,7 @@ fn asks_for_monitoring(request: &DynamicMessage) -> bool {
         return false;
     };
     let full = field.kind().as_enum().and_then(|kind| kind.get_value_by_name(VIEW.1));
-    // An unknown view may be one that shows more.
+    // Treat an unknown view like FULL, because it might reveal more.
     value.as_enum_number().is_none_or(|number| full.is_none_or(|full| number >= full.number()))
 }
 
@@ -206,7 +206,7 @@ fn needed(service: &str, method: &str, request: &MessageDescriptor) -> (Needed, 
         ("rookery.messages.v1.MessageService", "Publish") => {
             return (Needed::Action(ApiAction::Change), Relaxation::Publisher);
         }
-        // Contents of messages are for editors, here as in a live view.
+        // Payloads require the editor role, as in a live view.
         ("rookery.admin.v1.QueueService", "Peek")
         | ("rookery.devices.v1.CommandService" | "rookery.devices.v1.TwinService", _)
         | ("rookery.outputs.v1.OutputService", "ListDeadLetters") => Needed::Action(ApiAction::Change),
@@ -223,7 +223,7 @@ fn needed(service: &str, method: &str, request: &MessageDescriptor) -> (Needed, 
     (needed, Relaxation::Nothing)
 }
 
-/// The name that the original's audit log has for a method, or one of ours.
+/// Returns a method's audit event type: the name in Yandex IoT Core if there is one, otherwise `rookery.audit.*`.
 fn event_type(service: &str, method: &str) -> String {
     let published = match service {
         "yandex.cloud.iot.devices.v1.RegistryService" => Some(("devices", "Registry")),

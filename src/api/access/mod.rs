@@ -1,15 +1,14 @@
-//! Who may call what: one check in front of every service, so that no method can forget it.
+//! Authentication and authorization, as one layer in front of all services so that no method can skip them.
 //!
-//! A caller sends `authorization: Bearer <secret>`. The secret is looked up by its SHA-256, so nothing secret is ever
-//! compared byte by byte. What a token must allow follows from the method ([`method`]). If its global role is not
-//! enough, the request is read here, before its handler: it must name something ([`named`]), and the token must have a
-//! role in the folder of all that it names ([`decision`]). Handlers of streams check each message themselves.
+//! A caller sends `authorization: Bearer <secret>`. The secret is looked up by its SHA-256, so secrets are never
+//! compared byte by byte. The method determines the required role ([`method`]). If the token's global role is
+//! insufficient, the layer decodes the request ([`message`]) and finds the resources that it refers to ([`named`]). The
+//! token then needs the role in the folder of each resource ([`decision`]). Streaming handlers check each message
+//! themselves.
 //!
-//! A call also waits here until the state is recent enough for it ([`Consistency`]). That includes tokens: one that
-//! another node has just created is accepted, one that was just revoked is not. The outcome of each call is recorded
-//! here for the audit log.
-//!
-//! [`message`] reads a request before its handler does.
+//! The layer also waits until the local catalog is recent enough for the call ([`Consistency`]). So a token that
+//! another node just created is accepted, and one that was just revoked is rejected. Finally, the layer records the
+//! call's outcome in the audit log.
 
 pub mod decision;
 #[cfg(test)]
@@ -45,7 +44,7 @@ use super::error::ApiError;
 use super::peer::Peer;
 use rookery_engine::clock;
 
-/// Longest secret that is checked, in bytes; longer ones are refused unread.
+/// Maximum length of a secret, in bytes. Longer secrets are rejected without a lookup.
 pub const SECRET_BYTES_MAX: usize = 4096;
 
 /// Largest request to a method that needs no token.
@@ -54,7 +53,7 @@ pub const ANONYMOUS_REQUEST_BYTES_MAX: usize = 32 * 1024;
 /// The authenticated caller of a method; the layer puts it into the request's extensions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caller {
-    /// The caller's token: what it allows, and the id that operations name in `created_by`.
+    /// The caller's token. Operations record its ID in `created_by`.
     pub token: Arc<ApiToken>,
 }
 
@@ -67,7 +66,7 @@ pub struct CalledMethod(pub SmolStr);
 pub struct CalledHost(pub String);
 
 impl CalledHost {
-    /// Clients leave the port out if it is that of HTTPS, and the header `:authority` if they have `host`.
+    /// Falls back to the `host` header without `:authority`, and to port 443, which clients omit.
     fn of<Body>(request: &Request<Body>) -> Option<Self> {
         let header = || request.headers().get(HOST)?.to_str().ok()?.parse().ok();
         let authority: Authority = request.uri().authority().cloned().or_else(header)?;
@@ -75,34 +74,34 @@ impl CalledHost {
     }
 }
 
-/// The known tokens.
+/// The access layer's interface to tokens and the catalog.
 pub trait Tokens: Send + Sync + 'static {
-    /// The caller that a secret belongs to, as far as this node knows.
+    /// Looks up the caller for a secret in the local catalog.
     fn find(&self, secret: &[u8]) -> Option<Caller>;
 
-    /// A call is made with this token.
+    /// Records that the token was used.
     fn note_use(&self, _token: &ApiToken) {}
 
-    /// What this node knows of the fleet.
+    /// Returns a snapshot of the local catalog.
     fn catalog(&self) -> Catalog;
 
-    /// What this node waits for, as long as it belongs to no cluster and so knows no token.
+    /// Why the node has not joined a cluster yet, and so has no tokens. `None` once it has joined.
     fn waits_for_cluster(&self) -> Option<String>;
 
-    /// Waits until this node knows everything that was acknowledged before this call, by whichever node: at most for
-    /// `wait_max`, or for a default time.
+    /// Waits until this node has applied every change that any node acknowledged before this call. `wait_max` overrides
+    /// the default timeout.
     ///
     /// # Errors
-    /// Why that is not known.
+    /// If the node cannot confirm that it is up to date.
     fn catch_up(&self, wait_max: Option<Duration>) -> BoxFuture<'_, Result<(), ApiError>>;
 }
 
-/// What a token is looked up by.
+/// Hashes a secret into the key by which its token is looked up.
 pub fn hash_secret(secret: &[u8]) -> TokenHash {
     Sha256::digest(secret).into()
 }
 
-/// Refuses a token whose time is over.
+/// Rejects an expired token.
 ///
 /// # Errors
 /// UNAUTHENTICATED.
@@ -127,7 +126,7 @@ pub struct AccessLayer {
 }
 
 impl AccessLayer {
-    /// A check against the given tokens. Requests that it reads may have at most `request_bytes_max` bytes.
+    /// Creates the layer. `request_bytes_max` limits the requests that the layer itself decodes.
     pub fn new(tokens: impl Tokens, auditor: Arc<Auditor>, request_bytes_max: usize) -> Self {
         Self { gate: Arc::new(AccessGate { tokens: Box::new(tokens), auditor, request_bytes_max }) }
     }
@@ -141,14 +140,14 @@ impl<S> Layer<S> for AccessLayer {
     }
 }
 
-/// The check in front of one service.
+/// A service wrapped in the access check.
 #[derive(Clone)]
 pub struct AccessCheck<S> {
     inner: S,
     gate: Arc<AccessGate>,
 }
 
-/// What the check needs.
+/// The shared state of the access check.
 struct AccessGate {
     tokens: Box<dyn Tokens>,
     auditor: Arc<Auditor>,
@@ -156,8 +155,8 @@ struct AccessGate {
 }
 
 impl AccessGate {
-    /// Decides about one call, once the state is recent enough, and passes the handler what it needs. Records the
-    /// caller and the resource in `call`.
+    /// Authenticates and authorizes a call, and adds the request extensions for the handler. Records the caller and the
+    /// resource in `call`.
     async fn admit(
         &self,
         method: &Method,
@@ -172,7 +171,7 @@ impl AccessGate {
         }
         let path = SmolStr::new(request.uri().path());
         let caller = self.authenticate(&path, request.headers()).await.map_err(|status| {
-            // Nobody has a token that such a node knows, so anybody may learn what it waits for.
+            // A node without a cluster has no valid tokens, so it tells any caller why it is waiting.
             self.tokens.waits_for_cluster().map_or(status, |reason| ApiError::NoCluster(reason).into())
         })?;
         call.token = Some(Arc::clone(&caller.token));
@@ -188,8 +187,8 @@ impl AccessGate {
         let secret = bearer_secret(headers).ok_or_else(unauthenticated)?;
         let consistency = Consistency::of_call(path, headers).map_err(ApiError::from)?;
         if self.tokens.find(secret).is_none() {
-            // The token may just have been created on another node. Who asks how a node is does not wait long for a
-            // cluster that is still to be formed.
+            // Another node may have just created the token. Local calls, such as status requests, wait only briefly if
+            // the cluster has not formed yet.
             let is_brief = consistency == Consistency::Local && self.tokens.waits_for_cluster().is_some();
             let awaited = if is_brief { Consistency::BestEffort } else { Consistency::Linearizable };
             self.tokens.catch_up(awaited.wait_max(headers)).await?;
@@ -271,8 +270,7 @@ fn bearer_secret(headers: &HeaderMap) -> Option<&[u8]> {
     usable.then_some(secret)
 }
 
-/// A call that is audited once its outcome is known. If the caller does not wait for the answer, the call may still
-/// have changed something.
+/// Audits a call when it ends. Also audits on drop, because a canceled call may still have made a change.
 struct PendingAudit<'a> {
     auditor: &'a Auditor,
     method: &'static Method,
@@ -374,7 +372,7 @@ mod tests {
     const LIST_SESSIONS: &str = "/rookery.admin.v1.SessionService/List";
     const UNKNOWN: &str = "/yandex.cloud.iot.devices.v1.DeviceService/Explode";
 
-    /// The secrets that are known here, and after catching up; `None` if that is not possible.
+    /// A mock with the secrets known before and after catching up. If `elsewhere` is `None`, catching up fails.
     struct Known {
         here: Mutex<Vec<&'static str>>,
         elsewhere: Option<Vec<&'static str>>,
@@ -475,9 +473,9 @@ mod tests {
             (PUBLISH, [false, true, true]),
             (UNKNOWN, [false, true, true]),
             (LIST_TOKENS, [false, false, true]),
-            // Its answer has hashes of passwords.
+            // An export contains password hashes.
             ("/rookery.fleet.v1.FleetService/Export", [false, true, true]),
-            // Contents of messages are not for viewers.
+            // Viewers cannot read payloads.
             ("/rookery.messages.v1.MessageService/ReadStored", [false, true, true]),
             ("/rookery.messages.v1.MessageService/Follow", [false, true, true]),
         ];

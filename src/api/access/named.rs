@@ -1,5 +1,5 @@
-//! What a request names, and in which folders that is. Fields are known by their names, which are the same in all
-//! definitions.
+//! Finds the resources that a request refers to, and their folders. Fields are recognized by name, which is consistent
+//! across all services.
 
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage as _, Value};
 use rookery_engine::domain::catalog::{Catalog, Operation};
@@ -7,13 +7,13 @@ use rookery_engine::domain::id::{FolderId, OperationId, TokenId};
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::domain::session::SessionId;
 
-/// Longest id that is looked up or logged, in characters.
+/// Longest ID that is looked up or logged, in characters.
 const ID_CHARACTERS_MAX: usize = 100;
 
-/// Where a log is sent. This server keeps all logs itself, so the folder there says nothing.
+/// The message type for log destinations. Its `folder_id` is ignored, because Rookery keeps all logs itself.
 const LOG_OPTIONS: &str = "LogOptions";
 
-/// What a field can name.
+/// The type of resource that a field refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Named {
     /// A folder itself.
@@ -28,7 +28,7 @@ pub enum Named {
     Entity,
     /// A registry or broker.
     Space,
-    /// A session or a group, which the catalog finds alike.
+    /// A session or a shared subscription. The catalog looks up both in the same way.
     Session,
     /// An operation.
     Operation,
@@ -50,26 +50,26 @@ fn named(field: &str) -> Option<Named> {
     FIELDS.iter().find(|(name, _)| *name == field).map(|(_, named)| *named)
 }
 
-/// Whether requests of this kind can say which folder they are about. Only their own fields count: a nested field may
-/// be a part of what is changed.
+/// Whether this request type can identify a folder. Only top-level fields count, because a nested field may be part of
+/// the new value.
 pub fn names_anything(request: &MessageDescriptor) -> bool {
     request.fields().any(|field| field.kind() == Kind::String && named(field.name()).is_some())
 }
 
-/// A field that names something.
+/// A resource reference in a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Name {
-    /// The field.
+    /// The field name.
     pub field: String,
-    /// What it names.
+    /// The resource type.
     pub named: Named,
-    /// The id in it.
+    /// The resource ID.
     pub id: String,
-    /// Whether it is a field of the request itself.
+    /// Whether this is a top-level field of the request.
     pub is_own: bool,
 }
 
-/// Everything that a request names, at whatever depth.
+/// Collects all resource references in a request, including nested ones.
 pub fn names_of(request: &DynamicMessage) -> Vec<Name> {
     let mut names = Vec::new();
     gather(request, true, &mut names);
@@ -98,7 +98,7 @@ fn gather(message: &DynamicMessage, is_own: bool, names: &mut Vec<Name>) {
 }
 
 impl Name {
-    /// The folder of what is named; `None` if there is no such thing.
+    /// Returns the resource's folder; `None` if the resource does not exist.
     pub fn folder(&self, catalog: &Catalog) -> Option<FolderId> {
         let id = self.id.as_str();
         let principal = match self.named {
@@ -119,7 +119,7 @@ impl Name {
         catalog.folder_of(&principal).filter(|_| is_meant).cloned()
     }
 
-    /// Whether it is an operation of this token, which may see it also when the resource is gone.
+    /// Whether this is an operation that `token` created. Its creator may read it even after the resource is deleted.
     pub fn is_operation_of(&self, token: &TokenId, catalog: &Catalog) -> bool {
         self.operation(catalog).is_some_and(|operation| operation.created_by == token.as_str())
     }
@@ -136,14 +136,14 @@ fn folder_of_operation(operation: &Operation, catalog: &Catalog) -> Option<Folde
     catalog.folder_of_id(owner.id()).filter(|_| is_of_present_owner).cloned()
 }
 
-/// The resource that a request is about, for people: the first id or node in it that is not a folder.
+/// Returns the request's resource for the audit log: the first non-empty ID or node field, other than the folder.
 pub fn resource_of(request: &DynamicMessage) -> String {
     let names_resource = |name: &str| match name {
         "folder_id" => false,
         "id" | "node" => true,
         name => name.ends_with("_id"),
     };
-    // In the order of the definition.
+    // Search the fields in descriptor order.
     let definition = request.descriptor();
     let mut fields = definition.fields().filter(|field| names_resource(field.name()));
     let text = fields.find_map(|field| {
@@ -153,7 +153,7 @@ pub fn resource_of(request: &DynamicMessage) -> String {
     text.unwrap_or_default()
 }
 
-/// The output, authority or blocked name that a request is about, within its registry or broker.
+/// Returns the name of the output, CA or blocked device that a request refers to within its registry or broker.
 pub fn member_of(request: &DynamicMessage) -> Option<String> {
     let has_members =
         matches!(request.descriptor().package_name(), "rookery.outputs.v1" | "rookery.devices.v1");

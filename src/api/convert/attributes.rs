@@ -1,4 +1,4 @@
-//! Fields that several resources share: labels, log options, topic aliases, and the patch of an update.
+//! Converts the fields that several resources share: labels, log options, topic aliases and update patches.
 
 use std::collections::HashMap;
 
@@ -11,33 +11,33 @@ use smol_str::SmolStr;
 use crate::api::update_mask::UpdateMask;
 use crate::api::validate::FieldViolation;
 
-/// Labels of a request.
+/// Converts the labels in a request.
 ///
 /// # Errors
-/// A violation of `labels`.
+/// If `labels` is invalid.
 pub fn labels(pairs: &HashMap<String, String>) -> Result<Labels, FieldViolation> {
     Labels::parse(pairs).map_err(|error| FieldViolation::new("labels", error))
 }
 
-/// Labels of a response.
+/// Converts labels for a response.
 pub fn labels_to_pb(labels: &Labels) -> HashMap<String, String> {
     labels.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 
-/// Topic aliases of a request; the catalog checks them.
+/// Converts the topic aliases in a request; the catalog checks them.
 pub fn topic_aliases(aliases: HashMap<String, String>) -> TopicAliases {
     aliases.into_iter().map(|(alias, target)| (SmolStr::new(alias), SmolStr::new(target))).collect()
 }
 
-/// Topic aliases of a response.
+/// Converts topic aliases for a response.
 pub fn topic_aliases_to_pb(aliases: &TopicAliases) -> HashMap<String, String> {
     aliases.iter().map(|(alias, target)| (alias.to_string(), target.to_string())).collect()
 }
 
-/// The part of an update that every resource has.
+/// Builds the patch for the name, description and labels in an update request.
 ///
 /// # Errors
-/// A violation of `labels`.
+/// If `labels` is invalid.
 pub fn attributes_patch(
     mask: &UpdateMask,
     name: &str,
@@ -56,16 +56,16 @@ pub fn attributes_patch(
     })
 }
 
-/// The entries of a map that the mask names: those that are given are set, the others removed.
+/// Returns the edits for the map keys in the mask. Keys in `pairs` are set, and the others are removed.
 pub fn edits(mask: &UpdateMask, field: &str, pairs: &HashMap<String, String>) -> Edits {
     mask.entries(field).map(|key| (key.into(), pairs.get(key).map(SmolStr::new))).collect()
 }
 
-/// The log options that the mask names, with the values of the request; `None` if it names none. There is one
-/// destination, by whichever of its fields it is named.
+/// Returns the edit for the log options in the mask; `None` if the mask has none. Either `log_group_id` or `folder_id`
+/// selects the whole destination.
 ///
 /// # Errors
-/// A violation of `update_mask`.
+/// If `update_mask` is invalid.
 pub fn log_options_edit(
     mask: &UpdateMask,
     given: Option<&LogOptions>,
@@ -89,7 +89,7 @@ pub fn log_options_edit(
     Ok((!is_empty).then_some(edit))
 }
 
-/// Log options of a registry request.
+/// Converts the log options in a registry request.
 ///
 /// # Errors
 /// A violation of a field of `log_options`.
@@ -102,7 +102,7 @@ pub fn log_options_of_registry(options: devices::v1::LogOptions) -> Result<LogOp
     log_options(options.disabled, destination, options.min_level)
 }
 
-/// Log options of a broker request.
+/// Converts the log options in a broker request.
 ///
 /// # Errors
 /// A violation of a field of `log_options`.
@@ -127,7 +127,7 @@ fn log_options(
     Ok(options)
 }
 
-/// Log options of a registry response.
+/// Converts log options for a registry response.
 pub fn log_options_to_registry(options: &LogOptions) -> devices::v1::LogOptions {
     use devices::v1::log_options::Destination;
     devices::v1::LogOptions {
@@ -140,7 +140,7 @@ pub fn log_options_to_registry(options: &LogOptions) -> devices::v1::LogOptions 
     }
 }
 
-/// Log options of a broker response.
+/// Converts log options for a broker response.
 pub fn log_options_to_broker(options: &LogOptions) -> broker::v1::LogOptions {
     use broker::v1::log_options::Destination;
     broker::v1::LogOptions {

@@ -1,4 +1,4 @@
-//! Authorities, and what certificates say.
+//! Converts provisioning CAs and certificate details.
 
 use rookery_engine::domain::authority::{Authority, PER_MINUTE_DEFAULT};
 use rookery_engine::domain::catalog::NewCertificate;
@@ -16,13 +16,13 @@ use super::timestamp;
 use crate::api::credential::read_certificate;
 use crate::api::validate::FieldViolation;
 
-/// The seconds that a timestamp of protobuf can have: the years 1 to 9999.
+/// The range of a protobuf timestamp in seconds: the years 1 to 9999.
 const SECONDS: (i64, i64) = (-62_135_596_800, 253_402_300_799);
 
-/// An authority that is added now.
+/// Validates and converts a new CA.
 ///
 /// # Errors
-/// The first rule that it breaks, with its field.
+/// The first invalid field.
 pub fn authority(entry: &Entry, now: Timestamp) -> Result<Authority, FieldViolation> {
     if entry.name.is_empty() {
         return Err(FieldViolation::new("name", "must not be empty"));
@@ -58,7 +58,7 @@ pub fn authority(entry: &Entry, now: Timestamp) -> Result<Authority, FieldViolat
     })
 }
 
-/// An authority as a fleet file has it.
+/// Converts a CA for a fleet file.
 pub fn entry_to_pb(authority: &Authority) -> Entry {
     Entry {
         name: authority.name.to_string(),
@@ -71,7 +71,7 @@ pub fn entry_to_pb(authority: &Authority) -> Entry {
     }
 }
 
-/// An authority as the API shows it.
+/// Converts a CA for an API response.
 pub fn authority_to_pb(registry: &RegistryId, authority: &Authority) -> pb::Authority {
     let Entry { name, certificate, admit, labels, per_minute, name_pattern, .. } = entry_to_pb(authority);
     pb::Authority {
@@ -89,7 +89,7 @@ pub fn authority_to_pb(registry: &RegistryId, authority: &Authority) -> pb::Auth
     }
 }
 
-/// What a certificate says.
+/// Converts a certificate's subject, issuer and validity period.
 pub fn details(facts: CertificateFacts) -> pb::CertificateDetails {
     let time =
         |seconds: i64| prost_types::Timestamp { seconds: seconds.clamp(SECONDS.0, SECONDS.1), nanos: 0 };

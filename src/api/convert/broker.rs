@@ -1,4 +1,4 @@
-//! Brokers.
+//! Converts broker namespaces to API types.
 
 use rookery_engine::domain::catalog::Broker;
 use rookery_proto::yandex::cloud::iot::broker::v1 as pb;
@@ -6,7 +6,7 @@ use rookery_proto::yandex::cloud::iot::broker::v1 as pb;
 use super::attributes::{labels_to_pb, log_options_to_broker};
 use super::timestamp;
 
-/// A broker as the API shows it.
+/// Converts a broker for an API response.
 pub fn broker(broker: &Broker) -> pb::Broker {
     pb::Broker {
         id: broker.id.to_string(),

@@ -1,4 +1,4 @@
-//! Certificates and passwords, which exist once per kind of owner on the wire.
+//! Converts certificates and passwords. The API has separate types for registries, devices and brokers.
 
 use rookery_engine::domain::credential::Certificate;
 use rookery_engine::domain::id::PasswordId;

@@ -1,4 +1,4 @@
-//! Devices and their monitoring data.
+//! Converts devices and their monitoring data to API types.
 
 use rookery_engine::domain::catalog::Device;
 use rookery_engine::domain::monitoring::MonitoringRecord;
@@ -7,7 +7,7 @@ use rookery_proto::yandex::cloud::iot::devices::v1 as pb;
 use super::attributes::{labels_to_pb, topic_aliases_to_pb};
 use super::timestamp;
 
-/// A device as the API shows it in the BASIC view.
+/// Converts a device for an API response in the BASIC view.
 pub fn device(device: &Device) -> pb::Device {
     pb::Device {
         id: device.id.as_str().into(),
@@ -22,7 +22,7 @@ pub fn device(device: &Device) -> pb::Device {
     }
 }
 
-/// What the FULL view adds. Unset times are absent.
+/// Converts the monitoring data for the FULL view. Unset times are absent.
 pub fn monitoring_data(monitoring: &MonitoringRecord) -> pb::DeviceMonitoringData {
     pb::DeviceMonitoringData {
         last_auth_ip: monitoring.last_auth_ip.map(|address| address.to_string()).unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! Objects of fleet files.
+//! Converts between fleet file objects and catalog types.
 
 use std::sync::Arc;
 
@@ -31,27 +31,27 @@ use pb::authority_list::Entry;
 use rookery_engine::clock;
 use rookery_engine::domain::authority::{AUTHORITIES_MAX, Authority};
 
-/// Stands for the hash of a password in a dry run, where clients need not compute it. Nothing matches it.
+/// A placeholder hash for dry runs, in which clients need not hash passwords. It matches no password.
 const HASH_OF_DRY_RUN: &str = "-";
 
 /// The context in which an object is read.
 #[derive(Debug, Clone)]
 pub struct Context {
-    /// The folder of registries and brokers that name none.
+    /// The default folder for registries and brokers.
     pub folder_id: FolderId,
-    /// The registry that came last.
+    /// The most recent registry in the stream, which is the default for devices.
     pub registry: Option<RegistryReference>,
-    /// Whether nothing is changed.
+    /// Whether this is a dry run.
     pub is_dry_run: bool,
-    /// Whether credentials that are not named are removed.
+    /// Whether to remove unlisted credentials.
     pub is_prune: bool,
-    /// Whether the caller may add authorities.
+    /// Whether the caller may add CAs.
     pub is_administrator: bool,
-    /// The id of the next object if it is created and has none; empty for any.
+    /// The ID for the next object if it has none and is created. If empty, an ID is generated.
     pub new_id: String,
 }
 
-/// An object as the catalog takes it.
+/// The parts of a catalog `Put` command.
 pub type Parts = (PutAttributes, PutCredentials, PutEntity);
 
 /// The fields that all kinds of objects have.
@@ -68,10 +68,10 @@ struct ObjectFields<'a> {
 }
 
 impl Context {
-    /// Reads an object. A registry is the one of the devices that follow.
+    /// Validates and converts an object. A registry becomes the default for the devices that follow it.
     ///
     /// # Errors
-    /// The first rule that it breaks, with its field.
+    /// The first invalid field.
     pub fn read(&mut self, object: pb::FleetObject) -> Result<Parts, FieldViolation> {
         let missing = || FieldViolation::new("object", "must be a registry, device or broker");
         match object.object.ok_or_else(missing)? {
@@ -90,7 +90,7 @@ impl Context {
     fn registry(&mut self, registry: pb::Registry) -> Result<Parts, FieldViolation> {
         let folder_id = self.folder(&registry.folder_id)?;
         let id = &registry.id;
-        // Even if the registry is refused: its devices must not end up in the previous one.
+        // Set this even if the registry is invalid, so that its devices do not end up in the previous registry.
         self.registry = Some(match id.as_str() {
             "" => RegistryReference::Name(folder_id.clone(), registry.name.as_str().into()),
             id => RegistryReference::Id(RegistryId::new(id)),
@@ -135,7 +135,7 @@ impl Context {
                 )
             })
         };
-        // One too many is enough for the catalog to refuse them.
+        // Parse at most one entry beyond the limit, which is enough for the catalog to reject the list.
         let entries = list.authorities.iter().take(AUTHORITIES_MAX + 1);
         Ok(PutAuthorities {
             list: entries.map(read).collect::<Result<_, _>>()?,
@@ -305,7 +305,7 @@ fn log_options(log: pb::LogOptions, folder_id: &FolderId) -> Result<LogOptions, 
     Ok(options)
 }
 
-/// A registry as a fleet file has it.
+/// Converts a registry for a fleet file.
 pub fn registry_to_pb(
     registry: &Registry,
     rules: &[Rule],
@@ -337,7 +337,7 @@ pub fn registry_to_pb(
     pb::FleetObject { object: Some(Object::Registry(registry)) }
 }
 
-/// A device as a fleet file has it.
+/// Converts a device for a fleet file.
 pub fn device_to_pb(device: &Device, credentials: Credentials) -> pb::FleetObject {
     let (certificates, passwords) = credentials;
     let aliases = &device.topic_aliases;
@@ -356,7 +356,7 @@ pub fn device_to_pb(device: &Device, credentials: Credentials) -> pb::FleetObjec
     pb::FleetObject { object: Some(Object::Device(device)) }
 }
 
-/// A broker as a fleet file has it.
+/// Converts a broker for a fleet file.
 pub fn broker_to_pb(broker: &Broker, credentials: Credentials) -> pb::FleetObject {
     let (certificates, passwords) = credentials;
     let broker = pb::Broker {
@@ -378,10 +378,10 @@ pub fn broker_to_pb(broker: &Broker, credentials: Credentials) -> pb::FleetObjec
     pb::FleetObject { object: Some(Object::Broker(broker)) }
 }
 
-/// Credentials as a fleet file has them.
+/// An entity's certificates and passwords in a fleet file.
 pub type Credentials = (Vec<pb::Certificate>, Vec<pb::Password>);
 
-/// A certificate as a fleet file has it.
+/// Converts a certificate for a fleet file.
 pub fn certificate_to_pb(certificate: &Certificate) -> pb::Certificate {
     use pb::certificate::Certificate::{Pem, Sha256};
     match &*certificate.certificate_data {
@@ -393,7 +393,7 @@ pub fn certificate_to_pb(certificate: &Certificate) -> pb::Certificate {
     }
 }
 
-/// A password as a fleet file has it.
+/// Converts a password for a fleet file.
 pub fn password_to_pb(password: &Password) -> pb::Password {
     pb::Password { id: password.id.to_string(), hash: password.hash.to_string() }
 }

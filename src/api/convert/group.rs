@@ -1,4 +1,4 @@
-//! Groups and their members.
+//! Converts shared subscriptions and their members to API types.
 
 use rookery_engine::actors::shard::SLOW_AFTER_S;
 use rookery_engine::domain::catalog::{Catalog, SubscriberGroup};
@@ -12,7 +12,7 @@ use super::session::{SessionParts, queue_state};
 use crate::api::member_reports::MemberReports;
 use crate::api::operators::Overview;
 
-/// The connections of the members that have one.
+/// The connection IDs of the connected members.
 pub fn connections<'a>(
     catalog: &'a Catalog,
     group: &'a SubscriberGroup,
@@ -20,13 +20,14 @@ pub fn connections<'a>(
     group.members.iter().filter_map(|id| Some(SessionParts::find(catalog, *id)?.connection?.id))
 }
 
-/// The highest QoS that a member was granted. That of the group's own subscription only says whether it has queues.
+/// The highest QoS granted to any member. The QoS on the shared subscription's own record only indicates whether it has
+/// queues.
 pub fn highest_qos(catalog: &Catalog, group: &SubscriberGroup) -> Option<QoS> {
     let granted = |id: &SessionId| Some(catalog.session(*id)?.subscriptions.get(group.filter())?.qos);
     group.members.iter().filter_map(granted).max()
 }
 
-/// A group with the sum of its queues if that is known, and with its slow members if their nodes were asked.
+/// Converts a shared subscription, with its queue totals and slow member count if they are available.
 pub fn summary(
     catalog: &Catalog,
     group: &SubscriberGroup,
@@ -54,7 +55,7 @@ pub fn summary(
     }
 }
 
-/// The members of a group, in the order in which they joined.
+/// Converts the members of a shared subscription, in the order in which they joined.
 pub fn members(
     catalog: &Catalog,
     group: &SubscriberGroup,

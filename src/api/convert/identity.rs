@@ -1,4 +1,4 @@
-//! Issuers and authenticators.
+//! Converts issuers and authenticators.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ fn wanted(kind: IdentityKind, name: String, keys: Json) -> WantedIdentity {
 /// The issuer of a request, without the fields that the server sets.
 ///
 /// # Errors
-/// If a value has no form in JSON.
+/// If a value cannot be represented in JSON.
 pub fn wanted_issuer(issuer: pb::Issuer) -> Result<WantedIdentity, FieldViolation> {
     let settings = pb::Issuer { name: String::new(), created_at: None, status: None, ..issuer };
     Ok(wanted(IdentityKind::Issuer, issuer.name, keys::to_json(&settings)?))
@@ -29,13 +29,13 @@ pub fn wanted_issuer(issuer: pb::Issuer) -> Result<WantedIdentity, FieldViolatio
 /// The authenticator of a request, without the fields that the server sets.
 ///
 /// # Errors
-/// If a value has no form in JSON.
+/// If a value cannot be represented in JSON.
 pub fn wanted_authenticator(authenticator: pb::Authenticator) -> Result<WantedIdentity, FieldViolation> {
     let settings = pb::Authenticator { name: String::new(), created_at: None, ..authenticator };
     Ok(wanted(IdentityKind::Authenticator, authenticator.name, keys::to_json(&settings)?))
 }
 
-/// An issuer as a fleet file has it.
+/// Converts an issuer for a fleet file.
 pub fn issuer_settings(issuer: &Arc<Issuer>) -> pb::Issuer {
     let settings = IdentityResource::Issuer(Arc::clone(issuer)).to_json();
     pb::Issuer { name: issuer.name.to_string(), ..keys::from_json(&settings.to_string()) }
@@ -56,13 +56,13 @@ pub fn issuer_to_pb(issuer: &Arc<Issuer>, catalog: &Catalog) -> pb::Issuer {
     }
 }
 
-/// An authenticator as a fleet file has it.
+/// Converts an authenticator for a fleet file.
 pub fn authenticator_settings(authenticator: &Arc<HttpAuthenticator>) -> pb::Authenticator {
     let settings = IdentityResource::Authenticator(Arc::clone(authenticator)).to_json();
     pb::Authenticator { name: authenticator.name.to_string(), ..keys::from_json(&settings.to_string()) }
 }
 
-/// An authenticator as the API shows it.
+/// Converts an authenticator for an API response.
 pub fn authenticator_to_pb(authenticator: &Arc<HttpAuthenticator>) -> pb::Authenticator {
     pb::Authenticator {
         created_at: Some(timestamp(authenticator.created_at)),

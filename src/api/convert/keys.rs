@@ -1,4 +1,5 @@
-//! Between a message and JSON with the same field names, for resources whose settings `rookery-outputs` validates.
+//! Converts between protobuf messages and JSON with the same field names, for settings that `rookery-outputs`
+//! validates.
 
 use prost::Name;
 use prost_reflect::{DeserializeOptions, DynamicMessage, MessageDescriptor, SerializeOptions};
@@ -10,10 +11,10 @@ fn descriptor<M: Name>() -> MessageDescriptor {
     validate::descriptors().get_message_by_name(&M::full_name()).expect("the API defines its messages")
 }
 
-/// The fields that are set.
+/// Serializes the fields that are set.
 ///
 /// # Errors
-/// If a value has no form in JSON, such as a number that is not finite.
+/// If a value cannot be represented in JSON, such as a number that is not finite.
 pub fn to_json<M: Name>(keys: &M) -> Result<Json, FieldViolation> {
     let field = M::NAME.to_ascii_lowercase();
     let mut message = DynamicMessage::new(descriptor::<M>());
@@ -23,7 +24,7 @@ pub fn to_json<M: Name>(keys: &M) -> Result<Json, FieldViolation> {
     json.map_err(|error| FieldViolation::new(field.as_str(), error))
 }
 
-/// The message with these keys. Keys that only a later release knows are left out.
+/// Parses JSON settings into a message. Ignores unknown fields from later releases.
 pub fn from_json<M: Name + Default>(keys: &str) -> M {
     let options = DeserializeOptions::new().deny_unknown_fields(false);
     let mut json = serde_json::Deserializer::from_str(keys);

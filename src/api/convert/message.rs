@@ -1,4 +1,4 @@
-//! Messages.
+//! Converts MQTT messages to and from the API's `Message`.
 
 use bytes::Bytes;
 use rookery_engine::clock;
@@ -16,7 +16,7 @@ use super::timestamp;
 use crate::api::publish::ApiMessage;
 use crate::api::validate::FieldViolation;
 
-/// A message to publish.
+/// Validates and converts a message to publish.
 ///
 /// # Errors
 /// [`FieldViolation`] of the first field that cannot be sent.
@@ -32,7 +32,7 @@ pub fn to_publish(message: &pb::Message) -> Result<ApiMessage<'_>, FieldViolatio
     Ok(ApiMessage { topic, payload, properties, qos, retain })
 }
 
-/// A stored message as it is `now`; `None` if it has expired.
+/// Converts a stored message, with its remaining expiry at `now`; `None` if it has expired.
 pub fn stored(message: &StoredMessage, space: &SpaceId, now: Timestamp) -> Option<pb::Message> {
     let properties = message.properties_at(now)?;
     Some(pb::Message {
@@ -46,7 +46,7 @@ pub fn stored(message: &StoredMessage, space: &SpaceId, now: Timestamp) -> Optio
     })
 }
 
-/// A message that waits in a queue.
+/// Converts a queued message.
 pub fn queued(message: QueuedMessage) -> pb::Message {
     pb::Message {
         topic: String::from_utf8_lossy(&message.topic).into_owned(),
@@ -58,7 +58,7 @@ pub fn queued(message: QueuedMessage) -> pb::Message {
     }
 }
 
-/// A message that a session has just received.
+/// Converts a PUBLISH that a live view has just received.
 pub fn received(publish: &PublishRef<'_>) -> pb::Message {
     pb::Message {
         topic: publish.topic.to_owned(),

@@ -1,9 +1,9 @@
-//! Between wire types and domain types. Wire types are written `pb::…`, domain types by name.
+//! Conversions between API types, which are written `pb::…`, and domain types.
 //!
-//! Reading order: [`attributes`] and [`credential`] are what the resources share; [`registry`], [`device`], [`broker`],
-//! [`settings`], [`rule`], [`authority`] and [`token`] convert one resource each; [`operation`] wraps results;
-//! [`message`], [`session`], [`group`] and [`fleet`] convert what their names say.
-//! [`output`] and [`identity`] pass their settings on as JSON [`keys`].
+//! Reading order: [`attributes`] and [`credential`] convert shared fields. [`registry`], [`device`], [`broker`],
+//! [`settings`], [`rule`], [`authority`], [`token`], [`message`], [`session`] and [`group`] convert one resource each.
+//! [`operation`] wraps results, and [`fleet`] converts fleet file objects. [`output`] and [`identity`] convert their
+//! settings to JSON with [`keys`].
 
 pub mod attributes;
 pub mod authority;
@@ -26,7 +26,7 @@ pub mod token;
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::domain::timestamp::Timestamp;
 
-/// A point in time as the API shows it.
+/// Converts a timestamp to protobuf.
 pub fn timestamp(at: Timestamp) -> prost_types::Timestamp {
     prost_types::Timestamp {
         seconds: i64::try_from(at.seconds()).unwrap_or(i64::MAX),
@@ -40,7 +40,7 @@ pub fn nanoseconds(at: &prost_types::Timestamp) -> u64 {
     seconds.saturating_mul(1_000_000_000).saturating_add(u64::try_from(at.nanos).unwrap_or_default())
 }
 
-/// The name of the kind of entity that logged in.
+/// Returns the API's `entity_type` value for a principal.
 pub fn entity_type(principal: &Principal) -> &'static str {
     match principal {
         Principal::Registry(_) => "registry",

@@ -1,4 +1,4 @@
-//! Operations: the envelope, and which wire types go into it.
+//! Converts operations, including their metadata and response payloads.
 
 use prost_types::Any;
 use rookery_engine::domain::catalog::{Operation, OperationMetadata, OperationResponse, Owner};
@@ -13,7 +13,7 @@ use super::credential::{
 use super::timestamp;
 use crate::api::packed::any;
 
-/// An operation as the API shows it: always finished (U-P1).
+/// Converts an operation for an API response: always finished (U-P1).
 pub fn operation(operation: &Operation) -> pb::Operation {
     pb::Operation {
         id: operation.id.to_string(),
@@ -32,7 +32,7 @@ fn metadata(metadata: &OperationMetadata) -> Any {
     match metadata {
         M::CreateRegistry { id } => any(&devices::CreateRegistryMetadata { registry_id: id.to_string() }),
         M::UpdateRegistry { id } => any(&devices::UpdateRegistryMetadata { registry_id: id.to_string() }),
-        // A type of our own would be unknown to the clients that list operations.
+        // Yandex clients that list operations could not decode a Rookery-specific type.
         M::SetRules { id } => any(&devices::UpdateRegistryMetadata { registry_id: id.to_string() }),
         M::DeleteRegistry { id } => any(&devices::DeleteRegistryMetadata { registry_id: id.to_string() }),
         M::DisableRegistry { id } => any(&devices::DisableRegistryMetadata { registry_id: id.to_string() }),

@@ -1,4 +1,4 @@
-//! Outputs. Their keys are the fields of a message on the wire, and JSON with the same names in the catalog.
+//! Converts outputs. Their settings are protobuf fields in the API, and JSON with the same names in the catalog.
 
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::queue::QueuedMessage;
@@ -9,21 +9,21 @@ use serde_json::Value as Json;
 use super::{keys, message, timestamp};
 use crate::api::validate::FieldViolation;
 
-/// The keys of a request, with the values of its secrets.
+/// Returns the settings in a request as JSON, including secret values.
 ///
 /// # Errors
-/// If a value has no form in JSON, such as a number that is not finite.
+/// If a value cannot be represented in JSON, such as a number that is not finite.
 pub fn keys_of(output: pb::Output) -> Result<Json, FieldViolation> {
     let (space_id, name, id, space_name) = Default::default();
     keys::to_json(&pb::Output { space_id, name, id, space_name, created_at: None, status: None, ..output })
 }
 
-/// The name and the keys of an output. Keys that only a later release knows are left out.
+/// Converts an output's name and settings. Ignores unknown settings from later releases.
 pub fn keys_to_pb(output: &Output) -> pb::Output {
     pb::Output { name: output.name.to_string(), ..keys::from_json(&output.definition) }
 }
 
-/// A message that was set aside.
+/// Converts a dead letter.
 pub fn dead_letter(letter: &QueuedMessage) -> pb::DeadLetter {
     let (cause, mut published) = (cause_of(letter), message::queued(letter.clone()));
     let device = letter.envelope.as_ref().and_then(|envelope| envelope.device.as_ref());

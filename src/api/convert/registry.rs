@@ -1,4 +1,4 @@
-//! Registries and data stream exports.
+//! Converts registries and data stream exports to API types.
 
 use rookery_engine::domain::catalog::{AliasMatch, Export, Registry, RegistryStatus};
 use rookery_proto::yandex::cloud::iot::devices::v1 as pb;
@@ -6,7 +6,7 @@ use rookery_proto::yandex::cloud::iot::devices::v1 as pb;
 use super::attributes::{labels_to_pb, log_options_to_registry};
 use super::timestamp;
 
-/// A registry as the API shows it.
+/// Converts a registry for an API response.
 pub fn registry(registry: &Registry) -> pb::Registry {
     let status = match registry.status {
         RegistryStatus::Active => pb::registry::Status::Active,
@@ -34,7 +34,7 @@ pub fn device_alias(alias: &AliasMatch<'_>) -> pb::DeviceAlias {
     }
 }
 
-/// A data stream export as the API shows it.
+/// Converts a data stream export for an API response.
 pub fn export(export: &Export) -> pb::DataStreamExport {
     pb::DataStreamExport {
         id: export.id.to_string(),

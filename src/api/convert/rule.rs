@@ -1,11 +1,11 @@
-//! Topic rules.
+//! Converts topic rules (ACL).
 
 use rookery_engine::domain::rights::Right;
 use rookery_engine::domain::rule::Rule;
 use rookery_proto::rookery::fleet::v1 as pb;
 use smol_str::SmolStr;
 
-/// A rule as the API shows it.
+/// Converts a rule for an API response.
 pub fn rule(rule: &Rule) -> pb::Rule {
     let texts = |texts: &[SmolStr]| texts.iter().map(ToString::to_string).collect();
     pb::Rule {
@@ -16,7 +16,7 @@ pub fn rule(rule: &Rule) -> pb::Rule {
     }
 }
 
-/// The rules in a request. Their form is not checked yet ([`rookery_engine::domain::rule::check_rules`]).
+/// Converts the rules in a request without validating them; see [`rookery_engine::domain::rule::check_rules`].
 pub fn rules_of_request(rules: &[pb::Rule]) -> Vec<Rule> {
     let texts = |texts: &[String]| texts.iter().map(SmolStr::new).collect();
     let rule = |rule: &pb::Rule| Rule {
@@ -28,7 +28,7 @@ pub fn rules_of_request(rules: &[pb::Rule]) -> Vec<Rule> {
     rules.iter().map(rule).collect()
 }
 
-/// What a rule with this note gives a device.
+/// Converts a permission. `note` is the note of the rule that grants it.
 pub fn right(right: &Right<'_>, note: &str) -> pb::Right {
     let number = u32::try_from(right.position + 1).unwrap_or(u32::MAX);
     pb::Right { pattern: right.pattern.to_string(), rule: number, note: note.to_owned() }

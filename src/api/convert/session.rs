@@ -1,4 +1,4 @@
-//! Sessions. The catalog has a persistent session and its connection apart; the API shows them as one.
+//! Converts sessions. The catalog stores a persistent session and its connection separately, and the API merges them.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,19 +15,20 @@ use rookery_proto::rookery::admin::v1 as pb;
 use super::{entity_type, timestamp};
 use crate::api::operators::{Overview, member_name};
 
-/// The records of one client's session: at least one of the two.
+/// The catalog records of one client: its connection, its persistent session, or both.
 pub struct SessionParts<'a> {
     catalog: &'a Catalog,
-    /// Its connection, unless the client is away.
+    /// The connection; `None` if the client is offline.
     pub connection: Option<&'a Arc<Session>>,
-    /// What outlasts the connection, unless the session is clean.
+    /// The persistent session; `None` for a clean session.
     pub persistent: Option<&'a Arc<Session>>,
-    /// The one of them that has the subscriptions.
+    /// The record that holds the subscriptions.
     pub subscriber: &'a Arc<Session>,
 }
 
 impl<'a> SessionParts<'a> {
-    /// By the identifier of either. The catalog keeps a group as a session too, but it is no client's.
+    /// Looks up a session by the ID of either record. Excludes shared subscriptions, which the catalog also stores as
+    /// sessions.
     pub fn find(catalog: &'a Catalog, id: SessionId) -> Option<Self> {
         let named = catalog.session(id).filter(|_| !id.is_group())?;
         let (connection, persistent) = match catalog.persistence(id) {
@@ -37,17 +38,17 @@ impl<'a> SessionParts<'a> {
         Some(Self { catalog, connection, persistent, subscriber: persistent.unwrap_or(named) })
     }
 
-    /// The name of the node that has its connection; empty if there is none.
+    /// The name of the connection's node; empty if the client is offline.
     pub fn node(&self, overview: &Overview) -> String {
         self.connection.map(|it| member_name(overview, it.id.node.into())).unwrap_or_default()
     }
 
-    /// The one whose identifier lists show.
+    /// The record whose ID appears in lists: the connection, if there is one.
     pub fn listed(&self) -> &'a Session {
         self.connection.unwrap_or(self.subscriber)
     }
 
-    /// As the API shows it, with the state of its queue if that is known.
+    /// Converts the session, with its queue state if available.
     pub fn to_pb(&self, overview: &Overview, queue: Option<&QueueReport>) -> pb::Session {
         let session = self.listed();
         pb::Session {
@@ -86,7 +87,7 @@ pub fn drops_by_reason(totals: Option<QueueTotals>) -> HashMap<String, u64> {
     drops.map(|(reason, messages)| (reason.as_str().to_owned(), messages)).collect()
 }
 
-/// What waits for a session or a group.
+/// Converts the queue state of a session or shared subscription.
 pub fn queue_state(report: &QueueReport) -> pb::QueueState {
     pb::QueueState {
         messages: report.messages,
@@ -102,13 +103,13 @@ pub fn queue_state(report: &QueueReport) -> pb::QueueState {
     }
 }
 
-/// When an offline session ends; `None` for one that is connected or kept for ever.
+/// When an offline session expires; `None` if it is connected or never expires.
 pub fn expires_at(persistence: &Persistence) -> Option<Timestamp> {
     let left_at = left_at(persistence).filter(|_| persistence.expiry_s != FOREVER_S)?;
     Some(left_at.plus_seconds(persistence.expiry_s.into()))
 }
 
-/// After the loss of a node, the catalog records the time a moment later than the absence.
+/// The disconnect time. Defaults to now, because after a node failure the catalog records the time slightly later.
 fn left_at(persistence: &Persistence) -> Option<Timestamp> {
     persistence.connection.is_none().then(|| persistence.left_at.unwrap_or_else(clock::now))
 }

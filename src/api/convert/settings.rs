@@ -1,4 +1,4 @@
-//! Settings of registries and brokers.
+//! Converts the settings of registries and brokers.
 
 use rookery_engine::domain::catalog::{QueueLimitsPatch, SessionSettingsPatch};
 use rookery_engine::domain::queue::QueueLimits;
@@ -8,10 +8,10 @@ use rookery_proto::rookery::fleet::v1 as pb;
 use crate::api::validate::FieldViolation;
 use rookery_engine::domain::device_command::LIFETIME_MAX_S;
 
-/// The choice in a request; `None` if it makes none.
+/// Parses the `refused_publish` setting; `None` if it is unspecified.
 ///
 /// # Errors
-/// A violation of the field `refused_publish`.
+/// If `refused_publish` is invalid.
 pub fn refused_publish(value: i32) -> Result<Option<RefusedPublish>, FieldViolation> {
     match pb::RefusedPublish::try_from(value) {
         Ok(pb::RefusedPublish::Unspecified) => Ok(None),
@@ -23,7 +23,7 @@ pub fn refused_publish(value: i32) -> Result<Option<RefusedPublish>, FieldViolat
     }
 }
 
-/// The choice in an answer.
+/// Converts the `refused_publish` setting for a response.
 pub fn refused_publish_to_pb(refused_publish: RefusedPublish) -> i32 {
     match refused_publish {
         RefusedPublish::Disconnect => pb::RefusedPublish::Disconnect.into(),
@@ -31,7 +31,7 @@ pub fn refused_publish_to_pb(refused_publish: RefusedPublish) -> i32 {
     }
 }
 
-/// The settings of persistent sessions that a request gives.
+/// Validates and converts the persistent session settings in a request.
 ///
 /// # Errors
 /// A violation of a limit's field.
@@ -49,10 +49,10 @@ pub fn sessions_patch(
     })
 }
 
-/// The deadline of a mailbox that a request gives.
+/// Validates the mailbox's command lifetime.
 ///
 /// # Errors
-/// A violation of `mailbox_s`.
+/// If `mailbox_s` is invalid.
 pub fn mailbox(seconds: Option<u32>) -> Result<Option<u32>, FieldViolation> {
     match seconds {
         Some(seconds) if seconds > LIFETIME_MAX_S => Err(FieldViolation::new(
@@ -76,7 +76,7 @@ fn limits_patch(field: &str, limits: pb::QueueLimits) -> Result<QueueLimitsPatch
     }
 }
 
-/// The limits in an answer.
+/// Converts queue limits for a response.
 pub fn limits_to_pb(limits: QueueLimits) -> pb::QueueLimits {
     pb::QueueLimits {
         messages: Some(limits.messages_max.unwrap_or(0)),

@@ -1,4 +1,4 @@
-//! API tokens.
+//! Converts API tokens and roles.
 
 use rookery_engine::domain::hex;
 use rookery_engine::domain::id::FolderId;
@@ -9,10 +9,10 @@ use rookery_proto::rookery::admin::v1::{self as pb, token::Role as WireRole};
 use super::timestamp;
 use crate::api::validate::FieldViolation;
 
-/// The role and the roles in folders of a request.
+/// Parses the global role and the per-folder grants in a request.
 ///
 /// # Errors
-/// A violation if there is none at all, or an unknown one.
+/// If the request has no role at all, or an unknown role.
 pub fn roles(
     number: i32,
     grants: Vec<pb::Grant>,
@@ -55,7 +55,7 @@ fn role_to_pb(role: Role) -> WireRole {
     }
 }
 
-/// A token as the API shows it, without anything secret.
+/// Converts a token for an API response, without anything secret.
 pub fn token(token: &ApiToken) -> pb::Token {
     let grant = |grant: &FolderGrant| pb::Grant {
         folder_id: grant.folder_id.to_string(),

@@ -8,13 +8,12 @@ use tonic::{Request, Response, Status};
 use super::call::{Backend, accept};
 use crate::api::convert::token::token;
 
-/// The service. The access check has already identified the token.
+/// Implements the service. The access layer has already authenticated the token.
 pub struct AccessApi {
     backend: Backend,
 }
 
 impl AccessApi {
-    /// For callers of this node.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }

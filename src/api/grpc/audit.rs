@@ -1,7 +1,7 @@
 //! `rookery.admin.v1.AuditService`.
 //!
-//! Pages go by time, the newest first, so records that are written meanwhile move nothing. Nodes are only asked for
-//! their newest records before a time, which those of earlier releases understand too.
+//! Pagination is by time, newest first, so new records do not shift pages. Nodes are asked only for their newest
+//! records before a given time, a query that earlier releases also support.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,27 +22,26 @@ use crate::api::error::ApiError;
 use crate::api::operators::{ClusterAnswers, ask_all};
 use crate::api::validate::FieldViolation;
 
-/// Most ids that are looked up for one name: each has all nodes read their logs. Further ones are found by name only.
+/// Maximum number of IDs to query for one name, because each query makes all nodes read their logs. Further resources
+/// with that name are matched by name only.
 const NAMESAKES_MAX: usize = 4;
-/// Records beyond a page that nodes are asked for at first: those at both ends may share their time with others.
+/// Extra records to request in the first round, because records at either end of a page may share a timestamp.
 const SPARE_RECORDS: usize = 16;
-/// Records that nodes are asked for if that has not filled the page, as when one does not know a filter.
+/// Records to request in later rounds, if the page is not full yet, for example because a node ignores a filter.
 const FURTHER_RECORDS: usize = 2000;
-/// How often nodes are asked for one page. After that it stays short, and its token leads on.
+/// Maximum query rounds per page. After that, a short page is returned with a token to continue.
 const ROUNDS_MAX: usize = 4;
 
-/// The service.
 pub struct AuditApi {
     backend: Backend,
 }
 
 impl AuditApi {
-    /// Asks all nodes of this node's cluster.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }
 
-    /// What each node finds for each of the requests.
+    /// Sends each request to all nodes and collects the results.
     async fn ask(&self, requests: &[pb::ListAuditRecordsRequest], wanted: Wanted) -> Found {
         let mut found = Found { told: Vec::new(), silent_nodes: Vec::new() };
         for request in requests {
@@ -83,7 +82,7 @@ impl AuditService for AuditApi {
 
 type Found = ClusterAnswers<Vec<pb::AuditRecord>>;
 
-/// The place of a record in the list. A digest orders those of the same time, equally on every node.
+/// A record's sort key. A digest breaks timestamp ties, identically on every node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Place(Reverse<u64>, u64);
 
@@ -107,22 +106,22 @@ fn time_ns(record: &pb::AuditRecord) -> u64 {
     record.at.as_ref().map_or(0, nanoseconds)
 }
 
-/// What nodes are asked for: so many of their newest records before a time.
+/// One round's query: each node's newest `records` records before `until_ns`.
 #[derive(Debug, Clone, Copy)]
 struct Wanted {
     until_ns: Option<u64>,
     records: usize,
 }
 
-/// A page that is being put together.
+/// Assembles one page from the nodes' responses.
 struct AuditPage {
     request: pb::ListAuditRecordsRequest,
-    /// Where the previous page has ended.
+    /// The end of the previous page.
     after: Option<Place>,
     records: BTreeMap<Place, pb::AuditRecord>,
     silent_nodes: BTreeSet<String>,
     rounds: usize,
-    /// All records that are newer than this have been seen; `None` if all have, or before the first round.
+    /// All records newer than this have been fetched. `None` before the first round, or if no records remain.
     horizon_ns: Option<u64>,
 }
 
@@ -144,7 +143,7 @@ impl AuditPage {
         })
     }
 
-    /// What to ask for next; `None` when the page is ready.
+    /// Returns the next query; `None` when the page is complete.
     fn wanted(&self) -> Option<Wanted> {
         let size = limit(self.request.limit);
         if self.rounds == 0 {
@@ -158,10 +157,12 @@ impl AuditPage {
     }
 
     fn add(&mut self, found: Found, wanted: Wanted) {
-        // A node whose answer is full may have more that are as old as its oldest, so only newer ones are complete.
+        // A node with a full response may have more records at its oldest timestamp, so only newer records are
+        // complete.
         let full = found.told.iter().filter(|(_, records)| records.len() >= wanted.records);
         let horizon_ns = full.filter_map(|(_, records)| records.iter().map(time_ns).min()).max();
-        // Thousands of records of one time, from a clock that stood still, must not hide those before them.
+        // If a stalled clock gave thousands of records one timestamp, step past it so that older records stay
+        // reachable.
         let is_stuck = self.rounds > 0 && horizon_ns >= self.horizon_ns;
         self.horizon_ns =
             if is_stuck { self.horizon_ns.and_then(|at| at.checked_sub(1)) } else { horizon_ns };
@@ -178,7 +179,7 @@ impl AuditPage {
         }
     }
 
-    /// The filters that nodes of earlier releases do not know: these answer with all their records.
+    /// Applies the filters that nodes of earlier releases ignore.
     fn fits(&self, record: &pb::AuditRecord) -> bool {
         let pb::ListAuditRecordsRequest { request_id, event_type, failed, .. } = &self.request;
         (request_id.is_empty() || record.request_id == *request_id)
@@ -200,8 +201,9 @@ impl AuditPage {
     }
 }
 
-/// The request, and the same for the ids that its name stands for today. Records have the names of their time: that
-/// finds what is gone, but not what was renamed, nor the records of earlier releases.
+/// Returns the request, plus a copy for each ID that its names currently resolve to. Records store the name at the time
+/// of the call, so searching by name finds deleted resources, but misses renamed resources and records from earlier
+/// releases.
 fn with_ids(request: &pb::ListAuditRecordsRequest, catalog: &Catalog) -> Vec<pb::ListAuditRecordsRequest> {
     let tokens =
         catalog.ids_named(&request.subject_id).filter(|id| catalog.token(&TokenId::new(id)).is_some());
@@ -231,7 +233,7 @@ mod tests {
         (0..count).map(record).collect()
     }
 
-    /// All pages, from nodes that know no filter but that of time.
+    /// Fetches all pages from simulated nodes that filter only by time.
     fn pages(
         logs: &[Vec<pb::AuditRecord>],
         mut request: pb::ListAuditRecordsRequest,

@@ -11,13 +11,11 @@ use super::call::{Backend, Call, accept};
 use crate::api::convert::authority::{authority, authority_to_pb};
 use crate::api::error::ApiError;
 
-/// The service.
 pub struct AuthorityApi {
     backend: Backend,
 }
 
 impl AuthorityApi {
-    /// Serves the registries of the catalog.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }

@@ -11,16 +11,14 @@ use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
 
-/// Bytes of one message.
+/// Maximum size of one streamed chunk.
 const CHUNK_BYTES: usize = 256 * 1024;
 
-/// The service.
 pub struct BackupApi {
     backend: Backend,
 }
 
 impl BackupApi {
-    /// Backs up what this node has.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }

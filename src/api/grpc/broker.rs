@@ -14,7 +14,7 @@ use crate::api::convert::credential::{broker_certificate, broker_password};
 use crate::api::error::ApiError;
 use crate::api::update_mask::UpdateMask;
 
-/// Most entries of one page of brokers.
+/// Maximum number of brokers per page.
 const BROKERS_PAGE_SIZE_MAX: usize = 1000;
 
 const UPDATABLE: [&str; 4] = ["name", "description", "labels", "log_options"];
@@ -22,13 +22,11 @@ const UPDATABLE: [&str; 4] = ["name", "description", "labels", "log_options"];
 /// Fields whose entries can be updated one by one.
 const WITH_ENTRIES: [&str; 2] = ["labels", "log_options"];
 
-/// The service.
 pub struct BrokerApi {
     backend: Backend,
 }
 
 impl BrokerApi {
-    /// Serves brokers of the catalog.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }

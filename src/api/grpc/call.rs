@@ -1,4 +1,4 @@
-//! What every handler does: accept a call, choose ids, propose a change.
+//! Helpers for all handlers: validating requests, choosing IDs and proposing changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,13 +27,13 @@ use crate::api::publish::{ApiMessage, PublishError, PublishReceipt, Publisher};
 use crate::api::sso::counters::LoginCounters;
 use crate::api::validate::{Alphabet, FieldViolation, check_in};
 
-/// Longest idempotency key, in bytes. Official clients send UUIDs.
+/// Longest idempotency key, in bytes. Yandex clients send UUIDs.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
 
 /// Default number of entries in lists without pages.
 const ENTRIES_DEFAULT: usize = 100;
 
-/// What the services work with.
+/// The node components that the services use.
 #[derive(Clone)]
 pub struct Backend {
     /// The catalog.
@@ -44,13 +44,13 @@ pub struct Backend {
     pub outputs: Arc<Outputs>,
     /// The message path.
     pub publisher: Arc<dyn Publisher>,
-    /// Sessions for callers.
+    /// Opens MQTT sessions for live views.
     pub sessions: Arc<dyn SessionOpener>,
     /// Hashes new passwords.
     pub passwords: Arc<PasswordVerifier>,
     /// The node and the cluster.
     pub operators: Arc<dyn Operators>,
-    /// Records who changes what.
+    /// Writes the audit log.
     pub auditor: Arc<Auditor>,
     /// Counts the results of single sign-on.
     pub logins: Arc<LoginCounters>,
@@ -62,11 +62,11 @@ pub struct Call {
     /// The caller.
     pub caller: Caller,
     idempotency_key: Option<IdempotencyKey>,
-    /// How long the caller waits for the answer, if it says so.
+    /// The caller's gRPC timeout, if any.
     timeout: Option<Duration>,
 }
 
-/// Takes a request apart and checks it.
+/// Validates a request, and splits it into call context and message.
 ///
 /// # Errors
 /// INVALID_ARGUMENT with all violations of the annotated rules.
@@ -74,8 +74,7 @@ pub fn accept<M: prost::Message + Name>(request: Request<M>) -> Result<(Call, M)
     accept_for(Alphabet::Published, request)
 }
 
-/// As [`accept`], for a request about a resource whose name or labels need this alphabet: what the API gives out, it
-/// takes back.
+/// Like [`accept`], but allows at least the `needed` alphabet. The API must accept any name or label that it returns.
 ///
 /// # Errors
 /// As [`accept`].
@@ -96,7 +95,7 @@ pub fn accept_for<M: prost::Message + Name>(
 }
 
 impl Call {
-    /// A random number, or with an idempotency key one that is the same when the call about `resource` is repeated.
+    /// Returns a random number. With an idempotency key, returns the same number for every retry on `resource`.
     pub fn repeatable_number(&self, resource: &str) -> u64 {
         let Some(IdempotencyKey { method, key }) = &self.idempotency_key else { return rand::random() };
         let hash = hash_secret(format!("{}\n{method}\n{resource}\n{key}", self.caller.token.id).as_bytes());
@@ -135,12 +134,12 @@ pub fn new_resource_id(metadata: &MetadataMap) -> Result<SmolStr, ApiError> {
     Ok(SmolStr::new(text))
 }
 
-/// How many entries a list without pages is to have.
+/// Returns the size of an unpaginated list, applying the default for 0.
 pub fn limit(asked: i64) -> usize {
     usize::try_from(asked).ok().filter(|limit| *limit > 0).unwrap_or(ENTRIES_DEFAULT)
 }
 
-/// There is no resource of this kind with this id or name.
+/// The NOT_FOUND error for a resource ID or name.
 pub fn not_found(resource: Resource, id: &str) -> ApiError {
     Rejection::NotFound { resource, id: SmolStr::new(id) }.into()
 }
@@ -155,7 +154,7 @@ pub fn space_of(catalog: &Catalog, id: &str) -> Result<SpaceId, Status> {
 }
 
 impl Backend {
-    /// The alphabet that the registry, device or broker with this id needs.
+    /// The alphabet that an existing entity's name and labels require.
     pub fn alphabet_of(&self, id: &str) -> Alphabet {
         self.catalog.read(|catalog| {
             let of_registry = catalog.registry(id).map(|registry| &registry.attributes);
@@ -168,12 +167,12 @@ impl Backend {
         })
     }
 
-    /// The catalog, where a change waits for a leader as long as this caller does.
+    /// Returns a catalog handle whose writes wait for a leader until the caller's timeout.
     pub fn catalog_for(&self, call: &Call) -> CatalogHandle {
         self.catalog.waiting(call.timeout)
     }
 
-    /// Makes a change on behalf of the caller and answers with its operation, done (U-P1).
+    /// Commits a change on behalf of the caller, and returns the completed operation (U-P1).
     ///
     /// # Errors
     /// The status of the catalog's rejection (U-P2), or UNAVAILABLE and the like if nothing can be stored.
@@ -188,11 +187,11 @@ impl Backend {
         Ok(response)
     }
 
-    /// Publishes a message on behalf of the principal that `find` finds. Needs no leader, unless the local state would
-    /// refuse it: another node may just have created what is missing here.
+    /// Publishes on behalf of the principal that `find` returns. Normally needs no leader. If the local catalog rejects
+    /// the publish, catches up and retries, because another node may have just made a change that allows it.
     ///
     /// # Errors
-    /// As the message path answers.
+    /// If the principal is not found, the publish is rejected, or catching up fails.
     pub async fn publish(
         &self,
         find: impl Fn(&Catalog) -> Result<Principal, Rejection> + Send + Sync,
@@ -221,7 +220,7 @@ impl Backend {
     }
 }
 
-/// Runs a listing that may walk a whole table of the catalog: the threads of this runtime also renew leases.
+/// Runs a catalog scan on a blocking thread, because this runtime's threads also renew leases.
 pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
     tokio::task::spawn_blocking(work).await.map_err(|_| Status::internal("the listing failed"))
 }

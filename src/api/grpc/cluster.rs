@@ -19,21 +19,19 @@ use crate::api::operators::{MemberChange, Overview, ask, find_member, member_nam
 use crate::api::partitions;
 use crate::api::problems::{self, ProblemKind};
 
-/// How long the status waits for a node. Operators ask when a node hangs.
+/// The per-node timeout of a status request. It is short because operators check the status when a node hangs.
 const ANSWER_WAIT: Duration = Duration::from_secs(3);
 
-/// The service.
 pub struct ClusterApi {
     backend: Backend,
 }
 
 impl ClusterApi {
-    /// Serves the cluster of this node.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }
 
-    /// The status that a member reports, or that it does not answer.
+    /// Fetches a member's status, or marks the member as unreachable.
     async fn status_of(&self, member: &ClusterMember) -> pb::NodeStatus {
         let question = question::Question::Details(Details {});
         let known = pb::NodeStatus {
@@ -59,8 +57,8 @@ impl ClusterApi {
         }
     }
 
-    /// `None` while there are no partitions. Without a majority nobody records which nodes are gone, so those that did
-    /// not answer count as gone too.
+    /// Summarizes partition health; `None` if there are no partitions. Unreachable nodes count as lost, because
+    /// evictions cannot be recorded without a quorum.
     fn queue_health(&self, overview: &Overview, nodes: &[pb::NodeStatus]) -> Option<pb::QueueHealth> {
         let silent: Vec<u64> = nodes.iter().filter(|it| it.state == "unreachable").map(|it| it.id).collect();
         let catalog = self.backend.catalog.view();
@@ -100,7 +98,7 @@ fn unreachable_node(known: pb::NodeStatus, reason: &str) -> pb::NodeStatus {
     pb::NodeStatus { problems, state: "unreachable".to_owned(), reason: reason.to_owned(), ..known }
 }
 
-/// A node that is cut off, or whose disk hangs, cannot learn of its own eviction.
+/// Marks evicted nodes. A node that is isolated, or whose disk hangs, cannot report its own eviction.
 fn note_evictions(nodes: &mut [pb::NodeStatus], members: &[ClusterMember], events: &[pb::ClusterEvent]) {
     for (node, member) in nodes.iter_mut().zip(members) {
         if member.epoch.is_none() && matches!(node.state.as_str(), "fenced" | "unreachable") {
@@ -157,7 +155,7 @@ impl ClusterService for ClusterApi {
     async fn get_fleet(&self, request: Request<pb::GetFleetRequest>) -> Result<Response<pb::Fleet>, Status> {
         accept(request)?;
         let catalog = self.backend.catalog.view();
-        // Scans all sessions of the cluster; the threads of this runtime also renew leases.
+        // This scans all sessions, so keep it off the runtime threads, which also renew leases.
         let counting = tokio::task::spawn_blocking(move || (catalog.counts(), catalog.online()));
         let (total, online) = counting.await.map_err(|_| Status::internal("counting failed"))?;
         let stale_since = self.backend.operators.stale_since();

@@ -16,18 +16,16 @@ use crate::api::convert::timestamp;
 use crate::api::error::ApiError;
 use crate::api::validate::{FieldViolation, subtopic};
 
-/// Most commands of one answer.
+/// Maximum number of commands in a response.
 const LISTED_MAX: usize = 1000;
-/// Below the time after which balancers give up on a silent request.
+/// Maximum long-poll time. Shorter than the idle timeout of load balancers.
 const WAIT_MAX_S: u32 = 25;
 
-/// The service.
 pub struct CommandApi {
     backend: Backend,
 }
 
 impl CommandApi {
-    /// Serves the devices of the catalog.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }
@@ -69,7 +67,7 @@ impl CommandService for CommandApi {
         let lifetime_s = Some(at_most("expires_in_s", request.expires_in_s, LIFETIME_MAX_S)?)
             .filter(|it| *it > 0)
             .unwrap_or(LIFETIME_DEFAULT_S);
-        // A call that is repeated gets the same id, by which the catalog knows it.
+        // A retry with the same idempotency key gets the same ID, which the catalog deduplicates.
         let id = CommandId(call.repeatable_number(device.as_str()));
         let command = MailboxCommand {
             subtopic: subtopic("subtopic", &request.subtopic).map_err(ApiError::from)?.map(Into::into),

@@ -8,16 +8,14 @@ use tonic::{Request, Response, Status};
 use super::call::{Backend, accept};
 use crate::api::operators::{ClusterAnswers, ask_all};
 
-/// Default number of records in one answer.
+/// Default number of records in a response.
 const RECORDS_DEFAULT: usize = 100;
 
-/// The service.
 pub struct ConnectionLogApi {
     backend: Backend,
 }
 
 impl ConnectionLogApi {
-    /// Asks all nodes of this node's cluster.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }

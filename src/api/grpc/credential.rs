@@ -20,20 +20,19 @@ use crate::api::convert::{entity_type, timestamp};
 use crate::api::error::ApiError;
 use crate::api::offset::Offset;
 
-/// Most certificates of a page.
+/// Maximum number of certificates per page.
 const PAGE_SIZE_MAX: usize = 1000;
 
-/// When certificates end, in seconds since 1970. Reading all of a fleet takes a second, and an overview asks often.
+/// A cache of certificate expiry times, in seconds since 1970. Parsing a whole fleet's certificates takes a second, and
+/// overview pages poll often.
 type KnownEnds = HashMap<CertificateDigest, i64>;
 
-/// The service.
 pub struct CredentialApi {
     backend: Backend,
     ends: Arc<Mutex<KnownEnds>>,
 }
 
 impl CredentialApi {
-    /// Serves the entities of the catalog.
     pub fn new(backend: Backend) -> Self {
         Self { backend, ends: Arc::default() }
     }
@@ -55,7 +54,7 @@ impl CredentialApi {
     }
 }
 
-/// The certificates that a request selects, the one that ends first at the top.
+/// Returns the certificates that match a request, earliest expiry first.
 fn selected<'a>(
     catalog: &'a Catalog,
     request: &pb::ListCertificatesRequest,
@@ -84,7 +83,7 @@ fn selected<'a>(
             found.push((end, owner, &**certificate));
         }
     }
-    // Those that were removed are forgotten when they have become the greater part.
+    // Evict deleted certificates once they make up more than half of the cache.
     if ends.len() > 2 * catalog.certificate_count() {
         ends.retain(|digest, _| catalog.by_certificate(digest).is_some());
     }

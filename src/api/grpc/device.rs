@@ -17,7 +17,7 @@ use crate::api::error::ApiError;
 use crate::api::update_mask::UpdateMask;
 use crate::api::validate::Alphabet;
 
-/// Most entries of one page of devices.
+/// Maximum number of devices per page.
 const DEVICES_PAGE_SIZE_MAX: usize = 20_000;
 
 const UPDATABLE: [&str; 4] = ["name", "description", "topic_aliases", "labels"];
@@ -25,13 +25,11 @@ const UPDATABLE: [&str; 4] = ["name", "description", "topic_aliases", "labels"];
 /// Fields whose entries can be updated one by one.
 const WITH_ENTRIES: [&str; 2] = ["topic_aliases", "labels"];
 
-/// The service.
 pub struct DeviceApi {
     backend: Backend,
 }
 
 impl DeviceApi {
-    /// Serves devices of the catalog.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }
@@ -86,7 +84,7 @@ impl DeviceService for DeviceApi {
         let (_, request) = accept(request)?;
         let page = PageRequest::parse(request.page_size, DEVICES_PAGE_SIZE_MAX, &request.page_token)
             .map_err(ApiError::from)?;
-        // A page may be long: converted from a view, so that no change waits for it.
+        // A page may be large. Convert it from a snapshot, so that writes are not blocked.
         let catalog = self.backend.catalog.view();
         let page = match &request.id {
             Some(pb::list_devices_request::Id::RegistryId(id)) => {

@@ -10,13 +10,11 @@ use tonic::{Request, Response, Status};
 use super::call::{Backend, accept};
 use crate::api::publish::ApiMessage;
 
-/// The service.
 pub struct DeviceDataApi {
     backend: Backend,
 }
 
 impl DeviceDataApi {
-    /// Publishes through the message path.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }

@@ -1,4 +1,4 @@
-//! `yandex.cloud.endpoint.ApiEndpointService`: what official clients call first, without a token.
+//! `yandex.cloud.endpoint.ApiEndpointService`: endpoint discovery, which Yandex clients call first, without a token.
 
 use rookery_proto::yandex::cloud::endpoint::{self as pb, api_endpoint_service_server::ApiEndpointService};
 use tonic::{Request, Response, Status};
@@ -6,11 +6,11 @@ use tonic::{Request, Response, Status};
 use crate::api::access::CalledHost;
 use crate::api::validate::FieldViolation;
 
-/// What the clients call the services; all of them are here.
+/// The service IDs that Yandex clients look up. This listener serves all of them.
 const SERVICES: [&str; 8] =
     ["broker-data", "endpoint", "iam", "iot-broker", "iot-data", "iot-devices", "iotbroker", "operation"];
 
-/// The service. Every address is the one that the caller has used: it is the only one that certainly leads here.
+/// Implements the service. Always returns the address that the caller used, the only one known to reach this server.
 pub struct EndpointApi;
 
 fn address<T>(request: &Request<T>) -> Result<String, Status> {

@@ -1,4 +1,4 @@
-//! `rookery.admin.v1.GroupService`.
+//! `rookery.admin.v1.GroupService`: shared subscriptions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,21 +15,19 @@ use crate::api::error::ApiError;
 use crate::api::member_reports::MemberReports;
 use crate::api::queue_reports::QueueReports;
 
-/// Most entries of one page of groups.
+/// Maximum number of shared subscriptions per page.
 const GROUPS_PAGE_SIZE_MAX: usize = 1000;
 
-/// The service.
 pub struct GroupApi {
     backend: Backend,
 }
 
 impl GroupApi {
-    /// Serves the groups of the catalog.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }
 
-    /// Asks the partitions and the nodes at the same time, so that those that are silent are waited for once.
+    /// Queries partitions and nodes concurrently, so that their timeouts overlap.
     async fn reports(
         &self,
         catalog: &Catalog,
@@ -44,7 +42,7 @@ impl GroupApi {
     }
 }
 
-/// A page ends with the id of its last group, which need not exist any more.
+/// The page token is the ID of the previous page's last entry, which may no longer exist.
 fn parse_page_token(text: &str) -> Result<Option<SessionId>, Status> {
     match SessionId::parse(text).filter(|id| id.is_group()) {
         None if !text.is_empty() => Err(Status::invalid_argument("page_token: is not valid for this list")),

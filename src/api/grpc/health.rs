@@ -1,4 +1,4 @@
-//! `grpc.health.v1.Health`: says what `/readyz` says, so that a probe or a load balancer may ask either.
+//! `grpc.health.v1.Health`. Reports the same result as `/readyz`, so probes and load balancers can use either.
 
 use std::future::ready;
 use std::pin::Pin;
@@ -17,7 +17,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse, health_server::H
 /// How often the checks run for all watchers.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// The service. It answers for the node as a whole, which has the empty name.
+/// Implements the service. Supports only the empty service name, which means the whole node.
 pub struct HealthApi {
     ready: Checks,
     seen: watch::Receiver<ServingStatus>,
@@ -46,7 +46,7 @@ async fn look(ready: Checks, seen: watch::Sender<ServingStatus>, stop: oneshot::
     tokio::pin!(stop);
     loop {
         tokio::select! {
-            // Nothing is ever sent: the sender is gone.
+            // Completes only when the sender is dropped.
             _ = &mut stop => break,
             _ = turns.tick() => {
                 let now = status(&ready);
@@ -88,7 +88,7 @@ impl Health for HealthApi {
             let answers = WatchStream::new(seen).map(|status| Ok(answer(status)));
             return Ok(Response::new(Box::pin(answers)));
         }
-        // The protocol wants the stream to stay open: the service might come.
+        // The protocol requires the stream to stay open, in case the service appears later.
         let unknown = stream::once(ready(Ok(answer(ServingStatus::ServiceUnknown))));
         let until_stopped = WatchStream::from_changes(seen).filter_map(|_| ready(None));
         Ok(Response::new(Box::pin(unknown.chain(until_stopped))))

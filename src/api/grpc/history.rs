@@ -1,4 +1,4 @@
-//! `rookery.fleet.v1.HistoryService`: asks every node for what it has recorded, and puts that together.
+//! `rookery.fleet.v1.HistoryService`: fetches and merges the metric history of all nodes.
 
 use std::collections::BTreeMap;
 
@@ -25,13 +25,11 @@ pub const fn step_s(range: Range) -> u32 {
     }
 }
 
-/// The service.
 pub struct HistoryApi {
     backend: Backend,
 }
 
 impl HistoryApi {
-    /// Asks all nodes of this node's cluster.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }
@@ -54,12 +52,12 @@ impl HistoryService for HistoryApi {
         };
         let question = question::Question::History(AskHistory { range: request.range, is_total, space_ids });
         let answers = ask_all(&*self.backend.operators, &question, |answer| match answer {
-            // The steps of another release could not be added to ours.
+            // Another release may use a different interval, which cannot be merged.
             answer::Answer::History(history) if history.step_s == step_s => Some(history.recorded),
             _ => None,
         });
         let ClusterAnswers { told, silent_nodes } = answers.await;
-        // After a pause a node has recorded more than the step is long.
+        // After a process pause, a node's recorded time can exceed the interval.
         let within =
             |step: NodeStep| NodeStep { recorded_ms: step.recorded_ms.clamp(1, step_s * 1000), ..step };
         let steps = told.into_iter().flat_map(|(_, steps)| steps).map(within);
@@ -76,7 +74,7 @@ fn readable_spaces(token: &ApiToken, catalog: &Catalog) -> Vec<String> {
     readable.map(|(id, _)| id.to_owned()).collect()
 }
 
-/// The points of the cluster, oldest first. `has_all_nodes` is whether every node has answered.
+/// Merges the nodes' intervals into points, oldest first. `has_all_nodes` is whether every node responded.
 fn merge(steps: impl Iterator<Item = NodeStep>, has_all_nodes: bool) -> Vec<pb::HistoryPoint> {
     let mut by_time: BTreeMap<u64, Vec<NodeStep>> = BTreeMap::new();
     steps.for_each(|step| by_time.entry(step.begins_s).or_default().push(step));
@@ -90,7 +88,7 @@ fn merge(steps: impl Iterator<Item = NodeStep>, has_all_nodes: bool) -> Vec<pb::
             None => continue,
         };
         last_devices = devices;
-        // What a node did in a part of the step counts for that part: for the rest, others had its clients.
+        // Weight each node by the part of the interval that it recorded. Other nodes served its clients for the rest.
         let longest_ms = f64::from(nodes.iter().map(|node| node.recorded_ms).max().unwrap_or(1));
         let sum = |figure: fn(&NodeStep) -> f64| {
             nodes.iter().map(|node| figure(node) * (f64::from(node.recorded_ms) / longest_ms)).sum()
@@ -107,8 +105,8 @@ fn merge(steps: impl Iterator<Item = NodeStep>, has_all_nodes: bool) -> Vec<pb::
     points
 }
 
-/// Every node counts the devices of the whole cluster, so one speaks for all: that which has seen most of the step. Of
-/// several it is that with the most devices, since a node may have been a cluster of its own before it joined.
+/// Every node counts the devices of the whole cluster, so this uses the node that recorded most of the interval. Ties
+/// go to the highest count, because a node may have been a separate cluster before it joined.
 fn devices(nodes: &[NodeStep]) -> Option<Devices> {
     let known = nodes.iter().filter_map(|node| Some(((node.recorded_ms + 500) / 1000, node.devices?)));
     let best =
@@ -131,7 +129,7 @@ mod tests {
         }
     }
 
-    /// Time, devices, those online, and what the nodes count each for itself.
+    /// Returns rows of time, devices, online devices and the summed per-node metric.
     fn merged(steps: &[NodeStep], has_all_nodes: bool) -> Vec<(i64, f64, f64, f64)> {
         let row = |it: pb::HistoryPoint| {
             assert_eq!(

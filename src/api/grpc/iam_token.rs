@@ -1,4 +1,4 @@
-//! `yandex.cloud.iam.v1.IamTokenService`: how official clients get a bearer token.
+//! `yandex.cloud.iam.v1.IamTokenService`: issues bearer tokens to Yandex clients.
 
 use std::sync::Arc;
 
@@ -19,13 +19,11 @@ use crate::api::iam::jwt::{Jwt, JwtError};
 use crate::api::iam::signed::{self, LIFETIME_S};
 use crate::api::validate::check;
 
-/// The service.
 pub struct IamTokenApi {
     backend: Backend,
 }
 
 impl IamTokenApi {
-    /// Knows the tokens and keys of the catalog.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }
@@ -42,7 +40,7 @@ impl IamTokenApi {
         Ok(self.backend.catalog.read(&find))
     }
 
-    /// A token for the service account that has signed the text.
+    /// Verifies a JWT, and issues a token for the service account that signed it.
     async fn for_signature(&self, text: &str, expires_at: Timestamp) -> Result<String, Status> {
         let refused = |error: JwtError| Status::unauthenticated(format!("jwt: {error}"));
         let jwt = Jwt::parse(text).map_err(refused)?;

@@ -16,13 +16,12 @@ use super::call::{Backend, accept};
 use crate::api::convert::identity::{authenticator_to_pb, issuer_to_pb, wanted_authenticator, wanted_issuer};
 use crate::api::error::ApiError;
 
-/// Both services.
+/// Implements both services.
 pub struct IdentityApi {
     backend: Backend,
 }
 
 impl IdentityApi {
-    /// Serves the issuers and authenticators of the catalog.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }

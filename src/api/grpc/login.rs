@@ -35,14 +35,12 @@ const BROWSER_FLOW_S: u32 = 10 * 60;
 /// How long a call waits for the latest catalog.
 const CATCH_UP_MAX: Duration = Duration::from_secs(10);
 
-/// The service.
 pub struct LoginApi {
     backend: Backend,
     limiter: LoginLimiter,
 }
 
 impl LoginApi {
-    /// Logs people in through the issuers of the catalog.
     pub fn new(backend: Backend) -> Self {
         Self { backend, limiter: LoginLimiter::new(clock::monotonic()) }
     }
@@ -206,8 +204,8 @@ impl LoginApi {
         caller.0.get_or_init(|| Arc::new(login.clone()));
         let catalog = &self.backend.catalog;
         let login = catalog.create_token(login).await.map_err(ApiError::from)?;
-        // A change of the issuer ends only the logins before it in the log, so check for one that overtook this call.
-        // Even if the revocation fails, nobody learns the secret.
+        // Changing an issuer revokes only the logins that precede the change in the log, so check for a concurrent
+        // change. Even if this revocation fails, the secret is never returned.
         if !catalog.read(|it| it.issuer(&issuer.name).is_some_and(|current| current.keeps_logins_of(issuer)))
         {
             let _ = catalog.revoke_token(login.id.clone()).await;

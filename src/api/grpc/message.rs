@@ -30,38 +30,36 @@ use crate::api::names;
 use crate::api::peer::Peer;
 use crate::api::validate::FieldViolation;
 
-/// Most stored messages of one answer, and most that one call deletes.
+/// Maximum number of stored messages that one call returns or deletes.
 const STORED_PAGE_SIZE_MAX: usize = 1000;
 
-/// Most bytes of stored messages in one answer: clients accept 4 MiB by default.
+/// Maximum size of a page of stored messages. gRPC clients accept 4 MiB by default.
 const STORED_PAGE_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
-/// Most deletions of one call in flight.
+/// Maximum number of concurrent deletions per call.
 const DELETIONS_AT_ONCE: usize = 64;
 
-/// Live views of one node at a time; further ones are refused.
+/// Maximum number of concurrent live views per node.
 const VIEWS_MAX: usize = 64;
 
-/// The service.
 pub struct MessageApi {
     backend: Backend,
     views: Arc<Semaphore>,
 }
 
 impl MessageApi {
-    /// Serves the messages of the catalog's registries and brokers.
     pub fn new(backend: Backend) -> Self {
         Self { backend, views: Arc::new(Semaphore::new(VIEWS_MAX)) }
     }
 
-    /// The registry or broker with this id.
+    /// The registry or broker with this ID.
     fn space(&self, id: &str) -> Result<Principal, Status> {
         let found = self.backend.catalog.read(|catalog| catalog.principal(id));
         let space = found.filter(|principal| principal.device().is_none());
         space.ok_or_else(|| Status::not_found(format!("space_id: there is no registry or broker {id:?}")))
     }
 
-    /// A topic of this registry, device or broker, with the ID in place of a name.
+    /// Replaces an entity name in `topic` with its ID, as seen by `entity_id`.
     fn resolved(&self, entity_id: &str, topic: &str) -> String {
         self.backend.catalog.read(|catalog| match catalog.principal(entity_id) {
             Some(principal) => names::resolve_topic(catalog, &principal, topic),
@@ -69,7 +67,7 @@ impl MessageApi {
         })
     }
 
-    /// As whom a live view reads.
+    /// The identity that a live view subscribes as.
     fn reader(&self, request: &pb::FollowRequest) -> Result<Principal, Status> {
         let (space, id) = (self.space(&request.space_id)?, request.device_id.as_str());
         if id.is_empty() {
@@ -93,7 +91,7 @@ impl MessageApi {
     }
 }
 
-/// Deletes a stored message as a client does: by an empty one.
+/// Deletes a stored message by publishing an empty payload, as a client would.
 async fn delete(catalog: CatalogHandle, space: SpaceId, message: Arc<StoredMessage>) -> Result<(), ApiError> {
     let empty = SetPermanent {
         space,
@@ -107,13 +105,13 @@ async fn delete(catalog: CatalogHandle, space: SpaceId, message: Arc<StoredMessa
         tag: None,
     };
     match catalog.make(&Command::SetPermanent(empty)).await {
-        // Its device has gone meanwhile, and the message with it.
+        // The device was deleted concurrently, along with its messages.
         Ok(_) | Err(StoreError::Rejected(Rejection::NotFound { .. })) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }
 
-/// What the list of sessions calls a live view.
+/// The client ID under which a live view appears in the session list.
 fn client_id(catalog: &Catalog, token: &TokenId) -> String {
     let name = catalog.token(token).map_or("", |token| token.name.as_str());
     format!("live view of token {}", if name.is_empty() { token.as_str() } else { name })
@@ -180,7 +178,7 @@ impl MessageService for MessageApi {
         let token = call.caller.token.id.clone();
         let mut client_id = self.backend.catalog.read(|catalog| client_id(catalog, &token));
         if principal.device().is_some() {
-            // Sessions of a device with one client identifier take over from each other.
+            // Make the client ID unique, or views of the same device would take over each other's sessions.
             client_id = format!("{client_id} ({})", fresh_id());
         }
         let left =
@@ -191,7 +189,7 @@ impl MessageService for MessageApi {
         let (caller, answers) = ViewSender::new();
         tokio::spawn(async move {
             let running = viewer.run(caller, move |message| times.corrected(message));
-            // The view ends with its token.
+            // Close the view when its token expires.
             let _has_ended =
                 tokio::time::timeout(left.map_or(Duration::MAX, Duration::from_nanos), running).await;
             drop(view);
@@ -213,7 +211,7 @@ impl MessageService for MessageApi {
         )?;
         let size =
             PageRequest::parse(request.page_size, STORED_PAGE_SIZE_MAX, "").map_err(ApiError::from)?.size;
-        // A page ends with a topic, which is where the next one begins.
+        // The page token is the last topic of the previous page.
         let page = self.stored(filter, request.page_token, size, STORED_PAGE_BYTES_MAX).await?;
         let last = page.messages.last().filter(|_| page.more);
         let now = clock::now();

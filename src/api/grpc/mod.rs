@@ -1,10 +1,10 @@
-//! The services, one file each. A handler accepts the call, reads or changes the catalog, and answers; what they
-//! all do is in [`call`].
+//! The gRPC services, one module each. A handler validates the request, reads or changes the catalog, and responds.
+//! [`call`] has the shared helpers.
 //!
 //! Reading order, after that:
-//! * the published API: [`registry`], [`device`] and [`broker`], with what they share in [`owned`]; [`registry_data`],
-//!   [`device_data`] and [`broker_data`] publish; [`operation`] and [`operation_filter`]; [`endpoint`] and
-//!   [`iam_token`], which official clients call first;
+//! * the Yandex-compatible API: [`registry`], [`device`] and [`broker`], with their shared code in [`owned`];
+//!   [`registry_data`], [`device_data`] and [`broker_data`] for publishing; [`operation`] and [`operation_filter`];
+//!   [`endpoint`] and [`iam_token`], which Yandex clients call first;
 //! * our additions for fleets: [`rule`], [`settings`], [`retained`], [`fleet`], [`message`], [`status`], [`output`],
 //!   [`history`]; for their devices: [`command`], [`twin`], [`authority`], [`credential`], [`identity`];
 //! * for operators: [`cluster`], [`node`], [`session`], [`group`], [`queue`], [`partition`], [`space`], [`usage`],

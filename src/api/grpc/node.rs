@@ -10,13 +10,11 @@ use super::cluster::role;
 use crate::api::error::ApiError;
 use crate::api::operators::{MemberChange, ask, find_member, member_name};
 
-/// The service.
 pub struct NodeApi {
     backend: Backend,
 }
 
 impl NodeApi {
-    /// Serves the nodes of this node's cluster.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }
@@ -27,7 +25,7 @@ impl NodeApi {
     }
 }
 
-/// The node answered another question than the one that it was asked.
+/// The error for a response whose type does not match the request.
 fn mismatch() -> Status {
     Status::internal("the node sent an unexpected response")
 }
@@ -45,7 +43,7 @@ impl NodeService for NodeApi {
         else {
             return Err(mismatch());
         };
-        // Name, address and role are what the log says, not what the node remembers.
+        // Take the name, address and role from the Raft log, not from the node's own report.
         let member = overview.members.iter().find(|member| member.node_id == node_id);
         if let (Some(status), Some(member)) = (details.status.as_mut(), member) {
             status.name.clone_from(&member.name);

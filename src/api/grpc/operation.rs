@@ -9,13 +9,11 @@ use super::call::{Backend, accept, not_found};
 use crate::api::convert;
 use crate::api::error::ApiError;
 
-/// The service.
 pub struct OperationApi {
     backend: Backend,
 }
 
 impl OperationApi {
-    /// Serves operations of the catalog.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }

@@ -5,9 +5,9 @@ use crate::api::validate::FieldViolation;
 /// Which operations of a resource are listed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OperationFilter<'a> {
-    /// All of them.
+    /// All operations.
     All,
-    /// All of them if the resource has this name, otherwise none.
+    /// All operations if the resource has this name, otherwise none.
     ResourceName(&'a str),
 }
 

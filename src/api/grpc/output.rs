@@ -27,7 +27,6 @@ use crate::api::operators::ask_all;
 use crate::api::output_reports::{NodeParts, OutputStatuses};
 use crate::api::validate::FieldViolation;
 
-/// The service.
 pub struct OutputApi {
     backend: Backend,
 }
@@ -37,7 +36,6 @@ fn allows(token: &ApiToken, action: ApiAction, space: &SpaceId, catalog: &Catalo
 }
 
 impl OutputApi {
-    /// Serves the outputs of the catalog.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }

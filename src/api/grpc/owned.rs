@@ -1,4 +1,4 @@
-//! What registries, devices and brokers have in common: credentials and operations.
+//! Handler code that registries, devices and brokers share: credentials and operations.
 
 use rookery_engine::domain::catalog::{Catalog, Change, NewCredentials, Owner, PageRequest, Rejection};
 use rookery_engine::domain::credential::{Certificate, Fingerprint, Password};
@@ -16,11 +16,11 @@ use crate::api::credential::{hash_password, read_certificate, read_certificates}
 use crate::api::error::ApiError;
 use crate::api::validate::FieldViolation;
 
-/// Most entries of one page of operations.
+/// Maximum number of operations per page.
 const OPERATIONS_PAGE_SIZE_MAX: usize = 1000;
 
 impl Backend {
-    /// Credentials of a create request: checked, and the password hashed. An empty password is none.
+    /// Validates the credentials in a create request, and hashes the password. An empty string means no password.
     ///
     /// # Errors
     /// A violation of `certificates` or `password`.
@@ -139,7 +139,7 @@ impl Backend {
     ) -> Result<(Vec<pb::Operation>, String), ApiError> {
         let page = PageRequest::parse(page_size, OPERATIONS_PAGE_SIZE_MAX, page_token)?;
         let filter = OperationFilter::parse(filter)?;
-        // Up to 64 MB of certificates may be in a page: converted outside of the lock, so that no change waits for it.
+        // A page can hold 64 MB of certificates. Convert it outside the lock, so that writes are not blocked.
         let (name, page) = self
             .catalog
             .read(|catalog| (name_of(catalog, owner).map(SmolStr::new), catalog.operations_of(owner, &page)));

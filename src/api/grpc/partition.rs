@@ -11,13 +11,11 @@ use crate::api::error::ApiError;
 use crate::api::operators::member_name;
 use crate::api::partitions;
 
-/// The service.
 pub struct PartitionApi {
     backend: Backend,
 }
 
 impl PartitionApi {
-    /// Serves what this node knows of the partitions.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }

@@ -19,21 +19,19 @@ use crate::api::convert::message::queued;
 use crate::api::convert::session::SessionParts;
 use crate::api::queue_reports::QueueReports;
 
-/// An answer ends with the message that reaches this size, as that of each partition does.
+/// A peek response ends once it reaches this size, like each partition's response.
 const PEEKED_BYTES: usize = 1 << 20;
 
-/// The service.
 pub struct QueueApi {
     backend: Backend,
 }
 
 impl QueueApi {
-    /// Asks the leaders of the partitions.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }
 
-    /// The queue of a session, or those of a group: at least one.
+    /// Returns the queue of a session, or the queues of a shared subscription. Never empty.
     fn find(&self, id: &str) -> Result<Vec<QueueAddress>, Status> {
         let catalog = self.backend.catalog.view();
         let Some(group) = SessionId::parse(id).and_then(|id| catalog.group(id)) else {
@@ -52,7 +50,7 @@ fn unavailable(error: QueueError) -> Status {
     Status::unavailable(error.to_string())
 }
 
-/// The persistent sessions and the groups that are meant.
+/// The persistent sessions and shared subscriptions that match the filter.
 fn owners(catalog: &Catalog, filter: &SessionFilter) -> Vec<SessionId> {
     let sessions = catalog.persistent_sessions(filter, &PageRequest::first(usize::MAX - 1)).items;
     let groups = catalog.groups().map(|group| &group.session).filter(|it| filter.selects(it, catalog));
@@ -69,8 +67,8 @@ fn parse_message_id(id: &str) -> Option<(u16, u64)> {
     partition.parse().ok().zip(number.parse().ok())
 }
 
-/// The first messages of several queues by their times. Each queue keeps its own order, which is that of delivery,
-/// also where the clocks of the publishers' nodes differ.
+/// Merges the oldest messages of several queues by time. Each queue's delivery order is preserved, even if the clocks
+/// of the publishers' nodes differ.
 fn oldest(queues: Vec<Vec<(String, QueuedMessage)>>, count: usize) -> Vec<(String, Message)> {
     let mut queues: Vec<_> = queues.into_iter().map(Vec::into_iter).collect();
     let (mut messages, mut bytes) = (Vec::new(), 0);
@@ -96,7 +94,7 @@ impl QueueService for QueueApi {
         let reports = if is_all && call.caller.token.allows(ApiAction::Read) {
             QueueReports::largest(&self.backend.queues, &catalog, limit).await
         } else {
-            // Partitions know no owners, so they are asked about each of those that are meant.
+            // Partitions do not know who owns a queue, so list the matching owners and query their queues.
             let (filter, view) =
                 (filter(&catalog, call, &request.space_id, &request.entity_id)?, catalog.clone());
             let owners = aside(move || owners(&view, &filter)).await?;
@@ -170,7 +168,7 @@ impl QueueService for QueueApi {
     ) -> Result<Response<pb::PurgeQueueResponse>, Status> {
         let (_, request) = accept(request)?;
         let addresses = self.find(&request.session_id)?;
-        // All are waited for: a partition that fails must not keep the others from being purged.
+        // Wait for all partitions, so that one failure does not cancel the other purges.
         let answers = join_all(addresses.iter().map(|it| self.backend.queues.purge(*it))).await;
         let purged = answers.into_iter().sum::<Result<u64, _>>().map_err(unavailable)?;
         Ok(Response::new(pb::PurgeQueueResponse { purged }))

@@ -18,10 +18,10 @@ use crate::api::error::ApiError;
 use crate::api::update_mask::UpdateMask;
 use crate::api::validate::Alphabet;
 
-/// Most entries of one page of registries.
+/// Maximum number of registries per page.
 const REGISTRIES_PAGE_SIZE_MAX: usize = 1000;
 
-/// Most entries of one page of topic aliases.
+/// Maximum number of topic aliases per page.
 const ALIASES_PAGE_SIZE_MAX: usize = 1000;
 
 const UPDATABLE: [&str; 4] = ["name", "description", "labels", "log_options"];
@@ -29,13 +29,11 @@ const UPDATABLE: [&str; 4] = ["name", "description", "labels", "log_options"];
 /// Fields whose entries can be updated one by one.
 const WITH_ENTRIES: [&str; 2] = ["labels", "log_options"];
 
-/// The service.
 pub struct RegistryApi {
     backend: Backend,
 }
 
 impl RegistryApi {
-    /// Serves registries of the catalog.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }
@@ -199,7 +197,7 @@ impl RegistryService for RegistryApi {
         let (_, request) = accept(request)?;
         let page = PageRequest::parse(request.page_size, ALIASES_PAGE_SIZE_MAX, &request.page_token)
             .map_err(ApiError::from)?;
-        // Scans every device, even a million without aliases. Uses a view, so that no change waits for it.
+        // This scans every device, even a million without aliases. Use a snapshot, so that writes are not blocked.
         let catalog = self.backend.catalog.view();
         let registry = catalog.require_registry(&request.registry_id).map_err(ApiError::from)?;
         let page = catalog.aliases_page(&registry.id, &page);

@@ -8,13 +8,11 @@ use tonic::{Request, Response, Status};
 use super::call::{Backend, accept};
 use crate::api::error::ApiError;
 
-/// The service.
 pub struct RetainedApi {
     backend: Backend,
 }
 
 impl RetainedApi {
-    /// Serves brokers of the catalog.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }

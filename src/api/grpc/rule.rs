@@ -17,13 +17,11 @@ use crate::api::convert::rule::{right, rule, rules_of_request};
 use crate::api::error::ApiError;
 use crate::api::validate::FieldViolation;
 
-/// The service.
 pub struct RuleApi {
     backend: Backend,
 }
 
 impl RuleApi {
-    /// Serves the rules of the catalog.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }
@@ -57,7 +55,7 @@ impl RuleService for RuleApi {
         let registry_id = RegistryId::new(&request.registry_id);
         let change = Change::SetRules(SetRules { registry_id, rules, revision: request.revision });
         self.backend.mutate(call, change).await?;
-        // Not the current rules: another change may already have replaced them.
+        // Return the submitted rules, because a concurrent change may already have replaced the stored ones.
         Ok(Response::new(pb::Rules { revision: request.revision + 1, ..request }))
     }
 
@@ -82,7 +80,7 @@ impl RuleService for RuleApi {
     }
 }
 
-/// What is asked about a device.
+/// Evaluates the topic permissions of one device.
 struct Asked<'a> {
     catalog: &'a Catalog,
     device: &'a Device,
@@ -94,7 +92,7 @@ impl<'a> Asked<'a> {
         Principal::Device { device: self.device.id.clone(), registry: self.device.registry_id.clone() }
     }
 
-    /// What the rules give the device, in their order.
+    /// The device's permissions for `action`, in rule order.
     fn rights(&self, action: Action) -> Vec<Right<'a>> {
         match free_rights(&self.principal(), self.catalog) {
             Rights::Device(rights) => rights.list(action).collect(),
@@ -108,7 +106,7 @@ impl<'a> Asked<'a> {
         right(found, note.map_or("", |note| note))
     }
 
-    /// The rule that allows it, or, if none does, the closest one.
+    /// The first permission whose pattern satisfies `covers`, or else the closest match to `text`.
     fn because(&self, action: Action, text: &str, covers: impl Fn(&str) -> bool) -> Option<pb::Right> {
         let rights = self.rights(action);
         let found = rights.iter().find(|right| covers(&right.pattern)).or_else(|| closest(&rights, text));
@@ -131,8 +129,8 @@ impl<'a> Asked<'a> {
         }
     }
 
-    /// What the device gets if it subscribes to a filter. A filter that is granted but can select nothing counts as not
-    /// allowed: the caller asks about messages, not about whether the SUBSCRIBE succeeds.
+    /// Returns the topics that the device would receive through a filter. A filter that is granted but can never match
+    /// counts as not allowed, because the caller wants to know whether messages arrive.
     fn subscribe(&self, filter: &str) -> Result<pb::Answer, FieldViolation> {
         let principal = self.principal();
         let granted = match resolve::filter(&principal, filter, self.catalog, self.topics) {

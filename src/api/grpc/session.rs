@@ -14,21 +14,20 @@ use crate::api::error::ApiError;
 use crate::api::operators::{ask, find_member};
 use crate::api::queue_reports::QueueReports;
 
-/// Most entries of one page of sessions.
+/// Maximum number of sessions per page.
 const SESSIONS_PAGE_SIZE_MAX: usize = 1000;
 
-/// The service.
 pub struct SessionApi {
     backend: Backend,
 }
 
 impl SessionApi {
-    /// Serves the sessions of the catalog.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }
 
-    /// What a connection holds in memory. What the log knows is worth showing also when its node does not answer.
+    /// Fetches a connection's in-memory backlog. Errors become `None`, so that the catalog's data is shown even if the
+    /// node does not respond.
     async fn outbox(&self, connection: Option<SessionId>) -> Option<pb::SessionQueues> {
         let question = question::Question::SessionQueues(connection?.to_string());
         match ask(&*self.backend.operators, connection?.node.into(), question).await {
@@ -50,7 +49,7 @@ fn find<'a>(catalog: &'a Catalog, id: &str) -> Result<SessionParts<'a>, Status> 
     })
 }
 
-/// The queue of a persistent session, by its id or that of its connection.
+/// The queue of a persistent session, by its ID or that of its connection.
 pub(super) fn queue_of(catalog: &Catalog, id: &str) -> Result<QueueAddress, Status> {
     QueueAddress::of(find(catalog, id)?.subscriber.id).ok_or_else(|| {
         let text =
@@ -59,7 +58,7 @@ pub(super) fn queue_of(catalog: &Catalog, id: &str) -> Result<QueueAddress, Stat
     })
 }
 
-/// Selects the sessions or groups of a space and an entity, as far as they are given, that the caller may see.
+/// Builds a filter for the sessions and shared subscriptions that the caller may see. An empty ID matches all.
 pub(super) fn filter(
     catalog: &Catalog,
     call: Call,
@@ -100,7 +99,7 @@ impl SessionService for SessionApi {
             false => view.sessions(&filter, &page),
         });
         let found = listing.await?;
-        // Connections have no queues of their own, so a list of them waits for no partition.
+        // Connection IDs have no queues, so listing connected sessions queries no partition.
         let reports =
             QueueReports::of(&self.backend.queues, &catalog, found.items.iter().map(|it| it.id)).await;
         let sessions = found.items.iter().filter_map(|session| {

@@ -14,13 +14,11 @@ use crate::api::convert::settings::{
 use crate::api::error::ApiError;
 use crate::api::validate::FieldViolation;
 
-/// The service.
 pub struct SettingsApi {
     backend: Backend,
 }
 
 impl SettingsApi {
-    /// Serves registries and brokers of the catalog.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }
@@ -68,7 +66,7 @@ impl SettingsService for SettingsApi {
             ..sessions
         };
         if self.find(&request.space_id).is_err() {
-            // Another node may just have created it.
+            // Another node may have just created the registry or broker.
             self.backend.catalog.catch_up(None).await.map_err(ApiError::from)?;
         }
         let attributes = AttributesPatch { refused_publish: wanted, sessions, ..AttributesPatch::default() };

@@ -12,19 +12,17 @@ use crate::api::convert::group::highest_qos;
 use crate::api::convert::session::SessionParts;
 use crate::api::error::{ApiError, topic_not_allowed};
 
-/// Most entries of one page of spaces.
+/// Maximum number of spaces per page.
 const SPACES_PAGE_SIZE_MAX: usize = 1000;
 
-/// Most targets in an answer about routes.
+/// Maximum number of recipients in a `GetRoutes` response.
 const TARGETS_MAX: usize = 1000;
 
-/// The service.
 pub struct SpaceApi {
     backend: Backend,
 }
 
 impl SpaceApi {
-    /// Serves the spaces of the catalog.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }
@@ -40,7 +38,7 @@ fn kind(id: &SpaceId) -> &'static str {
     }
 }
 
-/// The space that a page ended with, as text for a client.
+/// Encodes the last space of a page as the page token.
 fn page_token(id: &SpaceId) -> String {
     format!("{}/{}", kind(id), id.as_str())
 }

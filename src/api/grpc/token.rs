@@ -20,24 +20,22 @@ use crate::api::error::ApiError;
 use crate::api::validate::FieldViolation;
 use rookery_engine::domain::timestamp::Timestamp;
 
-/// Most entries of one page of tokens.
+/// Maximum number of tokens per page.
 const TOKENS_PAGE_SIZE_MAX: usize = 1000;
 /// The first format that stores the service account of a key.
 const FORMAT_WITH_SERVICE_ACCOUNTS: u32 = 3;
 
-/// Makes a secret of the shape `t1.<public part>.<secret part>`, which official clients take for a ready token.
-/// The secret part holds 256 random bits.
+/// Generates a secret of the form `t1.<public part>.<secret part>`, which Yandex clients use directly as an IAM token.
+/// The secret part has 256 random bits.
 pub fn fresh_secret(public_part: &str) -> String {
     format!("t1.{public_part}.{}", URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>()))
 }
 
-/// The service.
 pub struct TokenApi {
     backend: Backend,
 }
 
 impl TokenApi {
-    /// Serves tokens of the catalog.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }
@@ -47,7 +45,7 @@ fn end(expires_in_s: u32) -> Option<Timestamp> {
     (expires_in_s > 0).then(|| clock::now().plus_seconds(expires_in_s.into()))
 }
 
-/// An answer about a new token, whose id the request did not have.
+/// Builds a response that tells the audit log the new token's ID.
 fn about<T>(token: &ApiToken, answer: T) -> Response<T> {
     let mut response = Response::new(answer);
     response.extensions_mut().insert(AffectedResource(token.id.as_str().into()));
@@ -89,7 +87,8 @@ impl TokenService for TokenApi {
         let public_key = service_key::parse_pem(&request.public_key);
         let public_key =
             public_key.map_err(|error| ApiError::from(FieldViolation::new("public_key", error)))?;
-        // Nodes of earlier releases would store the key without its account. The answer shows what is kept.
+        // Earlier releases would drop the service account ID, so omit it in older formats. The response shows what was
+        // stored.
         let is_kept = self.backend.operators.overview().format >= FORMAT_WITH_SERVICE_ACCOUNTS;
         let service_account_id = if is_kept { request.service_account_id.into() } else { SmolStr::default() };
         let key = ApiToken {

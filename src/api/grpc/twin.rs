@@ -1,6 +1,7 @@
 //! `rookery.devices.v1.TwinService`.
 //!
-//! A patch is merged here, and the log takes the result only if the config is still the one that it was merged into.
+//! Updates use optimistic concurrency: the handler merges the patch, and the catalog stores the result only if the
+//! config version has not changed.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
@@ -25,25 +26,24 @@ use crate::api::error::ApiError;
 use crate::api::twin::{StoredTwin, difference, document, topic};
 use crate::api::validate::{FieldViolation, subtopic};
 
-/// Locks among which the twins are divided.
+/// The number of lock stripes.
 const TURNS: usize = 1024;
 
-/// The service.
 pub struct TwinApi {
     backend: Backend,
-    /// The patches of one twin take turns on each node, so that only nodes compete in the log.
+    /// Striped locks that serialize updates of one twin on this node, so that only updates on different nodes conflict.
     turns: Vec<Mutex<()>>,
     hasher: RandomState,
 }
 
-/// A change of a config, checked.
+/// A validated config update.
 struct ConfigChange {
     request: pb::UpdateTwinRequest,
     patch: TwinDocument,
     bytes_max: usize,
 }
 
-/// A twin as it was read.
+/// A snapshot of a twin.
 struct TwinReading {
     device: Arc<Device>,
     stored: StoredTwin,
@@ -51,7 +51,7 @@ struct TwinReading {
 }
 
 impl TwinReading {
-    /// Between two entries of the log, so that a version stands for one message.
+    /// Reads between log entries, so that the version (a log index) identifies exactly one message.
     fn of(catalog: &CatalogHandle, device: &str, part: &str) -> Result<Self, ApiError> {
         let at = clock::now();
         catalog.read_between_entries(|catalog: &Catalog| {
@@ -83,7 +83,7 @@ impl TwinReading {
         }
     }
 
-    /// The twin after a change, but for its version, and the command that makes it so unless it is so already.
+    /// Returns the updated twin, still with its old version, and the command that stores it, if anything changed.
     fn plan(
         &self,
         ConfigChange { request, patch, bytes_max }: &ConfigChange,
@@ -127,13 +127,12 @@ impl TwinReading {
 }
 
 impl TwinApi {
-    /// Serves the devices of the catalog.
     pub fn new(backend: Backend) -> Self {
         Self { backend, turns: (0..TURNS).map(|_| Mutex::default()).collect(), hasher: RandomState::new() }
     }
 
-    /// Each further round follows a change of somebody else, so all patches together make progress. The time of a call
-    /// bounds the rounds of one.
+    /// Retries on version conflicts. Each conflict means that another update succeeded, so the system as a whole makes
+    /// progress. The call's timeout bounds the retries.
     async fn change(catalog: &CatalogHandle, change: Arc<ConfigChange>) -> Result<pb::Twin, Status> {
         let mut is_current = false;
         loop {
@@ -153,7 +152,7 @@ impl TwinApi {
                     Err(error) => return Err(ApiError::from(error).into()),
                 },
                 planned if is_current => return Ok(planned?.0),
-                // No entry of the log confirms such an answer, so it must come from the newest state.
+                // An error or no-op is not confirmed by a log entry, so catch up and check again.
                 _ => {
                     catalog.catch_up(None).await.map_err(ApiError::from)?;
                     is_current = true;

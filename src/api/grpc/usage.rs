@@ -22,13 +22,11 @@ use crate::api::validate::FieldViolation;
 /// The default number of registries and brokers listed per folder.
 const SPACES_DEFAULT: usize = 10;
 
-/// The service.
 pub struct UsageApi {
     backend: Backend,
 }
 
 impl UsageApi {
-    /// Serves the usage and quotas of the cluster.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }

@@ -1,7 +1,7 @@
-//! What a service account signs to get a token (RFC 7519), as official clients write it: PS256, the key's id in the
-//! header, and a life of at most one hour.
+//! Validates the JWT (RFC 7519) that a service account exchanges for a token. As in Yandex clients, it must use PS256,
+//! have the key ID in its header, and be valid for at most one hour.
 //!
-//! No error repeats anything of the text: it is as good as a password while it lasts.
+//! Errors never quote the JWT, because it is a credential until it expires.
 
 use rookery_engine::domain::id::TokenId;
 use rookery_engine::domain::timestamp::Timestamp;
@@ -9,7 +9,7 @@ use rookery_engine::verify::jwks::JwtAlgorithm;
 use rookery_engine::verify::jwt::SignedJwt;
 use serde::Deserialize;
 
-/// The end of the audience. It follows the host, under whatever name the client uses (U-P7).
+/// The required suffix of the audience. The host before it is not checked, because clients may use any name (U-P7).
 const AUDIENCE_END: &str = "/iam/v1/tokens";
 
 /// Longest time between issue and expiry, in seconds.
@@ -21,16 +21,16 @@ const SKEW_S: f64 = 300.0;
 /// Why a JWT is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum JwtError {
-    /// No JWT at all, or without a claim that it needs.
+    /// Not a JWT, or a required claim is missing.
     #[error("must be a signed JWT with kid, aud, iat and exp")]
     Malformed,
-    /// Another algorithm, or none.
+    /// The algorithm is not PS256.
     #[error("must be signed with PS256")]
     Algorithm,
-    /// An unknown key, or not its signature.
+    /// The key is unknown, or the signature is invalid.
     #[error("must be signed with a key registered by `rookery token add-key`")]
     Signature,
-    /// Issued in the name of another service account than that of the key.
+    /// `iss` is not the key's service account.
     #[error("must name the service account of its key as issuer (iss)")]
     Issuer,
     /// Meant for another audience.
@@ -65,7 +65,7 @@ enum Audience {
 
 /// A parsed JWT. Nothing in it can be trusted until its signature is verified.
 pub struct Jwt {
-    /// The key that it names.
+    /// The key ID from the `kid` header.
     pub key_id: TokenId,
     /// The token, for verifying its signature.
     pub token: SignedJwt,
@@ -85,7 +85,7 @@ impl Jwt {
         Ok(Self { key_id, token })
     }
 
-    /// Checks the issuer, unless `service_account_id` is empty, the audience and the period of validity.
+    /// Checks the audience, the validity period and, unless `service_account_id` is empty, the issuer.
     ///
     /// # Errors
     /// [`JwtError`], which names the rule.
@@ -132,7 +132,7 @@ mod tests {
         json!({"typ": "JWT", "alg": "PS256", "kid": "aje0"})
     }
 
-    /// Whether claims are accepted that begin and end this many seconds from now.
+    /// Checks a JWT whose `iat` and `exp` are `begin` and `end` seconds from now.
     fn check(audience: &Value, begin: i64, end: i64) -> Result<(), JwtError> {
         let at = |offset: i64| NOW_S.saturating_add_signed(offset);
         let text = text(&header(), &json!({"iss": "sa", "aud": audience, "iat": at(begin), "exp": at(end)}));

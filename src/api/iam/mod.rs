@@ -1,13 +1,13 @@
-//! Who the bearer of a token is: API tokens, which the catalog knows by their hashes, and those that service accounts
-//! get.
+//! Resolves bearer tokens to callers. API tokens are looked up by hash, and service account tokens are verified by
+//! signature.
 //!
-//! A service account signs a request with its RSA key ([`jwt`]) and gets a token that this server signs ([`signed`]),
-//! because official clients know no other way, and ask for a new one every 20 seconds. So issuing one writes nothing:
-//! whatever it allows is looked up by its key at each call, and revoking the key ends its tokens.
+//! A service account exchanges a JWT signed with its RSA key ([`jwt`]) for a token that the server signs ([`signed`]).
+//! Yandex clients support no other flow, and request a new token every 20 seconds, so issuing one is stateless. Each
+//! call looks up the roles by the key, so revoking the key invalidates its tokens.
 //!
-//! The signing key is derived from the key of the cluster's authority, which every member has. In the log it would be
-//! in every snapshot and backup, and any reader of those could forge tokens. So a cluster restored from a backup
-//! accepts none of the earlier tokens, and clients ask for new ones.
+//! The signing key is derived from the cluster CA's key, which every member has. It is not in the Raft log, because
+//! anyone with a snapshot or backup could then forge tokens. As a result, a cluster restored from a backup rejects
+//! earlier signed tokens, and clients request new ones.
 
 pub mod jwt;
 pub mod signed;
@@ -26,14 +26,14 @@ use super::error::ApiError;
 use super::operators::Operators;
 use rookery_engine::domain::token::ApiToken;
 
-/// All callers that the API can identify.
+/// The [`Tokens`] implementation that is backed by the catalog.
 pub struct Bearers {
     catalog: CatalogHandle,
     operators: Arc<dyn Operators>,
 }
 
 impl Bearers {
-    /// Those of a catalog; `operators` has the key that signs.
+    /// `operators` supplies the signing key.
     pub fn new(catalog: CatalogHandle, operators: Arc<dyn Operators>) -> Self {
         Self { catalog, operators }
     }

@@ -1,5 +1,5 @@
-//! Tokens that this server signs: `t1.<expiry and key>.<HMAC-SHA-512>`, the form by which official clients and scanners
-//! for secrets know them.
+//! Server-signed tokens for service accounts. The format, `t1.<expiry and key>.<HMAC-SHA-512>`, is one that Yandex
+//! clients and secret scanners recognize.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -13,10 +13,10 @@ const PREFIX: &str = "t1.";
 /// How long a token is valid, in seconds.
 pub const LIFETIME_S: u64 = 12 * 60 * 60;
 
-/// A token that claims to be signed.
+/// A parsed token whose signature is not verified yet.
 #[derive(Debug)]
 pub struct SignedToken {
-    /// The key of the service account that it was given to.
+    /// The service account key that the token was issued for.
     pub key_id: TokenId,
     expires_at_s: u64,
     signature: Vec<u8>,
@@ -32,7 +32,7 @@ impl SignedToken {
         Some(Self { key_id: TokenId::new(key_id), expires_at_s: expires_at_s.parse().ok()?, signature })
     }
 
-    /// Whether it was signed with `secret` for this account and is still valid.
+    /// Whether the token was signed with `secret` for this account, and has not expired.
     pub fn is_valid(&self, secret: &[u8; 32], account: &ApiToken, now: Timestamp) -> bool {
         let Some(content) = content(account, self.expires_at_s) else { return false };
         let key = hmac::Key::new(hmac::HMAC_SHA512, secret);
@@ -48,8 +48,8 @@ pub fn sign(secret: &[u8; 32], account: &ApiToken, expires_at: Timestamp) -> Opt
     Some(format!("{PREFIX}{payload}.{}", URL_SAFE_NO_PAD.encode(signature)))
 }
 
-/// What is signed. The key itself and its time are in it, so that a key which is added again does not revive old
-/// tokens.
+/// The bytes to sign. They include the public key and its creation time, so that adding a revoked key again does not
+/// revive old tokens.
 fn content(account: &ApiToken, expires_at_s: u64) -> Option<Vec<u8>> {
     let numbers = [expires_at_s.to_be_bytes(), account.created_at.nanoseconds.to_be_bytes()];
     let (id, public_key) = (account.id.as_str(), account.public_key()?);

@@ -1,4 +1,4 @@
-//! The answer of a call as JSON: one object, or for a stream one in each line.
+//! Converts a gRPC response to JSON: one object, or one object per line for a stream.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures::{StreamExt as _, stream};
@@ -16,15 +16,15 @@ use super::documents;
 use super::failure;
 use super::routes::RestRoute;
 
-/// Bytes in front of a message: whether it is compressed, and its length.
+/// The size of the gRPC message prefix: a compression flag and a length.
 const HEAD_BYTES: usize = 5;
 
-/// The result of a deletion as `prost-reflect` writes it: like a type with a special JSON form, which by the standard
-/// it is not. Quotes in strings are escaped, so this pattern matches nothing else.
+/// `prost-reflect` adds a non-standard `value` field to an `Any` that holds `Empty`, the result of a deletion. Text
+/// replacement removes it safely, because quotes inside JSON strings are escaped and cannot match these patterns.
 const EMPTY: &str = r#""@type":"type.googleapis.com/google.protobuf.Empty""#;
 const EMPTY_WITH_VALUE: &str = r#""@type":"type.googleapis.com/google.protobuf.Empty","value":{}"#;
 
-/// How messages of a method become JSON.
+/// The JSON encoding of one method's responses.
 #[derive(Clone)]
 struct JsonStyle {
     descriptor: MessageDescriptor,
@@ -36,8 +36,8 @@ impl JsonStyle {
         Self { descriptor: route.method.output(), is_published: route.is_published() }
     }
 
-    /// Published answers leave out what is empty, and have 64-bit integers as strings. Ours have every field, so that
-    /// callers need not know what a missing one stands for, and numbers.
+    /// Yandex-compatible responses omit default values, and encode 64-bit integers as strings. Rookery's own responses
+    /// use numbers and include every field, so that callers need not know the defaults.
     fn json(&self, message: &[u8]) -> Result<String, Status> {
         let unreadable = |error: &dyn std::fmt::Display| Status::internal(format!("the answer: {error}"));
         let message =
@@ -56,7 +56,7 @@ impl JsonStyle {
     }
 }
 
-/// An answer that no cache keeps and no browser takes for a page.
+/// Builds a JSON response with caching and content sniffing disabled.
 pub fn json_response(status: StatusCode, body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     *response.status_mut() = status;
@@ -67,7 +67,7 @@ pub fn json_response(status: StatusCode, body: Body) -> Response<Body> {
     response
 }
 
-/// What the caller of `route` gets for the answer of gRPC.
+/// Converts the gRPC response of `route` to a REST response.
 pub async fn response(route: &RestRoute, answer: Response<Body>) -> Response<Body> {
     if let Some(status) = Status::from_header_map(answer.headers()) {
         return failure::response(&status);
@@ -93,7 +93,7 @@ async fn object(form: JsonStyle, body: Body) -> Result<String, Status> {
     convert(message.len(), move || form.json(&message)).await?
 }
 
-/// Takes a whole message off the front.
+/// Removes the first message from the buffer, if it is complete.
 fn next_message(received: &mut BytesMut) -> Option<Bytes> {
     let length = received.get(1..HEAD_BYTES)?.try_into().map(u32::from_be_bytes).ok()?;
     let end = HEAD_BYTES.checked_add(usize::try_from(length).ok()?)?;
@@ -104,7 +104,7 @@ fn next_message(received: &mut BytesMut) -> Option<Bytes> {
     Some(received.split_to(end - HEAD_BYTES).freeze())
 }
 
-/// A stream that is being forwarded.
+/// Converts a gRPC stream to newline-delimited JSON.
 struct Lines {
     form: JsonStyle,
     body: Body,
@@ -113,8 +113,8 @@ struct Lines {
 }
 
 impl Lines {
-    /// The next lines: all that have arrived, so that many small messages are few writes. The last line says why a
-    /// stream has ended, if that was an error.
+    /// Returns all lines that are available, to batch small messages into few writes. If the stream fails, its last
+    /// line is the error.
     async fn next(&mut self) -> Option<String> {
         let mut text = String::new();
         while text.is_empty() {

@@ -1,5 +1,5 @@
-//! Fields that gRPC carries as JSON text and REST as that JSON itself. They are never parsed here, so their numbers
-//! keep their digits.
+//! Converts the twin fields that are JSON strings in gRPC but embedded JSON in REST. They are handled as raw text, so
+//! numbers keep their precision.
 
 use std::collections::BTreeMap;
 
@@ -13,22 +13,23 @@ const DOCUMENTS: [&str; 4] = [
     "rookery.devices.v1.UpdateTwinRequest.config",
 ];
 
-/// Whether it is one of these fields.
+/// Whether the field holds a JSON document.
 pub fn is_document(field: &FieldDescriptor) -> bool {
     DOCUMENTS.contains(&field.full_name())
 }
 
-/// Whether a message has one.
+/// Whether the message has a document field.
 pub fn has_documents(message: &MessageDescriptor) -> bool {
     message.package_name() == "rookery.devices.v1" && message.fields().any(|field| is_document(&field))
 }
 
-/// A body with its documents as texts; `None` if it has none, or is no JSON object.
+/// Turns the documents in a request body into strings. `None` if the message type has no documents, or the body is not
+/// a JSON object.
 pub fn quoted(message: &MessageDescriptor, json: &str) -> Option<String> {
     changed(message, json, |document| to_raw_value(document.get()).ok())
 }
 
-/// The reverse, for an answer.
+/// Turns the document strings in a response into embedded JSON.
 pub fn unquoted(message: &MessageDescriptor, json: &str) -> Option<String> {
     changed(message, json, |text| RawValue::from_string(serde_json::from_str(text.get()).ok()?).ok())
 }

@@ -1,4 +1,4 @@
-//! Errors as JSON: a `google.rpc.Status`, with the status of HTTP that belongs to its code.
+//! REST errors: a `google.rpc.Status` in JSON, with the corresponding HTTP status.
 
 use http_body_util::Full;
 use prost_reflect::{DynamicMessage, Value};
@@ -11,7 +11,7 @@ use tonic::{Code, Status};
 use super::answer::json_response;
 use crate::api::validate;
 
-/// The status of HTTP for a code of gRPC, as `google/rpc/code.proto` maps them.
+/// Maps a gRPC code to an HTTP status, as `google/rpc/code.proto` specifies.
 const fn http_status(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,
@@ -21,7 +21,7 @@ const fn http_status(code: Code) -> StatusCode {
         Code::NotFound => StatusCode::NOT_FOUND,
         Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
         Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
-        // "Client closed request": has no name.
+        // `StatusCode` has no constant for 499, "Client Closed Request".
         Code::Cancelled => match StatusCode::from_u16(499) {
             Ok(status) => status,
             Err(_) => StatusCode::BAD_REQUEST,
@@ -33,7 +33,7 @@ const fn http_status(code: Code) -> StatusCode {
     }
 }
 
-/// The answer to a call that failed.
+/// Builds the response for a failed call.
 pub fn response(status: &Status) -> Response<Body> {
     let mut response =
         json_response(http_status(status.code()), Body::new(Full::from(json(status).to_string())));
@@ -43,7 +43,7 @@ pub fn response(status: &Status) -> Response<Body> {
     response
 }
 
-/// The path exists, but not for this verb.
+/// Builds the response for a known path with an unsupported HTTP method.
 pub fn method_not_allowed(verb: &Method, allowed: &[Method]) -> Response<Body> {
     let allowed = allowed.iter().map(Method::as_str).collect::<Vec<_>>().join(", ");
     let status = Status::unimplemented(format!("{verb} is not allowed on this path; allowed: {allowed}"));
@@ -62,7 +62,7 @@ pub fn json(status: &Status) -> Json {
     })
 }
 
-/// What an error says beside its text, such as which fields are wrong.
+/// An error's structured details, such as its field violations.
 fn details(status: &Status) -> Option<Json> {
     let descriptor = validate::descriptors().get_message_by_name("google.rpc.Status")?;
     let status = DynamicMessage::decode(descriptor, status.details()).ok()?;

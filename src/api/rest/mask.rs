@@ -1,10 +1,10 @@
-//! `updateMask` in JSON: paths separated by commas. The standard mapping turns all of a path into snake case, which
-//! would make another key of `topicAliases.tempOut`. Here only the names of fields are converted.
+//! Parses `updateMask`, a comma-separated list of paths. The standard JSON mapping converts whole paths to snake case,
+//! which would corrupt the map key in `topicAliases.tempOut`. This module converts only field names.
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-/// Fields whose entries are fields too, and not keys that the user chose.
+/// Fields whose subpaths are field names rather than map keys.
 const WITH_FIELDS: [&str; 1] = ["log_options"];
 
 #[derive(Deserialize)]
@@ -13,18 +13,18 @@ struct WithMask<'a> {
     mask: &'a RawValue,
 }
 
-/// The paths of the mask in a body, and the body with an empty mask of the same length in its place, so that errors
-/// name the right columns. `None` if there is no mask, or the body is malformed, which its reader will say.
+/// Returns the mask's paths, and the body with the mask blanked out. The length stays the same, so that parse errors
+/// report the right columns. `None` if there is no mask, or the body is malformed, which the main parser reports.
 pub fn take(body: &str) -> Option<(Vec<String>, String)> {
     let raw = serde_json::from_str::<WithMask<'_>>(body).ok()?.mask.get();
     let text: String = serde_json::from_str(raw).ok()?;
-    // The raw value is a part of the body.
+    // `raw` borrows from `body`, so the pointer difference is its offset.
     let start = raw.as_ptr().addr().checked_sub(body.as_ptr().addr())?;
     let (before, after) = (body.get(..start)?, body.get(start + raw.len()..)?);
     Some((paths(&text), format!("{before}\"\"{}{after}", " ".repeat(raw.len() - 2))))
 }
 
-/// An empty path between commas stays, and is refused like any that does not exist.
+/// Splits at commas outside backticks. Empty paths are kept, and later rejected like any unknown path.
 fn paths(text: &str) -> Vec<String> {
     if text.is_empty() {
         return Vec::new();

@@ -1,9 +1,9 @@
-//! REST on the port of gRPC: a request becomes the call that its path is annotated with in the `.proto` files, and is
-//! then handled like any other call. So access, validation, limits and traces exist once.
+//! REST on the gRPC port. Each request is transcoded to the gRPC method whose `google.api.http` annotation matches, so
+//! both protocols share authorization, validation, limits and tracing.
 //!
-//! In reading order: `routes` (which method a path means), `request` (path, query and body become its message),
-//! `mask` (the mask of an update), `answer` (its answer becomes JSON), `failure` (so do errors), `openapi` (all of it
-//! described), `pages` (the console), `documents` (fields that are JSON themselves).
+//! Reading order: `routes` matches paths to methods, `request` builds the request message, and `mask` parses update
+//! masks. `answer` converts responses to JSON, `failure` converts errors, and `documents` handles embedded JSON fields.
+//! `openapi` generates the OpenAPI document, and `pages` serves the console.
 
 mod answer;
 mod documents;
@@ -40,9 +40,9 @@ use super::error::ApiError;
 /// Puts REST in front of the services of the API.
 #[derive(Debug, Clone)]
 pub struct RestLayer {
-    /// Size of the body of a request.
+    /// Maximum size of a request body.
     pub request_bytes_max: usize,
-    /// Time until the answer begins. Shorter than the server's timeout, which would answer in gRPC.
+    /// Maximum time until the response starts. Shorter than the server's timeout, which would respond in gRPC format.
     pub call_timeout: Duration,
 }
 
@@ -54,7 +54,7 @@ impl<S> Layer<S> for RestLayer {
     }
 }
 
-/// Services that can be called by REST, too.
+/// Wraps the gRPC services so that they also accept REST.
 #[derive(Debug, Clone)]
 pub struct Rest<S> {
     inner: S,
@@ -118,8 +118,8 @@ where
     let (mut parts, body) = request.into_parts();
     let query = parts.uri.query().unwrap_or_default().to_owned();
     let bytes_max = if needs_token(route.path.path()) { bytes_max } else { ANONYMOUS_REQUEST_BYTES_MAX };
-    // Runs when the call asks for its message, which is behind the access check: nothing from an unauthenticated caller
-    // is kept or parsed.
+    // This future runs only when the body is polled, which is after authentication. So the body of a call that fails
+    // authentication is never buffered or parsed.
     let message = async move {
         let body = collect(body, bytes_max).await?;
         let message = convert(body.len(), move || request::message(route, captured, &query, &body)).await?;
@@ -137,14 +137,14 @@ where
     answer::response(route, answer).await
 }
 
-/// The host stays: discovery answers with it.
+/// Replaces the path but keeps the host, which endpoint discovery returns.
 fn uri_of_call(uri: &Uri, path: &PathAndQuery) -> Uri {
     let mut parts = uri.clone().into_parts();
     parts.path_and_query = Some(path.clone());
     Uri::from_parts(parts).expect("an address stays one with another path")
 }
 
-/// A message as gRPC sends it: uncompressed, behind its length.
+/// Encodes a message as an uncompressed, length-prefixed gRPC frame.
 fn frame(message: &prost_reflect::DynamicMessage) -> Bytes {
     let length = message.encoded_len();
     let mut frame = BytesMut::with_capacity(5 + length);

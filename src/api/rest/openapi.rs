@@ -1,4 +1,4 @@
-//! An OpenAPI document for third-party tools, generated from the same definitions as the paths, the rules and the JSON.
+//! Generates the OpenAPI document from the same descriptors that drive routing, validation and JSON encoding.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
@@ -16,22 +16,22 @@ use super::routes::{ROUTES, RestRoute};
 use crate::api::access;
 use crate::api::validate::{self, FieldRules, Range};
 
-/// Where the document is. Needs no token, as it reveals nothing about this server.
+/// The document's path. It needs no token, because it reveals nothing specific to this server.
 pub const PATH: &str = "/rookery/v1/openapi.json";
 
 static DOCUMENT: LazyLock<Bytes> =
     LazyLock::new(|| Bytes::from(SchemaWriter::default().document().to_string()));
 
-/// The document.
+/// Serves the document.
 pub fn response() -> Response<Body> {
     json_response(StatusCode::OK, Body::new(Full::new(DOCUMENT.clone())))
 }
 
-/// Writes schemas for every type that it meets.
+/// Builds the document, adding a schema for each referenced type.
 #[derive(Default)]
 struct SchemaWriter {
     schemas: BTreeMap<String, Json>,
-    /// By file: comments by the path of what they are about.
+    /// Proto comments, by file name and descriptor path.
     comments: HashMap<String, HashMap<Vec<i32>, String>>,
 }
 
@@ -185,7 +185,7 @@ impl SchemaWriter {
         schema
     }
 
-    /// One value of a field.
+    /// The schema of a single value of a field, ignoring repetition.
     fn value(&mut self, field: &FieldDescriptor) -> Json {
         match field.kind() {
             Kind::Bool => json!({ "type": "boolean" }),
@@ -228,10 +228,10 @@ impl SchemaWriter {
         }
         let name = descriptor.full_name();
         if !self.schemas.contains_key(name) {
-            // Inserted first, for recursive types.
+            // Insert a placeholder first, so that recursive types terminate.
             self.schemas.insert(name.to_owned(), Json::Null);
             let fields: Vec<_> = descriptor.fields().collect();
-            // Without the rules of requests: answers have these types, too, and may hold what was accepted by others.
+            // Omit validation rules. Responses use these types too, and may hold values that other methods accepted.
             let mut schema = self.object(&fields, &RulesByField::new());
             schema["description"] = Json::from(self.comment(&descriptor.parent_file(), descriptor.path()));
             self.schemas.insert(name.to_owned(), schema);
@@ -267,13 +267,13 @@ fn reference(name: &str) -> Json {
     json!({ "$ref": format!("#/components/schemas/{name}") })
 }
 
-/// `DeviceService_Get`; the package too where two services have one name.
+/// The full method name with underscores instead of dots. Additional bindings get a numeric suffix.
 fn operation_id(RestRoute { method, number, .. }: &RestRoute) -> String {
     let suffix = if *number == 0 { String::new() } else { (number + 1).to_string() };
     format!("{}_{}{suffix}", method.parent_service().full_name(), method.name()).replace('.', "_")
 }
 
-/// Types whose JSON is not that of their fields.
+/// The schema of a well-known type that has a special JSON encoding.
 fn well_known(message: &MessageDescriptor) -> Option<Json> {
     match message.full_name() {
         "google.protobuf.Timestamp" => Some(json!({ "type": "string", "format": "date-time" })),

@@ -1,4 +1,4 @@
-//! The console beside the API: its files, with the headers that keep other pages out of it.
+//! Serves the console's static files on the API port, with security and caching headers.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -14,7 +14,7 @@ use tonic::codegen::http::{HeaderValue, Method, Request, Response, StatusCode};
 
 use crate::console::{self, Asset};
 
-/// The file that a request asks for, if it asks for one.
+/// Serves a console file; `None` if the request is not for one.
 pub fn response(request: &Request<Body>) -> Option<Response<Body>> {
     let is_head = request.method() == Method::HEAD;
     if !is_head && request.method() != Method::GET {
@@ -38,7 +38,7 @@ fn with_headers(body: Body, asset: &Asset, tag: &str) -> Response<Body> {
     let mut response = Response::new(body);
     let fixed = [
         (CONTENT_TYPE, asset.content_type),
-        // Revalidated each time, because the next release has other files under the same names.
+        // Always revalidate, because file names stay the same across releases.
         (CACHE_CONTROL, "no-cache"),
         (CONTENT_SECURITY_POLICY, console::CONTENT_SECURITY_POLICY),
         (REFERRER_POLICY, "no-referrer"),

@@ -1,4 +1,4 @@
-//! The message of a call from the path, the query and the body of a request.
+//! Builds a gRPC request message from the path, query and body of a REST request.
 
 use std::borrow::Cow;
 
@@ -14,9 +14,9 @@ use super::mask;
 use super::routes::{Captured, RestRoute};
 use crate::api::validate::FieldViolation;
 
-/// What a violation of the whole body is called.
+/// The field name in errors about the body as a whole.
 const BODY: &str = "body";
-/// The field of an update that says what it changes.
+/// The name of the update mask field.
 const MASK: &str = "update_mask";
 
 /// The one field that may be in the query of a request with a body.
@@ -25,7 +25,7 @@ const TWIN_PART: &str = "rookery.devices.v1.UpdateTwinRequest.part";
 /// Reads a request.
 ///
 /// # Errors
-/// What cannot be understood, by the name that the caller has used. Values are not repeated: they may be secret.
+/// The first invalid field, named as the caller wrote it. Values are not echoed, because they may be secret.
 pub fn message(
     route: &RestRoute,
     mut captured: Captured,
@@ -35,7 +35,7 @@ pub fn message(
     let descriptor = route.method.input();
     let mut fields = Map::new();
     for (name, value) in pairs(query) {
-        // A twin has one address for reading and changing, and the part belongs to that.
+        // GET and PATCH use the same URL for a twin, which includes the `part` parameter.
         if let Some(field) = descriptor.get_field_by_name(&name).filter(|it| it.full_name() == TWIN_PART) {
             captured.push((field, value?));
             continue;
@@ -103,7 +103,7 @@ where
     })
 }
 
-/// What was expected, without what was there.
+/// Rewrites a serde error to state the expected type without quoting the value.
 fn rule(error: &str) -> String {
     let is_about_a_value = ["invalid type: ", "invalid value: "].iter().any(|start| error.starts_with(start));
     match error.rsplit_once(", expected ").filter(|_| is_about_a_value) {
@@ -112,8 +112,7 @@ fn rule(error: &str) -> String {
     }
 }
 
-/// The parameters of a query, decoded. A value that is not valid text is an error, so that nothing is read as something
-/// else.
+/// Decodes query parameters. Invalid UTF-8 in a value is an error, because lossy decoding would change the value.
 fn pairs(query: &str) -> impl Iterator<Item = (String, Result<String, FieldViolation>)> {
     let decoded = |text: &str| -> Option<String> {
         let spaced = text.replace('+', " ");
@@ -127,8 +126,8 @@ fn pairs(query: &str) -> impl Iterator<Item = (String, Result<String, FieldViola
     })
 }
 
-/// Puts a parameter where it is in the JSON form of the message. `whole` is its name for errors, `name` what is left of
-/// it in this message.
+/// Inserts a query parameter into the message's JSON form. `whole` is the full dotted name, for errors, and `name` is
+/// the part relative to `message`.
 fn insert(
     fields: &mut Map<String, Json>,
     message: &MessageDescriptor,
@@ -165,7 +164,7 @@ fn twice(name: &str) -> FieldViolation {
     FieldViolation::new(name, "must be given only once")
 }
 
-/// A parameter as JSON has it; numbers may be strings there.
+/// Converts a parameter value to JSON. Numbers stay strings, which protobuf JSON accepts.
 fn plain(field: &FieldDescriptor, name: &str, value: &str) -> Result<Json, FieldViolation> {
     match field.kind() {
         Kind::Bool => match value {
@@ -173,7 +172,7 @@ fn plain(field: &FieldDescriptor, name: &str, value: &str) -> Result<Json, Field
             "false" => Ok(Json::Bool(false)),
             _ => Err(FieldViolation::new(name, "must be true or false")),
         },
-        // By name or number.
+        // Enums accept a name or a number.
         Kind::Enum(_) => Ok(value.parse::<i32>().map_or_else(|_| Json::from(value), Json::from)),
         _ => Ok(Json::from(value)),
     }

@@ -1,4 +1,4 @@
-//! Which method a path means, from the `google.api.http` options of the embedded descriptors.
+//! Routes REST paths to gRPC methods, using the `google.api.http` options in the embedded descriptors.
 
 use std::sync::LazyLock;
 
@@ -9,29 +9,28 @@ use tonic::codegen::http::uri::PathAndQuery;
 
 use crate::api::validate;
 
-/// The paths of all methods. Deterministic: compiled from constants, and a test compiles them too.
+/// The routes of all methods. They are built from constants and covered by a test, so this cannot fail at runtime.
 pub static ROUTES: LazyLock<Routes> =
     LazyLock::new(|| Routes::compile().expect("the embedded descriptors have well-formed paths"));
 
-/// All paths, in the order of the definitions.
+/// All routes, in matching order.
 pub struct Routes(Vec<RestRoute>);
 
-/// A method and the path by which REST calls it.
+/// One HTTP binding of a gRPC method.
 pub struct RestRoute {
     verb: Method,
     template: Template,
     /// Whether the fields that are not in the path are in the body; otherwise they are in the query.
     pub has_body: bool,
-    /// Which of the method's paths this is, from 0.
+    /// The index of this binding among the method's bindings.
     pub number: usize,
-    /// The method.
     pub method: MethodDescriptor,
-    /// Its path in gRPC.
+    /// The gRPC path, `/package.Service/Method`.
     pub path: PathAndQuery,
 }
 
 impl RestRoute {
-    /// The verb of HTTP.
+    /// The HTTP method.
     pub fn verb(&self) -> &Method {
         &self.verb
     }
@@ -53,29 +52,29 @@ impl RestRoute {
         segments.collect::<String>() + &self.template.suffix
     }
 
-    /// Whether the method was published by the original service, whose JSON leaves empty fields out.
+    /// Whether the method belongs to the Yandex-compatible API, whose JSON omits empty fields.
     pub fn is_published(&self) -> bool {
         !self.method.full_name().starts_with("rookery.")
     }
 }
 
-/// Values of a path, decoded, with the fields that they are for.
+/// Decoded path parameters, each with its request field.
 pub type Captured = Vec<(FieldDescriptor, String)>;
 
 /// The result of matching a request.
 pub enum RouteMatch<'a> {
-    /// A method.
+    /// The matching route and its path parameters.
     Route(&'a RestRoute, Captured),
-    /// Methods, but by other verbs of HTTP.
+    /// The path matches, but only for these HTTP methods.
     OtherMethods(Vec<Method>),
-    /// Nothing at this path.
+    /// No route matches the path.
     Nothing,
 }
 
 /// A path such as `/a/{field}:verb`.
 struct Template {
     segments: Vec<Segment>,
-    /// What the last segment ends with, colon included; mostly empty.
+    /// The custom verb including its colon, such as `:disable`. Usually empty.
     suffix: String,
 }
 
@@ -104,8 +103,8 @@ impl Template {
         Ok(Self { segments, suffix: suffix.to_owned() })
     }
 
-    /// The values in a path of this form. It is compared before it is decoded, so an encoded slash or colon belongs to
-    /// a value. A value may be empty: the method decides what that means.
+    /// Matches a path and returns its parameters. Matching precedes percent-decoding, so an encoded slash or colon is
+    /// part of a value. Empty values are left for the method to validate.
     fn captured(&self, path: &str) -> Option<Captured> {
         let path = path.strip_prefix('/')?.strip_suffix(self.suffix.as_str())?;
         let mut captured = Captured::new();
@@ -129,7 +128,7 @@ impl Routes {
     /// Reads the options of all methods.
     ///
     /// # Errors
-    /// The method and what is wrong with its path: a mistake in a `.proto` file.
+    /// If a `.proto` file has an invalid or unsupported HTTP annotation.
     pub fn compile() -> Result<Self, String> {
         let pool = validate::descriptors();
         let option = pool.get_extension_by_name("google.api.http").ok_or("google.api.http is not defined")?;
@@ -138,22 +137,22 @@ impl Routes {
             let found = routes_of(&method, &option);
             routes.extend(found.map_err(|error| format!("{}: {error}", method.full_name()))?);
         }
-        // `/a/{id}:verb` before `/a/{id}`, which would take the verb for a part of the id.
+        // Try `/a/{id}:verb` before `/a/{id}`, which would treat the verb as part of the ID.
         routes.sort_by_key(|route| route.template.suffix.is_empty());
         Ok(Self(routes))
     }
 
-    /// All of them.
+    /// Iterates over all routes.
     pub fn iter(&self) -> impl Iterator<Item = &RestRoute> {
         self.0.iter()
     }
 
-    /// The method that a request means.
+    /// Finds the route for an HTTP method and path.
     pub fn find(&self, verb: &Method, path: &str) -> RouteMatch<'_> {
         let (mut allowed, mut suffix) = (Vec::new(), None::<&str>);
         for route in &self.0 {
             let template = &route.template;
-            // A GET of `a:disable` does not mean the id `a:disable`.
+            // Once a custom verb has matched, do not fall back: GET `a:disable` must not look up the ID `a:disable`.
             if suffix.is_some_and(|suffix| suffix != template.suffix) {
                 continue;
             }
@@ -251,7 +250,7 @@ mod tests {
                 "/iot-devices/v1/registries/a/certificates/b",
                 format!("{REGISTRIES}/DeleteCertificate registry_id=a fingerprint=b"),
             ),
-            // Ids may have colons; what looks like a verb is one, unless it is encoded.
+            // IDs may contain colons. A known verb suffix is treated as a verb unless its colon is encoded.
             (Method::GET, "/iot-devices/v1/registries/AA:BB", format!("{REGISTRIES}/Get registry_id=AA:BB")),
             (
                 Method::GET,

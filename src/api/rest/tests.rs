@@ -4,7 +4,7 @@ use tonic::codegen::http::Method;
 use super::request::message;
 use super::routes::{ROUTES, RouteMatch};
 
-/// The request as its own JSON form, or what is wrong with it.
+/// Transcodes a request, and returns the message as JSON or the error text.
 fn read(verb: &Method, path: &str, body: &[u8]) -> Result<String, String> {
     let (path, query) = path.split_once('?').unwrap_or((path, ""));
     let RouteMatch::Route(route, captured) = ROUTES.find(verb, path) else { panic!("{path} is not found") };

@@ -25,7 +25,7 @@ pub struct LoginFlow {
     pub expires_at_s: u64,
     /// The PKCE code verifier (RFC 7636).
     pub verifier: String,
-    /// What the OAuth grant needs.
+    /// The grant-specific state.
     pub grant: FlowGrant,
 }
 
@@ -41,7 +41,7 @@ pub enum FlowGrant {
     },
     /// The device authorization flow.
     Cli {
-        /// What the token endpoint is polled with.
+        /// The code for polling the token endpoint.
         device_code: String,
     },
 }

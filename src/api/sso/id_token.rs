@@ -1,4 +1,4 @@
-//! What a verified ID token says: who the person is, and which roles the person gets.
+//! Derives a person's identity and roles from a verified ID token.
 
 use std::collections::{BTreeSet, HashSet};
 

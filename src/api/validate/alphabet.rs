@@ -1,7 +1,8 @@
-//! The characters of names and of values of labels.
+//! The characters allowed in names and label values.
 //!
-//! The published API allows fewer than a fleet file, and its clients may rely on being refused. So its patterns hold
-//! unless the caller asks for more, or the resource already has what they forbid: the original knew no such resource.
+//! The Yandex IoT Core API allows fewer characters than fleet files do, and its clients may rely on that validation.
+//! Its patterns therefore apply unless the caller opts out, or the resource already uses extended characters. Such a
+//! resource could not exist in Yandex IoT Core.
 
 use rookery_engine::domain::id::is_value_character;
 use rookery_engine::domain::labels::Labels;
@@ -15,20 +16,20 @@ const EXTENDED_NAMES: &str = "extended-names";
 /// What [`is_value_character`] allows, for error messages.
 const EXTENDED_PATTERN: &str = "[A-Za-z0-9._:@-]*";
 
-/// The fields of the published API to which a fleet file gives more characters.
+/// The Yandex API fields for which fleet files allow more characters.
 const FIELDS: [&str; 4] = ["name", "device_name", "registry_name", "labels"];
 
 /// Which characters a request may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Alphabet {
-    /// Those of the annotated patterns.
+    /// The characters that the Yandex API's patterns allow.
     Published,
-    /// Those of a fleet file.
+    /// The characters that fleet files allow.
     Extended,
 }
 
 impl Alphabet {
-    /// The one that a caller asks for.
+    /// The alphabet that the caller selects with the `extended-names` header.
     ///
     /// # Errors
     /// A violation of the header.
@@ -40,7 +41,7 @@ impl Alphabet {
         }
     }
 
-    /// The one that a resource with this name and these labels needs.
+    /// The smallest alphabet that allows this name and these labels.
     pub fn of_resource(name: &str, labels: &Labels) -> Self {
         let is_plain =
             |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
@@ -53,7 +54,7 @@ impl Alphabet {
     /// The pattern of a field, if the text does not match it.
     pub(super) fn unmatched_pattern<'a>(self, rules: &'a FieldRules, text: &str) -> Option<&'a str> {
         let pattern = rules.pattern.as_ref()?;
-        // The rules of a map's keys have the name of the map, and no keys of their own.
+        // Key rules share the map's descriptor and name, but have no `map_key` of their own.
         let is_key = rules.descriptor.is_map() && rules.map_key.is_none();
         let is_extended = self == Self::Extended
             && !is_key

@@ -1,8 +1,8 @@
-//! Validation of requests by the rules that their own definitions carry, as annotations.
+//! Validates requests against the annotations in their `.proto` definitions.
 //!
-//! The rules are options in the published `.proto` files, so they are read from the embedded descriptors rather
-//! than written down a second time. A handler calls [`check`] before it looks at a request.
-//! Rules that are not annotated there (password groups, aliases, certificates) belong to the domain.
+//! The rules are read from the embedded descriptors, so they are not duplicated in code. A handler calls [`check`]
+//! before it uses a request. The domain enforces the rules that have no annotation: password character classes, aliases
+//! and certificates.
 //!
 //! [`rules`] compiles the annotations of every message once; [`alphabet`] has the characters of names and labels.
 
@@ -22,7 +22,7 @@ use rules::{MessageRules, RULES};
 /// Longest part of an offending value that is echoed, in characters.
 const ECHO_CHARACTERS_MAX: usize = 40;
 
-/// Most violations that are reported at once. An answer travels in headers, for which clients allow 8 KiB.
+/// Maximum number of violations in one error. Errors are sent in headers, which clients limit to 8 KiB.
 pub const VIOLATIONS_MAX: usize = 5;
 
 /// All message types and services of the API, with the well-known types.
@@ -84,13 +84,13 @@ fn check_encoded(
     if violations.is_empty() { Ok(()) } else { Err(violations) }
 }
 
-/// One check of a request.
+/// The state of one validation run.
 struct Findings {
     alphabet: Alphabet,
     violations: Vec<FieldViolation>,
 }
 
-/// Written out only for a violation.
+/// A field path that is formatted only if there is a violation.
 type FieldPath<'a> = fmt::Arguments<'a>;
 
 fn check_message(message: &DynamicMessage, prefix: FieldPath<'_>, findings: &mut Findings) {
@@ -199,12 +199,12 @@ fn echo(text: &str) -> &str {
     text.char_indices().nth(ECHO_CHARACTERS_MAX).map_or(text, |(end, _)| &text[..end])
 }
 
-/// What follows the kind of a topic; `None` if the text is empty.
+/// Validates a command or twin subtopic. Returns `None` if it is empty.
 ///
 /// # Errors
 /// A violation of `field` if no client could publish or receive such a topic.
 pub fn subtopic<'a>(field: &str, text: &'a str) -> Result<Option<&'a str>, FieldViolation> {
-    // With the most levels that can come with it.
+    // Validate the subtopic inside the deepest topic that can contain it.
     let topic = format!("$devices/d/commands/{text}/id");
     validate_topic_name(&topic).map_err(|error| FieldViolation::new(field, error))?;
     if !is_sendable(text) {

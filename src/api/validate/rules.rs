@@ -10,11 +10,11 @@ use prost_reflect::{
 };
 use regex_lite::Regex;
 
-/// The compiled rules. Deterministic: compiled from constants, and a test compiles them too.
+/// The compiled rules. They are built from constants and covered by a test, so this cannot fail at runtime.
 pub static RULES: LazyLock<ValidationRules> =
     LazyLock::new(|| ValidationRules::compile().expect("the embedded descriptors carry well-formed rules"));
 
-/// Why the annotations cannot be compiled: a mistake in a `.proto` file.
+/// An invalid validation annotation in a `.proto` file.
 #[derive(Debug, thiserror::Error)]
 pub enum RulesError {
     /// The descriptor set itself is broken.
@@ -36,7 +36,7 @@ pub enum RulesError {
     Pattern {
         /// The annotated field.
         field: String,
-        /// What is wrong with it.
+        /// The regex syntax error.
         error: regex_lite::Error,
     },
 }
@@ -49,7 +49,7 @@ pub struct ValidationRules {
 
 /// The rules of one message.
 pub struct MessageRules {
-    /// Every field that has a rule or holds a message, in declaration order.
+    /// The rules of each field.
     pub fields: Vec<FieldRules>,
     /// Oneofs of which one member must be set.
     pub exactly_one: Vec<OneofDescriptor>,
@@ -57,23 +57,21 @@ pub struct MessageRules {
 
 /// The rules of one field, or of the keys of a map.
 pub struct FieldRules {
-    /// The field.
     pub descriptor: FieldDescriptor,
-    /// Its name.
     pub name: String,
-    /// Whether it is one of several of which one is set.
+    /// Whether the field is a member of a oneof.
     pub in_oneof: bool,
-    /// Whether it must not be empty.
+    /// Whether the field must not be empty.
     pub required: bool,
-    /// Of a text.
+    /// The pattern that a string must match.
     pub pattern: Option<FieldPattern>,
-    /// Of a number.
+    /// The allowed range of a number.
     pub value: Option<Range>,
-    /// Of a list or map, in entries.
+    /// The allowed number of entries in a list or map.
     pub size: Option<Range>,
-    /// Of a text in characters, or of `bytes`.
+    /// The allowed length: characters for a string, bytes for `bytes`.
     pub length: Option<Range>,
-    /// Those of the keys of a map.
+    /// The rules for a map's keys.
     pub map_key: Option<Box<FieldRules>>,
 }
 
@@ -96,7 +94,7 @@ impl FieldPattern {
 pub struct Range {
     /// The lowest allowed value.
     pub min: u64,
-    /// The highest, if there is one.
+    /// The highest allowed value, if any.
     pub max: Option<u64>,
 }
 
@@ -131,7 +129,7 @@ impl Range {
             .is_ok_and(|number| number >= self.min && self.max.is_none_or(|max| number <= max))
     }
 
-    /// For a message about a number: `between 0 and 1000`.
+    /// Describes the range in an error about a number: `between 0 and 1000`.
     pub fn as_value(self) -> String {
         match self.max {
             Some(max) => format!("between {} and {max}", self.min),
@@ -139,7 +137,7 @@ impl Range {
         }
     }
 
-    /// For a message about a count: `at most 50`.
+    /// Describes the range in an error about a count: `at most 50`.
     pub fn as_count(self) -> String {
         match self.max {
             Some(max) if self.min == 0 => format!("at most {max}"),
@@ -180,7 +178,7 @@ impl ValidationRules {
     /// # Errors
     /// [`RulesError`] if an annotation has an unknown form.
     pub fn compile() -> Result<Self, RulesError> {
-        // The global pool has the well-known types; `google.protobuf.Empty` is named by results only.
+        // Start from the global pool, which has the well-known types. Operation results need `google.protobuf.Empty`.
         let mut pool = DescriptorPool::global();
         pool.decode_file_descriptor_set(rookery_proto::FILE_DESCRIPTOR_SET)?;
         let options = Options::find(&pool)?;

@@ -1,4 +1,4 @@
-//! The rules as a client meets them, and the proof that every annotation compiles.
+//! Tests the validation errors that clients see, and that every annotation compiles.
 
 use rookery_proto::yandex::cloud::iot::devices::v1 as pb;
 

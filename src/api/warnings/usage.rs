@@ -13,7 +13,7 @@ use super::set::{Affected, WarningSet};
 use crate::api::convert::entity_type;
 use crate::api::usage::{ResourceUsage, memory_of};
 
-/// The warning threshold. Except on a disk, the fairness rule refuses nobody below 80%.
+/// The warning threshold. Except for disk space, the fairness rule rejects nothing below 80%.
 const NEARLY_FULL_PERCENT: u64 = 75;
 /// How many of the largest users a warning names.
 const NAMED_USERS: usize = 3;
@@ -99,7 +99,7 @@ fn warn_if_nearly_full(
     warnings.add(&WarningKind::QUOTA_NEARLY_FULL, affected, percent(used, limit), &detail);
 }
 
-/// Tells the owners of refused spaces, who may have no role for the cluster-wide warning.
+/// Warns about each space that is at its fair share, because its owner may lack the role to see cluster-wide warnings.
 fn warn_at_fair_share(catalog: &Catalog, usage: &ResourceUsage, warnings: &mut WarningSet<'_>) {
     for (space, amount) in usage.ledger.spaces() {
         if catalog.folder_of_space(space).is_some_and(|folder| usage.is_at_fair_share(catalog, folder, space))

@@ -1,4 +1,4 @@
-//! What a token with a role in one folder reaches, for every method that there is.
+//! Checks, for every API method, which per-folder roles may call it.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ const ROLES: [Role; 6] = [
     Role::Administrator,
 ];
 
-/// A request that names everything that it can, in the folder with this number.
+/// Builds a request whose ID fields all refer to the fixture folder with this number.
 fn request(method: &Method, number: u8) -> DynamicMessage {
     let mut request = DynamicMessage::new(method.request.clone().expect("it is one of ours"));
     let folder = if number == 1 { "own" } else { "other" };
@@ -48,7 +48,7 @@ fn outcome(token: &ApiToken, method: &Method, request: &DynamicMessage) -> Resul
     }
 }
 
-/// The roles in the folder `own` that reach a method there, by the first letters of [`ROLES`]; `-` if none does.
+/// The roles in folder `own` that may call a method, as the initials of [`ROLES`]; `-` if there are none.
 fn reached_by(method: &Method) -> String {
     let reaches = |role: &Role| outcome(&token(None, &[("own", *role)]), method, &request(method, 1)).is_ok();
     let letters = ["a", "v", "d", "r", "E", "A"].into_iter().zip(ROLES);
@@ -56,7 +56,7 @@ fn reached_by(method: &Method) -> String {
     if found.is_empty() { "-".to_owned() } else { found }
 }
 
-/// For each service the letters of the roles, and the methods that they reach. `-`: a role in a folder is no use there.
+/// The expected methods of each service, grouped by role initials. `-` means that a global role is required.
 const REACHED: &str = "
 rookery.admin.v1.AccessService
   avdrEA: GetCaller GetServerAuthority

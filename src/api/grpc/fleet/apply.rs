@@ -1,4 +1,4 @@
-//! Writes the objects of a fleet file to the log.
+//! Applies the objects of a fleet file through the Raft log.
 //!
 //! Each object is one command, and up to [`UNDER_WAY_MAX`] are in flight. A dry run does the same on a copy of the
 //! catalog. An object that is refused because of another entity, such as an alias that has yet to move, is retried
@@ -41,23 +41,23 @@ use crate::api::grpc::call::Backend;
 use crate::api::validate::FieldViolation;
 use rookery_engine::domain::token::ApiAction;
 
-/// Commands that wait for the disk at once.
+/// Maximum number of commands in flight.
 const UNDER_WAY_MAX: usize = 256;
 
-/// Largest object, in bytes: credentials and aliases at their limits fit, and the log takes twice as much.
+/// Maximum object size, in bytes. Fits the maximum credentials and aliases, and is half of the log's limit.
 const OBJECT_BYTES_MAX: usize = 512 * 1024;
 
-/// Most passes over objects that conflict with each other. Each pass reverses the order, so that a long chain of names
+/// Maximum number of passes over conflicting objects. Each pass reverses the order, so that a long chain of names
 /// that shift by one is done in one pass.
 const ROUNDS_MAX: usize = 8;
 
-/// While the queue before the log is full, an object is retried this many times, with this pause.
+/// While the proposal queue is full, an object is retried this many times, with this pause.
 const OVERLOADS_MAX: usize = 100;
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(100);
 
 type Answers = mpsc::Sender<Result<pb::ApplyResponse, Status>>;
 
-/// Applies and answers each object, until the client has no more or is gone.
+/// Applies each object and sends its result, until the request stream ends or the client disconnects.
 pub(super) async fn run(
     backend: Backend,
     author: Author,
@@ -76,24 +76,24 @@ pub(super) async fn run(
         Apply::new(backend, author, options, answers.clone()).run(requests).await
     };
     if let Err(status) = applied.await {
-        // The client may have gone.
+        // The client may have disconnected.
         let _gone = answers.send(Err(status)).await;
     }
 }
 
-/// What all attempts share.
+/// The state that all attempts of one call share.
 #[derive(Clone)]
 struct ApplyContext {
     machine: PutTarget,
-    /// Says what the cluster can write, also in a dry run.
+    /// The real catalog, used to check the cluster's data format even in a dry run.
     catalog: CatalogHandle,
     author: Author,
-    /// Credentials that were removed so far, and how many may be.
+    /// The number of credentials removed so far, which counts toward `deletions_max`.
     removals: Arc<AtomicUsize>,
     deletions_max: usize,
 }
 
-/// An object that was tried.
+/// The result of trying to apply one object.
 struct PutAttempt {
     number: u64,
     outcome: Result<(Command, PutResult), (Option<Command>, ApiError)>,
@@ -101,16 +101,16 @@ struct PutAttempt {
     superseded_certificates: Vec<String>,
 }
 
-/// What has become of an object when it is read.
+/// An object from the request stream, either already attempted or deferred.
 enum ReadObject {
     Tried(Box<PutAttempt>),
-    /// It waits for its registry or broker.
+    /// An output, deferred until its registry or broker is applied.
     Output(ListedOutput),
-    /// An issuer or authenticator, with its number.
+    /// A deferred issuer or authenticator, with its position in the stream.
     Identity(u64, Result<WantedIdentity, FieldViolation>),
 }
 
-/// One call.
+/// The state of one `Apply` call.
 struct Apply {
     shared: ApplyContext,
     options: pb::ApplyOptions,
@@ -175,7 +175,7 @@ impl ApplyContext {
         }
     }
 
-    /// A dry run counts all, so that it can say how many there are.
+    /// Enforces `deletions_max` for credentials. A dry run skips the check, so that it can report the total.
     fn check_removals(&self, command: &Command) -> Result<(), ApiError> {
         let (PutTarget::Log(catalog), Command::Put(put)) = (&self.machine, command) else { return Ok(()) };
         if !put.credentials.is_all {
@@ -430,14 +430,14 @@ impl Apply {
         self.answers.send(Ok(answer)).await.map_err(|_gone| Status::cancelled("the client disconnected"))
     }
 
-    /// Removes the devices and outputs that the file does not mention from the registries and brokers that it does,
-    /// and surplus issuers and authenticators. Returns how many.
+    /// Removes unlisted devices and outputs from the file's registries and brokers, and unlisted issuers and
+    /// authenticators. Returns the number removed.
     async fn prune(&mut self) -> Result<usize, Status> {
         let surplus = self.shared.machine.read(|catalog| {
             let all = PageRequest::first(usize::MAX);
             let registries = self.registries.iter().map(RegistryId::new);
             let devices = registries.flat_map(|registry| catalog.devices_of_registry(&registry, &all).items);
-            // No fleet file knows the devices that a CA, an issuer or an authenticator has created.
+            // Keep devices that a CA, an issuer or an authenticator created, because fleet files do not list them.
             let is_onboarded = |device: &Device| {
                 catalog.onboarded(&device.id).is_some_and(|it| it.is_created)
                     || catalog.external_owner(&device.id).is_some_and(|it| it.is_created)

@@ -1,7 +1,7 @@
-//! The caller that applies a fleet file: which objects it may change, and what goes into the audit log.
+//! Per-object authorization and auditing for fleet files.
 //!
-//! The access check in front of the services only sees that the caller may change something; the objects are known only
-//! here.
+//! The access layer checks only that the caller may make changes in some folder, because it cannot see the streamed
+//! objects.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,16 +20,12 @@ use crate::api::error::ApiError;
 use crate::api::request_id::RequestId;
 use rookery_engine::clock;
 
-/// The caller of one call.
+/// The caller of `Apply`.
 #[derive(Clone)]
 pub(super) struct Author {
-    /// What it may do.
     pub token: Arc<ApiToken>,
-    /// Its address.
     pub address: Option<IpAddr>,
-    /// The id of the call.
     pub request_id: RequestId,
-    /// Records what it does.
     pub auditor: Arc<Auditor>,
 }
 
@@ -42,8 +38,8 @@ impl Author {
     /// Whether the caller may create or change an entity as the file says.
     ///
     /// # Errors
-    /// PERMISSION_DENIED; NOT_FOUND for a device of a registry that the caller may not know of; UNAUTHENTICATED if the
-    /// token was revoked meanwhile.
+    /// PERMISSION_DENIED; NOT_FOUND if a device's registry is hidden from the caller; UNAUTHENTICATED if the token was
+    /// revoked during the call.
     pub fn check(&self, entity: &PutEntity, catalog: &Catalog) -> Result<(), ApiError> {
         let token = catalog
             .token(&self.token.id)
@@ -60,7 +56,7 @@ impl Author {
             PutEntity::Device { registry: RegistryReference::Id(id), .. } => {
                 match catalog.registry(id.as_str()) {
                     Some(registry) => (&registry.attributes.folder_id, Some(id.as_str())),
-                    // The catalog reports that.
+                    // The catalog will report the missing registry.
                     None => return Ok(()),
                 }
             }
@@ -74,8 +70,8 @@ impl Author {
         }
     }
 
-    /// Names the folder of a registry or broker that the file has in another one, if the caller may know of it. Others
-    /// only learn from the catalog that the id is taken.
+    /// Rejects moving a registry or broker to another folder, and names the current folder if the caller may see it.
+    /// Other callers get only the catalog's error that the ID is taken.
     ///
     /// # Errors
     /// [`ApiError::OtherFolder`].
@@ -124,12 +120,12 @@ impl Author {
         self.note("yandex.cloud.audit.iot.devices.DeleteDevice", resource, folder, Ok(()));
     }
 
-    /// Records that an object was refused for lack of rights.
+    /// Records that an object was denied for lack of permissions.
     pub fn note_refusal(&self, status: &Status) {
         self.note("rookery.audit.FleetService.Apply", ("", ""), None, Err(status));
     }
 
-    /// Records what the file has done to a resource, given by its id and name.
+    /// Writes an audit record for the resource with this ID and name.
     pub fn note(
         &self,
         event_type: &'static str,

@@ -1,5 +1,5 @@
-//! Rejections, worded for the author of a fleet file. A generated ID means nothing there: it is in no file, and after a
-//! failed dry run it will never exist.
+//! Rewords catalog rejections for the author of a fleet file. Generated IDs are replaced by names, because they appear
+//! in no file, and after a failed dry run they will never exist.
 
 use rookery_engine::domain::alias::{AliasError, ID_PLACEHOLDER};
 use rookery_engine::domain::catalog::{Catalog, Rejection, Resource};

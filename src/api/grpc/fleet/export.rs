@@ -1,4 +1,4 @@
-//! The whole fleet, a page of devices at a time.
+//! Streams a fleet export, converting one page of devices at a time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use crate::api::convert::fleet::{
 use crate::api::convert::identity::{authenticator_settings, issuer_settings};
 use crate::api::convert::output::keys_to_pb;
 
-/// Devices that are converted at once.
+/// The number of devices per page.
 const DEVICES_AT_ONCE: usize = 100;
 
-/// What remains to be sent.
+/// The position of a running export.
 struct ExportCursor {
     catalog: Catalog,
     without_passwords: bool,
@@ -29,7 +29,7 @@ struct ExportCursor {
     ready: VecDeque<pb::FleetObject>,
 }
 
-/// The objects of a catalog. Its order is that of creation, so it is the same after it was applied elsewhere.
+/// Streams the catalog's objects in creation order, which is preserved when the export is applied elsewhere.
 pub(super) fn objects(
     catalog: Catalog,
     request: &pb::ExportRequest,

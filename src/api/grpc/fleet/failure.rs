@@ -1,4 +1,4 @@
-//! What the error of one object means for a fleet file: retry the object, blame one of its fields, or stop.
+//! Classifies the errors of fleet file objects: retry the object, report an invalid field, or abort the call.
 
 use rookery_engine::domain::catalog::{Limit, Rejection, Resource};
 use rookery_engine::store::StoreError;
@@ -13,7 +13,7 @@ pub(super) fn rejection_of(error: &ApiError) -> Option<&Rejection> {
     }
 }
 
-/// Whether another object of the file may be the reason, and has yet to be applied.
+/// Whether applying the file's other objects might resolve the error.
 pub(super) fn may_be_in_the_way(error: &ApiError) -> bool {
     matches!(
         rejection_of(error),
@@ -27,7 +27,7 @@ pub(super) fn may_be_in_the_way(error: &ApiError) -> bool {
     )
 }
 
-/// Whether nothing can be stored now, or not by this caller any more.
+/// Whether all other objects would fail too, because the store is unavailable or the token was revoked.
 pub(super) fn concerns_all(error: &ApiError) -> bool {
     match error {
         ApiError::Revoked => true,
@@ -36,7 +36,7 @@ pub(super) fn concerns_all(error: &ApiError) -> bool {
     }
 }
 
-/// The field of the object that an error is about; empty if it is about none.
+/// The field that caused the error; empty if there is none.
 pub(super) fn field_of(error: &ApiError) -> &str {
     if let ApiError::Invalid(violations) = error {
         return violations.first().map(|violation| violation.field.as_str()).unwrap_or_default();

@@ -24,7 +24,7 @@ pub(super) struct FileIdentities {
     outputs: Arc<Outputs>,
     target: PutTarget,
     author: Author,
-    /// With their positions among the objects.
+    /// The deferred objects, with their positions in the stream.
     listed: Vec<(u64, WantedIdentity)>,
     names: BTreeSet<(IdentityKind, String)>,
 }
@@ -95,7 +95,7 @@ impl FileIdentities {
         })
     }
 
-    /// The resources that the file lacks, of the kinds that it lists completely.
+    /// Returns the stored issuers and authenticators to prune, for each kind that the file lists completely.
     pub fn surplus(&self, options: &pb::ApplyOptions) -> Result<Vec<(IdentityKind, String)>, ApiError> {
         let mut stored = Vec::new();
         let catalog = self.target.read(Catalog::clone);

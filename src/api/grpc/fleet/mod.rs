@@ -30,18 +30,16 @@ use super::call::{Backend, accept};
 use crate::api::access::Caller;
 use crate::api::peer::Peer;
 
-/// Most answers that wait for a slow client; then the work pauses.
+/// Maximum number of responses buffered for a slow client before backpressure applies.
 const ANSWERS_MAX: usize = 256;
 
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// The service.
 pub struct FleetApi {
     backend: Backend,
 }
 
 impl FleetApi {
-    /// Serves the catalog.
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }
@@ -66,8 +64,8 @@ impl FleetService for FleetApi {
             auditor: Arc::clone(&self.backend.auditor),
         };
         let (answers, answered) = mpsc::channel(ANSWERS_MAX);
-        // The API's time limit applies to the first answer, so the work runs in a task that this answer does not wait
-        // for.
+        // The API's timeout runs until the response starts, so return the stream immediately and work in a separate
+        // task.
         tokio::spawn(apply::run(self.backend.clone(), author, request.into_inner(), answers).boxed());
         Ok(Response::new(Box::pin(ReceiverStream::new(answered))))
     }

@@ -1,4 +1,4 @@
-//! The outputs of a fleet file. They are written last, when it is known which id each registry and broker has.
+//! Applies the outputs of a fleet file. They are deferred until the IDs of all registries and brokers are known.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,14 +23,14 @@ use crate::api::error::ApiError;
 use crate::api::names;
 use crate::api::validate::FieldViolation;
 
-/// What the outputs of one call may take in memory while they wait.
+/// The memory limit for one call's deferred outputs.
 const LISTED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// An output of the file.
 pub(super) struct ListedOutput {
-    /// Its place among the objects.
+    /// The output's position in the stream.
     pub number: u64,
-    /// That of its registry or broker.
+    /// The position of the output's registry or broker.
     pub owner: u64,
     pub keys: Box<OutputKeys>,
 }
@@ -42,7 +42,7 @@ pub(super) struct FileOutputs {
     author: Author,
     listed: Vec<ListedOutput>,
     listed_bytes: usize,
-    /// The registries and brokers that the caller has been allowed to change, by their places among the objects.
+    /// The successfully applied, and therefore authorized, registries and brokers, by stream position.
     spaces: BTreeMap<u64, SpaceId>,
     kept: BTreeSet<QueueId>,
 }
@@ -53,7 +53,7 @@ impl FileOutputs {
         Self { outputs, machine, author, listed, listed_bytes, spaces, kept }
     }
 
-    /// Keeps an output for later. The error has its number.
+    /// Defers an output. The error includes the output's stream position.
     pub fn add(&mut self, listed: ListedOutput) -> Result<(), (u64, ApiError)> {
         self.listed_bytes += size_of::<OutputKeys>() + listed.keys.encoded_len();
         if self.listed_bytes > LISTED_BYTES_MAX {
@@ -68,7 +68,7 @@ impl FileOutputs {
         std::mem::take(&mut self.listed)
     }
 
-    /// An object of the file is as it should be, and has this id.
+    /// Records the ID of a successfully applied registry or broker.
     pub fn note_owner(&mut self, number: u64, entity: &PutEntity, id: &str) {
         let space = match entity {
             PutEntity::Registry { .. } => SpaceId::Registry(RegistryId::new(id)),
@@ -83,7 +83,7 @@ impl FileOutputs {
         self.spaces.values().cloned().collect()
     }
 
-    /// Makes an output what the file says.
+    /// Creates or updates an output to match the file.
     pub async fn put(&mut self, mut listed: ListedOutput) -> Result<pb::ApplyResponse, ApiError> {
         let no_owner = || FieldViolation::new("registry_id", "its registry or broker was refused");
         let space = self.spaces.get(&listed.owner).ok_or_else(no_owner)?.clone();
@@ -115,7 +115,7 @@ impl FileOutputs {
         })
     }
 
-    /// The outputs that the file does not have, in the registries and brokers that it has. None may hold messages.
+    /// Returns the unlisted outputs of the file's registries and brokers. Fails if one still holds messages.
     pub async fn surplus(&self) -> Result<Vec<Arc<Output>>, ApiError> {
         let spaces: BTreeSet<_> = self.spaces.values().collect();
         let is_surplus = |it: &&Arc<Output>| spaces.contains(&it.space) && !self.kept.contains(&it.id);

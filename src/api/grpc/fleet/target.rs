@@ -6,10 +6,10 @@ use parking_lot::Mutex;
 use rookery_engine::domain::catalog::{Catalog, Command, Outcome};
 use rookery_engine::store::{CatalogHandle, StoreError};
 
-/// Where commands go.
+/// The catalog that commands are applied to.
 #[derive(Clone)]
 pub(super) enum PutTarget {
-    /// A copy that is thrown away.
+    /// A temporary copy for a dry run.
     Copy(Arc<Mutex<Catalog>>),
     Log(CatalogHandle),
 }

@@ -1,4 +1,4 @@
-//! Why the clients that connect as a registry or broker are online or offline.
+//! Diagnoses why the clients that connect as a registry or broker are online or offline.
 
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Catalog, Owner, PageRequest, RegistryStatus, SessionFilter};
@@ -13,7 +13,7 @@ use crate::diagnosis::language::{self, Language};
 use crate::diagnosis::message::refused_message;
 use crate::diagnosis::{DeviceFacts, diagnose};
 
-/// Most sessions to inspect. A broker may have many more, and one is enough to be online.
+/// Maximum number of sessions to inspect. A broker may have many more, and one is enough to be online.
 const SESSIONS_MAX: usize = 1000;
 
 /// Answers `GetBackendStatus`.
@@ -27,7 +27,7 @@ pub async fn status(backend: &Backend, id: &str) -> Result<pb::BackendStatus, St
     let principal = space.owner();
     let answers =
         DiagnosedIdentity { catalog: &catalog, principal: &principal }.ask(&*backend.operators).await;
-    // The events may be newer than the first view.
+    // Take a new snapshot, because the events may be newer than the first one.
     let catalog = backend.catalog.view();
     let stale_since = backend.operators.stale_since();
     aside(move || {

@@ -1,4 +1,4 @@
-//! Why one device is online or offline: what all nodes know of it, and what follows.
+//! Diagnoses why a device is online or offline, from the catalog and the connection events of all nodes.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ use crate::diagnosis::{DeviceFacts, Finding, Happening, Permission, Rival, diagn
 use rookery_engine::domain::address::DEVICES;
 use rookery_engine::domain::device_command::CommandStatus;
 
-/// Most persistent sessions of a device that are looked at.
+/// Maximum number of a device's persistent sessions to inspect.
 const SESSIONS_MAX: usize = 1000;
 
 /// From this many attempts on, an unacknowledged command is suspected of restarting its device.
@@ -40,7 +40,7 @@ pub async fn status(
     request: &pb::GetDeviceStatusRequest,
 ) -> Result<pb::DeviceStatus, Status> {
     if backend.catalog.read(|catalog| catalog.device(&request.device_id).is_none()) {
-        // The call has not waited long for the newest state, which may have the device.
+        // The access layer caught up only on a best-effort basis, so a new device may still be missing.
         backend.catalog.catch_up(None).await.map_err(ApiError::from)?;
     }
     let catalog = backend.catalog.view();
@@ -50,7 +50,8 @@ pub async fn status(
     let answers = identity.ask(&*backend.operators);
     let (answers, sessions) = tokio::join!(answers, kept_sessions(backend, &catalog, &device));
     let language = Language::of_tag(&request.language);
-    // The answers of the nodes may be newer than the first view, and evaluating them may take a while.
+    // Take a new snapshot, because the events may be newer than the first one. The diagnosis can be slow, so it runs on
+    // a blocking thread.
     let catalog = backend.catalog.view();
     let inquiry =
         Inquiry { catalog, device, principal, sessions, stale_since: backend.operators.stale_since() };
@@ -58,7 +59,7 @@ pub async fn status(
     finding_out.await.map_err(|_| Status::internal("the status could not be determined"))
 }
 
-/// The persistent sessions of a device; none while this node does not know how they are.
+/// The persistent sessions of a device. Empty while this node is not serving, because its data may be stale.
 async fn kept_sessions(backend: &Backend, catalog: &Catalog, device: &Device) -> Vec<KeptSession> {
     if backend.operators.stale_since().is_some() {
         return Vec::new();
@@ -165,10 +166,10 @@ impl Inquiry {
         }
     }
 
-    /// A command that is sent on one connection after another.
+    /// Finds a command that is redelivered on every reconnect, which suggests a reboot loop.
     fn looping_command(&self) -> Option<WaitingCommands> {
         let command = self.catalog.commands_of(&self.device.id).iter().find(|it| {
-            // A command that waits although a connection subscribes to it is too large for that connection.
+            // If a command is still waiting despite a subscribed connection, the cause is its size rather than a loop.
             let awaits_connection =
                 || it.status == CommandStatus::Waiting && !self.catalog.has_recipient(&self.device, it);
             it.attempts >= REBOOT_LOOP_ATTEMPTS && (it.carrier.is_some() || awaits_connection())
@@ -181,7 +182,8 @@ impl Inquiry {
         self.stale_since.is_none().then_some(WaitingCommands { count: 1, obstacle })
     }
 
-    /// A connection that subscribes to a command gets it at once, and gives it back only if it is too large or late.
+    /// Explains why commands are waiting. A subscribed connection gets a command immediately, and skips it only if it
+    /// is too large or has expired.
     fn waiting_commands(&self, is_online: bool) -> Option<WaitingCommands> {
         let (device, now) = (&self.device, clock::now());
         let all = self.catalog.commands_of(&device.id).iter().filter(|_| self.stale_since.is_none());
@@ -198,7 +200,8 @@ impl Inquiry {
         Some(WaitingCommands { count: 1 + waiting.count(), obstacle })
     }
 
-    /// The rule that the device lacks for a topic that it was refused. Also records what becomes of the topic.
+    /// Suggests a rule for a denied topic. Sets `permission` to whether the topic is allowed by now, could be allowed
+    /// by a rule, or can never be allowed.
     fn rule_for(&self, subject: &str, permission: &mut Permission) -> Option<Rule> {
         let rule = missing_rule(&self.principal, subject, &self.catalog);
         *permission = match &rule {

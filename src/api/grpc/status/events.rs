@@ -16,10 +16,10 @@ use crate::diagnosis::language::{self, Language};
 use crate::diagnosis::message::RefusedMessage;
 use crate::diagnosis::{Finding, Happening, Resemblance};
 
-/// Most entries of the evidence.
+/// Maximum number of events returned as evidence.
 const EVIDENCE_MAX: usize = 20;
 
-/// The log and the memory of a node record the same refusal at slightly different times.
+/// The tolerance for duplicates: the connection log and the in-memory list timestamp a rejection separately.
 const SAME_TIME_S: u64 = 2;
 
 /// An event with its text.
@@ -93,7 +93,7 @@ impl DiagnosedIdentity<'_> {
         }
     }
 
-    /// What one node knows.
+    /// Merges one node's connection log with its in-memory rejections, without duplicates.
     fn told(&self, node: &str, history: node::DeviceHistory) -> Vec<DescribedEvent> {
         let mut told: Vec<DescribedEvent> =
             history.happenings.into_iter().map(|it| of_log(node, it)).collect();
@@ -113,7 +113,7 @@ impl DiagnosedIdentity<'_> {
         told
     }
 
-    /// A client that was refused, if it may be this identity.
+    /// Converts a rejected connection to an event, if the client may be this identity.
     fn of_memory(&self, node: &str, refused: node::RefusedClient) -> Option<DescribedEvent> {
         let client = refused.client?;
         let who = self.resemblance(&client)?;
@@ -130,7 +130,7 @@ impl DiagnosedIdentity<'_> {
         Some(DescribedEvent { happening, text: repeated(text, client.attempts, moment(client.first_at)) })
     }
 
-    /// Why a refused client is taken for this identity, if it is.
+    /// How a rejected client matches this identity: by ID, name or address. `None` if it does not match.
     fn resemblance(&self, client: &pb::RefusedClient) -> Option<Resemblance> {
         let id = self.principal.id();
         let name = self.catalog.name_of(self.principal);

@@ -1,4 +1,4 @@
-//! One page of the devices that a request selects, in the order that it asks for.
+//! Filters, sorts and paginates devices for `ListDevices`.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -17,28 +17,27 @@ use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::offset::Offset;
 
-/// Most devices of a page.
+/// Maximum number of devices per page.
 const PAGE_SIZE_MAX: usize = 1000;
 
 /// One call of `ListDevices`.
 pub struct DeviceListing {
-    /// What it asks for.
     pub request: pb::ListDeviceSummariesRequest,
-    /// Who asks.
+    /// The caller's token, which determines the visible folders.
     pub reader: Arc<ApiToken>,
-    /// A view.
+    /// A snapshot of the catalog.
     pub catalog: Catalog,
-    /// Whether the node does not serve, and so knows of no device that it is online.
+    /// Whether the node is not serving, in which case presence is unknown.
     pub is_stale: bool,
 }
 
 impl DeviceListing {
-    /// Whether it needs a scan.
+    /// Whether the request has CEL expressions, which need a [`Scan`].
     pub fn has_expressions(&self) -> bool {
         !self.request.r#where.is_empty() || !self.request.count_by.is_empty()
     }
 
-    /// The answer. It may look at every device.
+    /// Builds the response. May visit every device.
     pub fn answer(&self, directory: &DeviceDirectory) -> Result<pb::ListDeviceSummariesResponse, Status> {
         let (request, mut search) = (&self.request, self.search()?);
         if self.is_stale && search.is_online.take() == Some(true) {
@@ -103,7 +102,7 @@ impl DeviceListing {
         Ok(scan)
     }
 
-    /// They come by name and id, which so decide among equals.
+    /// Sorts by the requested order. The input is sorted by name and ID, and the stable sort uses that to break ties.
     fn sort(&self, devices: &mut [Arc<Device>]) {
         let catalog = &self.catalog;
         match self.request.order() {
@@ -150,7 +149,7 @@ impl DeviceListing {
     }
 }
 
-/// Bytes that sort as people count: each number follows its length, and case does not matter.
+/// A case-insensitive key for natural sort order. Each number is prefixed with its length, so 2 sorts before 10.
 fn natural(name: &str) -> Vec<u8> {
     let mut key = Vec::with_capacity(name.len() + 4);
     for run in name.as_bytes().chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit()) {

@@ -1,4 +1,4 @@
-//! `rookery.fleet.v1.StatusService`: who is online, and why not.
+//! `rookery.fleet.v1.StatusService`: device presence, connection diagnosis and warnings.
 //!
 //! [`list`] finds devices, with a [`scan`] for expressions. [`device`] and [`backend`] diagnose one client from
 //! the [`events`] on all nodes. [`warnings`] reports on the whole fleet.
@@ -35,7 +35,6 @@ use crate::diagnosis::language::{self, Language};
 use rookery_engine::actors::session::signer::signer;
 use rookery_engine::verify::authority::CertificateFacts;
 
-/// The service.
 pub struct StatusApi {
     backend: Backend,
     /// The device directory of the last search. Locked only briefly, never during a search.
@@ -43,7 +42,7 @@ pub struct StatusApi {
     scans: Arc<Semaphore>,
 }
 
-/// The directory in which to search the devices of this catalog.
+/// Returns the cached device directory, rebuilding it if it does not match `catalog`.
 fn directory(known: &Mutex<Option<Arc<DeviceDirectory>>>, catalog: &Catalog) -> Arc<DeviceDirectory> {
     let last = known.lock().clone();
     last.filter(|last| last.is_of(catalog)).unwrap_or_else(|| {
@@ -54,7 +53,6 @@ fn directory(known: &Mutex<Option<Arc<DeviceDirectory>>>, catalog: &Catalog) -> 
 }
 
 impl StatusApi {
-    /// Asks the catalog, and all nodes of this node's cluster.
     pub fn new(backend: Backend) -> Self {
         Self { backend, directory: Arc::default(), scans: Arc::new(Semaphore::new(scan::SCANS_MAX)) }
     }
@@ -73,7 +71,7 @@ impl StatusService for StatusApi {
             Arc::clone(&self.directory),
         );
         let has_expressions = listing.has_expressions();
-        // May look at all devices; the threads of this runtime also renew leases.
+        // This may visit all devices, so keep it off the runtime threads, which also renew leases.
         let search = move || listing.answer(&directory(&known, &listing.catalog));
         let found = match has_expressions {
             true => scan::on_own_thread(&self.scans, search).await,
@@ -124,7 +122,7 @@ impl StatusService for StatusApi {
         found.sort_by_key(|backlog| Reverse(backlog.queues.map_or(0, |queues| queues.bytes)));
         let (catalog, overview) = (self.backend.catalog.view(), self.backend.operators.overview());
         let backlogs = found.into_iter().filter_map(|backlog| {
-            // One that has just ended has no backlog any more.
+            // Skip sessions that have just ended.
             let session = SessionParts::find(&catalog, SessionId::parse(&backlog.session_id)?)?;
             let session = Some(session.to_pb(&overview, None));
             Some(pb::SessionBacklog { session, queues: backlog.queues })
@@ -162,7 +160,7 @@ impl StatusService for StatusApi {
         }
         clients.sort_by_key(|client| Reverse(client.at.map(|at| (at.seconds, at.nanos))));
         clients.truncate(limit);
-        // Verifies signatures; the threads of this runtime also renew leases.
+        // This verifies signatures, so keep it off the runtime threads, which also renew leases.
         let reading = tokio::task::spawn_blocking(move || {
             clients.into_iter().map(|it| with_details(with_id(it, &catalog, language), &catalog)).collect()
         });
@@ -171,7 +169,7 @@ impl StatusService for StatusApi {
     }
 }
 
-/// Gives the ID to use if a client sent a name as its username.
+/// Adds the correct ID to the remedy if a client sent a name as its username.
 fn with_id(mut client: pb::RefusedClient, catalog: &Catalog, language: Language) -> pb::RefusedClient {
     if ConnectionEvent::parse(&client.code) == Some(ConnectionEvent::Refused(Refusal::UnknownLogin))
         && let Some(id) = names::id_of_name(catalog, &client.login)
@@ -182,7 +180,7 @@ fn with_id(mut client: pb::RefusedClient, catalog: &Catalog, language: Language)
     client
 }
 
-/// Adds what the certificate of a client says, and the registry whose authority has signed it.
+/// Adds the details of the client's certificate, and the registry whose CA signed it.
 fn with_details(client: pb::RefusedClient, catalog: &Catalog) -> pb::RefusedClient {
     let Ok((parsed, _)) = certificate::parse_pem(&client.certificate) else { return client };
     let Some(facts) = CertificateFacts::of_der(&parsed.der) else { return client };
@@ -197,7 +195,7 @@ fn with_details(client: pb::RefusedClient, catalog: &Catalog) -> pb::RefusedClie
     }
 }
 
-/// The entity that has been given this login or certificate since the client was refused.
+/// The entity that now owns the client's certificate or username, which may have been registered after the rejection.
 fn owner_since(client: &pb::RefusedClient, catalog: &Catalog) -> Option<String> {
     let by_login = || catalog.principal(&client.login).map(|owner| owner.id().to_owned());
     if client.certificate.is_empty() {
@@ -207,8 +205,8 @@ fn owner_since(client: &pb::RefusedClient, catalog: &Catalog) -> Option<String> 
     catalog.by_certificate(&certificate.sha256).map(|found| found.principal.id().to_owned()).or_else(by_login)
 }
 
-/// What is wrong with a client that was refused for the reason of this code. Some codes stand for several mistakes,
-/// which the node names in English.
+/// Returns the localized problem and remedy for a rejection code. `None` keeps the node's English text, which is more
+/// specific for codes that cover several errors.
 fn said(code: &str, language: Language) -> Option<(&'static str, &'static str)> {
     match ConnectionEvent::parse(code) {
         Some(ConnectionEvent::Refused(Refusal::BadWebSocket)) if language == Language::English => None,

@@ -1,5 +1,5 @@
-//! Searches with expressions: a scan over a view of the catalog, on a thread of its own. There is no index, so nothing
-//! has to follow each state that a device publishes.
+//! Device search with CEL expressions: a full scan of a catalog snapshot, on a dedicated thread. There is no index, so
+//! publishing a device state incurs no index maintenance.
 
 use std::cell::OnceCell;
 use std::cmp::Reverse;
@@ -26,18 +26,18 @@ use crate::api::error::ApiError;
 use crate::api::twin::StoredTwin;
 use crate::api::validate::FieldViolation;
 
-/// Scans of one node at a time; further ones wait.
+/// Maximum number of concurrent scans per node. Further scans wait.
 pub const SCANS_MAX: usize = 2;
-/// How long one may take.
+/// The timeout of one scan.
 const TIME_MAX: Duration = Duration::from_secs(10);
-/// Most values in an answer.
+/// Maximum number of `count_by` values in a response.
 const COUNTED_MAX: usize = 1000;
-/// Longest value or failure, in characters. Longer ones are cut, which bounds the memory of a count.
+/// Values and errors are truncated to this many characters, which bounds the memory for `count_by`.
 const TEXT_CHARACTERS_MAX: usize = 256;
-/// The variables that come from messages, which are not for viewers.
+/// The variables that expose payloads, which viewers may not read.
 const OF_TWINS: [&str; 3] = ["config", "state", "in_sync"];
 
-/// Runs a scan when it is its turn.
+/// Waits for a permit, then runs the scan on a new thread.
 pub async fn on_own_thread<T: Send + 'static>(
     turns: &Arc<Semaphore>,
     scan: impl FnOnce() -> Result<T, Status> + Send + 'static,
@@ -100,13 +100,13 @@ impl<'a> Scan<'a> {
         self.expressions().any(|expression| expression.variables.contains(variable))
     }
 
-    /// Whether it reads a variable that only a node that serves knows.
+    /// Whether an expression reads presence, which only a serving node knows.
     pub fn reads_presence(&self) -> bool {
         self.reads("online") || self.reads("offline_s")
     }
 
-    /// Twins are read only if the token may change every registry in which it searches. Leaving the others out
-    /// would give counts that look complete.
+    /// Reading twins requires the editor role for every searched registry. Silently skipping the other registries would
+    /// produce partial counts that look complete.
     pub fn check(&self, token: &ApiToken, registry_id: &str) -> Result<(), ApiError> {
         if !OF_TWINS.into_iter().any(|it| self.reads(it)) && self.expressions().all(|it| it.parts.is_empty())
         {
@@ -127,7 +127,7 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Keeps the devices that match. The answer has the counts and the failures.
+    /// Filters `devices` in place, and returns a response with the counts and expression errors.
     pub fn run(mut self, devices: &mut Vec<Arc<Device>>) -> Result<pb::ListDeviceSummariesResponse, Status> {
         let mut counts: HashMap<String, u64> = HashMap::new();
         for device in std::mem::take(devices) {
@@ -235,8 +235,8 @@ impl<'a> Scan<'a> {
         })
     }
 
-    /// A device that was never online has been offline since it exists. The end of a connection is known some seconds
-    /// later; until then the time counts from when the device was last heard.
+    /// Seconds since the device went offline, or since its creation if it has never connected. A disconnect is recorded
+    /// after a few seconds; until then, this counts from the device's last activity.
     fn offline_s(&self, device: &Device) -> u64 {
         if self.catalog.online_since(device).is_some() {
             return 0;
@@ -264,7 +264,7 @@ fn count_label(value: &Datum) -> Result<String, NoValue> {
     }
     let mut json = Vec::new();
     match value.write_json(&mut json, TEXT_CHARACTERS_MAX * size_of::<char>()) {
-        // The quotes are those of bytes in Base64.
+        // Bytes serialize as a Base64 string, so strip its quotes.
         Ok(()) | Err(NotWritten::TooLong) => Ok(shortened(String::from_utf8_lossy(&json).trim_matches('"'))),
         Err(error) => Err(NoValue::failed(error)),
     }
