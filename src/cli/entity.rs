@@ -39,7 +39,7 @@ async fn search(
     text: &str,
 ) -> Result<String, CliError> {
     let references: [fn(String) -> Reference; 2] = [Reference::Id, Reference::Name];
-    // Ids are tried before names: the same text may be both.
+    // IDs are tried before names: the same text may be both.
     for reference in references {
         let mut found = Vec::new();
         for kind in kinds {

@@ -1,5 +1,5 @@
-//! Asks Kubernetes why a pod ends. A pod cannot tell a scale-down from a restart, and only a node that does not come
-//! back may leave the cluster. [`record`] keeps there that a cluster exists.
+//! Asks the Kubernetes API why this pod is terminating. A pod cannot otherwise tell a scale-down from a restart, and
+//! only a node that will not return may leave the cluster. [`record`] stores the cluster ID in a ConfigMap.
 
 pub mod record;
 
@@ -28,43 +28,39 @@ use zeroize::Zeroizing;
 use crate::error::{Obstacle, innermost};
 use crate::output::note;
 
-/// Where Kubernetes puts the token of a pod's account, and the authority of its API.
+/// The mount point of the service account token and the API server's CA.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// Time limit for one request.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
-/// The pauses between requests, unless the API asks for longer ones.
+/// Retry backoff. A longer `Retry-After` takes precedence.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
 
-/// Largest answer, in bytes.
+/// Largest response, in bytes.
 const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Why there is no answer.
+/// Why a Kubernetes API query failed.
 #[derive(Debug, thiserror::Error)]
 pub enum KubernetesError {
-    /// Not in a pod, or a pod that does not say which.
+    /// A required environment variable is missing, for example outside a pod.
     #[error("the variable {0} must be set")]
     Variable(&'static str),
-    /// A pod of no StatefulSet.
+    /// The pod does not belong to a StatefulSet.
     #[error("the pod name must be the StatefulSet name, a hyphen and a number (got {0:?})")]
     PodName(String),
-    /// Token or authority.
+    /// The service account's token or CA file is unreadable.
     #[error("cannot read {path}: {reason}")]
     Account {
-        /// The file.
         path: String,
-        /// Why not.
         reason: String,
     },
-    /// The API could not be asked.
+    /// The connection failed or timed out.
     #[error("cannot reach the Kubernetes API at {address}: {reason}")]
     Unreachable {
-        /// Where it was looked for.
         address: String,
-        /// What kind of reason that is.
+        /// The category of the failure, which decides whether to retry.
         obstacle: Obstacle,
-        /// Why not.
         reason: String,
     },
     /// The API is overloaded or failing (429, 5xx).
@@ -72,16 +68,15 @@ pub enum KubernetesError {
     Busy {
         /// HTTP status.
         status: u16,
-        /// The pause that it asks for.
+        /// The `Retry-After` header, or zero.
         retry_after: Duration,
     },
-    /// The set is gone, as it is when the deployment was deleted.
+    /// The StatefulSet does not exist, for example after the deployment was deleted.
     #[error("the Kubernetes API has no StatefulSet {set}")]
     NoSet {
-        /// The set.
         set: String,
     },
-    /// The API refuses to answer.
+    /// The API rejected the request for the StatefulSet.
     #[error(
         "the Kubernetes API returned {status} for {set}: check that the pod's service account can get its \
          StatefulSet"
@@ -89,10 +84,9 @@ pub enum KubernetesError {
     Refused {
         /// HTTP status.
         status: u16,
-        /// The set.
         set: String,
     },
-    /// The record of the cluster cannot be read or written.
+    /// The ConfigMap with the cluster ID cannot be read or written.
     #[error(
         "the Kubernetes API returned {status} for the ConfigMap {name}: check that it exists, and that the pod's \
          service account can get and patch it"
@@ -100,19 +94,17 @@ pub enum KubernetesError {
     Record {
         /// HTTP status.
         status: u16,
-        /// The ConfigMap.
         name: String,
     },
-    /// The answer makes no sense.
+    /// The response is malformed.
     #[error("the response for {set} has no replica count")]
     Answer {
-        /// The set.
         set: String,
     },
 }
 
 impl KubernetesError {
-    /// The least pause after which the API may answer; `None` if waiting does not help.
+    /// The minimum delay before a retry; `None` if the error is permanent.
     fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Busy { retry_after, .. } => Some(*retry_after),
@@ -121,28 +113,28 @@ impl KubernetesError {
         }
     }
 
-    /// What to assume without an answer. The node stays a member: one too many does less harm than one too few.
+    /// The fate to assume after this error. The node always stays a member, which is safer than removing it wrongly.
     pub fn assumed_fate(&self) -> PodFate {
         match self {
-            // This may be an upgrade, in which the node must wait until the others can do without it.
+            // This may be a rolling upgrade, so the node must wait until the cluster can tolerate its absence.
             Self::Busy { .. } | Self::Unreachable { .. } | Self::Answer { .. } => PodFate::Returns,
-            // Deleting the whole deployment also removes the set, and the permission to ask for it.
+            // Deleting the deployment also deletes the StatefulSet and the permission to read it.
             Self::NoSet { .. } | Self::Refused { .. } | Self::Record { .. } => PodFate::Stopped,
             Self::Variable(_) | Self::PodName(_) | Self::Account { .. } => PodFate::Stopped,
         }
     }
 }
 
-/// What becomes of a pod that ends.
+/// Why a pod is terminating.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PodFate {
-    /// Its set is to have fewer replicas.
+    /// The StatefulSet is scaling down, and this pod will not return.
     Surplus,
-    /// Its set of nodes that never vote is scaled to zero, perhaps together with the voters.
+    /// A StatefulSet of non-voting nodes is scaling to zero, possibly together with the voters.
     Dispensable,
-    /// Its set is stopped as a whole.
+    /// The StatefulSet is being deleted, or its voters are scaling to zero.
     Stopped,
-    /// A new pod takes its place.
+    /// The pod will be recreated.
     Returns,
 }
 
@@ -156,7 +148,7 @@ struct Pod {
 }
 
 impl Pod {
-    /// From the variables that the manifests set.
+    /// Identifies the pod from the environment variables that the manifests set.
     fn from_environment() -> Result<Self, KubernetesError> {
         let never_votes =
             variable("ROOKERY_CLUSTER__VOTE").is_ok_and(|vote| vote.eq_ignore_ascii_case("false"));
@@ -169,8 +161,8 @@ impl Pod {
         Ok(Self { namespace, set: set.to_owned(), ordinal, never_votes: false })
     }
 
-    /// Decides by the spec of the set. Voters that are scaled to zero stay members, so that they can start again as
-    /// they were.
+    /// Derives the pod's fate from its StatefulSet. Voters scaled to zero stay members, so that the cluster can
+    /// restart.
     fn fate(&self, set: &Value) -> Option<PodFate> {
         let replicas = set["spec"]["replicas"].as_u64()?;
         let first = set["spec"]["ordinals"]["start"].as_u64().unwrap_or_default();
@@ -188,11 +180,10 @@ fn variable(name: &'static str) -> Result<String, KubernetesError> {
     env::var(name).ok().filter(|value| !value.is_empty()).ok_or(KubernetesError::Variable(name))
 }
 
-/// What becomes of the pod that this process runs in. An API that is busy or out of reach is asked again until `limit`
-/// is over.
+/// Determines why this process's pod is terminating. Retries a busy or unreachable API for up to `limit`.
 ///
 /// # Errors
-/// The last [`KubernetesError`]; then nothing is known.
+/// The last [`KubernetesError`].
 pub async fn fate(limit: Duration) -> Result<PodFate, KubernetesError> {
     let pod = Pod::from_environment()?;
     let (begun, mut backoff) = (clock::monotonic(), BACKOFF);
@@ -230,7 +221,7 @@ async fn ask(pod: &Pod) -> Result<PodFate, KubernetesError> {
     }
 }
 
-/// One request as the pod's account. A `body` is a merge patch.
+/// Sends one request with the pod's service account. A non-empty `body` is a JSON merge patch.
 async fn call(method: Method, path: &str, body: String) -> Result<Response<Bytes>, KubernetesError> {
     let address =
         format!("{}:{}", variable("KUBERNETES_SERVICE_HOST")?, variable("KUBERNETES_SERVICE_PORT")?);
@@ -337,7 +328,7 @@ mod tests {
         assert_eq!(fate(json!({"spec": {"replicas": 4}})), Some(PodFate::Returns));
         assert_eq!(fate(json!({"spec": {"replicas": 3}})), Some(PodFate::Surplus));
         assert_eq!(fate(json!({"spec": {"replicas": 3, "ordinals": {"start": 1}}})), Some(PodFate::Returns));
-        // Every node left, and a backup that was restored then was thrown away by the next start.
+        // Regression: scaling to zero removed every node, so the next start discarded a restored backup.
         assert_eq!(fate(json!({"spec": {"replicas": 0}})), Some(PodFate::Stopped));
         assert_eq!(fate(json!({"spec": {"replicas": 0, "ordinals": {"start": 1}}})), Some(PodFate::Stopped));
         let deleted =

@@ -1,19 +1,19 @@
-//! The commands of the one binary. All but `serve`, `demo` and `doctor` are thin clients: of the gRPC API, or of
-//! the MQTT listener. They know nothing of the inside of a node and work against any node, also from
-//! another machine.
+//! The `rookery` command line. Except for `serve`, `demo` and `doctor`, commands are thin clients of the gRPC API or
+//! the MQTT listener. They do not depend on node internals, and work against any node, local or remote.
 //!
-//! Reading order: [`arguments`] is the command line, [`commands`] what its commands do with the
-//! [`client`], [`resource`] finds things by name, [`output`] prints, [`error`] explains, [`mqtt`] is the
-//! MQTT client, [`help`] groups the commands.
+//! Reading order: [`arguments`] defines the commands, and [`commands`] implements them using the API [`client`].
+//! [`resource`] resolves names, [`output`] prints results, [`error`] defines errors and hints, [`mqtt`] is the MQTT
+//! client, and [`help`] formats the top-level help.
 //!
-//! [`fleet`] and [`import`] are the commands for fleet files, which they read through [`tree`] and [`table`];
-//! [`source`] marks what an import has made; [`recover`] works on a data directory. The rest are small tools:
-//! [`entity`], [`pairs`], [`period`], [`certificate`], [`secret`] and [`session_settings`] read arguments, [`confirm`]
-//! asks, [`next`] suggests commands, [`sealed`] encrypts backups, [`kubernetes`] speaks to its API, [`resource_keys`]
-//! converts the settings of outputs, issuers and authenticators.
+//! [`fleet`] and [`import`] handle fleet files, using the parsers in [`tree`] and [`table`]. [`source`] tracks the
+//! origin of imported resources. [`recover`] works directly on a data directory.
 //!
-//! Exit codes: 0 done; 1 refused by the server, or not possible; 2 wrong usage; 3 `apply --dry-run` found something
-//! to change.
+//! Utilities: [`entity`], [`pairs`], [`period`], [`certificate`], [`secret`] and [`session_settings`] parse arguments.
+//! [`confirm`] prompts for confirmation, [`next`] suggests follow-up commands, [`sealed`] encrypts backups,
+//! [`kubernetes`] calls the Kubernetes API, and [`resource_keys`] converts the settings of outputs, issuers and
+//! authenticators.
+//!
+//! Exit codes: 0 success; 1 failure; 2 usage error; 3 `apply --dry-run` found changes.
 
 pub mod arguments;
 mod certificate;
@@ -79,10 +79,10 @@ use self::error::{CliError, Failure};
 #[derive(Parser, Debug)]
 #[command(name = "rookery", version, max_term_width = 100, after_help = FIRST_STEPS)]
 pub struct Cli {
-    /// Where the server is, and how to print.
+    /// Connection and output options.
     #[command(flatten)]
     pub client: ClientArguments,
-    /// What to do.
+    /// The command to run.
     #[command(subcommand)]
     pub command: CliCommand,
 }
@@ -177,14 +177,14 @@ fish:                               rookery completion fish > ~/.config/fish/com
 }
 
 impl Cli {
-    /// Reads the command line. On wrong usage, `--help` and `--version` it prints and ends the process.
+    /// Parses the command line. Prints and exits on a usage error, `--help` or `--version`.
     pub fn from_command_line() -> Self {
         let matches = command().try_get_matches().unwrap_or_else(|error| help::with_hint(error).exit());
         Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
     }
 }
 
-/// The command line as clap knows it. The flags common to all client commands appear only in the top-level help.
+/// Builds the clap command tree. The flags common to all client commands appear only in the top-level help.
 pub fn command() -> clap::Command {
     let whole = help::grouped(without_client_flags(Cli::command()));
     let common: Vec<Arg> = whole.get_arguments().filter(|flag| flag.is_global_set()).cloned().collect();
@@ -210,15 +210,15 @@ fn without_client_flags(whole: clap::Command) -> clap::Command {
     whole.mut_subcommand("serve", hide).mut_subcommand("demo", hide)
 }
 
-/// What a shell needs to complete a command line.
+/// Generates a shell completion script.
 fn completion(shell: Shell) -> String {
     let mut script = Vec::new();
-    // Flags that the help of commands does not repeat are completed all the same.
+    // Do not use `command()`: it hides the common flags on subcommands, and they must still be completed.
     clap_complete::generate(shell, &mut without_client_flags(Cli::command()), "rookery", &mut script);
     String::from_utf8_lossy(&script).into_owned()
 }
 
-/// Says at the end of the help of a command, and of those below it, where the common flags are explained.
+/// Appends a pointer to the common flags to the help of a command and its subcommands.
 fn refer_to_common_flags(command: clap::Command) -> clap::Command {
     const WHERE: &str = "Connection and output (--endpoint, --data-dir, --format ...): see rookery --help";
     let help = match command.get_after_help() {
@@ -228,7 +228,7 @@ fn refer_to_common_flags(command: clap::Command) -> clap::Command {
     command.after_help(help).mut_subcommands(refer_to_common_flags)
 }
 
-/// Flags of [`ClientArguments`], by id, that mean nothing to a server.
+/// The [`ClientArguments`] that do not apply to `serve` and `demo`, as clap ID and long name.
 const CLIENT_FLAGS: [(&str, &str); 8] = [
     ("endpoint", "endpoint"),
     ("token_file", "token-file"),
@@ -240,8 +240,8 @@ const CLIENT_FLAGS: [(&str, &str); 8] = [
     ("stale", "stale"),
 ];
 
-/// Runs a client command; backups are read by a release of these formats. `Serve`, `Demo` and `Doctor` belong to the
-/// caller and do nothing here. The future is boxed, so that the commands are compiled in this package only.
+/// Runs a client command. `formats` are the data formats supported in backups. The caller handles `Serve`, `Demo` and
+/// `Doctor`, which do nothing here. The future is boxed so that the commands are compiled only in this package.
 ///
 /// # Errors
 /// [`Failure`], which also says what to try next.
@@ -320,7 +320,7 @@ async fn perform(cli: &Cli, formats: Formats) -> Result<(), CliError> {
     }
 }
 
-/// Runs a command that has flags such as `--registry-id`.
+/// Runs a command, and explains a failure caused by passing a name to a flag such as `--registry-id`.
 async fn with_id_flags(
     mut context: CommandContext,
     command: impl AsyncFnOnce(&mut CommandContext) -> Result<(), CliError>,

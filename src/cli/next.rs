@@ -1,5 +1,4 @@
-//! What to type next, after the first steps: whole commands that work as they are printed. Only a person at a terminal
-//! sees them.
+//! Suggests follow-up commands that can be pasted unchanged. They are shown only on a terminal.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -16,7 +15,7 @@ use super::secret::RequestPassword;
 const USUAL_API: &str = "127.0.0.1:8443";
 const USUAL_MQTTS: &str = "127.0.0.1:8883";
 
-/// After the first start of a node that made its own certificate and token.
+/// The suggestion after the first start of a node that generated its own certificate and token.
 pub fn after_first_start(
     data_dir: &Path,
     listeners: &[(&'static str, SocketAddr)],
@@ -41,16 +40,16 @@ pub fn after_first_start(
     format!("next, in another terminal:\n  export {settings}\n  {next}")
 }
 
-/// Where a browser on the same machine finds the console.
+/// The console's URL for a browser on the same machine.
 pub fn console(listeners: &[(&'static str, SocketAddr)]) -> Option<String> {
     let (_, address) = listeners.iter().find(|(name, _)| *name == "api")?;
-    // The certificate that a node makes for itself has this name.
+    // Use `localhost`, which the generated server certificate includes.
     let is_here = address.ip().is_unspecified() || address.ip().is_loopback();
     let host = if is_here { format!("localhost:{}", address.port()) } else { address.to_string() };
     Some(format!("https://{host}/"))
 }
 
-/// Where a listener is reached from the same machine.
+/// Replaces an unspecified listen address with 127.0.0.1.
 pub fn reachable(mut address: SocketAddr) -> SocketAddr {
     if address.ip().is_unspecified() {
         address.set_ip(Ipv4Addr::LOCALHOST.into());
@@ -58,7 +57,7 @@ pub fn reachable(mut address: SocketAddr) -> SocketAddr {
     address
 }
 
-/// After a registry, device or broker was created: how to connect as it, and for a registry its first device.
+/// Prints how to connect as a new registry, device or broker, and how to add a registry's first device.
 pub fn after_create(
     arguments: &ClientArguments,
     kind: &ResourceKind,
@@ -67,7 +66,7 @@ pub fn after_create(
 ) {
     let (id, name) = (created.text("id"), created.text("name"));
     let rookery = format!("rookery{}", settings(arguments));
-    // A generated password is shown this once; any other is prompted for and not shown again.
+    // Include the password only if it was generated. Otherwise the suggested command prompts for it.
     let login = password.map(|password| match password.generated {
         true => format!("-u {id} -P {}", quoted(&password.text)),
         false => format!("-u {id}"),
@@ -92,7 +91,7 @@ pub fn after_create(
     }
 }
 
-/// The settings of this command that the next one does not find in the environment.
+/// The connection flags that a suggested command must repeat because they are not in the environment.
 fn settings(arguments: &ClientArguments) -> String {
     let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
     let folder = Some(arguments.folder_id.clone()).filter(|folder| folder != "default");
@@ -112,7 +111,7 @@ fn settings(arguments: &ClientArguments) -> String {
     missing.collect()
 }
 
-/// The flag for the MQTT listener, if it is probably that of another machine.
+/// A `--server` flag if the API endpoint is remote; otherwise empty.
 fn mqtt_server(arguments: &ClientArguments) -> String {
     let endpoint = arguments.endpoint.as_deref().unwrap_or(USUAL_API);
     let host = hosts(endpoint).next().unwrap_or_default();
@@ -125,7 +124,7 @@ fn mqtt_server(arguments: &ClientArguments) -> String {
     }
 }
 
-/// A word as a shell reads it back.
+/// Quotes a word for a POSIX shell, if necessary.
 pub(super) fn quoted(word: &str) -> String {
     let is_plain = |character: char| character.is_ascii_alphanumeric() || "-_./:,=@%+".contains(character);
     match !word.is_empty() && word.chars().all(is_plain) {

@@ -1,9 +1,9 @@
-//! Lengths of time that have an end, such as `30s` or `90d`, in seconds.
+//! Parses finite durations such as `30s` or `90d` into seconds.
 
 use rookery_engine::domain::amount::{self, TIME_UNITS};
 use rookery_engine::domain::device_command::LIFETIME_MAX_S;
 
-/// Why a text is no such time.
+/// An invalid duration. Holds a description of the accepted values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("must be a whole number of s, m, h or d {0}")]
 pub struct WrongPeriod(&'static str);
@@ -12,12 +12,12 @@ fn parse(text: &str) -> Option<u32> {
     amount::parse(text, &TIME_UNITS, 1)?.try_into().ok()
 }
 
-/// Any time, even 0.
+/// Any duration, including 0.
 pub fn any(text: &str) -> Result<u32, WrongPeriod> {
     parse(text).ok_or(WrongPeriod("such as 30s or 7d"))
 }
 
-/// The life of a token. The API takes 0 for "never ends", which nobody means by `--expires 0`.
+/// A token lifetime. Rejects 0, which the API would interpret as "never expires".
 pub fn lifetime(text: &str) -> Result<u32, WrongPeriod> {
     parse(text).filter(|seconds| *seconds > 0).ok_or(WrongPeriod("such as 90d, at least 1s"))
 }
@@ -32,7 +32,7 @@ pub fn mailbox(text: &str) -> Result<u32, WrongPeriod> {
     parse(text).filter(|seconds| *seconds <= LIFETIME_MAX_S).ok_or(WrongPeriod("up to 30d such as 24h, or 0"))
 }
 
-/// In the largest unit that it has one of, rounded down: `2h`.
+/// Formats a duration in its largest unit, rounded down: `2h`.
 pub fn roughly(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds}s"),

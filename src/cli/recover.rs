@@ -11,7 +11,7 @@ use super::output::note;
 /// Makes a new cluster out of one node's data directory.
 ///
 /// # Errors
-/// [`CliError`]; the directory is as it was, or a second attempt finishes the work.
+/// [`CliError`]; either the directory is unchanged, or a retry completes the recovery.
 pub fn run(arguments: &RecoverArguments) -> Result<(), CliError> {
     let recovered = store::recover(&arguments.from).map_err(|error| CliError::NotDone(error.to_string()))?;
     note(&format!(
@@ -26,7 +26,7 @@ pub fn run(arguments: &RecoverArguments) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Marks a node's data directory, so that its next start joins the cluster anew.
+/// Marks a data directory so that the node joins the cluster as a new node on its next start.
 ///
 /// # Errors
 /// [`CliError`]; nothing is changed.

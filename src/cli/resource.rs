@@ -1,4 +1,4 @@
-//! The three kinds of resources, and finding one by id or name.
+//! Looks up registries, devices and brokers by ID or name, and paginates lists.
 
 use prost_reflect::DynamicMessage;
 use serde_json::{Value as Json, json};
@@ -8,22 +8,21 @@ use super::client::Client;
 use super::error::CliError;
 use super::output::value::{Spelling, Value};
 
-/// What the API calls the parts of one kind of resource.
+/// The API's service and field names for one kind of resource.
 #[derive(Debug)]
 pub struct ResourceKind {
-    /// The word for one.
+    /// The singular noun for messages, such as `device`.
     pub word: &'static str,
-    /// Its service.
+    /// The full gRPC service name.
     pub service: &'static str,
-    /// The request field with its id.
+    /// The request field that holds the ID.
     pub id_field: &'static str,
-    /// The answer field of `List`.
+    /// The repeated field in the `List` response.
     pub list_field: &'static str,
     /// Largest page of `List`.
     pub page_size_max: u32,
 }
 
-/// Registries.
 pub static REGISTRY: ResourceKind = ResourceKind {
     word: "registry",
     service: "yandex.cloud.iot.devices.v1.RegistryService",
@@ -32,7 +31,6 @@ pub static REGISTRY: ResourceKind = ResourceKind {
     page_size_max: 1000,
 };
 
-/// Devices.
 pub static DEVICE: ResourceKind = ResourceKind {
     word: "device",
     service: "yandex.cloud.iot.devices.v1.DeviceService",
@@ -41,7 +39,6 @@ pub static DEVICE: ResourceKind = ResourceKind {
     page_size_max: 1000,
 };
 
-/// Brokers.
 pub static BROKER: ResourceKind = ResourceKind {
     word: "broker",
     service: "yandex.cloud.iot.broker.v1.BrokerService",
@@ -51,12 +48,12 @@ pub static BROKER: ResourceKind = ResourceKind {
 };
 
 impl ResourceKind {
-    /// A request with the id of one resource and nothing else.
+    /// A request with the ID of one resource and nothing else.
     pub fn by_id(&self, id: &str) -> Json {
         json!({ self.id_field: id })
     }
 
-    /// The resource, whole.
+    /// Fetches a resource by ID or name.
     pub async fn find(
         &'static self,
         client: &mut Client,
@@ -73,7 +70,7 @@ impl ResourceKind {
             },
             Reference::Name(name) => match self.find_by_name(client, name).await? {
                 Some(found) => Ok(found),
-                // `--registry` means either, and stands for `--registry-name`.
+                // Fall back to the ID: `--registry` is an alias of `--registry-name`, but accepts either.
                 None => match client.call(self.service, "Get", self.by_id(name)).await {
                     Err(error) if is_not_found(&error) => Err(not_found(name)),
                     outcome => outcome,
@@ -88,7 +85,7 @@ impl ResourceKind {
         }
     }
 
-    /// The id of a resource. An id that is given as such is taken without asking the server.
+    /// Resolves a reference to an ID. An explicit ID is returned without calling the server.
     pub async fn id_of(
         &'static self,
         client: &mut Client,
@@ -101,8 +98,7 @@ impl ResourceKind {
         id_in(&self.find(client, reference).await?)
     }
 
-    /// As [`Self::id_of`], for questions that are asked when something is wrong: a stale answer is accepted if it names
-    /// the resource.
+    /// Like [`Self::id_of`], but tries a stale read first, because diagnostic commands must work during an outage.
     pub async fn id_as_known(
         &'static self,
         client: &mut Client,
@@ -181,12 +177,12 @@ pub async fn explain_name(client: &mut Client, outcome: Result<(), CliError>) ->
     Err(error)
 }
 
-/// An answer as its generated type.
+/// Converts a dynamic message to its generated type.
 pub fn typed<M: prost::Message + Default>(answer: &DynamicMessage) -> Result<M, CliError> {
     answer.transcode_to().map_err(|error| CliError::Answer(error.to_string()))
 }
 
-/// The id of a resource.
+/// The ID of a resource.
 pub fn id_in(message: &DynamicMessage) -> Result<String, CliError> {
     text_of(message, "id")
 }
@@ -206,22 +202,22 @@ pub struct Pages {
     method: &'static str,
     field: &'static str,
     request: Json,
-    /// The next page; `None` after the last one.
+    /// The token for the next page; `None` after the last page.
     token: Option<String>,
     inspect: Inspector,
     inspect_first: Inspector,
 }
 
-/// Looks at a whole page, for what it says beside its entries.
+/// A callback that reads a page's fields other than its entries.
 type Inspector = fn(&DynamicMessage) -> Result<(), CliError>;
 
 impl Pages {
-    /// The pages of a method whose answers have their entries in `field`.
+    /// The pages of a method whose responses have their entries in `field`.
     pub fn new(kind: &ResourceKind, method: &'static str, field: &'static str, request: Json) -> Self {
         Self::of_service(kind.service, method, field, request)
     }
 
-    /// As [`Pages::new`], of any service.
+    /// Like [`Pages::new`], for any service.
     pub fn of_service(
         service: &'static str,
         method: &'static str,
@@ -239,13 +235,13 @@ impl Pages {
         }
     }
 
-    /// Shows each page to `inspect` as it comes.
+    /// Calls `inspect` on every page.
     #[must_use]
     pub fn inspecting(self, inspect: Inspector) -> Self {
         Self { inspect, ..self }
     }
 
-    /// Shows only the first page to it, for what every page repeats.
+    /// Calls `inspect_first` on the first page only, for fields that every page repeats.
     #[must_use]
     pub fn inspecting_first(self, inspect_first: Inspector) -> Self {
         Self { inspect_first, ..self }

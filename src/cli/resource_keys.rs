@@ -1,4 +1,5 @@
-//! The keys of an output, issuer or authenticator in a file are the fields of its message in the API.
+//! Converts the settings of outputs, issuers and authenticators between fleet file keys and API messages. The keys are
+//! the protobuf field names.
 
 use std::path::Path;
 
@@ -15,24 +16,24 @@ use crate::output::value::{Spelling, Value};
 /// Fields that the server fills in.
 pub const NO_KEYS: [&str; 5] = ["space_id", "id", "space_name", "created_at", "status"];
 
-/// The definition of a message.
+/// The protobuf descriptor of `M`.
 pub fn definition<M: Name>() -> MessageDescriptor {
     descriptors().get_message_by_name(&M::full_name()).expect("the API defines its messages")
 }
 
-/// The message with these keys.
+/// Builds a message from its JSON form.
 ///
 /// # Errors
-/// If they do not fit the definition.
+/// If the JSON does not match the descriptor.
 pub fn from_json<M: Name + Default>(keys: Json) -> Result<M, String> {
     let message = DynamicMessage::deserialize(definition::<M>(), keys).map_err(|error| error.to_string())?;
     message.transcode_to().map_err(|error| error.to_string())
 }
 
-/// The keys that are set.
+/// Converts a message to an output value, omitting unset fields.
 ///
 /// # Errors
-/// If a value has no form in JSON.
+/// If a value cannot be represented in JSON.
 pub fn to_value<M: Name>(keys: &M) -> Result<Value, CliError> {
     let mut message = DynamicMessage::new(definition::<M>());
     message.transcode_from(keys).map_err(|error| CliError::Answer(error.to_string()))?;

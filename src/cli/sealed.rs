@@ -1,11 +1,10 @@
-//! Encrypted files: chunks under an authenticated cipher, in the STREAM construction, so that a file that was cut off,
-//! changed or reordered is noticed at the chunk.
+//! Backup encryption, using the STREAM construction so that truncated, modified or reordered chunks are detected.
 //!
-//! A file is [`MAGIC`], 32 bytes of salt, and chunks of 64 KiB (the last one shorter or empty), each followed by a tag
-//! of 16 bytes. The cipher is ChaCha20-Poly1305 (RFC 8439) with a key of its own for each file, by HKDF-SHA256 (RFC
-//! 5869) from the salt and what the key file holds. The nonce of a chunk is its number and whether it is the last one.
+//! A file consists of [`MAGIC`], a 32-byte salt, and 64 KiB chunks (the last may be shorter or empty), each followed by
+//! a 16-byte tag. The cipher is ChaCha20-Poly1305 (RFC 8439). Each file's key is derived from the salt and the key file
+//! with HKDF-SHA256 (RFC 5869). A chunk's nonce is its index plus a last-chunk flag.
 //!
-//! The `age` format uses the same construction, but its crate brings more than a hundred others, for kinds of keys and
+//! The `age` format uses the same construction, but its crate has over a hundred dependencies, for key types and
 //! translations that are not needed here.
 
 use std::io::{self, Read, Write};
@@ -14,7 +13,7 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::rand::{SecureRandom as _, SystemRandom};
 
-/// How a sealed file begins. The number is that of the format.
+/// The header of an encrypted file, including the format version.
 pub const MAGIC: &[u8; 17] = b"rookery sealed 1\n";
 const SALT_BYTES: usize = 32;
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -27,7 +26,7 @@ pub enum UnsealError {
     /// One of the files cannot be read or written.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// Nothing can be said about what it holds.
+    /// Authentication failed.
     #[error("cannot be decrypted: the key is wrong, or the file is modified or truncated")]
     Refused,
 }
@@ -35,7 +34,7 @@ pub enum UnsealError {
 /// Encrypts all of `plain`.
 ///
 /// # Errors
-/// Those of the files.
+/// If reading, writing or generating the salt fails.
 pub fn seal(secret: &[u8], plain: &mut impl Read, sealed: &mut impl Write) -> io::Result<()> {
     let mut salt = [0; SALT_BYTES];
     SystemRandom::new()
@@ -60,8 +59,7 @@ pub fn seal(secret: &[u8], plain: &mut impl Read, sealed: &mut impl Write) -> io
     }
 }
 
-/// Decrypts all of `sealed`, which begins after [`MAGIC`]. What was written before an error is genuine, but not
-/// complete.
+/// Decrypts `sealed`, which must be positioned after [`MAGIC`]. After an error, the output is authentic but incomplete.
 ///
 /// # Errors
 /// [`UnsealError`].
@@ -99,7 +97,7 @@ impl Chunks {
         Self { key: LessSafeKey::new(UnboundKey::from(expanded)), next: 0 }
     }
 
-    /// The nonce of the next chunk, used once with this key, and what the tag covers besides it.
+    /// The next chunk's nonce, which is unique for this key, and its associated data.
     fn next(&mut self, is_last: bool) -> (Nonce, Aad<&'static [u8]>) {
         let mut nonce = [0; NONCE_LEN];
         nonce[3..11].copy_from_slice(&self.next.to_be_bytes());
@@ -157,7 +155,7 @@ mod tests {
             changed[place] ^= 1;
             assert_eq!(opened(b"key", &changed), None, "{place}");
         }
-        // At the end of a chunk as well: the one before is not marked as the last.
+        // Truncation at a chunk boundary is detected too, because the preceding chunk lacks the last-chunk flag.
         for length in [MAGIC.len() + 1, start, start + 1, start + chunk, start + 2 * chunk, sealed.len() - 1]
         {
             assert_eq!(opened(b"key", &sealed[..length]), None, "{length}");

@@ -1,4 +1,4 @@
-//! Passwords: asked for, read or made.
+//! Obtains a password from a flag, a prompt, standard input or the generator.
 
 use std::io::{self, IsTerminal as _};
 
@@ -12,13 +12,12 @@ use super::output::note;
 
 /// A password for a request.
 pub struct RequestPassword {
-    /// The password.
     pub text: Zeroizing<String>,
     /// Whether it was generated here and must be shown to the user.
     pub generated: bool,
 }
 
-/// The password of a source, or `None` when the source names none.
+/// The password selected by the flags, or `None` if no password flag is set.
 pub fn obtain(source: &PasswordSource) -> Result<Option<RequestPassword>, CliError> {
     if let Some(text) = &source.password {
         return Ok(Some(RequestPassword { text: Zeroizing::new(text.clone()), generated: false }));

@@ -1,4 +1,4 @@
-//! `session_expiry`, `device_queue` and `backend_queue` of a registry or broker, as flags and fleet files write them.
+//! Parses `session_expiry`, `device_queue` and `backend_queue` from flags and fleet files.
 
 use clap::Args;
 use rookery_engine::domain::amount::{self, BYTE_UNITS, FOREVER_S, TIME_UNITS, UNLIMITED};
@@ -8,7 +8,7 @@ use rookery_proto::rookery::fleet::v1 as pb;
 /// The keys of a queue's limits.
 pub const LIMIT_KEYS: [&str; 3] = ["messages", "bytes", "age"];
 
-/// Those of the settings that are given.
+/// Persistent session settings. `None` means not specified.
 #[derive(Args, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GivenSessionSettings {
     /// Maximum time to keep an offline persistent session and its queue, such as 12h. New registries and brokers use
@@ -24,30 +24,27 @@ pub struct GivenSessionSettings {
     pub backend_queue: Option<pb::QueueLimits>,
 }
 
-/// Why a text is no value of these settings.
+/// An invalid session setting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SettingError {
-    /// Of `session_expiry`.
+    /// Invalid `session_expiry`.
     #[error("must be a whole number of s, m, h or d such as 12h or 7d, or 0, or unlimited")]
     Expiry,
-    /// Of the key `age`.
     #[error("must be a whole number of s, m, h or d such as 12h or 7d, at least 1s, or unlimited")]
     Age,
-    /// Of the key `bytes`.
     #[error("must be a whole number of bytes, KiB, MiB or GiB such as 16MiB, at least 1")]
     Bytes,
-    /// Of the key `messages`.
     #[error("must be a positive integer, or unlimited")]
     Messages,
-    /// Of a flag.
+    /// A queue limit flag has a malformed, unknown or repeated key.
     #[error("must list messages, bytes or age, each at most once, such as messages=1000,bytes=16MiB,age=7d")]
     Keys,
-    /// Of one part of a flag.
+    /// An invalid value in a queue limit flag, with its key.
     #[error("{0} {1}")]
     Part(String, Box<Self>),
 }
 
-/// A time such as `7d`.
+/// Parses a duration such as `7d` or `unlimited` into seconds.
 ///
 /// # Errors
 /// [`SettingError::Expiry`].
@@ -63,9 +60,9 @@ pub fn seconds(text: &str) -> Result<u32, SettingError> {
 /// Sets the limit with one of the [`LIMIT_KEYS`].
 ///
 /// # Errors
-/// The rule of that key.
+/// If the value is invalid, or the key is unknown or repeated.
 pub fn set_limit(limits: &mut pb::QueueLimits, key: &str, text: &str) -> Result<(), SettingError> {
-    // Some take 0 for "nothing", others for "no limit".
+    // Reject 0, which users could mean as either "nothing" or "no limit".
     let positive = |units| amount::parse(text, units, 1).filter(|number| *number > 0);
     match key {
         "messages" if limits.messages.is_none() => {
@@ -96,12 +93,12 @@ fn limits(text: &str) -> Result<pb::QueueLimits, SettingError> {
 }
 
 impl GivenSessionSettings {
-    /// Only the expiry.
+    /// Settings that specify only the session expiry.
     pub fn expiring(expiry_s: u32) -> Self {
         Self { expiry_s: Some(expiry_s), ..Self::default() }
     }
 
-    /// Without what a new registry or broker has anyway.
+    /// Unsets the values that equal the defaults of a new registry or broker.
     #[must_use]
     pub fn without_defaults(self) -> Self {
         let differing = |given: Option<pb::QueueLimits>, usual: QueueLimits| {

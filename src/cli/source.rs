@@ -4,51 +4,50 @@
 /// The label with the name of the source that a device comes from.
 pub const SOURCE_LABEL: &str = "import-source";
 
-/// The label that imported devices with equal rights share.
+/// The label that imported devices with equal permissions share.
 pub const RIGHTS_LABEL: &str = "import-rights";
 
 /// The note of every imported rule.
 pub const RULE_NOTE: &str = "imported";
 
-/// Longest name of a source: it is a part of the names of passwords.
+/// Maximum length of a source name, which must fit into password IDs.
 pub const SOURCE_CHARACTERS_MAX: usize = 30;
 
-/// The name of a generated password, and the beginning of that of an imported one.
+/// The ID of a generated password, and the ID prefix of an imported one.
 pub const PASSWORD_NAME: &str = "imported";
 
-/// Hex digits at the end of the name of an imported password. They change with its hash.
+/// Length of an imported password's ID suffix, which is a digest of the password hash.
 pub const PASSWORD_DIGITS: usize = 10;
 
 /// The key `source` of a registry in a fleet file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImportSource {
-    /// Tells it from other sources of the same registry.
+    /// Distinguishes this source from others in the same registry.
     pub name: String,
-    /// What the file has completely, so that anything else of the kind is left from an earlier import.
+    /// The parts that the file lists in full. Additional items on the server are left over from an earlier import.
     pub complete: Vec<SourcePart>,
 }
 
-/// Something that a source may describe.
+/// A kind of data that a source may list in full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SourcePart {
-    /// Which devices there are.
+    /// The set of devices.
     Devices,
     /// The labels of each device.
     Labels,
-    /// Its aliases.
+    /// The topic aliases of each device.
     TopicAliases,
-    /// Its certificates.
+    /// The certificates of each device.
     Certificates,
-    /// Its passwords.
+    /// The passwords of each device.
     Passwords,
 }
 
 impl SourcePart {
-    /// Every part.
     pub const ALL: [Self; 5] =
         [Self::Devices, Self::Labels, Self::TopicAliases, Self::Certificates, Self::Passwords];
 
-    /// As it is written in a fleet file.
+    /// The part's name in a fleet file.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Devices => "devices",
@@ -61,26 +60,26 @@ impl SourcePart {
 }
 
 impl ImportSource {
-    /// What is asked of a name.
+    /// The error message for an invalid source name.
     pub const NAME_RULE: &str = "must have 1 to 30 letters, digits and characters of ._-";
 
-    /// Whether a source can be called so.
+    /// Whether the text is a valid source name.
     pub fn is_name(text: &str) -> bool {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
         (1..=SOURCE_CHARACTERS_MAX).contains(&text.len()) && text.bytes().all(is_allowed)
     }
 
-    /// Whether the file has all of this.
+    /// Whether the file lists this part in full.
     pub fn has_all(&self, part: SourcePart) -> bool {
         self.complete.contains(&part)
     }
 
-    /// The name of one of its passwords.
+    /// Builds the ID of a password imported from this source.
     pub fn password_name(&self, digits: &str) -> String {
         format!("{PASSWORD_NAME}-{}-{digits}", self.name)
     }
 
-    /// Whether a password with this name is one of its own.
+    /// Whether a password ID belongs to this source.
     pub fn has_named(&self, password: &str) -> bool {
         let digits = password.rsplit('-').next().unwrap_or_default();
         digits.len() == PASSWORD_DIGITS && password == self.password_name(digits)

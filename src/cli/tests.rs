@@ -1,4 +1,4 @@
-//! The command line itself; what commands do is tested against a node in `tests/cli`.
+//! Tests of argument parsing and help. `tests/cli` runs the commands against a node.
 
 use clap::Parser as _;
 

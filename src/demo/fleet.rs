@@ -15,7 +15,7 @@ use super::{DemoError, say};
 const REGISTRIES: &str = "yandex.cloud.iot.devices.v1.RegistryService";
 const DEVICES: &str = "yandex.cloud.iot.devices.v1.DeviceService";
 
-/// Ids and credentials of the demo.
+/// IDs and credentials of the demo.
 pub struct DemoFleet {
     /// The registry ID, which is the backend's username.
     pub registry: String,
@@ -83,7 +83,7 @@ impl DemoFleet {
         })
     }
 
-    /// Registers another device; returns its id.
+    /// Registers another device; returns its ID.
     pub async fn add_device(&self, client: &mut Client, mut device: Json) -> Result<String, DemoError> {
         device["registry_id"] = Json::from(self.registry.as_str());
         Ok(id_of(&client.change(DEVICES, "Create", device, false).await?))

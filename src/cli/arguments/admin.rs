@@ -98,7 +98,7 @@ impl FromStr for GrantArgument {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        // A folder id may contain `=`; the name of a role does not.
+        // A folder ID may contain `=`; the name of a role does not.
         let (folder_id, role) = text
             .rsplit_once('=')
             .filter(|(folder_id, _)| !folder_id.is_empty())

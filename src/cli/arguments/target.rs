@@ -5,16 +5,16 @@ use clap::Args;
 /// One way to name a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reference {
-    /// By id.
+    /// By ID.
     Id(String),
     /// By name, within its folder or registry.
     Name(String),
-    /// Either; an id is tried first.
+    /// Either; an ID is tried first.
     Either(String),
 }
 
 impl Reference {
-    /// The id or name as it was given.
+    /// The ID or name as it was given.
     pub fn text(&self) -> &str {
         match self {
             Self::Id(text) | Self::Name(text) | Self::Either(text) => text,

@@ -59,7 +59,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Backoff between the attempts of a call.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
 
-/// Largest answer accepted, in bytes: a page of 1000 devices with long descriptions fits many times.
+/// Largest response accepted, in bytes: a page of 1000 devices with long descriptions fits many times.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// A connection to the API, opened by the first call.
@@ -161,13 +161,13 @@ impl Client {
         Ok(())
     }
 
-    /// Sets whether answers may be stale; returns the previous setting.
+    /// Sets whether responses may be stale; returns the previous setting.
     pub fn set_stale(&mut self, stale: bool) -> bool {
         std::mem::replace(&mut self.stale, stale)
     }
 
-    /// The folder ids under which a resource may be stored: earlier releases kept the carriage return that a shell
-    /// profile with Windows line endings appends to the id.
+    /// The folder IDs under which a resource may be stored: earlier releases kept the carriage return that a shell
+    /// profile with Windows line endings appends to the ID.
     pub fn folders(&self) -> Vec<String> {
         let mut folders = vec![self.folder_id.clone(), self.folder_id_as_written.clone()];
         folders.dedup();
@@ -342,11 +342,11 @@ impl Client {
     }
 }
 
-/// The answers of a streaming method.
+/// The responses of a streaming method.
 pub struct AnswerStream(Streaming<DynamicMessage>);
 
 impl AnswerStream {
-    /// The next answer; `None` when the server has ended the stream.
+    /// The next response; `None` when the server has ended the stream.
     pub async fn next(&mut self) -> Result<Option<DynamicMessage>, CliError> {
         Ok(self.0.message().await?)
     }

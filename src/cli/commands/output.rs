@@ -106,7 +106,7 @@ impl CommandContext {
         }
     }
 
-    /// The id of the registry or broker, if one is given.
+    /// The ID of the registry or broker, if one is given.
     pub(crate) async fn output_owner(&mut self, owner: &OutputOwner) -> Result<Option<String>, CliError> {
         let given = [
             (&REGISTRY, owner.registry_id.clone().map(Reference::Id)),

@@ -50,7 +50,7 @@ const BACKLOG_COLUMNS: &[Column] = &[
 ];
 
 impl CommandContext {
-    /// Says why a device is online or offline.
+    /// Explains why a device is online or offline.
     pub(super) async fn why(&mut self, arguments: &WhyArguments) -> Result<(), CliError> {
         let id = DEVICE.id_as_known(&mut self.client, &arguments.target.reference()).await?;
         let request = json!({ "device_id": id, "language": arguments.language.tag() });

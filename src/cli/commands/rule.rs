@@ -17,7 +17,7 @@ use crate::resource::{DEVICE, REGISTRY};
 
 const RULES: &str = "rookery.fleet.v1.RuleService";
 
-/// Most attempts to add a rule while other callers change the rules.
+/// Maximum number of attempts to add a rule while other callers change the rules.
 const ATTEMPTS_MAX: u32 = 5;
 
 const RULE_COLUMNS: &[Column] = &[

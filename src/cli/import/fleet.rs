@@ -67,7 +67,7 @@ pub struct ImportedSpace {
 pub struct ImportedDevice {
     /// The ID, which is the MQTT username. Empty to let the server generate one.
     pub id: String,
-    /// May be empty if there is an id.
+    /// May be empty if there is an ID.
     pub name: String,
     /// May be empty.
     pub description: String,

@@ -1,4 +1,4 @@
-//! Times and log levels in the forms that `rookery apply` takes. One that has no such form is left out and reported.
+//! Validates and normalizes imported timestamps and log levels. Invalid values are dropped and reported.
 
 use prost_types::Timestamp;
 
@@ -8,10 +8,10 @@ use super::report::{ImportReport, codes};
 /// The levels in the order of their numbers in the API.
 const LOG_LEVELS: [&str; 7] = ["", "trace", "debug", "info", "warn", "error", "fatal"];
 
-/// The times that the server stores: 1970 to 2554.
+/// The Unix times that the server can store: years 1970 to 2554.
 const SECONDS: std::ops::Range<i64> = 0..18_446_744_073;
 
-/// Converts those of all objects.
+/// Converts the timestamps and log levels of all resources.
 pub fn convert(fleet: &mut ImportedFleet, report: &mut ImportReport) {
     let mut unknown = Vec::new();
     let mut convert = |owner: &str, key: &str, text: &mut String, form: fn(&str) -> Option<String>| {
@@ -36,7 +36,7 @@ pub fn convert(fleet: &mut ImportedFleet, report: &mut ImportReport) {
     );
 }
 
-/// Whether `rookery apply` takes a text as a time.
+/// Whether `rookery apply` accepts the text as a timestamp.
 pub fn is_time(text: &str) -> bool {
     text.parse::<Timestamp>().is_ok_and(|time| SECONDS.contains(&time.seconds))
 }

@@ -1,24 +1,23 @@
-//! A key of a ConfigMap that names the cluster of a deployment. It outlives every pod and volume.
+//! Stores a deployment's cluster ID in a ConfigMap, which outlives every pod and volume.
 
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::{KubernetesError, call, variable};
 
-/// Where the record is, in the namespace of this pod.
+/// A ConfigMap key in this pod's namespace.
 #[derive(Debug, Clone, Copy)]
 pub struct ClusterRecord<'a> {
-    /// The name of the ConfigMap.
     pub config_map: &'a str,
-    /// The key in its data.
+    /// The key under `data`.
     pub key: &'a str,
 }
 
 impl ClusterRecord<'_> {
-    /// The identifier of the cluster, if there is one.
+    /// Reads the cluster ID, if one is recorded.
     ///
     /// # Errors
-    /// [`KubernetesError`]; then nothing is known.
+    /// [`KubernetesError`]; a cluster may or may not exist.
     pub async fn read(self) -> Result<Option<String>, KubernetesError> {
         let config_map = self.call(Method::GET, String::new()).await?;
         Ok(config_map["data"][self.key].as_str().filter(|id| !id.is_empty()).map(str::to_owned))

@@ -33,10 +33,10 @@ use crate::mqtt::refusal;
 use crate::output::note;
 use crate::{entity, secret};
 
-/// Keep alive announced by this client; pings are sent in time.
+/// The keep-alive requested in CONNECT.
 const KEEP_ALIVE_S: u16 = 60;
 
-/// Time for the connection, the handshake and the answer to CONNECT, together.
+/// Total timeout for the TCP connection, the TLS handshake and the CONNACK.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Largest packet accepted: the largest message and its topic.
@@ -65,7 +65,7 @@ struct Announced {
     packet_bytes_max: u32,
     qos_max: u8,
     retain_available: bool,
-    /// Only if it is not what was asked for.
+    /// Set only if the server overrides the requested value.
     session_expiry_s: Option<u32>,
 }
 
@@ -82,7 +82,7 @@ impl From<ConnackProperties<'_>> for Announced {
 }
 
 impl MqttSession {
-    /// A session of MQTT 3.1.1 over a byte stream, logged in already.
+    /// Wraps a stream as an established MQTT 3.1.1 session.
     #[cfg(test)]
     pub(super) fn over(stream: impl AsyncRead + AsyncWrite + Unpin + 'static) -> Self {
         Self::new(Box::new(stream), Version::V3_1_1)
@@ -93,11 +93,11 @@ impl MqttSession {
         Self { stream, received: ReceiveBuffer::new(LIMITS), version, announced, reason_string: None }
     }
 
-    /// Connects and logs in. `only_in_5` is a flag that means nothing before MQTT 5; without one, and if no version is
-    /// asked for, a server that does not speak MQTT 5 is spoken to in 3.1.1.
+    /// Connects and authenticates. `only_in_5` names a flag in use that requires MQTT 5. Without such a flag or an
+    /// explicit version, tries MQTT 5 and falls back to 3.1.1.
     ///
     /// # Errors
-    /// Whatever prevents the login, worded for the user.
+    /// If the connection or authentication fails.
     pub async fn open(
         client: &ClientArguments,
         arguments: &MqttConnection,
@@ -131,7 +131,7 @@ impl MqttSession {
         Ok(session)
     }
 
-    /// Tries one version after the other.
+    /// Tries each protocol version in turn, without a timeout.
     async fn open_unbounded(
         client: &ClientArguments,
         arguments: &MqttConnection,
@@ -168,13 +168,13 @@ impl MqttSession {
         Ok(Box::new(stream))
     }
 
-    /// Returns what the server has said if it does not speak this version.
+    /// Sends CONNECT and waits for CONNACK. Returns the rejection text if the protocol version is unsupported.
     async fn log_in(
         &mut self,
         arguments: &MqttConnection,
         password: Option<&Zeroizing<String>>,
     ) -> Result<Option<String>, CliError> {
-        // Random, so that two commands with one identity do not take the session from each other.
+        // A random client ID prevents takeovers between two commands with the same username.
         let random = format!("rookery-cli-{:08x}", rand::rng().random::<u32>());
         let session_expiry_s = match arguments.persistent {
             true => arguments.session_expiry_s.unwrap_or(FOREVER_S),
@@ -292,14 +292,14 @@ impl MqttSession {
         let mut packet = Vec::new();
         encode_disconnect(&mut packet, self.version, DisconnectRef::default());
         self.send(&packet).await?;
-        // The server closes without an answer; its way of closing does not matter any more.
+        // DISCONNECT has no response, so wait for the server to close, and ignore errors.
         let _ = self.stream.shutdown().await;
         let _ = tokio::io::copy(&mut self.stream, &mut tokio::io::sink()).await;
         Ok(())
     }
 }
 
-/// What the user must know if the server keeps the session for less time than was wanted. Only MQTT 5 tells.
+/// A warning if the server granted a shorter session expiry than requested. Only MQTT 5 reports this.
 fn shortened_session(arguments: &MqttConnection, granted_s: Option<u32>) -> Option<String> {
     let granted_s = granted_s.filter(|_| arguments.persistent)?;
     let kept = match arguments.session_expiry_s {
@@ -311,7 +311,7 @@ fn shortened_session(arguments: &MqttConnection, granted_s: Option<u32>) -> Opti
     Some(format!("note: the server {kept}; see `session_expiry` of the registry or broker"))
 }
 
-/// An error of the MQTT side.
+/// Builds a [`CliError::Mqtt`].
 pub fn failed(text: String) -> CliError {
     CliError::Mqtt(text)
 }
@@ -329,7 +329,7 @@ fn tls_failed(arguments: &MqttConnection, error: &std::io::Error) -> CliError {
     failed(format!("TLS with {} failed: {reason}{hint}", arguments.server))
 }
 
-/// Whether a handshake failed as it does with a server of plain MQTT: it hangs up, or its answer is not TLS.
+/// Whether a handshake error suggests a plain MQTT listener: the server closed the connection or did not send TLS.
 fn is_without_tls(error: &std::io::Error) -> bool {
     use std::io::ErrorKind::{ConnectionReset, UnexpectedEof};
     let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
@@ -363,7 +363,7 @@ fn server_name(client: &ClientArguments, server: &str) -> Result<ServerName<'sta
     })
 }
 
-/// TLS that verifies the server against the CA file and presents the client certificate, whatever it is.
+/// A TLS configuration that verifies the server and presents the client certificate without validating it.
 fn tls_config(client: &ClientArguments, arguments: &MqttConnection) -> Result<ClientConfig, CliError> {
     let provider = rookery_tls::provider();
     let builder = recognizing(ca_file(client).as_deref())?;

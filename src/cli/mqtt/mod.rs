@@ -1,5 +1,5 @@
 //! `rookery mqtt`: a small MQTT client. [`connection`] opens a session, [`publish`] and [`subscribe`] use it.
-//! [`properties`] and [`print`] serve `rookery message` as well; [`refusal`] says what a server's refusal means.
+//! [`properties`] and [`print`] are shared with `rookery message`. [`refusal`] explains the server's rejections.
 
 pub mod connection;
 pub mod print;

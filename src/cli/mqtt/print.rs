@@ -1,4 +1,4 @@
-//! How messages are printed.
+//! Formats received MQTT messages for standard output.
 
 use std::io::{IsTerminal as _, stdout};
 
@@ -13,28 +13,28 @@ use crate::arguments::Format;
 use crate::output::value::Value;
 use crate::output::{json, yaml};
 
-/// How messages are printed.
+/// Output options for received messages.
 pub struct Print {
     format: Format,
-    /// Topic, QoS and message id as well.
+    /// Whether to print the topic, QoS and message ID too.
     details: bool,
     /// The output is a terminal, so control characters in messages must be escaped.
     to_people: bool,
-    /// Before the payload, where several topics may come.
+    /// Whether to prefix each payload with its topic: on a terminal, if the filters can match several topics.
     names_topic: bool,
 }
 
 impl Print {
-    /// For messages that these filters select.
+    /// Chooses the options for a subscription to `filters`.
     pub fn new(format: Format, details: bool, filters: &[String]) -> Self {
         let to_people = stdout().is_terminal();
         let selects_many = filters.len() > 1 || filters.iter().any(|filter| has_wildcard(filter));
         Self { format, details, to_people, names_topic: to_people && selects_many }
     }
 
-    /// The payload and a newline; with details its topic, QoS, message id and `more` before it, for YAML as a document
-    /// of its own; as JSON one object per line. Where the payload is a text among others and not UTF-8, it is written
-    /// as Base64.
+    /// Formats one message. By default this is the payload and a newline. With details, the topic, QoS, message ID and
+    /// `more` are included, in YAML as a separate document. JSON is always one object per line. Within a JSON or YAML
+    /// object, a payload that is not UTF-8 is Base64-encoded.
     pub fn message(&self, publish: &PublishRef<'_>, more: Vec<(String, Value)>) -> Vec<u8> {
         match (self.format, self.details) {
             (Format::Json | Format::JsonRest, _) => json::line(&json!(object(publish, more))).into(),
@@ -71,7 +71,7 @@ fn message_id(publish: &PublishRef<'_>) -> u16 {
     publish.packet_identifier.map_or(0, PacketIdentifier::get)
 }
 
-/// A line for a value, or for each of several.
+/// Appends a `name: value` line, or one for each element of a list.
 fn put_lines(out: &mut String, name: &str, value: &Value) {
     let shown = match value {
         Value::List(values) => return values.iter().for_each(|value| put_lines(out, name, value)),
@@ -109,8 +109,7 @@ mod tests {
 
     #[test]
     fn a_terminal_gets_one_line_per_message_and_everybody_else_its_bytes() {
-        // A device could clear the screen of the user who watched it, and a binary message was damaged on its way to a
-        // file.
+        // Regression: a payload could clear the user's screen, and binary payloads were corrupted when redirected.
         let payload = b"\x1b[2J\n\xc2\x9b\xff\x00on";
         assert_eq!(printed(Format::Text, false, true, payload), b"\\u{1b}[2J\\n\\u{9b}\\xff\\u{0}on\n");
         assert_eq!(printed(Format::Text, false, false, payload), [&payload[..], b"\n"].concat());

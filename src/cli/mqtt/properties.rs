@@ -1,5 +1,4 @@
-//! Properties of MQTT 5 on the command line. `rookery mqtt` and `rookery message` take and show them under the same
-//! names, those of messages in the API.
+//! MQTT 5 properties for `rookery mqtt` and `rookery message`. Both commands use the API's field names.
 
 use std::sync::LazyLock;
 
@@ -31,7 +30,7 @@ const FLAGS: [(&str, &str); 5] = [
 const BYTES: [&str; 3] = ["payload", "correlation_data", "correlationData"];
 
 impl PropertyArguments {
-    /// A flag that was given; none of them means anything before MQTT 5.
+    /// The first property flag that is set. All of these flags require MQTT 5.
     pub fn first(&self) -> Option<&'static str> {
         let given = [
             self.content_type.is_some(),
@@ -58,10 +57,10 @@ impl PropertyArguments {
         }
     }
 
-    /// The encoding of MQTT 5.
+    /// Encodes the properties in the MQTT 5 wire format.
     ///
     /// # Errors
-    /// The flag whose value cannot be sent.
+    /// If a value is invalid. The error names its flag.
     pub fn encode(&self) -> Result<Bytes, CliError> {
         let message = self.message();
         message_properties::encode(&message).map_err(|violation| {
@@ -71,7 +70,7 @@ impl PropertyArguments {
     }
 }
 
-/// What a received message has beside topic, QoS and payload: only what is set.
+/// A received message's retain flag, properties and subscription identifiers as output fields, omitting unset ones.
 pub fn received(
     publish: &PublishRef<'_>,
     identifiers: SubscriptionIdentifiers<'_>,
@@ -95,7 +94,7 @@ pub fn received(
     }
 }
 
-/// A message of the API as one whose type is known by name.
+/// Converts an API message to a [`DynamicMessage`].
 pub fn dynamic(message: &pb::Message) -> Result<DynamicMessage, CliError> {
     static TYPE: LazyLock<MessageDescriptor> = LazyLock::new(|| {
         descriptors().get_message_by_name("rookery.messages.v1.Message").expect("the API has messages")
@@ -104,8 +103,7 @@ pub fn dynamic(message: &pb::Message) -> Result<DynamicMessage, CliError> {
     DynamicMessage::decode(TYPE.clone(), &bytes[..]).map_err(|error| CliError::Answer(error.to_string()))
 }
 
-/// A message for people and scripts: bytes are shown as text if they are valid text, otherwise as Base64 under another
-/// name.
+/// Converts a message for output. Byte fields are text if valid UTF-8, or else Base64 with a `_base64` name suffix.
 pub fn object(message: &DynamicMessage, spelling: Spelling) -> Result<Value, CliError> {
     let mut object = Value::from_message(message, spelling)?;
     let Value::Object(fields) = &mut object else { return Ok(object) };

@@ -28,16 +28,16 @@ const LINES_AHEAD_MAX: usize = 16;
 /// Time in which the server must answer the ping after the last message.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Said when a message went to nobody.
+/// Printed if a message had no subscribers.
 pub const NOT_RECEIVED: &str = "note: nobody received the message: no client is subscribed to its topic";
-/// Said after that, if the message was a command.
+/// Printed after [`NOT_RECEIVED`] for a device command.
 pub const COMMANDS_CAN_WAIT: &str =
     "hint: to queue a command for an offline device: rookery command send DEVICE -m PAYLOAD";
-/// Said when RETAIN had no effect.
+/// Printed if the retain flag had no effect.
 pub const NOT_RETAINED: &str = "note: the message was not retained: this topic does not store messages";
 
-/// Publishes the messages; above QoS 0 each is acknowledged before the next is sent. Succeeds only if the server was
-/// still there after the last one: it closes the connection of a client that publishes to a forbidden topic.
+/// Publishes the messages. Above QoS 0, each is acknowledged before the next is sent. Fails if the connection is closed
+/// after the last one, because that is how the server rejects a forbidden topic.
 pub async fn run(client: &ClientArguments, arguments: &PublishArguments) -> Result<(), CliError> {
     validate_topic_name(&arguments.topic).map_err(|error| CliError::Argument {
         flag: "--topic",
@@ -67,7 +67,7 @@ pub async fn run(client: &ClientArguments, arguments: &PublishArguments) -> Resu
     if arguments.retain && kind.is_some_and(|kind| !kind.is_permanent()) {
         note(NOT_RETAINED);
     }
-    // Only of a command is it sure that somebody was meant to get it now.
+    // Warn only for commands: other messages may legitimately have no subscriber.
     if publisher.has_missed && kind == Some(Kind::Commands) {
         note(NOT_RECEIVED);
         if is_device_command(&arguments.topic) {
@@ -87,10 +87,10 @@ fn built_in_kind(topic: &str) -> Option<Kind> {
     Kind::parse(topic.strip_prefix('$')?.split('/').nth(2)?)
 }
 
-/// Lines as they are read.
+/// A stream of input lines.
 pub type Lines = mpsc::Receiver<io::Result<Vec<u8>>>;
 
-/// The lines of standard input, read by a thread of its own: reading blocks, and the session must be kept alive.
+/// Reads standard input on a separate thread, so that blocking does not delay keep-alive pings.
 pub fn lines_of_stdin() -> Lines {
     let (sender, lines) = mpsc::channel(LINES_AHEAD_MAX);
     std::thread::spawn(move || {
@@ -105,12 +105,12 @@ pub fn lines_of_stdin() -> Lines {
 
 struct MqttPublisher<'a> {
     session: MqttSession,
-    /// What all messages have in common.
+    /// The template for every PUBLISH: topic, QoS, retain flag and properties.
     message: PublishRef<'a>,
     packet_identifier: PacketIdentifier,
     /// Pings that the server has not answered yet.
     pings: u32,
-    /// Whether the server has said of a message that it had no subscriber, which only MQTT 5 can.
+    /// Whether any acknowledgement had the MQTT 5 reason "No matching subscribers".
     has_missed: bool,
 }
 
@@ -119,7 +119,7 @@ impl<'a> MqttPublisher<'a> {
         Self { session, message, packet_identifier: PacketIdentifier::FIRST, pings: 0, has_missed: false }
     }
 
-    /// One message per line. Keeps the session alive and notices its end while no line comes.
+    /// Publishes each line as a message. Sends pings and detects disconnects while waiting for input.
     async fn publish_lines(&mut self, mut lines: Lines, ping_interval: Duration) -> Result<(), CliError> {
         let mut tick = interval(ping_interval);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -158,7 +158,7 @@ impl<'a> MqttPublisher<'a> {
         Ok(())
     }
 
-    /// Waits for this answer to the last message.
+    /// Waits for the `expected` acknowledgement of the last message.
     async fn until(&mut self, expected: PacketType) -> Result<(), CliError> {
         loop {
             match self.receive().await? {
@@ -177,7 +177,7 @@ impl<'a> MqttPublisher<'a> {
         }
     }
 
-    /// Waits until the server has handled everything that was sent: it answers in order.
+    /// Pings and waits for the response. The server processes packets in order, so this confirms all earlier ones.
     async fn confirm(&mut self) -> Result<(), CliError> {
         self.ping().await?;
         let answered = async {
@@ -214,10 +214,10 @@ impl<'a> MqttPublisher<'a> {
     }
 }
 
-/// What a publisher makes of a packet.
+/// The parts of a server packet that a publisher needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Received {
-    /// To the message with this number.
+    /// PUBACK, PUBREC or PUBCOMP.
     Answer(PacketType, PacketIdentifier, Reason),
     Pingresp,
     Other,
@@ -282,8 +282,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_server_that_closes_instead_of_taking_a_message_is_a_failure() {
-        // With QoS 0 nothing acknowledges a message. The command used to end with exit code 0 although the server had
-        // closed the connection because of a forbidden topic, and the message was lost without a word.
+        // Regression: at QoS 0, the command exited with 0 although the server had rejected the topic and disconnected.
         let (near, mut far) = duplex(1024);
         let mut publisher = MqttPublisher::new(MqttSession::over(near), MESSAGE);
         publisher.publish(b"m").await.unwrap();
@@ -296,8 +295,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_session_is_kept_alive_while_no_line_comes() {
-        // Reading standard input blocked the only thread, so a sensor that printed a line every two minutes lost its
-        // session to the keep-alive, and then its next line.
+        // Regression: blocking on standard input suppressed pings, so slow input caused a keep-alive timeout.
         let (near, mut far) = duplex(1024);
         let (sender, lines) = mpsc::channel(1);
         let server = async move {

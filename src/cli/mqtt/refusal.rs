@@ -1,4 +1,4 @@
-//! What it means when a server refuses something, with the server's own words if it has any.
+//! Error messages for MQTT rejections, including the server's Reason String if it sent one.
 
 use rookery_engine::domain::plain_text;
 use rookery_engine::mqtt::reason::{ConnectReturnCode, Reason};
@@ -8,22 +8,22 @@ use rookery_engine::mqtt::version::Version;
 pub const CLOSED: &str = "the server closed the connection: possible causes are a publish to a forbidden topic, another connection \
      with the same client ID, or a revoked credential";
 
-/// A connection that the server closes with a reason.
+/// Describes a DISCONNECT from the server.
 pub fn closed(reason: Reason, reason_string: Option<&str>) -> String {
     format!("the server closed the connection: {}", said(reason, reason_string))
 }
 
-/// A message that the server refuses.
+/// Describes a rejected PUBLISH.
 pub fn message(reason: Reason, reason_string: Option<&str>) -> String {
     let detail = reason_string.map(|text| format!(": {}", plain_text::one_line(text)));
     format!("the server refused the message: {reason}{}", detail.unwrap_or_default())
 }
 
-/// A CONNECT of this version that the server refuses.
+/// Describes a rejected CONNECT.
 pub fn session(version: Version, reason: Reason, reason_string: Option<&str>) -> String {
     let code = reason.return_code();
     let meaning = match code {
-        // Version 5 has more reasons than the versions before, which would name a wrong one.
+        // This MQTT 5 reason has no exact 3.1.1 return code, so the texts below would be misleading.
         _ if code.reason() != reason && reason != Reason::Banned => {
             let said = said(reason, reason_string);
             return format!("the server refused the session: {said} (reason 0x{:02x})", reason.byte());
@@ -46,7 +46,7 @@ pub fn session(version: Version, reason: Reason, reason_string: Option<&str>) ->
     format!("the server refused the session: {meaning} (code {}){said}", code as u8)
 }
 
-/// Filters that the server refuses, each with its reason; at least one.
+/// Describes rejected topic filters. `refused` must not be empty.
 pub fn subscription(refused: &[(&str, Reason)]) -> String {
     let filters: Vec<_> = refused.iter().map(|(filter, _)| *filter).collect();
     let mut causes: Vec<_> = refused.iter().map(|(_, reason)| cause(*reason)).collect();
@@ -54,7 +54,7 @@ pub fn subscription(refused: &[(&str, Reason)]) -> String {
     format!("the server refused the subscription to {}: {}", filters.join(", "), causes.join(", "))
 }
 
-/// Before version 5 there is one code for all causes, and this is the usual one.
+/// Explains a SUBACK failure. MQTT 3.1.1 has only one failure code, which usually means "not authorized".
 fn cause(reason: Reason) -> &'static str {
     match reason {
         Reason::NotAuthorized | Reason::UnspecifiedError => "this identity may not read it",
@@ -62,7 +62,7 @@ fn cause(reason: Reason) -> &'static str {
     }
 }
 
-/// The words of the server, or those of the standard.
+/// The server's Reason String, or else the standard name of the reason code.
 fn said(reason: Reason, reason_string: Option<&str>) -> String {
     plain_text::one_line(reason_string.unwrap_or(reason.text())).into_owned()
 }

@@ -69,7 +69,7 @@ pub async fn run(client: &ClientArguments, arguments: &SubscribeArguments) -> Re
     session.close().await
 }
 
-/// A flag that was given and means nothing before MQTT 5.
+/// The first flag in use that requires MQTT 5.
 fn only_in_5(arguments: &SubscribeArguments) -> Option<&'static str> {
     let flags = [
         ("--no-local", arguments.no_local),
@@ -98,7 +98,7 @@ enum SubscriberEvent {
     Nothing,
     /// The server confirmed all filters.
     Subscribed,
-    /// Something to send.
+    /// A packet to send to the server.
     Reply(Vec<u8>),
     /// A message: what to print, and the acknowledgement, which is empty for QoS 0.
     Message {
@@ -124,7 +124,7 @@ struct MqttSubscriber<'a> {
     filters: &'a [String],
     print: Print,
     spelling: Spelling,
-    /// Messages of QoS 2 that are printed, and that the server may send again until it has released them.
+    /// IDs of printed QoS 2 messages that await PUBREL, for skipping duplicates.
     unreleased: HashSet<PacketIdentifier>,
 }
 

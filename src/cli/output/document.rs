@@ -1,4 +1,4 @@
-//! JSON that users and devices have written, whose numbers keep their digits.
+//! Parses JSON from users and devices, such as twins, without rounding its numbers.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 use super::value::Value;
 use crate::error::CliError;
 
-/// What is nested deeper stays a text of JSON.
+/// Values nested deeper than this are kept as raw JSON.
 const DEPTH_MAX: usize = 100;
 
 /// A document as a tree, with its keys sorted. An empty text is `null`.

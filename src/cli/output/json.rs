@@ -3,19 +3,19 @@
 use rookery_engine::domain::plain_text::{escaped, is_plain};
 use serde::Serialize;
 
-/// Over several lines, with a newline at the end.
+/// Indented JSON with a trailing newline.
 pub fn pretty(value: &impl Serialize) -> String {
     safe(&serde_json::to_string_pretty(value).expect(WRITABLE))
 }
 
-/// On one line, with a newline at the end.
+/// Single-line JSON with a trailing newline.
 pub fn line(value: &impl Serialize) -> String {
     safe(&serde_json::to_string(value).expect(WRITABLE))
 }
 
 const WRITABLE: &str = "values have text keys and can always be written";
 
-/// JSON has such characters only inside strings, and raw line feeds only outside them.
+/// Escapes unsafe characters. No parsing is needed: they occur only inside strings, and raw newlines only outside.
 fn safe(json: &str) -> String {
     let escape = |character: char, out: &mut String| {
         for unit in character.encode_utf16(&mut [0; 2]) {

@@ -1,12 +1,11 @@
 //! Prints results in the shapes of `yc`: tables for lists and YAML for single objects, or YAML or JSON for both.
 //! Results go to standard output, everything else to standard error.
 //!
-//! Much of what is printed was chosen by devices. [`rookery_engine::domain::plain_text`] says which characters must not
-//! reach a terminal; here they become escapes that read back as the same text in JSON and YAML, and that people see
-//! elsewhere.
+//! Devices control much of the printed text. [`rookery_engine::domain::plain_text`] defines the characters that must
+//! not reach a terminal. They are escaped losslessly in JSON and YAML, and visibly in other output.
 //!
-//! Reading order: [`value`] is an answer as a tree; [`table`], [`yaml`] and [`json`] print it; [`terminal`] knows how
-//! wide. [`settings`] gives times and sizes their units, [`document`] keeps the digits of a twin.
+//! Reading order: [`value`] represents a response as a tree, which [`table`], [`yaml`] and [`json`] print. [`terminal`]
+//! detects the terminal size, [`settings`] formats durations and sizes, and [`document`] parses twins.
 
 pub mod document;
 pub mod json;
@@ -44,7 +43,7 @@ pub fn print_message(format: Format, message: &DynamicMessage) -> Result<(), Cli
     print_object(format, &Value::from_message(message, format.spelling())?)
 }
 
-/// Prints one message of ours with all its fields.
+/// Prints a message with all its fields, including those with default values.
 pub fn print_facts(format: Format, message: &DynamicMessage) -> Result<(), CliError> {
     print_object(format, &Value::facts(message, format.spelling())?)
 }
@@ -59,7 +58,7 @@ pub fn print_object(format: Format, object: &Value) -> Result<(), CliError> {
 
 /// Prints a list: a table as text, an array otherwise.
 pub fn print_list(format: Format, columns: &[Column], messages: &[DynamicMessage]) -> Result<(), CliError> {
-    // Columns name fields by their spelling in the definitions, which `Text` uses.
+    // Columns refer to snake_case field names, which the text format uses.
     let values = messages.iter().map(|message| Value::from_message(message, format.spelling()));
     let values = values.collect::<Result<Vec<_>, _>>()?;
     match format {
@@ -75,7 +74,7 @@ fn render(format: Format, value: &Value) -> String {
     }
 }
 
-/// Writes to standard output. A reader that has seen enough (`| head`) is not an error.
+/// Writes to standard output. A closed pipe (`| head`) is not an error.
 pub fn write(text: &str) -> Result<(), CliError> {
     write_while_read(text).map(|_| ())
 }
@@ -90,7 +89,7 @@ pub fn repaint(text: &str) -> Result<bool, CliError> {
     write_bytes(format!("{CLEAR}{}", plain_text::lines(text)).as_bytes())
 }
 
-/// As [`write_while_read`], the bytes as they are: for messages that go to a file or another program.
+/// Like [`write_while_read`], but without escaping, for payloads that go to a file or pipe.
 pub fn write_bytes(bytes: &[u8]) -> Result<bool, CliError> {
     write_to(&mut io::stdout().lock(), bytes)
 }
@@ -103,18 +102,18 @@ fn write_to(output: &mut impl io::Write, bytes: &[u8]) -> Result<bool, CliError>
     }
 }
 
-/// Says something to the person at the terminal.
+/// Prints a line to standard error.
 pub fn note(text: &str) {
     // Nothing can be done when standard error is closed.
     let _ = writeln!(io::stderr(), "{}", plain_text::lines(text));
 }
 
-/// A number of things: `1 node`, `2 nodes`.
+/// Formats a count with its noun: `1 node`, `2 nodes`.
 pub fn counted(count: u64, word: &str) -> String {
     format!("{count} {word}{}", if count == 1 { "" } else { "s" })
 }
 
-/// A number that may be large: `49,998`.
+/// Formats a number with thousands separators: `49,998`.
 pub fn grouped(count: usize) -> String {
     let digits = count.to_string();
     let mut grouped = String::with_capacity(digits.len() + digits.len() / 3);
@@ -127,8 +126,7 @@ pub fn grouped(count: usize) -> String {
     grouped
 }
 
-/// Says something that only a person at a terminal wants to know: scripts may take any word on standard error for a
-/// failure.
+/// Like [`note`], but only on a terminal, because scripts may treat any output on standard error as a failure.
 pub fn remark(text: &str) {
     if terminal::is_watched() {
         note(text);
@@ -149,8 +147,7 @@ mod tests {
 
     #[test]
     fn a_reader_that_is_gone_is_told_apart_from_one_that_reads() {
-        // `rookery mqtt subscribe ... | head -n 1` never ended: the closed pipe was taken for success, message after
-        // message, and the shell waited for the subscriber.
+        // Regression: `rookery mqtt subscribe ... | head -n 1` never exited, because the closed pipe was ignored.
         let (reader, mut writer) = io::pipe().unwrap();
         assert!(write_to(&mut writer, b"one\n").unwrap());
         drop(reader);

@@ -1,4 +1,4 @@
-//! The settings of persistent sessions and the mailbox, in the form in which they are read back.
+//! Formats registry and broker settings in fleet file syntax.
 
 use rookery_engine::domain::amount::{self, BYTE_UNITS, UNLIMITED, time_text};
 use rookery_proto::rookery::fleet::v1 as pb;
@@ -6,7 +6,7 @@ use rookery_proto::rookery::fleet::v1 as pb;
 use super::value::{Spelling, Value};
 use crate::session_settings::{GivenSessionSettings, LIMIT_KEYS};
 
-/// Those that are given, as the keys of a fleet file.
+/// The session settings that are set, as output fields.
 pub fn session_fields(
     settings: GivenSessionSettings,
     spelling: Spelling,

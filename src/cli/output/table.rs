@@ -1,4 +1,4 @@
-//! Tables, as `yc` draws them: whole for programs and files, and as wide as the terminal for people.
+//! Tables in the style of `yc`. Piped output has all columns; on a terminal the table is fitted to the width.
 
 use rookery_engine::domain::plain_text;
 use unicode_width::UnicodeWidthStr as _;
@@ -9,7 +9,7 @@ use super::value::Value;
 /// One column: its heading and the field it shows.
 #[derive(Clone, Copy, Debug)]
 pub struct Column {
-    /// Its heading.
+    /// The heading in piped output.
     pub heading: &'static str,
     /// The field of the listed objects.
     pub field: &'static str,
@@ -39,7 +39,7 @@ impl Column {
         Self { place, ..self }
     }
 
-    /// Its texts are copied into other commands, so they are not broken into lines.
+    /// Avoids wrapping this column, because users copy its values into other commands.
     #[must_use]
     pub const fn whole(self) -> Self {
         Self { is_whole: true, ..self }
@@ -62,43 +62,33 @@ impl Column {
     }
 }
 
-/// The columns `ID`, `NAME`.
 pub const ID_AND_NAME: &[Column] = &[ID, NAME];
 
-/// `ID`.
 pub const ID: Column = Column::new("ID", "id").whole();
 
-/// `NAME`.
 pub const NAME: Column = Column::new("NAME", "name");
 
-/// `CREATED AT`, written as `YYYY-MM-DD HH:MM:SS` (UTC).
+/// This and the following timestamp columns are shown as `YYYY-MM-DD HH:MM:SS` (UTC).
 pub const CREATED_AT: Column = Column::new("CREATED AT", "created_at").place(1);
 
-/// `CONNECTED AT`, the same.
 pub const CONNECTED_AT: Column = Column::new("CONNECTED AT", "connected_at").place(3);
 
-/// `STORED AT`, the same.
 pub const STORED_AT: Column = Column::new("STORED AT", "at").place(1);
 
-/// `SINCE`, the same.
 pub const SINCE: Column = Column::new("SINCE", "since").place(1);
 
-/// `OFFLINE SINCE`, the same.
 pub const OFFLINE_SINCE: Column = Column::new("OFFLINE SINCE", "offline_since").place(3);
 
-/// `OLDEST`, the same.
 pub const OLDEST_AT: Column = Column::new("OLDEST", "oldest_at").place(4);
 
-/// `EXPIRES AT`, the same.
 pub const EXPIRES_AT: Column = Column::new("EXPIRES AT", "expires_at").place(5);
 
-/// `LAST USED`, the same.
 pub const LAST_USED_AT: Column = Column::new("LAST USED", "last_used_at").place(5);
 
-/// Text is not broken into shorter lines than this as long as another column can be left out.
+/// Optional columns are dropped before any text is wrapped to less than this width.
 const LINE_WANTED: usize = 24;
 
-/// Nor into shorter ones than this: a terminal without room even for them breaks the lines itself.
+/// Text is never wrapped to less than this width, even if the table then overflows the terminal.
 const LINE_MIN: usize = 8;
 
 /// A table of objects for standard output, with a newline at the end.
@@ -109,7 +99,7 @@ pub fn shown(columns: &[Column], rows: &[Value]) -> String {
     }
 }
 
-/// The whole table.
+/// Renders all columns without wrapping.
 pub fn to_table(columns: &[Column], rows: &[Value]) -> String {
     let headings: Vec<String> = columns.iter().map(|column| column.heading.to_owned()).collect();
     let cells = cells(columns, rows);
@@ -117,8 +107,7 @@ pub fn to_table(columns: &[Column], rows: &[Value]) -> String {
     draw(&headings, &cells, &widths)
 }
 
-/// For a terminal: the columns ordered by `place`, without empty ones, and as many as there is room for. Long texts are
-/// broken into lines.
+/// Renders a table for a terminal: orders columns by `place`, drops empty and overflowing ones, and wraps long text.
 fn narrow(columns: &[Column], rows: &[Value], room: usize) -> String {
     let says_something =
         |column: &Column| rows.is_empty() || rows.iter().any(|row| !cell(row, column).is_empty());
@@ -145,7 +134,7 @@ fn narrow(columns: &[Column], rows: &[Value], room: usize) -> String {
         let can_shrink =
             |(place, width): &(usize, &mut usize)| **width > LINE_MIN.max(headings[*place].len());
         let shrinkable = widths.iter_mut().enumerate().filter(can_shrink);
-        // Texts before identifiers, and the widest first.
+        // Shrink text columns before ID columns, widest first.
         let widest = shrinkable.max_by_key(|(place, width)| (!columns[*place].is_whole, **width));
         let Some((_, width)) = widest else { break };
         *width -= 1;
@@ -209,7 +198,7 @@ fn cell(row: &Value, column: &Column) -> String {
     plain_text::one_line(&text).into_owned()
 }
 
-/// A time of the API to the second, as people write it. It is in UTC.
+/// Shortens an RFC 3339 timestamp in UTC to `YYYY-MM-DD HH:MM:SS`.
 pub fn seconds(time: &str) -> String {
     time.chars().take(19).map(|character| if character == 'T' { ' ' } else { character }).collect()
 }

@@ -1,4 +1,4 @@
-//! What is known about the user's terminal, if there is one.
+//! Terminal detection, terminal size and line wrapping.
 
 use std::io::{IsTerminal as _, stderr, stdin, stdout};
 
@@ -33,12 +33,12 @@ pub fn is_watched() -> bool {
     stdout().is_terminal() && stderr().is_terminal()
 }
 
-/// Whether a person can be asked.
+/// Whether an interactive prompt is possible.
 pub fn can_answer() -> bool {
     stdin().is_terminal() && stderr().is_terminal()
 }
 
-/// A text whose lines fit the terminal that standard output goes to.
+/// Wraps text to the terminal width, if standard output is a terminal.
 pub fn fitted(text: &str) -> String {
     match width() {
         Some(width) => text.lines().flat_map(|line| broken(line, width)).map(|line| line + "\n").collect(),
@@ -46,8 +46,8 @@ pub fn fitted(text: &str) -> String {
     }
 }
 
-/// A text in lines of at most `width` columns, broken at spaces where there are any. Never empty. Chinese characters
-/// and emoji take two columns, accents none.
+/// Wraps text to `width` columns, at spaces if possible. Returns at least one line. Chinese characters and emoji take
+/// two columns, and combining accents none.
 pub fn broken(text: &str, width: usize) -> Vec<String> {
     if text.width() <= width {
         return vec![text.to_owned()];

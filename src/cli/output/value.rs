@@ -1,4 +1,4 @@
-//! Answers as a tree of values that keeps the order of fields.
+//! API responses as a tree of values that preserves field order.
 
 use std::fmt;
 
@@ -9,36 +9,30 @@ use serde_json::value::RawValue;
 
 use crate::error::CliError;
 
-/// JSON whose objects keep their order: that of the fields of the API.
+/// A JSON value whose objects keep the field order of the protobuf definition.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// No value.
     Null,
-    /// A boolean.
     Bool(bool),
-    /// A number, as it is written.
     Number(serde_json::Number),
     /// Valid JSON that is printed as it is, such as a number with more digits than any type holds.
     Verbatim(String),
-    /// A text.
     Text(String),
-    /// Values in order.
     List(Vec<Value>),
-    /// Named values in order.
     Object(Vec<(String, Value)>),
 }
 
 /// How fields are spelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spelling {
-    /// As in the definitions: `created_at`.
+    /// As in the protobuf definitions: `created_at`.
     Snake,
     /// As in the REST API: `createdAt`.
     Camel,
 }
 
 impl Value {
-    /// A message as the protobuf JSON mapping has it; unset fields are left out.
+    /// Converts a message using the standard protobuf JSON mapping, which omits default values.
     pub fn from_message(message: &DynamicMessage, spelling: Spelling) -> Result<Self, CliError> {
         let options = SerializeOptions::new()
             .use_proto_field_name(spelling == Spelling::Snake)
@@ -52,8 +46,7 @@ impl Value {
         Ok(value)
     }
 
-    /// A message of ours, for people and programs that read it as a report: all fields, also those that are zero, and
-    /// 64-bit integers as numbers.
+    /// Converts a message for a status report: includes default values, and writes 64-bit integers as numbers.
     pub fn facts(message: &DynamicMessage, spelling: Spelling) -> Result<Self, CliError> {
         let options = SerializeOptions::new()
             .use_proto_field_name(spelling == Spelling::Snake)
@@ -68,7 +61,7 @@ impl Value {
         Ok(value)
     }
 
-    /// As [`Self::facts`], with `null` for what is absent, such as a time.
+    /// Like [`Self::facts`], but with `null` for absent fields, such as unset timestamps.
     pub fn facts_with_nulls(message: &DynamicMessage, spelling: Spelling) -> Result<Self, CliError> {
         let (facts, descriptor) = (Self::facts(message, spelling)?, message.descriptor());
         let fields = descriptor.fields().map(|field| {
@@ -86,7 +79,7 @@ impl Value {
         }
     }
 
-    /// Puts the entries of maps, which have no order, into the order of their keys.
+    /// Sorts protobuf maps by key, so that the output is deterministic.
     fn sort_maps(&mut self, descriptor: &MessageDescriptor) {
         let packed = self.text("@type").rsplit('/').next().unwrap_or_default();
         let packed = descriptor.parent_pool().get_message_by_name(packed);
@@ -129,7 +122,7 @@ impl Value {
         }
     }
 
-    /// Gives a field of an object another value.
+    /// Replaces the value of an existing field.
     pub fn replace(&mut self, name: &str, value: Self) {
         if let Self::Object(fields) = self
             && let Some((_, known)) = fields.iter_mut().find(|(key, _)| key == name)

@@ -1,13 +1,13 @@
-//! YAML of values, in the style of `yc`: block style, texts quoted only where they must be.
+//! A YAML writer in the style of `yc`: block style, with strings quoted only where necessary.
 //!
-//! Our own, because devices choose some of these texts. `serde-saphyr` writes characters that reverse a line or hide
-//! text (U+202E, U+E0041) as they are, also in double quotes.
+//! Devices control some of these strings, which rules out `serde-saphyr`: it leaves characters that reverse or hide
+//! text (U+202E, U+E0041) unescaped, even in double quotes.
 
 use rookery_engine::domain::plain_text::{escaped, is_plain};
 
 use super::value::Value;
 
-/// YAML looks for the colon behind a key for 1024 characters only; a longer key needs a question mark before it.
+/// YAML limits implicit keys to 1024 characters. Longer keys need the explicit `? key` syntax.
 const SIMPLE_KEY_BYTES_MAX: usize = 1000;
 
 /// The value as a YAML document, with a newline at the end.
@@ -17,7 +17,7 @@ pub fn to_yaml(value: &Value) -> String {
         Value::Object(fields) if !fields.is_empty() => write_fields(&mut out, fields, 0),
         Value::List(values) if !values.is_empty() => write_items(&mut out, values, 0),
         scalar => {
-            // Without an indent, a line `---` of a text would begin another document.
+            // Indent, or a `---` line within the string would start a new document.
             write_scalar(&mut out, scalar, 2);
             out.push('\n');
         }
@@ -57,7 +57,7 @@ fn write_items(out: &mut String, values: &[Value], indent: usize) {
     }
 }
 
-/// What follows the colon of a field, or the dash of an item.
+/// Writes the value after a field's colon or a list item's dash.
 fn write_nested(out: &mut String, value: &Value, indent: usize) {
     match value {
         Value::Object(fields) if !fields.is_empty() => {
@@ -116,7 +116,7 @@ fn write_block(out: &mut String, content: &str, indent: usize) {
     }
 }
 
-/// A text on one line: plain where YAML reads it back as the same text, else in double quotes.
+/// Formats a single-line scalar: unquoted if YAML would parse it as the same string, otherwise in double quotes.
 fn text(content: &str) -> String {
     if needs_no_quotes(content) {
         return content.to_owned();
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn what_hides_or_commands_is_escaped_so_that_it_reads_back() {
-        // U+009B in a client identifier made a whole list of sessions unreadable for YAML parsers.
+        // U+009B in a client ID made a whole list of sessions unreadable for YAML parsers.
         assert_eq!(yaml("{\"id\":\"pump\u{9b}2J\"}"), "id: \"pump\\u009b2J\"\n");
         let lines = "{\"text\":\"one\\ntwo\u{202e}\u{e0041}😀\"}";
         assert_eq!(yaml(lines), "text: \"one\\ntwo\\u202e\\U000e0041😀\"\n");

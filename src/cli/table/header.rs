@@ -1,4 +1,4 @@
-//! The line with the names of the columns: where it is, what separates its cells, and what each column holds.
+//! Finds a table's header row, detects the delimiter, and maps columns to device fields.
 
 use std::collections::HashMap;
 
@@ -7,13 +7,13 @@ use super::records::{BrokenLine, Cells, Records};
 /// Cell delimiters, the likeliest first.
 const DELIMITERS: [char; 4] = [',', ';', '\t', '|'];
 
-/// Most lines that are looked at for the header, empty ones not counted.
+/// Maximum number of non-empty lines to search for the header.
 const LINES_MAX: usize = 20;
 
-/// Most cells that a message quotes, and most characters of each.
+/// Limits both the number of cells quoted in an error and the length of each.
 const QUOTED_MAX: usize = 40;
 
-/// What a column says of a device.
+/// The device field that a column holds.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Field {
     Id,
@@ -33,7 +33,7 @@ pub enum Field {
     PasswordGenerate,
 }
 
-/// The fields but labels and aliases, by the names of their columns.
+/// Column names of all fields except labels and aliases.
 const FIELDS: [(&str, Field); 13] = [
     ("id", Field::Id),
     ("name", Field::Name),
@@ -51,8 +51,7 @@ const FIELDS: [(&str, Field); 13] = [
 ];
 
 impl Field {
-    /// The field of a column with this name: `created_at`, `Created At`, `label.site`. Only an alias keeps its
-    /// capitals.
+    /// Parses a column name such as `created_at`, `Created At` or `label.site`. Only alias names are case-sensitive.
     pub fn parse(name: &str) -> Option<Self> {
         match name.split_once('.') {
             Some((_, "")) => None,
@@ -65,7 +64,7 @@ impl Field {
         }
     }
 
-    /// Whether it holds or names a certificate or password.
+    /// Whether the field holds or refers to a certificate or password.
     pub fn is_credential(&self) -> bool {
         !matches!(
             self,
@@ -74,54 +73,53 @@ impl Field {
     }
 }
 
-/// What the users of a table differ in.
+/// The options in which `devices_from` and `import csv` differ.
 pub struct TableOptions<'a> {
-    /// Fields that are taken from the columns with these names, and not from those with their own.
+    /// Explicit column names for fields, which override the standard names.
     pub mapping: &'a [(Field, String)],
-    /// A field in the form that is used; `None` for one that is not.
+    /// Normalizes a field, or returns `None` if the caller does not support it.
     pub accept: fn(Field) -> Option<Field>,
     /// Whether several columns may have the same kind of credential.
     pub has_many_credentials: bool,
 }
 
 impl TableOptions<'_> {
-    /// The names of the columns that are taken, but those of labels and aliases.
+    /// The accepted column names, except labels and aliases.
     pub fn names(&self) -> Vec<&'static str> {
         FIELDS.into_iter().filter_map(|(name, field)| (self.accept)(field).map(|_| name)).collect()
     }
 }
 
-/// A column.
 #[derive(Debug)]
 pub struct TableColumn {
-    /// As the header has it; may be empty.
+    /// The name in the header row; may be empty.
     pub name: String,
-    /// What it holds; none if it is not known.
+    /// The fields that the column fills; empty for an unknown column.
     pub fields: Vec<Field>,
-    /// The first line that has something in it.
+    /// The first line with a non-empty cell in this column.
     pub first_line: Option<usize>,
 }
 
 impl TableColumn {
-    /// Whether it gives nothing but ids, names and labels, in which no character may differ.
+    /// Whether the column holds only IDs, names or labels, whose exact spelling matters.
     pub(super) fn is_identifying(&self) -> bool {
         let identifies = |field: &Field| matches!(field, Field::Id | Field::Name | Field::Label(_));
         !self.fields.is_empty() && self.fields.iter().all(identifies)
     }
 }
 
-/// Why no line is the header.
+/// Why no header row was found.
 #[derive(Debug, PartialEq, Eq)]
 pub enum NoHeader {
-    /// There is no line.
+    /// The table has no non-empty lines.
     Empty,
-    /// The line with this number, the first, cannot be read.
+    /// The first line is malformed. Includes its line number.
     Broken(usize, BrokenLine),
-    /// The line with this number, the first, begins with these cells.
+    /// No line has the required columns. Includes the first line's number and leading cells.
     Unknown(usize, Vec<String>),
 }
 
-/// The line with the names of the columns.
+/// The parsed header row.
 pub(super) struct TableHeader {
     pub(super) line: usize,
     pub(super) delimiter: char,
@@ -131,14 +129,14 @@ pub(super) struct TableHeader {
     indices: HashMap<String, Vec<usize>>,
 }
 
-/// Whether a line has the names of the columns again, as tables have that were joined or printed in pages.
+/// Whether a line repeats the header, as happens in concatenated or paginated tables.
 pub(super) enum Repetition {
     None,
     Same,
     Reordered,
 }
 
-/// The header, and the lines below it.
+/// Finds the header by trying each delimiter, and returns it with the records below it.
 pub(super) fn find<'a>(
     text: &'a str,
     options: &TableOptions<'_>,
@@ -168,7 +166,7 @@ fn declared_delimiter(text: &str) -> Option<char> {
     }
 }
 
-/// Whether each delimiter has a space behind it: `name, password`.
+/// Whether every delimiter is followed by a space: `name, password`.
 fn is_spaced(cells: &Cells<'_>) -> bool {
     let mut named = cells.iter().skip(1).filter(|cell| !cell.is_empty()).peekable();
     named.peek().is_some() && named.all(|cell| cell.starts_with(' '))
@@ -176,7 +174,7 @@ fn is_spaced(cells: &Cells<'_>) -> bool {
 
 fn no_header(text: &str, delimiters: &[char]) -> NoHeader {
     let first_lines = delimiters.iter().filter_map(|delimiter| Records::new(text, *delimiter).next());
-    // A broken line says more than one cell, and less than two.
+    // Report the most informative parse. A syntax error ranks above one cell but below two.
     match first_lines.max_by_key(|(_, cells)| cells.as_ref().map_or(3, |cells| 2 * cells.len())) {
         None => NoHeader::Empty,
         Some((line, Err(error))) => NoHeader::Broken(line, error),
@@ -191,7 +189,7 @@ fn no_header(text: &str, delimiters: &[char]) -> NoHeader {
 }
 
 impl TableHeader {
-    /// The header that a line is if it has all columns that were asked for, and one with names or ids.
+    /// Parses a line as the header. `None` unless it has all mapped columns and a name or ID column.
     fn of(line: usize, cells: &Cells<'_>, delimiter: char, options: &TableOptions<'_>) -> Option<Self> {
         let mut header =
             Self { line, delimiter, columns: Vec::new(), mistakes: Vec::new(), indices: HashMap::new() };
@@ -221,7 +219,7 @@ impl TableHeader {
         names_devices.then_some(header)
     }
 
-    /// Gives a field to the column of this name. Capitals count only where two columns differ in nothing else.
+    /// Assigns a field to the named column. Prefers an exact match, and otherwise ignores case.
     fn map(&mut self, field: &Field, name: &str) -> Option<()> {
         let alike = self.indices.get(&name.to_lowercase())?;
         let equal: Vec<usize> =
@@ -238,12 +236,12 @@ impl TableHeader {
         self.columns.iter().flat_map(|column| &column.fields)
     }
 
-    /// The lowest is taken. A line with one known word may be a detail above the table: `Name;Plant 7`.
+    /// Ranks header candidates; the lowest wins. A line with only one known column may be a title: `Name;Plant 7`.
     fn rank(&self) -> (bool, usize) {
         (self.fields().count() < 2, self.line)
     }
 
-    /// Of a line with these cells that are not empty.
+    /// Checks whether a line's non-empty cells repeat the header.
     pub(super) fn repetition<'c>(&self, cells: impl Iterator<Item = (usize, &'c str)>) -> Repetition {
         let (mut count, mut is_same) = (0, true);
         for (index, cell) in cells {
@@ -251,7 +249,7 @@ impl TableHeader {
             count += 1;
             is_same &= indices.binary_search(&index).is_ok();
         }
-        // One word among several columns may be a device that is called so.
+        // A single match is not enough in a multi-column table: a device could have the same name as a column.
         let names = self.indices.len() - usize::from(self.indices.contains_key(""));
         match is_same {
             _ if count < names.min(2) => Repetition::None,

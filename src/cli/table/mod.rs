@@ -1,10 +1,10 @@
-//! Tables of devices, as programs and spreadsheets save them. `devices_from` and `rookery import csv` both read here.
+//! Parses CSV and similar device tables, for `devices_from` and `rookery import csv`.
 //!
-//! [`records`] splits a text into cells, [`header`] finds the line with the names of the columns and says which
-//! [`Field`]s they hold, and [`spreadsheet`] knows what spreadsheets add to a table and make of its values.
+//! [`records`] splits the text into cells, [`header`] finds the header row and maps its columns to [`Field`]s, and
+//! [`spreadsheet`] detects totals rows and values that a spreadsheet has altered.
 //!
-//! Every line below the header becomes a row, a mistake or a note, unless it is empty: a device that is lost without a
-//! word would be deleted by `--prune`. No message repeats a cell that may be secret.
+//! Every non-empty line below the header becomes a row, an error or a note, because `--prune` would delete a device
+//! that was skipped silently. Messages never quote a cell that may be secret.
 
 mod header;
 mod records;
@@ -18,37 +18,37 @@ use std::borrow::Cow;
 pub use self::header::{Field, NoHeader, TableColumn, TableOptions};
 use self::header::{Repetition, TableHeader};
 
-/// What is said about a line, which counts from 1.
+/// A 1-based line number and a message about that line.
 pub type LineMessage = (usize, String);
 
 /// A table whose columns are known.
 #[derive(Debug)]
 pub struct DeviceTable<'a> {
-    /// The line with the names of the columns.
+    /// The line number of the header row.
     pub header_line: usize,
     /// The columns from left to right.
     pub columns: Vec<TableColumn>,
-    /// The devices. A line with a mistake is not among them.
+    /// The device rows, excluding lines with errors.
     pub rows: Vec<DeviceRow<'a>>,
-    /// What is wrong.
+    /// Errors.
     pub mistakes: Vec<LineMessage>,
-    /// Lines that were left out, and what may be meant otherwise.
+    /// Warnings about skipped or suspicious lines.
     pub notes: Vec<LineMessage>,
 }
 
 /// The line of a device.
 #[derive(Debug)]
 pub struct DeviceRow<'a> {
-    /// Where it begins, from 1.
+    /// The 1-based line on which the row starts.
     pub line: usize,
-    /// Those that are not empty, each with the index of its column.
+    /// The non-empty cells, each with its column index.
     cells: Vec<(usize, Cow<'a, str>)>,
 }
 
-/// Reads a table, however it is separated.
+/// Parses a table, detecting its delimiter.
 ///
 /// # Errors
-/// [`NoHeader`] if none of the first lines names a column with names or ids.
+/// [`NoHeader`] if no header row with a name or ID column is found.
 pub fn read<'a>(text: &'a str, options: &TableOptions<'_>) -> Result<DeviceTable<'a>, NoHeader> {
     let (mut header, records) = header::find(text, options)?;
     let mut table = DeviceTable {
@@ -71,7 +71,7 @@ pub fn read<'a>(text: &'a str, options: &TableOptions<'_>) -> Result<DeviceTable
 }
 
 impl<'a> DeviceTable<'a> {
-    /// What a row says. Only passwords keep the spaces around them.
+    /// A row's fields and values. All values except passwords are trimmed.
     pub fn cells<'t>(&'t self, row: &'t DeviceRow<'a>) -> impl Iterator<Item = (&'t Field, &'t str)> {
         row.cells.iter().flat_map(|(column, cell)| {
             self.columns[*column].fields.iter().map(|field| match field {
@@ -129,7 +129,7 @@ impl<'a> DeviceTable<'a> {
         self.mistakes.extend(damages);
     }
 
-    /// A header that was put into capitals has changed its aliases, which are topics.
+    /// Warns if the header appears to have been uppercased, because aliases are case-sensitive topics.
     fn note_capital_aliases(&mut self) {
         for column in &self.columns {
             if let [Field::Alias(alias)] = &column.fields[..]
@@ -143,7 +143,7 @@ impl<'a> DeviceTable<'a> {
         }
     }
 
-    /// Programs that take a column for numbers write `12` as `12.0`, which is another login or label.
+    /// Warns if a tool appears to have rewritten `12` as `12.0`, which is a different username or label.
     fn note_whole_numbers(&mut self) {
         let mut has_others = vec![false; self.columns.len()];
         for (column, cell) in self.rows.iter().flat_map(|row| &row.cells) {

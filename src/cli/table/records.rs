@@ -1,19 +1,18 @@
-//! A text as lines of cells (RFC 4180), with any delimiter and any line ends.
+//! Splits text into CSV records (RFC 4180), with any delimiter and line ending.
 //!
-//! The `csv` crate is made to read every text: it takes a quotation mark that is never closed for one long cell,
-//! without an error. Here that must be a mistake with its true line, after which the next line is read. The tests
-//! compare both on tables that are well formed.
+//! The `csv` crate silently reads an unclosed quote as one long cell. This parser instead reports an error on the right
+//! line and resumes at the next. The tests compare both on well-formed tables.
 
 use std::borrow::Cow;
 
 use thiserror::Error;
 
-/// Most cells of a line: six times what a spreadsheet has.
+/// Maximum number of cells in a line: six times a spreadsheet's column limit.
 const CELLS_MAX: usize = 100_000;
 
 const LINE_ENDS: [char; 2] = ['\r', '\n'];
 
-/// Why a line has no cells.
+/// A syntax error in a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum BrokenLine {
     #[error("a quotation mark here is never closed")]
@@ -29,13 +28,13 @@ pub enum BrokenLine {
 /// The cells of a line, as they are written.
 pub(super) type Cells<'a> = Vec<Cow<'a, str>>;
 
-/// The lines that are not empty, each with its number.
+/// An iterator over the non-empty records and their line numbers.
 #[derive(Clone)]
 pub(super) struct Records<'a> {
     rest: &'a str,
     line: usize,
     delimiter: char,
-    /// Whether a space behind a delimiter belongs to it.
+    /// Whether to skip one space after each delimiter.
     pub(super) is_spaced: bool,
 }
 
@@ -61,12 +60,12 @@ impl<'a> Iterator for Records<'a> {
 
 impl<'a> Records<'a> {
     pub(super) fn new(text: &'a str, delimiter: char) -> Self {
-        // Programs of DOS end a file with Ctrl-Z.
+        // DOS programs end files with Ctrl-Z.
         Self { rest: text.trim_end_matches('\u{1a}'), line: 1, delimiter, is_spaced: false }
     }
 
     fn cells(&mut self) -> Result<Cells<'a>, BrokenLine> {
-        // Files that were joined have the byte-order mark of each.
+        // Concatenated files can have a byte-order mark at the start of any line.
         self.rest = self.rest.trim_start_matches('\u{feff}');
         let mut cells = Vec::new();
         while cells.len() < CELLS_MAX {
@@ -80,7 +79,7 @@ impl<'a> Records<'a> {
     fn cell(&mut self) -> Result<Cow<'a, str>, BrokenLine> {
         if let Some(inside) = self.rest.trim_start_matches(' ').strip_prefix('"') {
             let quoted = self.quoted(inside);
-            // Behind a space, a quotation mark may also be one of the text.
+            // After a leading space the quote may be literal, so fall back to an unquoted cell.
             if quoted.is_ok() || self.rest.starts_with('"') {
                 return quoted;
             }
@@ -91,7 +90,7 @@ impl<'a> Records<'a> {
         Ok(Cow::Borrowed(cell))
     }
 
-    /// The cell whose opening quotation mark is before `inside`. After an error nothing is read.
+    /// Parses a quoted cell. `inside` starts after the opening quote. Consumes nothing on error.
     fn quoted(&mut self, inside: &'a str) -> Result<Cow<'a, str>, BrokenLine> {
         let mut end = inside.find('"').ok_or(BrokenLine::OpenQuote)?;
         while let Some(behind) = inside[end..].strip_prefix("\"\"") {
@@ -101,7 +100,7 @@ impl<'a> Records<'a> {
         let rest =
             inside[end + 1..].trim_start_matches(|it| matches!(it, ' ' | '\t') && it != self.delimiter);
         if !rest.is_empty() && !rest.starts_with([self.delimiter, '\r', '\n']) {
-            // In another line, what looks like the closing mark is the opening one of another cell.
+            // A quote on a later line probably opens another cell, so this cell's quote is unclosed.
             let is_one_line = !cell.contains(LINE_ENDS);
             return Err(if is_one_line { BrokenLine::TextBehindQuote } else { BrokenLine::OpenQuote });
         }
@@ -113,7 +112,7 @@ impl<'a> Records<'a> {
     /// Goes to the beginning of the next line.
     fn end_line(&mut self) {
         let rest = self.rest.trim_start_matches(|it| !LINE_ENDS.contains(&it));
-        // CR CR LF comes of a program that writes CR LF into a file in the text mode of Windows.
+        // CR CR LF results from writing CR LF in Windows text mode.
         let end = ["\r\r\n", "\r\n", "\r", "\n"].iter().find_map(|end| rest.strip_prefix(end));
         self.rest = end.unwrap_or(rest);
         self.line += 1;

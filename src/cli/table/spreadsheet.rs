@@ -1,8 +1,8 @@
-//! What spreadsheets add to a table, and what they make of its values.
+//! Detects spreadsheet artifacts: totals rows, formula errors and reformatted numbers.
 
 use super::header::Field;
 
-/// What a line with sums begins with, in lower case.
+/// The labels of totals rows, in lower case.
 const TOTALS: [&str; 12] = [
     "total",
     "totals",
@@ -18,7 +18,7 @@ const TOTALS: [&str; 12] = [
     "合計",
 ];
 
-/// What a cell has whose formula has failed.
+/// Formula error values.
 const ERRORS: [&str; 12] = [
     "#N/A",
     "#REF!",
@@ -34,8 +34,8 @@ const ERRORS: [&str; 12] = [
     "#ССЫЛКА!",
 ];
 
-/// Whether the cells of a line that are not empty are a word such as `Total` and numbers. The word alone counts in the
-/// last line only, and never in lower case: that is how devices are called.
+/// Whether a line's non-empty cells are a label such as `Total` followed by numbers. The label alone counts only on the
+/// last line. A lowercase label never counts, because it could be a device name.
 pub(super) fn is_total<'a>(mut cells: impl Iterator<Item = &'a str>, is_last: bool) -> bool {
     let Some(first) = cells.next() else { return false };
     let (word, count) = first.split_once(':').unwrap_or((first, ""));
@@ -52,7 +52,7 @@ pub(super) fn is_total<'a>(mut cells: impl Iterator<Item = &'a str>, is_last: bo
     (is_last || others.peek().is_some()) && others.all(is_amount)
 }
 
-/// What is wrong with a login or credential that a spreadsheet has destroyed.
+/// An error message if a spreadsheet has corrupted an ID, name or credential.
 pub(super) fn damage(field: &Field, cell: &str) -> Option<String> {
     let shown = match field {
         Field::Id | Field::Name => cell,
@@ -69,7 +69,7 @@ pub(super) fn damage(field: &Field, cell: &str) -> Option<String> {
     })
 }
 
-/// The whole number of a cell like `1.200E+03`, if it has all its digits.
+/// Expands scientific notation such as `1.200E+03` to an integer, if no digits were lost.
 pub(super) fn without_exponent(cell: &str) -> Option<String> {
     let (number, exponent) = cell.split_once("E+").or_else(|| cell.split_once("e+"))?;
     let (whole, fraction) = number.split_once(['.', ',']).unwrap_or((number, ""));
@@ -80,7 +80,7 @@ pub(super) fn without_exponent(cell: &str) -> Option<String> {
     (whole.len() == 1 && is_exact).then_some(digits)
 }
 
-/// The text of `="0012"`, by which exports keep spreadsheets from dropping zeros.
+/// Unwraps `="0012"`, which exports use to stop spreadsheets from dropping leading zeros.
 pub(super) fn without_formula(cell: &str) -> &str {
     let text = cell.strip_prefix("=\"").and_then(|rest| rest.strip_suffix('"'));
     text.filter(|text| !text.is_empty() && !text.contains('"')).unwrap_or(cell)

@@ -1,4 +1,4 @@
-//! Tables as programs and people save them, and generated and damaged ones.
+//! Tests of the table parser with realistic, generated and corrupted input.
 
 use proptest::collection::vec;
 use proptest::prelude::Strategy as _;
@@ -13,7 +13,7 @@ const ALL: TableOptions<'static> = TableOptions { mapping: &[], accept: Some, ha
 
 const PLAIN: &str = "name,description,label.role,password\np1,\"Hall 1, \"\"north\"\"\",pump,a b\np2,,,\n";
 
-/// What the rows say, without their lines.
+/// Formats each row's fields and values, without line numbers.
 fn devices(table: &DeviceTable<'_>) -> Vec<String> {
     let row =
         |row| table.cells(row).map(|(field, cell)| format!("{field:?}={cell}")).collect::<Vec<_>>().join("|");
@@ -63,7 +63,7 @@ fn lines_are_counted_as_an_editor_shows_them() {
 
 #[test]
 fn a_broken_quotation_is_a_mistake_of_its_line_and_swallows_nothing() {
-    // The rows below it became one description, and `--prune` deleted their devices.
+    // Regression: the rows after an unclosed quote became one cell, and `--prune` deleted their devices.
     for (text, broken, rows) in [
         ("name,description\na,\"Hall 1\nb,x\nc,y\n", vec![2], 2),
         ("name,description\na,\"Hall 1\nb,\"Hall 2\"\nc,y\n", vec![2], 2),

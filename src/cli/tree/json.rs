@@ -1,25 +1,24 @@
-//! JSON: a whole text, or one value per line.
+//! Parses JSON and JSON Lines into nodes with positions.
 
 use serde::de::IgnoredAny;
 
 use super::location::{Location, Mistakes, Path};
 use super::node::{Content, DEPTH_MAX, Key, NO_BREAK_SPACE, Node, TooDeep};
 
-/// The value of a text. What cannot be read is noted as a mistake.
+/// Parses one JSON value. Returns `None` after recording a syntax error.
 pub fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Option<Node> {
     read_from(text, file, 1, mistakes)
 }
 
-/// The values of a text that has one on each line.
+/// Parses JSON Lines, reporting and skipping invalid lines.
 pub fn read_lines(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> {
-    // Files that were joined have the byte-order mark of each.
+    // Concatenated files can have a byte-order mark at the start of any line.
     let lines = text.lines().map(|line| line.trim_start_matches('\u{feff}')).zip(1..);
     let lines = lines.filter(|(line, _)| !line.trim().is_empty());
     lines.filter_map(|(text, line)| read_from(text, file, line, mistakes)).collect()
 }
 
-/// `serde_json` decides what is JSON and decodes its texts, but tells the positions of errors only. So a [`Cursor`]
-/// then goes through the text once more.
+/// Validates with `serde_json`, which reports positions only for errors, then finds value positions with a [`Cursor`].
 fn read_from(text: &str, file: u32, line: usize, mistakes: &mut Mistakes) -> Option<Node> {
     let mut cursor = Cursor { rest: text, file, line, column: 1 };
     let node = match serde_json::from_str::<IgnoredAny>(text) {
@@ -29,7 +28,7 @@ fn read_from(text: &str, file: u32, line: usize, mistakes: &mut Mistakes) -> Opt
     node.map_err(|rule| mistakes.add(cursor.location(), &Path::Root, rule)).ok()
 }
 
-/// A position in a text. After an error it is that of the error.
+/// A position in the input. After a failure, it points at the error.
 struct Cursor<'a> {
     rest: &'a str,
     file: u32,
@@ -62,7 +61,7 @@ impl<'a> Cursor<'a> {
         token.bytes().next()
     }
 
-    /// The next value of a valid text, within `depth` maps and lists.
+    /// Parses the next value of validated JSON, at nesting level `depth`.
     fn node(&mut self, depth: usize) -> Result<Node, String> {
         let first = self.next_token();
         let location = self.location();
@@ -85,7 +84,7 @@ impl<'a> Cursor<'a> {
         Ok(Node { location, content })
     }
 
-    /// All between an opening bracket and the closing one.
+    /// Parses the elements up to the closing bracket.
     fn elements<T>(&mut self, element: impl Fn(&mut Self) -> Result<T, String>) -> Result<Vec<T>, String> {
         let mut elements = Vec::new();
         self.advance(1);
@@ -97,7 +96,7 @@ impl<'a> Cursor<'a> {
         Ok(elements)
     }
 
-    /// The text in quotes that begins here. Half a character (`\ud83d`) is found only now.
+    /// Parses a string. Unpaired surrogates (`\ud83d`) are first detected here, not during validation.
     fn text(&mut self) -> Result<String, String> {
         let mut texts = serde_json::Deserializer::from_str(self.rest).into_iter::<String>();
         let text = texts.next().transpose().map_err(|error| self.blame(&error))?;
@@ -105,7 +104,7 @@ impl<'a> Cursor<'a> {
         Ok(text.unwrap_or_default())
     }
 
-    /// Goes to an error whose position counts from here, and says what it is.
+    /// Advances to an error, whose position is relative to the cursor, and returns its message with a hint.
     fn blame(&mut self, error: &serde_json::Error) -> String {
         let text = self.rest;
         let lines = text.split_inclusive('\n').take(error.line().saturating_sub(1));
@@ -170,7 +169,7 @@ mod tests {
 
     #[test]
     fn nesting_is_limited() {
-        // Balanced brackets overflowed the stack.
+        // Regression: deeply nested brackets overflowed the stack.
         let nested = |depth: usize| "[".repeat(depth) + &"]".repeat(depth);
         assert!(read(&nested(DEPTH_MAX), 0, &mut Mistakes::default()).is_some());
         for depth in [DEPTH_MAX + 1, 200_000] {

@@ -1,4 +1,4 @@
-//! Lenient reading of texts of which only a part is known, such as exports of other products.
+//! Lenient access to JSON and YAML with a partly known schema, such as exports of other products.
 
 use std::collections::HashSet;
 
@@ -6,19 +6,18 @@ use super::location::{Mistakes, Path};
 use super::node::{Content, Key, Node};
 use super::{json, yaml};
 
-/// A text that cannot be read.
+/// Invalid JSON or YAML.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SyntaxError {
-    /// From 1.
+    /// 1-based.
     pub line: u64,
-    /// What is wrong there.
     pub message: String,
 }
 
 /// Reads a JSON value, or the documents of a YAML text.
 ///
 /// # Errors
-/// [`SyntaxError`] at the first mistake.
+/// The first [`SyntaxError`].
 pub fn parse(text: &str) -> Result<Vec<Node>, SyntaxError> {
     let nodes = read(text, |text, file, mistakes| match text.trim_start().starts_with(['[', '{']) {
         true => json::read(text, file, mistakes).into_iter().collect(),
@@ -30,7 +29,7 @@ pub fn parse(text: &str) -> Result<Vec<Node>, SyntaxError> {
 /// Reads a JSON value in each line.
 ///
 /// # Errors
-/// All mistakes, in order.
+/// All syntax errors, in order.
 pub fn parse_lines(text: &str) -> Result<Vec<Node>, Vec<SyntaxError>> {
     read(text, json::read_lines)
 }
@@ -49,7 +48,7 @@ fn read(
     if found.is_empty() { Ok(nodes) } else { Err(found) }
 }
 
-/// Of two values with the same key only one would be seen.
+/// Reports duplicate keys, because lookups would see only one of the values.
 fn check_keys(node: &Node, mistakes: &mut Mistakes) {
     let mut known = HashSet::new();
     for (key, value) in node.fields() {
@@ -62,12 +61,12 @@ fn check_keys(node: &Node, mistakes: &mut Mistakes) {
 }
 
 impl Node {
-    /// The line in which it begins, from 1.
+    /// The 1-based line on which the node starts.
     pub fn line(&self) -> u64 {
         self.location.line.into()
     }
 
-    /// The value of a key, which the API spells `created_at` and its REST form `createdAt`. `null` is no value.
+    /// Looks up a key in either snake_case or camelCase. `null` counts as absent.
     pub fn get(&self, key: &str) -> Option<&Self> {
         let found = self.fields().iter().find(|(name, _)| is_key(&name.text, key));
         found.map(|(_, value)| value).filter(|value| value.content != Content::Nothing)
@@ -83,7 +82,7 @@ impl Node {
         self.get(key).and_then(Self::as_text).unwrap_or_default()
     }
 
-    /// The text that this is, or the number or boolean as it is written.
+    /// A scalar's text. Numbers and booleans are returned as written.
     pub fn as_text(&self) -> Option<&str> {
         match &self.content {
             Content::Word(text) | Content::Text(text) => Some(text),
@@ -96,7 +95,7 @@ impl Node {
         self.text(key) == "true"
     }
 
-    /// The fields of an object; of anything else there are none.
+    /// An object's fields; empty for other nodes.
     pub fn fields(&self) -> &[(Key, Self)] {
         match &self.content {
             Content::Map(fields) => fields,
@@ -104,7 +103,7 @@ impl Node {
         }
     }
 
-    /// The values of a list; of anything else there are none.
+    /// A list's items; empty for other nodes.
     pub fn items(&self) -> &[Self] {
         match &self.content {
             Content::List(items) => items,
@@ -117,14 +116,14 @@ impl Node {
         self.get(key).map_or(&[], Self::items)
     }
 
-    /// The texts of a map of texts, such as labels.
+    /// The scalar entries of the map under `key`, such as labels.
     pub fn texts(&self, key: &str) -> impl Iterator<Item = (&str, &str)> {
         let fields = self.get(key).map_or(&[][..], Self::fields);
         fields.iter().filter_map(|(name, value)| Some((name.text.as_str(), value.as_text()?)))
     }
 }
 
-/// Whether a name is this key in lower case with `_`, or with a capital instead of each `_`.
+/// Whether `name` is the snake_case `key` or its camelCase form.
 fn is_key(name: &str, key: &str) -> bool {
     let mut rest = name.chars();
     let mut begins_word = false;

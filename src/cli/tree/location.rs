@@ -1,14 +1,14 @@
-//! Positions in the files, and the mistakes found there.
+//! File positions, and the collection of errors found while parsing.
 
 use std::fmt;
 
-/// Most mistakes that are reported; more would not help.
+/// Maximum number of errors to report. Further errors are only counted.
 const MISTAKES_MAX: usize = 100;
 
-/// Most notes that are kept.
+/// Maximum number of notes to keep.
 const NOTES_MAX: usize = 20;
 
-/// Longest path and longest rule in a message, in bytes. Both may quote a text as long as the file.
+/// Length limit for an error's key path and for its message, either of which may quote arbitrarily long input.
 const PART_BYTES_MAX: usize = 1500;
 
 /// A position in a file.
@@ -16,24 +16,24 @@ const PART_BYTES_MAX: usize = 1500;
 pub struct Location {
     /// Number of the file, in the order in which they were read.
     pub file: u32,
-    /// From 1; 0 for the file as a whole.
+    /// 1-based; 0 means the whole file.
     pub line: u32,
-    /// From 1; 0 where lines say enough, as in tables.
+    /// 1-based; 0 if only the line is known, as in tables.
     pub column: u32,
 }
 
 impl Location {
-    /// A position by numbers that count from 1.
+    /// `line` and `column` are 1-based.
     pub fn new(file: u32, line: usize, column: usize) -> Self {
         let number = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         Self { file, line: number(line), column: number(column) }
     }
 }
 
-/// Which value is meant, from the outermost: `registries[0].name`.
+/// The key path of a value, such as `registries[0].name`.
 #[derive(Debug, Clone, Copy)]
 pub enum Path<'a> {
-    /// The whole.
+    /// The document root.
     Root,
     /// A key of a map.
     Key(&'a Path<'a>, &'a str),
@@ -52,12 +52,11 @@ impl fmt::Display for Path<'_> {
     }
 }
 
-/// Something that is wrong.
+/// An error or note about a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mistake {
-    /// Where.
     pub location: Location,
-    /// What, beginning with the value that is meant.
+    /// The message, prefixed with the key path.
     pub message: String,
 }
 
@@ -77,7 +76,7 @@ fn shortened(part: &dyn fmt::Display) -> String {
     }
 }
 
-/// What is wrong with the files, and their names.
+/// Collects errors and notes, and the names of the files that they refer to.
 #[derive(Debug, Default)]
 pub struct Mistakes {
     files: Vec<String>,
@@ -99,13 +98,13 @@ impl Mistakes {
         self.add(location, path, text);
     }
 
-    /// Gives a file its number.
+    /// Registers a file name, and returns its index for [`Location::file`].
     pub fn open(&mut self, name: String) -> u32 {
         self.files.push(name);
         u32::try_from(self.files.len() - 1).unwrap_or(u32::MAX)
     }
 
-    /// Notes a mistake. The rule must not repeat what may be secret.
+    /// Records an error. `rule` must not quote anything that may be secret.
     pub fn add(&mut self, location: Location, path: &Path<'_>, rule: impl fmt::Display) {
         match self.is_full() {
             true => self.untold += 1,
@@ -113,29 +112,29 @@ impl Mistakes {
         }
     }
 
-    /// Notes what is allowed, but may be meant otherwise.
+    /// Records a note about input that is valid but may be unintended.
     pub fn note(&mut self, location: Location, path: &Path<'_>, remark: impl fmt::Display) {
         if self.notes.len() < NOTES_MAX {
             self.notes.push(Mistake::new(location, path, &remark));
         }
     }
 
-    /// The first notes.
+    /// The recorded notes, up to [`NOTES_MAX`].
     pub fn notes(&self) -> &[Mistake] {
         &self.notes
     }
 
-    /// Whether further mistakes are only counted.
+    /// Whether the error limit is reached, so that further errors are only counted.
     pub fn is_full(&self) -> bool {
         self.found.len() >= MISTAKES_MAX
     }
 
-    /// How many there are.
+    /// The total number of errors, including those beyond the limit.
     pub fn count(&self) -> usize {
         self.found.len() + self.untold
     }
 
-    /// Those that are reported, in the order of the files.
+    /// The recorded errors, sorted by position.
     pub fn sorted(&self) -> Vec<&Mistake> {
         let mut found: Vec<_> = self.found.iter().collect();
         found.sort_by_key(|mistake| mistake.location);
@@ -147,7 +146,7 @@ impl Mistakes {
         self.files.get(location.file as usize).map_or("", String::as_str)
     }
 
-    /// A position as compilers write it.
+    /// Formats a position as `file:line:column`.
     pub fn show(&self, location: Location) -> String {
         let file = self.file(location);
         match (location.line, location.column) {
@@ -158,7 +157,7 @@ impl Mistakes {
     }
 }
 
-/// The column of a table that a value came from.
+/// Translates a key path to the corresponding table column name.
 fn column_of(path: &str) -> String {
     const BEGINNINGS: [(&str, &str); 4] = [
         ("certificates[0].", "certificate_"),

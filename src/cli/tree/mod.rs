@@ -1,10 +1,9 @@
-//! YAML and JSON as a tree in which every value knows its position.
+//! Parses YAML and JSON into a tree that records the position of every value.
 //!
-//! [`yaml`] and [`json`] read texts into [`node`]s; [`location`] has their positions. [`references`] bounds what YAML's
-//! aliases stand for. Fleet files are read strictly, with the position of every mistake; exports of other products are
-//! read leniently ([`lenient`]).
+//! [`yaml`] and [`json`] produce [`node`]s, and [`location`] has positions and errors. [`references`] limits YAML alias
+//! expansion. Fleet files are parsed strictly, and exports of other products with [`lenient`].
 //!
-//! No tree is deeper than [`node::DEPTH_MAX`], so its users may recurse. Time and memory are linear in the text.
+//! No tree is deeper than [`node::DEPTH_MAX`], so callers may recurse. Time and memory are linear in the input size.
 
 pub mod json;
 pub mod lenient;

@@ -1,11 +1,11 @@
-//! What a file holds, whatever its form: a tree in which every value knows its position.
+//! The format-independent syntax tree, with conversions that report type errors at their file positions.
 
 use super::location::{Location, Mistakes, Path};
 
 /// Least similarity at which a known key is suggested for an unknown one.
 const LIKENESS_MIN: f64 = 0.8;
 
-/// It looks like a space, and often comes with text that was copied from a web page.
+/// Looks like a space, and is common in text copied from web pages.
 pub const NO_BREAK_SPACE: char = '\u{a0}';
 
 /// Deepest nesting of maps and lists. A fleet needs seven levels.
@@ -24,62 +24,57 @@ fn similar<'a>(known: impl IntoIterator<Item = &'a str>, unknown: &str) -> Optio
     best.filter(|(_, likeness)| *likeness >= LIKENESS_MIN).map(|(word, _)| word)
 }
 
-/// A value.
+/// A value and its start position.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Node {
-    /// Where it begins.
     pub location: Location,
-    /// What it is.
     pub content: Content,
 }
 
-/// What a value is.
+/// The value of a node.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Content {
-    /// Nothing: a key without a value.
+    /// Null, or a key without a value.
     Nothing,
-    /// Without quotes: a word, number or boolean. It is taken as it is written, so `0012` and `no` can be names.
+    /// An unquoted scalar. Its type is not inferred, so `0012` and `no` can be names.
     Word(String),
-    /// A text.
+    /// A quoted or block string.
     Text(String),
-    /// A list.
     List(Vec<Node>),
-    /// A map in its order.
+    /// Entries in file order.
     Map(Vec<(Key, Node)>),
 }
 
-/// The name of an entry of a map.
+/// A map key and its position.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Key {
-    /// The name.
     pub text: String,
-    /// Where it is.
     pub location: Location,
 }
 
-/// A map that is taken apart.
+/// A map from which the parser removes fields as it reads them.
 #[derive(Debug)]
 pub struct Fields {
-    /// Where it begins.
+    /// The map's start position.
     pub location: Location,
     entries: Vec<(Key, Node)>,
 }
 
 impl Fields {
-    /// Takes the value of a key out, unless it is absent or nothing.
+    /// Removes and returns a key's value; `None` if it is absent or null.
     pub fn take(&mut self, key: &str) -> Option<Node> {
         let found = self.entries.iter().position(|(known, _)| known.text == key)?;
         let (_, node) = self.entries.swap_remove(found);
         (node.content != Content::Nothing).then_some(node)
     }
 
-    /// Where a key is that has no value, such as one whose lines were all commented out.
+    /// The position of a key whose value is null, for example because its lines were all commented out.
     pub fn without_value(&self, key: &str) -> Option<Location> {
         let (key, node) = self.entries.iter().find(|(known, _)| known.text == key)?;
         (node.content == Content::Nothing).then_some(key.location)
     }
 
-    /// Where the keys are, of those that are still there.
+    /// The positions of the given keys, if present and not yet taken.
     pub fn locations(&self, keys: &'static [&'static str]) -> Vec<(&'static str, Location)> {
         let location = |key: &&'static str| {
             self.entries
@@ -92,7 +87,7 @@ impl Fields {
 }
 
 impl Node {
-    /// The entries of a map, each key once.
+    /// Returns a map's entries. Reports duplicate keys, and any value other than a map or null.
     pub fn into_entries(self, path: &Path<'_>, mistakes: &mut Mistakes) -> Vec<(Key, Node)> {
         let entries = match self.content {
             Content::Map(entries) => entries,
@@ -118,7 +113,7 @@ impl Node {
         entries
     }
 
-    /// The fields of a map that has certain keys only.
+    /// Like [`Self::into_entries`], and also reports keys that are not in `known`.
     pub fn into_fields(self, known: &[&str], path: &Path<'_>, mistakes: &mut Mistakes) -> Fields {
         let location = self.location;
         let entries = self.into_entries(path, mistakes);
@@ -135,7 +130,7 @@ impl Node {
         Fields { location, entries }
     }
 
-    /// The values of a list.
+    /// Returns a list's items. Reports any value other than a list or null.
     pub fn into_list(self, path: &Path<'_>, mistakes: &mut Mistakes) -> Vec<Node> {
         match self.content {
             Content::List(nodes) => nodes,
@@ -147,7 +142,7 @@ impl Node {
         }
     }
 
-    /// A text.
+    /// Returns a scalar's text, or reports an error.
     pub fn into_text(self, path: &Path<'_>, mistakes: &mut Mistakes) -> Option<String> {
         let rule = match self.content {
             Content::Word(text) | Content::Text(text) => return Some(text),
@@ -159,7 +154,7 @@ impl Node {
         None
     }
 
-    /// A boolean.
+    /// Parses `true` or `false`, or reports an error.
     pub fn into_flag(self, path: &Path<'_>, mistakes: &mut Mistakes) -> Option<bool> {
         let word = match &self.content {
             Content::Word(word) | Content::Text(word) => word.to_ascii_lowercase(),

@@ -1,5 +1,5 @@
-//! What the references of a YAML text (`*name`) stand for. A few lines of them can stand for more than any memory
-//! holds, so they are added up before any value is copied.
+//! Limits YAML alias (`*name`) expansion. A few lines of aliases can exhaust memory, so the expanded size is computed
+//! before any value is copied.
 
 use std::collections::{HashMap, HashSet};
 
@@ -10,19 +10,19 @@ use super::node::{DEPTH_MAX, TooDeep};
 
 const MIB: usize = 1024 * 1024;
 
-/// What a value takes in memory besides its text, roughly.
+/// Approximate memory overhead of one value, excluding its text.
 const VALUE_BYTES: usize = 64;
 
-/// What references may add to a text of any length.
+/// The expansion allowed for a file of any size.
 const ADDED_BYTES_FREE: usize = 32 * MIB;
 
-/// What they may add for each byte of the text: a line of 40 bytes may refer to some 30 labels.
+/// Additional expansion allowed per input byte: a 40-byte line may refer to about 30 labels.
 const ADDED_BYTES_PER_BYTE: usize = 128;
 
-/// What they may add to the longest text.
+/// The absolute limit on expansion.
 const ADDED_BYTES_MAX: usize = 1024 * MIB;
 
-/// Why the references of a text are not followed.
+/// The limit that alias expansion would exceed.
 #[derive(Debug, Error)]
 pub(super) enum Excess {
     #[error("references (*name) expand to more than {} MiB, the limit for a file of this length", .bytes_max / MIB)]
@@ -31,18 +31,18 @@ pub(super) enum Excess {
     Depth(TooDeep),
 }
 
-/// A value with its references written out.
+/// The size of a value after alias expansion.
 #[derive(Clone, Copy)]
 struct Extent {
     bytes: usize,
-    /// Maps and lists within each other, itself included.
+    /// Nesting depth, including the value itself.
     depth: usize,
 }
 
-/// The anchors that are referred to, up to the first syntax error.
+/// Checks the expansion limits, and returns the anchors that aliases refer to. Stops at the first syntax error.
 ///
 /// # Errors
-/// The position at which a limit is passed.
+/// The exceeded limit and its position.
 pub(super) fn anchors_in_use(text: &str) -> Result<HashSet<usize>, (Marker, Excess)> {
     let mut used = HashSet::new();
     if !text.contains('&') || !text.contains('*') {

@@ -1,4 +1,4 @@
-//! Generated and damaged texts. `PROPTEST_CASES` and `PROPTEST_RNG_SEED` run more and other ones.
+//! Property tests of the parsers. Set `PROPTEST_CASES` or `PROPTEST_RNG_SEED` to run more or different cases.
 
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::{Just, ProptestConfig, Strategy, any};
@@ -12,7 +12,7 @@ use super::{json, yaml};
 use crate::output;
 use crate::output::value::Value;
 
-/// What means something in YAML, JSON or a table.
+/// Tokens with a special meaning in YAML, JSON or CSV.
 const PIECES: [&str; 40] = [
     "\"", "'", "\\", "{", "}", "[", "]", ",", ";", ":", ": ", "- ", "? ", " #", "&a ", "*a", "<<: ",
     "!!str ", "|", ">", "---\n", "\n", "\r\n", "\r", "\t", " ", "  ", "\0", "\u{feff}", "\u{a0}", "ж", "😀",
@@ -28,13 +28,13 @@ pub fn seeded() -> ProptestConfig {
     config
 }
 
-/// A short text in which much means something.
+/// Generates short strings that consist mostly of special tokens.
 pub fn text() -> impl Strategy<Value = String> {
     let piece = prop_oneof![4 => select(&PIECES[..]).prop_map(str::to_owned), 1 => any::<char>().prop_map(String::from)];
     vec(piece, 0..6).prop_map(|pieces| pieces.concat())
 }
 
-/// Texts in which some places are replaced.
+/// Corrupts each input with a few random replacements.
 pub fn damaged(texts: impl Strategy<Value = String>) -> impl Strategy<Value = String> {
     (texts, vec((any::<Index>(), 0..4_usize, select(&PIECES[..])), 1..5)).prop_map(|(mut text, edits)| {
         for (place, length, piece) in edits {
@@ -46,7 +46,7 @@ pub fn damaged(texts: impl Strategy<Value = String>) -> impl Strategy<Value = St
 }
 
 fn value() -> impl Strategy<Value = Value> {
-    // An alias of 1024 characters made an export unreadable.
+    // Regression: a 1024-character topic alias made an export unreadable.
     let key = || prop_oneof![9 => text(), 1 => (990..1030_usize).prop_map(|length| "k".repeat(length))];
     prop_oneof![9 => text().prop_map(Value::Text), 1 => Just(Value::Null)].prop_recursive(
         4,

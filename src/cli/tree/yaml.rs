@@ -1,7 +1,7 @@
-//! YAML, and JSON with it: texts as they are written, and no more than a file can say.
+//! Parses YAML into nodes with positions, without inferring the types of scalars.
 //!
-//! `saphyr-parser` reads it, because it reports the position of everything and brings one further package; its wrapper
-//! for serde brings nine, and guesses types that we know.
+//! Uses `saphyr-parser`, which reports all positions and has one dependency. Its serde wrapper has nine, and guesses
+//! types that the schema already defines.
 
 use std::collections::{HashMap, HashSet};
 
@@ -11,26 +11,26 @@ use super::location::{Location, Mistakes, Path};
 use super::node::{Content, DEPTH_MAX, Key, NO_BREAK_SPACE, Node, TooDeep};
 use super::references;
 
-/// The key whose maps are merged into the map that has it, unless it is in quotes.
+/// The YAML merge key. It has no special meaning when quoted.
 const MERGE: &str = "<<";
 
-/// A mistake after which the rest of the text cannot be understood.
+/// An error that stops parsing.
 type Fatal = (Location, String);
 
-/// A map or list whose end is still to come.
+/// A map or list that is still being parsed.
 struct Open {
     anchor: usize,
     location: Location,
     content: Content,
-    /// Of a map: the key whose value comes next, and whether it is [`MERGE`].
+    /// For a map: the key that awaits its value, and whether that key is [`MERGE`].
     key: Option<(Key, bool)>,
-    /// Of a map: the maps to merge into it.
+    /// For a map: the values of its merge key.
     merged: Option<Vec<Node>>,
 }
 
 struct Builder<'a> {
     file: u32,
-    /// The parser puts an absent value at the end of the text behind this line.
+    /// Upper bound for line numbers. The parser places a missing final value after the last line.
     last_line: usize,
     open: Vec<Open>,
     /// Only the values of these anchors are kept.
@@ -40,7 +40,7 @@ struct Builder<'a> {
     mistakes: &'a mut Mistakes,
 }
 
-/// The documents of a text. What cannot be read is noted as a mistake, and ends it.
+/// Parses all YAML documents. Records a syntax error in `mistakes` and stops there.
 pub fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> {
     let mut builder = Builder {
         file,
@@ -60,7 +60,7 @@ pub fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> {
 fn syntax_error(text: &str, file: u32, error: &ScanError) -> Fatal {
     // An error at the end of the text is reported after the last line; move it back to that line.
     let number = error.marker().line().min(text.lines().count()).max(1);
-    // The parser may notice a mistake only in the next line.
+    // The parser may detect an error one line late.
     let lines: Vec<&str> = text.lines().take(number).skip(number.saturating_sub(2)).collect();
     let line = lines.last().copied().unwrap_or_default();
     let is_unquoted = |word: &str| !word.contains(['"', '\'']);
@@ -80,7 +80,7 @@ fn syntax_error(text: &str, file: u32, error: &ScanError) -> Fatal {
 
 impl Builder<'_> {
     fn read(&mut self, text: &str) -> Result<(), Fatal> {
-        // The parser would take it for the end of the text, and what follows for absent.
+        // The parser treats NUL as the end of input, and would silently drop the rest.
         if let Some(offset) = text.find('\0') {
             let location = Location::new(self.file, text[..offset].split('\n').count(), 0);
             return Err((
@@ -158,7 +158,7 @@ impl Builder<'_> {
         };
         match (&mut open.content, open.key.take()) {
             (Content::List(nodes), _) => nodes.push(node),
-            // With a text as its value, `<<` is a key like others: a topic alias may have this name.
+            // With a scalar value, `<<` is an ordinary key, because a topic alias may have this name.
             (_, Some((key, true))) if matches!(node.content, Content::Map(_) | Content::List(_)) => {
                 let maps = match node.content {
                     Content::List(maps) => maps,
@@ -176,7 +176,7 @@ impl Builder<'_> {
     }
 }
 
-/// The key that a value is, and whether it is [`MERGE`].
+/// Converts a scalar to a map key, and returns whether it is [`MERGE`].
 fn key_of(Node { location, content }: Node) -> Result<(Key, bool), Fatal> {
     let is_merge = matches!(&content, Content::Word(word) if word == MERGE);
     let text = match content {
@@ -198,7 +198,7 @@ fn merge(entries: &mut Vec<(Key, Node)>, maps: Vec<Node>, mistakes: &mut Mistake
             mistakes.add(map.location, &Path::Key(&Path::Root, MERGE), "must be a map or a list of maps");
             continue;
         };
-        // A key that one map has twice stays twice, to be reported.
+        // Keep duplicate keys within one map, so that they are reported later.
         let first = entries.len();
         entries.extend(more.into_iter().filter(|(key, _)| !known.contains(&key.text)));
         known.extend(entries[first..].iter().map(|(key, _)| key.text.clone()));
@@ -239,7 +239,7 @@ mod tests {
         }
         let said = mistakes_of(&bomb);
         assert!(said[0].starts_with("f.yaml:6:") && said[0].contains("expand to more than"), "{said:?}");
-        // References counted as one value each, however long the text was.
+        // Regression: each alias counted as one value, regardless of the string's length.
         let said = mistakes_of(&format!("- &a {}\n{}", "x".repeat(100_000), "- *a\n".repeat(1000)));
         assert!(said[0].contains("expand to more than 44 MiB"), "{said:?}");
         let nested = |inner: &str| format!("{}{inner}{}", "[".repeat(40), "]".repeat(40));
@@ -262,7 +262,7 @@ mod tests {
         assert_eq!(mistakes_of("a: !secret x\nb: !env y\n"), tags);
         assert!(mistakes_of("publish: [dt/{name}/#]\n")[0].contains("needs quotes"));
         assert!(mistakes_of("publish:\n  - {name}/up\n")[0].contains("needs quotes"));
-        // All below a NUL was left out without a word.
+        // Regression: everything after a NUL was silently dropped.
         assert!(
             mistakes_of("- a\n\0\n- b\n")[0].starts_with("f.yaml:2: is not valid YAML: it contains a NUL")
         );

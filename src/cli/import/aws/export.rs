@@ -22,7 +22,7 @@ const GROUP_FILE: &str = "group-";
 pub struct AwsExport {
     /// Things by name.
     pub things: BTreeMap<String, Thing>,
-    /// Certificates by id.
+    /// Certificates by ID.
     pub certificates: HashMap<String, AwsCertificate>,
     /// Policies by name.
     pub policies: BTreeMap<String, Policy>,

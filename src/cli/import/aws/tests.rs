@@ -24,7 +24,7 @@ fn imported(files: &[(&str, String)]) -> Result<(ImportedRegistry, String), Stri
     Ok((fleet.registries.remove(0), report.to_markdown()))
 }
 
-/// Output of `describe-certificate`, and the id.
+/// Output of `describe-certificate`, and the ID.
 fn certificate(status: &str) -> (String, String) {
     let made = rcgen::generate_simple_self_signed(["AWS IoT Certificate".to_owned()]).unwrap().cert;
     let id: String = Sha256::digest(made.der()).iter().map(|byte| format!("{byte:02x}")).collect();

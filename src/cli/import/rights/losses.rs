@@ -105,7 +105,7 @@ impl Losses {
         self.taken.iter().filter_map(move |taken| filter.intersect(taken)).filter(is_built_in)
     }
 
-    /// Whether every device has this right on its own built-in topics or those of its registry.
+    /// Whether every device has this permission on its own built-in topics or those of its registry.
     fn needs_no_rule(&self, device: &ImportedDevice, filter: &SourceFilter, is_publish: bool) -> bool {
         let owners = [("$devices", device.id.as_str()), ("$registries", self.registry_id.as_str())];
         let owners = owners.into_iter().chain([("$me", "device"), ("$me", "registry")]);

@@ -86,7 +86,7 @@ fn mistakes_come_all_at_once_with_their_lines() {
 
 #[test]
 fn one_column_gives_name_and_id() {
-    // The second `--map` was dropped, so no device could log in by its serial number.
+    // Regression: the second `--map` was ignored, so devices could not use their serial number as username.
     let (devices, _) = import_bytes(b"Serial;serial\nSN-1;x\n", &["name=Serial", "id=Serial"]).unwrap();
     assert_eq!((devices[0].id.as_str(), devices[0].name.as_str()), ("SN-1", "SN-1"));
     let error = import_bytes(b"name,Name\na,b\n", &[]).unwrap_err();

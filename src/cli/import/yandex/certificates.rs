@@ -1,4 +1,4 @@
-//! Certificates of an export: read, compared with their fingerprints, and given to their owners.
+//! Parses exported certificates, checks their fingerprints, and assigns them to their owners.
 
 use std::collections::BTreeMap;
 
@@ -64,7 +64,7 @@ pub(super) fn assign(
     remarks.report(report);
 }
 
-/// The certificate, and the digest by which it is the same as another. `None` if there is a mistake or a remark.
+/// Parses a certificate, and returns it with its digest for deduplication. `None` after recording a problem.
 fn read(
     found: &YandexCertificate,
     owner: &str,

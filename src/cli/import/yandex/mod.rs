@@ -1,7 +1,7 @@
-//! `rookery import yandex`: a fleet of Yandex IoT Core with its ids, names, aliases and certificates.
+//! `rookery import yandex`: imports a Yandex IoT Core export, preserving IDs, names, aliases and certificates.
 //!
-//! [`objects`] recognises what is in the files, [`certificates`] gives certificates to their owners; here the fleet is
-//! put together.
+//! [`objects`] identifies the objects in the files, [`certificates`] assigns certificates to their owners, and this
+//! file assembles the fleet.
 
 mod certificates;
 mod objects;
@@ -19,10 +19,10 @@ use crate::arguments::import::YandexArguments;
 use crate::error::CliError;
 use crate::session_settings::GivenSessionSettings;
 
-/// The fleet of an export, and the report on it.
+/// Converts an export to a fleet and an import report.
 ///
 /// # Errors
-/// [`CliError`] with all mistakes of all files.
+/// [`CliError`] listing the errors in all files.
 pub fn import(arguments: &YandexArguments) -> Result<(ImportedFleet, ImportReport), CliError> {
     let (mut mistakes, mut export) = (ImportMistakes::default(), YandexExport::default());
     let mut report = ImportReport::new("Yandex IoT Core");
@@ -55,7 +55,7 @@ pub fn import(arguments: &YandexArguments) -> Result<(ImportedFleet, ImportRepor
     Ok((fleet, report))
 }
 
-/// Registries and brokers by id.
+/// Registries and brokers by ID.
 #[derive(Default)]
 struct ImportedSpaces {
     registries: BTreeMap<String, ImportedSpace>,
@@ -68,7 +68,7 @@ impl ImportedSpaces {
     }
 }
 
-/// Tells registries from brokers: by what was asked for, then by what other objects say, then by the names around them.
+/// Classifies registries and brokers: by flags, then by references from other objects, then by list and file names.
 fn spaces(
     export: &mut YandexExport,
     arguments: &YandexArguments,
@@ -124,7 +124,7 @@ fn spaces(
     spaces
 }
 
-/// Finds the registry of devices that do not name it: in the name of the file, or it is the only one.
+/// Assigns devices without a `registry_id` to the registry in their file name, or else to the only registry.
 fn assign_devices(export: &mut YandexExport, spaces: &ImportedSpaces, mistakes: &mut ImportMistakes) {
     let only = match spaces.registries.len() {
         1 => spaces.registries.keys().next(),
@@ -138,12 +138,12 @@ fn assign_devices(export: &mut YandexExport, spaces: &ImportedSpaces, mistakes: 
     }
 }
 
-/// The last id in the name of a file.
+/// The last known ID in a file name.
 fn id_in(stem: &str, is_known: impl Fn(&str) -> bool) -> Option<&str> {
     stem.rsplit(|character: char| !character.is_ascii_alphanumeric()).find(|word| is_known(word))
 }
 
-/// Joins the lists of aliases with those of the devices. The device's own list counts.
+/// Merges the exported alias lists into the devices. On a conflict, the device's own alias wins.
 fn assign_aliases(export: &mut YandexExport, report: &mut ImportReport) {
     let (mut strangers, mut contradictions) = (BTreeSet::new(), Vec::new());
     for FoundAlias { device, alias, target } in std::mem::take(&mut export.aliases) {
@@ -244,7 +244,7 @@ fn report_rest(export: &YandexExport, foreign: Vec<String>, report: &mut ImportR
     }
 }
 
-/// These fleets never had queues, and a command that arrives days later may do harm.
+/// Disables persistent sessions, as in Yandex IoT Core: a command delivered days late could be harmful.
 fn keep_sessions_clean(spaces: &mut ImportedSpaces, report: &mut ImportReport) {
     for space in spaces.registries.values_mut().chain(spaces.brokers.values_mut()) {
         space.sessions = GivenSessionSettings::expiring(0);

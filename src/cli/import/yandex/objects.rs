@@ -1,6 +1,5 @@
-//! Recognises the objects of Yandex IoT Core by their keys, whatever files and lists they are in: the outputs of `yc`
-//! that the vendor's guide asks for, answers of the REST API, and backups of the vendor's support, whose form is not
-//! public.
+//! Identifies Yandex IoT Core objects by their keys, regardless of file layout and nesting. Supports the `yc` output
+//! from Yandex's export guide, REST responses, and backups from Yandex support, whose format is not public.
 
 use std::collections::BTreeMap;
 
@@ -11,110 +10,98 @@ use crate::import::mistakes::{FileLine, ImportMistakes};
 use crate::import::names::fits;
 use crate::tree::node::{Content, Node};
 
-/// What hides a part of a value in documentation and logs.
+/// The mask that redacts values in documentation and logs.
 const MASK: &str = "********";
 
-/// Sizes at which `yc` and the API end a list unless they are asked for more.
+/// Default list limits of `yc` and the API. A list of exactly this length may be truncated.
 const PAGES: [usize; 2] = [1000, 100];
 
 /// All objects of an export.
 #[derive(Default)]
 pub struct YandexExport {
-    /// Registries and brokers by id; they have the same keys.
+    /// Registries and brokers by ID. They have the same keys, so they are classified later.
     pub spaces: BTreeMap<String, FoundSpace>,
-    /// Devices by id.
+    /// Devices by ID.
     pub devices: BTreeMap<String, FoundDevice>,
-    /// Certificates.
     pub certificates: Vec<YandexCertificate>,
-    /// Entries of lists of aliases.
     pub aliases: Vec<FoundAlias>,
-    /// How many passwords each login had, by its id.
+    /// Password counts, by owner ID.
     pub passwords: BTreeMap<String, usize>,
-    /// Exports to data streams: registry, name, and where to.
+    /// Data stream exports: registry ID, name and `DATABASE/STREAM`.
     pub streams: Vec<[String; 3]>,
-    /// Ids of registries and of brokers that other objects name as such.
     pub named: References,
     /// Lists that may be cut off, with their length.
     pub cut: Vec<(FileLine, usize)>,
-    /// Objects that were found twice with different values: the id, the key, the value that counts and the other one.
+    /// Conflicts between duplicate objects: ID, key, imported value and ignored value.
     pub contradictions: Vec<[String; 4]>,
-    /// Where objects of no known kind are.
+    /// Positions of unrecognized objects.
     pub unknown: Vec<FileLine>,
 }
 
-/// What other objects say about an id.
+/// IDs that are known to be registries or brokers, each with the position of the evidence.
 #[derive(Default)]
 pub struct References {
-    /// It is a registry.
     pub registries: BTreeMap<String, FileLine>,
-    /// It is a broker.
     pub brokers: BTreeMap<String, FileLine>,
 }
 
 /// A registry or broker.
 pub struct FoundSpace {
-    /// Where.
     pub location: FileLine,
-    /// Its values.
     pub space: ImportedSpace,
-    /// Whether a name of a list or file around it says that it is a broker, or a registry.
+    /// The kind suggested by the enclosing list or file name, if any.
     pub is_broker: Option<bool>,
 }
 
-/// A device.
+/// A device in the export.
 pub struct FoundDevice {
-    /// Where.
     pub location: FileLine,
-    /// Its registry; empty if only the name of the file can tell.
+    /// The registry ID; empty if it must be inferred from the file name.
     pub registry: String,
     /// The name of the file, without its extension.
     pub stem: String,
-    /// Its values.
     pub device: ImportedDevice,
 }
 
-/// A certificate.
+/// A certificate in the export.
 pub struct YandexCertificate {
-    /// Where.
     pub location: FileLine,
-    /// Whose it is; empty if only the name of the file can tell.
+    /// The owner's ID; empty if it must be inferred from the file name.
     pub owner: String,
     /// The name of the file, without its extension.
     pub stem: String,
-    /// Its PEM text; may be empty.
+    /// May be empty.
     pub pem: String,
-    /// Its fingerprint; may be empty.
+    /// May be empty.
     pub fingerprint: String,
 }
 
-/// An entry of a list of aliases.
+/// A topic alias in the export.
 pub struct FoundAlias {
-    /// Whose it is.
+    /// The device ID.
     pub device: String,
-    /// The alias.
     pub alias: String,
-    /// What it stands for.
+    /// The topic prefix.
     pub target: String,
 }
 
 /// Reads the objects of one file.
 pub struct ObjectReader<'a> {
-    /// Where to put them.
+    /// Collects the objects found.
     pub export: &'a mut YandexExport,
-    /// Where to put what is wrong.
     pub mistakes: &'a mut ImportMistakes,
-    /// The file.
+    /// The file being read.
     pub location: FileLine,
-    /// Its name without extension.
+    /// The file name without its extension.
     pub stem: String,
 }
 
 /// The context of an object.
 #[derive(Clone, Copy, Default)]
 struct Surroundings<'a> {
-    /// The key of the list that it is in.
+    /// The key of the enclosing list.
     key: &'a str,
-    /// The id of the object that it is in.
+    /// The ID of the enclosing object.
     owner: &'a str,
 }
 
@@ -126,14 +113,14 @@ enum ObjectKind {
     Password,
     Alias,
     Stream,
-    /// Not an object of the service, but it may contain some.
+    /// A container that may hold Yandex objects.
     Wrapper,
     /// Either a device or a password of a registry.
     Unclear,
 }
 
 impl ObjectReader<'_> {
-    /// Takes every object in these values.
+    /// Adds all objects in these documents to the export.
     pub fn read(&mut self, nodes: &[Node]) {
         for node in nodes {
             self.find_masks(node);
@@ -167,7 +154,7 @@ impl ObjectReader<'_> {
             Content::Word(text) | Content::Text(text) if around.key.contains("certificate") => {
                 self.certificate(node.line(), around.owner, text, "");
             }
-            // A list of bare ids or names, as `jq` leaves it, or a text where objects were expected.
+            // A scalar where objects were expected, such as a list of bare IDs from `jq`.
             Content::Word(_) | Content::Text(_)
                 if ["", "devices", "registries", "brokers"].contains(&around.key) =>
             {
@@ -223,7 +210,7 @@ impl ObjectReader<'_> {
     fn kind(&self, node: &Node, around: Surroundings<'_>) -> ObjectKind {
         const DESCRIBED: [&str; 6] =
             ["name", "description", "labels", "status", "topic_aliases", "monitoring_data"];
-        // An operation has an id and a description, too.
+        // Exclude operations and other Yandex Cloud objects that also have an ID.
         let has_id = !node.text("id").is_empty() && !node.has_any(&["done", "modified_at", "cloud_id"]);
         if node.has_any(&["certificate_data", "fingerprint"]) {
             return ObjectKind::Certificate;
@@ -252,13 +239,13 @@ impl ObjectReader<'_> {
         }
     }
 
-    /// Whether the list around an object, or else its file, has a name with this word.
+    /// Whether the enclosing list's key, or at the top level the file name, contains `word`.
     fn surroundings_say(&self, around: Surroundings<'_>, word: &str) -> bool {
         let name = if around.key.is_empty() { self.stem.as_str() } else { around.key };
         name.to_lowercase().contains(word)
     }
 
-    /// The owner of a credential, alias or export. The key also gives the kind of the owner.
+    /// Returns the owner ID of a credential, alias or export, and records whether it is a registry or a broker.
     fn owner(&mut self, node: &Node, around: &str) -> String {
         let location = self.location.at(node.line());
         let References { registries, brokers } = &mut self.export.named;
@@ -290,7 +277,7 @@ impl ObjectReader<'_> {
         });
     }
 
-    /// Takes the certificates of a file that has nothing else.
+    /// Adds the certificate from a PEM file.
     pub fn pem(&mut self, text: &str) {
         self.certificate(0, "", text, "");
     }
@@ -335,7 +322,7 @@ impl ObjectReader<'_> {
         self.visit_inside(node, &id);
     }
 
-    /// What the nearest name says that has one of the words.
+    /// Infers the kind from the nearest list key or path component that mentions either brokers or registries.
     fn is_broker(&self, around: Surroundings<'_>) -> Option<bool> {
         let names = std::iter::once(around.key).chain(self.stem.rsplit('/'));
         names.map(str::to_lowercase).find_map(|name| {
@@ -387,7 +374,7 @@ impl ObjectReader<'_> {
         self.visit_inside(node, &id);
     }
 
-    /// The lists that an object holds: devices of a registry, certificates of a device.
+    /// Visits an object's nested lists, such as a registry's devices or a device's certificates.
     fn visit_inside(&mut self, node: &Node, id: &str) {
         for (key, value) in node.fields().iter().filter(|(_, value)| !value.items().is_empty()) {
             self.visit(value, Surroundings { key: &key.text, owner: id });
@@ -427,7 +414,7 @@ fn owned<'a>(texts: impl Iterator<Item = (&'a str, &'a str)>) -> BTreeMap<String
     texts.map(|(key, text)| (key.to_owned(), text.to_owned())).collect()
 }
 
-/// Fills gaps of an object that was found before. Where both have a value, the first counts.
+/// Fills empty fields from a duplicate object. On a conflict, keeps the first value and records the difference.
 fn merge<const N: usize>(
     contradictions: &mut Vec<[String; 4]>,
     id: &str,

@@ -54,7 +54,7 @@ fn read(path: &Path) -> Result<(ImportedFleet, String), String> {
     read.map(|(fleet, report)| (fleet, report.to_markdown())).map_err(|error| error.to_string())
 }
 
-/// The folder that the commands of the vendor's guide make.
+/// The directory that the commands in Yandex's export guide produce.
 fn guide(device_pem: &str) -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     let registries = format!(
