@@ -114,7 +114,7 @@ fn a17_a_will_is_held_to_the_rules_of_the_moment_in_which_it_fires() {
         let in_vain = with_will("dt/pump-2/will").await;
         // Its owner is told before the device is lost.
         expect_log(&[
-            "the will cannot be published as things stand: publish to topic \"dt/pump-2/will\" not allowed",
+            "the last will cannot be published with the current permissions: publish to topic \"dt/pump-2/will\" not allowed",
         ]);
         in_vain.abort().await;
         expect_log(&["will dropped: publish to topic \"dt/pump-2/will\" not allowed"]);

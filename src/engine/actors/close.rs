@@ -35,7 +35,7 @@ pub enum CloseReason {
     #[error("message is too large")]
     MessageTooLarge,
     /// A SUBACK or UNSUBACK exceeds the client's Maximum Packet Size (MQTT5-3.1.2-24).
-    #[error("answer is larger than the packets that the client takes")]
+    #[error("response exceeds the client's Maximum Packet Size")]
     AnswerTooLarge,
     /// The client violated the MQTT protocol (U-M13).
     #[error("protocol violation: {0}")]

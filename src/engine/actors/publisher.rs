@@ -72,14 +72,14 @@ pub enum PublisherError {
     #[error("a command must have at most {PAYLOAD_BYTES_MAX} bytes (got {0})")]
     CommandTooLarge(usize),
     /// Too much is already in flight to another node with subscribers, or the broker exceeds its rate.
-    #[error("too many messages wait for another node, or come at once")]
+    #[error("the message backlog is full, or the publish rate is exceeded")]
     Congested,
     /// The node has no lease, or lost it before the message was known to have reached all subscribed sessions. They may
     /// still get it.
     #[error("the node has lost its cluster")]
     Fenced,
     /// Another node did not acknowledge the message in time. Its sessions may still get it.
-    #[error("another node did not take the message within {} s", TAKEN_WITHIN.as_secs())]
+    #[error("another node did not acknowledge the message within {} s", TAKEN_WITHIN.as_secs())]
     NotTaken,
     /// A node that holds a queue of the message has no room on its disk.
     #[error("the disk of a queue is full")]

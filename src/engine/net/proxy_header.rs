@@ -45,7 +45,7 @@ pub const UNEXPECTED: Cause = Cause {
 /// A configured load balancer sends no header.
 const MISSING: Cause = Cause {
     problem: "its address is in listen.proxies, and it does not begin with a PROXY header",
-    remedy: "switch the header on in the load balancer (HAProxy: send-proxy-v2), or take the address off the list",
+    remedy: "enable the header in the load balancer (HAProxy: send-proxy-v2), or remove the address from the list",
     code: Refusal::ProxyHeader.code(),
 };
 
@@ -59,7 +59,7 @@ const UNREADABLE: Cause = Cause {
 /// A configured load balancer does not complete its header in time.
 const LATE: Cause = Cause {
     problem: "its address is in listen.proxies, and no complete PROXY header came within limits.handshake_timeout_s",
-    remedy: "switch the header on in the load balancer (HAProxy: send-proxy-v2), or take the address off the list",
+    remedy: "enable the header in the load balancer (HAProxy: send-proxy-v2), or remove the address from the list",
     code: Refusal::ProxyHeader.code(),
 };
 

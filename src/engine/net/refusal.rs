@@ -8,19 +8,19 @@ use crate::domain::connection_event::{Cause, Refusal};
 
 const NOT_TLS: Cause = Cause {
     problem: "it does not encrypt, and this port is for TLS",
-    remedy: "switch TLS on in the client, or open a port without it (listen.mqtt)",
+    remedy: "enable TLS in the client, or open a plaintext port (listen.mqtt)",
     code: Refusal::NotEncrypted.code(),
 };
 
 const UNKNOWN_AUTHORITY: Cause = Cause {
-    problem: "it does not trust the authority that issued the server's certificate",
-    remedy: "give it the authority's certificate: pki/ca.pem in the data directory, unless tls_cert is set",
+    problem: "it does not trust the CA that issued the server's certificate",
+    remedy: "give it the CA certificate: pki/ca.pem in the data directory, unless tls_cert is set",
     code: Refusal::UntrustedAuthority.code(),
 };
 
 const BAD_CERTIFICATE: Cause = Cause {
     problem: "it does not accept the server's certificate",
-    remedy: "the name or address that it connects to must be in the certificate (security.tls_names), and its clock be right",
+    remedy: "the name or address that it connects to must be in the certificate (security.tls_names), and its clock must be correct",
     code: Refusal::BadServerCertificate.code(),
 };
 

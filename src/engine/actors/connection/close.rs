@@ -233,7 +233,7 @@ impl Drop for ConnectionActor {
         } else {
             return;
         }
-        tracing::error!(target: LOG_TARGET, peer = %self.peer, "a connection ended by a panic");
+        tracing::error!(target: LOG_TARGET, peer = %self.peer, "connection closed after a panic");
         self.end(&CloseReason::Internal);
     }
 }

@@ -272,7 +272,7 @@ impl ConnectionActor {
     fn wait(&mut self, shard: &mut ShardState, stage: ConnectStage, context: &mut Context<Self>) -> Flow {
         let Phase::Connecting(connecting) = &self.phase else { return Flow::Pause };
         let Some(permit) = self.environment.gate.permit(connecting.bytes) else {
-            return self.refuse_unavailable(shard, "too many clients wait for the node to serve");
+            return self.refuse_unavailable(shard, "too many clients are waiting for the node to serve");
         };
         let gate = Arc::clone(&self.environment.gate);
         let waiting = async move {
@@ -364,7 +364,7 @@ impl ConnectionActor {
         connecting.identity = Some(identity);
         if let Err((_, attach)) = offer(&space_actor, attach) {
             attach.reply.release();
-            return self.refuse_unavailable(shard, "too many clients connect at once");
+            return self.refuse_unavailable(shard, "too many clients are connecting at once");
         }
         connecting.session_lease = Some(session_lease);
         connecting.space_actor = Some(space_actor);

@@ -141,7 +141,7 @@ impl LinkReceiver {
                 counters.chunks_malformed.fetch_add(1, Ordering::Relaxed);
                 if !std::mem::replace(&mut self.has_complained, true) {
                     let (node_id, epoch) = (from.node_id, from.epoch);
-                    tracing::error!(target: LOG_TARGET, node_id, epoch, %error, "a chunk of another node cannot be read, and is dropped");
+                    tracing::error!(target: LOG_TARGET, node_id, epoch, %error, "dropped a malformed batch of messages from another node");
                 }
                 None
             }

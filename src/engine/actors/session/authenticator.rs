@@ -286,7 +286,7 @@ impl Authenticator {
     async fn catch_up(&self) -> Result<(), LoginRefusal> {
         let caught_up = self.catalog.catch_up(Some(CATCH_UP_MAX)).await;
         caught_up.map_err(|_| {
-            let reason = "unknown here, and whether the cluster knows it cannot be found out";
+            let reason = "cannot check the credentials: the node cannot catch up with its cluster";
             refusal(Reason::ServerUnavailable, reason, Refusal::ServerUnavailable, None)
         })
     }
@@ -430,7 +430,7 @@ impl Authenticator {
                     let code = Reason::ServerUnavailable;
                     return Err(refusal(
                         code,
-                        "too many logins are being checked",
+                        "too many passwords are being checked",
                         Refusal::ServerUnavailable,
                         None,
                     ));

@@ -292,7 +292,7 @@ impl EventLog {
     /// Logs at CONNECT that the last will's topic is forbidden. The permission is checked again when the will is due.
     pub fn will_not_allowed(&self, identity: &ClientIdentity, topic: &str) {
         let message = format!(
-            "the will cannot be published as things stand: publish to topic \"{}\" not allowed",
+            "the last will cannot be published with the current permissions: publish to topic \"{}\" not allowed",
             one_line(topic)
         );
         self.note(Level::Warn, identity.principal.id(), message);
@@ -370,7 +370,7 @@ fn remedy(refusal: &LoginRefusal) -> Option<&'static str> {
         _ if refusal.why == Refusal::NotListed => {
             Some("create a device with that name (`rookery refused` shows it)")
         }
-        _ if refusal.why == Refusal::Blocked => Some("if it may come back, run `rookery registry unblock`"),
+        _ if refusal.why == Refusal::Blocked => Some("to admit the device again, run `rookery registry unblock`"),
         _ if refusal.why == Refusal::CertificateSignature => {
             Some("sign it with SHA-256 or SHA-384, or register it (`rookery device certificate add`)")
         }
@@ -405,13 +405,13 @@ fn cause(reason: &CloseReason) -> Option<Cause> {
         CloseReason::Misused(cause) => return Some(*cause),
         CloseReason::Refused { code: OTHER_VERSION } => (
             Refusal::OtherVersion,
-            "it speaks a version of MQTT that the server does not",
+            "it uses a version of MQTT that the server does not support",
             "set its protocol version to 5 or 3.1.1, which some clients call 4",
         ),
         CloseReason::Refused { code: BAD_IDENTIFIER } => (
             Refusal::BadClientId,
-            "its client identifier is too long, or empty without a clean session",
-            "give it one of 1 to 256 bytes",
+            "its client ID is too long, or empty without a clean session",
+            "use a client ID of 1 to 256 bytes",
         ),
         CloseReason::Violation(Violation::ReservedFlags {
             packet_type: PacketType::Connect,

@@ -34,7 +34,7 @@ pub async fn watch(lease: Lease, shards: Shards, gate: Arc<ConnectGate>, drop_af
                     tracing::warn!(
                         target: LOG_TARGET,
                         after_s = drop_after.as_secs(),
-                        "all clients are dropped: the cluster is gone"
+                        "disconnecting all clients: this node cannot reach a quorum"
                     );
                 }
                 for shard in shards.iter() {
@@ -51,7 +51,7 @@ pub fn reason(lease: &Lease) -> String {
     match &*lease.state().borrow() {
         LeaseState::Fenced { reason, .. } => reason.clone(),
         // The lease has expired, but the cluster task has not updated the state yet.
-        LeaseState::Serving { .. } if !lease.is_valid() => "no word from a quorum for one lease".to_owned(),
+        LeaseState::Serving { .. } if !lease.is_valid() => "the lease expired without contact with a quorum".to_owned(),
         LeaseState::Serving { .. } => String::new(),
     }
 }

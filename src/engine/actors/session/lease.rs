@@ -214,7 +214,7 @@ impl SessionLeases {
             let mut closing = this.closing.lock();
             match result {
                 Err(error) => {
-                    tracing::debug!(target: LOG_TARGET, %error, session = %id, "the end of a session is not in the log yet");
+                    tracing::debug!(target: LOG_TARGET, %error, session = %id, "cannot commit the end of a session; retrying");
                     if let Some(entry) = closing.get_mut(&id) {
                         entry.is_refused = true;
                     }

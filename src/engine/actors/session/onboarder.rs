@@ -86,7 +86,7 @@ impl OnboardingRefusal {
                 (Refusal::CredentialRemoved, "credential was removed")
             }
             Rejection::NotOnboarded(NotOnboarded::TooFast) => {
-                (Refusal::OnboardingLimit, "its authority has reached its limit per_minute")
+                (Refusal::OnboardingLimit, "its CA has reached the per_minute limit")
             }
             Rejection::NotAdmitted(NotAdmitted::DeviceDisabled) => {
                 (Refusal::DeviceDisabled, "device is disabled")
@@ -212,7 +212,7 @@ fn checked(
     let device = name.as_ref().ok().and_then(|name| Some(catalog.device_by_name(registry, name)?.id.clone()));
     if !(facts.not_before_s..=facts.not_after_s).contains(&now.seconds().cast_signed()) {
         let refusal =
-            OnboardingRefusal::new(Refusal::CertificateDates, "its certificate is outside its dates");
+            OnboardingRefusal::new(Refusal::CertificateDates, "its certificate has expired or is not yet valid");
         return Err(OnboardingRefusal { device, ..refusal });
     }
     let name = name.map_err(OnboardingRefusal::unnamed)?;

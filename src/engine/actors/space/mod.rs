@@ -162,7 +162,7 @@ impl Space {
         let space = Arc::clone(self);
         let worker = std::thread::Builder::new().name("reindex".to_owned());
         if let Err(error) = worker.spawn(move || space.run_passes()) {
-            tracing::warn!(target: LOG_TARGET, %error, "no thread for a change of topic rules: clients wait until it is done");
+            tracing::warn!(target: LOG_TARGET, %error, "cannot start a thread to apply new topic rules; clients wait until the rules are applied");
             self.run_passes();
         }
     }

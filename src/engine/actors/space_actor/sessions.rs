@@ -80,7 +80,7 @@ impl SpaceActor {
         {
             Ok(admitted) => admitted,
             Err(TooMany) => {
-                let reason = "sessions with this client identifier take over from each other too often";
+                let reason = "sessions with this client ID take over from each other too often";
                 let refusal =
                     LoginRefusal { why: Refusal::TakeoversTooOften, ..unavailable(&identity, reason) };
                 return reply.send(Attached { result: Err(NotAttached::TakenOverTooOften(refusal)) });
@@ -190,9 +190,9 @@ fn not_opened(identity: &ClientIdentity, error: &StoreError) -> NotAttached {
         StoreError::Rejected(Rejection::TooMany { limit: Limit::Memory, .. }) => {
             unavailable(identity, "the node is low on memory")
         }
-        StoreError::Overloaded { .. } => unavailable(identity, "too many changes wait for the log"),
+        StoreError::Overloaded { .. } => unavailable(identity, "too many changes are waiting for the Raft log"),
         StoreError::StorageFull { .. } => unavailable(identity, "the disk is full"),
-        _ => unavailable(identity, "no session could be opened in the log"),
+        _ => unavailable(identity, "the session could not be committed to the Raft log"),
     })
 }
 

@@ -134,7 +134,7 @@ impl Frames {
 
     fn check(&mut self, header: &FrameHeader, length: u64) -> Result<(), Misuse> {
         if header.rsv1 || header.rsv2 || header.rsv3 {
-            return Err(broken("it sends compressed WebSocket frames, which were not agreed on"));
+            return Err(broken("it sends compressed WebSocket frames, but compression was not negotiated"));
         }
         match header.opcode {
             OpCode::Data(Data::Text) => {
