@@ -1,7 +1,7 @@
 //! `rookery doctor`: checks a machine and a configuration before, or while, a node runs on it.
 //!
-//! Each check says what it found and, if that is a problem, the consequence and what to do. It changes nothing: the
-//! file whose writes it times has no name.
+//! Each check reports its finding and, for a problem, the consequence and the fix. The checks change nothing: fsync
+//! latency is measured on an unnamed temporary file.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -32,7 +32,7 @@ const DESCRIPTORS_WANTED: u64 = 65_536;
 /// A node should not be started with less free disk space than this.
 const FREE_WANTED: u64 = 2 * 1024 * 1024 * 1024;
 
-/// Writes that are timed.
+/// The number of fsyncs to measure.
 const SYNCS: usize = 20;
 
 /// A median above this makes changes slow.
@@ -46,7 +46,6 @@ const CERTIFICATE_SOON: Duration = Duration::from_secs(30 * 24 * 3600);
 
 const COLUMNS: &[Column] = &[NAME, Column::new("RESULT", "result"), Column::new("FINDING", "finding")];
 
-/// How a check came out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum CheckStatus {
     Good,
@@ -67,7 +66,7 @@ fn finding(name: &'static str, verdict: CheckStatus, text: impl Into<String>) ->
 /// Runs all checks with the configuration that `serve` would have, and prints what they found.
 ///
 /// # Errors
-/// [`CliError::NotDone`] if one of them found a problem.
+/// [`CliError::NotDone`] if any check found a problem.
 pub async fn run(sources: &Sources, format: Format) -> Result<(), CliError> {
     let findings = match config::load(sources) {
         Ok(config) => {
@@ -167,8 +166,8 @@ fn data_directory(path: &Path) -> CheckResult {
     }
 }
 
-/// Kubernetes gives a pod a directory of root that is open to the pod's group, or to all, and opens it again at every
-/// start.
+/// Whether the data directory is a mounted volume with a private storage directory inside. Kubernetes volumes are owned
+/// by root and accessible to the pod's group or to all users, and their mode is reset at every start.
 fn is_volume_with_closed_storage(path: &Path, directory: &fs::Metadata) -> bool {
     const SET_GROUP: u32 = 0o2000;
     fs::metadata(path.join(STORAGE_DIRECTORY)).is_ok_and(|storage| {
@@ -228,7 +227,7 @@ fn sync_time(path: &Path) -> CheckResult {
     }
 }
 
-/// Compares the system clock with what the node of this directory last knew of the cluster time.
+/// Compares the system clock with the cluster time that the node last saved in this directory.
 fn system_clock(data_dir: &Path) -> CheckResult {
     let warning = |text: String| finding("clock", CheckStatus::Warning, text);
     if clock::now().seconds() < EARLIEST_S {
@@ -273,7 +272,7 @@ fn certificate(config: &Config) -> CheckResult {
         None => (own.join("server.pem"), own.join("server.key")),
     };
     if config.security.tls.is_none() && !certificate.exists() {
-        // A node that has run here without making one was given one by flags.
+        // If the node has run here without generating a certificate, it must have been given one with flags.
         return match config.node.data_dir.join(STORAGE_DIRECTORY).exists() {
             true => {
                 finding(name, CheckStatus::Good, "not checked: pass --tls-cert and --tls-key, as for serve")
@@ -321,9 +320,9 @@ async fn membership(config: &Config) -> Option<CheckResult> {
     }
 }
 
-/// Whether the names of the other nodes have addresses.
+/// Checks that the host names in the join and advertise addresses resolve.
 fn names(config: &Config) -> Vec<CheckResult> {
-    // The node's own name is usually among those to join.
+    // Deduplicate: the join list usually includes the node's own address.
     let addresses: BTreeSet<&String> = config.cluster.join.iter().chain(&config.cluster.advertise).collect();
     let check = |address: &String| match address.to_socket_addrs() {
         Ok(mut found) => match found.next() {

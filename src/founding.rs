@@ -1,8 +1,8 @@
-//! Keeps a deployment on Kubernetes to one cluster (`cluster.kubernetes_record`).
+//! Prevents a Kubernetes deployment from bootstrapping a second cluster (`cluster.kubernetes_record`).
 //!
 //! A node with an empty volume cannot tell a first installation from a cluster whose other pods are stopped. So members
-//! record in a ConfigMap that their cluster exists, and a node founds one only while Kubernetes says that there is no
-//! record. Joining needs no answer of Kubernetes.
+//! record in a ConfigMap that their cluster exists, and a node bootstraps only if Kubernetes confirms that there is no
+//! record. Joining does not depend on the Kubernetes API.
 
 use std::time::Duration;
 
@@ -14,13 +14,13 @@ use tokio::time::sleep;
 
 use crate::config::Cluster;
 
-/// Time between two looks at the record while the node has no cluster.
+/// How often the record is polled while the node has no cluster.
 const LOOK: Duration = Duration::from_secs(2);
 
 /// The pauses between attempts to write the record.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
 
-/// Keeps the record for one node.
+/// Reads and writes the ConfigMap record for one node.
 pub struct FoundingGuard<'a> {
     record: ClusterRecord<'a>,
     may_found: bool,
@@ -39,12 +39,12 @@ impl<'a> FoundingGuard<'a> {
         })
     }
 
-    /// For the start of the node.
+    /// A channel with the reason why the node must not bootstrap a cluster, if there is one.
     pub fn veto(&self) -> FoundingVeto {
         self.veto.subscribe()
     }
 
-    /// Follows the record until the node is a member, and then writes it.
+    /// Polls the record until the node is a member of a cluster, and then writes it.
     pub async fn run(&self, mut status: watch::Receiver<NodeStatus>) {
         let membership = async {
             let member = status.wait_for(|status| !status.cluster_id.is_empty()).await;
@@ -59,7 +59,7 @@ impl<'a> FoundingGuard<'a> {
         }
     }
 
-    /// Never returns.
+    /// Polls the record and updates the veto. Never returns.
     async fn follow(&self) {
         if !self.may_found {
             self.veto.send_replace(None);
@@ -77,7 +77,7 @@ impl<'a> FoundingGuard<'a> {
                 Err(error) => Some(error.to_string()),
             };
             let veto = reason.map(|reason| format!("this node founds no cluster: {reason}"));
-            // Not at the first look: a node that replaces a lost one finds its cluster in a moment.
+            // Warn only from the second poll on, because a replacement node usually joins its cluster before that.
             let lasts = self.veto.send_replace(veto.clone()) == veto;
             if let Some(text) = veto.as_ref().filter(|_| lasts && logged != veto) {
                 tracing::warn!("{text}");

@@ -1,7 +1,7 @@
 //! Rookery: a self-hosted, clustered MQTT broker for fleets of devices.
 //!
-//! This package makes a node of [`rookery_engine`], with its configuration, API and console, and is the entry of the
-//! program. The command line and the client commands are in [`rookery_cli`].
+//! This package builds a node from [`rookery_engine`], adds the configuration, API and console, and provides the entry
+//! point. Argument parsing and the client commands are in [`rookery_cli`].
 //!
 //! The modules are listed in reading order; each imports modules of lower rank only (see ARCHITECTURE.md).
 

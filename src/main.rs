@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-/// Gives freed memory back soon, and frees what another thread allocated cheaply: messages cross threads.
+/// mimalloc returns freed memory promptly, and makes cross-thread frees cheap. Messages often cross threads.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -20,7 +20,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-/// Open connections. At the limit the oldest is closed, so that idle clients cannot lock a health probe out.
+/// Maximum open connections. At the limit the oldest is closed, so that idle clients cannot lock out a health probe.
 const CONNECTIONS_MAX: usize = 128;
 
 /// A connection that sends no complete request for this long is closed. Longer than the usual scrape intervals.
@@ -29,21 +29,20 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(75);
 /// Pause after a failed accept, for example when no file descriptor is left.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-/// How long answers in progress may take when the listener stops. A client that never finishes its request must not
-/// keep the node from stopping.
+/// How long responses in progress may take during shutdown. An unfinished request must not keep the node from stopping.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 
-/// What the listener shows.
+/// The data sources of the operations endpoints.
 pub struct Operations {
-    /// The metrics.
+    /// `/metrics`.
     pub metrics: Metrics,
     /// `/livez`: whether the process should be restarted.
     pub alive: Checks,
-    /// `/readyz`: whether it should get traffic.
+    /// `/readyz`: whether the node should get traffic.
     pub ready: Checks,
     /// `/readyz?replicas`: whether its queue replicas have caught up as well.
     pub in_sync: Checks,

@@ -1,6 +1,6 @@
-//! The edge of the program: reads the command line, runs one command, and says how it went by its exit code.
+//! The entry point: parses the command line, runs one command, and returns its exit code.
 //!
-//! 0 done · 1 failed · 2 wrong usage · 3 something would change · 78 wrong configuration.
+//! Exit codes: 0 success, 1 failure, 2 usage error, 3 something would change, 78 invalid configuration.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ use crate::{demo, doctor, logging};
 /// `EX_CONFIG` of `sysexits.h`.
 const EXIT_CONFIGURATION: u8 = 78;
 
-/// Does what the command line says, as this release.
+/// Runs the command line. `release` is the version and data formats that a node announces.
 pub fn main(release: &Release) -> ExitCode {
     let command_line = Cli::from_command_line();
     match &command_line.command {
@@ -111,7 +111,7 @@ async fn serve(config: &Config, release: &Release, is_log_only: bool) -> anyhow:
     }
     let mut signals = Signals::register().context("signals")?;
     let mut hang_ups = HangUps::register().context("signals")?;
-    // Reading a long log takes a while; a node that is not needed any more should not have to finish it.
+    // Replaying a long log is slow, so a stop signal may interrupt the startup.
     let is_first = !config.node.data_dir.join(STORAGE_DIRECTORY).exists();
     let guard = FoundingGuard::new(&config.cluster);
     let node = tokio::select! {
@@ -143,14 +143,14 @@ async fn serve(config: &Config, release: &Release, is_log_only: bool) -> anyhow:
         tracing::warn!("some connections did not end within the grace period");
     }
     hand_over(&config.node.data_dir);
-    // This thread carries the connection to the collector.
+    // Flush on another thread, because this one drives the connection to the trace collector.
     #[cfg(feature = "otlp")]
     tokio::task::spawn_blocking(rookery_engine::observe::otlp::shutdown).await.context("the last traces")?;
     Ok(())
 }
 
-/// Root may have started the node by hand although its service has its own user, who must be able to use the files
-/// written.
+/// Gives new files to the owner of the data directory. If root starts the node by hand, the service user must still be
+/// able to use them afterwards.
 fn hand_over(data_dir: &Path) {
     let given = FileOwner::of_node(data_dir, data_dir).and_then(|owner| owner.take(data_dir));
     if let Err(error) = given {
@@ -158,7 +158,7 @@ fn hand_over(data_dir: &Path) {
     }
 }
 
-/// Says how to go on after the first start, if the node made its own certificate and token.
+/// Prints the next steps after the first start, if the node generated its own certificate and token.
 fn guide(config: &Config, node: &app::RunningNode) {
     if config.security.tls.is_some() || config.security.admin_token_file.is_some() {
         return;
@@ -169,7 +169,7 @@ fn guide(config: &Config, node: &app::RunningNode) {
     let _ = say(io::stderr(), format!("{next}\n"), Duration::ZERO);
 }
 
-/// One line per listener with its name and real address, then `ready`: tools wait for it.
+/// Prints each listener's name and bound address, then the line `ready`, which scripts wait for.
 async fn announce(node: &app::RunningNode) -> anyhow::Result<()> {
     let mut lines: String =
         node.listeners().iter().map(|(name, address)| format!("{name} {address}\n")).collect();

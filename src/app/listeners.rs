@@ -1,4 +1,4 @@
-//! Opening the listeners, after everything behind them is ready; and closing them, before anything else stops.
+//! Opens the listeners as the last step of startup, and closes them during shutdown.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -43,19 +43,19 @@ use crate::api::{self, Backend, ServerLimits};
 use crate::config::Config;
 use crate::ops;
 
-/// API connections that wait for the server to take them; further ones wait in the kernel.
+/// Maximum accepted API connections queued for the server. Further ones are closed.
 const API_BACKLOG: usize = 64;
 
-/// API connections open at a time; further ones are closed at once.
+/// Maximum open API connections. Further ones are closed immediately.
 const API_CONNECTIONS_MAX: usize = 1024;
 
 /// The open listeners.
 pub struct Listeners {
-    /// Name and real address of each.
+    /// The name and bound address of each listener.
     pub addresses: Vec<(&'static str, SocketAddr)>,
     /// The MQTT listeners; aborting one closes its socket and unfinished handshakes.
     mqtt: Vec<JoinHandle<()>>,
-    /// The listeners of the API and of operations, which end when `stop` is set.
+    /// The API and operations listeners, which end when `stop` is set.
     others: Vec<JoinHandle<()>>,
     stop: watch::Sender<bool>,
     /// Triggers an immediate check of the certificates.
@@ -65,7 +65,7 @@ pub struct Listeners {
 }
 
 impl Listeners {
-    /// Takes no more MQTT connections.
+    /// Stops accepting MQTT connections.
     pub fn close_mqtt(&mut self) {
         for listener in self.mqtt.drain(..) {
             listener.abort();
@@ -77,14 +77,14 @@ impl Listeners {
         self.reload.notify_one();
     }
 
-    /// Notified when the server needs another certificate.
+    /// The handle to notify when the server needs a new certificate.
     pub fn certificates_wanted(&self) -> Arc<Notify> {
         Arc::clone(&self.reload)
     }
 
-    /// Stops the API and operations; calls in progress may end.
+    /// Stops the API and operations listeners, and lets calls in progress finish.
     pub async fn close_others(&mut self) {
-        // If no task listens any more, all have ended already.
+        // Sending fails only if all tasks have already ended.
         let _ = self.stop.send(true);
         for server in self.others.drain(..) {
             let _ = server.await;
@@ -164,12 +164,13 @@ pub async fn open(
         let serving = ops::serve(listener, operations, until_stopped(stopped));
         listeners.others.push(service.spawn(task::essential("ops listener", serving).boxed()));
     }
-    // Opened earlier, with the storage: peers are not clients.
+    // The peer listener was opened earlier, together with the storage.
     listeners.addresses.extend(parts.store.peer_address().map(|address| ("peer", address)));
     Ok(listeners)
 }
 
-/// Whether the MQTT ports are to be closed for the moment. Without load balancers clients are told why instead.
+/// Returns a flag that is set while the MQTT ports should be closed. Without load balancers the ports stay open, so
+/// that clients get a CONNACK with the reason.
 fn close_for_balancers(
     config: &Config,
     parts: &ListenerParts<'_>,
@@ -296,7 +297,7 @@ impl ConnectionSpreader {
         let (environment, websockets) = (Arc::clone(&self.environment), Arc::clone(&self.websockets));
         let arbiter = &self.arbiters[self.next.fetch_add(1, Ordering::Relaxed) % self.arbiters.len()];
         let certificate = accepted.certificate.as_ref().and_then(|der| peer_certificate(der));
-        // A thread that has ended takes no connection; dropping it closes it.
+        // If the thread has stopped, the connection is dropped, which closes it.
         let _ = arbiter.spawn_fn(move || {
             let stream: std::io::Result<Stream> = accepted.transport.attach();
             match stream {

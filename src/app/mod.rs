@@ -1,11 +1,15 @@
 //! The composition root: builds the modules bottom-up, and stops them in reverse.
 //!
-//! Threads: one arbiter per connection thread (each a shard); a runtime for Raft, storage, the API and operations; a
-//! runtime for accepts and TLS handshakes, so that a storm of handshakes starves neither; the threads that verify
-//! passwords.
+//! Threads: one actix arbiter per connection thread, each with one shard; a runtime for Raft, storage, the API and the
+//! operations listener; a separate runtime for accepts and TLS handshakes, so that a handshake storm cannot starve the
+//! others; and the password hashing pool.
 //!
-//! Reading order, as a node lives:
-//! * it starts: [`setup`] prepares files and runtimes, [`trust`] gets the cluster's CA and token, [`parts`] bundles
+//! Reading order, following a node's life cycle:
+//! * Startup: [`setup`] prepares files and runtimes, [`trust`] fetches the cluster's CA and token, [`parts`] bundles
+//!   the components, [`time_sync`] obtains the cluster time, and [`listeners`] opens the ports.
+//! * Serving: [`backends`] implements the API. [`questions`] sends requests to peers, and [`answers`] handles them.
+//! * Monitoring: [`monitor`], [`metrics`] and the [`history`] behind the console's charts.
+//! * Reloading, draining and shutdown: [`lifecycle`].
 //!   what was built, [`time_sync`] learns the cluster time, and [`listeners`] opens the ports;
 //! * it serves the API through [`backends`], and [`answers`] the [`questions`] of other nodes;
 //! * it watches itself: [`monitor`], [`metrics`] and the [`history`] behind the console's charts;
@@ -81,45 +85,42 @@ pub enum NodeStartError {
     /// The storage cannot be opened.
     #[error("storage")]
     Storage(#[from] OpenError),
-    /// The storage refuses what the first start writes.
+    /// A write during the first start failed.
     #[error("storage")]
     FirstWrite(#[from] StoreError),
-    /// The certificates.
+    /// The server certificate cannot be loaded or created.
     #[error("certificates")]
     Certificates(#[from] ServerPkiError),
-    /// TLS.
+    /// TLS cannot be configured.
     #[error(transparent)]
     Tls(#[from] TlsSetupError),
-    /// The threads that verify passwords.
+    /// The password hashing pool cannot be started.
     #[error("password verification")]
     Passwords(#[from] VerifierError),
-    /// A listener.
+    /// A listener cannot bind its address.
     #[error("listener {name} at {address}: {error} (--{name} gives it another address)")]
     Bind {
-        /// Its name, `mqtts` for example.
+        /// The listener's name, such as `mqtts`.
         name: &'static str,
-        /// Where it should listen.
         address: SocketAddr,
-        /// Why it cannot.
         error: std::io::Error,
     },
     /// The operator pins a format that this release does not write.
     #[error("cluster.hold_format must be {formats} (is {given}): this release writes no other format")]
     HoldFormat {
-        /// What was given.
+        /// The configured format.
         given: u32,
-        /// What the release writes.
+        /// The formats that this release can write.
         formats: Formats,
     },
     /// The node is marked to rejoin its cluster, but has no address to join and would found a new one.
     #[error("this node is to join its cluster again (rookery node rejoin), so it needs --join")]
     RejoinNowhere,
-    /// A file or thread.
+    /// A file operation failed, or a thread cannot be started.
     #[error("{what}: {error}")]
     System {
-        /// What was tried.
+        /// The file or operation that failed.
         what: String,
-        /// Why it failed.
         error: std::io::Error,
     },
 }
@@ -146,11 +147,11 @@ pub struct RunningNode {
     acceptor: Threads,
 }
 
-/// Starts a node of this release on the current thread, which must run an actix `System`. It founds no cluster
-/// against `veto`.
+/// Starts a node on the current thread, which must run an actix `System`. The node does not bootstrap a new cluster
+/// while `veto` forbids it.
 ///
 /// # Errors
-/// [`NodeStartError`]; what was started is stopped again.
+/// [`NodeStartError`]. Components that were already started are stopped.
 pub async fn start(
     config: &Config,
     release: &Release,
@@ -161,9 +162,9 @@ pub async fn start(
     first_start::rejoin(data_dir, &config.cluster)?;
     first_start::prepare_data_dir(data_dir)?;
     let origin = first_start::NodeOrigin::of(config)?;
-    // With one thread a lone entry of the log costs a fifth less, but a long one would hold up heartbeats and leases.
+    // One thread would make an unbatched log entry 20% cheaper, but a slow entry would delay heartbeats and leases.
     let service = Threads::start("service", 2)?;
-    // A wave of handshakes may take every core; it is bounded elsewhere.
+    // A handshake storm may use every core. The listeners limit concurrent handshakes.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let acceptor = Threads::start_with_low_priority("acceptor", cores)?;
 
@@ -234,18 +235,18 @@ pub async fn start(
 }
 
 impl RunningNode {
-    /// The listeners with their real addresses, in the order of the documentation.
+    /// The listeners and their bound addresses, in the documented order.
     pub fn listeners(&self) -> &[(&'static str, SocketAddr)] {
         &self.listeners.addresses
     }
 
-    /// Its place in the cluster, as that changes.
+    /// Watches the node's status in the cluster.
     pub fn status(&self) -> watch::Receiver<NodeStatus> {
         self.store.status()
     }
 }
 
-/// What checks passwords, and what identifies clients with it. A device that an authority creates is audited.
+/// Builds the password verifier and the authenticator that uses it. Devices provisioned by a CA are audited.
 fn authentication(
     store: &store::Store,
     audit_log: &AuditLog,
@@ -256,7 +257,7 @@ fn authentication(
     Ok((verifier, authenticator.auditing(audit_log.clone())))
 }
 
-/// Waits for something that happens on other threads.
+/// Runs `work` on another runtime, and waits for the result.
 async fn on<T: Send + 'static>(
     threads: &Threads,
     what: &str,
@@ -296,7 +297,7 @@ fn operators(
     ClusterOperators::start(Arc::clone(store), Arc::clone(&environment.spaces), config)
 }
 
-/// From now on the node answers what other nodes ask, on behalf of operators or for themselves.
+/// Starts handling requests from other nodes, and builds the components that those requests use.
 fn answer_questions(
     peers: &Peers,
     release: &Release,
@@ -342,8 +343,7 @@ fn answer_questions(
     Ok(conditions)
 }
 
-/// Starts the background tasks that watch sessions still to be ended, the lease, the disk and the membership, and that
-/// which records the history.
+/// Starts the background tasks that retry session closes, watch the lease, disk and membership, and record the history.
 fn watch(
     service: &Threads,
     store: &Arc<store::Store>,
@@ -373,7 +373,7 @@ fn watch(
     service.spawn(task::optional("history", recording).boxed());
 }
 
-/// Notes which node this is as soon as it is known: a node that has yet to join learns it later.
+/// Sets `own_node` as soon as the node ID is known. A new node gets its ID only when it has joined.
 fn learn_own_node(own_node: OwnNode, mut status: watch::Receiver<NodeStatus>, service: &Threads) {
     let learn = move |status: &NodeStatus| {
         let id = u32::try_from(status.node_id).expect("identifiers of nodes are counted from 1");
@@ -418,7 +418,7 @@ fn outbox_limits(limits: &Limits, shards: usize) -> OutboxLimits {
     }
 }
 
-/// What one connection may hold while the total of the node's outboxes is above its limit.
+/// The outbox limit per connection while the node's outboxes together exceed their limit.
 const OVERLOADED_BYTES_MAX: usize = 64 * 1024;
 
 fn connection_settings(limits: &Limits, partitions: u16) -> ConnectionSettings {

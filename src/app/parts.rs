@@ -1,4 +1,4 @@
-//! What the listeners, the metrics and the health checks are given.
+//! The components that the listeners, metrics and health checks depend on.
 
 use std::sync::Arc;
 
@@ -17,25 +17,23 @@ use super::monitor::sharing::SharingMonitor;
 use super::setup::certificates::CertificateState;
 use crate::api::sso::counters::LoginCounters;
 
-/// What the listeners hand their connections to.
+/// References to the components of a running node.
 pub struct ListenerParts<'a> {
     /// The message path.
     pub environment: &'a Arc<Environment>,
-    /// The storage.
     pub store: &'a Store,
     /// Verifies passwords.
     pub verifier: &'a Arc<PasswordVerifier>,
-    /// The node and the cluster, for operators.
+    /// The backend of the admin API.
     pub operators: &'a Arc<ClusterOperators>,
-    /// The threads for connections.
+    /// The connection threads.
     pub arbiters: &'a [Arbiter],
-    /// What is known of the server's certificate.
+    /// The state of the server certificate.
     pub certificate: &'a Arc<CertificateState>,
-    /// Who has changed what through this node.
     pub audit_log: &'a AuditLog,
     /// The results of single sign-on through this node.
     pub logins: &'a Arc<LoginCounters>,
-    /// What has happened on this node.
+    /// The data for the console's charts.
     pub history: &'a Arc<HistoryRecorder>,
     /// Finds the node's problems.
     pub monitor: &'a Arc<NodeMonitor>,
@@ -43,6 +41,5 @@ pub struct ListenerParts<'a> {
     pub replicas: &'a Arc<ReplicaSync>,
     /// Measures shared resources.
     pub sharing: &'a Arc<SharingMonitor>,
-    /// The outputs.
     pub outputs: &'a Arc<Outputs>,
 }

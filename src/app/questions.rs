@@ -7,7 +7,8 @@ use rookery_engine::store::Store;
 use rookery_proto::rookery::node::v1::{Answer, Question, question};
 use tokio::time::timeout;
 
-/// `None` if the node sends no valid answer within `wait`. An older release gives an empty answer to a new question.
+/// Sends a request to a node. Returns `None` if no valid response arrives within `wait`. An older release sends an
+/// empty response to a request that it does not support.
 pub async fn ask_node(
     store: &Store,
     node_id: u64,

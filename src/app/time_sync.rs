@@ -1,6 +1,6 @@
 //! Keeps this node's copy of the cluster time by polling the voters' clocks. The rules are in `domain::cluster_time`.
 //!
-//! Every node asks for itself, so the time depends on no leader and on no disk.
+//! Every node polls independently, so the time depends on neither a leader nor a disk.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ enum VoterClock {
     Silent,
 }
 
-/// This node's part in the cluster time.
+/// Synchronizes this node with the cluster time.
 pub struct TimeSync {
     store: Arc<Store>,
     data_dir: PathBuf,
@@ -42,7 +42,7 @@ pub struct TimeSync {
 }
 
 impl TimeSync {
-    /// For the node with this store.
+    /// Loads the last saved cluster time from the data directory.
     pub fn new(store: Arc<Store>, data_dir: &Path) -> Self {
         let saved_ns = SavedClock::read(data_dir).map_or(0, |saved| saved.cluster_ns);
         Self { store, data_dir: data_dir.to_owned(), saved_ns, save_now: Notify::new() }
@@ -154,7 +154,7 @@ impl TimeSync {
     }
 }
 
-/// For clocks that were read between the uptime `asked_ns` and now.
+/// Converts clock values that were read at some point between the uptime `asked_ns` and now.
 fn reading(clocks: NodeClock, asked_ns: i64) -> ClockReading {
     let answered_ns = clock::uptime_ns();
     let boot_time = |time_ns| BootTime::new(time_ns, asked_ns, answered_ns);

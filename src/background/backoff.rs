@@ -1,14 +1,14 @@
-//! The delays between the attempts of a retry.
+//! Exponential backoff for retries.
 
 use std::time::Duration;
 
 use rand::RngExt as _;
 
-/// A delay differs from its nominal length by up to this share, so that those who failed together do not return
-/// together. It is spread both ways: a number of attempts then takes as long, on average, as the nominal delays say.
+/// The maximum relative deviation from the nominal delay, so that callers that fail together do not retry together. The
+/// jitter is symmetric, so the average delay stays nominal.
 const JITTER: f64 = 0.2;
 
-/// Delays that double up to a limit, with jitter. Whoever retries decides when to give up.
+/// Delays that double up to a limit, with jitter. The caller decides when to give up.
 #[derive(Clone, Debug)]
 pub struct Backoff {
     first: Duration,
@@ -31,7 +31,7 @@ impl Backoff {
         rand::rng().random_range(shortest..=longest)
     }
 
-    /// After a success: the next failure is followed by the first delay again.
+    /// Restarts from the first delay. Call this after a success.
     pub fn reset(&mut self) {
         self.nominal = self.first;
     }

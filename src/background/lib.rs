@@ -1,7 +1,6 @@
-//! What all work that nobody waits for has in common: a [`task`] has a name and a policy for its failure, and a retry
-//! waits for a [`Backoff`].
+//! Support for background work: a [`task`] has a name and a failure policy, and [`Backoff`] provides retry delays.
 //!
-//! This package knows no runtime and nothing else of the program, so that every other package can use it.
+//! This package depends on no runtime and no other Rookery package, so every package can use it.
 
 mod backoff;
 pub mod task;

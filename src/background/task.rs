@@ -1,11 +1,11 @@
-//! Names for the tasks that run beside the clients, and what follows when one of them fails.
+//! Named background tasks, and the handling of their failures.
 //!
-//! A runtime reports a panic only to whoever awaits the task, and nobody awaits these. So each is wrapped in
-//! [`essential`] or [`optional`] before it is spawned. A task fails by a panic or by returning an error; one that
-//! returns otherwise, or is aborted, has done its work.
+//! A runtime reports a panic only through the join handle, and background tasks are never joined. So each is wrapped in
+//! [`essential`] or [`optional`] before it is spawned. A task fails if it panics or returns an error. Returning
+//! normally or being aborted is not a failure.
 //!
-//! A failed task is not started again, because the state that it has left is unknown. Failures are recorded for the
-//! whole process, as `/livez` speaks for the whole process and only a restart mends them.
+//! A failed task is not restarted, because it may have left inconsistent state. Failures are recorded process-wide,
+//! because `/livez` covers the whole process and only a restart fixes them.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -17,24 +17,23 @@ use parking_lot::Mutex;
 
 const LOG_TARGET: &str = "rookery::task";
 
-/// The first failure of each task. Names are constants, which bounds it.
+/// The first failure of each task. Task names are constants, so the map is bounded.
 static FAILURES: Mutex<BTreeMap<&'static str, TaskFailure>> = Mutex::new(BTreeMap::new());
 
-/// What the failure of a task means for the node.
+/// How a task's failure affects the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailurePolicy {
-    /// The node cannot keep its promises: it is neither live nor ready, so that it gets restarted.
+    /// The node cannot keep its guarantees. Liveness and readiness checks fail, so that it gets restarted.
     Essential,
-    /// The node serves on without the task. The health checks name it, and pass.
+    /// The node keeps serving. Health checks report the task, but pass.
     Optional,
 }
 
-/// A task that has ended by a panic or an error.
+/// A task that panicked or returned an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskFailure {
-    /// What operators know the task by.
+    /// The name shown in logs and health checks.
     pub name: &'static str,
-    /// What follows from it.
     pub policy: FailurePolicy,
     /// The message of the panic or error.
     pub cause: String,
@@ -46,7 +45,7 @@ impl Display for TaskFailure {
     }
 }
 
-/// What a task may return: nothing, or a result.
+/// The allowed return types of a task: `()` or a `Result`.
 pub trait TaskOutput {
     /// The cause, if this is a failure.
     fn cause(self) -> Option<String>;

@@ -1,4 +1,4 @@
-//! How keys and values are written as variables: `ROOKERY_CLUSTER__JOIN=[a:8550, b:8550]`.
+//! Parses settings from environment variables, such as `ROOKERY_CLUSTER__JOIN=[a:8550, b:8550]`.
 
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -15,15 +15,15 @@ pub fn variables() -> Vec<(String, String)> {
         .collect()
 }
 
-/// The section and key that a variable sets. Those without a section, such as `ROOKERY_ENDPOINT`, belong to the client
-/// commands.
+/// The section and key that a variable sets. Variables without a section, such as `ROOKERY_ENDPOINT`, belong to the
+/// CLI.
 pub fn key(name: &str) -> Option<(String, String)> {
     let written = name.trim().to_ascii_uppercase().strip_prefix(PREFIX)?.to_ascii_lowercase();
     let (section, key) = written.split_once("__")?;
     (!written.split("__").any(str::is_empty)).then(|| (section.to_owned(), key.to_owned()))
 }
 
-/// What a value may mean, the likelier first: `7` is a number, but also a good name for a node.
+/// The possible interpretations of a value, most likely first: `7` is a number, but also a valid node name.
 pub fn readings(written: &str) -> Vec<Value> {
     let written = written.trim();
     let number = || written.parse::<i128>().ok().and_then(serde_json::Number::from_i128).map(Value::Number);
@@ -31,7 +31,7 @@ pub fn readings(written: &str) -> Vec<Value> {
     typed.into_iter().chain([unquote(written).unwrap_or_else(|| written.to_owned()).into()]).collect()
 }
 
-/// Texts in brackets. Only those with a comma or bracket need quotes.
+/// Parses a list of strings in brackets. Only items that contain a comma or bracket need quotes.
 fn list(written: &str) -> Option<Value> {
     let mut rest = written.strip_prefix('[')?.strip_suffix(']')?.trim();
     let mut items = Vec::new();
@@ -48,13 +48,13 @@ fn list(written: &str) -> Option<Value> {
     Some(Value::Array(items))
 }
 
-/// A text in double quotes, or one character in single ones.
+/// Parses a double-quoted string, or a single-quoted character.
 fn unquote(written: &str) -> Option<String> {
     let is_quoted = written.starts_with('"') || written.starts_with('\'') && written.chars().count() == 3;
     is_quoted.then(|| ValueDeserializer::parse(written).and_then(String::deserialize).ok())?
 }
 
-/// The note for a variable that would be a configuration key if it had one more underscore.
+/// A warning for a variable that would set a configuration key if it had one more underscore.
 pub fn unread_variable(name: &str) -> Option<String> {
     let written = name.strip_prefix(PREFIX)?.to_ascii_lowercase();
     let (section, key) = written.split_once('_')?;

@@ -1,4 +1,4 @@
-//! The configuration file: TOML, with the line of every key and of every mistake.
+//! Reads the TOML configuration file, keeping the line number of every key and error.
 
 use std::path::Path;
 
@@ -9,13 +9,13 @@ use toml::de::DeTable;
 use super::Problem;
 use super::value::{GivenValue, GivenValues, section_mistake};
 
-/// Longest file, in bytes.
+/// Maximum file size.
 const BYTES_MAX: u64 = 1024 * 1024;
 
-/// Most syntax errors that are reported: a file of another kind has one in each line.
+/// Maximum syntax errors to report. A file in another format has an error on every line.
 const SYNTAX_ERRORS_MAX: usize = 20;
 
-/// Adds the keys of a file to those that are given.
+/// Adds the file's settings to `given`, and returns any errors.
 pub fn read(path: &Path, encoding: Option<TextEncoding>, given: &mut GivenValues) -> Vec<Problem> {
     let name = path.display().to_string();
     match document::read(path, BYTES_MAX, encoding) {
@@ -27,7 +27,7 @@ pub fn read(path: &Path, encoding: Option<TextEncoding>, given: &mut GivenValues
     }
 }
 
-/// The same of a text.
+/// Like [`read`], for text that is already in memory.
 pub fn parse(name: &str, text: &str, given: &mut GivenValues) -> Vec<Problem> {
     let line_starts: Vec<usize> =
         std::iter::once(0).chain(text.match_indices('\n').map(|(at, _)| at + 1)).collect();
@@ -36,7 +36,7 @@ pub fn parse(name: &str, text: &str, given: &mut GivenValues) -> Vec<Problem> {
     let syntax_error = |error: &toml::de::Error| {
         let line = line_of(error.span().map_or(0, |span| span.start));
         let hint = hint(text[line_starts[line - 1]..].lines().next().unwrap_or_default());
-        // The error's own text quotes the line, in which somebody may have put a secret.
+        // Avoid the error's `Display` output: it quotes the line, which may contain a secret.
         Problem::at("", format!("{name}:{line}"), format!("is not valid TOML: {}{hint}", error.message()))
     };
     let (positions, mut errors) = DeTable::parse_recoverable(text);

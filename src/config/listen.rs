@@ -1,4 +1,4 @@
-//! The rules of `[listen]`.
+//! Validates the `[listen]` section.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -11,7 +11,7 @@ use super::validate::ProblemList;
 /// The default peer address. It is on loopback, so a node that is given no address runs alone.
 const PEER_DEFAULT: &str = "127.0.0.1:8550";
 
-/// Addresses of one listener, at most.
+/// Maximum addresses per listener.
 const ADDRESSES_MAX: usize = 64;
 
 /// Ports that browsers leave out of an origin, by scheme.
@@ -84,7 +84,7 @@ impl ProblemList {
         texts.iter().filter_map(|text| self.network(key, text)).collect()
     }
 
-    /// An address, or a network with the length of its prefix.
+    /// Parses an IP address, or a network in CIDR notation.
     fn network(&mut self, key: &str, text: &str) -> Option<IpNet> {
         let network = text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
         if network.is_none() {
@@ -93,7 +93,7 @@ impl ProblemList {
         network
     }
 
-    /// As browsers write it.
+    /// Validates an origin, and normalizes it to the form that browsers send.
     fn origin(&mut self, text: &str) -> Option<String> {
         let written = text.to_ascii_lowercase();
         let found = DEFAULT_PORTS.iter().find_map(|(scheme, port)| {

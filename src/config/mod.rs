@@ -4,11 +4,8 @@
 //! Every problem names its key, its value and the rule, and all of them are reported together. No other module reads
 //! the environment.
 //!
-//! `settings` declares the keys. `file` and `environment` say what is given, `value` gives each its type, `raw` puts
-//! them together, and `validate` and `listen` apply the rules.
-//!
-//! Reading order: [`settings`] declares every key, [`raw`] reads the sources, with the variables of [`environment`],
-//! [`validate`] and [`listen`] check the rules.
+//! Reading order: [`settings`] declares the keys. `file` and [`environment`] read the sources, `value` converts each
+//! value to its key's type, and [`raw`] merges them. [`validate`] and [`listen`] check the result.
 
 mod environment;
 mod file;
@@ -28,16 +25,16 @@ use rookery_engine::domain::placement::StorageSettings;
 use rookery_engine::domain::quota::CatalogLimits;
 pub use settings::Limits;
 
-/// One mistake in the configuration.
+/// One configuration error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     /// The key, as in the file: `listen.mqtts`. Empty for a syntax error.
     pub key: String,
-    /// The rule that it breaks.
+    /// The violated rule.
     pub rule: String,
     /// The value, if it has the type of its key.
     pub value: Option<String>,
-    /// Otherwise where it is: a file and line, or a variable.
+    /// The location of a value that could not be parsed: a file and line, or an environment variable.
     pub source: Option<String>,
 }
 
@@ -47,7 +44,7 @@ impl Problem {
         Self { key: key.into(), rule, value: Some(value), source: None }
     }
 
-    /// What cannot be read.
+    /// A key or value that cannot be parsed.
     fn at(key: &str, source: String, rule: String) -> Self {
         Self { key: key.into(), rule, value: None, source: Some(source) }
     }
@@ -62,7 +59,7 @@ impl std::fmt::Display for Problem {
     }
 }
 
-/// Everything that is wrong with a configuration.
+/// All errors in a configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problems(pub Vec<Problem>);
 
@@ -79,49 +76,44 @@ impl std::error::Error for Problems {}
 /// The validated configuration.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The node itself.
     pub node: NodeConfig,
-    /// Where it listens.
     pub listen: Listen,
-    /// Its certificate and the administrator's token.
+    /// The server certificate and the admin token.
     pub security: Security,
     /// Every limit of the message path. Each has a policy at the limit.
     pub limits: Limits,
-    /// How it belongs to a cluster.
     pub cluster: Cluster,
-    /// Limits of the catalog; replicated, so that every node decides alike.
+    /// Catalog limits. They are replicated, so that every node enforces the same values.
     pub quotas: CatalogLimits,
-    /// What it does for the queues of persistent sessions.
     pub queues: QueueConfig,
-    /// What it does for outputs.
     pub outputs: OutputConfig,
-    /// How it logs.
     pub log: Log,
-    /// Probable mistakes, for the log.
+    /// Warnings about suspicious settings, logged at startup.
     pub notes: Vec<String>,
 }
 
-/// The node itself.
+/// The `[node]` section.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
-    /// Its name: `[a-zA-Z0-9._-]`, 1 to 63 characters. `None`: that of the machine, for a new node; others keep theirs.
+    /// The node name: 1 to 63 characters of `[a-zA-Z0-9._-]`. If `None`, a new node uses the host name, and an existing
+    /// node keeps its name.
     pub name: Option<String>,
-    /// Where its data is. Default: `./rookery-data`.
+    /// Default: `./rookery-data`.
     pub data_dir: PathBuf,
-    /// Threads for connections. Default: one per core but one, at least one.
+    /// Default: one fewer than the number of cores, and at least one.
     pub connection_threads: u16,
     /// How long SIGTERM waits for connections to end. Default: 10 s.
     pub grace_period: Duration,
-    /// Sessions ended per second while the node goes out of service. Default 500.
+    /// Sessions ended per second while the node drains. Default: 500.
     pub drain_rate: u32,
     /// Replaces the detected memory limit.
     pub memory_bytes_max: Option<u64>,
 }
 
-/// Addresses; none = off. Port 0 takes a free port, printed at start.
+/// The `[listen]` section. A listener without an address is off. Port 0 picks a free port, printed at startup.
 #[derive(Debug, Clone)]
 pub struct Listen {
-    /// MQTT over TLS, also in WebSockets. Default: `0.0.0.0:8883`.
+    /// MQTT and MQTT over WebSocket, with TLS. Default: `0.0.0.0:8883`.
     pub mqtts: Vec<SocketAddr>,
     /// The same without TLS. Default: off.
     pub mqtt: Vec<SocketAddr>,
@@ -139,30 +131,30 @@ pub struct Listen {
     pub peer_is_given: bool,
 }
 
-/// How the node belongs to a cluster.
+/// The `[cluster]` section.
 #[derive(Debug, Clone)]
 pub struct Cluster {
-    /// Where other nodes reach it, `host:port`; `None` = the address of its listener.
+    /// The `host:port` at which other nodes reach this node. `None`: the peer listener's address.
     pub advertise: Option<String>,
     /// Nodes of the cluster to join, `host:port`. Used on the first start only.
     pub join: Vec<String>,
-    /// With how many voters a new cluster begins: 1, 3 or 5. Used on the first start only. `None`: the node founds a
-    /// cluster of its own if `join` is empty, and joins one that exists if not.
+    /// The initial number of voters in a new cluster: 1, 3 or 5. Used only on the first start. If `None`, the node
+    /// bootstraps its own cluster when `join` is empty, and otherwise joins an existing one.
     pub expect_voters: Option<u8>,
-    /// How many voters the cluster makes by itself, 3 or 5; `None` = 3, or `expect_voters`. Should be equal on all
-    /// nodes.
+    /// How many voters the cluster promotes automatically: 3 or 5. `None`: 3, or `expect_voters`. Should be the same on
+    /// all nodes.
     pub voters: Option<u8>,
-    /// Whether it may become a voter. A node that may not only carries connections.
+    /// Whether the node may become a voter. Otherwise it remains a learner that serves clients.
     pub vote: bool,
-    /// The secret that admits nodes; without it the node makes one on its first start.
+    /// The join secret. `None`: generated on the first start.
     pub join_secret_file: Option<PathBuf>,
-    /// The ConfigMap, and the key in it, that says whether the cluster exists: then this node founds none.
+    /// The ConfigMap and key that record that the cluster exists, which prevents a second bootstrap.
     pub kubernetes_record: Option<(String, String)>,
-    /// A node that has not heard from a quorum for this long serves no clients. A new cluster begins with this and
-    /// keeps it in its log; `None`: 2 s. As long as the cluster writes format 1, it must be the same on all nodes, and
-    /// `None` is 5 s.
+    /// A node stops serving after this long without contact with a quorum. A new cluster stores this value in its log;
+    /// `None` means 2 s. While the cluster writes data format 1, the value must be the same on all nodes, and `None`
+    /// means 5 s.
     pub lease: Option<Duration>,
-    /// A node that has not served for this long drops its clients, so that they look for another. Default: 30 s.
+    /// A fenced node disconnects its clients after this long, so that they try another node. Default: 30 s.
     pub fenced_drop: Duration,
     /// Clients disconnected per second to fill emptier nodes; 0: no automatic rebalancing.
     pub rebalance_rate: u32,
@@ -180,14 +172,14 @@ impl Cluster {
     }
 }
 
-/// What the node does for the queues of persistent sessions.
+/// The `[queues]` section.
 #[derive(Debug, Clone)]
 pub struct QueueConfig {
     /// The number of partitions, if the cluster's first persistent session or output is made through this node.
     pub partitions: u16,
-    /// Which replicas it is to hold.
+    /// The settings that decide which replicas this node stores.
     pub storage: StorageSettings,
-    /// The rate at which they arrive.
+    /// The rate limit for incoming replica transfers.
     pub move_bytes_per_second: u64,
     /// How long a busy node collects messages for one commit.
     pub commit_interval: Duration,
@@ -195,12 +187,12 @@ pub struct QueueConfig {
     pub verify_interval: Option<Duration>,
 }
 
-/// What the node does for outputs.
+/// The `[outputs]` section.
 #[derive(Debug, Clone)]
 pub struct OutputConfig {
-    /// Inner networks in which any editor may have targets.
+    /// Private networks in which any editor may configure targets.
     pub allow_networks: Vec<IpNet>,
-    /// What all outputs may hold in memory.
+    /// The memory limit for all outputs together.
     pub memory_bytes_max: usize,
 }
 
@@ -209,9 +201,9 @@ pub struct OutputConfig {
 pub struct Security {
     /// The server certificate chain and its key, both PEM; without them the node makes its own.
     pub tls: Option<(PathBuf, PathBuf)>,
-    /// Names and addresses that a certificate made by the node holds besides those that the node finds out.
+    /// Additional host names and addresses for a generated certificate.
     pub tls_names: Vec<String>,
-    /// The administrator's token; without it the node makes one on its first start.
+    /// The admin token. `None`: generated on the first start.
     pub admin_token_file: Option<PathBuf>,
 }
 
@@ -224,20 +216,19 @@ pub struct Log {
     pub filter: String,
 }
 
-/// What is logged by default: everything that an operator wants to know, and only warnings and errors from the storage
-/// libraries.
+/// The default filter: `info`, but only warnings or errors from the Raft and storage libraries.
 pub const DEFAULT_LOG_FILTER: &str = "info,openraft=error,openraft::replication=off,fjall=warn,lsm_tree=warn";
 
 /// The form of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
     /// One JSON object per line.
     Json,
 }
 
-/// Most characters in the name of a node.
+/// Maximum length of a node name.
 pub const NODE_NAME_BYTES_MAX: usize = 63;
 
 /// Reads, merges and validates the configuration.
@@ -258,14 +249,14 @@ pub fn load(sources: &Sources) -> Result<Config, Problems> {
     Err(Problems(problems))
 }
 
-/// Whether the environment names a collector of traces (`OTEL_EXPORTER_OTLP_ENDPOINT`, or the same for traces only).
-/// All else about traces is read by the library that exports them, under the names of its standard.
+/// Whether a trace collector is configured (`OTEL_EXPORTER_OTLP_ENDPOINT` or its traces-only variant). The exporter
+/// library reads the other OpenTelemetry variables itself.
 pub fn collector_is_named() -> bool {
     let names = ["OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"];
     names.iter().any(|name| std::env::var_os(name).is_some())
 }
 
-/// `DEVICE:INODE` of the stream that leads to the journal, if systemd has started this process or one before it.
+/// `DEVICE:INODE` of the journal stream, if systemd started this process or one of its ancestors.
 pub fn journal_stream() -> Option<String> {
     std::env::var("JOURNAL_STREAM").ok()
 }

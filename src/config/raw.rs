@@ -1,4 +1,4 @@
-//! Reading the sources into one tree of plain values.
+//! Merges the file, the environment and the flags into one unvalidated configuration.
 
 use std::path::PathBuf;
 
@@ -24,7 +24,7 @@ pub struct Sources {
 /// The flags of `rookery serve`; only those that were given.
 #[derive(Debug, Clone, Default)]
 pub struct Flags {
-    /// `--encoding`, that of the file
+    /// `--encoding`, for the configuration file
     pub encoding: Option<TextEncoding>,
     /// `--data-dir`
     pub data_dir: Option<String>,
@@ -58,8 +58,8 @@ pub struct Flags {
     pub join_secret_file: Option<String>,
 }
 
-/// Reads all sources. The problems are those of keys and types; keys with a problem are left out of the tree, so that
-/// the rules can be applied to the others.
+/// Reads all sources, and reports unknown keys and wrong types. Such keys are omitted from the result, so that the
+/// remaining keys can still be validated.
 pub fn read(sources: &Sources, variables: &[(String, String)]) -> (Raw, Vec<Problem>) {
     let (mut given, mut problems) = (GivenValues::new(), Vec::new());
     if let Some(path) = &sources.file {
@@ -71,7 +71,7 @@ pub fn read(sources: &Sources, variables: &[(String, String)]) -> (Raw, Vec<Prob
             given.insert(key, GivenValue { readings: environment::readings(text), source });
         }
     }
-    // Each key is tried alone, so that all mistakes are found and not only the first.
+    // Check each key separately, to find all errors rather than only the first.
     let mut tree = json!({});
     for ((section, key), value) in &given {
         match value.typed(section, key) {

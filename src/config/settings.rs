@@ -1,4 +1,4 @@
-//! Every key of the configuration, declared once: its type, default and range, and what it does at its limit.
+//! Declares every configuration key once, with its type, default and range, and the behaviour at its limit.
 //!
 //! The unit is the last part of a name: `_s`, `_ms`, `_bytes`. Rules between several keys are in `validate`. A test
 //! compares the tables of `docs/reference/configuration.md` with this file.
@@ -16,17 +16,17 @@ use super::Problem;
 /// Any number but 0.
 const POSITIVE: RangeInclusive<u64> = 1..=u64::MAX;
 
-/// Also 0, which means *never* or *no limit* where the key says so.
+/// Includes 0, which means *never* or *no limit* for some keys.
 const ANY: RangeInclusive<u64> = 0..=u64::MAX;
 
-/// The least that a queue may be limited to, in bytes.
+/// The valid queue size limits.
 const QUEUE_BYTES: RangeInclusive<u64> = 64 * 1024..=u64::MAX;
 
-/// What may be in flight to another node, in bytes: a few chunks, the largest of which holds one message more than 64
-/// KiB.
+/// The valid limits for bytes in flight to another node. The minimum fits a few chunks, each of which holds up to 64
+/// KiB plus one message.
 const BACKLOG_BYTES: RangeInclusive<u64> = 2 * 1024 * 1024..=u64::MAX;
 
-/// A stored message is one item of a snapshot.
+/// The maximum is bounded because a stored message must fit in one snapshot item.
 const PAYLOAD_BYTES: RangeInclusive<u64> = 1..=4 * 1024 * 1024;
 
 macro_rules! settings {
@@ -46,7 +46,7 @@ macro_rules! settings {
             }
 
             impl $name {
-                /// What lies outside of its range.
+                /// Reports the values that are out of range.
                 fn check(&self) -> Vec<Problem> {
                     let found: Vec<Option<Problem>> =
                         vec![$($(outside(concat!($section, ".", stringify!($key)), self.$key, $range),)?)+];
@@ -74,7 +74,7 @@ macro_rules! range {
 }
 
 settings! {
-    /// The node itself.
+    /// General node settings.
     RawNode "node" {
         /// Node name. None: the host name for a new node; an existing node keeps its name.
         name: Option<String> = None;
@@ -172,7 +172,7 @@ settings! {
         retain_flag_on_stored: bool = true;
     }
 
-    /// Limits of the catalog, whose defaults stand in `domain::quota`. 0: unlimited where that is possible.
+    /// Catalog limits, with defaults from `domain::quota`. 0 means unlimited for the keys that support it.
     RawQuotas "quotas" {
         /// Registries of the cluster.
         registries_max: u64 = CatalogLimits::default().registries_max.unwrap_or(0), ANY;
@@ -186,7 +186,7 @@ settings! {
         certificates_per_entity_max: u64 = CatalogLimits::default().certificates_per_entity_max, POSITIVE;
         /// Passwords of one registry, device or broker.
         passwords_per_entity_max: u64 = CatalogLimits::default().passwords_per_entity_max, POSITIVE;
-        /// Stored topics of one device, or of the registry's own.
+        /// Permanent topics per device or registry.
         permanent_topics_per_entity_max: u64 = CatalogLimits::default().permanent_topics_per_entity_max, ANY;
         /// Retained messages on custom topics per device.
         retained_topics_per_device_max: u64 = CatalogLimits::default().retained_topics_per_device_max, ANY;
@@ -234,15 +234,15 @@ settings! {
         partitions: u16 = PARTITIONS, 1..=PARTITIONS_MAX as u64;
     }
 
-    /// Sending to the targets of outputs.
+    /// Outputs.
     RawOutputs "outputs" {
         /// Private networks in which any editor may configure targets.
         allow_networks: Texts = Texts::More(Vec::new());
-        /// Messages that all outputs hold in memory; beyond it their queues are read later.
+        /// Memory for the messages of all outputs. At the limit, reading from their queues pauses.
         memory_bytes_max: usize = 64 * 1024 * 1024, 1024 * 1024..=u64::MAX;
     }
 
-    /// How the node belongs to a cluster.
+    /// Cluster membership.
     RawCluster "cluster" {
         /// Address at which other nodes reach this node. None: the peer listener's address.
         advertise_peer: Option<String> = None;
@@ -274,23 +274,22 @@ settings! {
     RawLog "log" {
         /// `text` or `json`.
         format: String = "text".into();
-        /// Directives of `tracing`.
+        /// `tracing` filter directives.
         filter: String = super::DEFAULT_LOG_FILTER.into();
     }
 }
 
-/// One text or several.
+/// A string or a list of strings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Texts {
-    /// May hold several, separated by commas, as in flags and variables.
+    /// A string with one or more comma-separated values, as in flags and environment variables.
     One(String),
-    /// A list.
     More(Vec<String>),
 }
 
 impl Texts {
-    /// Each text.
+    /// The individual values.
     pub fn iter(&self) -> impl Iterator<Item = &str> {
         let (one, more) = match self {
             Self::One(text) => (Some(text.split(',').map(str::trim)), None),
@@ -300,7 +299,7 @@ impl Texts {
     }
 }
 
-/// The tree as read. Addresses and enumerations are texts, so that all mistakes can be reported together.
+/// The unvalidated configuration. Addresses and enums are still strings, so that all errors can be reported together.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Raw {
@@ -316,7 +315,7 @@ pub struct Raw {
 }
 
 impl Raw {
-    /// Numbers outside of their ranges.
+    /// Reports the values that are out of range.
     pub fn check(&self) -> Vec<Problem> {
         [
             self.node.check(),
@@ -339,7 +338,7 @@ impl Limits {
         Duration::from_secs(self.handshake_timeout_s)
     }
 
-    /// Time from there to a complete CONNECT.
+    /// Time from the TLS handshake to a complete CONNECT.
     pub fn connect_timeout(&self) -> Duration {
         Duration::from_secs(self.connect_timeout_s)
     }

@@ -67,7 +67,7 @@ fn variables_win_over_the_file_and_take_the_type_of_their_key() {
     assert_eq!(problem.to_string(), expected);
 }
 
-/// They were read as a key that is not set.
+/// These values must not be treated as an unset key.
 #[test]
 fn nan_and_inf_are_mistakes() {
     for line in ["lease_ms = nan", "voters = inf", "advertise_peer = -inf"] {
@@ -117,7 +117,7 @@ fn values_may_be_written_as_the_manual_writes_them() {
 #[test]
 fn what_cannot_be_read_is_named_with_its_line_and_never_guessed() {
     for (text, told) in [
-        // A list was taken for the keys of the section, in their order, and then dropped.
+        // serde would map a list to the section's keys by position.
         ("node = [\"abc\"]", ":1: node: must be a section"),
         ("[[node]]\nname = \"a\"", ":1: node: must be a section"),
         ("\ndata_dir = \"a\"", ":2: data_dir: belongs in the section [node]"),
@@ -341,7 +341,7 @@ fn the_documentation_has_each_key_with_its_default_and_range() {
             let default = defaults[section][key].as_u64();
             let is_told = cells[0].split("; ").any(|cell| number(cell) == default);
             assert!(default.is_some() && is_told, "{section}.{key}: {default:?}, not {}", cells[0]);
-            // Others name the rule between two keys, or what 0 means.
+            // The remaining cells describe a rule between two keys, or the meaning of 0.
             if let Some(told) = range(&cells[1]) {
                 assert_eq!(told, *allowed, "{section}.{key}");
             } else {

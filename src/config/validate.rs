@@ -1,4 +1,4 @@
-//! The rules of the configuration.
+//! Validates the configuration.
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use super::{
 /// Below this, an empty node would refuse clients. Such a value usually lacks its unit.
 const MEMORY_BYTES_MIN: u64 = 64 << 20;
 
-/// Turns the tree as read into the typed one, or reports everything that is wrong with it.
+/// Converts the raw configuration to the typed one, or reports all of its errors.
 pub fn validate(raw: &Raw) -> Result<Config, Problems> {
     let mut found = ProblemList { problems: raw.check(), notes: Vec::new() };
     let mut config = Config {
@@ -60,7 +60,7 @@ fn connection_threads(configured: u16) -> u16 {
     u16::try_from(cores).unwrap_or(u16::MAX).saturating_sub(1).max(1)
 }
 
-/// Whether a text can name a node or a zone.
+/// Whether a string is a valid node or zone name.
 fn is_label(text: &str) -> bool {
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     text.len() <= NODE_NAME_BYTES_MAX && text.chars().all(fits)
@@ -191,7 +191,7 @@ impl ProblemList {
         (config_map.to_owned(), key.to_owned())
     }
 
-    /// What other nodes dial: a name or an address, and a port.
+    /// Validates a `host:port` address that other nodes dial.
     fn peer_address(&mut self, key: &str, value: &str) {
         let host_and_port = value.rsplit_once(':');
         let is_valid = host_and_port.is_some_and(|(host, port)| {
@@ -261,7 +261,7 @@ impl ProblemList {
         }
     }
 
-    /// A misspelled level is read as that level: a node that has run with it must still start.
+    /// A misspelled level is corrected with a warning, so that a node with an existing configuration still starts.
     fn log_filter(&mut self, value: &str) -> String {
         let Understood { filter, misspelled } = understand(value);
         if let Some((word, level)) = misspelled {
@@ -317,7 +317,7 @@ fn quotas(raw: &RawQuotas) -> CatalogLimits {
     }
 }
 
-/// Addresses of nodes to join, at most.
+/// Maximum addresses in `cluster.join`.
 const JOIN_ADDRESSES_MAX: usize = 64;
 
 /// Bounds of the lease, in milliseconds. Shorter leases would expire in a brief load spike.

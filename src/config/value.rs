@@ -1,4 +1,4 @@
-//! One key with its value: whether it is known, and what the value means for a key of its type.
+//! Checks that a configuration key exists, and converts its value to the key's type.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::Problem;
 use super::settings::Raw;
 
-/// Least similarity at which a known word is suggested for an unknown one.
+/// Minimum similarity for a "did you mean" suggestion.
 const LIKENESS_MIN: f64 = 0.85;
 
 /// Units of times, in milliseconds.
@@ -23,21 +23,21 @@ static DEFAULTS: LazyLock<Value> =
 
 /// The value of one key, from the source with the highest precedence.
 pub struct GivenValue {
-    /// What it may mean. The first that has the type of the key is taken.
+    /// The possible interpretations. The first that matches the key's type is used.
     pub readings: Vec<Value>,
     /// The file and line, or the variable.
     pub source: String,
 }
 
-/// By section and key.
+/// Values by section and key.
 pub type GivenValues = BTreeMap<(String, String), GivenValue>;
 
-/// What the name of a key says about its number.
+/// The unit of a numeric key, derived from its name.
 #[derive(Clone, Copy)]
 enum Unit {
     Count,
     Bytes,
-    /// With the milliseconds that one of it has.
+    /// A time unit of this many milliseconds.
     Time(u64),
 }
 
@@ -45,13 +45,13 @@ impl GivenValue {
     /// The value in the type of its key.
     ///
     /// # Errors
-    /// The key is not known, or the value is of another type. The value is not repeated: it may be a misplaced secret.
+    /// The key is unknown, or the value has the wrong type. The error omits the value, which may be a misplaced secret.
     pub fn typed(&self, section: &str, key: &str) -> Result<Value, Problem> {
         let problem = |rule: String| Problem::at(&format!("{section}.{key}"), self.source.clone(), rule);
         if let Some(rule) = section_mistake(section, true).or_else(|| key_mistake(section, key)) {
             return Err(problem(rule));
         }
-        // TOML has no null. These become one, and would pass for an optional key that is not set.
+        // TOML has no null, but `nan` and `inf` convert to it, and would look like an unset optional key.
         if self.readings.contains(&Value::Null) {
             return Err(problem("must not be nan or inf".to_owned()));
         }
@@ -84,7 +84,7 @@ impl GivenValue {
     }
 }
 
-/// What is wrong with a name at the top of the file, which has keys below it if it `is_table`.
+/// The error for a top-level name, unless it is a known section. `is_table`: the name has keys under it.
 pub fn section_mistake(name: &str, is_table: bool) -> Option<String> {
     match (DEFAULTS.get(name), section_of(name)) {
         (Some(_), _) if is_table => None,
@@ -117,10 +117,10 @@ fn suggestion(known: &Value, word: &str) -> String {
     }
 }
 
-/// What a text means for keys of other types.
+/// The interpretations of a string as a number, a boolean or a list.
 fn conversions(text: &str, unit: Unit) -> impl Iterator<Item = Value> + use<> {
     let flag = text.to_ascii_lowercase().parse().ok().map(Value::Bool);
-    // Brackets that were not read as a list are a mistake, unless they hold an IPv6 address.
+    // Brackets that did not parse as a list are an error, unless they enclose an IPv6 address.
     let is_list = !text.starts_with('[') || text.contains("]:");
     let list = is_list.then(|| text.split(',').map(str::trim).filter(|it| !it.is_empty()).collect());
     [unit.number(text).map(Value::from), flag, list].into_iter().flatten()
@@ -137,7 +137,7 @@ impl Unit {
         unit.unwrap_or(Self::Count)
     }
 
-    /// A number as the manual writes it: `65,536`, `16 MiB`, `30 s`.
+    /// Parses a number as the manual writes it: `65,536`, `16 MiB`, `30 s`.
     fn number(self, text: &str) -> Option<u64> {
         match self {
             Self::Count => amount::parse(text, &[], 1),

@@ -1,4 +1,4 @@
-//! Findings in English.
+//! The English explanations and advice of `device why`.
 
 use rookery_engine::domain::connection_event::{End, MessageFault, Refusal, SubscriptionFault};
 use rookery_engine::domain::timestamp::Timestamp;
@@ -267,7 +267,7 @@ pub(super) fn refused_message(message: &RefusedMessage) -> Words {
     Words::new(format!("A message to {} was rejected at {}: {why}.", short(topic), time(*at)), remedy)
 }
 
-/// What has happened to a session.
+/// Describes how a session ended.
 fn ended(noun: &str, at: &str, end: End, subject: &str, node: &str) -> String {
     let cut_off = |why: &str| format!("The {noun} was disconnected at {at} because {why}.");
     match end {
@@ -313,7 +313,7 @@ fn ended(noun: &str, at: &str, end: End, subject: &str, node: &str) -> String {
     }
 }
 
-/// What to do when a session has ended in this way.
+/// The advice for a session that ended for this reason.
 fn advice(end: End, permission: Permission) -> &'static str {
     match end {
         End::Disconnected => {

@@ -1,4 +1,4 @@
-//! Chooses the language in which a finding is worded.
+//! Renders diagnosis findings in the requested language.
 
 use rookery_engine::domain::connection_event::{ConnectionEvent, Refusal};
 
@@ -7,13 +7,12 @@ use super::sessions::{KeptSession, WaitingCommands, notable};
 use super::words::Words;
 use super::{DeviceFacts, Finding, english, russian};
 
-/// The languages of sentences.
+/// The supported languages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Language {
     /// English, also the fallback for other languages.
     #[default]
     English,
-    /// Russian.
     Russian,
 }
 
@@ -25,7 +24,7 @@ impl Language {
     }
 }
 
-/// Puts a finding into words.
+/// Renders a finding as an explanation and advice.
 pub fn say(finding: &Finding, language: Language) -> Words {
     match language {
         Language::English => english::say(finding),
@@ -33,7 +32,7 @@ pub fn say(finding: &Finding, language: Language) -> Words {
     }
 }
 
-/// Words a finding about the clients of a registry or broker, in English.
+/// Renders a finding about the clients of a registry or broker, in English.
 pub fn say_of_backend(finding: &Finding, message: Option<&RefusedMessage>) -> Words {
     let mut words = english::say_of_backend(finding);
     if let Some(message) = message {
@@ -52,7 +51,7 @@ pub fn name_is_not_id(name: &str, id: &str, language: Language) -> String {
     }
 }
 
-/// Adds a refused message to the words of a finding.
+/// Appends a sentence about a rejected message.
 pub fn with_message(words: &Words, message: &RefusedMessage, language: Language) -> Words {
     let more = match language {
         Language::English => english::refused_message(message),
@@ -62,7 +61,7 @@ pub fn with_message(words: &Words, message: &RefusedMessage, language: Language)
     Words::new(format!("{} {}", words.sentence, more.sentence), advice.trim_end())
 }
 
-/// Adds what waits for the persistent sessions of a device, and what they have lost.
+/// Appends the queued and dropped message counts of a device's persistent sessions.
 pub fn with_sessions(mut words: Words, sessions: &[KeptSession], language: Language) -> Words {
     let (named, more) = notable(sessions);
     let named = named.into_iter().map(|session| match language {
@@ -94,7 +93,7 @@ pub fn with_displaced_session(words: Words, known: &DeviceFacts, language: Langu
     followed_by(&words, &more)
 }
 
-/// Adds the commands that wait for a device, and why.
+/// Appends how many commands are queued for a device, and why.
 pub fn with_commands(words: Words, commands: Option<&WaitingCommands>, language: Language) -> Words {
     let more = match (commands, language) {
         (None, _) => return words,
@@ -124,8 +123,8 @@ pub fn with_unreadable_state(words: &Words, error: &str, language: Language) -> 
     Words::new(format!("{} {sentence}", words.sentence), format!("{} {advice}", words.advice).trim())
 }
 
-/// What is wrong with a refused client, as the rest of a sentence about it, and what to do. `None` if the refusal is
-/// known by a text only.
+/// The reason for a rejected connection, as a sentence fragment, and the advice. `None` if the rejection has only a
+/// free-text reason.
 pub fn refusal(refusal: Refusal, language: Language) -> Option<(&'static str, &'static str)> {
     match language {
         Language::English => english::refusal(refusal),

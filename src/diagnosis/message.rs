@@ -1,24 +1,21 @@
-//! A message of a device that was refused while the device stayed connected.
+//! Finds a publish that was rejected without disconnecting the device.
 
 use rookery_engine::domain::connection_event::{ConnectionEvent, End, MessageFault};
 use rookery_engine::domain::timestamp::Timestamp;
 
 use super::{DeviceFacts, Finding, Permission};
 
-/// What is to be said beside a [`Finding`].
+/// A rejected publish, which is reported in addition to the [`Finding`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RefusedMessage {
-    /// When.
     pub at: Timestamp,
-    /// Why.
     pub fault: MessageFault,
-    /// Its topic.
     pub topic: String,
-    /// For [`MessageFault::NotAllowed`]; set by the caller, which knows the rules.
+    /// Applies to [`MessageFault::NotAllowed`]. Set by the caller, which has the topic rules.
     pub permission: Permission,
 }
 
-/// The last refused message of the sessions that the device has, or of its last one.
+/// The latest rejected publish in the device's current sessions, or in its last session.
 pub fn refused_message(known: &DeviceFacts, finding: &Finding) -> Option<RefusedMessage> {
     let connected = known.happenings.iter().find(|it| it.event == Some(ConnectionEvent::Connected));
     let connected = connected.map(|it| it.at);

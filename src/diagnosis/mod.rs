@@ -1,10 +1,10 @@
-//! Why a device is online or offline: from what is known of it to one finding, and from that to sentences.
+//! The logic of `device why`: derives one finding from the facts about a device, and renders it as text.
 //!
-//! A finding has values, never texts, so each language says it in its own way ([`language`]).
+//! A finding holds values rather than sentences, so each [`language`] can phrase it naturally.
 //!
-//! [`message`] covers a message that was refused while its device stayed connected, [`sessions`] what is kept for
-//! a device. [`words`] is what the languages share; [`english`] and [`russian`] have the sentences.
-//! [`external`] has those about tokens and authentication services.
+//! [`message`] covers publishes that were rejected without a disconnect, and [`sessions`] covers persistent sessions
+//! and queued commands. [`english`] and [`russian`] contain the texts, and [`words`] their shared helpers. [`external`]
+//! contains the texts about tokens and authentication services.
 
 mod english;
 mod external;
@@ -25,161 +25,154 @@ const RIVALRY_S: u64 = 600;
 /// Two records of the same event may be this far apart, in seconds.
 const SAME_TIME_S: u64 = 1;
 
-/// Why a refused client is taken for a device.
+/// Why a rejected client is attributed to a device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Resemblance {
-    /// It used the device's login or credential.
+    /// The client used the device's username or credential.
     Identity,
-    /// It used the device's name, given here, instead of its id.
+    /// The client used the device's name, given here, instead of its ID.
     Name(String),
-    /// Only its address is known, and this device was the only one last seen there.
+    /// Only the client's address is known, and this device was the only one last seen there.
     Address,
 }
 
-/// Something that happened to a connection of the device, or of a client that may be it.
+/// A connection event of the device, or of a client that may be the device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Happening {
-    /// When it last happened.
+    /// The time of the latest occurrence.
     pub at: Timestamp,
-    /// The event; `None` if it neither begins nor ends anything.
+    /// `None` for a log record that is not a known connection event.
     pub event: Option<ConnectionEvent>,
-    /// What it concerned: a topic, a reason in the words of the log, or the address of a refused client.
+    /// The detail: a topic, the logged reason, or the address of a rejected client.
     pub subject: String,
-    /// The node on which it happened.
+    /// The node that logged the event.
     pub node: String,
-    /// Whether it was the device.
+    /// How the client was matched to the device.
     pub who: Resemblance,
 }
 
-/// What is known of a device.
+/// The inputs to a diagnosis.
 #[derive(Debug, Clone, Default)]
 pub struct DeviceFacts {
-    /// What its registry is called.
+    /// The registry's name.
     pub registry: String,
     /// Whether the registry is disabled.
     pub is_disabled: bool,
     /// Whether the device is disabled.
     pub is_device_disabled: bool,
-    /// Whether it has a password or certificate, or may use an issuer or authenticator.
+    /// Whether the device has a password or certificate, or may use an issuer or authenticator.
     pub has_credential: bool,
-    /// Whether its registry has an authority, which may give it one.
+    /// Whether the registry trusts a CA, so the device may get a credential by provisioning.
     pub may_be_onboarded: bool,
-    /// Since when it has a session.
+    /// When the device connected; `None` if it is offline.
     pub online_since: Option<Timestamp>,
-    /// The filters that its sessions have.
+    /// The topic filters of the device's sessions.
     pub subscriptions: Vec<String>,
-    /// Since when the answering node does not serve, and so knows nothing newer.
+    /// When the responding node was fenced, if it is. The node has no newer data.
     pub stale_since: Option<Timestamp>,
-    /// When it was last heard of.
+    /// The device's last activity times.
     pub monitoring: MonitoringRecord,
-    /// The newest first.
+    /// Connection events, newest first.
     pub happenings: Vec<Happening>,
-    /// Nodes that did not answer: what happened on them is missing.
+    /// Nodes that did not respond, and whose events are therefore missing.
     pub silent_nodes: Vec<String>,
-    /// The time of day.
     pub now: Timestamp,
 }
 
-/// What is the matter with a device.
+/// The result of a diagnosis.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finding {
-    /// The answering node has no contact with a majority, so it does not know.
+    /// The status is unknown, because the responding node has no contact with a majority.
     NoMajority {
-        /// Since when.
+        /// When contact was lost.
         since: Timestamp,
-        /// Nodes that do not answer.
+        /// Nodes that did not respond.
         silent_nodes: Vec<String>,
     },
-    /// Its registry is disabled.
+    /// The device's registry is disabled.
     RegistryDisabled {
-        /// What the registry is called.
+        /// The registry's name.
         registry: String,
     },
-    /// It is disabled.
     DeviceDisabled,
-    /// It has no way to log in.
+    /// The device has no way to authenticate.
     NoCredential,
-    /// It is online.
+    /// The device is online.
     Online {
-        /// Since when.
         since: Timestamp,
         /// Another client that claims to be the device.
         rival: Option<Rival>,
     },
-    /// It is online, but without a subscription that it asked for.
+    /// The device is online, but one of its subscriptions was rejected.
     SubscriptionRefused {
-        /// Since when it is online.
+        /// When the device connected.
         since: Timestamp,
         /// The filter that was refused.
         filter: String,
-        /// Why.
         fault: SubscriptionFault,
     },
-    /// It was refused, and has had no session since.
+    /// A connection attempt was rejected, and the device has not connected since.
     Refused {
-        /// The last time.
+        /// The time of the latest rejection.
         at: Timestamp,
-        /// Why.
         refusal: Refusal,
-        /// Where the client is, or for [`Refusal::Unnamed`] the reason.
+        /// The client's address, or the reason for [`Refusal::Unnamed`].
         subject: String,
-        /// Why the client is taken for the device.
+        /// How the client was matched to the device.
         who: Resemblance,
     },
-    /// Its last session has ended.
+    /// The device's last session has ended.
     Ended {
-        /// When; for a device that fell silent or whose node has failed, when it was last heard.
+        /// When the session ended. After a keep-alive timeout or node failure, when the device was last seen.
         at: Timestamp,
-        /// Why.
         end: End,
-        /// What comes with some reasons.
+        /// The detail that some reasons have, such as a topic.
         subject: String,
-        /// The node that it was connected to.
+        /// The node that the device was connected to.
         node: String,
-        /// For [`End::PublishNotAllowed`]; set by the caller, which knows the rules.
+        /// Applies to [`End::PublishNotAllowed`]. Set by the caller, which has the topic rules.
         permission: Permission,
     },
-    /// It was online once, and no record says why it is not now.
+    /// The device was online before, and no log record explains why it is offline.
     Unexplained {
-        /// When it was last heard of.
+        /// When the device was last seen.
         at: Timestamp,
-        /// Nodes that may know more.
+        /// Nodes that did not respond, and may have more records.
         silent_nodes: Vec<String>,
     },
     /// No connection is on record.
     NeverSeen {
-        /// Nodes that may know more.
+        /// Nodes that did not respond, and may have more records.
         silent_nodes: Vec<String>,
     },
 }
 
-/// What becomes of a topic that a device was cut off for.
+/// Whether a device can be allowed to use a topic that it was denied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Permission {
-    /// No rule can allow it: it is built in, or hidden by an alias.
+    /// No topic rule can allow the topic, because it is built in or shadowed by an alias.
     #[default]
     Never,
-    /// A rule would allow it.
+    /// A new topic rule could allow the topic.
     ByRule,
-    /// It is allowed by now.
+    /// The topic has since been allowed.
     Given,
 }
 
 /// Another client that claims to be a device that is online.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rival {
-    /// A client with its login is refused.
+    /// A client with the device's username is being rejected.
     Refused {
-        /// Why.
         refusal: Refusal,
-        /// Where the client is.
+        /// The client's address.
         address: String,
     },
-    /// A client with its login and client identifier takes over its session repeatedly.
+    /// A client with the same username and client ID repeatedly takes over the session.
     TakesOver,
 }
 
-/// The first reason that holds.
+/// Returns the first finding that applies, in order of priority.
 pub fn diagnose(known: &DeviceFacts) -> Finding {
     if let Some(since) = known.stale_since {
         return Finding::NoMajority { since, silent_nodes: known.silent_nodes.clone() };
@@ -190,7 +183,7 @@ pub fn diagnose(known: &DeviceFacts) -> Finding {
     if known.is_device_disabled {
         return Finding::DeviceDisabled;
     }
-    // A listed device has none until it first connects, which may have been refused.
+    // A device that awaits provisioning has no credential until its first connection, which may have been rejected.
     let awaits_onboarding = known.may_be_onboarded && last_heard(&known.monitoring).is_none();
     if !known.has_credential && !awaits_onboarding {
         return Finding::NoCredential;
@@ -202,7 +195,7 @@ pub fn diagnose(known: &DeviceFacts) -> Finding {
         };
     }
     let session = last_session_event(known);
-    // A refusal from before the last session says nothing about now: the device got in afterwards.
+    // Ignore rejections before the last session, because the device connected successfully afterwards.
     let since = session.map(|it| it.at).or_else(|| last_heard(&known.monitoring));
     if let Some(refused) = refusal_since(known, since) {
         return refused;
@@ -216,8 +209,8 @@ pub fn diagnose(known: &DeviceFacts) -> Finding {
     }
 }
 
-/// The last beginning or end of a session, unless the device has had another since: the log options may leave out its
-/// records, or the node that has them may be silent.
+/// The last logged connect or disconnect. `None` if the device authenticated after it: the log options may suppress
+/// newer records, or the node that has them may be unreachable.
 fn last_session_event(known: &DeviceFacts) -> Option<&Happening> {
     let is_of_session =
         |it: &&Happening| matches!(it.event, Some(ConnectionEvent::Connected | ConnectionEvent::Ended(_)));
@@ -230,7 +223,7 @@ fn last_heard(monitoring: &MonitoringRecord) -> Option<Timestamp> {
     monitoring.last_online_time.max(monitoring.last_disconnect_time).max(monitoring.last_auth_time)
 }
 
-/// The newest refusal later than `since`; one of the device itself before those of clients that may be it.
+/// The latest rejection after `since`. Clients that used the device's identity take priority over weaker matches.
 fn refusal_since(known: &DeviceFacts, since: Option<Timestamp>) -> Option<Finding> {
     let refusals = known.happenings.iter().filter_map(|it| match it.event {
         Some(ConnectionEvent::Refused(refusal)) if since.is_none_or(|since| it.at > since) => {
@@ -246,14 +239,14 @@ fn refusal_since(known: &DeviceFacts, since: Option<Timestamp>) -> Option<Findin
 fn ended(known: &DeviceFacts, last: &Happening) -> Finding {
     let end = match last.event {
         Some(ConnectionEvent::Ended(end)) => end,
-        // The node had no time to record the end.
+        // The node failed before it could log the disconnect.
         _ => End::NodeLost,
     };
     let heard = known.monitoring.last_online_time.unwrap_or(last.at);
     let at = match end {
         // The timeout is noticed some time after the silence began.
         End::KeepAliveTimeout => heard.min(last.at),
-        // The record may be that of the beginning.
+        // The last record may be the connect, long before the failure.
         End::NodeLost => heard.max(last.at),
         _ => last.at,
     };

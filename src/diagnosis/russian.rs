@@ -1,4 +1,4 @@
-//! Findings in Russian.
+//! The Russian explanations and advice of `device why`.
 
 use rookery_engine::domain::connection_event::{End, MessageFault, Refusal, SubscriptionFault};
 use rookery_engine::domain::timestamp::Timestamp;
@@ -8,7 +8,7 @@ use super::sessions::{CommandObstacle, KeptSession, WaitingCommands};
 use super::words::{Words, minute, short};
 use super::{Finding, Permission, Resemblance, Rival, external};
 
-/// The same time as the time of an event, and as the beginning of a state.
+/// One timestamp in two grammatical forms: "at" and "since".
 struct Moment {
     at: String,
     since: String,
@@ -240,7 +240,7 @@ pub(super) fn refused_message(message: &RefusedMessage) -> Words {
     Words::new(format!("Его сообщение в топик {} отклонено {at}: {why}.", short(topic)), remedy)
 }
 
-/// What has happened to a session.
+/// Describes how a session ended.
 fn ended(moment: &Moment, end: End, subject: &str, node: &str) -> String {
     let Moment { at, since } = moment;
     let cut_off = |why: &str| format!("Сервер отключил устройство {at}: {why}.");
@@ -285,7 +285,7 @@ fn ended(moment: &Moment, end: End, subject: &str, node: &str) -> String {
     }
 }
 
-/// What to do when a session has ended in this way.
+/// The advice for a session that ended for this reason.
 fn advice(end: End, permission: Permission) -> &'static str {
     match end {
         End::Disconnected => {

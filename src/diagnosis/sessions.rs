@@ -1,42 +1,39 @@
-//! The persistent sessions and the commands of a device, of which something is to be said beside a finding.
+//! Facts about a device's persistent sessions and queued commands, which are reported in addition to the finding.
 
 use std::cmp::Reverse;
 
 use rookery_engine::domain::timestamp::Timestamp;
 
-/// Most sessions that are named; the others are counted.
+/// Maximum sessions to describe individually. The rest are only counted.
 const NAMED_MAX: usize = 3;
 
 /// One persistent session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeptSession {
-    /// Its client identifier.
     pub client_id: String,
-    /// Whether its client is away.
     pub is_offline: bool,
-    /// When it ends unless its client returns; `None` if it does not.
+    /// When the session expires unless its client reconnects; `None` if it does not expire.
     pub expires_at: Option<Timestamp>,
-    /// `None` if its partition does not answer.
+    /// `None` if the queue's partition does not respond.
     pub queue: Option<QueueFacts>,
 }
 
-/// The commands that wait for a device.
+/// The commands queued for a device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WaitingCommands {
-    /// How many.
     pub count: usize,
-    /// Why the first one does.
+    /// The reason for the first command in the queue.
     pub obstacle: CommandObstacle,
 }
 
-/// Why a command waits.
+/// Why a command is still queued.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CommandObstacle {
     /// The device is offline.
     Offline,
-    /// It has not subscribed to this topic.
+    /// The device has not subscribed to this topic.
     Unsubscribed(String),
-    /// Its client takes only smaller packets. The payload has this many bytes.
+    /// The payload, of this many bytes, exceeds the client's Maximum Packet Size.
     TooLarge(usize),
     /// Several connections have ended without acknowledging the command.
     Unacknowledged {
@@ -44,22 +41,22 @@ pub enum CommandObstacle {
         device: String,
         /// The command's ID.
         command: String,
-        /// On how many connections it was sent.
+        /// The number of connections on which the command was sent.
         attempts: u32,
     },
 }
 
-/// What is known of a queue.
+/// The statistics of a session's queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct QueueFacts {
-    /// Messages in it.
+    /// The number of queued messages.
     pub waiting: u64,
-    /// Messages that it has dropped, and when the last one.
+    /// The number of dropped messages, and the time of the latest drop.
     pub dropped: Option<(u64, Timestamp)>,
 }
 
-/// The sessions to name, those with most messages first, and how many more there are. One that is connected and has
-/// lost nothing is not worth a sentence.
+/// The sessions to describe, largest backlog first, and the number of further ones. Connected sessions without drops
+/// are omitted.
 pub(super) fn notable(sessions: &[KeptSession]) -> (Vec<&KeptSession>, usize) {
     let is_notable =
         |it: &&KeptSession| it.is_offline || it.queue.is_none_or(|queue| queue.dropped.is_some());

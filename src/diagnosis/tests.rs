@@ -1,4 +1,4 @@
-//! Which finding follows from what, and that both languages have words for each.
+//! Tests which finding follows from which facts, and that both languages have a text for each finding.
 
 use super::language::{Language, say};
 use super::*;
@@ -29,7 +29,7 @@ fn refused_for(second: u64, refusal: Refusal) -> Happening {
     happening(second, ConnectionEvent::Refused(refusal))
 }
 
-/// A device that could be online, with these happenings, the newest first.
+/// A device with a credential and these connection events, newest first.
 fn known(happenings: Vec<Happening>) -> DeviceFacts {
     DeviceFacts { has_credential: true, happenings, now: at(3600), ..DeviceFacts::default() }
 }
@@ -53,7 +53,7 @@ fn a_refusal_is_the_reason_only_if_the_device_has_not_got_in_since() {
     assert_eq!(reason(&during), "keep-alive-timeout");
     let after = known(vec![refusal(40), timeout, connected]);
     assert_eq!(reason(&after), "refused-wrong-password");
-    // The log options leave out that the device has got in, which the catalog knows.
+    // The log options suppress the successful connect, but the catalog records it.
     let mut hidden = known(vec![refusal(10)]);
     hidden.monitoring.last_auth_time = Some(at(20));
     assert_eq!(reason(&hidden), "Unexplained");

@@ -2,15 +2,15 @@
 
 use rookery_engine::domain::timestamp::Timestamp;
 
-/// Longest subject in a sentence, in characters; the evidence has all of it.
+/// Maximum length of a topic or other detail inside a sentence. The accompanying log records show it in full.
 const SUBJECT_CHARACTERS_MAX: usize = 100;
 
-/// The text for the person who looks after a device.
+/// A finding as user-facing text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Words {
-    /// What is the matter, in one sentence.
+    /// The explanation.
     pub sentence: String,
-    /// What to do about it; empty if there is nothing to do.
+    /// The suggested action; empty if none is needed.
     pub advice: String,
 }
 
@@ -26,7 +26,7 @@ pub(super) fn minute(at: Timestamp) -> (String, String) {
     (text[..10].to_owned(), text[11..16].to_owned())
 }
 
-/// The beginning of a text that may be long.
+/// Truncates a long string, and appends an ellipsis.
 pub(super) fn short(subject: &str) -> String {
     match subject.char_indices().nth(SUBJECT_CHARACTERS_MAX) {
         Some((end, _)) => format!("{}…", &subject[..end]),

@@ -1,4 +1,4 @@
-//! Tells the journal of systemd how grave each line is, so that `journalctl -p warning` finds warnings and errors.
+//! Passes each line's severity to the systemd journal, so that `journalctl -p warning` finds warnings and errors.
 //!
 //! The journal takes a line's priority from a prefix such as `<4>`, and removes it. No other reader gets the prefix.
 
@@ -11,13 +11,13 @@ use tracing_subscriber::fmt::MakeWriter;
 use super::output::LogStream;
 use crate::config;
 
-/// Whether standard error leads to the journal. The variable alone does not say so: children inherit it.
+/// Whether standard error is connected to the journal. `JOURNAL_STREAM` alone is not proof: child processes inherit it.
 static IS_READER: LazyLock<bool> = LazyLock::new(|| {
     let own = rustix::fs::fstat(io::stderr()).map(|stream| format!("{}:{}", stream.st_dev, stream.st_ino));
     config::journal_stream().is_some_and(|journal| own == Ok(journal))
 });
 
-/// Whole lines for standard error that are no part of the log.
+/// Gives error priority to complete lines that are written directly to standard error.
 pub fn as_error(lines: &str) -> String {
     String::from_utf8_lossy(&with_priority(Level::ERROR, lines.as_bytes())).into_owned()
 }
@@ -33,7 +33,7 @@ fn with_priority(level: Level, lines: &[u8]) -> Vec<u8> {
     lines.split_inclusive(|byte| *byte == b'\n').flat_map(|line| [prefix, line]).collect::<Vec<_>>().concat()
 }
 
-/// The output of the log, for lines of one level.
+/// A log writer for lines of one level.
 pub struct LevelledOutput {
     output: LogStream,
     level: Level,
@@ -52,7 +52,7 @@ impl MakeWriter<'_> for LogStream {
 }
 
 impl Write for LevelledOutput {
-    /// Takes one or more whole lines.
+    /// `lines` must consist of complete lines.
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
         match *IS_READER {
             true => self.output.write(&with_priority(self.level, lines)).map(|_| lines.len()),

@@ -1,6 +1,6 @@
-//! Setting up the log: lines on standard error, as text or JSON; and changing at run time what is logged.
+//! Sets up logging to standard error, as text or JSON, and changes the log filter at run time.
 //!
-//! [`output`] writes the lines, also when their reader has stopped reading. [`journal`] marks them for systemd.
+//! [`output`] writes lines without blocking on a stalled reader. [`journal`] adds priorities for systemd.
 
 pub mod journal;
 pub mod output;
@@ -19,7 +19,7 @@ use tracing_subscriber::{EnvFilter, reload};
 
 use self::output::LogStream;
 
-/// The name by which the filters of operators know this module.
+/// Log filters name this target, so it does not follow the module path.
 const LOG_TARGET: &str = "rookery::observe::logging";
 
 /// The target under which the TLS library warns about each client that connects by an address or an odd name, although
@@ -29,10 +29,10 @@ const SERVER_NAMES: &str = "rustls::msgs::handshake";
 /// How long a panicking thread waits for its log line to be written: the process may end with it.
 const PANIC_FLUSH_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Puts another filter in force.
+/// Replaces the active filter, and returns whether that succeeded.
 type Reload = Box<dyn Fn(EnvFilter) -> bool + Send + Sync>;
 
-/// The log of this process, once it was started.
+/// The process-wide logger, set by [`start`].
 static LOG: OnceLock<InstalledLog> = OnceLock::new();
 
 struct InstalledLog {
@@ -50,26 +50,26 @@ pub enum LoggingError {
     /// The log thread cannot be started.
     #[error("log: {0}")]
     Thread(#[from] std::io::Error),
-    /// The variables for the collector of traces are invalid.
+    /// The environment variables for the trace collector are invalid.
     #[cfg(feature = "otlp")]
     #[error("OTEL_EXPORTER_OTLP_*: {0}")]
     Traces(#[from] rookery_engine::observe::otlp::ExporterBuildError),
 }
 
-/// Why a filter was not put in force.
+/// Why a filter was not applied.
 #[derive(Debug, thiserror::Error)]
 pub enum FilterError {
-    /// It is not a filter.
+    /// The syntax is invalid.
     #[error("log filter: {0}")]
     Invalid(#[from] ParseError),
-    /// It would be taken for the name of a module, and nothing else would be logged.
+    /// A level is misspelled. `tracing` would treat it as a module name, and log nothing else.
     #[error(
         "log filter: {word:?} is no level: off, error, warn, info, debug and trace are (did you mean {meant}?)"
     )]
     NoLevel {
-        /// The word.
+        /// The misspelled level.
         word: String,
-        /// The level that is nearest.
+        /// The most similar valid level.
         meant: &'static str,
     },
     /// Another library has set up the log, or it was never started.
@@ -77,7 +77,7 @@ pub enum FilterError {
     NotOurs,
 }
 
-/// Ensures that what was logged is written before the process ends, see [`finish`].
+/// Flushes the log when dropped; see [`finish`].
 #[must_use]
 pub struct FlushGuard(());
 
@@ -87,9 +87,9 @@ impl Drop for FlushGuard {
     }
 }
 
-/// Starts logging, panics included. `filter` is a directive such as `info` or `info,rookery::api=debug`. Spans go to
-/// the collector of the environment if there is one. Does nothing if logging was started before. Must be called on a
-/// tokio runtime.
+/// Starts logging, including panics. `filter` is a directive such as `info` or `info,rookery::api=debug`. Spans are
+/// exported if a trace collector is configured. Does nothing if logging has already started. Must be called on a tokio
+/// runtime.
 ///
 /// # Errors
 /// [`LoggingError`], which says what is invalid.
@@ -139,23 +139,22 @@ fn log_panic(panic: &std::panic::PanicHookInfo<'_>) {
     }
 }
 
-/// Waits until what was logged is written, for [`output::WAIT_MAX`] at most: a process must end even if its log is not
-/// read.
+/// Flushes the log, waiting at most [`output::WAIT_MAX`]: the process must exit even if its log is not being read.
 pub fn finish() {
     if let Some(log) = LOG.get() {
         log.lines.finish(output::WAIT_MAX);
     }
 }
 
-/// Lines that were not read in time, or that could not be written, since the start.
+/// Lines dropped since startup, because the reader was too slow or a write failed.
 pub fn lines_lost() -> u64 {
     LOG.get().map_or(0, |log| log.lines.lines_lost())
 }
 
-/// Changes what is logged from now on.
+/// Replaces the log filter.
 ///
 /// # Errors
-/// [`FilterError`]; the filter before stays in force.
+/// [`FilterError`]. The previous filter stays active.
 pub fn set_filter(filter: &str) -> Result<(), FilterError> {
     let understood = log_filter::understand(filter);
     if let Some((word, meant)) = understood.misspelled {
@@ -172,7 +171,7 @@ pub fn set_filter(filter: &str) -> Result<(), FilterError> {
     Ok(())
 }
 
-/// What is logged now.
+/// The current log filter.
 pub fn filter() -> String {
     LOG.get().map(|log| log.filter.lock().clone()).unwrap_or_default()
 }

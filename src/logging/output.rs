@@ -1,7 +1,7 @@
-//! Writing for a reader that may stop reading: the log driver of a container, a terminal that was stopped, a slow disk.
+//! Non-blocking log output. The reader may stall: a container's log driver, a suspended terminal or a slow disk.
 //!
-//! Lines wait in memory for a thread that writes them. Where it cannot keep up, lines are lost and counted, and one
-//! line afterwards says how many: nothing in the node ever waits for the reader of its log.
+//! Lines are buffered in memory for a writer thread. If the buffer is full, lines are dropped and counted, and a later
+//! line reports how many. The node never waits for the reader of its log.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-/// Bytes of lines that wait for the thread; further lines are lost. While it writes, it holds as much again.
+/// The buffer size; further lines are dropped. The writer thread holds a second buffer of up to the same size.
 const WAITING_BYTES_MAX: usize = 1024 * 1024;
 
-/// After a write the thread lets lines gather for this long: waking it for each line costs more than the line.
+/// The pause after each write, which batches lines. Waking the thread would cost more than writing a line.
 const GATHER: Duration = Duration::from_millis(20);
 
 /// Longest wait for a reader, at the end of the process and for one-time messages.
@@ -26,7 +26,7 @@ pub struct LogStream(Arc<Shared>);
 
 struct Shared {
     state: Mutex<State>,
-    /// Notified when lines wait, and when all are written.
+    /// Notified when lines are queued, and when all have been written.
     changed: Condvar,
 }
 
@@ -39,8 +39,7 @@ struct State {
 }
 
 impl LogStream {
-    /// Starts the thread. It calls `report_lost` with a number of lines when they were lost and the stream takes lines
-    /// again.
+    /// Starts the writer thread. It calls `report_lost` with the number of dropped lines once the stream recovers.
     ///
     /// # Errors
     /// The thread cannot be started.
@@ -51,12 +50,12 @@ impl LogStream {
         Ok(Self(shared))
     }
 
-    /// Lines that were lost, since the start.
+    /// Lines dropped since startup.
     pub fn lines_lost(&self) -> u64 {
         self.0.state.lock().lines_lost
     }
 
-    /// Waits until everything is written, `wait_max` at most. Returns whether it is.
+    /// Waits until all lines are written. Returns false if that takes longer than `wait_max`.
     pub fn finish(&self, wait_max: Duration) -> bool {
         let is_unfinished = |state: &mut State| state.is_writing || !state.waiting.is_empty();
         let mut state = self.0.state.lock();
@@ -65,7 +64,7 @@ impl LogStream {
 }
 
 impl Write for LogStream {
-    /// Takes one or more whole lines, or loses them.
+    /// Queues complete lines, or drops them if the buffer is full.
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
         let mut state = self.0.state.lock();
         if state.waiting.len() + lines.len() > WAITING_BYTES_MAX {
@@ -83,7 +82,7 @@ impl Write for LogStream {
 }
 
 impl Shared {
-    /// Writes as long as the process lives.
+    /// The writer thread's loop. Never returns.
     fn run(&self, mut stream: impl Write, report_lost: fn(u64)) {
         let (mut lines, mut told) = (Vec::new(), 0);
         loop {
@@ -103,7 +102,7 @@ impl Shared {
         }
     }
 
-    /// Waits for lines and takes all that there are.
+    /// Waits for queued lines, and moves all of them into `lines`.
     fn take(&self, lines: &mut Vec<u8>) {
         lines.clear();
         let mut state = self.state.lock();
@@ -124,7 +123,7 @@ fn count(lines: &[u8]) -> u64 {
 /// Writes a one-time message, and waits for its reader for `wait_max` at most.
 ///
 /// # Errors
-/// Those of the stream; `TimedOut` if there is no reader in time. It is still written if there is one later.
+/// An I/O error, or `TimedOut`. After a timeout the message is still written if the reader resumes.
 pub fn say(mut stream: impl Write + Send + 'static, text: String, wait_max: Duration) -> io::Result<()> {
     let (done, is_done) = sync_channel(1);
     let write = move || {
@@ -142,7 +141,7 @@ mod tests {
 
     use super::*;
 
-    /// Hands over what is written, and waits each time until it may go on.
+    /// Passes each write to the test, and blocks until the test supplies the result.
     struct Reader(Sender<Vec<u8>>, Receiver<io::Result<()>>);
 
     impl Write for Reader {
@@ -185,7 +184,7 @@ mod tests {
         assert_eq!(TOLD.load(Ordering::Relaxed), 2);
     }
 
-    /// A full disk, or a reader that has gone.
+    /// Simulates a full disk or a closed pipe.
     #[test]
     fn lines_that_cannot_be_written_are_counted_and_the_next_are_tried() {
         static TOLD: AtomicU64 = AtomicU64::new(0);

@@ -1,10 +1,11 @@
 //! The private CA of a data directory, and the server certificate it issues.
 //!
-//! The CA is valid from 1970 to the end of the year 9999, which RFC 5280 gives to certificates without an end: devices
-//! in the field carry it, and no clock, of theirs or of the node that makes it, can make it useless. The server
-//! certificate is an ECDSA P-256 one (small handshakes, supported by BearSSL and mbedTLS) that lives 825 days. It is
-//! replaced in its last 180 days, when it begins in the future (the clock was ahead when it was made), and at a start
-//! when the names it must cover have changed. Clients that trust the CA do not notice.
+//! The CA is valid from 1970 to the end of 9999, which RFC 5280 defines as "no expiry". It is installed on devices in
+//! the field, so a wrong clock on a device or on the node must not invalidate it.
+//!
+//! The server certificate uses ECDSA P-256 (small handshakes, supported by BearSSL and mbedTLS), and is valid for 825
+//! days. It is replaced in its last 180 days, if it is not valid yet (the clock was ahead when it was issued), or if
+//! the names that it must cover have changed. Clients that trust the CA are not affected.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -23,23 +24,23 @@ use zeroize::Zeroizing;
 
 use super::{ServerIdentity, ServerNames, ServerPkiError, Validity, files, validity};
 
-/// The name by which the filters of operators know this module.
+/// Log filters name this target, so it does not follow the module path.
 const LOG_TARGET: &str = "rookery::net::pki::authority";
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Prefix of the names of the CAs that are made here.
+/// The common name prefix of generated CAs.
 const AUTHORITY_NAME: &str = "Rookery private CA";
 
 /// Life of a server certificate: 825 days, the most that Apple's platforms accept.
 const SERVER_LIFE: Duration = Duration::from_secs(825 * 24 * 60 * 60);
 
-/// A server certificate that ends sooner than this is replaced.
+/// A server certificate is renewed when it expires within this time.
 const SERVER_RENEWAL: Duration = Duration::from_secs(180 * 24 * 60 * 60);
 
-/// The four files.
+/// The certificate and key files of the CA and the server.
 pub(super) struct Paths {
-    /// The certificate of the CA; those of other nodes may follow it, see [`super::joint`].
+    /// This node's CA certificate, possibly followed by other nodes' CAs; see [`super::joint`].
     pub(super) authority_certificate: PathBuf,
     pub(super) authority_key: PathBuf,
     server_certificate: PathBuf,
@@ -57,9 +58,9 @@ impl Paths {
     }
 }
 
-/// Opens the PKI directory, making the CA and the server certificate where they are missing, and a new server
-/// certificate where it expires soon, is not valid yet, or does not cover `names`. The key and the name of a CA that
-/// exists never change.
+/// Opens the PKI directory, and generates the CA and the server certificate if they are missing. Reissues the server
+/// certificate if it expires soon, is not valid yet, or does not cover `names`. An existing CA's key and name never
+/// change.
 pub fn open_or_create(
     directory: &Path,
     names: &ServerNames,
@@ -69,15 +70,15 @@ pub fn open_or_create(
     files::create_directory(directory)?;
     match (paths.authority_certificate.exists(), paths.authority_key.exists()) {
         (true, true) => repair_authority(&paths, now),
-        // A server certificate is only made once the CA is complete. So the certificate of the CA was lost later, and
-        // clients trust it.
+        // A server certificate is issued only once the CA is complete. So the CA certificate was lost later, and
+        // clients still trust that CA.
         (false, true) if paths.server_certificate.exists() => {
             return Err(ServerPkiError::HalfAuthority {
                 present: paths.authority_key,
                 missing: paths.authority_certificate,
             });
         }
-        // The certificate is written last, so a key alone is what a crash in between leaves.
+        // The certificate is written last, so a key without one means that the first start was interrupted.
         (false, _) => create_authority(&paths)?,
         (true, false) => {
             return Err(ServerPkiError::HalfAuthority {
@@ -99,16 +100,17 @@ pub fn is_current(directory: &Path, names: &ServerNames, now: SystemTime) -> boo
     !is_complete || usable_server(&paths, names, now).is_some()
 }
 
-/// Whether a server certificate that was made here must be replaced: it is not valid yet, or not for long.
+/// Whether a generated server certificate must be replaced, because it is not valid yet or expires soon.
 pub fn is_due_for_renewal(certificate: &CertificateDer<'_>, now: SystemTime) -> bool {
     let Some(now) = validity::trusted(now) else { return false };
     !Validity::of(certificate).is_some_and(|validity| validity.covers(now, SERVER_RENEWAL))
 }
 
-/// Earlier releases gave the CA 20 years from the time that the clock showed. One that does not cover the life of a
-/// server certificate from now on, because the clock was wrong then or 20 years are over, gets a certificate without an
-/// end, with the same key and name. So devices that carry the old one and check no dates go on trusting the server, and
-/// those that do check can be given the new one. Where this fails, the old one stays.
+/// Reissues the CA certificate without an expiry if it does not cover the lifetime of a new server certificate. Earlier
+/// releases issued CAs for 20 years from the current time, which may have been wrong.
+///
+/// The key and name stay the same, so devices that do not check dates keep trusting the server, and the others can be
+/// given the new certificate. On failure the old certificate is kept.
 fn repair_authority(paths: &Paths, now: SystemTime) {
     let Some(now) = validity::trusted(now) else { return };
     let read = || CertificateDer::from_pem_slice(&files::read(&paths.authority_certificate).ok()?).ok();
@@ -145,7 +147,7 @@ fn renew_authority(paths: &Paths, old: &CertificateDer<'_>) -> Result<(), String
         return Err(format!("{} belongs to another certificate", paths.authority_key.display()));
     }
     let mut params = authority_params(common_name);
-    // The library takes the serial number from the key, and two certificates of one issuer must not share theirs.
+    // rcgen derives the serial number from the key, but an issuer's serial numbers must be unique.
     params.serial_number = Some(SerialNumber::from(rand::random::<u64>() >> 1));
     let certificate = params.self_signed(&key).map_err(|error| error.to_string())?;
     files::write(&paths.authority_certificate, certificate.pem().as_bytes(), files::PUBLIC)
@@ -155,7 +157,7 @@ fn renew_authority(paths: &Paths, old: &CertificateDer<'_>) -> Result<(), String
 fn create_authority(paths: &Paths) -> Result<(), ServerPkiError> {
     let issue_error = |error| ServerPkiError::Issue { path: paths.authority_certificate.clone(), error };
     let key = KeyPair::generate().map_err(issue_error)?;
-    // A few digits of the key tell the CAs of several installations apart in a trust store.
+    // A short key digest distinguishes the CAs of several installations in a trust store.
     let digest = ring::digest::digest(&ring::digest::SHA256, key.public_key_raw());
     let mark = hex::encode(&digest.as_ref()[..4]);
     let params = authority_params(&format!("{AUTHORITY_NAME} {mark}"));
@@ -220,7 +222,7 @@ fn issue_server(
     ServerIdentity::from_pem(&chain_pem, &key_pem, &paths.server_certificate, &paths.server_key)
 }
 
-/// The certificate of the CA whose key is here, PEM.
+/// This node's own CA certificate (the first in `ca.pem`), as PEM.
 pub(super) fn own_certificate(paths: &Paths) -> Result<Vec<u8>, ServerPkiError> {
     let text = files::read(&paths.authority_certificate)?;
     let first = CertificateDer::from_pem_slice(&text)
@@ -237,7 +239,7 @@ fn load_issuer(paths: &Paths, authority_pem: &[u8]) -> Result<Issuer<'static, Ke
     let (_, parsed) = X509Certificate::from_der(&certificate).map_err(|_| not_x509())?;
     let common_name = parsed.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
     let common_name = common_name.ok_or_else(not_x509)?;
-    // A CA that was made here is self-signed. With a damaged name, it would issue certificates that no client accepts.
+    // A generated CA is self-signed. If its name were corrupt, it would issue certificates that no client accepts.
     let is_own =
         [parsed.subject(), parsed.issuer()].iter().any(|name| name.to_string().contains(AUTHORITY_NAME));
     if is_own && parsed.verify_signature(None).is_err() {
@@ -249,12 +251,12 @@ fn load_issuer(paths: &Paths, authority_pem: &[u8]) -> Result<Issuer<'static, Ke
         std::str::from_utf8(&key_pem).map_err(|_| ServerPkiError::NoKey(paths.authority_key.clone()))?;
     let key = KeyPair::from_pem(key_text)
         .map_err(|error| ServerPkiError::Issue { path: paths.authority_key.clone(), error })?;
-    // Also tells a key of another CA from the right one.
+    // Check that the key belongs to the certificate.
     ServerIdentity::from_pem(authority_pem, &key_pem, certificate_path, &paths.authority_key)?;
     Ok(Issuer::new(authority_params(common_name), key))
 }
 
-/// DNS names and IP addresses of a certificate, in the spelling of [`ServerNames`].
+/// The DNS names and IP addresses of a certificate, normalized like [`ServerNames`].
 fn subject_names(certificate: &CertificateDer<'_>) -> Option<Vec<String>> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     let extension = parsed.subject_alternative_name().ok()??;

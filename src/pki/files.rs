@@ -1,4 +1,4 @@
-//! Reading and writing small files: those of the PKI directory, and others that a node replaces as a whole.
+//! Reads and atomically replaces small files, such as those in the PKI directory.
 
 use std::fs;
 use std::io::{self, Write};
@@ -40,7 +40,7 @@ pub fn write(path: &Path, content: &[u8], mode: u32) -> Result<(), ServerPkiErro
 /// creation, so a key is never readable by others.
 pub fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let temporary = path.with_extension("new");
-    // A left-over of a crash may have another mode.
+    // A temporary file left by a crash may have a different mode.
     let _ = fs::remove_file(&temporary);
     let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
     let written = file.write_all(content).and_then(|()| file.sync_all());

@@ -21,17 +21,17 @@ pub struct ServerIdentity {
 }
 
 impl ServerIdentity {
-    /// The pair in the form rustls takes.
+    /// The chain and key, for rustls.
     pub fn key(&self) -> Arc<CertifiedKey> {
         Arc::clone(&self.key)
     }
 
-    /// When the leaf certificate expires; worth a metric and a warning.
+    /// When the leaf certificate expires.
     pub fn not_after(&self) -> SystemTime {
         self.not_after
     }
 
-    /// The pair from PEM texts; the paths are for error messages only.
+    /// Parses a PEM chain and key. The paths are used only in error messages.
     pub(super) fn from_pem(
         certificate_pem: &[u8],
         key_pem: &[u8],

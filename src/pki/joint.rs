@@ -1,12 +1,11 @@
-//! One CA for the clients of a whole cluster.
+//! Manages the CA files so that clients need only one CA for the whole cluster.
 //!
-//! A node that has yet to find its cluster needs a certificate for its listeners, and makes a CA like any other. The CA
-//! is marked as *unsettled* until the node knows its cluster: then it adopts the CA that the cluster has. Clients may
-//! trust the one of a directory that was in use before, so that one stays if the cluster knows it; otherwise it is kept
-//! aside.
+//! A node needs a certificate for its listeners before it has joined, so it generates its own CA. That CA is marked as
+//! *unsettled* (provisional) until the node joins and adopts the cluster's CA. If the directory already had a CA,
+//! clients may trust it. The node then keeps using that CA if the cluster lists it, and otherwise backs it up.
 //!
-//! Clusters of earlier releases have as many CAs as nodes, all of them trusted by some device. There every node keeps
-//! its own, and `ca.pem` lists the others after it, so that a client that gets the file now trusts every node.
+//! Clusters created by earlier releases have one CA per node, each trusted by some devices. Each such node keeps its
+//! own CA, and appends the others to `ca.pem`, so that a client with the current file trusts every node.
 
 use std::fs;
 use std::io;
@@ -20,17 +19,15 @@ use zeroize::Zeroizing;
 use super::authority::{Paths, own_certificate};
 use super::{ServerIdentity, ServerPkiError, files};
 
-/// The file that marks an unsettled CA, beside it.
+/// The marker file for an unsettled CA, in the PKI directory.
 const MARK: &str = "unsettled";
 
-/// The content of the mark for a CA that existed before; any other was made only to open the listeners.
+/// The marker's content if the CA existed before. Otherwise the CA was generated only to open the listeners.
 const HAS_CLIENTS: &str = "clients may trust this CA\n";
 
 /// A CA with its key, both PEM.
 pub struct JointAuthority {
-    /// Its certificate.
     pub certificate: String,
-    /// Its key: a secret.
     pub key: Zeroizing<String>,
 }
 
@@ -54,7 +51,7 @@ pub fn has_clients(directory: &Path) -> bool {
     fs::read(directory.join(MARK)).is_ok_and(|text| text == HAS_CLIENTS.as_bytes())
 }
 
-/// From now on the CA stays.
+/// Makes the current CA permanent.
 pub fn settle(directory: &Path) -> Result<(), ServerPkiError> {
     let mark = directory.join(MARK);
     match fs::remove_file(&mark) {
@@ -77,17 +74,17 @@ pub fn authority(directory: &Path) -> Result<Option<JointAuthority>, ServerPkiEr
     Ok(Some(JointAuthority { certificate, key: Zeroizing::new(key.to_owned()) }))
 }
 
-/// Everything that clients of this node should trust, PEM; the node's own CA first. Empty if there is none.
+/// All CAs that clients should trust, as PEM, with the node's own first. Empty if there are none.
 pub fn trusted(directory: &Path) -> String {
     let text = fs::read(Paths::new(directory).authority_certificate).unwrap_or_default();
     encode(&certificates(&text))
 }
 
-/// Adopts the CA of the cluster, and settles it. Returns where the old one was kept, if clients may trust that.
+/// Adopts the cluster's CA permanently. If clients may trust the old CA, backs it up and returns the backup's path.
 pub fn adopt(directory: &Path, new: &JointAuthority) -> Result<Option<PathBuf>, ServerPkiError> {
     let paths = Paths::new(directory);
     let (certificate, key) = (new.certificate.as_bytes(), new.key.as_bytes());
-    // Notices a key that is not the certificate's, before anything is replaced.
+    // Check that the key matches the certificate before replacing anything.
     let (from_certificate, from_key) = (Path::new("the cluster's CA"), Path::new("its key"));
     ServerIdentity::from_pem(certificate, key, from_certificate, from_key)?;
     let aside = has_clients(directory).then(|| keep_aside(&paths)).transpose()?;
@@ -99,7 +96,7 @@ pub fn adopt(directory: &Path, new: &JointAuthority) -> Result<Option<PathBuf>, 
     Ok(aside)
 }
 
-/// Copies a CA, so that an operator whose devices trust it can go back to it.
+/// Backs up a CA, so that an operator whose devices trust it can restore it.
 fn keep_aside(paths: &Paths) -> Result<PathBuf, ServerPkiError> {
     let name =
         |number: u32, extension| paths.authority_key.with_file_name(format!("ca.aside-{number}.{extension}"));
@@ -222,7 +219,7 @@ mod tests {
         assert!(!list_others(one.path(), &theirs).unwrap() && !list_others(one.path(), "").unwrap());
         assert!(overlap(&trusted(one.path()), &theirs));
         assert_eq!(open(one.path()).key().cert, identity.key().cert, "the own one is the first");
-        // A new certificate of the server brings no CA of others along.
+        // The chain of a new server certificate does not include other nodes' CAs.
         fs::remove_file(one.path().join("server.pem")).unwrap();
         assert_eq!(open(one.path()).key().cert.len(), 2);
     }

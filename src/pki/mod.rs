@@ -1,13 +1,12 @@
-//! The server's own certificate: made on first start, or given by the operator.
+//! The server certificate, either generated on the first start or supplied by the operator.
 //!
-//! [`identity`] loads a certificate and its key from PEM files; [`authority`] makes the private CA and the server
-//! certificate of a fresh data directory, for the [`names`] of the machine; [`joint`] lets the nodes of a cluster have
-//! one CA; [`files`] writes them so that a crash leaves either the old file or the new one; [`validity`] says when
-//! certificates are valid.
+//! [`identity`] loads a certificate and its key. [`authority`] generates the private CA, and a server certificate for
+//! the machine's [`names`]. [`joint`] gives all nodes of a cluster the same CA. [`files`] writes files atomically, and
+//! [`validity`] checks validity periods.
 //!
 //! | File in `<data-dir>/pki/` | Content | Mode |
 //! | --- | --- | --- |
-//! | `ca.pem` | certificate of the private CA, and those of nodes that have another: what clients must trust | 0644 |
+//! | `ca.pem` | the CAs that clients must trust: this node's, then any different ones of other nodes | 0644 |
 //! | `ca.key` | its key | 0600 |
 //! | `server.pem` | server certificate, then the CA's | 0644 |
 //! | `server.key` | its key | 0600 |
@@ -39,7 +38,6 @@ pub enum ServerPkiError {
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// What the system said.
         error: io::Error,
     },
     /// A certificate file without a certificate.
@@ -58,9 +56,7 @@ pub enum ServerPkiError {
     /// A PEM section that cannot be decoded.
     #[error("{}: PEM cannot be decoded: {reason}", path.display())]
     Pem {
-        /// The file.
         path: PathBuf,
-        /// What is wrong with it.
         reason: String,
     },
     /// A certificate that is not X.509.
@@ -78,10 +74,9 @@ pub enum ServerPkiError {
         certificate: PathBuf,
         /// The key file.
         key: PathBuf,
-        /// What the TLS library said.
         error: rustls::Error,
     },
-    /// A CA of which one of the two files is missing. It is not replaced: clients trust it.
+    /// The CA's certificate or key is missing. The CA is not regenerated, because clients trust it.
     #[error(
         "{} exists but {} does not: restore it, or remove the directory to make a new CA that clients must \
          be given again",
@@ -89,9 +84,7 @@ pub enum ServerPkiError {
         missing.display()
     )]
     HalfAuthority {
-        /// The file that is there.
         present: PathBuf,
-        /// The file that is not.
         missing: PathBuf,
     },
     /// A configured server name that is not allowed in a certificate.
@@ -100,9 +93,8 @@ pub enum ServerPkiError {
     /// The certificate library failed.
     #[error("cannot make a certificate for {}: {error}", path.display())]
     Issue {
-        /// The file that was to be written.
+        /// The file that was being generated.
         path: PathBuf,
-        /// What the library said.
         error: rcgen::Error,
     },
 }

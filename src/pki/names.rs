@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Addresses of the machine that go into a certificate. Some machines have thousands, and clients with little memory
-/// read it.
+/// Maximum local addresses in a certificate. Some machines have thousands, and clients may have little memory.
 const OWN_ADDRESSES_MAX: usize = 64;
 
-/// What a certificate that is made here must cover, in the spelling of certificates.
+/// The normalized names and addresses that a generated certificate must cover.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServerNames(pub(super) Vec<String>);
 
@@ -26,13 +25,13 @@ impl ServerNames {
     }
 }
 
-/// An address can be written in several ways, and a certificate has it in one.
+/// Normalizes a name to lower case, and an IP address to its canonical form.
 fn as_in_certificates(name: &str) -> String {
     let name = name.trim().to_ascii_lowercase();
     name.parse::<IpAddr>().map_or(name, |address| address.to_string())
 }
 
-/// The host name the kernel has, if it is allowed in a certificate.
+/// The machine's host name, if it is valid in a certificate.
 pub fn host_name() -> Option<String> {
     let name = fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
     let name = name.trim().to_ascii_lowercase();
@@ -42,8 +41,7 @@ pub fn host_name() -> Option<String> {
     plausible.then_some(name)
 }
 
-/// The addresses by which other machines can reach this one, as the kernel reports them. None on systems without these
-/// files.
+/// The addresses at which other machines can reach this one. Empty on systems without `/proc/net`.
 fn own_addresses() -> Vec<IpAddr> {
     let read = |path| fs::read_to_string(path).unwrap_or_default();
     let v4 = local_v4(&read("/proc/net/fib_trie")).into_iter().map(IpAddr::from);
@@ -51,7 +49,7 @@ fn own_addresses() -> Vec<IpAddr> {
     v4.chain(v6).take(OWN_ADDRESSES_MAX).collect()
 }
 
-/// The addresses in the kernel's routing table that are its own: the line below such an address says so.
+/// The local addresses in `/proc/net/fib_trie`. Each is followed by the line `/32 host LOCAL`.
 fn local_v4(table: &str) -> BTreeSet<Ipv4Addr> {
     let mut address = None;
     let mut found = BTreeSet::new();

@@ -7,12 +7,12 @@ use rustls::pki_types::CertificateDer;
 use time::OffsetDateTime;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// The time, unless the clock is not set.
+/// Returns `now`, or `None` if it is so early that the clock cannot have been set.
 pub fn trusted(now: SystemTime) -> Option<SystemTime> {
     (now >= earliest()).then_some(now)
 }
 
-/// A time at which this program already existed.
+/// The earliest plausible current time.
 pub fn earliest() -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(EARLIEST_S)
 }
@@ -25,7 +25,7 @@ pub struct Validity {
 }
 
 impl Validity {
-    /// Of a certificate; `None` if it is not X.509.
+    /// Reads a certificate's validity period; `None` if it is not X.509.
     pub fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
         let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
         let validity = parsed.validity();

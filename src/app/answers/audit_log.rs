@@ -1,4 +1,4 @@
-//! This node's part of the answer to a question about the audit log.
+//! Reads this node's records for a cluster-wide audit log query.
 
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::observe::audit_log::{self, AuditLog, AuditQuery};
@@ -11,7 +11,7 @@ use crate::api::convert::{nanoseconds, timestamp};
 /// Reads the records of this node.
 ///
 /// # Errors
-/// Why the files cannot be read.
+/// The log files cannot be read.
 pub async fn list(
     log: AuditLog,
     request: &ListAuditRecordsRequest,

@@ -1,4 +1,4 @@
-//! This node's part of the answer to a question about the connection log.
+//! Reads this node's records for a cluster-wide connection log query.
 
 use rookery_engine::actors::environment::Environment;
 use rookery_engine::domain::timestamp::Timestamp;
@@ -13,7 +13,7 @@ use crate::api::convert::{nanoseconds, timestamp};
 /// Reads the records of this node.
 ///
 /// # Errors
-/// Why the files cannot be read.
+/// The log files cannot be read.
 pub async fn list(
     environment: &Environment,
     request: &ListConnectionLogRequest,

@@ -1,4 +1,4 @@
-//! What this node knows for diagnosing clients: the connections of a device, and clients that were refused.
+//! This node's data for diagnosing clients: a device's connection events, and recently rejected clients.
 
 use std::time::Instant;
 
@@ -18,19 +18,19 @@ use rookery_proto::rookery::node::v1 as pb;
 use super::connection_log::folder_filter;
 use crate::api::convert::{nanoseconds, timestamp};
 
-/// Most records to scan. A device that was refused every second for hours may have had a session before that.
+/// Maximum records to scan. A device's last session may be followed by hours of rejections, one per second.
 const RECORDS_MAX: usize = 10_000;
 
-/// Most events in one answer. An event is one record, or several consecutive records of the same kind.
+/// Maximum events per response. An event is one record, or several consecutive records of the same kind.
 const HAPPENINGS_MAX: usize = 50;
 
-/// Most refused clients in one answer about a device.
+/// Maximum rejected clients in a response about one device.
 const REFUSED_MAX: usize = 50;
 
-/// What happened to the connections of a device on this node.
+/// A device's connection events on this node, and the rejected clients that may be that device.
 ///
 /// # Errors
-/// Why the files of the log cannot be read.
+/// The connection log files cannot be read.
 pub async fn of_device(environment: &Environment, asked: pb::AskDevice) -> Result<pb::DeviceHistory, String> {
     let log = environment.event_log.records.clone();
     let folder = folder_filter(environment, &asked.id, &asked.folder_id);
@@ -51,8 +51,8 @@ pub async fn of_device(environment: &Environment, asked: pb::AskDevice) -> Resul
     Ok(pb::DeviceHistory { happenings: happenings(records), refused })
 }
 
-/// A client that was not recognized has no folder. If its last attempt predates the deletion of the ID's earlier
-/// owner, the client was probably that owner's.
+/// Whether a folder may see a rejected client. An unidentified client has no folder. If its last attempt predates the
+/// deletion of the ID's previous owner, the client probably belonged to that owner, and is hidden.
 fn is_visible(client: &RefusedClient, filter: &FolderFilter) -> bool {
     if client.entity.is_empty() {
         return nanoseconds(&time_of_day(client.last_at, clock::monotonic())) > filter.deleted_at_ns;
@@ -60,7 +60,7 @@ fn is_visible(client: &RefusedClient, filter: &FolderFilter) -> bool {
     client.folder == filter.folder
 }
 
-/// Whether a client presented the id, name or address of the device. The asking node decides what that means.
+/// Whether a client presented the device's ID, name or address. The requesting node evaluates the match.
 fn may_be(client: &RefusedClient, device: &pb::AskDevice) -> bool {
     let is_named =
         |text: &str| !text.is_empty() && [&device.id, &device.name].into_iter().any(|it| it == text);
@@ -101,7 +101,7 @@ fn is_same(one: &pb::Happening, other: &pb::Happening) -> bool {
     has_code || one.text == other.text
 }
 
-/// The clients that this node has refused, the last one first.
+/// The clients that this node has rejected, most recent first.
 pub fn refused(count: usize) -> pb::RefusedClients {
     let clients = refused_clients::newest(count, |_| true);
     pb::RefusedClients { clients: clients.iter().map(|client| converted(client, true)).collect() }
@@ -134,7 +134,7 @@ fn converted(client: &RefusedClient, with_certificate: bool) -> pb::RefusedClien
     }
 }
 
-/// The wall-clock time of an instant before `now`, by the current setting of the clock.
+/// Converts a past monotonic instant to wall-clock time, using the clock's current setting.
 fn time_of_day(moment: Instant, now: Instant) -> WireTimestamp {
     let ago = u64::try_from(now.saturating_duration_since(moment).as_nanos()).unwrap_or(u64::MAX);
     timestamp(Timestamp::from_nanoseconds(clock::now().nanoseconds.saturating_sub(ago)))

@@ -1,4 +1,4 @@
-//! What this node answers when another asks it on behalf of an operator.
+//! Handles requests that other nodes relay for an operator, or send from their own background tasks.
 
 mod audit_log;
 mod connection_log;
@@ -53,58 +53,56 @@ use crate::logging;
 /// How long a shard may take to inspect one of its connections.
 const INSPECTION_MAX: Duration = Duration::from_secs(2);
 
-/// Most sessions in one answer about backlogs.
+/// Maximum sessions in a backlog response.
 const BACKLOGS_MAX: usize = 1000;
 
-/// How long a status waits for the hash of a large state.
+/// How long a status request waits for the state hash of a large catalog.
 const HASH_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The state of the node outside the storage and the message path.
+/// The node's components other than storage and the message path.
 #[derive(Clone)]
 pub struct NodeConditions {
-    /// Whether the node is draining.
+    /// Takes the node out of service.
     pub drain: Arc<Drain>,
     /// Moves clients to emptier nodes.
     pub rebalancer: Arc<Rebalancer>,
-    /// Whether its replicas are in sync.
+    /// Tracks whether the node's replicas are in sync.
     pub replicas: Arc<ReplicaSync>,
     /// The state of the certificate that clients see.
     pub certificate: Arc<CertificateState>,
-    /// What members share with each other.
+    /// Shares the CA and the admin token with other members.
     pub trust: Arc<SharedTrust>,
-    /// The token of the node's token file.
+    /// The token currently in the node's token file.
     pub token: HeldToken,
-    /// Who has changed what through this node.
     pub audit_log: AuditLog,
-    /// Its part in running outputs.
     pub outputs: Arc<Outputs>,
-    /// What has happened on it.
+    /// Records the data for the console's charts.
     pub history: Arc<HistoryRecorder>,
-    /// What it takes of its machine.
+    /// Measures CPU usage.
     pub usage: Arc<ProcessUsage>,
-    /// Finds its problems.
+    /// Detects the node's problems.
     pub monitor: Arc<NodeMonitor>,
     /// Measures shared resources.
     pub sharing: Arc<SharingMonitor>,
-    /// Keeps its copy of the cluster time.
+    /// Maintains the node's copy of the cluster time.
     pub time: Arc<TimeSync>,
 }
 
-/// Answers questions about this node.
+/// Handles requests about this node.
 pub struct NodeAnswers {
     release: Release,
     store: Arc<Store>,
     environment: Arc<Environment>,
     conditions: NodeConditions,
     started: Instant,
-    /// The newest state hash; locked while the next one is computed, so that this happens once at a time.
+    /// The latest state hash. Locked while the next one is computed, so that only one computation runs at a time.
     hash: Arc<tokio::sync::Mutex<Option<StateHash>>>,
     /// The newest state hash, for calls that cannot wait for the next one.
     last_hash: Arc<Mutex<StateHash>>,
 }
 
 impl NodeAnswers {
-    /// For a node of this release that has just begun to run.
+    /// Call this at startup: uptime is measured from here.
     pub fn new(
         release: Release,
         store: &Arc<Store>,
@@ -122,10 +120,10 @@ impl NodeAnswers {
         }
     }
 
-    /// Answers an encoded question by an encoded answer.
+    /// Handles an encoded request, and returns the encoded response.
     ///
     /// # Errors
-    /// If the question cannot be read.
+    /// The request cannot be decoded.
     pub async fn answer(&self, question: Bytes) -> Result<Bytes, String> {
         let question =
             Question::decode(question).map_err(|error| format!("the question cannot be read: {error}"))?;
@@ -134,7 +132,7 @@ impl NodeAnswers {
                 Ok(answer) => Answer { answer: Some(answer), ..Answer::default() },
                 Err(refusal) => operators::refusal(&refusal),
             },
-            // A question from a newer release that this one does not know. The empty answer says so.
+            // The request comes from a newer release. An empty response means "not supported".
             None => Answer::default(),
         };
         Ok(Bytes::from(answer.encode_to_vec()))
@@ -252,7 +250,7 @@ impl NodeAnswers {
         tokio::task::spawn_blocking(move || history.answer(&asked)).await.map_err(unavailable)
     }
 
-    /// Where the connection of a session of this node is.
+    /// The outbox slot of a session that is connected to this node.
     fn own_slot(&self, id: &str) -> Result<OutboxSlot, Status> {
         let not_found = || Status::not_found(format!("session_id: there is no session {id:?}"));
         let id = SessionId::parse(id).ok_or_else(not_found)?;
@@ -284,7 +282,7 @@ impl NodeAnswers {
         Ok(Backlogs { sessions: found.into_iter().map(backlog).collect() })
     }
 
-    /// What waits for these sessions of this node. One that has ended since it was asked for is left out.
+    /// The backlogs of the given local sessions. Sessions that have ended in the meantime are omitted.
     async fn sessions(&self, ids: Vec<String>) -> Result<Backlogs, Status> {
         let asked = ids.into_iter().take(BACKLOGS_MAX).map(|session_id| async move {
             let queues = self.queues(self.own_slot(&session_id)?).await?;

@@ -1,4 +1,4 @@
-//! Sessions without a socket: the API speaks MQTT with a connection of this node through memory.
+//! Sessions without a socket: the API exchanges MQTT packets with a local connection over an in-memory pipe.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use tokio::io::DuplexStream;
 use crate::api::error::ApiError;
 use crate::api::follow::SessionOpener;
 
-/// Bytes buffered in each direction. What does not fit waits, as it would for a full socket.
+/// Bytes buffered in each direction. A full buffer applies backpressure, like a full socket.
 const BUFFER_BYTES: usize = 256 * 1024;
 
 /// Spreads the sessions over the connection threads.
@@ -49,7 +49,7 @@ impl SessionOpener for ApiSessions {
             let (near, far) = tokio::io::duplex(BUFFER_BYTES);
             let environment = Arc::clone(&self.environment);
             let arbiter = &self.arbiters[self.next.fetch_add(1, Ordering::Relaxed) % self.arbiters.len()];
-            // A thread that has ended takes no connection; dropping it closes it.
+            // If the thread has stopped, the connection is dropped, which closes it.
             let _ = arbiter.spawn_fn(move || {
                 let login = TokenLogin { token, principal };
                 connection::start_by_token(&environment, Box::new(far), peer, login);

@@ -1,4 +1,4 @@
-//! The node and its cluster as the operators' services see them.
+//! Gives the admin API access to the node and its cluster.
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -34,23 +34,23 @@ use crate::pki::joint;
 /// A caller that lags by more than this many events misses some.
 const EVENTS_BEHIND_MAX: usize = 256;
 
-/// Answers from the store, and asks other nodes through it.
+/// Serves admin calls from the local store, and uses the store's peer links to query other nodes.
 pub struct ClusterOperators {
     store: Arc<Store>,
     spaces: Arc<Spaces>,
     topics: TopicOptions,
     fenced_drop: Duration,
     events: broadcast::Sender<ClusterEvent>,
-    /// Known when the listeners are open.
+    /// Set once the listeners are open.
     mqtts_port: OnceLock<u16>,
-    /// The directory of the node's own CA; `None` if the operator brings the certificate.
+    /// The directory of the node's private CA; `None` if the operator supplies the certificate.
     own_certificates: Option<PathBuf>,
     /// Signs tokens on a node without a peer listener, which has no cluster key. Such tokens expire with the process.
     own_token_key: Zeroizing<[u8; 32]>,
 }
 
 impl ClusterOperators {
-    /// For a running node. Passes events on from then on, on the current runtime.
+    /// Also spawns a task on the current runtime that forwards cluster events to subscribers.
     pub fn start(store: Arc<Store>, spaces: Arc<Spaces>, config: &Config) -> Arc<Self> {
         let operators = Arc::new(Self {
             store,
@@ -82,7 +82,7 @@ impl ClusterOperators {
 
     /// Records the port of MQTT over TLS.
     pub fn note_mqtts_port(&self, port: u16) {
-        // Of several listeners the first one counts.
+        // If there are several listeners, the first one wins.
         let _ = self.mqtts_port.set(port);
     }
 

@@ -13,10 +13,10 @@ use rookery_engine::store::StoreError;
 use crate::api::publish::{ApiMessage, PublishError, PublishReceipt, Publisher};
 use rookery_engine::domain::device_command;
 
-/// The payload size that the published API accepts regardless of the configuration, in bytes.
+/// The payload size in bytes that the public API always accepts, regardless of the configuration.
 const PUBLISHED_BYTES_MAX: usize = 262_144;
 
-/// The message path of this node, as the API sees it.
+/// Publishes API messages through this node's message path.
 pub struct MessagePath(pub Arc<Environment>);
 
 impl Publisher for MessagePath {

@@ -1,7 +1,7 @@
-//! The ledger on disk.
+//! The file format of the [`Ledger`], which holds a node's chart history.
 //!
-//! After [`MAGIC`] come the rings, the curves of the totals, and the spaces, each with its id and its curves. Every
-//! list begins with its length; numbers have four bytes, the highest first. The SHA-256 of all that ends the file.
+//! [`MAGIC`] is followed by the rings, the curves of the totals, and each topic space's ID and curves. Lists are
+//! length-prefixed, and numbers are 32-bit big-endian. The file ends with the SHA-256 of the preceding bytes.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -15,25 +15,24 @@ use super::ledger::{Curves, Ledger, RANGES, SPACES_MAX};
 use super::ring::{Figures, Ring, RingCurve, RingStep};
 use crate::pki::files;
 
-/// Its number changes with the layout, and with the length of a step.
+/// Increment the version when the layout or the length of a time step changes.
 const MAGIC: &[u8] = b"rookery history 1\n";
 const CHECKSUM_BYTES: usize = 32;
-/// More than the fullest ledger takes.
+/// An upper bound on the size of a full ledger.
 const BYTES_MAX: u64 = 64 << 20;
 const ID_BYTES_MAX: usize = 255;
 
-/// Why a file gives no ledger.
+/// Why the history file cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryFileError {
-    /// It cannot be read.
     #[error(transparent)]
     System(#[from] io::Error),
-    /// Its content is not what this release writes.
+    /// The checksum or the format is wrong.
     #[error("the file is damaged, or of a newer release")]
     Damaged,
 }
 
-/// The ledger of a file; an empty one if there is no file.
+/// Loads the ledger. Returns an empty one if the file does not exist.
 ///
 /// # Errors
 /// [`HistoryFileError`].
@@ -48,10 +47,10 @@ pub fn read(path: &Path) -> Result<Ledger, HistoryFileError> {
     checked.and_then(|(content, _)| decode(content)).ok_or(HistoryFileError::Damaged)
 }
 
-/// Replaces the file by what [`encode`] has made. A crash leaves the old file or the new one.
+/// Atomically replaces the file with the output of [`encode`] and its checksum.
 ///
 /// # Errors
-/// Those of the file system; the old file stays, and nothing else.
+/// An I/O error. The old file is kept, and no temporary file remains.
 pub fn write(path: &Path, mut content: Vec<u8>) -> io::Result<()> {
     let checksum = Sha256::digest(&content);
     content.extend_from_slice(&checksum);

@@ -1,5 +1,5 @@
-//! All that a node remembers of its history: its totals, and each registry or broker that has had devices, messages,
-//! refusals or a backlog within the week.
+//! A node's chart history in memory: its totals, and the series of each registry or broker that had devices, messages,
+//! rejections or a backlog in the last week.
 
 use std::collections::BTreeMap;
 
@@ -10,26 +10,26 @@ use smol_str::SmolStr;
 use super::ring::{Figures, Ring, RingCurve, RingStep};
 use crate::api::grpc::history::step_s;
 
-/// The ranges, each with the number of its steps.
+/// The chart ranges, each with its number of time steps.
 pub const RANGES: [(Range, usize); 3] = [(Range::Hour, 360), (Range::Day, 288), (Range::Week, 168)];
 
-/// Registries and brokers with curves of their own; further ones count in the totals only. A point has 24 bytes, so one
-/// that never rests takes 20 KiB, and all of them 40 MiB.
+/// Maximum registries and brokers with their own curves; the rest count only in the totals. A point takes 24 bytes, so
+/// a space whose values change in every step takes 20 KiB, and all spaces together 40 MiB.
 pub const SPACES_MAX: usize = 2000;
 
 /// A curve for each of [`RANGES`].
 pub type Curves = [RingCurve; RANGES.len()];
 
-/// The time between two samples.
+/// The measurements for the interval between two samples.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct SampledPeriod {
-    /// Above 0.
+    /// Never 0.
     pub duration_ms: u32,
-    /// Whether the node had a lease at its end.
+    /// Whether the node had a lease at the end of the interval.
     pub is_served: bool,
-    /// Also has what belongs to no space, such as a CONNECT with an unknown login.
+    /// Includes events that belong to no topic space, such as a CONNECT with an unknown username.
     pub total: Figures,
-    /// By id. Those whose figures are all 0 are left out.
+    /// Values by space ID. Spaces whose values are all 0 are omitted.
     pub spaces: BTreeMap<SmolStr, Figures>,
 }
 
@@ -38,14 +38,14 @@ pub struct SampledPeriod {
 pub struct Ledger {
     /// One for each of [`RANGES`].
     pub rings: [Ring; RANGES.len()],
-    /// Of the whole node.
+    /// The totals of the node.
     pub total: Curves,
-    /// By id.
+    /// Curves by space ID.
     pub spaces: BTreeMap<SmolStr, Curves>,
 }
 
 impl Ledger {
-    /// Records a period in the steps that contain `at_s`. Returns for how many of its spaces there is no room.
+    /// Adds a period to the time steps that contain `at_s`. Returns how many spaces were skipped at [`SPACES_MAX`].
     pub fn record(&mut self, at_s: u64, period: &SampledPeriod) -> u64 {
         let mut left_out = 0;
         for id in period.spaces.keys() {
@@ -70,19 +70,19 @@ impl Ledger {
         left_out
     }
 
-    /// Forgets the spaces that do not exist any more. What they have added to the totals stays.
+    /// Removes deleted spaces. Their contribution to the totals remains.
     pub fn retain(&mut self, exists: impl Fn(&str) -> bool) {
         self.spaces.retain(|id, _| exists(id));
     }
 
-    /// The steps of the range that ends at `now_s`, oldest first: the sums over `spaces`, or without them the totals.
+    /// The steps of the range that ends at `now_s`, oldest first: summed over `spaces`, or the totals if `None`.
     pub fn read(&self, range: Range, now_s: u64, spaces: Option<&[String]>) -> Vec<NodeStep> {
         let index = RANGES.iter().position(|(known, _)| *known == range).unwrap_or_default();
         let curves: Vec<&RingCurve> = match spaces {
             Some(ids) => ids.iter().filter_map(|id| Some(&self.spaces.get(id.as_str())?[index])).collect(),
             None => vec![&self.total[index]],
         };
-        // There may have been no room for them, so zeros could be wrong.
+        // The requested spaces may have been skipped because the ledger is full, so zeros could be wrong.
         if curves.is_empty() && self.is_full() {
             return Vec::new();
         }

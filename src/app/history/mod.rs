@@ -1,11 +1,11 @@
-//! What has happened on this node in the last hour, day and week, for the charts of the console.
+//! Records this node's activity over the last hour, day and week, for the console's charts.
 //!
-//! The [`sampler`] reads the node's figures every few seconds. The [`ledger`] keeps their averages, in a [`ring`] for
-//! each range, and is saved in a [`file`]. The node that is asked puts the answers of all nodes together
+//! The [`sampler`] reads the node's counters every few seconds. The [`ledger`] keeps their averages in one [`ring`] per
+//! range, and is saved to a [`file`]. The node that serves the API call merges the history of all nodes
 //! (`api::grpc::history`).
 //!
-//! Nothing here is replicated, and nothing that fails here stops the node: at worst a chart has a gap. The work is done
-//! on threads that may block, because those of the runtime renew leases.
+//! The history is not replicated, and a failure never stops the node: at worst a chart has a gap. The work runs on the
+//! blocking pool, because the runtime's worker threads renew leases.
 
 mod file;
 mod ledger;
@@ -41,13 +41,13 @@ use crate::pki::validity;
 /// The file in the data directory.
 const FILE_NAME: &str = "history.bin";
 
-/// Samples are taken at multiples of this in the time of day, so that they end where steps do, on all nodes alike.
+/// Samples are aligned to wall-clock multiples of this interval, so they end on step boundaries on every node.
 const SAMPLE_INTERVAL_MS: u64 = 5000;
 
-/// A question is answered with a new sample unless the last one is younger than this.
+/// A request triggers a new sample if the last one is at least this old.
 const SAMPLE_AGE_MIN: Duration = Duration::from_secs(1);
 
-/// So much of the history is lost in a crash.
+/// A crash loses at most this much history.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
 /// Records the history of this node.
@@ -59,7 +59,7 @@ pub struct HistoryRecorder {
     ledger: Mutex<Ledger>,
     /// The folder of each space at the last sample. Locked after `ledger`.
     folders: Mutex<HashMap<SmolStr, FolderId>>,
-    /// Held while the file is written, and before `ledger`.
+    /// Held while the file is written. Locked before `ledger`.
     saving: Mutex<()>,
     has_failed_to_save: AtomicBool,
     backlogs: Mutex<Arc<SpaceBacklogs>>,
@@ -67,7 +67,7 @@ pub struct HistoryRecorder {
 }
 
 impl HistoryRecorder {
-    /// Goes on from what the data directory has, or begins anew if that cannot be read. Blocks on disk.
+    /// Loads the history from the data directory, or starts empty if it is unreadable. Blocks on disk I/O.
     pub fn open(data_dir: &Path, environment: Arc<Environment>, store: &Store) -> Self {
         let path = data_dir.join(FILE_NAME);
         let ledger = file::read(&path).unwrap_or_else(|error| {
@@ -87,11 +87,10 @@ impl HistoryRecorder {
         }
     }
 
-    /// Samples and saves for as long as the node runs. `usage` is measured at the same pace, which spares an idle node
-    /// a timer.
+    /// Samples and saves until the node stops. Also samples `usage`, so that an idle node needs one timer less.
     ///
     /// # Errors
-    /// The work has panicked.
+    /// Sampling or saving panicked.
     pub async fn run(self: Arc<Self>, usage: Arc<ProcessUsage>) -> Result<(), JoinError> {
         let mut saved_at = clock::monotonic();
         loop {
@@ -116,19 +115,19 @@ impl HistoryRecorder {
         }
     }
 
-    /// Records the time since the last sample, unless that is shorter than `age_min`. May block.
+    /// Takes and records a sample, unless the last one is more recent than `age_min`. May block.
     pub fn sample(&self, age_min: Duration) {
         let mut sampler = self.sampler.lock();
         let Some(taken) = sampler.take(age_min) else { return };
         *self.backlogs.lock() = Arc::new(taken.backlogs);
-        // A machine that has yet to learn the time would take all that it has recorded for the future.
+        // With an unset clock, all recorded steps would appear to be in the future, and would be discarded.
         if clock::cluster_ns().is_none() || validity::trusted(clock::system_time()).is_none() {
             return;
         }
         let middle_ms =
             now_ms().saturating_sub(u64::from(taken.period.duration_ms).min(SAMPLE_INTERVAL_MS) / 2);
         let mut ledger = self.ledger.lock();
-        // Without a lease the catalog may be old, and lack what exists.
+        // Without a lease the catalog may be stale, so a missing space has not necessarily been deleted.
         if taken.period.is_served {
             self.forget_deleted_spaces(&mut ledger, &taken.catalog);
         }
@@ -136,7 +135,7 @@ impl HistoryRecorder {
         self.spaces_left_out.store(left_out, Ordering::Relaxed);
     }
 
-    /// Also forgets a space whose ID another folder has taken since the last sample.
+    /// Also removes a space whose ID has been reused in another folder since the last sample.
     fn forget_deleted_spaces(&self, ledger: &mut Ledger, catalog: &Catalog) {
         let registries = catalog.all_registries().map(|it| (it.id.as_str(), &it.attributes.folder_id));
         let brokers = catalog.all_brokers().map(|it| (it.id.as_str(), &it.attributes.folder_id));
@@ -151,7 +150,7 @@ impl HistoryRecorder {
 
     /// Replaces the file. Blocks on disk. A failure is logged once, and the earlier file stays.
     pub fn save(&self) {
-        // What is left of a full disk is for the log.
+        // Leave the remaining space on a full disk to the Raft log.
         if disk::shortage(&self.status.borrow()).is_some() {
             return;
         }
@@ -164,7 +163,7 @@ impl HistoryRecorder {
         }
     }
 
-    /// This node's part of a history, with the step in progress. May block.
+    /// This node's data for a history request, including the current, incomplete step. May block.
     pub fn answer(&self, asked: &AskHistory) -> NodeHistory {
         self.sample(SAMPLE_AGE_MIN);
         let range = asked.range();
@@ -173,12 +172,12 @@ impl HistoryRecorder {
         NodeHistory { step_s: step_s(range), recorded: steps }
     }
 
-    /// The messages that waited in the partitions that this node leads, at the last sample.
+    /// Queued messages in the partitions that this node leads, as of the last sample.
     pub fn backlogs(&self) -> Arc<SpaceBacklogs> {
         Arc::clone(&self.backlogs.lock())
     }
 
-    /// The registries and brokers for which the ledger had no room at the last sample.
+    /// How many registries and brokers the last sample skipped because the ledger was full.
     pub fn spaces_left_out(&self) -> u64 {
         self.spaces_left_out.load(Ordering::Relaxed)
     }

@@ -1,49 +1,49 @@
-//! Averages over the steps of one range.
+//! Time series for one chart range, stored as averages over fixed-length time steps.
 //!
-//! A [`Ring`] says in which steps the node has recorded, and for how long. Each [`RingCurve`] beside it has a point
-//! only where its figures change, so a registry at rest costs one point however long it rests.
+//! A [`Ring`] lists the steps that have data, and how much of each step was sampled. Each associated [`RingCurve`]
+//! stores a point only where its values change, so an idle registry costs one point however long it is idle.
 
 use std::collections::VecDeque;
 
-/// Points by which a curve grows; doubling would waste a third of a full one.
+/// A curve's capacity grows by at most this many points. Doubling would waste a third of a full curve.
 const GROWTH: usize = 8;
 
-/// The figures of a sample, or their averages. Counts are exact up to 16 million, which is enough for a chart.
+/// The values of a sample, or their averages. Counts are exact up to 16 million, which is enough for a chart.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Figures {
-    /// Of the whole cluster.
+    /// Devices in the whole cluster.
     pub devices: f32,
-    /// Of the whole cluster.
+    /// Online devices in the whole cluster.
     pub devices_online: f32,
-    /// In the partitions that this node leads.
+    /// Queued messages in the partitions that this node leads.
     pub backlog: f32,
-    /// On this node.
+    /// The message rate on this node.
     pub messages_per_second: f32,
-    /// On this node.
+    /// The rejection rate on this node.
     pub refusals_per_second: f32,
 }
 
-/// A step in which the node has recorded.
+/// A time step for which the node has samples.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RingStep {
     /// Steps since 1970.
     pub number: u32,
-    /// For how long it has.
+    /// The total duration of the step's samples.
     pub recorded_ms: u32,
-    /// For how much of that it had a lease, and so knew the cluster.
+    /// The part of `recorded_ms` during which the node had a lease, so its cluster-wide values were current.
     pub served_ms: u32,
 }
 
-/// Where a sample goes, and how much it counts there.
+/// The step that a sample belongs to, and the sample's weight in that step's average.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct RingEntry {
-    /// The number of its step.
+    /// The step number.
     number: u32,
     /// The number of the oldest step that is kept.
     oldest: u32,
-    /// Its part of what is recorded of the step.
+    /// The weight for node-local values: the sample's fraction of `recorded_ms`.
     share: f32,
-    /// Its part of what is known of the cluster in the step.
+    /// The weight for cluster-wide values: the sample's fraction of `served_ms`.
     served_share: f32,
 }
 
@@ -52,10 +52,10 @@ pub struct RingEntry {
 pub struct Ring(pub VecDeque<RingStep>);
 
 impl Ring {
-    /// Notes a sample of `duration_ms`, above 0, in the step `number`.
+    /// Registers a sample in step `number`. `duration_ms` must not be 0.
     ///
-    /// Steps make room by their count and not by their age, so a clock that is far ahead for a moment costs only the
-    /// steps that it makes. When the clock goes back, these are forgotten.
+    /// Old steps are evicted by count rather than age, so a clock that briefly jumps far ahead evicts only as many
+    /// steps as it creates. The future steps are discarded when the clock goes back.
     pub fn enter(&mut self, number: u32, duration_ms: u32, is_served: bool, steps_max: usize) -> RingEntry {
         // A small correction of the clock loses nothing: the step in progress lasts longer.
         let is_slightly_back = |newest: &u32| newest.checked_sub(number) == Some(1);
@@ -77,18 +77,18 @@ impl Ring {
     }
 }
 
-/// Numbers of steps, rising, each with the figures that hold from there on. Before the first all figures are 0.
+/// Pairs of step number and values, in ascending order. Values apply until the next point, and are 0 before the first.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct RingCurve(pub VecDeque<(u32, Figures)>);
 
 impl RingCurve {
-    /// Takes a sample into the average of its step. A curve must be given every sample that its ring is.
+    /// Adds a sample to its step's average. Must be called for every sample that is entered in the ring.
     pub fn add(&mut self, entry: RingEntry, sample: Figures) {
         while self.0.pop_back_if(|(number, _)| *number > entry.number).is_some() {}
         let average = blend(self.newest(), sample, entry);
         self.0.pop_back_if(|(number, _)| *number == entry.number);
         let differs = average != self.newest();
-        // The last point before the oldest step still says what holds there.
+        // Keep the last point at or before the oldest step, because it defines that step's values.
         while self.0.get(1).is_some_and(|(number, _)| *number <= entry.oldest) {
             self.0.pop_front();
         }
@@ -115,7 +115,7 @@ impl RingCurve {
 }
 
 fn blend(average: Figures, sample: Figures, entry: RingEntry) -> Figures {
-    // Written so that a figure that stays the same stays exact, and needs no point.
+    // This formula keeps a constant value exact, so rounding creates no new points.
     let mix = |old: f32, new: f32, share: f32| if share >= 1.0 { new } else { old + (new - old) * share };
     Figures {
         devices: mix(average.devices, sample.devices, entry.served_share),

@@ -1,4 +1,4 @@
-//! Reads the figures of the node, and turns its counters into rates.
+//! Samples the node's gauges and counters for the charts, and converts the counters to rates.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -15,16 +15,15 @@ use smol_str::SmolStr;
 use super::ledger::SampledPeriod;
 use super::ring::Figures;
 
-/// Messages that wait for the sessions, groups and outputs of each space. Dead letters wait for nobody.
+/// Messages queued for the sessions, shared subscriptions and outputs of each topic space, excluding dead letters.
 pub type SpaceBacklogs = HashMap<SpaceId, u64>;
 
-/// What the sampler has found.
+/// The result of one sample.
 pub struct TakenSample {
-    /// The figures.
     pub period: SampledPeriod,
-    /// Of the partitions that this node leads.
+    /// The backlogs in the partitions that this node leads.
     pub backlogs: SpaceBacklogs,
-    /// What they were read from.
+    /// The catalog view that was sampled.
     pub catalog: Catalog,
 }
 
@@ -36,7 +35,7 @@ struct Counted {
 }
 
 impl Counted {
-    /// Moves on to `now`, and returns the rates in between.
+    /// Stores the new counter values, and returns the rates since the previous ones.
     fn advance(&mut self, now: Self, duration: Duration) -> Figures {
         let before = std::mem::replace(self, now);
         let rate = |now: u64, before: u64| now.saturating_sub(before) as f32 / duration.as_secs_f32();
@@ -58,7 +57,7 @@ pub struct HistorySampler {
 }
 
 impl HistorySampler {
-    /// For a node that has served no client yet.
+    /// Call this before the node serves clients, because the counters are assumed to be 0.
     pub fn new(environment: Arc<Environment>, queues: Queues) -> Self {
         Self {
             environment,
@@ -69,7 +68,7 @@ impl HistorySampler {
         }
     }
 
-    /// The time since the last sample; `None` if that is shorter than `age_min`, or than a millisecond.
+    /// Samples the interval since the last sample. Returns `None` if it is shorter than `age_min` or 1 ms.
     pub fn take(&mut self, age_min: Duration) -> Option<TakenSample> {
         let now = clock::monotonic();
         let duration = now.duration_since(self.taken_at);
@@ -79,7 +78,7 @@ impl HistorySampler {
         self.taken_at = now;
         let (is_served, catalog) = (self.environment.lease.is_valid(), self.environment.catalog.view());
         let (mut total, mut spaces) = (self.total_rates(duration), self.space_rates(duration, &catalog));
-        // Without a lease the sessions in the catalog are old, and others may lead this node's partitions.
+        // Without a lease the catalog's sessions are stale, and this node's partitions may have new leaders.
         let backlogs = if is_served { self.backlogs(&catalog) } else { SpaceBacklogs::new() };
         for (space, messages) in &backlogs {
             spaces.entry(SmolStr::new(space.as_str())).or_default().backlog = *messages as f32;

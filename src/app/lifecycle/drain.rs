@@ -23,10 +23,10 @@ use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
 /// Log filters name this target, so it does not follow the module path.
 const LOG_TARGET: &str = "rookery::app::drain";
 
-/// How long a node that stops tries to hand leadership over.
+/// How long a stopping node tries to transfer leadership.
 const LEADERSHIP_MAX: Duration = Duration::from_secs(3);
 
-/// Sessions ended per second to spread clients, if the request gives no rate: spreading is not urgent.
+/// The default number of disconnects per second when rebalancing. The rate is low because rebalancing is not urgent.
 const SHED_RATE: u32 = 50;
 
 /// How often a stopping node checks whether clients are left.
@@ -35,7 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Sessions are ended in this many steps per second, if the rate is high enough.
 const STEPS_PER_SECOND: u32 = 50;
 
-/// Most sessions listed at a time.
+/// Maximum sessions read from the catalog at a time.
 const LISTED_MAX: usize = 5_000;
 
 /// Drains a node, one drain at a time.
@@ -52,14 +52,14 @@ pub struct Drain {
 }
 
 impl Drain {
-    /// For a running node; works on `runtime`, and ends `rate` sessions per second by default.
+    /// Drains run on `runtime`, and end `rate` sessions per second by default.
     pub fn new(store: Arc<Store>, environment: Arc<Environment>, runtime: Handle, rate: u32) -> Self {
         let (running, shedding, note) = Default::default();
         Self { store, environment, runtime, rate, running, shedding, note }
     }
 
-    /// Logs what the one who drains the node waits for, unless that is what it said last. Nobody sees the output of a
-    /// hook of Kubernetes.
+    /// Logs a progress note from the caller of the drain, unless it repeats the previous note. The caller may be a
+    /// Kubernetes hook, whose own output is not visible.
     pub fn log_note(&self, note: &str) {
         if !note.is_empty() && std::mem::replace(&mut *self.note.lock(), note.to_owned()) != note {
             tracing::info!(target: LOG_TARGET, "draining: {}", plain_text::one_line(note));
@@ -82,8 +82,8 @@ impl Drain {
         sessions_left(&self.environment)
     }
 
-    /// Drains before the node stops, if there is another node for its clients to go to. Returns when no client is
-    /// connected any more, or this node has lost its cluster and can do nothing for them.
+    /// Drains before shutdown, if another node can take the clients. Returns when all clients have disconnected, or
+    /// when this node loses its lease.
     pub async fn finish(&self) {
         let own_node = u64::from(own_node(&self.environment));
         let serves = |member: &ClusterMember| member.node_id != own_node && member.epoch.is_some();
@@ -103,8 +103,8 @@ impl Drain {
         }
     }
 
-    /// Ends up to `sessions` sessions of devices while the node stays in service, and cancels the rest of the previous
-    /// call. Returns how many: 0 while the node drains, which ends all of them.
+    /// Starts ending up to `sessions` sessions while the node stays in service, and cancels any previous shedding.
+    /// Returns how many were selected, or 0 during a drain, which ends all sessions anyway.
     pub fn shed(&self, sessions: u32, sessions_per_second: u32) -> u64 {
         let rate = if sessions_per_second == 0 { SHED_RATE } else { sessions_per_second };
         self.stop_shedding();
@@ -130,7 +130,7 @@ impl Drain {
         }
     }
 
-    /// Serves again.
+    /// Cancels the drain, and accepts clients again.
     pub fn end(&self) {
         if let Some(running) = self.running.lock().take() {
             running.abort();
@@ -182,8 +182,8 @@ fn sessions_here(environment: &Environment, max: usize) -> Vec<SessionId> {
     sessions.iter().map(|session| session.id).collect()
 }
 
-/// Up to `max` sessions of this node whose clients miss least while they reconnect. The oldest come first, so
-/// that repeated rounds do not disconnect the same clients.
+/// Selects up to `max` local sessions that a reconnect disrupts least. The oldest come first, so that repeated rounds
+/// do not disconnect the same clients.
 fn sessions_to_move(environment: &Environment, max: usize) -> Vec<SessionId> {
     let (catalog, node) = (environment.catalog.view(), own_node(environment));
     let here = catalog.all_sessions().filter(|session| session.id.node == node);
@@ -193,8 +193,8 @@ fn sessions_to_move(environment: &Environment, max: usize) -> Vec<SessionId> {
     movable.into_iter().take(max).map(|(_, _, id)| id).collect()
 }
 
-/// Sessions with a lower number move first. `None` for a back end: it is one of few, and would miss the messages of the
-/// whole fleet.
+/// The priority for rebalancing; lower values move first. `None` for API sessions and registry backends: there are few
+/// of them, and a backend would miss messages from the whole fleet.
 fn turn_to_move(session: &Session, catalog: &Catalog) -> Option<u8> {
     if matches!(session.credential, CredentialReference::Token(_)) {
         return None;
@@ -202,7 +202,7 @@ fn turn_to_move(session: &Session, catalog: &Catalog) -> Option<u8> {
     match session.principal {
         Principal::Registry(_) => None,
         Principal::Device { .. } => Some(0),
-        // All clients of a broker log in alike. Those that listen to many topics are probably its back ends.
+        // All clients of a broker share one username. Wildcard or shared subscriptions suggest a backend.
         Principal::Broker(_) => {
             let mut filters = catalog.subscriber_of(session.id)?.subscriptions.iter();
             let is_wide =
@@ -219,7 +219,7 @@ fn close(environment: &Environment, id: SessionId, reason: CloseReason) {
     }
 }
 
-/// Keeps a rate by ending a few sessions in each step.
+/// Limits the disconnect rate by ending a few sessions per timer tick.
 struct Pace {
     sessions: usize,
     steps: Interval,
@@ -231,7 +231,7 @@ impl Pace {
         let mut steps = interval(every);
         // Catching up on a late step would cause the burst that the rate is meant to prevent.
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // The first step waits as well: it may follow the last one of a drain that this one takes over from.
+        // Delay the first step too: it may directly follow the last step of a drain that this one replaces.
         steps.reset();
         Pace { sessions, steps }
     }

@@ -1,4 +1,4 @@
-//! What signals and operators do to a running node: reload files, drain, rebalance, and stop.
+//! Operations on a running node, triggered by signals or operators: reload files, drain, rebalance and stop.
 
 pub mod drain;
 pub mod rebalance;

@@ -25,10 +25,10 @@ const SETTLING_ROUNDS: u32 = 2;
 const FUTILE_ROUNDS_MAX: u32 = 5;
 /// The pool is balanced when its emptiest node has this percentage of an equal share.
 const BALANCED_PERCENT: u64 = 80;
-/// A node that lacks no more sessions than this is not worth any disconnects.
+/// A shortfall of up to this many sessions does not justify any disconnects.
 const NEGLIGIBLE_SESSIONS: u64 = 4;
 
-/// This node's part in automatic rebalancing.
+/// Runs automatic rebalancing on this node.
 pub struct Rebalancer {
     store: Arc<Store>,
     environment: Arc<Environment>,
@@ -38,7 +38,6 @@ pub struct Rebalancer {
 }
 
 impl Rebalancer {
-    /// For a running node.
     pub fn new(
         store: Arc<Store>,
         environment: Arc<Environment>,
@@ -96,7 +95,7 @@ impl Rebalancer {
         is_in_pool.then_some(PoolNode { id, epoch, sessions })
     }
 
-    /// False for a node that does not answer, or whose release does not know the question.
+    /// False for a node that does not respond, or whose release does not support the request.
     async fn is_peer_in_pool(&self, node_id: u64) -> bool {
         let question = question::Question::Rebalancing(AskRebalancing {});
         let reply = ask_node(&self.store, node_id, question, ANSWER_WAIT).await;
@@ -118,7 +117,7 @@ enum RebalanceStep {
     GiveUp,
 }
 
-/// What a node remembers between rounds, until the pool changes.
+/// The state kept between rounds. It is reset when the pool changes.
 #[derive(Default)]
 struct RebalanceRounds {
     /// The ID and epoch of each node in the pool.
@@ -165,7 +164,7 @@ mod tests {
     use super::RebalanceStep::{GiveUp, Shed, Wait};
     use super::*;
 
-    /// What the first node decides in `N` rounds.
+    /// The first node's decisions in `N` rounds.
     fn steps<const N: usize>(rounds: &mut RebalanceRounds, sessions: &[u64]) -> [RebalanceStep; N] {
         let pool: Vec<_> =
             (0..).zip(sessions).map(|(id, &sessions)| PoolNode { id, epoch: 1, sessions }).collect();

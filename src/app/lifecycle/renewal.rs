@@ -13,15 +13,15 @@ const LOG_TARGET: &str = "rookery::app::renewal";
 pub struct HangUps(Signal);
 
 impl HangUps {
-    /// From now on the signal does not end the process.
+    /// Installs the handler, so that SIGHUP no longer terminates the process.
     ///
     /// # Errors
-    /// Those of the system.
+    /// The signal handler cannot be installed.
     pub fn register() -> std::io::Result<Self> {
         signal(SignalKind::hangup()).map(Self)
     }
 
-    /// Renews at each signal, for ever.
+    /// Reloads the certificates and reopens the log files on every SIGHUP. Never returns.
     pub async fn renew(&mut self, node: &RunningNode) -> Infallible {
         loop {
             self.0.recv().await;

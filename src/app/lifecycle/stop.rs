@@ -1,4 +1,4 @@
-//! Stopping: no new connections, then the clients, then the API, then the storage; within a grace period.
+//! Graceful shutdown. Closes the MQTT listeners, the clients, the API and the storage, in that order.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,12 +37,12 @@ impl Signals {
     /// Registers for both signals.
     ///
     /// # Errors
-    /// Those of the system.
+    /// A signal handler cannot be installed.
     pub fn register() -> std::io::Result<Self> {
         Ok(Self { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
     }
 
-    /// Waits for one of them.
+    /// Waits for either signal.
     pub async fn wait(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}
@@ -50,7 +50,7 @@ impl Signals {
         }
     }
 
-    /// From now on one more signal ends the process at once.
+    /// Makes the next signal terminate the process immediately.
     pub fn end_at_once(mut self) {
         actix_rt::spawn(async move {
             self.wait().await;
@@ -67,7 +67,7 @@ impl RunningNode {
         let deadline = (clock::monotonic() + grace).into();
         self.environment.gate.stop();
         self.listeners.close_mqtt();
-        // While the clients are still there. If it panics, a few seconds are missing from the charts.
+        // Take a last sample while clients are still connected. A panic only leaves a short gap in the charts.
         let history = Arc::clone(&self.history);
         let _ =
             timeout_at(deadline, tokio::task::spawn_blocking(move || history.sample(Duration::ZERO))).await;
@@ -90,8 +90,8 @@ impl RunningNode {
         for arbiter in &self.arbiters {
             arbiter.stop();
         }
-        // Joined elsewhere, so that a second signal ends a process with a stuck thread. One that panicked has ended
-        // too.
+        // Join the threads on the blocking pool, so that a second signal is still handled if one is stuck. A thread
+        // that panicked has also ended, so join errors are ignored.
         let (log, audit_log) = (self.environment.event_log.records.clone(), self.listeners.audit_log.clone());
         let join = move || {
             log.flush();
@@ -107,7 +107,7 @@ impl RunningNode {
 
 async fn all_sent(store: &Store) {
     loop {
-        // The shards hand over their buffers at the end of their turn.
+        // Shards pass their buffers to the links only at the end of an event loop turn.
         tokio::time::sleep(POLL).await;
         if store.links().statistics().iter().all(|link| link.load.backlog_bytes == 0) {
             return;

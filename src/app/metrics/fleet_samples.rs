@@ -1,4 +1,4 @@
-//! The metrics of the fleet: what the charts of the console show, and commands.
+//! Fleet metrics: the values that the console's charts show, and device commands.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::app::history::{HistoryRecorder, SpaceBacklogs};
 use crate::app::monitor::usage;
 use crate::app::parts::ListenerParts;
 
-/// Series of more registries and brokers than this are left out: a scrape must stay small.
+/// Maximum registries and brokers with their own series, to keep scrapes small.
 pub const SPACES_MAX: usize = 10_000;
 
 /// Names and help of the metrics of a registry, in the order of [`values`].
@@ -24,7 +24,7 @@ const OF_REGISTRIES: [(&str, &str); 5] = [
     ("rookery_registry_devices_online", "Devices of a `registry` that are connected to any node"),
 ];
 
-/// As [`OF_REGISTRIES`].
+/// The broker equivalents of [`OF_REGISTRIES`].
 const OF_BROKERS: [(&str, &str); 3] = [
     ("rookery_broker_messages_received", "Messages that clients of a `broker` have published"),
     ("rookery_broker_refusals", "Refused CONNECTs and publishes of a `broker`"),
@@ -73,12 +73,12 @@ fn totals(environment: &Environment, history: &HistoryRecorder) -> Vec<Sample> {
     ]
 }
 
-/// A node without a lease says 0, so that the maximum over the nodes is never an old figure.
+/// A node without a lease reports 0, so that the maximum across nodes is never stale.
 fn if_known(environment: &Environment, online: u64) -> u64 {
     if environment.lease.is_valid() { online } else { 0 }
 }
 
-/// Every node has the series of every space, so that none comes and goes as clients and partitions move.
+/// Every node exports the series of every topic space, so series do not disappear as clients and partitions move.
 fn families(environment: &Environment, backlogs: &SpaceBacklogs) -> Vec<Family> {
     let catalog = environment.catalog.view();
     let empty = |(name, help)| Family { name, help, values: Vec::new() };

@@ -1,5 +1,5 @@
-//! The metrics of what waits for groups. Clients choose how many groups there are and what they are called, so only
-//! the largest have series of their own, and these are named by id.
+//! Backlog metrics of shared subscriptions. Clients control their number and names, so only the largest get their own
+//! series, labelled by ID.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -9,13 +9,13 @@ use rookery_engine::observe::metrics::{Family, FamilySource, SampleValue};
 use rookery_engine::store::Store;
 use rookery_engine::store::queues::GroupBacklog;
 
-/// Groups with series of their own, on one node.
+/// Maximum shared subscriptions with their own series, per node.
 const NAMED_GROUPS_MAX: usize = 100;
 
-/// The label of all other groups together. Their series is always there, so sums and alerts miss no group.
+/// The label of the series that aggregates the rest. It always exists, so sums and alerts cover every subscription.
 const OTHERS: &str = "other";
 
-/// Of the partitions that this node leads.
+/// The backlogs in the partitions that this node leads.
 pub fn source(store: &Store) -> FamilySource {
     let queues = store.queues();
     Arc::new(move || {

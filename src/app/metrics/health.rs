@@ -1,4 +1,4 @@
-//! What `/livez`, `/readyz` and the health service of the API check.
+//! The checks behind `/livez`, `/readyz` and the gRPC health service.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +49,7 @@ pub fn with_replicas(mut ready: Checks, parts: &ListenerParts<'_>) -> Checks {
 
 /// Whether every connection thread advances its timer wheel. Never depends on the disk or on other nodes.
 fn shards_move(shards: &Shards) -> Check {
-    // A thread that has not had its first tick is silent since the start, not since boot.
+    // Before a thread's first tick, measure from the start of the node rather than from system boot.
     let (shards, started) = (shards.clone(), clock::uptime_s());
     let run = move || {
         let now = clock::uptime_s();
@@ -64,7 +64,7 @@ fn shards_move(shards: &Shards) -> Check {
     Check { name: "connection threads", run: Arc::new(run) }
 }
 
-/// Names the background tasks that have failed, and fails if the node cannot do without one of them.
+/// Lists the failed background tasks. The check fails if any of them is essential.
 fn tasks_run() -> Check {
     let run = || {
         let failures = task::failures();
@@ -110,8 +110,8 @@ fn is_not_fenced(lease: Lease) -> Check {
     Check { name: "lease", run: Arc::new(run) }
 }
 
-/// Names a failure of this node's replicas. The node stays ready: its clients reach the replicas of other nodes, and
-/// clean sessions need none.
+/// Reports a failure of this node's queue replicas. The node stays ready, because its clients can use replicas on other
+/// nodes, and clean sessions need none.
 fn queues_are_stored(queues: Queues) -> Check {
     Check { name: "queues", run: Arc::new(move || Ok(queues.failure())) }
 }

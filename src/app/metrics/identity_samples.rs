@@ -7,7 +7,7 @@ use rookery_outputs::identity::SourceStatistics;
 
 use crate::app::parts::ListenerParts;
 
-/// Every node has the series of every source.
+/// Every node exports the series of every issuer and authenticator.
 pub fn source(parts: &ListenerParts<'_>) -> FamilySource {
     let outputs = Arc::clone(parts.outputs);
     Arc::new(move || {

@@ -1,4 +1,4 @@
-//! What the operations listener reports: Prometheus metrics and health checks.
+//! The Prometheus metrics and health checks that the operations listener serves.
 //! [`name_samples`] maps IDs to names, and [`login_samples`] covers single sign-on.
 
 pub mod fleet_samples;

@@ -1,4 +1,4 @@
-//! The metrics of outputs. Each node counts what it has sent, and what waits in the partitions that it leads.
+//! Output metrics. Each node reports its own deliveries, and the backlog in the partitions that it leads.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,7 +10,7 @@ use rookery_outputs::Outputs;
 
 use crate::app::parts::ListenerParts;
 
-/// Every node has the series of every output, so that none comes and goes as partitions move.
+/// Every node exports the series of every output, so series do not disappear as partitions move.
 pub fn source(parts: &ListenerParts<'_>) -> FamilySource {
     let (catalog, queues, outputs) = (parts.store.catalog(), parts.store.queues(), Arc::clone(parts.outputs));
     Arc::new(move || {

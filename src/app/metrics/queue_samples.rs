@@ -10,7 +10,7 @@ use rookery_engine::store::queues::QueueMetrics;
 
 use crate::api::partitions;
 
-/// The numbers without labels, and the drops by their reasons.
+/// The unlabelled metrics, and the drop counters by reason.
 pub fn sources(store: &Store) -> (Source, FamilySource) {
     let (catalog, members, queues) = (store.catalog(), store.members(), store.queues());
     let for_drops = queues.clone();

@@ -1,4 +1,4 @@
-//! Where the metrics of the node come from (U-I9: ours, not those of the original).
+//! Collects the node's metrics. They are Rookery's own, and differ from those of Yandex IoT Core (U-I9).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,7 +26,7 @@ use crate::app::setup::certificates::CertificateState;
 use crate::logging;
 use crate::ops::Operations;
 
-/// Everything for the operations listener.
+/// Assembles the metrics and health checks for the operations listener.
 pub fn operations(
     parts: &ListenerParts<'_>,
     listeners: Vec<(&'static str, Arc<ListenerCounters>)>,
@@ -161,17 +161,17 @@ fn space_samples(environment: &Environment) -> Vec<Sample> {
     ]
 }
 
-/// The times of all shards.
+/// Merges one latency histogram across all shards.
 fn total(environment: &Environment, times: impl Fn(&ShardHandle) -> &Histogram) -> Distribution {
     let shards = environment.shards.iter().map(|shard| times(shard).distribution());
     shards.fold(Histogram::default().distribution(), Distribution::plus)
 }
 
-/// Traffic of each registry and broker, under the metric names of the original where it has them (U-I9).
+/// The traffic of each registry and broker, under Yandex IoT Core's metric names where they exist (U-I9).
 fn traffic(environment: &Environment) -> Vec<Family> {
     let mut families = TRAFFIC.map(|(name, help, _)| Family { name, help, values: Vec::new() });
     let mut spaces = environment.spaces.all();
-    // Sorted, so that every scrape keeps the same ones.
+    // Sort, so that every scrape truncates to the same spaces.
     spaces.sort_unstable_by(|one, other| one.id.as_str().cmp(other.id.as_str()));
     for space in spaces.iter().take(fleet_samples::SPACES_MAX) {
         let (first, label, id) = match &space.id {
@@ -186,7 +186,7 @@ fn traffic(environment: &Environment) -> Vec<Family> {
     families.into()
 }
 
-/// How a number of a space is read.
+/// Reads one metric from a topic space's traffic counters.
 type Reading = fn(&Traffic) -> SampleValue;
 
 /// The traffic metrics, alternating between registries and brokers.

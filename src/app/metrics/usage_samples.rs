@@ -37,7 +37,7 @@ pub fn memory(parts: &ListenerParts<'_>) -> Source {
     })
 }
 
-/// The figures of the whole cluster, which every node reports.
+/// Cluster-wide resource usage and limits. Every node reports them.
 pub fn resources(parts: &ListenerParts<'_>) -> FamilySource {
     let sharing = Arc::clone(parts.sharing);
     let catalog = parts.environment.catalog.clone();

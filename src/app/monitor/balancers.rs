@@ -1,7 +1,7 @@
-//! Keeps load balancers away from a node that serves nobody, by closing its MQTT ports.
+//! Closes the MQTT ports while the node is not serving, so that load balancers use other nodes.
 //!
-//! A balancer that forwards TCP does not see CONNACK 3, and prefers such a node because it has the fewest connections.
-//! A refused connection is the one sign that all of them understand, without a health check or an open `ops` port.
+//! A TCP load balancer does not see CONNACK 3, and prefers such a node because it has the fewest connections. Every
+//! load balancer understands a refused connection, even without a health check or access to the `ops` port.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,14 +14,14 @@ use tokio::sync::watch;
 /// Log filters name this target, so it does not follow the module path.
 const LOG_TARGET: &str = "rookery::app::balancers";
 
-/// How long the ports stay open while the node is not ready. Clients wait that long for a start or for a new leader,
-/// which all nodes lack at once.
+/// How long the ports stay open while the node is not ready. This covers startup and leader elections; an election
+/// affects all nodes at once.
 const NOT_READY_MAX: Duration = Duration::from_secs(5);
 
 /// How often readiness is checked.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// Tells the listeners when to be closed; runs as long as there are any.
+/// Tells the listeners when to close and reopen. Runs until all listeners are gone.
 pub async fn steer(ready: Checks, gate: Arc<ConnectGate>, is_closed: watch::Sender<bool>) {
     let (mut has_served, mut ready_at) = (false, clock::monotonic());
     while !is_closed.is_closed() {
@@ -39,7 +39,7 @@ pub async fn steer(ready: Checks, gate: Arc<ConnectGate>, is_closed: watch::Send
                 false => tracing::info!(target: LOG_TARGET, "the MQTT ports are open again"),
             }
         }
-        // The clients of a draining node come back at once, so that cannot wait for the next check.
+        // Wake up as soon as a drain starts, because the disconnected clients reconnect immediately.
         let _ = tokio::time::timeout(INTERVAL, gate.until_changed()).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Logs a full disk. The node then refuses changes but goes on serving, so operators need to see it in the log.
+//! Logs a full disk. The node then rejects changes but keeps serving, so operators might not notice otherwise.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tokio::time::sleep;
 /// Log filters name this target, so it does not follow the module path.
 const LOG_TARGET: &str = "rookery::app::disk";
 
-/// The status changes with every commit, the free space hardly ever.
+/// Limits the check rate: the status changes with every commit, but the free space rarely does.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Describes the shortage if the free disk space is below the reserve.
@@ -32,8 +32,8 @@ fn mib(bytes: u64) -> String {
 struct DiskWarning(bool);
 
 impl DiskWarning {
-    /// What to log now: that the disk is full, or that it has space again. The latter needs a tenth more than the
-    /// reserve, so that a disk at the limit does not log a line each second.
+    /// The message to log, if any: `Err` when the disk becomes full, and `Ok` when it recovers. Recovery requires 10%
+    /// more than the reserve, so that a disk at the limit does not flood the log.
     fn next(&mut self, free: u64, reserve: u64) -> Option<Result<String, String>> {
         match shortage_of(free, reserve) {
             Some(shortage) if !self.0 => {
@@ -49,7 +49,7 @@ impl DiskWarning {
     }
 }
 
-/// Logs when the disk becomes full, and when it has space again. Ends with the storage.
+/// Logs when the disk becomes full, and when it recovers. Returns when the storage is closed.
 pub async fn watch(mut status: watch::Receiver<NodeStatus>) {
     let mut warning = DiskWarning::default();
     loop {

@@ -10,7 +10,7 @@ use crate::config::Config;
 /// Log filters name this target, so it does not follow the module path.
 const LOG_TARGET: &str = "rookery::app::astray";
 
-/// Runs as long as the node.
+/// Checks at startup, and whenever the set of peers from other clusters changes.
 pub async fn log_changes(store: Arc<Store>, config: Config, origin: NodeOrigin) {
     // A data directory that belongs to no cluster yet joins the configured one.
     if !origin.is_member {
@@ -20,7 +20,7 @@ pub async fn log_changes(store: Arc<Store>, config: Config, origin: NodeOrigin) 
     let own = cluster.advertise.clone().or(listen.peer.map(|address| address.to_string()));
     let wants_others = cluster.join.iter().any(|address| Some(address) != own.as_ref())
         || cluster.expect_voters.is_some_and(|voters| voters > 1);
-    // Who expects one voter is content alone, whoever else it asks.
+    // With `--expect-voters 1` a single-node cluster is intended, whatever `--join` lists.
     if wants_others && cluster.expect_voters != Some(1) && store.members().borrow().len() == 1 {
         tracing::warn!(
             target: LOG_TARGET,

@@ -1,4 +1,4 @@
-//! How a node watches itself: whether it serves, its disk, its resource usage and its cluster membership.
+//! Self-monitoring: whether the node is serving, its disk, its resource usage and its cluster membership.
 //! [`sharing`] turns measurements of [`memory`] and queues into limits.
 
 pub mod balancers;

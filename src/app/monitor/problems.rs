@@ -1,4 +1,4 @@
-//! What is wrong with this node, for status and metrics. Nothing here waits for the disk or for another node.
+//! Detects this node's problems, for status and metrics. No check waits for the disk or for another node.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,7 +21,6 @@ pub struct NodeMonitor {
 }
 
 impl NodeMonitor {
-    /// For the node with this store.
     pub fn new(store: Arc<Store>, data_dir: &Path) -> Self {
         Self { store, data_dir: data_dir.to_owned() }
     }

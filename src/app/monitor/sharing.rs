@@ -28,10 +28,11 @@ use crate::app::questions::ask_node;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
-/// Memory is measured again before it could run low at this rate of growth, but not more often than the minimum.
+/// The assumed worst-case growth rate. Memory is measured again before it could run low at this rate, but no more often
+/// than [`MEASURE_INTERVAL_MIN`].
 const GROWTH_BYTES_PER_MS: u64 = 2 << 20;
 const MEASURE_INTERVAL_MIN: Duration = Duration::from_millis(50);
-/// A smaller reserve protects nobody on a disk, and is ignored.
+/// A smaller disk reserve would have no effect, and is ignored.
 const DISK_RESERVE_BYTES_MIN: u64 = 64 * 1024;
 
 /// Estimates of memory use. They only rank the users, and need not add up to the measured total.
@@ -43,7 +44,7 @@ const SUBSCRIPTION_BYTES: u64 = 1024;
 /// The backlog of one partition by space, with the list that it was counted from.
 type PartitionBacklog = (WaitingQueues, HashMap<SpaceId, u64>);
 
-/// This node's part in sharing memory and queue disks.
+/// Enforces fair shares of memory and queue disk space on this node.
 pub struct SharingMonitor {
     store: Arc<Store>,
     environment: Arc<Environment>,

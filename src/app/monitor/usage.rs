@@ -1,4 +1,4 @@
-//! What the process takes of its machine.
+//! Measures the CPU and memory usage of the process.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use rookery_engine::clock;
 use rustix::time::{ClockId, clock_gettime};
 
-/// A moment, and the processor time that the process had used by then.
+/// An instant, and the CPU time that the process had used by then.
 #[derive(Clone, Copy)]
 struct UsageMark {
     at: Instant,
@@ -20,28 +20,28 @@ impl UsageMark {
     }
 }
 
-/// Measures the process.
+/// Tracks recent CPU usage.
 pub struct ProcessUsage {
-    /// The cores that it may use, by its affinity and the quota of its control group.
+    /// The cores available to the process, given its CPU affinity and cgroup quota.
     pub cores: u32,
-    /// The last two, the older first.
+    /// The last two samples, older first.
     marks: Mutex<[UsageMark; 2]>,
 }
 
 impl ProcessUsage {
-    /// Measures from now on.
+    /// Takes the first sample.
     pub fn start() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Self { cores: u32::try_from(cores).unwrap_or(u32::MAX), marks: Mutex::new([UsageMark::now(); 2]) }
     }
 
-    /// To be called every few seconds.
+    /// Takes a sample. Call this every few seconds.
     pub fn mark(&self) {
         let mut marks = self.marks.lock();
         *marks = [marks[1], UsageMark::now()];
     }
 
-    /// The cores that were busy since the mark before the last, which is never just a moment ago.
+    /// The average number of busy cores since the older sample. The newer one may be too recent for a stable average.
     pub fn cores_used(&self) -> f64 {
         let (before, now) = (self.marks.lock()[0], UsageMark::now());
         let elapsed = now.at.duration_since(before.at).max(Duration::from_millis(1));
@@ -49,7 +49,7 @@ impl ProcessUsage {
     }
 }
 
-/// The resident memory of the process; 0 where the system does not say.
+/// The resident memory of the process; 0 if unavailable.
 pub fn memory_bytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let kib =

@@ -30,12 +30,12 @@ const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Unusable files are reported after this many checks: certificate and key may be replaced one after the other.
 const POLLS_UNTIL_WARNING: u32 = 2;
 
-/// What is known of the certificate in use, for operators.
+/// The state of the certificate in use, for status, metrics and readiness.
 #[derive(Debug, Default)]
 pub struct CertificateState {
-    /// End of its validity, in seconds since 1970.
+    /// The expiry, in Unix seconds.
     expires_s: AtomicU64,
-    /// Whether the files hold something else that cannot be used.
+    /// Whether the files have changed, but their new content cannot be used.
     is_stale: AtomicBool,
     /// Whether the node still has to find out which CA its cluster uses.
     is_unsettled: AtomicBool,
@@ -49,7 +49,7 @@ impl CertificateState {
         self.is_stale.store(false, Ordering::Relaxed);
     }
 
-    /// End of its validity, in seconds since 1970; 0 before there is one.
+    /// The expiry, in Unix seconds; 0 until a certificate is loaded.
     pub fn expires_s(&self) -> i64 {
         i64::try_from(self.expires_s.load(Ordering::Relaxed)).unwrap_or(i64::MAX)
     }
@@ -59,7 +59,7 @@ impl CertificateState {
         self.is_unsettled.load(Ordering::Relaxed)
     }
 
-    /// The numbers for the metrics.
+    /// The certificate metrics.
     pub fn samples(&self) -> Vec<Sample> {
         vec![
             Sample::gauge(
@@ -79,25 +79,25 @@ impl CertificateState {
 /// Polls the certificate files of one node.
 pub struct CertificateWatch {
     config: Config,
-    /// The TLS sides of all listeners.
+    /// The TLS configurations of all listeners.
     listeners: Vec<Arc<ServerTls>>,
     certificate_state: Arc<CertificateState>,
     /// The certificate in use.
     identity: ServerIdentity,
-    /// The names that it must cover, if the node issued it.
+    /// The names that the certificate must cover, if the node issued it.
     names: ServerNames,
     /// Digest of the files when they were last loaded.
     used: Option<[u8; 32]>,
     /// Digest of files that could not be used, and the number of checks that saw it.
     refused: Option<([u8; 32], u32)>,
-    /// Whether the log already says that clients refuse the certificate.
+    /// Whether the node has already logged that the certificate is invalid.
     has_reported: bool,
     /// Whether the clock was plausible enough to judge validity at the last check.
     is_clock_set: bool,
 }
 
 impl CertificateWatch {
-    /// For listeners that have just begun to use `identity`.
+    /// `listeners` must already be using `identity`.
     pub fn new(
         config: &Config,
         identity: &ServerIdentity,
@@ -145,8 +145,9 @@ impl CertificateWatch {
         }
     }
 
-    /// Waits for files that were not tried yet. Commands in a pod trust nothing but what these files hold.
-    /// Also returns when the certificate becomes invalid: it may have been issued before the cluster time was known.
+    /// Waits until the files have new content. This must be noticed quickly, because CLI commands in the pod trust only
+    /// these files. Also returns when the certificate becomes invalid: it may have been issued before the cluster time
+    /// was known.
     async fn until_outdated(&self) {
         let files = first_start::certificate_files(&self.config);
         let is_new =
@@ -161,14 +162,14 @@ impl CertificateWatch {
         }
     }
 
-    /// Notes whether the CA of the certificate in use will stay.
+    /// Records whether the cluster's CA may still replace the CA of the current certificate.
     fn note_authority(&self) {
         let is_own = self.config.security.tls.is_none();
         let is_unsettled = is_own && joint::is_unsettled(&first_start::own_certificates(&self.config));
         self.certificate_state.is_unsettled.store(is_unsettled, Ordering::Relaxed);
     }
 
-    /// Logs once that clients refuse the certificate in use.
+    /// Logs once that the certificate in use has expired or is not valid yet.
     fn log_refusal(&mut self, now: SystemTime) {
         let validity = self.identity.key().cert.first().and_then(Validity::of);
         let problem = validity.and_then(|validity| validity.problem(now));
@@ -249,7 +250,7 @@ impl CertificateWatch {
     }
 }
 
-/// A digest of what both files hold, certificate and key; `None` if one cannot be read.
+/// A digest of the certificate and key files; `None` if either cannot be read.
 fn content((certificate, key): &(PathBuf, PathBuf)) -> Option<[u8; 32]> {
     let mut digest = Sha256::new();
     for file in [certificate, key] {

@@ -1,5 +1,5 @@
-//! File descriptors. Every connection takes one; so do the log, its snapshots and the operations listener, and a node
-//! whose clients have taken all of them cannot store anything any more.
+//! Budgets file descriptors. The Raft log, snapshots and the operations listener need some too, so a node whose clients
+//! used all of them could no longer store anything.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -21,7 +21,7 @@ pub struct ConnectionShares {
     pub api: usize,
 }
 
-/// Raises the soft limit of open files as far as the system permits, and divides it.
+/// Raises the soft open-file limit to the hard limit, and divides it between MQTT, the API and files.
 pub fn shares(mqtt_max: usize, api_max: usize) -> ConnectionShares {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };

@@ -1,4 +1,4 @@
-//! What a node sets up when it starts: data directory, runtimes, file descriptors, peer listener and secrets.
+//! Startup steps: data directory, runtimes, file descriptors, peer listener and secrets.
 
 pub mod certificates;
 pub mod descriptors;

@@ -1,4 +1,4 @@
-//! The connection to the other nodes of the cluster: the listener, and the secret that admits a node.
+//! Sets up the peer listener and the join secret.
 
 use std::fs;
 use std::io;
@@ -21,17 +21,17 @@ use crate::config::Config;
 /// Log filters name this target, so it does not follow the module path.
 const LOG_TARGET: &str = "rookery::app::peers";
 
-/// The file with the secret that admits nodes, in the data directory, if the operator gives none.
+/// The default join secret file, in the data directory.
 const JOIN_SECRET_FILE: &str = "join.secret";
 
-/// Fewest bytes of a secret.
+/// Minimum length of a join secret.
 const SECRET_BYTES_MIN: usize = 16;
 
-/// Random bytes of a secret that the node makes, printed as hexadecimal digits.
+/// Random bytes in a generated secret, which is written in hex.
 const SECRET_BYTES: usize = 32;
 
-/// Binds the listener for peers and reads what belongs to it; `None` if the node runs without. From then on the
-/// secret follows its file.
+/// Binds the peer listener and builds its options; `None` if the node runs without one. Also starts a task that reloads
+/// the join secret when its file changes.
 pub fn options(
     config: &Config,
     founding_veto: Option<FoundingVeto>,
@@ -76,7 +76,7 @@ fn secret_path(config: &Config) -> PathBuf {
     config.cluster.join_secret_file.clone().unwrap_or_else(|| config.node.data_dir.join(JOIN_SECRET_FILE))
 }
 
-/// Replaces the secret whenever its file changes. Members know each other by certificates, so they do not notice.
+/// Reloads the secret whenever its file changes. Existing members use certificates, so they are not affected.
 async fn follow(mut file: SecretFile, secret: SharedSecret) {
     loop {
         tokio::time::sleep(LOOK_INTERVAL).await;
@@ -90,7 +90,7 @@ async fn follow(mut file: SecretFile, secret: SharedSecret) {
     }
 }
 
-/// The secret of the given file, or the one in the data directory, made on the first start.
+/// Reads the configured secret file, or the default one, which is generated on the first start.
 fn join_secret(config: &Config) -> Result<Zeroizing<Vec<u8>>, NodeStartError> {
     if let Some(file) = &config.cluster.join_secret_file {
         return read_secret(file);
@@ -119,7 +119,7 @@ fn read_secret(path: &Path) -> Result<Zeroizing<Vec<u8>>, NodeStartError> {
         return Err(NodeStartError::System { what, error: io::Error::new(io::ErrorKind::InvalidData, text) });
     }
     if text::has_mark(secret) {
-        // Existing clusters use the secret with the mark, so it is not stripped.
+        // Existing clusters treat the byte-order mark as part of the secret, so it is not stripped.
         tracing::warn!(
             target: LOG_TARGET,
             file = %path.display(),

@@ -1,6 +1,6 @@
-//! The file of a secret: writing it, and noticing that it has changed.
+//! Writes secret files, and detects changes to them.
 //!
-//! The file is polled and compared, for the reasons of [`super::certificates`].
+//! Files are polled rather than watched, for the reasons given in [`super::certificates`].
 
 use std::fs::File;
 use std::io::Read as _;
@@ -13,35 +13,34 @@ use zeroize::Zeroizing;
 use crate::app::NodeStartError;
 use crate::pki::files;
 
-/// Time between two looks. Commands read the same file, and are refused until the node has read it too.
+/// The poll interval. CLI commands read the same file, and are rejected until the node has reloaded it.
 pub const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// So much of a file is compared; the readers of secrets take no more.
+/// Only this many bytes are compared. Larger secret files are rejected anyway.
 const BYTES_MAX: u64 = 1024 * 1024;
 
 /// A file that the node has read, and reads again when it changes.
 pub struct SecretFile {
     path: PathBuf,
-    /// Digest of what was last reported as a change.
+    /// The digest of the content that was last reported as a change.
     reported: Option<[u8; 32]>,
-    /// Digest of what the last look saw.
+    /// The digest of the content at the last poll.
     seen: Option<[u8; 32]>,
 }
 
 impl SecretFile {
-    /// To be called before the file is read for the first time, so that no change is missed.
+    /// Call this before the file is first read, so that no change is missed.
     pub fn new(path: &Path) -> Self {
         let reported = digest(path);
         Self { path: path.to_owned(), reported, seen: reported }
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Looks once. A new content counts when two looks in a row see it: half a secret must never be put in force. A
-    /// file that is gone changes nothing.
+    /// Polls the file once. A change is reported only when two consecutive polls see the same content, so that a
+    /// partially written secret is never used. A missing file is not a change.
     pub fn has_changed(&mut self) -> bool {
         let now = digest(&self.path);
         let is_steady = std::mem::replace(&mut self.seen, now) == now;
@@ -54,7 +53,7 @@ impl SecretFile {
 }
 
 fn digest(path: &Path) -> Option<[u8; 32]> {
-    // A pipe can be read once only.
+    // Skip pipes, which can be read only once.
     let file = path.is_file().then(|| File::open(path))?.ok()?;
     let mut content = Zeroizing::new(Vec::new());
     file.take(BYTES_MAX).read_to_end(&mut content).ok()?;

@@ -1,4 +1,4 @@
-//! A runtime with threads of its own that may be dropped anywhere.
+//! A multi-threaded tokio runtime that can safely be dropped in async code.
 
 use std::ops::Deref;
 

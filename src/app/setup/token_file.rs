@@ -1,9 +1,9 @@
-//! The administrator's token that the operator gives in a file: a new one replaces those that the file held before.
+//! Rotates the admin token in `security.admin_token_file`: a new token replaces the file's previous ones.
 //!
-//! Each node puts the token of its own file in force, and records in its data directory which tokens the file has held,
-//! so that a change while it was stopped counts too. It revokes an earlier one as soon as no other member has that in
-//! its file: while a change reaches the nodes one by one, the commands on each of them keep working. Both steps are
-//! commands that every release can apply.
+//! Each node activates the token in its own file. It also records the file's previous tokens in the data directory, so
+//! that it detects a change made while it was stopped. A previous token is revoked once no other member has it in its
+//! file, so CLI commands keep working on every node during a rollout. Activation and revocation are catalog commands
+//! that every release can apply.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,24 +27,24 @@ use crate::app::questions::ask_node;
 /// Log filters name this target, so it does not follow the module path.
 const LOG_TARGET: &str = "rookery::app::token_file";
 
-/// The file in the data directory with the hashes of the tokens that the token file has held, one a line, newest last.
+/// The file in the data directory that lists the hashes of the token file's tokens, one per line, newest last.
 const HISTORY_FILE: &str = "token-file.history";
 
-/// Tokens in that history; the oldest are forgotten.
+/// Maximum tokens in the history file. The oldest are dropped.
 const HISTORY_MAX: usize = 32;
 
 /// An operator's token that is shorter than this causes a warning.
 const TOKEN_BYTES_ADVISED: usize = 16;
 
-/// How long another member may take to say whether it has a token.
+/// The timeout for asking another member whether its file contains a token.
 const REPLY_MAX: Duration = Duration::from_secs(2);
 
-/// The token that this node's file holds, for other members that ask; clones share it.
+/// The hash of the token in this node's file, used to answer other members. Clones share the value.
 #[derive(Clone, Default)]
 pub struct HeldToken(Arc<Mutex<Option<TokenHash>>>);
 
 impl HeldToken {
-    /// Whether it is the token with this hash.
+    /// Whether the file's token has this hash.
     pub fn is(&self, hash: &[u8]) -> bool {
         self.0.lock().is_some_and(|held| held == hash)
     }
@@ -57,12 +57,12 @@ pub struct TokenFile {
     held: HeldToken,
     history_path: PathBuf,
     current: TokenHash,
-    /// What the file held before, oldest first.
+    /// The file's previous tokens, oldest first.
     earlier: Vec<TokenHash>,
-    /// Whether the cluster has still to be told of the current token. One that an operator revokes stays revoked while
-    /// the node runs.
+    /// Whether the current token has yet to be stored in the catalog. It is stored only once, so a token that an
+    /// operator revokes stays revoked while the node runs.
     is_new: bool,
-    /// What the log has last said is in the way.
+    /// The last logged reason why the rotation is incomplete.
     obstacle: Option<String>,
 }
 
@@ -89,10 +89,10 @@ impl TokenFile {
         Ok(this)
     }
 
-    /// Puts the file's token in force unless that was done.
+    /// Stores the file's token in the catalog, unless that was already done.
     ///
     /// # Errors
-    /// The cluster has not stored it.
+    /// The cluster could not store the token.
     pub async fn put_in_force(&mut self) -> Result<(), StoreError> {
         if self.is_new {
             let token = self.store.catalog().ensure_token_of_file(self.current).await?;
@@ -102,14 +102,14 @@ impl TokenFile {
         Ok(())
     }
 
-    /// Runs as long as the node.
+    /// Polls the file and rotates tokens until the node stops.
     pub async fn run(mut self) {
         let lease = self.store.lease();
         loop {
             if self.file.has_changed() {
                 self.read_again();
             }
-            // Without a lease the catalog may be old, and nothing can be stored.
+            // Without a lease the catalog may be stale, and nothing can be stored.
             if lease.is_valid() {
                 let obstacle = self.step().await.err();
                 if let Some(new) = obstacle.as_ref().filter(|_| obstacle != self.obstacle) {
@@ -117,7 +117,7 @@ impl TokenFile {
                 }
                 self.obstacle = obstacle;
             }
-            // A node that gets its lease is ready, so its token must not wait for the next look.
+            // A node is ready as soon as it has a lease, so its token must not wait for the next poll.
             tokio::select! {
                 () = sleep(LOOK_INTERVAL) => {}
                 () = lease.until_valid(), if !lease.is_valid() => {}
@@ -150,12 +150,12 @@ impl TokenFile {
         }
     }
 
-    /// Does what is due, or says what is in the way.
+    /// Activates the current token and revokes previous ones. The error says why that is not possible yet.
     async fn step(&mut self) -> Result<(), String> {
         let stored = self.put_in_force().await;
         stored.map_err(|error| format!("the token of the token file is not in force yet: {error}"))?;
         let mut outcome = Ok(());
-        // An earlier token may also come back: with a backup, or with a node that starts with an old file.
+        // A previous token can reappear, through a restored backup or a node that starts with an old file.
         for (hash, id) in self.earlier.iter().filter_map(|hash| Some((hash, self.made_by_a_node(hash)?))) {
             if let Err(reason) = self.revoke(hash, &id).await {
                 outcome =
@@ -165,7 +165,7 @@ impl TokenFile {
         outcome
     }
 
-    /// The token with this hash, unless a person has created it: that one is theirs to revoke.
+    /// The ID of the token with this hash, unless a user created it. A user's tokens are never revoked automatically.
     fn made_by_a_node(&self, hash: &TokenHash) -> Option<TokenId> {
         let token = self.store.catalog().read(|catalog| catalog.token_by_hash(hash).cloned())?;
         token.created_by.is_empty().then(|| token.id.clone())
@@ -185,14 +185,14 @@ impl TokenFile {
             Ok(_) => {
                 tracing::info!(target: LOG_TARGET, token = %id, "an earlier token of the token file was revoked")
             }
-            // Another node was quicker.
+            // Another node revoked the token first.
             Err(_) if self.made_by_a_node(hash).is_none() => {}
             Err(error) => return Err(error.to_string()),
         }
         Ok(())
     }
 
-    /// Why a token has to stay for the sake of this member.
+    /// Why this member prevents revoking the token, if it does.
     async fn objection(&self, member: &ClusterMember, hash: &TokenHash) -> Option<String> {
         let question = question::Question::HoldsToken(hash.to_vec().into());
         let reply = ask_node(&self.store, member.node_id, question, REPLY_MAX).await;

@@ -1,4 +1,4 @@
-//! Decides which CA a node uses after it joined a cluster with a CA of its own. Pure.
+//! Pure logic that decides whether a node keeps its own CA or adopts the CA of the cluster that it has joined.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -8,54 +8,53 @@ use zeroize::Zeroizing;
 
 use crate::pki::joint::{self, JointAuthority};
 
-/// The reply of a member.
+/// A member's response to a request for its CA and admin token.
 pub enum TrustReply {
-    /// What it shares.
+    /// The member's CA and token, as far as they were requested.
     Trust(Trust),
-    /// An older release, which shares nothing.
+    /// The member runs an older release, which does not support the request.
     Unknown,
-    /// No answer for now.
+    /// The member did not respond, or returned an error.
     Silent,
 }
 
 impl TrustReply {
-    /// Reads an encoded answer.
+    /// Decodes a response.
     pub fn new(answer: Result<Bytes, AskError>) -> Self {
         match answer.map(Answer::decode) {
             Ok(Ok(Answer { answer: Some(answer::Answer::Trust(trust)), .. })) => Self::Trust(trust),
             Ok(Ok(Answer { answer: None, .. })) => Self::Unknown,
-            // It could not answer now.
             _ => Self::Silent,
         }
     }
 }
 
-/// What a node without a settled CA does.
+/// The next step for a node whose CA is still provisional.
 pub enum TrustDecision {
-    /// It asks again.
+    /// Ask the members again.
     Wait,
-    /// It keeps the one that it has.
+    /// Keep the node's own CA.
     Keep,
-    /// It adopts this one.
+    /// Adopt this CA.
     Adopt(JointAuthority),
 }
 
-/// What the node knows itself.
+/// The local inputs to the decision.
 pub struct TrustSituation {
-    /// Its Raft identifier.
+    /// This node's Raft ID.
     pub own_id: u64,
-    /// Whether it is in its own copy of the member list. Until then there may be members that it does not know.
+    /// Whether this node is in its own copy of the member list. Until then the list may be incomplete.
     pub is_listed: bool,
-    /// Whether it still waits for silent members.
+    /// Whether the node is still waiting for unresponsive members.
     pub is_patient: bool,
-    /// The CAs in its `ca.pem`, PEM.
+    /// The CAs in the node's `ca.pem`, as PEM.
     pub trusted: String,
-    /// Whether devices may trust them.
+    /// Whether devices may already trust those CAs.
     pub has_clients: bool,
 }
 
 impl TrustSituation {
-    /// Decides by what the other members said, in the order of their identifiers.
+    /// Decides from the other members' responses, which are ordered by node ID.
     pub fn decide(&self, replies: &[(u64, TrustReply)]) -> TrustDecision {
         let is_silent = |(_, reply): &(u64, TrustReply)| matches!(reply, TrustReply::Silent);
         let waits_for_silent = self.is_patient && replies.iter().any(is_silent);
@@ -69,7 +68,7 @@ impl TrustSituation {
             return TrustDecision::Keep;
         }
         match authorities().next() {
-            // One of the silent members may know the CA that devices trust.
+            // An unresponsive member may have the CA that this node's devices trust.
             Some(_) if self.has_clients && waits_for_silent => TrustDecision::Wait,
             Some(trust) => TrustDecision::Adopt(JointAuthority {
                 certificate: trust.authorities.clone(),
@@ -82,7 +81,7 @@ impl TrustSituation {
         }
     }
 
-    /// If several nodes find no CA in the cluster, the first one keeps its own, and the others adopt it.
+    /// If several nodes find no CA in the cluster, the node with the lowest ID keeps its own, and the others adopt it.
     fn waits_for_its_turn(&self, replies: &[(u64, TrustReply)]) -> bool {
         let is_before = |(node_id, reply): &(u64, TrustReply)| {
             *node_id < self.own_id && matches!(reply, TrustReply::Trust(Trust { unsettled: true, .. }))

@@ -1,12 +1,11 @@
 //! Keeps the private CA and the administrator's token the same on every node of a cluster.
 //!
-//! A node that has joined asks the other members for both. They travel only between members, over connections on which
-//! both ends have presented cluster certificates. The log is not used, because it would copy them into every snapshot
-//! and backup. Nor is the join response, because it would not reach the existing members of an upgraded cluster.
-//! Members already hold the key that admits nodes and write the log, so this grants nothing beyond membership. A node
-//! of an older release answers that it does not know the question; then each node keeps its own CA, as in that release.
+//! After joining, a node requests both from the other members, over peer links with mutual TLS. The Raft log is not
+//! used, because it would copy the secrets into every snapshot and backup. Nor is the join response, because it would
+//! not reach the existing members of an upgraded cluster. Members can already admit nodes and write to the log, so this
+//! grants them nothing new. Older releases do not support the request; each node then keeps its own CA.
 //!
-//! What the operator supplies (`security.tls_cert`, `security.admin_token_file`) is neither requested nor shared.
+//! Files that the operator supplies (`security.tls_cert`, `security.admin_token_file`) are never requested or shared.
 //!
 //! [`decision`] is the pure choice between a node's own CA and its cluster's.
 
@@ -37,36 +36,35 @@ use crate::config::Config;
 use crate::pki::ServerPkiError;
 use crate::pki::joint;
 
-/// Time between two rounds of questions while a node waits for the CA.
+/// The interval between requests while a node waits for the CA.
 const ROUND: Duration = Duration::from_millis(200);
 
-/// While a node waits for the CA, a member that does not answer within this time counts as silent.
+/// The request timeout while a node waits for the CA.
 const REPLY_MAX: Duration = Duration::from_secs(1);
 
 /// Time between attempts to write the CA.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// After this time a node that does not answer no longer keeps others from serving with a CA of their own.
+/// How long a node waits for unresponsive members before it chooses a CA without them.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// Time until members whose answers were incomplete are asked again; it doubles with each round.
+/// The initial retry delay after incomplete responses. It doubles with each round.
 const SOON: Duration = Duration::from_secs(3);
 
 /// Time until all members are asked again, if nothing has changed.
 const REFRESH: Duration = Duration::from_secs(60);
 
-/// This node's part in sharing the CA and the token.
+/// Exchanges the CA and the admin token with other members.
 pub struct SharedTrust {
     store: Arc<Store>,
     data_dir: PathBuf,
-    /// Where the private CA is; `None` if the operator supplies the certificate.
+    /// The directory of the private CA; `None` if the operator supplies the certificate.
     authority: Option<PathBuf>,
-    /// Whether the administrator's token is that of the data directory.
+    /// Whether the node uses the generated admin token in its data directory, rather than an operator's file.
     has_own_token: bool,
 }
 
 impl SharedTrust {
-    /// For a node with this configuration.
     pub fn new(store: Arc<Store>, config: &Config) -> Self {
         Self {
             store,
@@ -76,12 +74,12 @@ impl SharedTrust {
         }
     }
 
-    /// Answers another member.
+    /// Handles another member's request for the CA or the token.
     ///
     /// # Errors
     /// When the files of the CA cannot be read.
     pub fn answer(&self, asked: &AskTrust) -> Result<Trust, ServerPkiError> {
-        // The founder writes its token before the cluster has it.
+        // The first node writes its token file before the token is committed to the catalog.
         let has_administrator = self.store.catalog().read(Catalog::has_administrator);
         let mut trust = Trust { unsettled: !self.is_settled() || !has_administrator, ..Trust::default() };
         if let Some(directory) = self.authority.as_ref().filter(|_| !trust.unsettled) {
@@ -97,7 +95,7 @@ impl SharedTrust {
         Ok(trust)
     }
 
-    /// Runs as long as the node. `renewed` is notified when the server needs another certificate.
+    /// Chooses the CA, then keeps the files in sync. Notifies `renewed` when the server needs a new certificate.
     pub async fn run(self: Arc<Self>, renewed: Arc<Notify>) {
         let mut status = self.store.status();
         if status.wait_for(|status| status.node_id != 0).await.is_err() {
@@ -144,7 +142,7 @@ impl SharedTrust {
         self.store.catalog().read(is_in_force).then_some(token)
     }
 
-    /// Asks all other members, and returns their replies with their identifiers.
+    /// Sends a request to all other members, and returns each node ID with its response.
     async fn ask(&self, asked: AskTrust, limit: Duration) -> Vec<(u64, TrustReply)> {
         let question = Question { question: Some(question::Question::Trust(asked)) }.encode_to_vec();
         let own_id = self.own_id();
@@ -157,7 +155,7 @@ impl SharedTrust {
         join_all(replies).await
     }
 
-    /// Decides which CA this node has from now on.
+    /// Chooses this node's permanent CA: its own, or the cluster's.
     async fn settle(&self, directory: &Path) -> Result<(), ServerPkiError> {
         if self.own_id() == u64::from(FOUNDER) {
             return joint::settle(directory);
@@ -193,7 +191,7 @@ impl SharedTrust {
         }
     }
 
-    /// Brings the files up to date with what the other members have. Returns whether all of them answered in full.
+    /// Updates the token file and `ca.pem` from the other members. Returns whether all responses were complete.
     async fn refresh(&self) -> bool {
         let wants_token = self.has_own_token && self.token().is_none();
         let asked = AskTrust { authority_key: false, administrator_token: wants_token };
@@ -220,7 +218,7 @@ impl SharedTrust {
         is_complete
     }
 
-    /// Writes the administrator's token that another node has, unless this node has one.
+    /// Saves the admin token received from another node, unless this node already has a valid one.
     fn take_token(&self, replies: &[(u64, TrustReply)]) {
         let tokens = replies.iter().filter_map(|(_, reply)| match reply {
             TrustReply::Trust(trust) => {
@@ -233,7 +231,7 @@ impl SharedTrust {
             return;
         };
         let path = self.data_dir.join(ADMIN_TOKEN_FILE);
-        // The cluster's tokens may not have arrived here yet.
+        // The file may already contain the token, while the local catalog has not caught up yet.
         if input::file::text(&path).is_ok_and(|known| known.trim() == token) {
             return;
         }

@@ -83,7 +83,7 @@ fn an_old_ca_that_dates_make_useless_is_mended_without_breaking_who_trusts_it() 
         let ca = fs::read(directory.path().join("ca.pem")).unwrap();
         assert_eq!(ca != old, is_mended, "{from_year}");
         assert_eq!(Validity::of(&identity.key().cert[1]).unwrap().problem(at(0)), None);
-        // A client that checks no dates keeps working with the old one.
+        // A client that does not check dates keeps working with the old CA certificate.
         for trusted in ["old.pem", "ca.pem"] {
             let verify = ["verify", "-no_check_time", "-CAfile", trusted, "server.pem"];
             let verified =
@@ -120,8 +120,8 @@ fn a_lost_ca_key_is_an_error_that_names_both_files() {
 
 #[test]
 fn a_lost_ca_certificate_is_an_error_and_the_ca_stays() {
-    // A CA's key without its certificate was always taken for an interrupted first start. So a restart after ca.pem had
-    // been lost made a new CA over the old key, and no device in the field trusted the server any more.
+    // A lost ca.pem must not be mistaken for an interrupted first start. A new CA would overwrite the old key, and
+    // deployed devices would no longer trust the server.
     let directory = tempfile::tempdir().unwrap();
     open_or_create(directory.path(), &names(&[]), at(0)).unwrap();
     let key = fs::read(directory.path().join("ca.key")).unwrap();
@@ -129,7 +129,7 @@ fn a_lost_ca_certificate_is_an_error_and_the_ca_stays() {
     let message = open_or_create(directory.path(), &names(&[]), at(0)).unwrap_err().to_string();
     assert!(message.contains("ca.pem") && message.contains("ca.key"), "{message}");
     assert_eq!(key, fs::read(directory.path().join("ca.key")).unwrap());
-    // Without a server certificate there was no first start yet.
+    // Without a server certificate, the first start never completed.
     fs::remove_file(directory.path().join("server.pem")).unwrap();
     open_or_create(directory.path(), &names(&[]), at(0)).unwrap();
 }
