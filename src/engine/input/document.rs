@@ -1,5 +1,5 @@
-//! Files that people write or export, such as fleet files, tables and the configuration: in any encoding that is named,
-//! with any line ends, and as they are copied out of a manual.
+//! Reads user-written or exported files, such as fleet files, tables and the configuration. Accepts any named encoding,
+//! any line endings, and a Markdown code fence around the content.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -11,14 +11,14 @@ use zeroize::Zeroizing;
 
 use super::file;
 
-/// What files that hold no text begin with, and what to do with them.
+/// The magic bytes of common binary formats, with the error for each.
 const SIGNATURES: [(&[u8], NoDocument); 3] = [
     (b"PK\x03\x04", NoDocument::Workbook),
     (b"\xd0\xcf\x11\xe0", NoDocument::Workbook),
     (b"\x1f\x8b", NoDocument::Compressed),
 ];
 
-/// Code pages by the names that Windows gives them, as far as the Encoding Standard does not know these.
+/// Windows code page names that the WHATWG Encoding Standard lacks, with their standard labels.
 const CODE_PAGES: [(&str, &str); 5] = [
     ("cp874", "windows-874"),
     ("cp932", "shift_jis"),
@@ -27,7 +27,7 @@ const CODE_PAGES: [(&str, &str); 5] = [
     ("cp950", "big5"),
 ];
 
-/// What begins and ends a block of code in Markdown.
+/// The delimiter of a Markdown code block.
 const FENCE: &str = "```";
 
 /// An encoding, by one of its names in the WHATWG Encoding Standard.
@@ -49,25 +49,25 @@ impl FromStr for TextEncoding {
     }
 }
 
-/// Why the content of a file is no text.
+/// Why a file cannot be decoded as text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum NoDocument {
-    /// An older encoding. It is not guessed: a wrong guess would change texts and passwords without a sign.
+    /// A legacy encoding. It is not guessed, because a wrong guess would silently corrupt text and passwords.
     #[error(
         "must be UTF-8 text (line {line} is not): save it as UTF-8, or name its encoding, such as \
          --encoding windows-1252 (Western) or --encoding windows-1251 (Cyrillic)"
     )]
     NotUtf8 {
-        /// The first line that is not, from 1.
+        /// The first invalid line, counted from 1.
         line: usize,
     },
-    /// It is not in the encoding that its first bytes or the user have named.
+    /// The content is not valid in the encoding that was detected or specified.
     #[error("is not valid {encoding} text: it is damaged, or in another encoding")]
     Damaged {
         /// The name of that encoding.
         encoding: &'static str,
     },
-    /// A spreadsheet's own format.
+    /// A spreadsheet workbook or a ZIP archive.
     #[error("is a workbook (.xlsx, .xls, .ods) or an archive, not a text file: save the sheet as CSV")]
     Workbook,
     /// Gzip.
@@ -75,16 +75,16 @@ pub enum NoDocument {
     Compressed,
 }
 
-/// The text of a file. `encoding` is that of a file which is not UTF-8 and has no byte-order mark, so one fleet may
-/// have files of an editor beside those of a spreadsheet.
+/// Reads and decodes a file. `encoding` applies only if the file is not UTF-8 and has no byte-order mark, so one fleet
+/// can mix UTF-8 files with spreadsheet exports.
 ///
 /// # Errors
-/// Those of the system; `InvalidData` for a [`NoDocument`], and for more than `bytes_max`, of which nothing is read.
+/// An I/O error, or `InvalidData` for a [`NoDocument`] or a file larger than `bytes_max`, which is not read at all.
 pub fn read(path: &Path, bytes_max: u64, encoding: Option<TextEncoding>) -> io::Result<Zeroizing<String>> {
     decode(file::content(path, bytes_max)?, encoding).map_err(file::invalid)
 }
 
-/// The same of a source whose length is not known before its end.
+/// Like [`read`], for a stream of unknown length.
 ///
 /// # Errors
 /// As [`read`].
@@ -127,7 +127,7 @@ fn decode(
 /// The encoding of a text without a byte-order mark.
 fn encoding_of(bytes: &[u8], given: Option<TextEncoding>) -> &'static Encoding {
     const ESCAPE: u8 = 0x1b;
-    // UTF-16 and ISO-2022-JP can be valid UTF-8 as well, but then they have these two.
+    // UTF-16 and ISO-2022-JP can also be valid UTF-8, but then they contain NUL or ESC bytes.
     let has_controls = || bytes.contains(&0) || bytes.contains(&ESCAPE);
     match (bytes, given) {
         (_, Some(TextEncoding(given))) if !given.is_ascii_compatible() && has_controls() => given,
@@ -138,7 +138,7 @@ fn encoding_of(bytes: &[u8], given: Option<TextEncoding>) -> &'static Encoding {
     }
 }
 
-/// Empties the first and the last line of a text that was copied with its Markdown fence. The lines keep their numbers.
+/// Removes a surrounding Markdown code fence, and preserves line numbers.
 fn remove_fence(text: &mut String) {
     let Some(inner) = text.trim().strip_prefix(FENCE).and_then(|rest| rest.strip_suffix(FENCE)) else {
         return;
@@ -194,7 +194,7 @@ mod tests {
     #[test]
     fn a_file_over_the_limit_is_refused_by_its_length() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        // No memory would hold it.
+        // The file is far too large to fit in memory.
         file.as_file().set_len(1 << 40).unwrap();
         let error = read(file.path(), 1 << 39, None).unwrap_err();
         assert_eq!(error.to_string(), "must have at most 524288 MiB");

@@ -1,4 +1,4 @@
-//! Reading files that people name.
+//! Reads secrets, certificates and keys from user-supplied paths.
 
 use std::error::Error;
 use std::io::{self, Read};
@@ -8,12 +8,12 @@ use zeroize::Zeroizing;
 
 use super::{key, text};
 
-/// Largest file that is read as a text, certificate or key: a bundle of all public authorities has a quarter of it.
+/// Maximum size of a text, certificate or key file: about four times the size of a bundle of all public CAs.
 const BYTES_MAX: u64 = 1024 * 1024;
 
-/// The path that is meant. A shell leaves `~` as it is after `=`, and nothing replaces it in a configuration file; a
-/// profile with the line ends of Windows puts a carriage return after each value. If a file with the literal name
-/// exists, that one is used.
+/// Expands `~` and removes carriage returns. Shells do not expand `~` after `=`, nothing expands it in a configuration
+/// file, and a shell profile with CRLF line endings appends a carriage return to each value. If the literal path
+/// exists, it is used unchanged.
 pub fn expand(path: &Path) -> PathBuf {
     let written = path.to_string_lossy();
     if written.contains('\r') && !path.exists() {
@@ -29,23 +29,23 @@ pub fn expand(path: &Path) -> PathBuf {
 /// The text of a file, in UTF-8 or UTF-16, without a byte-order mark.
 ///
 /// # Errors
-/// Those of the system; `InvalidData` with what is wrong.
+/// An I/O error, or `InvalidData` with the reason.
 pub fn text(path: &Path) -> io::Result<Zeroizing<String>> {
     text::decode(&open(path)?).map_err(invalid)
 }
 
-/// The PEM text of a file with certificates, which may also be one in DER form.
+/// Reads a PEM or DER certificate file, and returns it as PEM.
 ///
 /// # Errors
-/// Those of the system; `InvalidData` with what the file holds instead.
+/// An I/O error, or `InvalidData` that says what the file contains instead.
 pub fn certificates(path: &Path) -> io::Result<Zeroizing<String>> {
     key::certificates(&open(path)?).map_err(invalid)
 }
 
-/// The same for certificates that are used here and now: one after the other and nothing else.
+/// Like [`certificates`], but returns only the certificate sections, ready for use with TLS.
 ///
 /// # Errors
-/// Those of the system; `InvalidData` with what is wrong.
+/// An I/O error, or `InvalidData` with the reason.
 pub fn chain(path: &Path) -> io::Result<String> {
     key::chain(&open(path)?).map_err(invalid)
 }
@@ -53,7 +53,7 @@ pub fn chain(path: &Path) -> io::Result<String> {
 /// The private key of a file as PEM.
 ///
 /// # Errors
-/// Those of the system; `InvalidData` with what the file holds instead.
+/// An I/O error, or `InvalidData` that says what the file contains instead.
 pub fn private_key(path: &Path) -> io::Result<Zeroizing<String>> {
     key::private_key(&open(path)?).map_err(invalid)
 }
@@ -61,7 +61,7 @@ pub fn private_key(path: &Path) -> io::Result<Zeroizing<String>> {
 /// The whole content of a file, or of another source.
 ///
 /// # Errors
-/// Those of the system; `InvalidData` if it is too long.
+/// An I/O error, or `InvalidData` if the content is too long.
 pub fn read(source: impl Read) -> io::Result<Zeroizing<Vec<u8>>> {
     read_up_to(source, BYTES_MAX, 0)
 }
@@ -70,7 +70,7 @@ fn open(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
     content(path, BYTES_MAX)
 }
 
-/// The bytes of a file. One that is too long is refused by its length, before any of it is read.
+/// Reads a file. An oversized regular file is rejected before any of it is read.
 pub(super) fn content(path: &Path, bytes_max: u64) -> io::Result<Zeroizing<Vec<u8>>> {
     let file = std::fs::File::open(expand(path))?;
     let metadata = file.metadata()?;
@@ -80,7 +80,7 @@ pub(super) fn content(path: &Path, bytes_max: u64) -> io::Result<Zeroizing<Vec<u
     }
 }
 
-/// Reads to the end of a source that probably has `bytes_expected`. The buffer never grows past the limit.
+/// Reads a source to its end. `bytes_expected` is a size hint, and `bytes_max` bounds the buffer.
 pub(super) fn read_up_to(
     mut source: impl Read,
     bytes_max: u64,
@@ -108,7 +108,7 @@ fn too_long(bytes_max: u64) -> io::Error {
     }
 }
 
-/// An error of the content.
+/// An `InvalidData` error with the given cause.
 pub fn invalid(rule: impl Into<Box<dyn Error + Send + Sync>>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, rule)
 }

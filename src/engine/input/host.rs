@@ -1,7 +1,6 @@
-//! Host names as people copy them: out of a browser, or with the port.
+//! Extracts host names from user input, such as a pasted URL or `host:port`.
 
-/// The hosts that a text names: several may be separated by commas or spaces, each may have a scheme, a port and a
-/// path.
+/// The hosts in a comma- or space-separated list. Schemes, ports and paths are removed.
 pub fn hosts(text: &str) -> impl Iterator<Item = &str> {
     text.split([',', ';', ' ', '\t', '\r', '\n']).map(host).filter(|host| !host.is_empty())
 }
@@ -13,7 +12,7 @@ fn host(text: &str) -> &str {
         return inside;
     }
     match address.split_once(':') {
-        // An IPv6 address has more than one.
+        // An IPv6 address has more than one colon.
         Some((host, port)) if !port.contains(':') => host,
         _ => address,
     }
@@ -25,7 +24,7 @@ mod tests {
 
     #[test]
     fn a_host_is_found_in_what_people_copy() {
-        // `https://mqtt.example.com` went into the certificate unchanged, and no client could verify the server.
+        // If a URL such as `https://mqtt.example.com` went into the certificate, no client could verify the server.
         for (text, expected) in [
             ("mqtt.example.com", &["mqtt.example.com"][..]),
             ("https://mqtt.example.com/", &["mqtt.example.com"]),

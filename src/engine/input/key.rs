@@ -1,4 +1,4 @@
-//! Certificates and private keys in every form that files have.
+//! Reads certificates and private keys as PEM or DER, and recognizes other formats to give a helpful error.
 
 use thiserror::Error;
 use x509_parser::asn1_rs::Tag;
@@ -19,12 +19,10 @@ pub enum KeyFileError {
     /// One of several certificates cannot be read.
     #[error("must hold whole certificates (one of them is cut off or damaged)")]
     DamagedChain,
-    /// A container.
     #[error(
         "is PKCS#12 (.p12, .pfx); `openssl pkcs12 -in FILE -clcerts -nokeys` takes the certificate out of it, `openssl pkcs12 -in FILE -nocerts -nodes` the key"
     )]
     Pkcs12,
-    /// A container for certificates.
     #[error(
         "is PKCS#7 (.p7b, .p7c); `openssl pkcs7 -inform DER -in FILE -print_certs` takes the certificates out of it"
     )]
@@ -32,29 +30,27 @@ pub enum KeyFileError {
     /// A key where a certificate should be.
     #[error("must hold a certificate (it is a private key)")]
     KeyOnly,
-    /// No key.
     #[error("must hold a private key: a PEM section PRIVATE KEY, RSA PRIVATE KEY or EC PRIVATE KEY (found {})", if *.has_certificate { "a certificate" } else { "none" })]
     NoKey {
-        /// Whether there is a certificate.
+        /// Whether the file contains a certificate instead.
         has_certificate: bool,
     },
-    /// A key with a password.
+    /// The key is password-protected.
     #[error(
         "is an encrypted private key; `openssl pkey -in FILE -out NEW_FILE` asks for its password and decrypts it"
     )]
     EncryptedKey,
-    /// A key of SSH.
     #[error("is a private key in the form of OpenSSH; `ssh-keygen -p -m PEM -f FILE` changes it to PEM")]
     SshKey,
-    /// A key that ends too early.
+    /// The key is truncated.
     #[error("must hold a whole private key (its PEM section has no end)")]
     DamagedKey,
 }
 
-/// The PEM text of a file with certificates. A text stays as it is.
+/// Returns the content of a certificate file as PEM. DER is converted, and text is not filtered.
 ///
 /// # Errors
-/// [`KeyFileError`] that names the form, unless it is PEM or a certificate in DER form.
+/// [`KeyFileError`] that names the format, if it is neither PEM nor a DER certificate.
 pub fn certificates(content: &[u8]) -> Result<Zeroizing<String>, KeyFileError> {
     match form(content) {
         Some(BinaryFormat::Certificate) => Ok(Zeroizing::new(pem::encode(pem::CERTIFICATE, content))),
@@ -65,10 +61,10 @@ pub fn certificates(content: &[u8]) -> Result<Zeroizing<String>, KeyFileError> {
     }
 }
 
-/// The certificates of a file alone, each on lines of its own.
+/// Extracts only the certificates of a file, as normalized PEM.
 ///
 /// # Errors
-/// [`KeyFileError`], also if one of several cannot be read.
+/// [`KeyFileError`], even if only one of several certificates is unreadable.
 pub fn chain(content: &[u8]) -> Result<String, KeyFileError> {
     let text = certificates(content)?;
     let found = pem::certificates(&text)?;
@@ -100,7 +96,7 @@ pub fn private_key(content: &[u8]) -> Result<Zeroizing<String>, KeyFileError> {
             "OPENSSH PRIVATE KEY" => return Err(KeyFileError::SshKey),
             label if label.ends_with("PRIVATE KEY") => {
                 let body = section.body.ok_or(KeyFileError::DamagedKey)?;
-                // The older form of encryption is a header of the section.
+                // Legacy PEM encryption is declared in a header inside the section.
                 return match body.contains("ENCRYPTED") {
                     true => Err(KeyFileError::EncryptedKey),
                     false => Ok(Zeroizing::new(format!("{}\n", &text[section.place]))),
@@ -112,7 +108,7 @@ pub fn private_key(content: &[u8]) -> Result<Zeroizing<String>, KeyFileError> {
     Err(KeyFileError::NoKey { has_certificate })
 }
 
-/// A text. One that was taken from JSON or a variable may have `\n` in place of its line breaks.
+/// Decodes text, and restores line breaks that were escaped as `\n` in JSON or an environment variable.
 fn lines(content: &[u8]) -> Result<Zeroizing<String>, KeyFileError> {
     let text = text::decode(content)?;
     match text.trim_end().contains('\n') || !text.contains("\\n") {
@@ -121,10 +117,10 @@ fn lines(content: &[u8]) -> Result<Zeroizing<String>, KeyFileError> {
     }
 }
 
-/// What a binary file is.
+/// The recognized binary formats.
 enum BinaryFormat {
     Certificate,
-    /// With the label of its PEM form.
+    /// Holds the corresponding PEM label.
     PrivateKey(&'static str),
     EncryptedKey,
     Pkcs12,
@@ -132,7 +128,7 @@ enum BinaryFormat {
 }
 
 fn form(content: &[u8]) -> Option<BinaryFormat> {
-    /// Version 3 and a sequence: every PKCS#12 file begins with these, after its length in one of several forms.
+    /// Every PKCS#12 file has INTEGER 3 (the version) and a SEQUENCE tag after its variable-size outer length.
     const PKCS12: &[u8] = &[2, 1, 3, 0x30];
     const SEQUENCE: u8 = 0x30;
 

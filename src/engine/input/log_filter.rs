@@ -1,10 +1,10 @@
-//! Filters of the log with the words that people know from other programs.
+//! Normalizes log filters, accepting the level names of other programs.
 //!
-//! The library takes a word that is not a level for the name of a module: then nothing else is logged, errors included.
+//! `tracing` treats an unknown level as a module name, and then logs nothing else, not even errors.
 
 use strsim::damerau_levenshtein;
 
-/// What other programs call the levels, and what they are called here.
+/// The accepted level names, each with its `tracing` equivalent.
 const LEVELS: [(&str, &str); 26] = [
     ("off", "off"),
     ("error", "error"),
@@ -34,16 +34,16 @@ const LEVELS: [(&str, &str); 26] = [
     ("all", "trace"),
 ];
 
-/// A filter as it was understood.
+/// A normalized filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Understood {
-    /// The filter, with the levels as the log calls them.
+    /// The filter with `tracing` level names.
     pub filter: String,
-    /// The first word that is not a level, but nearly one, and the level that it was taken for.
+    /// The first misspelled level, and the level that it was corrected to.
     pub misspelled: Option<(String, &'static str)>,
 }
 
-/// Puts the levels of a filter such as `info` or `warning,rookery::api=verbose` in the words of the log.
+/// Normalizes the level names in a filter such as `info` or `warning,rookery::api=verbose`.
 pub fn understand(filter: &str) -> Understood {
     let mut misspelled = None;
     let directives = filter.split(',').map(|directive| {

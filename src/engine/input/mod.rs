@@ -1,11 +1,10 @@
-//! What people give to the program, as they have saved it: every file and text that a person gives is read here.
+//! Reads all user-supplied files and text, tolerating the variations that editors, shells and other tools produce.
 //!
-//! [`file`] reads, [`text`] decodes the secrets that editors and shells write, and [`document`] longer files in any
-//! encoding. [`pem`] finds the certificates of a text whatever else is in it, [`key`] does so for certificates and keys
-//! in every form that files have. [`host`] and [`log_filter`] know how people write names and levels.
+//! [`file`] reads files. [`text`] decodes short values such as secrets, and [`document`] decodes longer files in any
+//! encoding. [`pem`] extracts certificates from surrounding text, and [`key`] handles certificate and key file formats.
+//! [`host`] and [`log_filter`] normalize host names and log levels.
 //!
-//! What cannot be read is refused by its name, with what to do. No error repeats any part of the content: it may hold a
-//! secret.
+//! Errors name the unsupported format and the fix. They never quote the content, which may contain a secret.
 
 pub mod document;
 pub mod file;

@@ -1,7 +1,7 @@
-//! PEM texts as people have them: with comments, the output of `openssl x509 -text`, attributes of PKCS#12, or a
-//! private key beside the certificate.
+//! A tolerant PEM parser. The input may also contain comments, `openssl x509 -text` output, PKCS#12 attributes or a
+//! private key.
 //!
-//! No error repeats any part of a text: it may hold a key.
+//! Errors never quote the input, which may contain a key.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -22,7 +22,7 @@ pub const CERTIFICATE: &str = "CERTIFICATE";
 /// The label of a public key.
 pub const PUBLIC_KEY: &str = "PUBLIC KEY";
 
-/// Digits in a line of a section that is written here (RFC 7468).
+/// Base64 characters per line when encoding (RFC 7468).
 const LINE: usize = 64;
 
 /// As tolerant as the TLS library, which reads the same texts.
@@ -33,27 +33,26 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_allow_trailing_bits(true),
 );
 
-/// A section of a text.
+/// One PEM section.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Section<'a> {
-    /// What it says that it is, such as `CERTIFICATE`.
+    /// The label, such as `CERTIFICATE`.
     pub label: &'a str,
-    /// What is between its two lines; `None` if the second one is missing or belongs to another section.
+    /// The text between the BEGIN and END lines; `None` if the END line is missing or has another label.
     pub body: Option<&'a str>,
-    /// Where it is, both lines included.
+    /// The section's byte range, including the BEGIN and END lines.
     pub place: Range<usize>,
 }
 
 impl Section<'_> {
-    /// The bytes that it stands for, if they can be read.
+    /// Decodes the Base64 body.
     fn decode(&self) -> Option<Vec<u8>> {
         let digits: String = self.body?.split_ascii_whitespace().collect();
         BASE64.decode(digits).ok()
     }
 }
 
-/// The sections of a text in their order. They may begin anywhere, so files that were put together without a line break
-/// between them are whole, too.
+/// The PEM sections in order. A section may start mid-line, so files concatenated without a newline still parse.
 pub fn sections(text: &str) -> impl Iterator<Item = Section<'_>> {
     let mut position = 0;
     std::iter::from_fn(move || {
@@ -80,36 +79,36 @@ pub fn sections(text: &str) -> impl Iterator<Item = Section<'_>> {
     })
 }
 
-/// The first public key of a text, in DER form. Nothing else of the text is looked at.
+/// The first public key in a PEM text, as DER. Everything else is ignored.
 pub fn public_key(text: &str) -> Option<Vec<u8>> {
     sections(text).find(|section| section.label == PUBLIC_KEY)?.decode()
 }
 
-/// The certificates of a text.
+/// The certificates found in a PEM text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Certificates<'a> {
-    /// In DER form; there is at least one, and the first is the one that counts (U-A4).
+    /// The certificates as DER. Never empty. The first one identifies the client (U-A4).
     pub ders: Vec<Vec<u8>>,
-    /// Whether every section that calls itself a certificate is one.
+    /// Whether every CERTIFICATE section contains a well-formed certificate.
     pub is_complete: bool,
-    /// The text without anything else; borrowed if it holds nothing else, and then it is the same byte for byte.
+    /// The input reduced to its certificates. Borrowed and unchanged if it contains nothing else.
     pub text: Cow<'a, str>,
 }
 
-/// Why a text has no certificate to offer.
+/// Why a PEM text has no usable certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PemError {
-    /// No section CERTIFICATE.
+    /// There is no CERTIFICATE section. Holds a description of what was found instead.
     #[error("must contain a PEM section CERTIFICATE (found {})", .0.unwrap_or("none"))]
     NoCertificate(Option<&'static str>),
-    /// The first section CERTIFICATE has no end, or no certificate in it.
+    /// The first CERTIFICATE section is truncated, or does not contain a certificate.
     #[error(
         "must contain a whole PEM section CERTIFICATE (the first one is cut off, damaged, or no certificate)"
     )]
     Damaged,
 }
 
-/// What people give instead of a certificate, by the end of its label.
+/// Label suffixes of sections that are often mistaken for a certificate, each with a description.
 const OTHERS: [(&str, &str); 6] = [
     ("PRIVATE KEY", "a private key"),
     ("PUBLIC KEY", "a public key"),
@@ -119,11 +118,10 @@ const OTHERS: [(&str, &str); 6] = [
     (" CERTIFICATE", "a certificate in a form of OpenSSL; `openssl x509` makes an ordinary one of it"),
 ];
 
-/// Finds the certificates of a text and leaves everything else out: sections of other kinds, what only calls itself a
-/// certificate, and all text between the sections.
+/// Extracts the certificates, and discards other sections, malformed certificates and all text between sections.
 ///
 /// # Errors
-/// [`PemError`], if there is none, or if the first one cannot be read: another one must not take its place.
+/// [`PemError`] if there is no certificate, or if the first is unreadable: a later one would be a different identity.
 pub fn certificates(text: &str) -> Result<Certificates<'_>, PemError> {
     let mut ders = Vec::new();
     let mut is_complete = true;
@@ -160,7 +158,7 @@ pub fn certificates(text: &str) -> Result<Certificates<'_>, PemError> {
     Ok(Certificates { ders, is_complete, text })
 }
 
-/// The PEM form of what is a certificate, or whatever the label says.
+/// Encodes DER as a PEM section with the given label.
 pub fn encode(label: &str, der: &[u8]) -> String {
     let digits = Zeroizing::new(BASE64.encode(der));
     // Allocated at full size: a reallocation would leave a copy of a key in freed memory.
@@ -189,7 +187,7 @@ fn is_certificate(der: &[u8]) -> bool {
     rest.is_empty()
 }
 
-/// Tag and content of the first element of DER, and what follows it.
+/// The tag and content of the first DER element, and the remaining bytes.
 pub(super) fn element(der: &[u8]) -> Option<(Tag, &[u8], &[u8])> {
     let (rest, any) = Any::from_der(der).ok()?;
     Some((any.tag(), any.data, rest))
@@ -234,7 +232,7 @@ mod tests {
 
     #[test]
     fn nothing_of_a_key_stays_whatever_its_form() {
-        // A private key beside the certificate was stored, and shown to viewers.
+        // A private key next to the certificate must not be stored, because viewers could read it.
         let ((first, der), (second, _), (key, lines)) = (certificate(), certificate(), key());
         let cut = &key[..key.len() - 20];
         let beside = [
@@ -244,7 +242,7 @@ mod tests {
             key.replace("-----BEGIN", "----BEGIN"),
             key.replace("-----END PRIVATE KEY-----", "-----END CERTIFICATE-----"),
             key.replace("-----END PRIVATE KEY-----", ""),
-            // It only calls itself a certificate.
+            // A key that is mislabelled as a certificate.
             key.replace("PRIVATE KEY", "CERTIFICATE"),
             lines.clone(),
             format!("{cut}\n"),
@@ -311,11 +309,11 @@ mod tests {
         assert_eq!(refused(&key), "must contain a PEM section CERTIFICATE (found a private key)");
         let request = certificate.replace("CERTIFICATE", "CERTIFICATE REQUEST");
         assert!(refused(&request).contains("has to be signed first"));
-        // The next one would be another identity.
+        // The second certificate would be a different identity.
         let damaged = certificate.replacen('M', "*", 1);
         assert_eq!(certificates(&format!("{damaged}{certificate}")), Err(PemError::Damaged));
         assert_eq!(certificates(certificate.split("-----END").next().unwrap()), Err(PemError::Damaged));
-        // As a variable of an environment or a JSON file has it: all on one line.
+        // Everything on one line, as in an environment variable or a JSON string.
         let on_one_line = format!("{certificate}{key}").replace('\n', "\\n");
         assert_eq!(certificates(&on_one_line), Err(PemError::Damaged));
     }

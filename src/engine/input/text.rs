@@ -1,25 +1,25 @@
-//! Texts as editors and shells save them: with a byte-order mark, or in UTF-16.
+//! Decodes text that an editor or shell may have saved with a byte-order mark, or as UTF-16.
 
 use std::io::{self, BufRead, Read as _};
 
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-/// The mark that some editors put before a text in UTF-8.
+/// The UTF-8 byte-order mark.
 pub const UTF_8_MARK: &[u8] = b"\xef\xbb\xbf";
 const UTF_16_LITTLE_MARK: &[u8] = b"\xff\xfe";
 const UTF_16_BIG_MARK: &[u8] = b"\xfe\xff";
 
-/// Longest line that is read: many times the longest password.
+/// Maximum line length, far above the longest password.
 const LINE_BYTES_MAX: u64 = 4096;
 
 /// The bytes are not readable text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum NotText {
-    /// An older encoding, or no text at all.
+    /// A legacy encoding, or binary data.
     #[error("must be UTF-8 text (it is in another encoding, or no text at all); save it as UTF-8")]
     Encoding,
-    /// It begins as UTF-16, but the rest is not valid.
+    /// The text starts as UTF-16, but the rest is invalid.
     #[error("must be UTF-8 text (it is damaged UTF-16); save it as UTF-8")]
     DamagedUtf16,
 }
@@ -29,8 +29,8 @@ pub fn has_mark(bytes: &[u8]) -> bool {
     [UTF_8_MARK, UTF_16_LITTLE_MARK, UTF_16_BIG_MARK].iter().any(|mark| bytes.starts_with(mark))
 }
 
-/// Reads UTF-8 and UTF-16, and leaves a byte-order mark out. UTF-16 without one is noticed if it holds ASCII only: then
-/// every second byte is zero, and in no other text it is.
+/// Decodes UTF-8 or UTF-16, and strips any byte-order mark. UTF-16 without a mark is detected only if it is all ASCII,
+/// because then every second byte is zero.
 ///
 /// # Errors
 /// [`NotText`].
@@ -56,14 +56,14 @@ pub fn decode(bytes: &[u8]) -> Result<Zeroizing<String>, NotText> {
     utf_8(bytes)
 }
 
-/// Reads one line and leaves what follows, for a password in front of other input.
+/// Reads one line and leaves the rest unread, for a password that precedes other input.
 ///
 /// # Errors
-/// Those of the source; `InvalidData` if it is no text.
+/// An I/O error, or `InvalidData` if the line is not text.
 pub fn first_line(mut source: impl BufRead) -> io::Result<Zeroizing<String>> {
     let mut line = Zeroizing::new(Vec::with_capacity(256));
     source.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
-    // In UTF-16 with the lower half first, the other half of the line break follows.
+    // In UTF-16LE, the second byte of the newline is still unread.
     let is_low_first = line.starts_with(UTF_16_LITTLE_MARK) || line.get(1) == Some(&0);
     if line.ends_with(b"\n") && line.len() % 2 == 1 && is_low_first {
         source.take(1).read_to_end(&mut line)?;
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn a_line_is_read_and_the_rest_is_left() {
-        // The mark that Notepad puts before a text became part of the password.
+        // Notepad's byte-order mark must not become part of the password.
         let text = "Another-Horse-8\r\nnext\n";
         let marked = [
             (text.as_bytes().to_vec(), b"next\n".to_vec()),

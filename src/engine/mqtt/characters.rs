@@ -1,22 +1,22 @@
 //! The characters that a server should not send (MQTT 5, 1.5.4): controls and non-characters.
 //!
-//! A receiver may treat them as a malformed packet, and libmosquitto and Paho for Java do: they end their connection,
-//! and with a retained message every later one too.
+//! A receiver may treat them as a malformed packet. libmosquitto and Paho for Java do, and disconnect; if the message
+//! is retained, they disconnect again after every reconnect.
 
-/// Whether every client takes this character in a topic or property.
+/// Whether every client accepts this character in a topic or property.
 pub fn is_sendable_character(character: char) -> bool {
     let is_non_character =
         matches!(character, '\u{fdd0}'..='\u{fdef}') || u32::from(character) & 0xfffe == 0xfffe;
     !character.is_control() && !is_non_character
 }
 
-/// Whether every client takes this text.
+/// Whether every client accepts this string.
 #[inline]
 pub fn is_sendable(text: &str) -> bool {
     is_printable_ascii(text.as_bytes()) || text.chars().all(is_sendable_character)
 }
 
-/// The usual case, in one pass without branches.
+/// The fast path for the common case: one pass without branches.
 #[inline]
 pub(super) fn is_printable_ascii(bytes: &[u8]) -> bool {
     !bytes.iter().fold(false, |found, byte| found | !(0x20..0x7f).contains(byte))

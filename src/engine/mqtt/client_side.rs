@@ -1,6 +1,6 @@
-//! The client's half of the protocol, for our own command line and demonstration clients.
+//! The client side of the codec, used by the CLI, the demo, the bridge and the live view.
 //!
-//! What both sides send (PUBLISH, PUBACK) is in [`crate::mqtt::packet`].
+//! Packets that both sides send (PUBLISH, PUBACK) are in [`crate::mqtt::packet`].
 
 mod server_packet;
 
@@ -21,11 +21,11 @@ pub use crate::mqtt::packet::acknowledge::{encode_acknowledgement, encode_puback
 pub use crate::mqtt::packet::publish::encode_publish;
 pub use server_packet::{FilterReasons, ServerPacket, decode_server_packet};
 
-/// Appends CONNECT. A password is written without a user name if the caller says so, which servers of versions before 5
-/// refuse (MQTT-3.1.2-22).
+/// Appends CONNECT. A password without a username is written as given, although servers reject that before MQTT 5
+/// (MQTT-3.1.2-22).
 ///
 /// # Errors
-/// [`EncodeError::FieldTooLong`]; nothing was appended then.
+/// [`EncodeError::FieldTooLong`]; `out` is left unchanged.
 pub fn encode_connect(out: &mut Vec<u8>, connect: &ConnectRef<'_>) -> Result<(), EncodeError> {
     append_packet(out, PacketType::Connect, |body| {
         put_field(body, connect.version.protocol_name())?;
@@ -66,7 +66,7 @@ fn connect_flags(connect: &ConnectRef<'_>) -> u8 {
 fn put_connect_properties(out: &mut Vec<u8>, properties: &ConnectProperties<'_>) -> Result<(), EncodeError> {
     let start = out.len();
     let normal = ConnectProperties::default();
-    // What is the default anyway is left out.
+    // Omit properties that have their default value.
     let mut put = |property, value: u32, default: u32| {
         put_optional(out, property, Some(value).filter(|value| *value != default));
     };
@@ -93,11 +93,11 @@ fn put_will_properties(out: &mut Vec<u8>, will: &WillRef<'_>) {
     prepend_length(out, start);
 }
 
-/// Appends SUBSCRIBE. The caller gives at least one filter (MQTT-3.8.3-3) and valid ones. `identifier` is the
-/// Subscription Identifier, 1 to 268,435,455; it and the options of the requests are written in version 5 only.
+/// Appends SUBSCRIBE. The caller must pass at least one filter (MQTT-3.8.3-3), and only valid ones. `identifier` is the
+/// Subscription Identifier, 1 to 268,435,455. The identifier and the subscription options are written only in MQTT 5.
 ///
 /// # Errors
-/// [`EncodeError`]; nothing was appended then.
+/// [`EncodeError`]; `out` is left unchanged.
 pub fn encode_subscribe<'a>(
     out: &mut Vec<u8>,
     version: Version,
@@ -126,7 +126,7 @@ pub fn encode_subscribe<'a>(
 /// Appends UNSUBSCRIBE. The caller gives at least one filter (MQTT-3.10.3-2).
 ///
 /// # Errors
-/// [`EncodeError`]; nothing was appended then.
+/// [`EncodeError`]; `out` is left unchanged.
 pub fn encode_unsubscribe<'a>(
     out: &mut Vec<u8>,
     version: Version,
@@ -147,7 +147,7 @@ pub fn encode_pingreq(out: &mut Vec<u8>) {
     out.extend_from_slice(&[PacketType::Pingreq.first_byte(), 0]);
 }
 
-/// Appends DISCONNECT. Versions before 5 say nothing with it, and version 5 is as short with the default.
+/// Appends DISCONNECT in its shortest form. Before MQTT 5 it has no body.
 pub fn encode_disconnect(out: &mut Vec<u8>, version: Version, disconnect: DisconnectRef) {
     let DisconnectRef { reason, session_expiry_s } = disconnect;
     let first_byte = PacketType::Disconnect.first_byte();
@@ -162,7 +162,7 @@ pub fn encode_disconnect(out: &mut Vec<u8>, version: Version, disconnect: Discon
     }
 }
 
-/// Appends a body and puts its fixed header in front; takes everything back when the body fails.
+/// Appends a body and inserts the fixed header before it. On error, `out` is left unchanged.
 fn append_packet(
     out: &mut Vec<u8>,
     packet_type: PacketType,

@@ -1,4 +1,4 @@
-//! What a client writes is what the server reads, and the reverse.
+//! Round trips between the client side and the server side of the codec.
 
 use proptest::prelude::{Strategy, any, prop, prop_assert_eq, proptest};
 
@@ -212,7 +212,7 @@ fn a_client_learns_which_subscriptions_a_message_matched() {
     assert_eq!((publish.topic, publish.payload, publish.properties), ("t", &b"p"[..], message));
     let error = Violation::PublishWithSubscriptionIdentifier;
     assert_eq!(decode_client_packet(&frame(&out), Version::V5), Err(error));
-    // Other servers may put them anywhere.
+    // Other servers may put Subscription Identifiers anywhere among the properties.
     let scattered = b"\x30\x14\0\x01t\x10\x0b\x01\x01\x01\x0b\x02\x02\0\0\0\x07\x0b\x03\x23\0\x04";
     let Ok(ServerPacket::Publish(publish, matched)) = from_server_5(scattered) else {
         panic!("not a PUBLISH: {:?}", from_server_5(scattered));

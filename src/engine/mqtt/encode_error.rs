@@ -1,4 +1,4 @@
-//! Why a packet cannot be written.
+//! Packet encoding errors.
 
 use thiserror::Error;
 

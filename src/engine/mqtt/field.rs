@@ -105,9 +105,8 @@ impl<'a> FieldReader<'a> {
         if contains_nul(string) { Err(Violation::NulCharacter { field }) } else { Ok(string) }
     }
 
-    /// As [`Self::string`], for names that a client gives: it identifies itself and topics with them. The standard
-    /// permits to refuse control characters in them. Clients of MQTT 5 may have none; earlier versions have no such
-    /// rule.
+    /// Like [`Self::string`], for identifiers and topics. The standard permits rejecting control characters in them.
+    /// They are rejected in MQTT 5, and accepted in earlier versions.
     #[inline]
     pub(in crate::mqtt) fn name(
         &mut self,
@@ -144,7 +143,7 @@ fn contains_nul(string: &str) -> bool {
     string.bytes().fold(false, |found, byte| found | (byte == 0))
 }
 
-/// The rule of [`FieldReader::name`].
+/// Rejects control characters in MQTT 5; see [`FieldReader::name`].
 #[inline]
 pub(in crate::mqtt) fn check_name(
     name: &str,

@@ -1,4 +1,4 @@
-//! Framing: the fixed header (MQTT 2.2) and the cut of complete packets out of received bytes.
+//! Framing: parses the fixed header (MQTT 2.2), and splits received bytes into packets.
 //!
 //! Everything that can be refused from the fixed header alone is refused before a body byte arrives, so a
 //! peer that announces a huge packet never makes the reader hold memory for it.
@@ -62,8 +62,8 @@ pub struct Frame<'a> {
 }
 
 impl Frame<'_> {
-    /// Refuses a remaining length that has a shorter form. That is a rule of MQTT 5; MQTT 3.1.1 permits longer forms,
-    /// which clients use that reserve a fixed number of bytes for it.
+    /// Rejects a remaining length that is not minimally encoded, as MQTT 5 requires. MQTT 3.1.1 permits longer forms,
+    /// and some clients use them because they reserve a fixed number of bytes.
     ///
     /// # Errors
     /// [`Violation::RemainingLengthNotMinimal`].
@@ -84,13 +84,13 @@ struct FrameHead {
     total_bytes: usize,
 }
 
-/// Cuts the first packet out of `input`.
+/// Returns the first packet in `input`.
 ///
 /// Returns `None` while it is incomplete; [`packet_bytes_needed`] then tells how many bytes it will take.
 ///
 /// # Errors
-/// Any violation of the fixed header, as soon as the bytes that show it have arrived. The limit counts
-/// first, so a packet over it is never waited for.
+/// Any violation in the fixed header, as soon as it can be detected. An oversized packet is rejected without waiting
+/// for its body.
 #[inline]
 pub fn next_frame(input: &[u8], limits: FrameLimits) -> Result<Option<Frame<'_>>, Violation> {
     let Some(head) = read_head(input, limits)? else { return Ok(None) };
@@ -153,7 +153,7 @@ pub const fn variable_integer_size(value: usize) -> usize {
 /// Appends a fixed header and the length of the field after it.
 ///
 /// # Errors
-/// [`EncodeError::PacketTooLong`]; nothing was appended then.
+/// [`EncodeError::PacketTooLong`]; `out` is left unchanged.
 #[inline]
 pub(in crate::mqtt) fn put_fixed_header(
     out: &mut Vec<u8>,
@@ -167,7 +167,7 @@ pub(in crate::mqtt) fn put_fixed_header(
     let ([first, a, b, c, d], head_bytes) = fixed_header(first_byte, remaining_length);
     let mut head = [first, a, b, c, d, 0, 0];
     head[head_bytes..head_bytes + 2].copy_from_slice(&field_length.to_be_bytes());
-    // A copy of constant size needs no call.
+    // A fixed-size copy is inlined, which avoids a call to `memcpy`.
     let end = out.len() + head_bytes + 2;
     out.extend_from_slice(&head);
     out.truncate(end);
@@ -197,7 +197,7 @@ pub(in crate::mqtt) fn variable_integer(value: usize) -> impl Iterator<Item = u8
 /// packets whose length is not known before they are written; the move costs one copy of the body.
 ///
 /// # Errors
-/// [`EncodeError::PacketTooLong`]; the body was removed again then.
+/// [`EncodeError::PacketTooLong`]. The body is removed from `out`.
 pub(in crate::mqtt) fn prepend_fixed_header(
     out: &mut Vec<u8>,
     start: usize,

@@ -1,7 +1,7 @@
-//! The protocol MQTT 3.1.1 and 5: bytes to borrowed packets, packets to bytes, topic names and filters.
+//! The MQTT 3.1.1 and 5 codec: zero-copy decoding, encoding, and topic names and filters.
 //!
-//! Protocol name `MQTT` is spoken with level 4 and 5, and `MQIsdp` level 3 as a superset (U-M1). Every violation
-//! carries the number of the normative clause it breaks, and nothing here panics on any input.
+//! Supports protocol name `MQTT` at levels 4 and 5, and `MQIsdp` at level 3 as a superset (U-M1). Every violation names
+//! the normative clause that it breaks, and no input causes a panic.
 //!
 //! Invariants:
 //! * knows nothing of devices, registries, aliases, permissions, sockets, actors or time;
@@ -9,8 +9,8 @@
 //! * limits that depend on the client (payload size, filters per session, client identifier rules) are the caller's:
 //!   this module offers the checks, the session applies them.
 //!
-//! A connection reads like this: [`frame::next_frame`] cuts one complete packet out of the received bytes,
-//! [`packet::connect::decode_first`] accepts the first one, [`packet::decode_client_packet`] all others.
+//! To read from a connection, call [`frame::next_frame`] for each packet. Decode the first with
+//! [`packet::connect::decode_first`], and the rest with [`packet::decode_client_packet`].
 //!
 //! Reading order: the vocabulary ([`version`], [`packet_type`], [`qos`], [`reason`], [`property_identifier`]) and the
 //! errors ([`violation`], [`encode_error`]); then [`frame`], [`field`], [`characters`], [`properties`], [`packet`] and

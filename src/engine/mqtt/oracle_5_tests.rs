@@ -1,5 +1,5 @@
-//! Our codec of MQTT 5 against `mqtt-protocol-core`, as [`super::oracle_tests`] does it for MQTT 3.1.1: the other reads
-//! what we write, and we read what it writes for that.
+//! Differential tests of the MQTT 5 codec against `mqtt-protocol-core`, like [`super::oracle_tests`] for MQTT 3.1.1.
+//! The reference decodes and re-encodes our packets, and we decode the result.
 
 use mqtt_protocol_core::mqtt::packet::v5_0 as oracle;
 use proptest::prelude::{Just, Strategy, any, prop, prop_assert, prop_assert_eq, proptest};
@@ -26,7 +26,7 @@ use crate::mqtt::version::Version;
 
 const VERSION: Version = Version::V5;
 
-/// Without authentication.
+/// Any CONNECT properties except those for enhanced authentication.
 fn connect_properties() -> impl Strategy<Value = ConnectProperties<'static>> {
     let numbers = (any::<u32>(), 1..=u16::MAX, 1..=u32::MAX, any::<u16>(), any::<bool>(), any::<bool>());
     numbers.prop_map(|numbers| ConnectProperties {
@@ -55,7 +55,7 @@ fn acknowledgement_type() -> impl Strategy<Value = PacketType> {
     ])
 }
 
-/// What the other implementation writes for a packet after it has read it.
+/// A packet after the reference has decoded and re-encoded it.
 fn rewritten(frame: &Frame<'_>) -> Vec<u8> {
     let body = frame.body;
     match frame.header.packet_type {
@@ -115,7 +115,7 @@ proptest! {
         properties in connect_properties(),
         authentication in prop::option::of((text(), prop::option::of(binary()))),
         will in prop::option::of((topic_name(), binary(), qos(), any::<bool>(), encoded_properties(), any::<u32>())),
-        // The other wants a user name with every password, as before version 5.
+        // The reference requires a username with every password, even in MQTT 5.
         credential in prop::option::of((text(), prop::option::of(binary()))),
     ) {
         let ours = ConnectRef {

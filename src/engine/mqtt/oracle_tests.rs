@@ -1,8 +1,8 @@
-//! Our codec against `mqtt-protocol-core`, an implementation that we did not write.
+//! Differential tests of the MQTT 3.1.1 codec against `mqtt-protocol-core`, an independent implementation.
 //!
-//! Each test encodes a packet with ours, lets the other read it, compares the fields, and compares the bytes
-//! that the other writes for them. The last test takes damaged packets: what we accept, the other accepts
-//! with the same fields. (It is more lenient than we are, so the reverse does not hold.)
+//! Each test encodes a packet, decodes it with the reference, and compares the fields and the re-encoded bytes. The
+//! last test uses corrupted packets: if we accept one, the reference must decode the same fields. (The reference is
+//! more lenient, so the reverse does not hold.)
 
 use mqtt_protocol_core::mqtt::packet::{Qos, v3_1_1 as oracle};
 use mqtt_protocol_core::mqtt::result_code::{ConnectReturnCode as OracleReturnCode, SubackReturnCode};
@@ -57,7 +57,7 @@ pub(super) fn identifier() -> impl Strategy<Value = PacketIdentifier> {
     (1..=u16::MAX).prop_map(|number| PacketIdentifier::new(number).unwrap())
 }
 
-/// The fields of a CONNECT as the other implementation reads them.
+/// Asserts that the reference decodes the same CONNECT fields.
 fn assert_same_connect(ours: &ConnectRef<'_>, body: &[u8]) -> oracle::Connect {
     let (theirs, consumed) = oracle::Connect::parse(body).unwrap();
     assert_eq!(consumed, body.len());
@@ -85,7 +85,7 @@ fn assert_same_publish(ours: &PublishRef<'_>, frame: &Frame<'_>) -> oracle::Publ
     theirs
 }
 
-/// What the other implementation reads out of a packet that we accept.
+/// Asserts that the reference decodes the same fields from a packet that we accept.
 fn assert_same_client_packet(ours: &ClientPacket<'_>, frame: &Frame<'_>) {
     match ours {
         ClientPacket::Publish(publish) => {

@@ -32,7 +32,7 @@ pub enum PacketType {
     Pingreq = 12,
     /// Server to client: answers PINGREQ.
     Pingresp = 13,
-    /// Client to server: ends the session normally. In MQTT 5 a server says with it why it closes.
+    /// Client to server: closes the connection normally. In MQTT 5 a server also sends it, with a reason code.
     Disconnect = 14,
     /// Both directions, MQTT 5 only: a step of an enhanced authentication.
     Auth = 15,

@@ -17,7 +17,7 @@ impl PropertyOwner {
         Self(packet_type as u8)
     }
 
-    /// Whether it is a packet that changes subscriptions.
+    /// Whether the owner is SUBSCRIBE or UNSUBSCRIBE.
     pub(in crate::mqtt) const fn is_about_subscriptions(self) -> bool {
         self.bit() & (SUBSCRIBE | Self::packet(PacketType::Unsubscribe).bit()) != 0
     }
@@ -63,7 +63,7 @@ const EVERYWHERE: u16 = WILL
     | AUTH
     | PropertyOwner::packet(PacketType::Unsubscribe).bit();
 
-/// What the value of a property is.
+/// The data type of a property's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::mqtt) enum PropertyType {
     /// One byte.
@@ -93,8 +93,8 @@ macro_rules! identifiers {
         }
 
         impl PropertyIdentifier {
-            /// The identifier for a byte of the wire, or `None` for one that does not exist. Identifiers are variable
-            /// byte integers, but all that exist have one byte.
+            /// Parses an identifier; `None` if it is unknown. Identifiers are variable byte integers, but all defined
+            /// ones fit in one byte.
             pub const fn from_byte(byte: u8) -> Option<Self> {
                 match byte {
                     $($byte => Some(Self::$name),)*

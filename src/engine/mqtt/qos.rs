@@ -17,7 +17,7 @@ pub enum QoS {
 }
 
 impl QoS {
-    /// The level for the two-bit number of the wire, or `None` for the reserved value 3 and above.
+    /// Parses the two-bit encoding; `None` for 3 and above.
     #[inline]
     pub const fn from_bits(bits: u8) -> Option<Self> {
         match bits {
@@ -28,7 +28,7 @@ impl QoS {
         }
     }
 
-    /// The two-bit number of the wire.
+    /// The two-bit encoding.
     #[inline]
     pub const fn bits(self) -> u8 {
         self as u8
@@ -55,7 +55,7 @@ impl PacketIdentifier {
     /// The identifier a sender starts with.
     pub const FIRST: Self = Self(NonZeroU16::MIN);
 
-    /// Wraps a number of the wire, or `None` for zero.
+    /// Returns `None` for zero.
     #[inline]
     pub const fn new(number: u16) -> Option<Self> {
         match NonZeroU16::new(number) {
@@ -64,7 +64,6 @@ impl PacketIdentifier {
         }
     }
 
-    /// The number of the wire.
     #[inline]
     pub const fn get(self) -> u16 {
         self.0.get()
@@ -79,7 +78,6 @@ impl PacketIdentifier {
         }
     }
 
-    /// The two bytes of the wire.
     #[inline]
     pub const fn to_be_bytes(self) -> [u8; 2] {
         self.get().to_be_bytes()

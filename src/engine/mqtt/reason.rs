@@ -8,7 +8,7 @@ use crate::mqtt::qos::QoS;
 /// Makes the enum, its numbers and its texts from one table.
 macro_rules! reasons {
     ($($(#[$attribute:meta])* $name:ident = $code:literal $text:literal,)*) => {
-        /// Why something was done or refused (MQTT 5, 2.4). `Display` gives the words of the standard in lower case.
+        /// An MQTT 5 reason code (2.4). `Display` gives the standard's name in lower case.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
         #[repr(u8)]
         pub enum Reason {
@@ -16,7 +16,7 @@ macro_rules! reasons {
         }
 
         impl Reason {
-            /// The reason for a byte of the wire, or `None` for one that the standard does not have.
+            /// Parses a reason code; `None` if the standard does not define it.
             pub const fn from_byte(byte: u8) -> Option<Self> {
                 match byte {
                     $($code => Some(Self::$name),)*
@@ -24,7 +24,7 @@ macro_rules! reasons {
                 }
             }
 
-            /// The words of the standard in lower case.
+            /// The standard's name in lower case.
             pub const fn text(self) -> &'static str {
                 match self {
                     $(Self::$name => $text,)*
@@ -82,7 +82,7 @@ reasons! {
 }
 
 impl Reason {
-    /// The byte of the wire.
+    /// The encoded value.
     #[inline]
     pub const fn byte(self) -> u8 {
         self as u8
@@ -94,7 +94,7 @@ impl Reason {
         self.byte() >= 0x80
     }
 
-    /// The answer to a filter that is granted.
+    /// The SUBACK reason code that grants this QoS.
     #[inline]
     pub const fn granted(qos: QoS) -> Self {
         match qos {
@@ -104,7 +104,7 @@ impl Reason {
         }
     }
 
-    /// What a client of an earlier version gets in its CONNACK.
+    /// The equivalent CONNACK return code before MQTT 5.
     pub const fn return_code(self) -> ConnectReturnCode {
         match self {
             Self::UnsupportedProtocolVersion => ConnectReturnCode::UnacceptableProtocolVersion,
@@ -171,7 +171,7 @@ pub enum ConnectReturnCode {
 }
 
 impl ConnectReturnCode {
-    /// The code for a byte of the wire, or `None` for a reserved value.
+    /// Parses a return code; `None` for a reserved value.
     pub const fn from_byte(byte: u8) -> Option<Self> {
         Some(match byte {
             0 => Self::Accepted,
@@ -184,7 +184,7 @@ impl ConnectReturnCode {
         })
     }
 
-    /// The equivalent in version 5; [`Reason::return_code`] leads back.
+    /// The MQTT 5 equivalent; the inverse of [`Reason::return_code`].
     pub const fn reason(self) -> Reason {
         match self {
             Self::Accepted => Reason::Success,

@@ -1,8 +1,8 @@
-//! The versions of the protocol that are spoken.
+//! The supported MQTT versions.
 
 use std::fmt;
 
-/// Version of the protocol, which the CONNECT of a connection fixes.
+/// A connection's protocol version, set by its CONNECT.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Version {
     /// MQTT 3.1: name `MQIsdp`, level 3; read as a superset of 3.1.1 (U-M1).
@@ -25,7 +25,7 @@ impl fmt::Display for Version {
 }
 
 impl Version {
-    /// Whether packets have properties, and acknowledgements reasons.
+    /// Whether packets have properties and reason codes.
     #[inline]
     pub const fn has_properties(self) -> bool {
         matches!(self, Self::V5)

@@ -1,4 +1,4 @@
-//! What a peer can do wrong, each with the clause of the standard that it breaks.
+//! Protocol violations, each with the clause of the standard that it breaks.
 //!
 //! All of these end the connection. Soft refusals (a malformed filter in a SUBSCRIBE, U-M14) are not
 //! violations; see [`crate::mqtt::topic`].
@@ -10,9 +10,9 @@ use crate::mqtt::property_identifier::{PropertyIdentifier, PropertyOwner};
 use crate::mqtt::reason::Reason;
 use crate::mqtt::topic::TopicNameError;
 
-/// A broken rule of the protocol. The connection closes, before MQTT 5 without an answer (U-M13).
+/// A protocol violation. The connection is closed, before MQTT 5 without a response (U-M13).
 ///
-/// Small and `Copy`: it never holds bytes of the peer, so it may be logged as it is.
+/// The type is small and `Copy`. It never holds the peer's strings, so it is safe to log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Violation {
     /// U-M10: the fixed header alone announces more than the limit; nothing of the body was kept.
@@ -69,25 +69,22 @@ pub enum Violation {
     TrailingBytes {
         /// Type of the packet.
         packet_type: PacketType,
-        /// How many bytes are too many.
+        /// The number of excess bytes.
         bytes: usize,
     },
     /// MQTT-1.5.3-1: a string is not well-formed UTF-8 (surrogates and overlong forms included).
     #[error("{field} is not well-formed UTF-8")]
     IllFormedUtf8 {
-        /// The field in question.
         field: &'static str,
     },
     /// MQTT-1.5.3-2: a string contains U+0000.
     #[error("{field} contains U+0000")]
     NulCharacter {
-        /// The field in question.
         field: &'static str,
     },
     /// MQTT 5, 1.5.4: a name should have no control character, and a receiver may refuse it then.
     #[error("{field} contains a control character")]
     ControlCharacter {
-        /// The field in question.
         field: &'static str,
     },
     /// MQTT 5, 4.7.3-1: a topic filter has at least one character. Earlier versions answer it like any other malformed
@@ -103,10 +100,9 @@ pub enum Violation {
     /// MQTT 4.3: a message with QoS 1 is answered with PUBACK, one with QoS 2 with PUBREC and then PUBCOMP.
     #[error("the answer to message {packet_identifier} is not that of its QoS")]
     UnexpectedAcknowledgement {
-        /// Of the message.
         packet_identifier: u16,
     },
-    /// MQTT 5, 3.14.2.2.2: DISCONNECT keeps no session that CONNECT did not want to keep.
+    /// MQTT 5, 3.14.2.2.2: DISCONNECT cannot set a non-zero Session Expiry Interval if it was 0 in CONNECT.
     #[error("DISCONNECT has a session expiry, and CONNECT had none")]
     SessionExpiryRaised,
     /// MQTT-3.1.2-1: the protocol name is neither `MQTT` nor `MQIsdp`.
@@ -168,25 +164,22 @@ pub enum Violation {
     /// MQTT 5, 1.5.5: a variable byte integer has at most four bytes.
     #[error("{field} has more than four bytes")]
     VariableIntegerTooLong {
-        /// The field in question.
         field: &'static str,
     },
     /// MQTT 5, 1.5.5-1: a variable byte integer is written in its shortest form.
     #[error("{field} is not written in its shortest form")]
     VariableIntegerNotMinimal {
-        /// The field in question.
         field: &'static str,
     },
-    /// MQTT 5, 2.2.2.2: the properties that exist are in a table.
+    /// MQTT 5, 2.2.2.2: the property identifier is not defined.
     #[error("property {identifier:#04x} does not exist")]
     PropertyUnknown {
         /// The identifier as it was sent.
         identifier: u8,
     },
-    /// MQTT 5, 2.2.2.2: each property has its packets.
+    /// MQTT 5, 2.2.2.2: the property is not allowed in this packet type.
     #[error("{property} does not belong in {place}")]
     PropertyNotAllowed {
-        /// The property.
         property: PropertyIdentifier,
         /// Where it appeared.
         place: PropertyOwner,
@@ -194,7 +187,6 @@ pub enum Violation {
     /// MQTT 5, 2.2.2.2: of all properties only User Property may be repeated.
     #[error("{property} occurs twice")]
     PropertyRepeated {
-        /// The property.
         property: PropertyIdentifier,
     },
     /// MQTT 5, 2.2.2.1: the length of the properties ends inside one of them.
@@ -206,36 +198,32 @@ pub enum Violation {
     /// MQTT 5, 2.2.2.2: a property has a value that is reserved or must not be 0.
     #[error("{property} is {value}")]
     PropertyValue {
-        /// The property.
         property: PropertyIdentifier,
-        /// Its value.
         value: u32,
     },
     /// MQTT 5, 3.3.2-14: a Response Topic is a topic name.
     #[error("response topic is empty or contains a wildcard")]
     ResponseTopic,
-    /// MQTT 5, 3.3.4-6: Subscription Identifiers come from servers.
+    /// MQTT 5, 3.3.4-6: only a server may send Subscription Identifiers in PUBLISH.
     #[error("PUBLISH of a client has a subscription identifier")]
     PublishWithSubscriptionIdentifier,
     /// MQTT 5, 3.3.2-8 and -9: a Topic Alias is between 1 and what the receiver has announced.
     #[error("topic alias is {alias}")]
     TopicAliasInvalid {
-        /// The number.
         alias: u16,
     },
-    /// MQTT 5, 3.3.2.3.4: a Topic Alias without a topic name was set before. The session knows.
+    /// MQTT 5, 3.3.2.3.4: a Topic Alias must be defined before it replaces a topic name. Detected by the session.
     #[error("topic alias {alias} was never set")]
     TopicAliasUnknown {
-        /// The number.
         alias: u16,
     },
-    /// MQTT 5, 3.3.4-7: no more messages are unacknowledged than the server has announced. The session counts them.
+    /// MQTT 5, 3.3.4-7: the client exceeded the server's Receive Maximum. Detected by the session.
     #[error("more than {max} messages are unacknowledged")]
     ReceiveMaximumExceeded {
-        /// What was announced.
+        /// The server's Receive Maximum.
         max: u16,
     },
-    /// MQTT 5, 2.4: each reason code has its packets.
+    /// MQTT 5, 2.4: the reason code is not allowed in this packet type.
     #[error("{packet_type} has reason code {code:#04x}")]
     ReasonReserved {
         /// Type of the packet.
@@ -249,7 +237,7 @@ pub enum Violation {
         /// The byte as it was sent.
         value: u8,
     },
-    /// MQTT 5, 3.8.3-4: a shared subscription has no No Local.
+    /// MQTT 5, 3.8.3-4: a shared subscription must not set No Local.
     #[error("shared subscription has the no local option")]
     SharedNoLocal,
     /// MQTT 5, 3.1.2.11.10: authentication data belongs to an authentication method.
@@ -258,7 +246,7 @@ pub enum Violation {
         /// CONNECT or AUTH.
         packet_type: PacketType,
     },
-    /// MQTT 5, 4.12.0-6: AUTH needs an authentication method in the CONNECT. The session knows.
+    /// MQTT 5, 4.12.0-6: AUTH requires an authentication method in CONNECT. Detected by the session.
     #[error("AUTH received, but CONNECT had no authentication method")]
     UnexpectedAuth,
     /// MQTT-3.2.2-6 and MQTT 3.2.2: a CONNACK with reserved bits or an unknown return code.
@@ -278,8 +266,8 @@ pub enum Violation {
 }
 
 impl Violation {
-    /// The normative statement, section or limit that was broken: a stable label for logs and counters. The numbers are
-    /// those of MQTT 3.1.1, and with `MQTT5` in front those of version 5, for rules that no earlier version has.
+    /// The violated statement, section or limit, which the conformance tests assert. Numbers refer to MQTT 3.1.1, or
+    /// have the prefix `MQTT5` for rules that are new in that version.
     pub const fn clause(&self) -> &'static str {
         match self {
             Self::PacketTooLarge { .. } => "U-M10",
@@ -337,8 +325,8 @@ impl Violation {
         }
     }
 
-    /// The reason code that a version 5 peer gets in DISCONNECT or CONNACK. Where the standard leaves the choice
-    /// between a malformed packet and a protocol error, it is that of Mosquitto, whose tests are the widest.
+    /// The reason code for an MQTT 5 DISCONNECT or CONNACK. Where the standard allows either Malformed Packet or
+    /// Protocol Error, this follows Mosquitto, which has the most extensive test suite.
     pub const fn reason(&self) -> Reason {
         match self {
             Self::PacketTooLarge { .. } => Reason::PacketTooLarge,

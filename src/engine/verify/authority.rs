@@ -1,4 +1,4 @@
-//! What certificates say, and who has signed them.
+//! Extracts the fields of a certificate, and verifies a CA's signature on it.
 
 use sha2::{Digest as _, Sha256};
 use x509_parser::nom::Parser as _;
@@ -12,14 +12,14 @@ use super::x509_names;
 use crate::domain::device_naming::{FieldValues, NameField};
 use crate::input::pem;
 
-/// What a certificate says about itself. None of it is proven, and its texts may hold any character.
+/// The fields of a certificate. They are unverified, and the strings may contain any character.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateFacts {
-    /// Such as `O=Example, CN=pump-1`.
+    /// The subject's distinguished name, such as `O=Example, CN=pump-1`.
     pub subject: String,
-    /// Likewise.
+    /// The issuer's distinguished name.
     pub issuer: String,
-    /// Its common name, if it has exactly one.
+    /// The subject's common name, if there is exactly one.
     pub common_name: Option<String>,
     /// The values of all fields that can name a device.
     pub fields: FieldValues,
@@ -27,7 +27,7 @@ pub struct CertificateFacts {
     pub normalized_subject: [u8; 32],
     /// The same digest of the issuer.
     pub normalized_issuer: [u8; 32],
-    /// SHA-256 of the DER form of its issuer, by which authorities are found.
+    /// The SHA-256 of the DER-encoded issuer name, used to look up the CA.
     pub issuer_digest: [u8; 32],
     /// Start of validity, in seconds since 1970.
     pub not_before_s: i64,
@@ -36,7 +36,7 @@ pub struct CertificateFacts {
 }
 
 impl CertificateFacts {
-    /// Of a certificate in DER form.
+    /// Parses a DER certificate.
     pub fn of_der(der: &[u8]) -> Option<Self> {
         let (_, certificate) = outline(der)?;
         let fields = x509_names::field_values(&certificate);
@@ -57,27 +57,28 @@ impl CertificateFacts {
         })
     }
 
-    /// Of the first certificate of a PEM text.
+    /// Parses the first certificate in a PEM text.
     pub fn of_pem(text: &str) -> Option<Self> {
         Self::of_der(pem::certificates(text).ok()?.ders.first()?)
     }
 }
 
-/// Why a certificate cannot be an authority.
+/// Why a certificate cannot be used as a CA.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NoAuthority {
-    /// Only the first would count, and it is often not the one that signs.
+    /// The text must contain exactly one certificate: the first of a chain is often not the issuing CA.
     #[error("must hold one certificate: the CA that directly issues the device certificates (got {0})")]
     Chain(usize),
-    /// It is that of a device or server.
+    /// The certificate belongs to a device or server.
     #[error("must be a CA certificate: its basic constraints lack CA:TRUE")]
     NoCa,
-    /// Its signatures cannot be verified.
+    /// The key's type or size is not supported.
     #[error("must have an RSA key of 2048 to 8192 bits, ECDSA on P-256 or P-384, or Ed25519")]
     WeakKey,
 }
 
-/// The digests of the subject and of the key of a CA, from a PEM text that a client could log in with.
+/// Validates a CA certificate, and returns the digests of its subject and its key. `text` must already have passed the
+/// checks for client certificates.
 ///
 /// # Errors
 /// [`NoAuthority`].
@@ -85,7 +86,7 @@ pub fn digests(text: &str) -> Result<([u8; 32], [u8; 32]), NoAuthority> {
     let ders = pem::certificates(text).map(|found| found.ders).unwrap_or_default();
     let [der] = ders.as_slice() else { return Err(NoAuthority::Chain(ders.len())) };
     let (_, certificate) = X509CertificateParser::new().parse(der).map_err(|_| NoAuthority::NoCa)?;
-    // Version 1 has no extensions, so an old root is known by having signed itself.
+    // X.509 v1 has no extensions, so a v1 root is recognized by being self-issued.
     let is_old_root =
         certificate.version() == X509Version::V1 && certificate.subject() == certificate.issuer();
     if !certificate.is_ca() && !is_old_root {

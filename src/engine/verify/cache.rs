@@ -1,9 +1,8 @@
-//! Remembers credentials that were verified, so that a fleet that reconnects does not cost a slow
-//! hash per device.
+//! Caches verified passwords, so that a reconnecting fleet does not cost one slow hash per device.
 //!
-//! An entry is HMAC-SHA-256 under a random key of this process over login, stored hash and password:
-//! nothing can be read back from it, and a changed or deleted password simply has no entry any more.
-//! Wrong passwords are not remembered.
+//! An entry is the HMAC-SHA-256 of the username, stored hash and password, under a random per-process key. Passwords
+//! cannot be recovered from it, and a changed or deleted password no longer matches any entry. Wrong passwords are not
+//! cached.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -17,7 +16,7 @@ pub struct CacheSettings {
     /// Maximum number of entries; one takes about 150 bytes. Default 100,000. At the limit the least recently used
     /// entry is evicted (second-chance order). 0 turns the cache off.
     pub entries_max: usize,
-    /// How long after its last use an entry is forgotten. Default 24 h.
+    /// An entry expires this long after its last use. Default 24 h.
     pub idle: Duration,
 }
 
@@ -45,7 +44,7 @@ struct CacheEntries {
 
 struct CacheEntry {
     last_use: Instant,
-    /// Whether it was used since it last was at the front of the order.
+    /// The second-chance flag: whether the entry was used since it was last considered for eviction.
     used: bool,
 }
 
@@ -58,8 +57,8 @@ impl VerifiedCache {
         Self { settings, key, entries: Mutex::default() }
     }
 
-    /// Whether this password was verified against this stored hash for this login. Costs well under a
-    /// microsecond. The look-up is by a keyed digest, so its time tells nothing about the password.
+    /// Whether this password was verified against this stored hash for this username. Takes well under a microsecond.
+    /// The lookup uses a keyed digest, so its timing reveals nothing about the password.
     pub fn contains(&self, login: &str, stored: &str, password: &[u8], now: Instant) -> bool {
         let tag = self.tag(login, stored, password);
         let mut entries = self.entries.lock();
@@ -92,12 +91,11 @@ impl VerifiedCache {
         entries.order.push_back(tag);
     }
 
-    /// Entries held, the idle ones included.
+    /// The number of entries, including expired ones.
     pub fn len(&self) -> usize {
         self.entries.lock().by_tag.len()
     }
 
-    /// Whether nothing is held.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -117,8 +115,7 @@ impl VerifiedCache {
 }
 
 impl CacheEntries {
-    /// Removes the first entry that was not used since its last turn. Terminates, because each turn clears the entry's
-    /// mark.
+    /// Evicts the first entry whose `used` flag is clear. Terminates, because skipping an entry clears its flag.
     fn evict_one(&mut self) {
         while let Some(tag) = self.order.pop_front() {
             match self.by_tag.get_mut(&tag) {

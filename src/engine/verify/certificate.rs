@@ -1,4 +1,4 @@
-//! Reading certificates: the first one of a PEM text, its fingerprints, and whether a client can log in with it.
+//! Parses client certificates, computes their fingerprints, and checks that their keys are supported.
 
 use std::borrow::Cow;
 
@@ -24,7 +24,7 @@ pub enum CertificateError {
     /// The text is longer than [`PEM_BYTES_MAX`].
     #[error("certificate text must have at most {PEM_BYTES_MAX} bytes (got {0})")]
     TextTooLong(usize),
-    /// The text has no certificate to offer (U-A4).
+    /// The text contains no readable certificate (U-A4).
     #[error("certificate text {0}")]
     Pem(#[from] PemError),
     /// The certificate is larger than [`DER_BYTES_MAX`].
@@ -33,30 +33,28 @@ pub enum CertificateError {
     /// The section is not an X.509 certificate.
     #[error("certificate must be valid X.509")]
     NotX509,
-    /// No client could ever log in with it.
+    /// The key is not supported, so no client could authenticate with the certificate.
     #[error("certificate {0}")]
     Key(#[from] UnusableKey),
 }
 
-/// A certificate that was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParsedCertificate {
-    /// Its DER form.
     pub der: Vec<u8>,
     /// SHA-1 of the DER form: the public fingerprint (U-A5).
     pub sha1: [u8; 20],
-    /// SHA-256 of the DER form: what it is looked up by (U-A5).
+    /// SHA-256 of the DER form: the lookup key (U-A5).
     pub sha256: [u8; 32],
     /// Start of validity, seconds since 1970; it does not matter unless validity is enforced (U-A2).
     pub not_before_s: i64,
-    /// End of validity, seconds since 1970; likewise.
+    /// End of validity, in seconds since 1970.
     pub not_after_s: i64,
-    /// What the key is good for, if a TLS handshake can prove possession of it at all.
+    /// The key type, or why the key cannot be used in a TLS handshake.
     pub key: Result<KeyKind, UnusableKey>,
 }
 
-/// Reads the first certificate of a PEM text, which must be one to log in with, and gives back the text without
-/// anything that is not a certificate (U-A4).
+/// Parses the first certificate in a PEM text, which must have a supported key. Also returns the text with everything
+/// but certificates removed (U-A4).
 pub fn parse_pem(text: &str) -> Result<(ParsedCertificate, Cow<'_, str>), CertificateError> {
     if text.len() > PEM_BYTES_MAX {
         return Err(CertificateError::TextTooLong(text.len()));
@@ -87,7 +85,7 @@ pub fn parse_der(der: &[u8]) -> Result<ParsedCertificate, CertificateError> {
     })
 }
 
-/// What follows a certificate, and its parts. Extensions are not parsed: they mean nothing for a login.
+/// Returns the trailing bytes and the parsed certificate. Skips extensions, which authentication does not use.
 pub(crate) fn outline(der: &[u8]) -> Option<(&[u8], X509Certificate<'_>)> {
     X509CertificateParser::new().with_deep_parse_extensions(false).parse(der).ok()
 }
@@ -97,7 +95,7 @@ pub fn has_expired(der: &[u8], now_s: i64) -> bool {
     outline(der).is_none_or(|(_, certificate)| certificate.validity().not_after.timestamp() < now_s)
 }
 
-/// Whether it is the certificate of a CA, and not that of a server or client.
+/// Whether this is a CA certificate.
 pub fn is_authority(der: &[u8]) -> bool {
     X509CertificateParser::new().parse(der).is_ok_and(|(_, certificate)| certificate.is_ca())
 }

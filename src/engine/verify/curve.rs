@@ -1,24 +1,24 @@
-//! Points of elliptic curves of which only one coordinate was written.
+//! Decompresses elliptic curve points.
 //!
-//! Keys are public, so the arithmetic may take as long as it takes. A library for whole curves would bring a dozen
-//! packages for this one equation; `num-bigint` is there for certificates anyway.
+//! The keys are public, so the arithmetic need not be constant-time. A curve library would add a dozen dependencies for
+//! this one equation, while `num-bigint` is already needed for certificates.
 
 use num_bigint::BigUint;
 
-/// A curve of the form `y² = x³ - 3x + b` over a prime `p` with `p mod 4 = 3`, which makes square roots a power.
+/// A curve `y² = x³ - 3x + b` over a prime `p` with `p mod 4 = 3`, so a square root is one modular exponentiation.
 #[derive(Clone, Copy, Debug)]
 pub struct Curve {
     prime: &'static [u8],
     b: &'static [u8],
 }
 
-/// As FIPS 186-4 names it, secp256r1.
+/// P-256 (secp256r1), from FIPS 186-4.
 pub const P256: Curve = Curve {
     prime: b"ffffffff00000001000000000000000000000000ffffffffffffffffffffffff",
     b: b"5ac635d8aa3a93e7b3ebbd55769886bc651d06b0cc53b0f63bce3c3e27d2604b",
 };
 
-/// As FIPS 186-4 names it, secp384r1.
+/// P-384 (secp384r1), from FIPS 186-4.
 pub const P384: Curve = Curve {
     prime:
         b"fffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffeffffffff0000000000000000ffffffff",
@@ -26,8 +26,8 @@ pub const P384: Curve = Curve {
 };
 
 impl Curve {
-    /// Both coordinates of a point, after the byte 4, from the form that begins with 2 or 3 and has only the first one.
-    /// `None` if it is no such point of the curve.
+    /// Converts a compressed SEC 1 point (prefix 2 or 3, then x) to the uncompressed form (prefix 4, then x and y).
+    /// Returns `None` if the point is malformed or not on the curve.
     pub fn decompress(self, point: &[u8]) -> Option<Vec<u8>> {
         let prime = number(self.prime);
         let (sign, x) = point.split_first().filter(|(sign, _)| matches!(sign, 2 | 3))?;
@@ -36,7 +36,7 @@ impl Curve {
         if x.len() != size || first >= prime {
             return None;
         }
-        // `- 3x` without a negative number.
+        // `(p - 3)x` replaces `-3x`, because the numbers are unsigned.
         let square = (first.pow(3) + (&prime - 3_u8) * &first + number(self.b)) % &prime;
         let root = square.modpow(&((&prime + 1_u8) >> 2), &prime);
         if &root * &root % &prime != square {
@@ -89,7 +89,7 @@ mod tests {
     fn what_is_no_point_is_refused() {
         let size = P256.prime.len() / 2;
         let with = |sign: u8, last: u8| [vec![sign], vec![0; size - 1], vec![last]].concat();
-        // Half of all numbers are the first coordinate of no point.
+        // About half of all x values have no point on the curve.
         let found = (0..20).filter(|last| P256.decompress(&with(2, *last)).is_some()).count();
         assert!((1..20).contains(&found), "{found}");
         assert_eq!(P256.decompress(&with(4, 5)), None);

@@ -1,4 +1,4 @@
-//! Passwords made by us (`--generate-password`).
+//! Generates random passwords (`--generate-password`).
 
 use rand::RngExt as _;
 use zeroize::Zeroizing;
@@ -7,7 +7,7 @@ use zeroize::Zeroizing;
 /// in shells, URLs, YAML and C strings.
 const ALPHABET: &[u8] = b"abcdefghijkmnopqrstuvwxyzABCDEFGHJKLMNPQRSTUVWXYZ23456789-_.";
 
-/// Length of generated passwords: 24 characters of 60 are 141 bits.
+/// 24 characters from an alphabet of 60 give 141 bits of entropy.
 const CHARACTERS: usize = 24;
 
 /// A random password that satisfies the password policy with all four character groups.

@@ -1,4 +1,4 @@
-//! The hash of new passwords: Argon2id in PHC string format. [`super::stored`] reads it and those of others.
+//! Hashes new passwords with Argon2id, in PHC string format. [`super::stored`] parses these and imported hashes.
 //!
 //! Slow on purpose (about 20 ms with the default cost): compute it on the threads of [`super::pool`],
 //! never on one that serves connections.
@@ -15,7 +15,7 @@ use super::stored::{MEMORY_KIB_MAX, PASSES_MAX, StoredHash};
 /// Bytes of salt (RFC 9106 recommends 16).
 const SALT_BYTES: usize = 16;
 
-/// What a new hash costs to compute.
+/// The Argon2id cost parameters for new hashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashCost {
     /// Memory in KiB, 8..=65536. Default 19456 (19 MiB, OWASP's minimum for two passes).
@@ -30,7 +30,7 @@ impl Default for HashCost {
     }
 }
 
-/// A cost outside its ranges.
+/// A cost parameter is out of range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error(
     "password hash cost must have memory_kib in 8..={MEMORY_KIB_MAX} and passes in 1..={PASSES_MAX} \
@@ -56,8 +56,8 @@ impl Hasher {
         Ok(Self { argon2: Argon2::new(Algorithm::Argon2id, Version::V0x13, params) })
     }
 
-    /// The hash of a new password under a fresh random salt, as a PHC string. `None` only for
-    /// passwords that the policy forbids long before (4 GiB and more).
+    /// Hashes a password with a random salt, and returns a PHC string. `None` only for a password of 4 GiB or more,
+    /// which the password policy rules out.
     pub fn hash(&self, password: &[u8]) -> Option<String> {
         let mut salt = [0; SALT_BYTES];
         rand::rng().fill_bytes(&mut salt);
@@ -65,8 +65,8 @@ impl Hasher {
         Some(hash.to_string())
     }
 
-    /// A hash that no password is known to have, at the cost of new hashes: verifying against it takes as long as
-    /// against a real one. Made of random bytes, so that making it costs nothing.
+    /// A dummy hash that matches no known password, but takes as long to verify as a real one. It consists of random
+    /// bytes, so creating it is cheap.
     pub fn decoy(&self) -> String {
         let random = |bytes: usize| {
             let mut random = vec![0; bytes];
@@ -80,13 +80,12 @@ impl Hasher {
     }
 }
 
-/// Whether the password has this stored hash, whose function and cost count. A text that is not a hash within our
-/// limits matches nothing.
+/// Verifies a password with the stored hash's own algorithm and cost. An invalid or too expensive hash never matches.
 pub fn matches(password: &[u8], stored: &str) -> bool {
     StoredHash::parse(stored).is_ok_and(|hash| hash.matches(password))
 }
 
-/// Whether a text is a hash that logins can be checked against, at a cost that this program is willing to pay.
+/// Whether a stored hash has a supported format and an acceptable cost.
 pub fn is_usable(stored: &str) -> bool {
     StoredHash::parse(stored).is_ok()
 }

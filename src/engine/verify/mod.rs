@@ -1,14 +1,14 @@
 //! Checks what clients present to prove who they are: passwords, certificates and tokens.
 //!
-//! Reading order: [`certificate`] reads PEM and computes fingerprints, [`public_key`] says which keys can log in
-//! (`curve` completes its points); [`hash`] makes password hashes, [`stored`] reads them; [`pool`] computes them on its
-//! own threads, bounded; [`cache`] spares devices that reconnect the computation; [`password`] puts these together;
-//! [`throttle`] slows guessing down; [`generate`] makes passwords; [`service_key`] verifies what service accounts sign.
-//! [`authority`] says who has signed a certificate. [`jwt`] verifies tokens with the keys of [`jwks`].
-//! `x509_names` decodes the names in a certificate.
+//! Reading order:
+//! * Certificates: [`certificate`] parses PEM and computes fingerprints, [`public_key`] checks key types, and `curve`
+//!   decompresses points. [`authority`] verifies CA signatures, and `x509_names` decodes names.
+//! * Passwords: [`hash`] creates hashes, and [`stored`] parses them. [`password`] combines the bounded thread [`pool`]
+//!   with the [`cache`] of verified passwords. [`throttle`] slows down guessing, and [`generate`] creates passwords.
+//! * Tokens: [`jwt`] verifies tokens with the keys of [`jwks`], and [`service_key`] handles service account keys.
 //!
-//! Invariants: this module knows no entity, no catalog and no connection. It is given the stored hashes of a login and
-//! says which one matches.
+//! Invariant: this module does not depend on entities, the catalog or connections. The caller passes in an identity's
+//! stored hashes, and learns which one matches.
 
 pub mod authority;
 pub mod cache;

@@ -1,9 +1,9 @@
-//! Which of an entity's passwords is this? All password checks go through this module.
+//! Finds which of an entity's stored hashes a password matches. All password checks go through this module.
 //!
-//! A caller first asks [`PasswordVerifier::check_cached`], which is cheap and synchronous, and only then
-//! [`PasswordVerifier::verify`], which waits for a thread of the pool. A login without passwords or without an entity
-//! costs one hash as well, so the time of a refusal does not tell whether the login exists. (Entities with several
-//! passwords take longer to refuse; an attacker who can measure that through the queue learns no password.)
+//! Callers first try [`PasswordVerifier::check_cached`], which is cheap and synchronous, and then
+//! [`PasswordVerifier::verify`], which waits for a pool thread. A username that is unknown or has no passwords also
+//! costs one hash, so timing does not reveal whether it exists. (Entities with several passwords take longer to reject,
+//! but that reveals no password.)
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -15,19 +15,17 @@ use super::cache::{CacheSettings, VerifiedCache};
 use super::hash::{HashCost, HashCostError, Hasher, matches};
 use super::pool::{HashPool, PoolError, PoolSettings, Requester};
 
-/// Longest password that is remembered, in bytes: looking one up takes the time of a connection's thread. Any length is
-/// verified, because the limit for new passwords (U-A6) does not hold for imported ones.
+/// Longer passwords are not cached, because cache lookups run on a connection thread. They are still verified, because
+/// the length limit for new passwords (U-A6) does not apply to imported ones.
 const CACHED_BYTES_MAX: usize = 4096;
 
 /// Maximum number of stored hashes tried for one password. The quota of passwords per entity is lower.
 pub const CANDIDATES_MAX: usize = 20;
 
-/// Bounds and costs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct VerifierSettings {
     /// The cost of new hashes.
     pub cost: HashCost,
-    /// The threads.
     pub pool: PoolSettings,
     /// The cache of verified credentials.
     pub cache: CacheSettings,
@@ -36,7 +34,7 @@ pub struct VerifierSettings {
 /// Why the verifier could not be started.
 #[derive(Debug, Error)]
 pub enum VerifierError {
-    /// A cost outside its ranges.
+    /// A cost parameter is out of range.
     #[error(transparent)]
     Cost(#[from] HashCostError),
     /// The threads could not be started.
@@ -50,7 +48,7 @@ pub struct PasswordVerifier {
     hasher: Hasher,
     pool: HashPool,
     cache: VerifiedCache,
-    /// A hash that matches nothing, at the cost of new hashes, for logins without passwords.
+    /// A dummy hash that is verified for usernames without passwords, to equalize timing.
     decoy: Arc<str>,
 }
 
@@ -67,8 +65,8 @@ impl PasswordVerifier {
         })
     }
 
-    /// The index of the stored hash that this password is known to have, if it was verified recently. Costs about a
-    /// microsecond; `None` says nothing about the password.
+    /// The index of the matching stored hash, if the password was verified recently. Takes about a microsecond. `None`
+    /// does not mean that the password is wrong.
     pub fn check_cached(
         &self,
         login: &str,
@@ -83,9 +81,8 @@ impl PasswordVerifier {
         candidates.position(|stored| self.cache.contains(login, stored, password, now))
     }
 
-    /// The index of the stored hash that this password has, computed by the pool and remembered for
-    /// [`check_cached`](Self::check_cached). `candidates` is empty for an unknown login. `Ok(None)`
-    /// means the password is wrong.
+    /// Finds the index of the matching stored hash on the pool, and caches it for [`check_cached`](Self::check_cached).
+    /// `candidates` is empty for an unknown username. `Ok(None)` means that the password is wrong.
     pub async fn verify(
         self: &Arc<Self>,
         login: String,
@@ -111,7 +108,7 @@ impl PasswordVerifier {
         self.pool.waiting()
     }
 
-    /// Remembered credentials, for metrics.
+    /// The number of cached credentials, for metrics.
     pub fn remembered(&self) -> usize {
         self.cache.len()
     }
@@ -165,14 +162,14 @@ mod tests {
         assert_eq!(verifier.check_cached("are1", &candidates, b"0123456789_abcd", now), None);
         assert_eq!(verify(&verifier, &candidates, "0123456789_abcd").await, Ok(Some(1)));
         assert_eq!(verifier.check_cached("are1", &candidates, b"0123456789_abcd", now), Some(1));
-        // Deleting the password takes effect at once, whatever is remembered.
+        // Deleting the password takes effect immediately, despite the cache.
         assert_eq!(verifier.check_cached("are1", &candidates[..1], b"0123456789_abcd", now), None);
     }
 
     #[tokio::test]
     async fn a_password_that_was_verified_while_another_login_waited_is_not_hashed_again() {
         let verifier = verifier(PoolSettings { threads: 1, queue_max: 10 });
-        // No hash at all: only what is remembered can match it.
+        // This is not a valid hash, so only a cache entry can match it.
         let stored = [Arc::from("verified a moment ago")];
         assert_eq!(verify(&verifier, &stored, "Passw0rdForDevice").await, Ok(None));
         verifier.cache.insert("are1", &stored[0], b"Passw0rdForDevice", Instant::now());

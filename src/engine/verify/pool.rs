@@ -1,8 +1,8 @@
-//! The threads that compute password hashes, and nothing else.
+//! A dedicated thread pool for password hashing.
 //!
-//! Two bounded queues feed them: jobs of suspects (see [`super::throttle`]) run only while no other job waits, so that
-//! guessing costs legitimate clients nothing but one running hash. At the limit of a queue a job is refused as
-//! [`PoolError::Busy`]. A job whose requester has gone is skipped.
+//! There are two bounded queues. Jobs from addresses with recent failures (see [`super::throttle`]) run only while the
+//! other queue is empty, so guessing delays a legitimate client by at most one running hash. A full queue rejects jobs
+//! with [`PoolError::Busy`]. Cancelled jobs are skipped.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use tokio::sync::oneshot;
 
 const LOG_TARGET: &str = "rookery::verify::pool";
 
-/// Who asks: decides which queue a job waits in.
+/// The reputation of a client's address, which selects the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requester {
-    /// Nothing is known against the requester.
+    /// The address has no recent authentication failures.
     Good,
-    /// The requester's address has failed before.
+    /// The address has recent authentication failures.
     Suspect,
 }
 
@@ -75,7 +75,7 @@ struct Queues {
 }
 
 impl HashPool {
-    /// Starts the threads. Fails where the system permits no more threads.
+    /// Starts the threads. Fails if a thread cannot be spawned.
     pub fn start(settings: PoolSettings) -> std::io::Result<Self> {
         let shared = Arc::new(Shared {
             queues: Mutex::default(),
@@ -91,7 +91,7 @@ impl HashPool {
         Ok(pool)
     }
 
-    /// Jobs that wait now.
+    /// The number of queued jobs.
     pub fn waiting(&self) -> usize {
         let queues = self.shared.queues.lock();
         queues.good.len() + queues.suspect.len()
@@ -140,7 +140,7 @@ impl Shared {
         while !queues.closing {
             match queues.good.pop_front().or_else(|| queues.suspect.pop_front()) {
                 Some(work) => parking_lot::MutexGuard::unlocked(&mut queues, || {
-                    // A panic must not end the thread; the requester learns of it by its lost answer.
+                    // A panic must not end the thread. The caller sees it as a closed result channel.
                     if std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)).is_err() {
                         tracing::error!(target: LOG_TARGET, "a password job panicked");
                     }

@@ -1,6 +1,6 @@
-//! The public key of a certificate, as the library that verifies signatures takes it.
+//! Extracts a certificate's public key in the form that ring needs to verify signatures.
 //!
-//! What is refused here cannot log in, so it is refused when the certificate is added (U-A2).
+//! A client could never authenticate with an unsupported key, so such a certificate is rejected when added (U-A2).
 
 use std::borrow::Cow;
 
@@ -29,20 +29,19 @@ pub enum KeyKind {
 /// A key whose signatures can be verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublicKey<'a> {
-    /// What it is.
     pub kind: KeyKind,
-    /// The key in the one form that *ring* takes: a point on a curve is not compressed.
+    /// The key as *ring* expects it, with curve points uncompressed.
     pub bytes: Cow<'a, [u8]>,
 }
 
-/// No TLS handshake can prove that a client holds the key.
+/// A key that the TLS handshake does not support. Holds a description of the key.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
     "must have a supported key: RSA with 1024 to 8192 bits, ECDSA on P-256 or P-384, or Ed25519 (got {0})"
 )]
 pub struct UnusableKey(String);
 
-/// Algorithms and curves that people have, and that cannot be verified.
+/// The OIDs and names of common unsupported algorithms and curves, for error messages.
 const UNUSABLE: [(&str, &str); 9] = [
     ("1.2.840.10040.4.1", "DSA"),
     ("1.2.840.113549.1.1.10", "RSA that is bound to PSS signatures"),
@@ -58,7 +57,7 @@ const UNUSABLE: [(&str, &str); 9] = [
 /// Reads the key of a certificate.
 ///
 /// # Errors
-/// [`UnusableKey`], which says what it is instead.
+/// [`UnusableKey`], which describes the unsupported key.
 pub fn read<'a>(spki: &'a SubjectPublicKeyInfo<'_>) -> Result<PublicKey<'a>, UnusableKey> {
     const ED25519: &str = "1.3.101.112";
     const EC_PUBLIC_KEY: &str = "1.2.840.10045.2.1";
@@ -78,7 +77,7 @@ fn unusable(identifier: &str) -> UnusableKey {
     UnusableKey(known.map_or_else(|| format!("algorithm {identifier}"), |(_, name)| (*name).to_owned()))
 }
 
-/// A point on a curve. Small chips write it compressed: one coordinate, and which of two the other one is.
+/// Reads an elliptic curve key. Some embedded chips write the point in compressed form.
 fn point<'a>(spki: &SubjectPublicKeyInfo<'_>, bytes: &'a [u8]) -> Result<PublicKey<'a>, UnusableKey> {
     const P256: &str = "1.2.840.10045.3.1.7";
     const P384: &str = "1.3.132.0.34";
@@ -96,7 +95,7 @@ fn point<'a>(spki: &SubjectPublicKeyInfo<'_>, bytes: &'a [u8]) -> Result<PublicK
     if bytes.len() == 1 + 2 * coordinate_bytes {
         match bytes[0] {
             UNCOMPRESSED => return Ok(PublicKey { kind, bytes: bytes.into() }),
-            // Both coordinates, and yet the mark of a compressed point.
+            // The hybrid form has both coordinates, so only its prefix needs replacing.
             6 | 7 => return Ok(PublicKey { kind, bytes: [&[UNCOMPRESSED], &bytes[1..]].concat().into() }),
             _ => {}
         }
@@ -108,7 +107,7 @@ fn point<'a>(spki: &SubjectPublicKeyInfo<'_>, bytes: &'a [u8]) -> Result<PublicK
 }
 
 fn rsa<'a>(spki: &SubjectPublicKeyInfo<'_>, bytes: &'a [u8]) -> Result<PublicKey<'a>, UnusableKey> {
-    /// *ring* takes no larger exponent than one of 33 bits.
+    /// *ring* accepts exponents of up to 33 bits.
     const EXPONENT_MAX: u64 = (1 << 33) - 1;
 
     let malformed = || UnusableKey("malformed RSA".to_owned());

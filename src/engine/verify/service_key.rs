@@ -1,4 +1,4 @@
-//! Keys of service accounts: RSA, with which official clients sign what they exchange for a token.
+//! The RSA keys of service accounts. Yandex Cloud clients use them to sign a JWT, which they exchange for an API token.
 
 use x509_parser::prelude::FromDer;
 use x509_parser::public_key::PublicKey;

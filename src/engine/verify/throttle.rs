@@ -1,10 +1,9 @@
-//! Slows password guessing down: a delay before the answer to a wrong password, never a lock-out,
-//! because a lock-out lets anyone who knows a device's id silence the device (U-A10).
+//! Slows down password guessing by delaying the response to a wrong password. There is no lockout, because anyone who
+//! knows a device's ID could use it to keep the device offline (U-A10).
 //!
-//! Failures count per (login, address), which slows a guesser of one login, and per address, which slows one who tries
-//! many logins. A client elsewhere is not affected, whatever happens to its login; nor is a right password ever
-//! delayed: the delay comes before the refusal, and meanwhile the connection waits. Pure state; the time is an
-//! argument.
+//! Failures are counted per (username, address), against guessing one password, and per address, against trying many
+//! usernames. Clients at other addresses are not affected, and a correct password is never delayed. This module only
+//! computes delays: the caller supplies the time, and waits before it rejects the connection.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
@@ -19,19 +18,18 @@ use super::pool::Requester;
 /// How failures turn into delay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ThrottleSettings {
-    /// Failures of one (login, address) that are free. Default 3: people mistype.
+    /// Failures per (username, address) before delays start. Default 3, to allow for typos.
     pub free_failures: u32,
-    /// Failures of one address over all its logins that are free. Default 50: a site with many
-    /// devices behind one address may have some that are set up wrongly.
+    /// Failures per address, across all usernames, before delays start. Default 50, because a site with many devices
+    /// behind one address may have a few misconfigured ones.
     pub free_address_failures: u32,
-    /// Delay after the first failure that is not free; it doubles with each further one. Default 500 ms.
+    /// The first delay, which doubles with each further failure. Default 500 ms.
     pub delay_min: Duration,
     /// Longest delay. Default 30 s.
     pub delay_max: Duration,
-    /// How long after the last failure everything is forgotten. Default 15 min.
+    /// A failure count expires this long after the last failure. Default 15 min.
     pub memory: Duration,
-    /// Maximum number of entries in each of the two tables; one takes about 120 bytes. Default 100,000. At the limit
-    /// the oldest entry is forgotten.
+    /// Maximum entries in each of the two tables, at about 120 bytes each. Default 100,000. The oldest is evicted.
     pub entries_max: usize,
 }
 
@@ -48,7 +46,7 @@ impl Default for ThrottleSettings {
     }
 }
 
-/// The recent failures.
+/// Tracks recent authentication failures.
 #[derive(Debug)]
 pub struct Throttle {
     settings: ThrottleSettings,
@@ -61,10 +59,10 @@ struct Tables {
     by_address: FailureTable<Origin>,
 }
 
-/// Logins can be 64 KiB of anything, so the table holds a digest.
+/// A username can be up to 64 KiB long, so the table stores its digest.
 type LoginDigest = [u8; LOGIN_DIGEST_BYTES];
 
-/// Long enough that no two logins with one digest can be found.
+/// Long enough to make collisions infeasible.
 const LOGIN_DIGEST_BYTES: usize = 16;
 
 /// An IPv4 address, or the /64 network of an IPv6 address, which one customer owns as a whole.
@@ -72,12 +70,11 @@ const LOGIN_DIGEST_BYTES: usize = 16;
 struct Origin(IpAddr);
 
 impl Throttle {
-    /// Without any failures.
     pub fn new(settings: ThrottleSettings) -> Self {
         Self { settings, tables: Mutex::default() }
     }
 
-    /// How far to trust a new attempt from this address.
+    /// Classifies an address by whether it has recent failures.
     pub fn requester(&self, address: IpAddr, now: Instant) -> Requester {
         let tables = self.tables.lock();
         match tables.by_address.failures(&origin(address), self.settings.memory, now) {
@@ -86,7 +83,7 @@ impl Throttle {
         }
     }
 
-    /// Notes a wrong password and returns how long to wait before refusing it.
+    /// Records a wrong password, and returns how long to wait before rejecting it.
     pub fn failed(&self, login: &str, address: IpAddr, now: Instant) -> Duration {
         let settings = &self.settings;
         let origin = origin(address);
@@ -99,8 +96,8 @@ impl Throttle {
         by_login.max(by_address)
     }
 
-    /// Notes a right password: the failures of this (login, address) are forgotten. Those of the
-    /// address stay, or one valid account would give free guesses at all others.
+    /// Records a correct password, which clears the failures of this (username, address). The address's own count
+    /// remains; otherwise one valid account would allow unthrottled guesses at all others.
     pub fn succeeded(&self, login: &str, address: IpAddr) {
         let mut tables = self.tables.lock();
         if !tables.by_login.is_empty() {
@@ -110,7 +107,7 @@ impl Throttle {
 }
 
 impl ThrottleSettings {
-    /// The delay for a number of failures that are not free.
+    /// The delay after this many failures beyond the allowance.
     fn delay(&self, failures: u32) -> Duration {
         match failures {
             0 => Duration::ZERO,
@@ -151,7 +148,7 @@ struct FailureTable<K> {
 struct Failures {
     count: u32,
     last: Instant,
-    /// Which pair of the order refers to this entry.
+    /// The sequence number that identifies this entry's pair in `order`.
     number: u64,
 }
 

@@ -1,5 +1,5 @@
-//! Any lines, as aliases, targets, filters and topics: resolution never panics, what it lets through obeys the
-//! permission matrix, and the subscription index finds what each subscription says it receives.
+//! Fuzzes topic resolution with aliases, filters and topics. Resolution never panics, accepted topics obey the
+//! permission matrix, and the subscription index agrees with matching each subscription separately.
 //!
 //! The first line chooses who publishes and who subscribes (any of `r`, `d`, `e`, `b`, as its first two characters).
 //! Lines that start with `=` are an alias of device `d1`, `=` again and its target. Lines that start with `<` are
@@ -121,7 +121,7 @@ fn check_topic(topic: &CanonicalTopic, publisher: &Principal, names: &Registry) 
     }
 }
 
-/// A granted filter keeps its text, is never a `$share` or `$SYS` one, and is stored messages only of its names.
+/// Checks a granted filter: its text is unchanged, and it never starts with `$share` or `$SYS`.
 fn check_interest(interest: &Interest, filter: &str, subscriber: &Principal) {
     assert_eq!(interest.filter(), filter);
     let families = ["$devices/", "$registries/", "$monitoring/", "$lifecycle/", "$me/"];
@@ -138,7 +138,7 @@ fn check_interest(interest: &Interest, filter: &str, subscriber: &Principal) {
     }
 }
 
-/// The index delivers what the interests say, to readers only, and is empty in the end.
+/// The index matches the same topics as the individual subscriptions, only for permitted readers, and ends up empty.
 fn check_index(
     interests: &BTreeMap<&str, Interest>,
     topics: &[CanonicalTopic],

@@ -1,5 +1,4 @@
-//! Any bytes, as a chunk of messages of another node: nothing panics, and what is accepted is written again as the same
-//! messages.
+//! Fuzzes the message chunks that nodes forward to each other: decoding never panics, and accepted chunks round-trip.
 
 #![cfg_attr(not(test), no_main)]
 

@@ -1,6 +1,6 @@
-//! Any bytes, as a stream from a client and from a server: nothing panics, limits hold, and every packet that
-//! is accepted is written again, before MQTT 5 byte for byte unless its length was not in the shortest form. Version 5
-//! has longer forms for one meaning, so there what is written is read again, alike.
+//! Fuzzes the MQTT codec in both directions: nothing panics, limits hold, and every accepted packet round-trips. Before
+//! MQTT 5 the re-encoded bytes must be identical, apart from a non-minimal remaining length. MQTT 5 has several
+//! encodings for one packet, so the decoded values are compared instead.
 
 #![cfg_attr(not(test), no_main)]
 
@@ -62,7 +62,7 @@ pub fn fuzz(input: &[u8]) {
 fn check_frame(frame: &Frame<'_>, packet: &[u8]) {
     const VERSION: Version = Version::V3_1_1;
     let mut out = Vec::new();
-    // We write no other form.
+    // The encoder always writes the shortest remaining length.
     let shortest;
     let packet = match frame.check_shortest_length() {
         Ok(()) => packet,
@@ -114,7 +114,7 @@ fn check_frame_5(frame: &Frame<'_>) {
     }
 }
 
-/// A burst is not decoded, so it may hold only what the decoder would take and the encoder would write.
+/// Bursts bypass the decoder, so they may contain only packets that would round-trip unchanged.
 fn check_burst(first: &Frame<'_>, input: &[u8], version: Version) {
     let topic = match decode_client_packet(first, version) {
         Ok(ClientPacket::Publish(publish)) if !publish.topic.is_empty() => publish.topic,
@@ -143,7 +143,7 @@ fn written(packet: &[u8]) -> Frame<'_> {
     frame
 }
 
-/// What a server tells with a message, written as our server does it.
+/// Re-encodes a PUBLISH with its Subscription Identifiers, as the server does.
 fn check_matched(publish: &PublishRef<'_>, matched: SubscriptionIdentifiers<'_>) {
     let (mut identifiers, mut message, mut out) = (Vec::new(), Vec::new(), Vec::new());
     matched.iter().for_each(|identifier| put_subscription_identifier(&mut identifiers, identifier));

@@ -1,4 +1,4 @@
-//! Any bytes as the properties of MQTT 5: in a message, and in every packet that has some.
+//! Fuzzes MQTT 5 properties, both alone and inside every packet type that has them.
 
 #![cfg_attr(not(test), no_main)]
 
@@ -35,7 +35,7 @@ pub fn fuzz(input: &[u8]) {
     if let Ok(properties) = checked {
         check_message(properties, input);
     }
-    // The longest that have a length of one byte, in a packet that has one, too.
+    // Limit the input so that the property length and the remaining length each fit in one byte.
     let Some(length) = u8::try_from(input.len()).ok().filter(|length| *length <= 100) else { return };
     for (first_byte, before, after) in PACKETS {
         let body = [before, &[length], input, after].concat();

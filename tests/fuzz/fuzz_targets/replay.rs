@@ -1,5 +1,4 @@
-//! Compiles the fuzz targets beside this file without libFuzzer, and gives each its seeds: whole, and cut off at up to
-//! 256 places.
+//! Compiles the fuzz targets without libFuzzer, and runs each on its seeds, whole and truncated at up to 256 offsets.
 
 mod address;
 mod chunk;

@@ -1,5 +1,5 @@
-//! Any bytes, as a snapshot, as a command of the log and as one of a partition: nothing panics or takes memory beyond
-//! its input, and what is accepted is written and read again as the same.
+//! Fuzzes snapshots, catalog commands and partition commands: decoding never panics or allocates beyond its input, and
+//! accepted values round-trip.
 
 #![cfg_attr(not(test), no_main)]
 
@@ -12,7 +12,7 @@ use rookery_engine::store::wire::{decode_command, encode_command, read_snapshot,
 libfuzzer_sys::fuzz_target!(|input: &[u8]| fuzz(input));
 
 pub fn fuzz(input: &[u8]) {
-    // Every format since the first that holds all which can be decoded.
+    // Skip format 1, which cannot represent every value that can be decoded.
     (2..=FORMATS.newest()).for_each(|format| check(input, format));
     if let Ok(batch) = decode_batch(bytes::Bytes::copy_from_slice(input))
         && !batch.commands.is_empty()

@@ -16,7 +16,7 @@ pub fn fuzz(input: &str) {
     let (filter, topic) = input.split_once('\n').unwrap_or((input, "a/b"));
     assert_eq!(validate_topic_filter(filter).is_ok(), is_filter(filter), "{filter:?}");
     assert_eq!(validate_topic_name(topic).is_ok(), is_name(topic), "{topic:?}");
-    // Matching takes any strings without harm; what it answers matters for valid ones.
+    // Matching must not panic on any strings, but its result is checked only for valid ones.
     let found = levels_match(filter, topic);
     let (Ok(filter), Ok(())) = (TopicFilter::parse(filter), validate_topic_name(topic)) else { return };
     let filter_levels: Vec<&str> = filter.levels().collect();
@@ -50,7 +50,7 @@ fn is_filter(filter: &str) -> bool {
         })
 }
 
-/// MQTT 4.7.1 as recursion; levels are few by then.
+/// A recursive model of MQTT 4.7.1. Validation has already bounded the depth.
 fn is_match(filter: &[&str], topic: &[&str]) -> bool {
     match (filter, topic) {
         ([], []) | (["#"], _) => true,

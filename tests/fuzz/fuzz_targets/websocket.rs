@@ -1,5 +1,5 @@
-//! Any bytes as the request and as the frames of a WebSocket. Frames mean the same however reads cut them, and hold the
-//! messages that the library's own reader finds.
+//! Fuzzes the WebSocket upgrade request and frames. The result must not depend on how reads split the input, and must
+//! agree with tungstenite's reader.
 
 #![cfg_attr(not(test), no_main)]
 
@@ -18,7 +18,7 @@ pub fn fuzz(input: &[u8]) {
     check_request(bytes);
     let whole = read(bytes, usize::MAX);
     assert_eq!(whole, read(bytes, usize::from(*read_bytes) + 1));
-    // We hand on the beginning of a message, the library whole ones only.
+    // Our reader also returns partial messages, while tungstenite returns only complete ones.
     assert!(whole.0.starts_with(&read_by_library(bytes)));
 }
 
@@ -30,7 +30,7 @@ fn check_request(bytes: &[u8]) {
     assert_eq!(answer.outcome.is_ok(), answer.bytes.starts_with(b"HTTP/1.1 101 "));
 }
 
-/// The payload and everything else, up to the end of the connection.
+/// Reads in pieces of `read_bytes` until the connection would close. Returns the payload and the other events.
 fn read(bytes: &[u8], read_bytes: usize) -> (Vec<u8>, Vec<FrameEvent>) {
     let (mut frames, mut payload, mut events) = (Frames::default(), Vec::new(), Vec::new());
     for part in bytes.to_vec().chunks_mut(read_bytes) {

@@ -1,4 +1,4 @@
-//! Packets of a server, as a client reads them.
+//! Decodes the packets that a server sends to a client.
 
 use crate::mqtt::field::FieldReader;
 use crate::mqtt::frame::Frame;
@@ -16,27 +16,27 @@ use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
 use crate::mqtt::violation::Violation;
 
-/// A packet of a server.
+/// A decoded packet from a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServerPacket<'a> {
     /// Answers CONNECT.
     Connack {
         /// Whether the server kept a session.
         session_present: bool,
-        /// Accepted, or why not; before MQTT 5 one of the six that [`ConnectReturnCode::reason`] gives.
+        /// The result. Before MQTT 5, the return code as mapped by [`ConnectReturnCode::reason`].
         reason: Reason,
-        /// What the server announces; the default before MQTT 5.
+        /// Default values before MQTT 5.
         properties: ConnackProperties<'a>,
     },
     /// A message, and the identifiers of the subscriptions that it matched.
     Publish(PublishRef<'a>, SubscriptionIdentifiers<'a>),
     /// Acknowledges a message of QoS 1.
     Puback(Acknowledgement),
-    /// The server has a message of QoS 2.
+    /// The server has received a QoS 2 message.
     Pubrec(Acknowledgement),
-    /// The server has seen that the client has its message of QoS 2.
+    /// The server's response to the client's PUBREC.
     Pubrel(Acknowledgement),
-    /// Ends the delivery of a message of QoS 2 to the server.
+    /// Completes the client's QoS 2 publish.
     Pubcomp(Acknowledgement),
     /// Answers SUBSCRIBE.
     Suback(FilterReasons<'a>),
@@ -46,9 +46,7 @@ pub enum ServerPacket<'a> {
     Pingresp,
     /// The server closes the connection. Exists in version 5 only.
     Disconnect {
-        /// Why.
         reason: Reason,
-        /// The same for people.
         reason_string: Option<&'a str>,
     },
     /// A step of an enhanced authentication. Exists in version 5 only.
@@ -58,22 +56,21 @@ pub enum ServerPacket<'a> {
 /// A SUBACK or UNSUBACK whose reasons were checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FilterReasons<'a> {
-    /// Number of the SUBSCRIBE or UNSUBSCRIBE.
     pub packet_identifier: PacketIdentifier,
     codes: &'a [u8],
 }
 
 impl<'a> FilterReasons<'a> {
-    /// One reason per filter, in the order of the packet that is answered; none in an UNSUBACK before MQTT 5.
+    /// One reason code per filter, in request order. Empty for an UNSUBACK before MQTT 5.
     pub fn reasons(&self) -> impl Iterator<Item = Reason> + use<'a> {
         self.codes.iter().filter_map(|code| Reason::from_byte(*code))
     }
 }
 
-/// Decodes a packet of a server.
+/// Decodes a packet from a server.
 ///
 /// # Errors
-/// The violation by which a client closes the connection.
+/// A protocol violation. The client must close the connection.
 pub fn decode_server_packet<'a>(frame: &Frame<'a>, version: Version) -> Result<ServerPacket<'a>, Violation> {
     if version.has_properties() {
         frame.check_shortest_length()?;
@@ -178,7 +175,7 @@ fn decode_disconnect<'a>(frame: &Frame<'a>) -> Result<ServerPacket<'a>, Violatio
     let mut reason_string = None;
     for property in properties {
         match property? {
-            // MQTT 5, 3.14.2-2: only a client sends it.
+            // MQTT 5, 3.14.2-2: only a client may send Session Expiry Interval in DISCONNECT.
             (property @ PropertyIdentifier::SessionExpiry, _) => {
                 return Err(Violation::PropertyNotAllowed {
                     property,

@@ -14,9 +14,8 @@ use crate::mqtt::violation::Violation;
 /// A PUBACK, PUBREC, PUBREL or PUBCOMP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Acknowledgement {
-    /// The number of the PUBLISH.
     pub packet_identifier: PacketIdentifier,
-    /// What became of the message; always [`Reason::Success`] before MQTT 5.
+    /// Always [`Reason::Success`] before MQTT 5.
     pub reason: Reason,
 }
 
@@ -45,7 +44,7 @@ pub fn reason_string(packet_type: PacketType, body: &[u8]) -> Option<&str> {
     })
 }
 
-/// What most acknowledgements do not have.
+/// Reads the optional reason code and properties, which most acknowledgements omit.
 #[cold]
 fn read_rest(
     mut reader: FieldReader<'_>,
@@ -61,7 +60,7 @@ fn read_rest(
     Ok(reason)
 }
 
-/// Reads the reason and the properties at the end of a packet of version 5. It may end before either of them.
+/// Reads the reason code and properties at the end of an MQTT 5 packet. Both are optional.
 pub(in crate::mqtt) fn read_reason<'a>(
     reader: &mut FieldReader<'a>,
     packet_type: PacketType,
@@ -73,7 +72,7 @@ pub(in crate::mqtt) fn read_reason<'a>(
     Ok((reason, PropertyReader::open_optional(reader, PropertyOwner::packet(packet_type))?))
 }
 
-/// The reason for a byte, if a packet of this type may give it.
+/// Parses a reason code, and checks that it is allowed in this packet type.
 pub(in crate::mqtt) fn reason_of(code: u8, packet_type: PacketType) -> Result<Reason, Violation> {
     Reason::from_byte(code)
         .filter(|reason| reason.is_allowed_in(packet_type))
@@ -86,8 +85,7 @@ pub fn encode_puback(out: &mut Vec<u8>, packet_identifier: PacketIdentifier) {
     put_short(out, PacketType::Puback, packet_identifier);
 }
 
-/// Appends PUBACK, PUBREC, PUBREL or PUBCOMP, in the short form if the reason is [`Reason::Success`]. Versions before 5
-/// have no other form, and say nothing of the reason.
+/// Appends PUBACK, PUBREC, PUBREL or PUBCOMP. The reason code is omitted for [`Reason::Success`], and before MQTT 5.
 #[inline]
 pub fn encode_acknowledgement(
     out: &mut Vec<u8>,
@@ -117,7 +115,7 @@ pub fn encode_with_reason_string(
         .expect("a reason and a string are shorter than the longest packet");
 }
 
-/// The bytes of [`encode_acknowledgement`], and how many of them there are.
+/// Like [`encode_acknowledgement`], but returns an array and the number of bytes used.
 #[inline]
 pub fn acknowledgement(
     version: Version,
@@ -152,7 +150,7 @@ pub fn encode_unsuback(
     put_reasons(out, version, PacketType::Unsuback, packet_identifier, reasons);
 }
 
-/// Appends the answer to a SUBSCRIBE or UNSUBSCRIBE, with a byte for each of its filters.
+/// Appends SUBACK or UNSUBACK, with one reason code per filter.
 pub(in crate::mqtt) fn put_reasons(
     out: &mut Vec<u8>,
     version: Version,

@@ -1,6 +1,6 @@
-//! A burst: PUBLISH packets with QoS 0 in a row that differ in nothing but their payloads.
+//! Detects bursts: consecutive QoS 0 PUBLISH packets that differ only in their payloads.
 //!
-//! What is decided for one of them holds for all, so they can be passed on in one piece.
+//! All packets in a burst have the same route and permissions, so they can be forwarded as one block.
 
 use crate::mqtt::frame::{FrameLimits, next_frame, read_variable_integer, variable_integer_size};
 use crate::mqtt::packet_type::PacketType;
@@ -12,16 +12,14 @@ const FIRST_BYTE: u8 = (PacketType::Publish as u8) << 4;
 /// A burst ends with the packet that reaches this size, so that it still fits well into the buffers of subscribers.
 const FULL_BYTES: usize = 8 * 1024;
 
-/// What the packets of a burst have in common.
+/// The conditions that every packet in a burst must meet.
 #[derive(Clone, Copy, Debug)]
 pub struct BurstPattern<'a> {
     /// A topic name that is known to be valid.
     pub topic: &'a str,
-    /// The version of their sender. In version 5 they have no properties.
+    /// The sender's protocol version. MQTT 5 packets must have no properties.
     pub version: Version,
-    /// No payload is larger.
     pub payload_bytes_max: usize,
-    /// No packet is larger.
     pub limits: FrameLimits,
 }
 
@@ -41,12 +39,12 @@ impl BurstPattern<'_> {
     }
 }
 
-/// One or more valid packets of one [`BurstPattern`], each as a server would write it.
+/// One or more valid packets that match a [`BurstPattern`], encoded exactly as the server would encode them.
 #[derive(Clone, Copy, Debug)]
 pub struct Burst<'a> {
-    /// All of them.
+    /// The concatenated packets.
     pub bytes: &'a [u8],
-    /// How many they are.
+    /// The number of packets.
     pub count: u32,
 }
 
@@ -57,8 +55,8 @@ impl<'a> Burst<'a> {
         byte == FIRST_BYTE
     }
 
-    /// The burst that `input` starts with. It ends before the first packet that is of another pattern, incomplete or
-    /// malformed; what is wrong with that one is for [`super::decode_next_packet`] to say.
+    /// The burst at the start of `input`. It ends before the first packet that does not match, or is incomplete or
+    /// malformed; [`super::decode_next_packet`] then handles that packet and reports any error.
     #[inline]
     pub fn read(input: &'a [u8], pattern: &BurstPattern<'_>) -> Option<Self> {
         let (mut end, mut count) = (0, 0);

@@ -1,9 +1,8 @@
 //! CONNECT and CONNACK (MQTT 3.1 and 3.2).
 //!
-//! Decoding checks what the standard says about the bytes. What depends on the server's policy is left to
-//! the session: the client identifier rule of U-M7 is offered as [`check_client_identifier`], and the will
-//! topic is only a well-formed string, because a will to an impossible topic is dropped and does not refuse
-//! the connection (U-M9; use [`crate::mqtt::topic::validate_topic_name`]).
+//! Decoding checks only the wire format, and leaves server policy to the session. The session checks the client ID with
+//! [`check_client_identifier`] (U-M7). The will topic is checked only as a string, because a last will with an invalid
+//! topic is dropped without rejecting the connection (U-M9; see [`crate::mqtt::topic::validate_topic_name`]).
 
 use std::fmt;
 
@@ -43,9 +42,8 @@ pub(in crate::mqtt) mod flag {
 /// A CONNECT. `Debug` shows neither password nor will payload.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct ConnectRef<'a> {
-    /// What the client speaks.
     pub version: Version,
-    /// Clean session flag, in version 5 Clean Start; treated as set either way (U-M5).
+    /// The Clean Session flag, called Clean Start in MQTT 5 (U-M5).
     pub clean_session: bool,
     /// Keep alive in seconds; 0 turns it off.
     pub keep_alive_s: u16,
@@ -53,32 +51,31 @@ pub struct ConnectRef<'a> {
     pub client_id: &'a str,
     /// The will, if there is one.
     pub will: Option<WillRef<'a>>,
-    /// User name.
     pub username: Option<&'a str>,
-    /// Password, any bytes. Version 5 has it without a user name, too.
+    /// Arbitrary bytes. MQTT 5 allows a password without a username.
     pub password: Option<&'a [u8]>,
-    /// The default before MQTT 5.
+    /// Default values before MQTT 5.
     pub properties: ConnectProperties<'a>,
 }
 
-/// What a client of version 5 announces and asks for (3.1.2.11). `Debug` does not show the authentication data.
+/// The MQTT 5 CONNECT properties (3.1.2.11). `Debug` does not show the authentication data.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct ConnectProperties<'a> {
-    /// How long the session is kept after the connection, in seconds; [`u32::MAX`] is for ever.
+    /// Session Expiry Interval, in seconds. [`u32::MAX`] means that the session never expires.
     pub session_expiry_s: u32,
-    /// How many messages above QoS 0 the client takes before it acknowledges one. Never 0.
+    /// The maximum number of unacknowledged QoS 1 and 2 messages that the client accepts. Never 0.
     pub receive_maximum: u16,
-    /// Largest packet that the client takes, in bytes. Never 0.
+    /// The client's Maximum Packet Size. Never 0.
     pub packet_bytes_max: u32,
-    /// Largest topic alias that the client takes; 0: none.
+    /// The highest topic alias that the client accepts; 0: none.
     pub topic_alias_maximum: u16,
     /// Whether the client wants Response Information in its CONNACK.
     pub wants_response_information: bool,
     /// Whether the client wants a Reason String in other packets than CONNACK and DISCONNECT.
     pub wants_problem_information: bool,
-    /// Name of an enhanced authentication.
+    /// The method for enhanced authentication.
     pub authentication_method: Option<&'a str>,
-    /// The client's first data for it. Never without a method.
+    /// The initial authentication data. Present only together with a method.
     pub authentication_data: Option<&'a [u8]>,
 }
 
@@ -101,7 +98,7 @@ impl Default for ConnectProperties<'_> {
 /// The will of a CONNECT (MQTT 3.1.2.5). `Debug` does not show the payload.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct WillRef<'a> {
-    /// Topic, a well-formed string that may be no valid topic name (U-M9).
+    /// A well-formed string, but not necessarily a valid topic name (U-M9).
     pub topic: &'a str,
     /// Application message, possibly empty.
     pub payload: &'a [u8],
@@ -109,9 +106,9 @@ pub struct WillRef<'a> {
     pub qos: QoS,
     /// Retain flag (U-M4).
     pub retain: bool,
-    /// What travels with the message; empty before MQTT 5.
+    /// The properties forwarded to subscribers; empty before MQTT 5.
     pub properties: Properties<'a>,
-    /// How long the will waits for its client to come back, in seconds; 0 before MQTT 5.
+    /// Will Delay Interval, in seconds; 0 before MQTT 5.
     pub delay_s: u32,
 }
 
@@ -174,12 +171,12 @@ pub fn decode_first<'a>(frame: &Frame<'a>) -> Result<ConnectRef<'a>, ConnectErro
 
 /// Decodes CONNECT.
 ///
-/// Level 3 is read as its own standard has it: the reserved flag and will flags without a will are ignored,
-/// and a user name or password that is announced but missing at the end of the packet is none.
+/// Level 3 follows the more lenient MQTT 3.1 rules: the reserved flag and will flags without a will are ignored, and a
+/// username or password that is flagged but missing from the end of the packet counts as absent.
 ///
 /// # Errors
-/// [`ConnectError::UnacceptableProtocolLevel`] as soon as name and level are read, for every level but 4 and 5 under
-/// `MQTT` and 3 under `MQIsdp` (U-M1) and those of bridges, or the violation by which the connection must close.
+/// [`ConnectError::UnacceptableProtocolLevel`] unless the level is 4 or 5 for `MQTT`, 3 for `MQIsdp` (U-M1), or a
+/// bridge variant. Otherwise a protocol violation, which closes the connection.
 pub fn decode<'a>(frame: &Frame<'a>) -> Result<ConnectRef<'a>, ConnectError> {
     let mut reader = FieldReader::new(frame.body);
     let version = read_version(&mut reader)?;
@@ -218,7 +215,7 @@ pub fn decode<'a>(frame: &Frame<'a>) -> Result<ConnectRef<'a>, ConnectError> {
     })
 }
 
-/// The version that a CONNECT announces, if it can be read: its answer is written in that, also when the rest is wrong.
+/// The protocol version of a CONNECT, if readable. The response uses it even if the rest of the packet is malformed.
 pub fn announced_version(frame: &Frame<'_>) -> Option<Version> {
     let is_connect = frame.header.packet_type == PacketType::Connect;
     is_connect.then(|| read_version(&mut FieldReader::new(frame.body)).ok()).flatten()
@@ -345,8 +342,8 @@ pub enum ClientIdentifierError {
     },
 }
 
-/// The rule of U-M7. Decoding does not apply it; the session calls it and answers
-/// [`ConnectReturnCode::IdentifierRejected`]. An empty identifier that passes is replaced by the session.
+/// Checks the client ID (U-M7). The session calls this after decoding, and responds to an error with
+/// [`ConnectReturnCode::IdentifierRejected`]. If an empty ID passes, the session assigns one.
 ///
 /// # Errors
 /// [`ClientIdentifierError`].
@@ -361,29 +358,27 @@ pub fn check_client_identifier(connect: &ConnectRef<'_>) -> Result<(), ClientIde
     Ok(())
 }
 
-/// What a server of version 5 announces in its CONNACK (3.2.2.3). Default values are not written, because a client
-/// assumes them for absent properties.
+/// The MQTT 5 CONNACK properties (3.2.2.3). Default values are omitted when encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnackProperties<'a> {
-    /// How long the session is kept, in seconds, if not as the client asked.
+    /// Overrides the client's Session Expiry Interval, in seconds.
     pub session_expiry_s: Option<u32>,
-    /// How many messages above QoS 0 the server takes before it acknowledges one; `None`: 65,535. Never 0.
+    /// The maximum number of unacknowledged QoS 1 and 2 messages that the server accepts; `None`: 65,535. Never 0.
     pub receive_maximum: Option<u16>,
     /// 0 or 1; `None`: 2.
     pub qos_maximum: Option<u8>,
-    /// Largest packet that the server takes, in bytes. Never 0.
+    /// The server's Maximum Packet Size. Never 0.
     pub packet_bytes_max: Option<u32>,
     /// The client identifier of a client that sent none.
     pub assigned_client_id: Option<&'a str>,
-    /// Largest topic alias that the server takes; 0: none.
+    /// The highest topic alias that the server accepts; 0: none.
     pub topic_alias_maximum: u16,
-    /// A text for people.
     pub reason_string: Option<&'a str>,
-    /// Whether there are shared subscriptions.
+    /// Whether shared subscriptions are available.
     pub shared_subscriptions: bool,
     /// Whether messages can be retained.
     pub retain_available: bool,
-    /// Keep alive in seconds, if not as the client asked.
+    /// Overrides the client's keep alive, in seconds.
     pub server_keep_alive_s: Option<u16>,
 }
 
@@ -426,8 +421,8 @@ impl ConnackProperties<'_> {
     }
 }
 
-/// Appends CONNACK. Session present is always written as 0 with a reason that refuses (MQTT-3.2.2-4). Versions before 5
-/// get the return code of the reason, and no properties.
+/// Appends CONNACK. Session Present is always 0 for a rejection (MQTT-3.2.2-4). Before MQTT 5, the reason is mapped to
+/// a return code, and the properties are omitted.
 pub fn encode_connack(
     out: &mut Vec<u8>,
     version: Version,

@@ -1,4 +1,4 @@
-//! CONNECT: the catalogue of malformed packets, and CONNACK.
+//! Tests of valid and malformed CONNECT packets, and of CONNACK.
 
 use super::{
     CLIENT_IDENTIFIER_BYTES_MAX, ClientIdentifierError, ConnackProperties, ConnectProperties, ConnectRef,
@@ -19,7 +19,7 @@ fn body(flags: u8, rest: &[u8]) -> Vec<u8> {
     [&b"\0\x04MQTT\x04"[..], &[flags], b"\0\x3c", rest].concat()
 }
 
-/// The same as MQTT 3.1.
+/// Like [`body`], for MQTT 3.1.
 fn old_body(flags: u8, rest: &[u8]) -> Vec<u8> {
     [&b"\0\x06MQIsdp\x03"[..], &[flags], b"\0\x3c", rest].concat()
 }

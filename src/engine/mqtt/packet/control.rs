@@ -14,10 +14,9 @@ use crate::mqtt::violation::Violation;
 /// A DISCONNECT of a client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DisconnectRef {
-    /// Why the client leaves; always [`Reason::Success`] before MQTT 5. [`Reason::DisconnectWithWill`] asks for the
-    /// will.
+    /// Always [`Reason::Success`] before MQTT 5. [`Reason::DisconnectWithWill`] requests that the last will be sent.
     pub reason: Reason,
-    /// How long the session is kept, if the client has changed its mind since CONNECT.
+    /// Overrides the Session Expiry Interval from CONNECT, in seconds.
     pub session_expiry_s: Option<u32>,
 }
 
@@ -36,7 +35,7 @@ pub fn decode_empty(frame: &Frame<'_>) -> Result<(), Violation> {
 /// Decodes DISCONNECT of a client.
 ///
 /// # Errors
-/// A body before MQTT 5; then a reason or property that does not belong there.
+/// Before MQTT 5, a non-empty body. In MQTT 5, a reason code or property that is not allowed.
 pub fn decode_disconnect(frame: &Frame<'_>, version: Version) -> Result<DisconnectRef, Violation> {
     if !version.has_properties() {
         return decode_empty(frame).map(|()| DisconnectRef::default());
@@ -56,7 +55,7 @@ pub fn decode_disconnect(frame: &Frame<'_>, version: Version) -> Result<Disconne
 /// Checks AUTH. Its content is not used: no authentication method is offered.
 ///
 /// # Errors
-/// [`Violation::ReservedPacketType`] before MQTT 5; then a reason or property that does not belong there.
+/// Before MQTT 5, [`Violation::ReservedPacketType`]. In MQTT 5, a reason code or property that is not allowed.
 pub fn decode_auth(frame: &Frame<'_>, version: Version) -> Result<(), Violation> {
     let packet_type = PacketType::Auth;
     if !version.has_properties() {

@@ -26,43 +26,38 @@ use publish::PublishRef;
 use subscribe::SubscribeRef;
 use unsubscribe::UnsubscribeRef;
 
-/// A packet of a client after its CONNECT.
+/// A packet that a client sends after CONNECT.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientPacket<'a> {
-    /// A message.
     Publish(PublishRef<'a>),
     /// Acknowledges a message that the server sent with QoS 1.
     Puback(Acknowledgement),
-    /// The client has a message that the server sent with QoS 2.
+    /// The client has received a QoS 2 message.
     Pubrec(Acknowledgement),
-    /// The client has seen that the server has its message of QoS 2.
+    /// The client's response to the server's PUBREC.
     Pubrel(Acknowledgement),
     /// Ends the delivery of a message that the server sent with QoS 2.
     Pubcomp(Acknowledgement),
-    /// Asks for subscriptions.
     Subscribe(SubscribeRef<'a>),
-    /// Ends subscriptions.
     Unsubscribe(UnsubscribeRef<'a>),
-    /// Is answered with PINGRESP.
     Pingreq,
-    /// Ends the connection; without its will, unless the reason asks for it.
+    /// Ends the connection, and discards the last will unless the reason code requests it.
     Disconnect(DisconnectRef),
-    /// A step of an authentication that was never begun. Exists in version 5 only.
+    /// MQTT 5 only. Always unexpected, because enhanced authentication is not supported.
     Auth,
 }
 
-/// Decodes any packet of a client but the first, for which there is [`connect::decode_first`].
+/// Decodes any client packet after the first. For the first, use [`connect::decode_first`].
 ///
 /// # Errors
-/// The violation by which the connection must close. Among them [`Violation::SecondConnect`] and
-/// [`Violation::WrongDirection`] for packets of a server.
+/// A protocol violation, which closes the connection. This includes [`Violation::SecondConnect`], and
+/// [`Violation::WrongDirection`] for packets that only servers send.
 #[inline]
 pub fn decode_client_packet<'a>(frame: &Frame<'a>, version: Version) -> Result<ClientPacket<'a>, Violation> {
     decode_next_packet(frame, version, "")
 }
 
-/// As [`decode_client_packet`], which is given a topic name that the client has published to before: it need not be
-/// checked again.
+/// Like [`decode_client_packet`], but skips topic validation for `known_topic`, which an earlier PUBLISH has used.
 ///
 /// # Errors
 /// As [`decode_client_packet`].

@@ -1,8 +1,8 @@
-//! PUBLISH (MQTT 3.3), the packet of the hot path.
+//! PUBLISH (MQTT 3.3). This is the hot path.
 //!
-//! A message for many subscribers is encoded once per class, QoS 0 and QoS 1, as a *template*; each copy of
-//! the QoS 1 template then gets its own packet identifier at a known offset. For a large payload only the
-//! head (fixed header, topic name, packet identifier) is encoded, and the payload is sent beside it.
+//! For fan-out, a message is encoded once per QoS as a *template*. The shard then writes each subscriber's packet
+//! identifier into its copy, at a known offset. For a large payload only the head (everything before the payload) is
+//! encoded, and the payload is sent from a shared buffer.
 
 use crate::mqtt::encode_error::EncodeError;
 use crate::mqtt::field::{FieldReader, check_name, field_length};
@@ -21,7 +21,7 @@ use crate::mqtt::violation::Violation;
 const DUP: u8 = 0b1000;
 const RETAIN: u8 = 0b0001;
 
-/// Bytes before the payload beside topic name and properties, at most: the fixed header, the lengths of both, a packet
+/// The maximum overhead besides the topic name, properties and payload: the fixed header, two length fields, a packet
 /// identifier and a topic alias.
 const HEAD_BYTES_MAX: usize = FIXED_HEADER_BYTES_MAX + 2 + 4 + 2 + 3;
 
@@ -34,21 +34,20 @@ pub struct PublishRef<'a> {
     pub payload: &'a [u8],
     /// Quality of service.
     pub qos: QoS,
-    /// RETAIN flag; from clients it counts on free topics only (U-M4).
+    /// RETAIN flag. When a client sets it, it applies only to custom topics (U-M4).
     pub retain: bool,
     /// DUP flag: an attempt to deliver again. Never set with QoS 0.
     pub dup: bool,
     /// Present above QoS 0 and only there (MQTT-2.3.1-1, MQTT-2.3.1-5).
     pub packet_identifier: Option<PacketIdentifier>,
-    /// What travels with the message; empty before MQTT 5.
+    /// The properties forwarded to subscribers; empty before MQTT 5.
     pub properties: Properties<'a>,
-    /// Number that stands for the topic name, or that is to stand for it from now on. Never 0; only in version 5.
+    /// The MQTT 5 Topic Alias that this packet uses or defines. Never 0.
     pub topic_alias: Option<u16>,
 }
 
-/// Decodes PUBLISH of a client: no allocation, one check of the UTF-8 and one pass over the topic name. `known` is a
-/// topic name of an earlier packet of the same connection, or empty: most clients publish to one, which is checked
-/// once.
+/// Decodes a client's PUBLISH without allocating. `known` is an already validated topic name from the same connection,
+/// or empty. Most clients publish to one topic, which is then validated only once.
 ///
 /// # Errors
 /// QoS 3 (MQTT-3.3.1-4), DUP with QoS 0 (MQTT-3.3.1-2), framing, an ill-formed, empty or wildcard topic name
@@ -67,7 +66,7 @@ pub fn decode<'a>(frame: &Frame<'a>, version: Version, known: &'a str) -> Result
     }
 }
 
-/// As [`decode`], for PUBLISH of a server, which may name the subscriptions that the message matched.
+/// Like [`decode`], for a server's PUBLISH, which may have Subscription Identifiers.
 ///
 /// # Errors
 /// As [`decode`].
@@ -82,7 +81,7 @@ pub(in crate::mqtt) fn decode_from_server<'a>(
     }
 }
 
-/// A PUBLISH of which the flags and the topic name were read.
+/// A PUBLISH that has been decoded up to and including the topic name.
 struct Start<'a> {
     reader: FieldReader<'a>,
     flags: u8,
@@ -111,14 +110,14 @@ impl<'a> Start<'a> {
         Ok(Self { reader, flags, qos, topic, is_checked })
     }
 
-    /// Whether a packet of version 5 has no properties, as most.
+    /// Whether an MQTT 5 packet has no properties, which is the common case.
     #[inline]
     fn has_no_properties(&self) -> bool {
         let at = if self.qos.has_packet_identifier() { 2 } else { 0 };
         self.reader.rest().get(at) == Some(&0)
     }
 
-    /// What follows the topic name, in a packet without properties.
+    /// Decodes the rest of a packet that has no properties.
     #[inline]
     fn read_rest(mut self, version: Version) -> Result<PublishRef<'a>, Violation> {
         if !self.is_checked {
@@ -132,7 +131,7 @@ impl<'a> Start<'a> {
         Ok(self.finish(packet_identifier, Properties::EMPTY, None))
     }
 
-    /// What follows the topic name in version 5.
+    /// Decodes the rest of an MQTT 5 packet.
     fn read_rest_with_properties(
         mut self,
     ) -> Result<(PublishRef<'a>, SubscriptionIdentifiers<'a>), Violation> {
@@ -177,12 +176,12 @@ impl<'a> Start<'a> {
     }
 }
 
-/// What version 5 has between packet identifier and payload.
+/// The properties of an outgoing MQTT 5 PUBLISH.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SentProperties<'a> {
     /// Encoded Subscription Identifier properties, by [`put_subscription_identifier`].
     pub identifiers: &'a [u8],
-    /// What travels with the message.
+    /// The properties forwarded from the publisher.
     pub message: Properties<'a>,
 }
 
@@ -212,7 +211,7 @@ pub fn put_subscription_identifier(out: &mut Vec<u8>, identifier: u32) {
 /// QoS 0 only, properties and topic alias in version 5 only.
 ///
 /// # Errors
-/// [`EncodeError`]; nothing was appended then.
+/// [`EncodeError`]; `out` is left unchanged.
 #[inline]
 pub fn encode_publish(
     out: &mut Vec<u8>,
@@ -230,7 +229,7 @@ pub fn encode_publish(
 /// `publish.payload.len()` bytes of it.
 ///
 /// # Errors
-/// [`EncodeError`]; nothing was appended then.
+/// [`EncodeError`]; `out` is left unchanged.
 #[inline]
 pub fn encode_publish_head(
     out: &mut Vec<u8>,
@@ -247,7 +246,7 @@ pub fn encode_publish_head(
         let [high, low] = alias.to_be_bytes();
         [PropertyIdentifier::TopicAlias as u8, high, low]
     });
-    // The alias goes where a server has its identifiers.
+    // Reuse the slot for Subscription Identifiers to write the alias.
     let identifiers = alias.as_ref().map_or(&[][..], |alias| alias);
     let properties = SentProperties { identifiers, message: publish.properties };
     let properties = version.has_properties().then_some(&properties);
@@ -269,7 +268,7 @@ pub struct TemplateOffsets {
 /// by [`append_publish_copy`] or [`patch_packet_identifier`] before it is sent. `properties` are `None` before MQTT 5.
 ///
 /// # Errors
-/// [`EncodeError`]; nothing was appended then.
+/// [`EncodeError`]; `out` is left unchanged.
 pub fn encode_publish_template(
     out: &mut Vec<u8>,
     topic: &str,
@@ -289,7 +288,7 @@ pub fn encode_publish_template(
 /// As [`encode_publish_template`], but without the payload, whose size is given in bytes.
 ///
 /// # Errors
-/// [`EncodeError`]; nothing was appended then.
+/// [`EncodeError`]; `out` is left unchanged.
 pub fn encode_publish_head_template(
     out: &mut Vec<u8>,
     topic: &str,

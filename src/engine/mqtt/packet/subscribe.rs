@@ -1,7 +1,7 @@
 //! SUBSCRIBE and SUBACK (MQTT 3.8 and 3.9).
 //!
-//! Framing errors end the connection. A filter whose *content* is malformed (`a#`, empty, too many levels) does
-//! not: it comes out as it is and the session answers 0x80 for it (U-M14).
+//! Framing errors close the connection. A filter with invalid *content* (`a#`, empty, too many levels) does not: it is
+//! returned unchanged, and the session responds with 0x80 for that filter (U-M14).
 
 use crate::mqtt::field::FieldReader;
 use crate::mqtt::frame::Frame;
@@ -31,9 +31,8 @@ mod option {
 /// by the packet limit only; how many are granted is the session's decision (U-M12).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SubscribeRef<'a> {
-    /// Number that the SUBACK repeats.
     pub packet_identifier: PacketIdentifier,
-    /// Subscription Identifier, 1 to 268,435,455: messages that match one of the filters bring it.
+    /// Subscription Identifier, 1 to 268,435,455. It is attached to messages that match any of the filters.
     pub identifier: Option<u32>,
     requests: SubscribeRequests<'a>,
 }
@@ -55,7 +54,6 @@ pub struct SubscribeRequest<'a> {
     pub filter: &'a str,
     /// The highest QoS that the client wants.
     pub qos: QoS,
-    /// What else it wants.
     pub options: SubscribeOptions,
 }
 
@@ -74,12 +72,10 @@ pub struct SubscribeOptions {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum RetainHandling {
-    /// They are sent.
     #[default]
     Send = 0,
-    /// They are sent if there was no such subscription yet.
+    /// Send retained messages only if the subscription did not exist.
     SendIfNew = 1,
-    /// They are not sent.
     DoNotSend = 2,
 }
 
@@ -123,7 +119,7 @@ impl<'a> Iterator for SubscribeRequests<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let mut reader = FieldReader::new(self.encoded);
-        // Decoding has accepted these bytes before, so the only end is the end of the packet.
+        // These bytes were validated during decoding, so reading fails only at the end of the packet.
         let request = read_request(&mut reader, self.version).ok()?;
         self.encoded = reader.rest();
         self.count = self.count.saturating_sub(1);
@@ -158,7 +154,7 @@ fn read_request<'a>(
     Ok(SubscribeRequest { filter, qos, options })
 }
 
-/// What follows `$share/` is a name without wildcards, and a topic filter (MQTT 5, 4.8.2).
+/// Checks that `$share/` is followed by a name without wildcards and a topic filter (MQTT 5, 4.8.2).
 fn check_shared(shared: &str, options: SubscribeOptions) -> Result<(), Violation> {
     match shared.split_once('/') {
         _ if options.no_local => Err(Violation::SharedNoLocal),
@@ -210,7 +206,7 @@ pub enum SubackCode {
 }
 
 impl SubackCode {
-    /// The byte of the wire: 0, 1, 2 or 0x80.
+    /// The encoded value: 0, 1, 2 or 0x80.
     #[inline]
     pub const fn byte(self) -> u8 {
         match self {
@@ -219,7 +215,7 @@ impl SubackCode {
         }
     }
 
-    /// The code for a byte of the wire, or `None` for a reserved value.
+    /// Parses a return code; `None` for a reserved value.
     pub const fn from_byte(byte: u8) -> Option<Self> {
         match (byte, QoS::from_bits(byte)) {
             (0x80, _) => Some(Self::Failure),

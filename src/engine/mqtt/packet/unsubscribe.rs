@@ -1,4 +1,4 @@
-//! UNSUBSCRIBE (MQTT 3.10). Its answer is among the [acknowledgements](super::acknowledge).
+//! UNSUBSCRIBE (MQTT 3.10). UNSUBACK is with the other [acknowledgements](super::acknowledge).
 
 use crate::mqtt::field::FieldReader;
 use crate::mqtt::frame::Frame;
@@ -14,7 +14,6 @@ const FIELD: &str = "topic filter";
 /// An UNSUBSCRIBE whose framing was checked to its last byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnsubscribeRef<'a> {
-    /// Number that the UNSUBACK repeats.
     pub packet_identifier: PacketIdentifier,
     filters: UnsubscribeFilters<'a>,
 }
@@ -40,7 +39,7 @@ impl<'a> Iterator for UnsubscribeFilters<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let mut reader = FieldReader::new(self.encoded);
-        // Decoding has accepted these bytes before, so the only end is the end of the packet.
+        // These bytes were validated during decoding, so reading fails only at the end of the packet.
         let filter = reader.string(FIELD).ok()?;
         self.encoded = reader.rest();
         self.count = self.count.saturating_sub(1);

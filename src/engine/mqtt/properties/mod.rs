@@ -1,5 +1,5 @@
-//! Properties of MQTT 5 (2.2.2). [`Properties`] are those that travel with a message: they stay in their encoding from
-//! the sender to its subscribers. All others are read from and written to the fields of their packets.
+//! MQTT 5 properties (2.2.2). [`Properties`] holds the ones that are forwarded with a message, which stay encoded from
+//! publisher to subscriber. All others are decoded into the fields of their packets.
 
 pub(in crate::mqtt) mod reader;
 pub(in crate::mqtt) mod writer;
@@ -14,9 +14,10 @@ use crate::mqtt::field::{FieldReader, field_length, put_field};
 use crate::mqtt::packet_type::PacketType;
 use crate::mqtt::violation::Violation;
 
-/// What travels with a message, in MQTT 5's encoding and the sender's order, without the length in front: the
-/// properties of a PUBLISH or a will except Topic Alias, Subscription Identifier and Will Delay. Two slices, because
-/// the one that does not travel may be in the middle; equal ones have the same bytes, wherever they are cut.
+/// The forwarded properties of a PUBLISH or last will: all except Topic Alias, Subscription Identifier and Will Delay.
+/// They keep the sender's encoding and order, without the length prefix.
+///
+/// There are two slices because an excluded property may be in the middle. Equality ignores where the split is.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Properties<'a> {
     parts: [&'a [u8]; 2],
@@ -34,7 +35,6 @@ impl<'a> Properties<'a> {
     /// No properties.
     pub const EMPTY: Self = Self { parts: [&[], &[]] };
 
-    /// Whether there are none.
     #[inline]
     pub const fn is_empty(&self) -> bool {
         self.len() == 0
@@ -47,7 +47,7 @@ impl<'a> Properties<'a> {
         first.len() + second.len()
     }
 
-    /// The bytes; the second part is mostly empty.
+    /// The encoded bytes. The second part is usually empty.
     #[inline]
     pub const fn parts(&self) -> [&'a [u8]; 2] {
         self.parts
@@ -62,16 +62,16 @@ impl<'a> Properties<'a> {
         if before.is_empty() { Self::from_checked(after) } else { Self { parts: [before, after] } }
     }
 
-    /// Of bytes that were checked when they came in.
+    /// Wraps bytes that have already been validated.
     #[inline]
     pub const fn from_checked(bytes: &'a [u8]) -> Self {
         Self { parts: [bytes, &[]] }
     }
 
-    /// Checks bytes from elsewhere (API, storage) by the same rules as those of a PUBLISH.
+    /// Validates properties from the API or storage, by the same rules as for a PUBLISH.
     ///
     /// # Errors
-    /// The rule that they break; Topic Alias and Subscription Identifier do not travel and are not allowed.
+    /// The violated rule. Topic Alias and Subscription Identifier are never forwarded, and are not allowed.
     pub fn check(bytes: &'a [u8]) -> Result<Self, Violation> {
         let place = PropertyOwner::packet(PacketType::Publish);
         for property in PropertyReader::new(bytes, place) {
@@ -88,7 +88,7 @@ impl<'a> Properties<'a> {
         self.parts.into_iter().flat_map(values).filter_map(|(property, value)| Property::new(property, value))
     }
 
-    /// Whether every client takes them all: see [`Property::is_sendable`].
+    /// Whether every client accepts these properties; see [`Property::is_sendable`].
     #[inline]
     pub fn are_sendable(&self) -> bool {
         self.is_empty()
@@ -96,8 +96,8 @@ impl<'a> Properties<'a> {
             || self.iter().all(|property| property.is_sendable())
     }
 
-    /// The bytes of those that every client takes, if there are others. For a message whose publisher cannot be refused
-    /// any more: a will, or what an older release has accepted.
+    /// Re-encodes the properties without the unsendable ones; `None` if all are sendable. Used when it is too late to
+    /// reject the publisher: for a last will, or a message that an older release accepted.
     #[inline]
     pub fn without_unsendable(&self) -> Option<Vec<u8>> {
         (!self.are_sendable()).then(|| {
@@ -117,7 +117,7 @@ impl<'a> Properties<'a> {
         part?.first_chunk().map(|bytes| u32::from_be_bytes(*bytes))
     }
 
-    /// Where the four bytes of the Message Expiry Interval are.
+    /// The offset of the Message Expiry Interval's four-byte value.
     pub(in crate::mqtt) fn expiry_at(&self) -> Option<usize> {
         let mut start = 0;
         for part in self.parts {
@@ -134,8 +134,8 @@ impl<'a> Properties<'a> {
         None
     }
 
-    /// Appends the same with another Message Expiry Interval, or with one if there was none: for what was stored, whose
-    /// interval counts down while it waits (MQTT-3.3.2-6).
+    /// Appends the properties with the Message Expiry Interval replaced or added. The interval of a stored message
+    /// counts down while it is stored (MQTT-3.3.2-6).
     pub fn write_with_expiry(&self, expiry_s: u32, out: &mut Vec<u8>) {
         let start = out.len();
         self.parts.into_iter().for_each(|part| out.extend_from_slice(part));
@@ -147,7 +147,7 @@ impl<'a> Properties<'a> {
     }
 }
 
-/// A property that travels with a message.
+/// A property that is forwarded with a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Property<'a> {
     /// 1 says that the payload is text. This is not verified: a server need not (MQTT 5, 3.3.2.3.2), and it would cost
@@ -155,11 +155,11 @@ pub enum Property<'a> {
     PayloadFormat(u8),
     /// Seconds after which the message is not delivered any more.
     MessageExpiry(u32),
-    /// What the payload is, in the words of the sender.
+    /// The payload's content type, as given by the sender.
     ContentType(&'a str),
-    /// Topic for the answer to this request.
+    /// The topic for the response to this request.
     ResponseTopic(&'a str),
-    /// What the answer repeats.
+    /// Data that the responder copies into its response.
     CorrelationData(&'a [u8]),
     /// A name and its value; the only property that may occur more than once.
     UserProperty(&'a str, &'a str),
@@ -184,7 +184,7 @@ impl<'a> Property<'a> {
         })
     }
 
-    /// Whether its texts are free of the characters at which clients hang up.
+    /// Whether the property's strings are free of characters that make some clients disconnect.
     pub fn is_sendable(&self) -> bool {
         match *self {
             Self::ContentType(text) | Self::ResponseTopic(text) => is_sendable(text),
@@ -193,10 +193,10 @@ impl<'a> Property<'a> {
         }
     }
 
-    /// Appends the property. Whether its value is allowed is for [`Properties::check`] to say.
+    /// Appends the property without validating its value; see [`Properties::check`].
     ///
     /// # Errors
-    /// [`EncodeError::FieldTooLong`]; nothing was appended then.
+    /// [`EncodeError::FieldTooLong`]; `out` is left unchanged.
     pub fn write(&self, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         match *self {
             Self::PayloadFormat(format) => {
@@ -227,7 +227,6 @@ pub struct SubscriptionIdentifiers<'a> {
 }
 
 impl<'a> SubscriptionIdentifiers<'a> {
-    /// Whether there are none.
     #[inline]
     pub const fn is_empty(&self) -> bool {
         self.properties.is_empty()
@@ -244,7 +243,7 @@ impl<'a> SubscriptionIdentifiers<'a> {
     }
 }
 
-/// Properties that were checked before.
+/// Iterates over properties that have already been validated.
 fn values(properties: &[u8]) -> impl Iterator<Item = (PropertyIdentifier, PropertyValue<'_>)> {
     let mut reader = FieldReader::new(properties);
     std::iter::from_fn(move || {
@@ -272,8 +271,8 @@ fn has_plain_texts(properties: &[u8]) -> bool {
 
 /// The properties of a PUBLISH or a will.
 pub(in crate::mqtt) struct MessageProperties<'a> {
-    /// Those that travel. If a server puts Subscription Identifiers at several positions between them, some stay there,
-    /// and [`Properties::iter`] leaves them out.
+    /// The forwarded properties. If a server scatters Subscription Identifiers among them, some remain in the bytes,
+    /// and [`Properties::iter`] skips them.
     pub(in crate::mqtt) travelling: Properties<'a>,
     /// The Topic Alias of a PUBLISH, or the Will Delay Interval of a will.
     pub(in crate::mqtt) staying: Option<u32>,
@@ -289,7 +288,7 @@ pub(in crate::mqtt) fn read_message_properties<'a>(
     let mut properties = PropertyReader::open(reader, place)?;
     let all = properties.rest();
     let (mut staying, mut subscription_identifiers) = (None, SubscriptionIdentifiers::default());
-    // What is between the travelling ones.
+    // The byte range to exclude from the forwarded properties.
     let mut cut = 0..0;
     let mut start = 0;
     while let Some(property) = properties.next() {

@@ -27,7 +27,7 @@ pub(in crate::mqtt) struct PropertyReader<'a> {
 }
 
 impl<'a> PropertyReader<'a> {
-    /// Cuts the properties off the front of what `reader` has left, their length first.
+    /// Consumes a length-prefixed block of properties from `reader`.
     pub(in crate::mqtt) fn open(
         reader: &mut FieldReader<'a>,
         place: PropertyOwner,
@@ -54,7 +54,7 @@ impl<'a> PropertyReader<'a> {
         self.reader.rest()
     }
 
-    /// Checks all that were not read yet.
+    /// Validates the remaining properties.
     pub(in crate::mqtt) fn check(mut self) -> Result<(), Violation> {
         self.try_for_each(|property| property.map(|_| ()))
     }

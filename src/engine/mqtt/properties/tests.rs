@@ -1,4 +1,4 @@
-//! Properties: the table of the standard, broken rules, and what travels with a message.
+//! Tests of properties: the standard's table, violations, and forwarding.
 
 use proptest::prelude::{Strategy, any, prop, prop_assert, prop_assert_eq, proptest};
 
@@ -48,7 +48,7 @@ const TABLE: [(u8, &str, &[u8]); 27] = [
     (42, "CONNACK", b"\0"),
 ];
 
-/// All that have properties: name, first byte, and the bodies before and after the properties.
+/// Every packet that has properties: name, first byte, and the body before and after the properties.
 const PLACES: [(&str, u8, &[u8], &[u8]); 14] = [
     ("CONNECT", 0x10, b"\0\x04MQTT\x05\x02\0\0", b"\0\0"),
     ("WILL", 0x10, b"\0\x04MQTT\x05\x06\0\0\0\0\0", b"\0\x01w\0\0"),
@@ -102,7 +102,7 @@ fn every_property_stands_in_its_packets_and_as_often_as_it_may() {
         for place in PLACES {
             let (name, first_byte, ..) = place;
             let case = format!("{property} in {name}");
-            // Authentication data does not come alone.
+            // Authentication Data requires an Authentication Method.
             let needs_method = identifier == 22 && matches!(name, "CONNECT" | "AUTH");
             let method = if needs_method { &b"\x15\0\x01m"[..] } else { b"" };
             let once = [method, &encoded].concat();
@@ -221,7 +221,7 @@ fn a_text_that_is_too_long_is_not_written() {
     assert_eq!(out, [1]);
 }
 
-/// Travelling properties in any order, those that must be alone at most once.
+/// Forwarded properties in any order. Only User Property is repeated.
 pub(in crate::mqtt) fn encoded_properties() -> impl Strategy<Value = Vec<u8>> {
     let text = || "[^\\x00]{0,12}";
     let single = (

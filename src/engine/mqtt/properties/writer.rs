@@ -1,4 +1,4 @@
-//! Writes properties one after the other, and then their length in front of them.
+//! Encodes MQTT 5 properties and their length prefix.
 
 use crate::mqtt::encode_error::EncodeError;
 use crate::mqtt::field::{FIELD_BYTES_MAX, field_length, put_field};
@@ -39,15 +39,14 @@ pub(in crate::mqtt) fn put_data(
     put_field(out, value)
 }
 
-/// Appends a text for people. One that no string can hold is cut: before U+0000 (MQTT-1.5.4-2), or where it is too
-/// long.
+/// Appends a string property, truncated at the first U+0000 (MQTT-1.5.4-2) or at the maximum string length.
 pub(in crate::mqtt) fn put_note(out: &mut Vec<u8>, property: PropertyIdentifier, text: &str) {
     let end = text.find('\0').unwrap_or(text.len()).min(FIELD_BYTES_MAX);
     let text = &text[..text.floor_char_boundary(end)];
     put_data(out, property, text.as_bytes()).expect("it was cut to the longest string");
 }
 
-/// Puts their length in front of the properties that were appended to `out` from `start` on.
+/// Inserts the length prefix before the properties in `out[start..]`.
 pub(in crate::mqtt) fn prepend_length(out: &mut Vec<u8>, start: usize) {
     let length = variable_integer(out.len() - start);
     out.splice(start..start, length);

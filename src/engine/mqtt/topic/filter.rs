@@ -1,4 +1,4 @@
-//! Topic filters: what a subscription asks for, and whether a topic name matches.
+//! Validates topic filters, and matches topic names against them.
 
 use thiserror::Error;
 
@@ -74,7 +74,7 @@ impl<'a> TopicFilter<'a> {
     }
 }
 
-/// Where the filter machine is inside the current level.
+/// The validator's state within the current topic level.
 #[derive(Clone, Copy)]
 enum Position {
     /// Before its first byte.
@@ -87,8 +87,8 @@ enum Position {
     MultiLevel,
 }
 
-/// Checks a filter with a machine over its bytes; every illegal step has its own error. Multi-byte
-/// characters need no care: none of their bytes is ASCII.
+/// Validates a filter with a state machine over its bytes. Multi-byte characters need no special handling, because none
+/// of their bytes is ASCII.
 ///
 /// # Errors
 /// The leftmost broken rule; the limits are checked first.
@@ -104,7 +104,7 @@ pub fn validate_topic_filter(filter: &str) -> Result<(), TopicFilterError> {
             (_, b'/') => Position::LevelStart,
             (Position::LevelStart, b'+') => Position::SingleLevel,
             (Position::LevelStart, b'#') => Position::MultiLevel,
-            // A wildcard opens its level or is an error.
+            // A wildcard is valid only at the start of a level.
             (_, b'#') => return Err(TopicFilterError::MultiLevelNotAlone),
             (_, b'+') | (Position::SingleLevel, _) => return Err(TopicFilterError::SingleLevelNotAlone),
             (Position::LevelStart | Position::Literal, _) => Position::Literal,

@@ -1,4 +1,4 @@
-//! The part that two topic filters have in common. It is always one filter again, or nothing.
+//! The intersection of two topic filters, which is always a single filter or empty.
 
 use super::{LEVEL_SEPARATOR, levels};
 
@@ -10,7 +10,7 @@ pub fn intersect(left: &str, right: &str) -> Option<String> {
     loop {
         match (left.next(), right.next()) {
             (None, None) => break,
-            // All that the other one still asks for; nothing, if it ends at the parent level (MQTT-4.7.1-2).
+            // `#` yields the rest of the other filter, which may end at the parent level (MQTT-4.7.1-2).
             (Some("#"), rest) => {
                 both.extend(rest.into_iter().chain(right));
                 break;
@@ -24,7 +24,7 @@ pub fn intersect(left: &str, right: &str) -> Option<String> {
             _ => return None,
         }
     }
-    // No name is empty (MQTT-4.7.3-1), so what selects the empty one alone selects nothing: `/#` and `+`.
+    // Topic names are never empty (MQTT-4.7.3-1), so an empty result, as for `/#` and `+`, matches nothing.
     Some(both.join(LEVEL_SEPARATOR.encode_utf8(&mut [0; 4]))).filter(|both| !both.is_empty())
 }
 

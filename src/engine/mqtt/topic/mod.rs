@@ -3,7 +3,7 @@
 //! Knows nothing of `$devices`, aliases or any other meaning of a topic. A topic is compared byte by byte,
 //! without normalisation of slashes, case or Unicode (MQTT-4.7.3-4, U-T1).
 //!
-//! Limits, beyond them a name or filter is refused:
+//! A name or filter is rejected if it exceeds either limit:
 //! * [`TOPIC_BYTES_MAX`], fixed by the standard;
 //! * [`TOPIC_LEVELS_MAX`], ours, because trees that are built from topics must stay shallow.
 //!
@@ -43,7 +43,7 @@ pub fn level_count(topic: &str) -> usize {
     topic.bytes().filter(|byte| *byte == b'/').count() + 1
 }
 
-/// Whether this many bytes may hold too many levels at all; spares the count for ordinary topics.
+/// Whether a topic of this length could have too many levels. Avoids counting them for ordinary topics.
 #[inline]
 const fn may_exceed_levels(bytes: usize) -> bool {
     bytes >= TOPIC_LEVELS_MAX

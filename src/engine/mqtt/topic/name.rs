@@ -1,4 +1,4 @@
-//! Topic names: what a message is published to.
+//! Validates topic names.
 
 use thiserror::Error;
 
@@ -41,7 +41,7 @@ pub enum TopicNameError {
 /// without branches, a second one only for names of at least [`TOPIC_LEVELS_MAX`] bytes.
 ///
 /// # Errors
-/// The first rule broken, in the order of the variants but for the length.
+/// The first rule that the name violates.
 #[inline]
 pub fn validate_topic_name(topic: &str) -> Result<(), TopicNameError> {
     let bytes = topic.as_bytes();
@@ -53,7 +53,7 @@ pub fn validate_topic_name(topic: &str) -> Result<(), TopicNameError> {
     Ok(())
 }
 
-/// The rare rest of [`validate_topic_name`]: finds out what is wrong, or that a long name is valid.
+/// The slow path of [`validate_topic_name`]: identifies the error, or confirms that a long name is valid.
 #[cold]
 fn explain(topic: &str) -> Result<(), TopicNameError> {
     let bytes = topic.len();
