@@ -1,4 +1,4 @@
-//! What waits in the queues of outputs, as far as their partitions answer.
+//! Sums the backlogs of outputs across the partitions that respond.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,20 +10,20 @@ use rookery_engine::domain::queue::{QueueAddress, QueueId, QueueReport};
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::store::queues::Queues;
 
-/// Of one output.
+/// The backlog of one output.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct OutputBacklog {
-    /// Messages that the target has yet to take.
+    /// Messages not yet delivered to the target.
     pub waiting: u64,
-    /// Their bytes.
+    /// The total size of the undelivered messages.
     pub bytes: u64,
-    /// When the first of them was accepted.
+    /// When the oldest undelivered message was accepted.
     pub oldest_at: Option<Timestamp>,
     /// Dead letters.
     pub dead: u64,
     /// Messages and dead letters that were dropped at the limits.
     pub dropped: u64,
-    /// When that last happened.
+    /// The time of the latest drop.
     pub last_dropped_at: Option<Timestamp>,
     totals: QueueTotals,
     dead_letter_totals: QueueTotals,
@@ -37,16 +37,16 @@ impl OutputBacklog {
     }
 }
 
-/// Of some outputs.
+/// The backlogs of several outputs.
 #[derive(Debug, Default)]
 pub struct OutputBacklogs {
     found: BTreeMap<QueueId, OutputBacklog>,
-    /// Those that did not answer.
+    /// Partitions that did not respond, and are missing from the sums.
     pub silent_partitions: Vec<u16>,
 }
 
 impl OutputBacklogs {
-    /// Asks each partition once.
+    /// Collects the backlogs with one request per partition.
     pub async fn of(queues: &Queues, partitions: u16, outputs: &[Arc<Output>]) -> Self {
         let ask = async |partition| {
             let ids = outputs.iter().flat_map(|output| [output.id, output.dead_letters()]);
@@ -67,7 +67,7 @@ impl OutputBacklogs {
         all
     }
 
-    /// Of one of them.
+    /// The backlog of one output; empty if no partition reported any.
     pub fn get(&self, output: &Output) -> OutputBacklog {
         self.found.get(&output.id).copied().unwrap_or_default()
     }

@@ -20,7 +20,7 @@ pub enum OverBudget {
     Bytes,
 }
 
-/// What has been spent. Callers charge the budget before they do the work or allocate the memory.
+/// The steps and bytes used so far. Callers charge the budget before they do the work or allocate the memory.
 #[derive(Debug, Default)]
 pub struct Budget {
     steps: Cell<usize>,

@@ -17,7 +17,7 @@ use crate::budget::{Budget, OverBudget};
 
 /// A double represents every integer below this exactly.
 pub(crate) const EXACT_MAX: f64 = (1_u64 << 53) as f64;
-/// What a shared allocation takes in addition to its content.
+/// The overhead of a reference-counted allocation.
 const SHARED_BYTES: usize = 48;
 /// A `SmolStr` of up to this length needs no allocation.
 const INLINE_BYTES_MAX: usize = 23;

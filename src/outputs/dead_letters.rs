@@ -1,5 +1,5 @@
-//! Dead letters: messages that are set aside in a second queue, in the partition that they came from. So one command
-//! takes a message out of one queue and into the other.
+//! Dead letters: undeliverable messages, kept in a second queue in their original partition. One command can therefore
+//! move a message between the two queues atomically.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -23,31 +23,30 @@ use tokio::time::timeout;
 use crate::error::{InvalidKey, OutputError};
 use crate::host::OutputHost;
 
-/// A page of dead letters ends with the one that reaches this size, as does one command that moves some.
+/// The soft size limit for a page of dead letters, and for a command that moves them.
 pub(crate) const PAGE_BYTES: usize = 128 * 1024;
 const PAGE_MESSAGES: u32 = 1000;
-/// Longest error of a dead letter, in bytes.
+/// Maximum length of a dead letter's error text.
 const ERROR_BYTES_MAX: usize = 512;
-/// A call stops after this time and says that there is more, before the API would end it.
+/// A call returns a partial result after this time, before the API would time out.
 const CALL_TIME: Duration = Duration::from_secs(15);
 const APPLY_WAIT: Duration = Duration::from_secs(10);
 
 /// A message with its place in a queue.
 pub(crate) type Placed = (Range<QueuePosition>, Arc<QueuedMessage>);
 
-/// What an operator does with dead letters.
+/// An operator's action on dead letters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeadLetterAction {
-    /// Puts them at the end of the queue.
+    /// Move the messages to the end of the output's queue.
     Retry,
-    /// Deletes them.
     Delete,
 }
 
-/// Some dead letters.
+/// One page of a dead letter listing.
 #[derive(Debug, Default)]
 pub struct DeadLetterPage {
-    /// In the order in which they have failed.
+    /// Ordered by failure time.
     pub letters: Vec<Arc<QueuedMessage>>,
     /// Where the next page begins; empty after the last.
     pub next_token: String,
@@ -64,7 +63,7 @@ fn with_cause(message: &QueuedMessage, cause: Option<DeadLetterCause>) -> Arc<Qu
     Arc::new(message)
 }
 
-/// A message as a dead letter.
+/// Converts a message to a dead letter with this error.
 pub(crate) fn letter(message: &QueuedMessage, error: &str, is_received: bool) -> Arc<QueuedMessage> {
     let error = error[..error.floor_char_boundary(ERROR_BYTES_MAX)].into();
     with_cause(message, Some(DeadLetterCause { at: clock::now(), error, is_received }))
@@ -73,13 +72,13 @@ pub(crate) fn letter(message: &QueuedMessage, error: &str, is_received: bool) ->
 /// Why a message that a bridge has received is not published.
 #[derive(Debug)]
 pub(crate) enum NotPublished {
-    /// It may not be.
+    /// The message is rejected permanently.
     Refused(String),
-    /// It may succeed later.
+    /// The failure is temporary.
     NotNow(String),
 }
 
-/// Publishes what a bridge has received, as the owner of its output.
+/// Publishes a message that a bridge has received, as the registry or broker that owns the output.
 pub(crate) async fn publish(
     host: &OutputHost,
     space: &SpaceId,
@@ -124,12 +123,12 @@ fn is_passing(error: &PublisherError) -> bool {
 pub(crate) struct DeadLetters<'a> {
     pub host: &'a OutputHost,
     pub output: &'a Output,
-    /// Only those with these ids; none means all.
+    /// The message IDs to select. Empty selects all.
     pub ids: BTreeSet<String>,
 }
 
 impl DeadLetters<'_> {
-    /// The next of one partition, and the place after them; `None` at the end.
+    /// Reads a partition's next dead letters, and the position after them; `None` at the end.
     async fn read(
         &self,
         partition: u16,
@@ -182,7 +181,7 @@ impl DeadLetters<'_> {
         Ok(page)
     }
 
-    /// Returns how many it was done to, and whether time ran out.
+    /// Applies the action. Returns the number of affected dead letters, and whether the time limit was reached.
     pub async fn change(&self, action: DeadLetterAction) -> Result<(u64, bool), OutputError> {
         let epoch = self.host.environment.lease.epoch().ok_or(OutputError::NotServing)?;
         let all = (0..self.partitions()).map(|partition| self.change_in(partition, epoch, action));
@@ -199,7 +198,7 @@ impl DeadLetters<'_> {
         action: DeadLetterAction,
     ) -> Result<(u64, bool), OutputError> {
         let (queue, begun) = (self.output.dead_letters(), clock::monotonic());
-        // Those that there are now: one that is retried may be back before this is done.
+        // Process only as many as exist now, because a retried message may fail again before this call finishes.
         let reports = self.host.environment.queues.describe(&[QueueAddress { partition, queue }]).await?;
         let (mut left, mut from, mut count) =
             (reports.iter().map(|it| it.messages as usize).sum::<usize>(), None, 0);

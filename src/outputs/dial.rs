@@ -1,4 +1,5 @@
-//! Connections to targets. A name is resolved for each, and the address that is dialled is one that was checked.
+//! Connects to targets. The host name is resolved for every connection, and only addresses that pass the access check
+//! are dialled.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -23,9 +24,9 @@ use crate::failure::{SendFailure, root_cause, tls_cause};
 use crate::reach::{OutOfReach, Reach, meant};
 use crate::secrets::Secrets;
 
-/// How long one address may take to accept, and a name to be resolved.
+/// The timeout for name resolution, and for connecting to each address.
 const CONNECT_WAIT: Duration = Duration::from_secs(3);
-/// Addresses of one name that are tried.
+/// Maximum addresses to try per host name.
 const ADDRESSES_MAX: usize = 8;
 /// Keeps a quiet connection in the tables of firewalls, and detects a peer that has vanished.
 const KEEP_ALIVE: TcpKeepalive =
@@ -50,7 +51,7 @@ pub(crate) struct TargetTls {
 }
 
 impl TargetTls {
-    /// An error names its key within the target.
+    /// Errors name the setting relative to the target.
     pub fn new(keys: &TlsKeys, secrets: &Secrets) -> Result<Self, InvalidKey> {
         Ok(Self {
             config: tls_config(keys, secrets, keys.ca.is_none())?,
@@ -140,7 +141,7 @@ impl TargetDialer {
         for address in found.map_err(|error| unknown.saying(error))?.take(ADDRESSES_MAX) {
             match self.check(address.ip()).await {
                 Ok(()) => allowed.push(address),
-                // Without the address, or an editor could read the inner DNS.
+                // Omit the address, so that editors cannot use the error to query internal DNS.
                 Err(why) => failure = SendFailure::not_ready("address", format_args!("{host} {why}")),
             }
         }
@@ -153,7 +154,7 @@ impl TargetDialer {
     }
 
     async fn is_of_cluster(&self, address: IpAddr) -> bool {
-        // A socket can be bound to the addresses of this machine alone.
+        // Binding succeeds only for this machine's own addresses.
         let mut is_own = UdpSocket::bind((address, 0)).is_ok();
         let members = Arc::clone(&self.members.borrow());
         for member in members.iter() {
@@ -164,7 +165,7 @@ impl TargetDialer {
         is_own
     }
 
-    /// For protocols that begin TLS by themselves.
+    /// Opens a TCP connection without TLS, for protocols that negotiate TLS themselves.
     pub async fn connect_plain(&self, to: &HostPort) -> Result<TcpStream, SendFailure> {
         let mut failure = io::Error::from(io::ErrorKind::TimedOut);
         for address in self.resolve(to).await? {

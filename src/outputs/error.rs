@@ -1,4 +1,4 @@
-//! Why a call about an output fails.
+//! The errors of output management calls.
 
 use std::fmt::Display;
 
@@ -8,13 +8,13 @@ use rookery_engine::store::queues::QueueError;
 
 use crate::secrets::KeyRingError;
 
-/// A key of an output breaks a rule.
+/// An invalid output setting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{key}: {rule}")]
 pub struct InvalidKey {
-    /// Its path, such as `http.url`.
+    /// The setting's path, such as `http.url`.
     pub key: String,
-    /// The rule. It repeats no value that may be secret.
+    /// The violated rule. Never quotes a value that may be secret.
     pub rule: String,
 }
 
@@ -23,19 +23,19 @@ impl InvalidKey {
         Self { key: key.into(), rule: rule.to_string() }
     }
 
-    /// The same, for a key that is below `parent`.
+    /// Prefixes the path with `parent`.
     pub(crate) fn within(self, parent: &str) -> Self {
         Self { key: format!("{parent}.{}", self.key), ..self }
     }
 }
 
-/// Why a call about an output fails.
+/// Why an output management call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum OutputError {
-    /// A key is wrong.
+    /// A setting is invalid.
     #[error(transparent)]
     Invalid(#[from] InvalidKey),
-    /// The caller may not name this target.
+    /// The caller is not allowed to use this target.
     #[error(transparent)]
     Denied(InvalidKey),
     /// The catalog refuses the change, or cannot store it now.
@@ -44,22 +44,22 @@ pub enum OutputError {
     /// A partition does not answer.
     #[error(transparent)]
     Queue(#[from] QueueError),
-    /// Deleting it would lose messages.
+    /// Deleting the output would lose messages.
     #[error(
         "output {name:?} holds {waiting} messages and {dead} dead letters; `output delete --discard` drops them"
     )]
     HoldsMessages {
-        /// Its name.
+        /// The output's name.
         name: String,
-        /// In its queue.
+        /// The number of queued messages.
         waiting: u64,
-        /// Set aside.
+        /// The number of dead letters.
         dead: u64,
     },
     /// Secrets cannot be encrypted now.
     #[error(transparent)]
     Keys(#[from] KeyRingError),
-    /// The node has no lease, or stops.
+    /// The node has no lease, or is stopping.
     #[error("this node does not serve now")]
     NotServing,
 }

@@ -1,4 +1,4 @@
-//! Why a target has not taken a batch.
+//! Delivery failures: their classification, and the redaction of secrets from a target's response.
 
 use std::collections::HashSet;
 use std::error::Error;
@@ -9,36 +9,36 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-/// Most bytes of a target's answer that are kept.
+/// Maximum bytes of a target's response to keep.
 const ANSWER_BYTES_MAX: usize = 256;
-/// Most bytes of an answer that are searched for secrets. The rest is dropped.
+/// Maximum bytes of a response to search for secrets. The rest is dropped.
 const SEARCHED_BYTES_MAX: usize = 16 * 1024;
 /// A word that shares this many consecutive bytes with a secret is hidden.
 const SECRET_RUN_BYTES: usize = 6;
 const HIDDEN: &str = "[secret]";
 
-/// What follows from a failure.
+/// The cause of a failure, which decides between a retry and a dead letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Blame {
-    /// The content is refused, and always will be.
+    /// The target permanently rejects the content.
     Content,
-    /// The target is not ready: any other batch would have failed too. When in doubt it is this, which loses nothing.
+    /// The target is unavailable, so any batch would have failed. This is the safe default, because it loses nothing.
     Target,
-    /// Either.
+    /// The cause may be either the content or the target.
     Unclear,
 }
 
-/// One failure.
+/// A failed attempt to send.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SendFailure {
     pub blame: Blame,
-    /// As `output test` names it.
+    /// The failed step, as shown by `output test`.
     pub step: &'static str,
-    /// In our words, for every viewer.
+    /// Rookery's description, visible to all viewers.
     pub problem: String,
-    /// In the target's, for editors.
+    /// The target's response, visible only to editors.
     pub answer: String,
-    /// How long the target wants to be left alone.
+    /// The delay that the target requested before the next attempt.
     pub retry_after: Option<Duration>,
     /// Whether the request took too long, so that a smaller one may succeed.
     pub is_timeout: bool,
@@ -72,13 +72,13 @@ impl SendFailure {
         Self { answer: answer.to_string(), ..self }
     }
 
-    /// Removes secrets from the answer: some targets repeat the request, perhaps escaped or cut short.
+    /// Redacts secrets from the response: some targets echo the request, possibly escaped or truncated.
     #[must_use]
     pub fn hiding<'a>(self, secrets: impl Iterator<Item = &'a str>) -> Self {
         let mut text = self.answer[..self.answer.floor_char_boundary(SEARCHED_BYTES_MAX)].to_owned();
         let mut forms = Vec::new();
         for secret in secrets.filter(|_| !self.answer.is_empty()) {
-            // A target may also repeat a token without its `Bearer`, or a login as Basic authentication has sent it.
+            // A target may also echo a token without `Bearer`, or Basic credentials in Base64.
             let last_word = secret.rsplit([' ', ':']).next().unwrap_or(secret);
             for form in
                 [&STANDARD.encode(secret), secret, last_word].into_iter().filter(|form| !form.is_empty())
@@ -102,7 +102,7 @@ impl SendFailure {
         Self { answer, ..self }
     }
 
-    /// Makes the failure fit to be shown and stored: without secrets, and short.
+    /// Redacts and truncates the failure, for display and storage.
     #[must_use]
     pub fn without<'a>(self, secrets: impl Iterator<Item = &'a str>) -> Self {
         let failure = self.hiding(secrets);
@@ -118,7 +118,7 @@ impl Display for SendFailure {
     }
 }
 
-/// The innermost cause of an error. Libraries wrap what a person needs in words such as "error communicating".
+/// The innermost cause of an error. Outer errors are often generic, such as "error communicating".
 pub(crate) fn root_cause(mut error: &dyn Error) -> String {
     while let Some(source) = error.source() {
         error = source;

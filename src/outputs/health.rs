@@ -1,4 +1,4 @@
-//! How this node's part of an output is doing.
+//! An output's counters and current failures on this node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use crate::LOG_TARGET;
 use crate::failure::SendFailure;
 
-/// Since this node started. It outlives changes of the output.
+/// The counters run from the start of the node, and survive changes to the output.
 #[derive(Debug, Default)]
 pub struct OutputHealth {
     space: String,
@@ -22,7 +22,7 @@ pub struct OutputHealth {
     pub ignored: AtomicU64,
     /// Rows that PostgreSQL has left out, including those of partly stored messages.
     pub ignored_rows: AtomicU64,
-    /// Messages that a bridge has received although they match no filter of `receive`, or carry its own mark.
+    /// Messages that a bridge discarded because they match no `receive` filter, or have looped back to it.
     pub discarded: AtomicU64,
     /// Messages that gave no record.
     pub skipped: AtomicU64,
@@ -30,10 +30,10 @@ pub struct OutputHealth {
     pub dead: AtomicU64,
     /// Messages that a bridge has published here.
     pub received: AtomicU64,
-    /// By the number of its [`Trouble`], what fails now and how many messages wait for that.
+    /// The current failures by [`Trouble`] number, each with the number of messages that it blocks.
     failing: Mutex<BTreeMap<u64, (SendFailure, usize)>>,
     troubles: AtomicU64,
-    /// Changes when an operator gives up on what is failing.
+    /// Notified when an operator runs `output skip`.
     pub(crate) skips: watch::Sender<()>,
 }
 
@@ -42,7 +42,7 @@ impl OutputHealth {
         Self { space: output.space.as_str().to_owned(), name: output.name.to_string(), ..Self::default() }
     }
 
-    /// The failure that has lasted longest, and the messages that wait for any.
+    /// The oldest current failure, and the total number of blocked messages.
     pub(crate) fn failing(&self) -> (Option<SendFailure>, usize) {
         let failing = self.failing.lock();
         (
@@ -51,7 +51,7 @@ impl OutputHealth {
         )
     }
 
-    /// Counts dead letters. The log names the first, the tenth, the hundredth and so on.
+    /// Counts dead letters, and logs when the total reaches 1, 10, 100 and so on.
     pub(crate) fn note_dead(&self, messages: u64) {
         let before = self.dead.fetch_add(messages, Ordering::Relaxed);
         if before.checked_ilog10() != (before + messages).checked_ilog10() {
@@ -61,7 +61,7 @@ impl OutputHealth {
     }
 }
 
-/// Something that is failing, until it is dropped.
+/// A guard for an ongoing failure. Dropping it clears the failure.
 pub(crate) struct Trouble {
     health: Arc<OutputHealth>,
     number: u64,
@@ -72,7 +72,7 @@ impl Trouble {
         Self { health: Arc::clone(health), number: health.troubles.fetch_add(1, Ordering::Relaxed) }
     }
 
-    /// The log has one line for an outage, however many batches it holds up.
+    /// Records the latest failure. An outage is logged once, however many batches it blocks.
     pub fn note(&self, failure: SendFailure, messages: usize) {
         let OutputHealth { space, name, failing, .. } = &*self.health;
         let mut failing = failing.lock();

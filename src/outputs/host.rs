@@ -1,4 +1,4 @@
-//! The node, as outputs use it.
+//! The node services that outputs use: dialling, queue commands and the encryption of secrets.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -27,17 +27,17 @@ use crate::reach::Reach;
 use crate::secrets::{KeyRing, KeyRingError, Secrets};
 use crate::turns::RenderThreads;
 
-/// A node that is silent for so long gets the keys when it misses them.
+/// The timeout for exchanging encryption keys. A node that misses the exchange fetches the keys when it needs them.
 const KEYS_WAIT: Duration = Duration::from_secs(2);
 
-/// What the configuration says about outputs.
+/// The node configuration that applies to outputs.
 #[derive(Debug, Clone)]
 pub struct OutputSettings {
-    /// Inner networks in which any editor may have targets.
+    /// Private networks in which any editor may configure targets.
     pub allow_networks: Arc<[IpNet]>,
-    /// What all outputs may hold in memory.
+    /// The memory limit for all outputs together.
     pub memory_bytes_max: usize,
-    /// The keys of secrets.
+    /// The file with the encryption keys for secrets.
     pub key_file: PathBuf,
 }
 
@@ -55,14 +55,14 @@ impl OutputHost {
         Self { environment, store, settings, keys, render_threads: RenderThreads::default() }
     }
 
-    /// Without TLS.
+    /// A dialer without TLS. `is_trusted`: a global admin configured the target.
     pub fn dialer(&self, is_trusted: bool) -> TargetDialer {
         let reach = Reach { is_trusted, allowed: Arc::clone(&self.settings.allow_networks) };
         TargetDialer { reach, members: self.store.members(), tls: None }
     }
 
-    /// Has commands applied by a partition after all earlier ones. The result says whether they were, or `epoch` of
-    /// this node has ended first. It need not be awaited.
+    /// Submits commands to a partition, in order. The result is true once they are applied, or false if this node's
+    /// `epoch` ends first. The commands are submitted even if the result is not awaited.
     pub fn submit(
         &self,
         partition: u16,
@@ -83,14 +83,14 @@ impl OutputHost {
         self.environment.queues.submit(partition, epoch, &batch, Urgency::Background);
     }
 
-    /// Adds keys to those of this node, and returns all.
+    /// Merges encryption keys into this node's key ring, and returns all keys.
     pub async fn merge_keys(&self, others: Vec<Bytes>) -> Result<Vec<Bytes>, KeyRingError> {
         let keys = Arc::clone(&self.keys);
         tokio::task::spawn_blocking(move || keys.merge(&others)).await.unwrap_or(Err(KeyRingError::Missing))
     }
 
-    /// Gives the keys of this node to all others and takes theirs. Returns whether there is a key, and whether most
-    /// of the nodes that serve have this node's.
+    /// Exchanges encryption keys with all other nodes. Returns whether any key exists, and whether a majority of the
+    /// serving nodes has this node's keys.
     async fn exchange_keys(&self) -> Result<(bool, bool), KeyRingError> {
         let keys = SecretKeys { keys: self.merge_keys(Vec::new()).await? };
         let question =
@@ -132,7 +132,7 @@ impl OutputHost {
         Ok(())
     }
 
-    /// The key is on most nodes before any secret needs it.
+    /// Encrypts secrets, after making sure that a majority of nodes has the key.
     async fn seal_for(
         &self,
         secrets: &Secrets,
@@ -152,17 +152,17 @@ impl OutputHost {
         self.keys.seal(secrets, binding)
     }
 
-    /// The secrets of an output.
+    /// Decrypts the secrets of an output.
     pub async fn open(&self, output: &Output) -> Result<Secrets, KeyRingError> {
         self.open_for(&output.secrets, &binding_of(output)).await
     }
 
-    /// The secrets of an issuer or authenticator.
+    /// Decrypts the secrets of an issuer or authenticator.
     pub async fn open_endpoint(&self, endpoint: &IdentityEndpoint) -> Result<Secrets, KeyRingError> {
         self.open_for(&endpoint.secrets, &endpoint_binding(endpoint)).await
     }
 
-    /// A key that this node lacks is looked for in its file, then on the other nodes.
+    /// Decrypts secrets. A missing key is looked up in the key file, and then on the other nodes.
     async fn open_for(
         &self,
         sealed: &BTreeMap<SmolStr, Bytes>,
@@ -179,7 +179,7 @@ impl OutputHost {
     }
 }
 
-/// What the secrets of an endpoint are bound to, so that they cannot be redirected to another server.
+/// The destination that an endpoint's secrets are bound to, so that they cannot be redirected to another server.
 pub(crate) fn endpoint_binding(endpoint: &IdentityEndpoint) -> String {
     format!("identity {} {}", endpoint.url, endpoint.server_name.as_deref().unwrap_or_default())
 }

@@ -1,11 +1,16 @@
-//! Outputs: they read their queues, and acknowledge only what their target has.
+//! Outputs deliver queued messages to external targets, and acknowledge them only after the target has accepted them.
 //!
 //! Reading order:
-//! * what an output is: its [`definition`], whose [`secrets`] are kept apart, and the [`plan`] that changes it;
-//! * [`identity_settings`] validates issuers and authenticators, whose secrets and TLS keys work the same way;
-//! * [`decode`] makes a [`datum`] of a payload, within a [`budget`];
-//! * a message becomes a [`record`], by [`expression`]s, perhaps in the [`line_protocol`];
-//! * a [`runner`] sends batches of them to one of the [`targets`], which [`dial`] as far as their [`reach`] allows and
+//! * Settings: [`definition`] validates them, [`secrets`] encrypts their secrets, and [`plan`] prepares a change.
+//!   [`identity_settings`] does the same for issuers and authenticators.
+//! * Rendering: [`decode`] parses a payload into a [`datum`], within a [`budget`]. [`expression`]s turn a message into
+//!   a [`record`], which for InfluxDB uses the [`line_protocol`].
+//! * Sending: a [`runner`] sends batches to one of the [`targets`], which [`dial`] only addresses that [`reach`]
+//!   allows. A [`failure`] leads to a retry or to [`dead_letters`], and is reported in [`health`].
+//! * Scheduling: [`pace`] adapts to the target's speed, and [`turns`] shares the rendering threads between runners.
+//! * Management: [`service`] is the interface for the rest of the node, and [`error`] has its errors. [`supervisor`]
+//!   starts runners, [`host`] gives them access to the node, [`backlog`] sums their queues, and [`preview`] renders a
+//!   sample message.
 //!   answer with a [`failure`]; what they refuse becomes [`dead_letters`]; [`health`] says how that goes;
 //! * a runner keeps to the [`pace`] of its target, and takes [`turns`] with other runners at rendering;
 //! * [`service`] is all of it for the rest of the node: its [`supervisor`] runs outputs where their queues are, on this
@@ -13,9 +18,9 @@
 //!
 //! [`identity`] uses the same connections and secrets for JWT issuers and authentication services.
 //!
-//! Invariants: a message leaves its queue only when the target has it, when it gives no record, or together with
-//! becoming a dead letter. Two batches under way never hold messages of one partition. No secret is in an error, a log
-//! or a definition.
+//! Invariants: a message is acknowledged only when the target has accepted it, when it produces no record, or
+//! atomically with becoming a dead letter. At most one batch in flight has messages from a given partition. Secrets
+//! never appear in errors, logs or definitions.
 
 pub mod backlog;
 pub mod budget;

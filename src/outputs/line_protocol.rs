@@ -7,7 +7,7 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::definition::target::InfluxKeys;
 
-/// One line without its end; `None` if the record has no value. The error says why it cannot be written.
+/// Encodes a record as one line, without the newline; `None` if the record has no values.
 pub(crate) fn line(
     keys: &InfluxKeys,
     record: &Map<String, Json>,
@@ -25,7 +25,7 @@ pub(crate) fn line(
             nanoseconds = time.unix_timestamp_nanos();
         } else if keys.tags.contains(name) {
             let tag = text();
-            // The protocol has no escape for the first, and its readers disagree on the second.
+            // The protocol cannot escape control characters, and parsers disagree about backslashes.
             if tag.contains(char::is_control) || tag.contains('\\') {
                 return Err(format!(
                     "fields.{name}: a tag must have no line break, control character or backslash"

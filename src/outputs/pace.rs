@@ -1,4 +1,4 @@
-//! How fast one output may send on this node. All its batches share what any of them learns about the target.
+//! Adapts an output's request size and pauses to its target. All of the output's batches on a node share this state.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -29,7 +29,7 @@ impl Default for Pace {
 }
 
 impl Pace {
-    /// No request starts during this time.
+    /// Delays all new requests by `duration`.
     pub fn pause(&self, duration: Duration) {
         let end = now() + duration.min(PAUSE_MAX);
         self.paused_until.send_modify(|until| *until = end.max(*until));
@@ -55,12 +55,12 @@ impl Pace {
         self.request_bytes_max.load(Ordering::Relaxed)
     }
 
-    /// A request of this size has timed out.
+    /// Lowers the size limit after a request of this size has timed out.
     pub fn shrink(&self, bytes: usize) {
         self.request_bytes_max.fetch_min(bytes / SHRINK_FACTOR, Ordering::Relaxed);
     }
 
-    /// A request of this size has succeeded, in this share of the timeout.
+    /// Adjusts the size limit after a request of this size has succeeded within this fraction of the timeout.
     pub fn grow(&self, bytes: usize, share_of_timeout: f64) {
         let step = |limit: usize| match share_of_timeout {
             ..0.25 => limit,

@@ -1,4 +1,4 @@
-//! From the keys that a caller sends to the output that the catalog stores.
+//! Validates requested output settings, and computes the change to the catalog.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,31 +20,30 @@ use crate::host::OutputHost;
 use crate::secrets::{KeyRingError, Secrets};
 use crate::targets;
 
-/// Most bytes of the keys of one output, with its secrets. Every node holds them, and one entry of the log.
+/// Maximum size of an output's settings, including secrets. They are held on every node, and must fit in one log entry.
 const KEYS_BYTES_MAX: usize = 256 * 1024;
 
-/// What a caller wants an output to be.
+/// A request to create or update an output.
 pub struct WantedOutput {
-    /// Whose.
+    /// The registry or broker that owns the output.
     pub space: SpaceId,
-    /// Its name.
     pub name: String,
-    /// Its keys, with the values of secrets.
+    /// The settings, including plaintext secrets.
     pub keys: Json,
     /// Whether the caller is a global administrator.
     pub is_administrator: bool,
 }
 
-/// A change that is checked, and not made yet.
+/// A validated change that has not been applied yet.
 pub struct OutputPlan {
-    /// The output afterwards. Its secrets are not encrypted yet.
+    /// The resulting output. Its secrets are not encrypted yet.
     pub output: Output,
-    /// Whether there is none of this name.
+    /// Whether the change creates the output.
     pub is_new: bool,
-    /// The keys that change; none if the output stays as it is.
+    /// The settings that change; empty if the output is unchanged.
     pub differences: Vec<String>,
     pub(crate) needs_format_4: bool,
-    /// `None` keeps those that are stored.
+    /// `None` keeps the stored secrets.
     pub(crate) secrets: Option<Secrets>,
 }
 
@@ -55,7 +54,7 @@ impl OutputPlan {
     }
 }
 
-/// A name stands in paths of REST, where a colon begins a verb.
+/// Names are restricted because they appear in REST paths, where a colon starts a custom verb.
 pub(crate) fn check_name(name: &str) -> Result<(), InvalidKey> {
     let is_fit = name.len() <= NAME_CHARACTERS_MAX
         && name.starts_with(|it: char| it.is_ascii_alphanumeric())
@@ -172,7 +171,7 @@ pub(crate) fn merge_secrets(
     Ok((Some(wanted), changed))
 }
 
-/// Refuses at once what can be known without resolving a name.
+/// Rejects forbidden targets early, as far as that is possible without a DNS lookup.
 async fn check_reach(host: &OutputHost, target: &TargetKeys, is_trusted: bool) -> Result<(), OutputError> {
     let key = match target {
         TargetKeys::Kafka(_) if !is_trusted => {
@@ -201,7 +200,7 @@ async fn check_reach(host: &OutputHost, target: &TargetKeys, is_trusted: bool) -
     Ok(())
 }
 
-/// The keys that differ, and within maps their keys.
+/// The paths of the settings that differ, including keys inside maps.
 pub(crate) fn differences(before: &Json, after: &Json) -> impl Iterator<Item = String> {
     let differing = |before: &Json, after: &Json| {
         let keys: BTreeSet<&String> =

@@ -1,4 +1,4 @@
-//! What an output would make of a message.
+//! Renders a sample message with an output's settings, without sending it.
 
 use std::sync::Arc;
 
@@ -27,20 +27,19 @@ pub(crate) const PREVIEWS_MAX: usize = 2;
 /// The largest payload that a node can be configured to accept.
 const PAYLOAD_BYTES_MAX: usize = 4 << 20;
 
-/// What `$me/device` stands for.
+/// The placeholder device ID for `$me/device` topics.
 const SOME_DEVICE: &str = "DEVICE";
 
-/// A message, and the keys to try it with.
+/// A sample message, and the output settings to apply to it.
 pub struct PreviewQuestion {
-    /// Whose output. It need not exist.
+    /// The registry or broker that owns the output. It need not exist.
     pub space: SpaceId,
-    /// The keys.
+    /// The output's settings.
     pub keys: Json,
-    /// As a client would write it, or with the name of a device in place of its id.
+    /// The topic as a client would publish it. A device's name may replace its ID.
     pub topic: String,
-    /// In the encoding of MQTT 5.
+    /// Encoded MQTT 5 properties.
     pub properties: Bytes,
-    /// The payload.
     pub payload: Bytes,
     /// The client ID of the publisher.
     pub client_id: String,
@@ -97,7 +96,7 @@ fn canonical(
     }
     let topic = match resolve::canonical(&space.owner(), &levels.join("/"), catalog) {
         Ok(topic) => topic,
-        // The rules that make it a topic may be in the file that is being written.
+        // Accept any custom topic: the rule that allows it may be in a fleet file that has not been applied yet.
         Err(_) if !text.starts_with('$') => CanonicalTopic::free(&text),
         Err(refusal) => return Err(InvalidKey::new("topic", refusal)),
     };

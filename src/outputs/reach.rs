@@ -1,11 +1,11 @@
-//! Which addresses an output may dial. Who may only edit a folder must not make a node call what only nodes can reach.
+//! Restricts the addresses that outputs may dial, so that a folder's editor cannot reach internal services (SSRF).
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::{Arc, LazyLock};
 
 use ipnet::IpNet;
 
-/// Nobody's targets are here: clouds hand out credentials at link-local addresses, and at the last two.
+/// Always forbidden. Clouds serve credentials at link-local addresses, and at the last two entries.
 const NEVER: [&str; 9] = [
     "0.0.0.0/8",
     "169.254.0.0/16",
@@ -18,7 +18,7 @@ const NEVER: [&str; 9] = [
     "100.100.100.200/32",
 ];
 
-/// Not reachable from the internet, by the special-purpose registries of IANA, and the address of Azure's host agent.
+/// Private ranges from IANA's special-purpose registries, and the address of Azure's host agent.
 const INNER: [&str; 16] = [
     "10.0.0.0/8",
     "100.64.0.0/10",
@@ -54,7 +54,7 @@ pub(crate) enum OutOfReach {
     Inner,
 }
 
-/// What one output may dial.
+/// The address policy of one output.
 #[derive(Debug, Clone)]
 pub(crate) struct Reach {
     /// Whether a global administrator has chosen the target.
@@ -82,7 +82,7 @@ impl Reach {
     }
 }
 
-/// The address of IPv4 that one of IPv6 leads to, or else the address itself.
+/// The IPv4 address embedded in an IPv6 address, or else the address itself.
 pub(crate) fn meant(address: IpAddr) -> IpAddr {
     let IpAddr::V6(six) = address else { return address };
     let four = |high: u16, low: u16| IpAddr::V4(Ipv4Addr::from(u32::from(high) << 16 | u32::from(low)));

@@ -1,7 +1,8 @@
-//! The secrets of outputs are encrypted in the catalog, with a key that is not: so backups hold none that can be read.
+//! Encrypts output secrets for the catalog. The encryption keys are stored outside it, so backups expose no secrets.
 //!
-//! `pki/secrets.key` has one key in each line, and a secret names its key. Nodes give each other all that they have
-//! before they encrypt, and when they miss one. So they need not agree on a key, and restoring one is copying a file.
+//! `pki/secrets.key` has one key per line, and each ciphertext identifies its key. Nodes exchange all their keys before
+//! encrypting, and whenever one is missing. So they need not agree on a single key, and restoring one only takes
+//! copying a file.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -18,9 +19,9 @@ use ring::digest::{SHA256, digest};
 use smol_str::SmolStr;
 use zeroize::Zeroizing;
 
-/// A secret begins with so many bytes of the hash of its key.
+/// A ciphertext starts with this many bytes of its key's hash.
 const KEY_ID_BYTES: usize = 8;
-/// Most keys that are taken from other nodes. There is a second one only if two nodes make one at the same time.
+/// Maximum keys to accept from other nodes. A second key arises only if two nodes generate one concurrently.
 const KEYS_MAX: usize = 64;
 
 type Key = Zeroizing<[u8; 32]>;
@@ -28,12 +29,10 @@ type Key = Zeroizing<[u8; 32]>;
 /// Why a secret cannot be encrypted or read.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyRingError {
-    /// The file of keys.
+    /// The key file cannot be read or written.
     #[error("cannot use {}: {error}", path.display())]
     File {
-        /// The file.
         path: PathBuf,
-        /// What the system said.
         error: io::Error,
     },
     /// No node has the key.
@@ -41,15 +40,15 @@ pub enum KeyRingError {
         "its secrets need the file pki/secrets.key of the cluster that they were made in: put it on one node, or apply them again"
     )]
     Missing,
-    /// The secret was made for another target, or is damaged.
+    /// The secret was encrypted for another target, or is corrupt.
     #[error("a secret cannot be decrypted: apply it again")]
     Damaged,
-    /// A secret whose key was lost with one node could not be read.
+    /// Too few nodes have the key, so losing a node could make the secret unreadable.
     #[error("too few nodes have taken the key for secrets")]
     NotShared,
 }
 
-/// The values of the secrets of one output, by their keys within its target.
+/// An output's plaintext secrets, by their path within the target's settings.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct Secrets(pub BTreeMap<SmolStr, Zeroizing<String>>);
 
@@ -63,7 +62,7 @@ impl Secrets {
     }
 }
 
-/// The keys of this node.
+/// This node's encryption keys.
 pub(crate) struct KeyRing {
     path: PathBuf,
     known: Mutex<Vec<Key>>,
@@ -86,7 +85,7 @@ impl KeyRing {
         Self { path, known: Mutex::default() }
     }
 
-    /// Adds the keys of the file and these, and returns all. It waits for the disk.
+    /// Merges the key file and `others` into the ring, and returns all keys. Blocks on disk I/O.
     pub fn merge(&self, others: &[Bytes]) -> Result<Vec<Bytes>, KeyRingError> {
         let failed = |error| KeyRingError::File { path: self.path.clone(), error };
         let mut known = self.known.lock();
@@ -111,7 +110,7 @@ impl KeyRing {
         Ok(known.iter().map(|key| Bytes::copy_from_slice(&key[..])).collect())
     }
 
-    /// After a crash the file is the old one or the new one.
+    /// Replaces the key file atomically.
     fn write(&self, keys: &[Key]) -> io::Result<()> {
         let (temporary, directory) = (self.path.with_extension("new"), self.path.with_file_name(""));
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
@@ -123,7 +122,7 @@ impl KeyRing {
         fs::File::open(directory)?.sync_all()
     }
 
-    /// Encrypts secrets, for use with this `binding` alone.
+    /// Encrypts secrets so that they can be decrypted only with the same `binding`.
     pub fn seal(&self, secrets: &Secrets, binding: &str) -> Result<BTreeMap<SmolStr, Bytes>, KeyRingError> {
         let seal = |(name, value): (&SmolStr, &Zeroizing<String>)| {
             let key = self.known.lock().first().cloned().ok_or(KeyRingError::Missing)?;
@@ -137,7 +136,7 @@ impl KeyRing {
         secrets.0.iter().map(seal).collect()
     }
 
-    /// Undoes [`Self::seal`].
+    /// Decrypts the result of [`Self::seal`].
     pub fn open(&self, sealed: &BTreeMap<SmolStr, Bytes>, binding: &str) -> Result<Secrets, KeyRingError> {
         let open = |(name, sealed): (&SmolStr, &Bytes)| {
             let (id, rest) = sealed.split_first_chunk::<KEY_ID_BYTES>().ok_or(KeyRingError::Damaged)?;

@@ -1,4 +1,4 @@
-//! Outputs, for the rest of the node.
+//! The interface through which the rest of the node manages outputs.
 
 use std::io;
 use std::sync::Arc;
@@ -38,13 +38,13 @@ use crate::supervisor::{HealthTable, supervise};
 use crate::targets;
 use crate::turns::thread_count;
 
-/// How long a test may take: the node that has asked waits for five seconds.
+/// The timeout for `output test`, just below the requesting node's five seconds.
 const TEST_WAIT: Duration = Duration::from_millis(4500);
-/// How long it takes until what a target has is out of the queue.
+/// The time allowed for delivered messages to be acknowledged in the queue.
 const SETTLING: Duration = Duration::from_millis(500);
 
-/// The outputs of the cluster, and this node's part in running them. They have threads of their own, so that neither
-/// expressions nor targets hold up clients or Raft.
+/// Manages the cluster's outputs, and runs this node's share of them. Outputs have their own threads, so that
+/// expressions and targets cannot delay clients or Raft.
 pub struct Outputs {
     host: Arc<OutputHost>,
     health: HealthTable,
@@ -62,10 +62,10 @@ impl Drop for Outputs {
 }
 
 impl Outputs {
-    /// From now on this node runs its part of all outputs.
+    /// Starts the output runtime and the supervisor.
     ///
     /// # Errors
-    /// If there are no threads to be had.
+    /// The threads cannot be started.
     pub fn start(
         environment: Arc<Environment>,
         store: Arc<Store>,
@@ -98,7 +98,7 @@ impl Outputs {
         &self.identities
     }
 
-    /// The node is about to stop: waits briefly for the batches under way, so that no other node sends them again.
+    /// Waits briefly for batches in flight before shutdown, so that another node does not resend them.
     pub async fn stop(&self) {
         self.is_stopping.send_replace(true);
         let supervisor =
@@ -108,7 +108,7 @@ impl Outputs {
         }
     }
 
-    /// For what compiles expressions: that blocks its thread for milliseconds each, and needs a deep stack.
+    /// Runs `work` on an output thread. Compiling an expression blocks for milliseconds, and needs a large stack.
     async fn aside<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
@@ -120,7 +120,7 @@ impl Outputs {
             .map_err(|_stopped| OutputError::NotServing)
     }
 
-    /// Checks what a caller wants against `catalog`, and changes nothing.
+    /// Validates a requested output against `catalog`, without changing anything.
     ///
     /// # Errors
     /// [`OutputError`].
@@ -142,7 +142,7 @@ impl Outputs {
         self.aside(async move { identity_plan::plan(&host, &catalog, wanted).await }).await?
     }
 
-    /// The command of a plan. Without `is_real` it is good for a copy of the catalog alone.
+    /// Builds the catalog command for a plan. Unless `is_real`, apply it only to a copy of the catalog.
     ///
     /// # Errors
     /// [`OutputError`].
@@ -164,7 +164,7 @@ impl Outputs {
         Ok(put(output))
     }
 
-    /// Makes a change, and returns when all nodes that serve route by it.
+    /// Applies a change, and returns once it affects routing on all serving nodes.
     ///
     /// # Errors
     /// [`OutputError::Store`].
@@ -176,7 +176,7 @@ impl Outputs {
         Ok(())
     }
 
-    /// What waits for these outputs.
+    /// The backlogs of these outputs.
     pub async fn backlogs(&self, outputs: &[Arc<Output>]) -> OutputBacklogs {
         let environment = &self.host.environment;
         OutputBacklogs::of(&environment.queues, environment.catalog.read(Catalog::partition_count), outputs)
@@ -186,7 +186,7 @@ impl Outputs {
     /// Checks that deleting an output loses nothing.
     ///
     /// # Errors
-    /// [`OutputError::HoldsMessages`], or a partition does not say.
+    /// [`OutputError::HoldsMessages`], or a partition does not respond.
     pub async fn check_empty(&self, output: &Arc<Output>) -> Result<(), OutputError> {
         let check = async || {
             let backlogs = self.backlogs(std::slice::from_ref(output)).await;
@@ -210,7 +210,7 @@ impl Outputs {
         }
     }
 
-    /// What an output would make of a message.
+    /// Renders a sample message without sending it.
     ///
     /// # Errors
     /// [`OutputError::Invalid`].
@@ -218,7 +218,7 @@ impl Outputs {
         let permit = Arc::clone(&self.previews).acquire_owned().await;
         let catalog = self.host.environment.catalog.view();
         let work = async move {
-            // The work holds the permit, because it goes on after a caller has disconnected.
+            // The task holds the permit, because it keeps running if the caller disconnects.
             let _permit = permit;
             preview::preview(&catalog, question)
         };
@@ -260,12 +260,12 @@ impl Outputs {
         }
     }
 
-    /// How this node's part of each output is doing.
+    /// The health of each output on this node.
     pub fn health(&self) -> Vec<(QueueId, Arc<OutputHealth>)> {
         self.health.lock().iter().map(|(id, health)| (*id, Arc::clone(health))).collect()
     }
 
-    /// The same for another node.
+    /// Like [`Self::health`], as a response for another node.
     pub fn reports(&self) -> OutputReports {
         let report = |(id, health): (QueueId, Arc<OutputHealth>)| {
             let (failure, failing) = health.failing();
@@ -285,7 +285,7 @@ impl Outputs {
         OutputReports { reports: self.health().into_iter().map(report).collect() }
     }
 
-    /// Makes dead letters of what is failing on this node. Returns the reports as they were before.
+    /// Turns the output's failing messages on this node into dead letters. Returns the reports from before the skip.
     pub fn skip(&self, id: QueueId) -> OutputReports {
         let before = self.reports();
         self.health.lock().get(&id).into_iter().for_each(|health| health.skips.send_replace(()));
@@ -298,7 +298,7 @@ impl Outputs {
         self.test_target(output, None).await
     }
 
-    /// The same for an output that is planned, and not stored.
+    /// Like [`Self::test`], for an output that has not been stored.
     pub async fn test_draft(&self, plan: OutputPlan) -> NodeTest {
         self.test_target(Some(Arc::new(plan.output)), plan.secrets).await
     }
@@ -335,7 +335,7 @@ impl Outputs {
         }
     }
 
-    /// Takes the keys of secrets that another node has, and returns all.
+    /// Merges another node's encryption keys, and returns all keys.
     ///
     /// # Errors
     /// [`OutputError::Keys`].

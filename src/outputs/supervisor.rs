@@ -1,8 +1,8 @@
 //! Decides which outputs run on this node.
 //!
-//! A node sends what is in the partitions that it leads. So the work is spread as they are, nothing is read across the
-//! network, and after the loss of a node sending goes on as soon as they have new leaders. A bridge has one connection
-//! in the whole cluster: the leader of one partition, chosen by its id, reads all.
+//! A node delivers from the partitions that it leads. So the load follows partition leadership, reads are local, and
+//! delivery resumes after a node failure as soon as new leaders are elected. A bridge has only one connection in the
+//! cluster: its ID selects a partition, whose leader reads all partitions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,17 +21,17 @@ use crate::health::OutputHealth;
 use crate::host::OutputHost;
 use crate::runner::{self, RunnerAssignment, RunnerOrders};
 
-/// How often the leaders of partitions are looked at while there are outputs.
+/// How often partition leadership is polled while any output exists.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 
-/// By output.
+/// The health of each output, by output ID.
 pub(crate) type HealthTable = Arc<Mutex<BTreeMap<QueueId, Arc<OutputHealth>>>>;
 
-/// An output as it is, and what runs for it.
+/// An output's current revision and its runner.
 struct Supervised {
     output: Arc<Output>,
     is_bridge: bool,
-    /// The epoch in which its runner was started, and how that is told.
+    /// The node epoch in which the runner started, and the runner's control channel.
     orders: Option<(u64, watch::Sender<RunnerOrders>)>,
     /// The last runner, which may be stopping.
     runner: Option<JoinHandle<()>>,
@@ -43,7 +43,7 @@ struct Supervisor {
     outputs: BTreeMap<QueueId, Supervised>,
 }
 
-/// Runs until `is_stopping` says so, and then waits for the runners.
+/// Runs until `is_stopping` is set, and then waits for the runners.
 pub(crate) async fn supervise(
     host: Arc<OutputHost>,
     health: HealthTable,
@@ -105,7 +105,7 @@ impl Supervisor {
         };
         let running = self.outputs.values().filter(|it| partitions_of(it) != 0).count();
         let memory_bytes = self.host.settings.memory_bytes_max / running.max(1);
-        // Between two leaders of the catalog there is none. The runners wait then, and mostly go on in the same.
+        // There is no epoch during a catalog election. Runners pause, and usually resume in the same epoch.
         let epoch = environment.lease.epoch();
         for it in self.outputs.values_mut() {
             let wanted = RunnerOrders { partitions: partitions_of(it), memory_bytes };

@@ -1,4 +1,4 @@
-//! What the tests of expressions, decoders and records share.
+//! Test helpers for expressions, decoders and records.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -10,7 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 pub(crate) const TURN: Duration = Duration::from_millis(10);
 
-/// How many threads send, and how many render.
+/// The number of threads for sending, and likewise for rendering.
 pub(crate) fn thread_count() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from).div_ceil(2)
 }

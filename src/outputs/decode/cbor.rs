@@ -93,7 +93,7 @@ impl Reader<'_> {
         })
     }
 
-    /// Whether a list or map goes on. `remaining` is `None` for one that ends with a break code.
+    /// Whether a list or map has another item. `remaining` is `None` for an indefinite length.
     fn has_next(&mut self, remaining: &mut Option<u64>) -> bool {
         match remaining {
             Some(0) => false,

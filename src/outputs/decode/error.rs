@@ -1,4 +1,4 @@
-//! Why a payload has no value.
+//! Payload decoding errors.
 
 use std::fmt::Display;
 
@@ -7,7 +7,7 @@ use crate::budget::OverBudget;
 /// The deepest nesting of CBOR and protobuf. The JSON library has its own limit of 127.
 pub(super) const DEPTH_MAX: usize = 100;
 
-/// Why a payload has no value.
+/// Why a payload cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Undecodable {
     #[error("the payload is not {encoding}: {reason}")]

@@ -15,7 +15,7 @@ use crate::datum::Datum;
 
 const ENCODING: &str = "JSON";
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-/// What C, Python and Arduino print for a float that they cannot represent.
+/// The strings that C, Python and Arduino print for non-finite or overflowing floats.
 const NOT_FINITE: [&str; 4] = ["nan", "inf", "infinity", "ovf"];
 
 pub(super) fn decode(payload: &[u8], budget: &Budget) -> Result<Datum, Undecodable> {
@@ -46,7 +46,7 @@ fn utf8_or_latin1(payload: &[u8]) -> String {
     text
 }
 
-/// Replaces the words of [`NOT_FINITE`].
+/// Replaces each unquoted word from [`NOT_FINITE`] with `null`.
 fn with_nulls(text: &str) -> String {
     let mut repaired = String::with_capacity(text.len());
     let mut copied = 0;
@@ -83,7 +83,7 @@ fn loses_digits(number: f64, digits: &str) -> bool {
 struct Builder<'a> {
     text: &'a str,
     words: BareWords<'a>,
-    /// The words that the parser has passed and `words` has not.
+    /// How many unquoted words the parser is ahead of `words`.
     words_behind: usize,
     budget: &'a Budget,
 }

@@ -1,4 +1,4 @@
-//! Decodes a payload into the variable `json`, as the key `decode` of an output says.
+//! Decodes a payload into the expression variable `json`, according to an output's `decode` setting.
 //!
 //! Reading order: [`error`]; [`json`], which finds numbers with [`words`]; [`cbor`]; [`protobuf`] with its [`schema`].
 //! Libraries do the parsing. Every decoder charges a [`Budget`] and limits nesting.
@@ -29,7 +29,7 @@ pub enum PayloadDecoder {
 }
 
 impl PayloadDecoder {
-    /// Reads the value of the key `decode`.
+    /// Parses the `decode` setting.
     pub(crate) fn read(setting: &Json) -> Result<Self, InvalidKey> {
         let protobuf =
             setting.as_object().filter(|keys| keys.len() == 1).and_then(|keys| keys.get("protobuf"));

@@ -1,4 +1,4 @@
-//! Reads the key `decode.protobuf`. Any editor can supply a descriptor, so it is untrusted input.
+//! Parses the `decode.protobuf` setting. Any editor can supply a descriptor, so it is untrusted input.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;

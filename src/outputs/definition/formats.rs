@@ -1,4 +1,4 @@
-//! The keys that release 0.3 cannot run. Any node may have to run an output, so they wait for format 4.
+//! Detects output settings that release 0.3 cannot run. Any node may run an output, so these need data format 4.
 
 use super::Definition;
 use super::target::TargetKeys;

@@ -1,4 +1,4 @@
-//! The keys `http.oauth` and `http.proxy`.
+//! The `http.oauth` and `http.proxy` settings.
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -6,7 +6,7 @@ use serde::de::IgnoredAny;
 use super::url::TargetUrl;
 use crate::error::InvalidKey;
 
-/// Where a token request has the client ID and secret.
+/// Where the client ID and secret go in a token request.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum CredentialsPlace {

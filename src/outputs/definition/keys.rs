@@ -1,4 +1,4 @@
-//! The keys of an output as they are written.
+//! The settings of an output, deserialized but not yet validated.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 
 use super::target::{HttpKeys, InfluxKeys, KafkaKeys, MqttKeys, PostgresKeys, TargetKeys};
 
-/// All keys. `rookery.outputs.v1.Output` has the same.
+/// All settings of an output. Mirrors `rookery.outputs.v1.Output`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Keys {
@@ -31,7 +31,7 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
-    /// Takes out the targets that it names.
+    /// Removes and returns the configured targets.
     pub fn take_targets(&mut self) -> impl Iterator<Item = TargetKeys> + use<> {
         let given = [
             self.http.take().map(TargetKeys::Http),
@@ -44,17 +44,17 @@ impl Keys {
     }
 }
 
-/// The record of an output without fields.
+/// The record format of an output without `fields`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum RecordFormat {
-    /// The message with all that is known of it.
+    /// The message and all its metadata.
     Json,
     /// The payload alone.
     Raw,
-    /// An entry of the original's `{"messages": […]}`.
+    /// An entry of `{"messages": […]}`, as Yandex IoT Core triggers send it.
     Trigger,
-    /// The record of the original's data stream exports.
+    /// The record format of Yandex IoT Core's data stream exports.
     Record,
 }
 

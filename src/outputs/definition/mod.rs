@@ -1,8 +1,8 @@
-//! The keys of an output, checked and with their defaults.
+//! Validates an output's settings, and applies the defaults.
 //!
-//! They are the same JSON in a request and in the catalog, so there is one reader. [`keys`] is their form, [`target`]
-//! those of each target, with its [`url`]; [`split`] takes the secrets out first. [`http_access`] has the keys for
-//! OAuth and proxies, and [`formats`] knows which keys an older release cannot run.
+//! Requests and the catalog use the same JSON, so there is one parser. [`split`] first extracts the secrets. [`keys`]
+//! declares the general settings, [`target`] and [`url`] those of each target, and [`http_access`] those for OAuth and
+//! proxies. [`formats`] detects settings that an older release cannot run.
 
 mod formats;
 pub(crate) mod http_access;
@@ -30,10 +30,10 @@ use crate::decode::PayloadDecoder;
 use crate::error::InvalidKey;
 use crate::expression::{Expression, Vocabulary};
 
-/// Most filters, and the longest, in bytes.
+/// The maximum number and length of topic filters.
 const FILTERS_MAX: usize = 32;
 const FILTER_BYTES_MAX: usize = 1024;
-/// Most fields, and their longest name, in bytes.
+/// The maximum number of fields, and length of a field name.
 const FIELDS_MAX: usize = 100;
 const FIELD_NAME_BYTES_MAX: usize = 128;
 
@@ -43,7 +43,7 @@ pub(crate) const TIME_UNITS: [(&str, u64); 6] =
 const SECOND_MS: u64 = 1000;
 const HOUR_MS: u64 = 3_600_000;
 
-/// When a batch is sent.
+/// The thresholds at which a batch is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BatchLimits {
     pub messages: usize,
@@ -51,14 +51,14 @@ pub(crate) struct BatchLimits {
     pub wait: Duration,
 }
 
-/// Gives up after so many repeats.
+/// A retry policy that gives up after a fixed number of attempts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BoundedRetry {
     pub attempts: u32,
     pub wait: Duration,
 }
 
-/// What an output does.
+/// An output's validated settings and compiled expressions.
 #[derive(Debug)]
 pub(crate) struct Definition {
     pub intake: Intake,
@@ -80,8 +80,8 @@ pub(crate) struct Definition {
 }
 
 impl Definition {
-    /// Reads keys that have no values of secrets in them. It compiles expressions, which takes milliseconds and a deep
-    /// stack.
+    /// Parses settings from which the secrets have been removed. Compiling the expressions takes milliseconds, and
+    /// needs a large stack.
     pub fn read(json: &Json, space: &SpaceId) -> Result<Self, InvalidKey> {
         let mut keys: Keys = serde_path_to_error::deserialize(json).map_err(|error| {
             let key = error.path().to_string();
@@ -141,7 +141,7 @@ impl Definition {
         })
     }
 
-    /// Reads what the catalog has.
+    /// Parses a definition that is stored in the catalog.
     pub fn of_stored(definition: &str, space: &SpaceId) -> Result<Self, InvalidKey> {
         Self::read(
             &serde_json::from_str(definition).map_err(|error| InvalidKey::new("definition", error))?,
@@ -325,10 +325,10 @@ fn check_filters(
     })
 }
 
-/// Stands for a registry that does not exist yet, in a preview.
+/// The placeholder ID for previewing an output whose registry does not exist yet.
 pub const SOME_REGISTRY: &str = "REGISTRY";
 
-/// Why a filter can never select a message. An output with such a filter would be `ok` and silent for ever.
+/// Why a filter can never match, if so. Such an output would report `ok` without ever sending anything.
 fn cannot_select(filter: &str, space: &SpaceId) -> Option<String> {
     let first = filter.split('/').next().filter(|first| first.starts_with('$'))?;
     let SpaceId::Registry(registry) = space else {

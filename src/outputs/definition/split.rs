@@ -1,4 +1,4 @@
-//! Takes the secrets out of the keys of an output, so that nothing else that reads the keys can show one.
+//! Extracts the secrets from an output's settings, so that code that reads the settings cannot leak them.
 
 use std::collections::BTreeMap;
 
@@ -11,26 +11,26 @@ use crate::error::InvalidKey;
 /// The keys that name a target.
 pub(crate) const TARGETS: [&str; 5] = ["http", "postgres", "influx", "kafka", "mqtt"];
 
-/// Where the secrets are in a target, beside its headers.
+/// The paths of the secrets within a target's settings, apart from headers.
 const SECRETS: [&str; 7] =
     ["oauth.client_secret", "proxy.password", "password", "token", "signing_key", "sasl.password", "tls.key"];
 
-/// Headers that are secrets even if they are sent as texts.
+/// Headers that are treated as secrets even if they are given as plain strings.
 const SECRET_HEADERS: [&str; 3] = ["authorization", "proxy-authorization", "cookie"];
 
 /// Longest secret, in bytes: a private key fits.
 const SECRET_BYTES_MAX: usize = 16 * 1024;
 
-/// By their keys within the target. `None` keeps what is stored.
+/// Secrets by their path within the target. `None` keeps the stored value.
 pub(crate) type GivenSecrets = BTreeMap<SmolStr, Option<Zeroizing<String>>>;
 
-/// The name and the keys of the target.
+/// The target's type and settings.
 pub(crate) fn target_of(keys: &Json) -> Option<(&'static str, &Json)> {
     TARGETS.into_iter().find_map(|name| Some((name, keys.get(name)?)))
 }
 
-/// What the secrets of an output are bound to. Who changes it must know them, or an editor could have them sent to
-/// a server of their own.
+/// Identifies the destination that an output's secrets are bound to. Changing it requires supplying the secrets again;
+/// otherwise an editor could redirect them to their own server.
 pub(crate) fn binding(keys: &Json) -> String {
     let (name, target) = target_of(keys).unwrap_or(("", &Json::Null));
     let mut binding =
@@ -42,7 +42,7 @@ pub(crate) fn binding(keys: &Json) -> String {
     binding
 }
 
-/// Leaves `{"set": true}` where a secret was.
+/// Extracts the secrets, and replaces each with `{"set": true}`.
 pub(crate) fn take_secrets(keys: &mut Json) -> Result<GivenSecrets, InvalidKey> {
     let mut secrets = GivenSecrets::new();
     for name in TARGETS {

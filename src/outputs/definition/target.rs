@@ -1,4 +1,4 @@
-//! The keys of each target.
+//! The settings of each target type, and their validation.
 
 use std::collections::BTreeMap;
 
@@ -16,16 +16,16 @@ use super::split::TARGETS;
 use super::url::{HostPort, TargetUrl};
 use crate::error::InvalidKey;
 
-/// Most headers, and most brokers of Kafka.
+/// Maximum number of HTTP headers or Kafka brokers.
 const ENTRIES_MAX: usize = 32;
-/// Longest name of anything at a target, in bytes.
+/// Maximum length of a name in a target's settings.
 const NAME_BYTES_MAX: usize = 256;
 
-/// Headers that say how a request is framed. The node writes them.
+/// Headers that control request framing, and therefore cannot be configured.
 const OWN_HEADERS: [&str; 6] =
     ["host", "content-length", "transfer-encoding", "connection", "upgrade", "expect"];
 
-/// Stands where a secret is set.
+/// The placeholder that remains after a secret has been extracted.
 type SecretMark = Option<IgnoredAny>;
 
 /// Exactly one target.
@@ -38,11 +38,11 @@ pub(crate) enum TargetKeys {
     Mqtt(MqttKeys),
 }
 
-/// The key `tls`.
+/// The `tls` setting.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(try_from = "Json")]
 pub(crate) struct TlsKeys {
-    /// What it says, if it is there.
+    /// Whether TLS is explicitly enabled or disabled.
     pub is_wanted: Option<bool>,
     pub ca: Option<String>,
     pub certificate: Option<String>,
@@ -125,7 +125,7 @@ pub(crate) enum HttpMethod {
 #[serde(deny_unknown_fields)]
 pub(crate) struct HttpKeys {
     pub url: TargetUrl,
-    /// Texts; anything else stands for a secret.
+    /// A value that is not a string is the placeholder for a secret.
     #[serde(default)]
     pub headers: BTreeMap<String, Json>,
     #[serde(rename = "signing_key")]
@@ -204,7 +204,7 @@ pub(crate) struct SaslKeys {
 pub(crate) struct KafkaKeys {
     brokers: Vec<String>,
     pub topic: String,
-    /// An expression.
+    /// The expression for the record key.
     pub key: Option<String>,
     pub compression: Option<KafkaCompression>,
     pub sasl: Option<SaslKeys>,
@@ -228,7 +228,7 @@ pub(crate) struct MqttKeys {
 }
 
 impl TargetKeys {
-    /// The one of `given`, checked.
+    /// Checks that exactly one target is given, and validates it.
     pub fn one_of(given: impl IntoIterator<Item = Self>) -> Result<Self, InvalidKey> {
         let mut given = given.into_iter();
         let (Some(target), None) = (given.next(), given.next()) else {
@@ -238,7 +238,7 @@ impl TargetKeys {
         Ok(target)
     }
 
-    /// Its key.
+    /// The name of the target's setting, such as `http`.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Http(_) => "http",
@@ -259,7 +259,7 @@ impl TargetKeys {
         }
     }
 
-    /// Where it is.
+    /// The configured hosts and ports.
     pub fn addresses(&self) -> Vec<HostPort> {
         match self {
             Self::Kafka(kafka) => kafka.addresses().flatten().collect(),
@@ -267,7 +267,7 @@ impl TargetKeys {
         }
     }
 
-    /// Its settings of TLS, unless it uses none.
+    /// The TLS settings; `None` if the target does not use TLS.
     pub fn tls(&self) -> Option<&TlsKeys> {
         let (url, tls) = self.url_and_tls();
         let is_plain = match self {
@@ -305,7 +305,7 @@ fn check_name(key: &str, name: &str) -> Result<(), InvalidKey> {
     require(is_fit, key, format_args!("must have 1 to {NAME_BYTES_MAX} bytes, and no control character"))
 }
 
-/// For a URL whose scheme says whether it has TLS.
+/// Validates a URL whose scheme determines whether TLS is used.
 pub(crate) fn check_url(
     url: &TargetUrl,
     [secure, plain]: [&str; 2],

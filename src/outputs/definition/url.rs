@@ -1,4 +1,4 @@
-//! Where a target is.
+//! Parses the URL and address of a target.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -34,7 +34,7 @@ pub(crate) struct TargetUrl {
     pub user: Option<String>,
 }
 
-/// No error repeats the text, which may have a password in it.
+/// Errors never quote the URL, which may contain a password.
 impl TryFrom<String> for TargetUrl {
     type Error = String;
 
@@ -99,7 +99,7 @@ impl TargetUrl {
         self.uri.authority().and_then(|it| it.as_str().rsplit('@').next()).unwrap_or_default()
     }
 
-    /// What a request of HTTP asks for.
+    /// The HTTP request target.
     pub fn path_and_query(&self) -> String {
         self.uri
             .query()

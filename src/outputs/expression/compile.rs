@@ -43,7 +43,7 @@ const DEVICE_KEYS: [&str; 3] = ["id", "name", "labels"];
 const TYPES: [&str; 10] =
     ["bool", "bytes", "double", "int", "list", "map", "null_type", "string", "type", "uint"];
 
-/// What an expression is about, which decides the variables that it may read.
+/// The context of an expression, which determines the available variables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Vocabulary {
     /// A message.
@@ -55,7 +55,7 @@ pub enum Vocabulary {
 }
 
 impl Expression {
-    /// Needs a stack of [`STACK_BYTES`].
+    /// Compiles an expression. The thread needs a stack of [`STACK_BYTES`].
     ///
     /// # Errors
     /// [`ExpressionError`].

@@ -112,7 +112,7 @@ impl<'a> Variables<'a> {
         value
     }
 
-    /// A payload such as `21.5` lacks every key.
+    /// Evaluates a term to a map. Any other value, such as the payload `21.5`, counts as a missing key.
     fn object(&mut self, term: &Term) -> Evaluated {
         match self.term(term)? {
             map @ Datum::Map(_) => Ok(map),

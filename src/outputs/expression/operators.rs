@@ -19,7 +19,7 @@ type Implementation = fn(&Datum, &Datum, &Budget) -> Evaluated;
 
 #[derive(Debug)]
 pub(super) struct BinaryOperator {
-    /// As the parser calls it, such as `_+_`.
+    /// The parser's name for the operator, such as `_+_`.
     pub name: &'static str,
     implementation: Implementation,
 }

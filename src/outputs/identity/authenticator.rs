@@ -33,7 +33,7 @@ const CONNECTION_IDLE_MAX: Duration = Duration::from_secs(30);
 /// The device that a client may connect as; `Ok(None)` if the client is denied.
 type Verdict = Result<Option<ClaimedDevice>, ProviderError>;
 
-/// One revision of an authenticator. So changing its settings empties the cache.
+/// The client for one revision of an authenticator. Changing the settings therefore empties the cache.
 pub(super) struct AuthenticatorClient {
     pub settings: Arc<HttpAuthenticator>,
     pub statistics: Arc<SourceStatistics>,

@@ -25,11 +25,11 @@ use super::sources::Identities;
 /// The result of one step of a test.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IdentityCheck {
-    /// What was checked.
+    /// The name of the step.
     pub step: &'static str,
     /// Whether the check passed.
     pub ok: bool,
-    /// What was found.
+    /// The explanation of the result.
     pub detail: String,
 }
 
@@ -102,7 +102,7 @@ impl Identities {
         Ok(self.catalog().read(|catalog| check_admission(catalog, identity)))
     }
 
-    /// Calls the service, bypassing the cache. Without a username, a random login is sent and must be denied.
+    /// Calls the service, bypassing the cache. Without a username, random credentials are sent and must be denied.
     pub async fn test_authenticator(
         &self,
         authenticator: &Arc<HttpAuthenticator>,

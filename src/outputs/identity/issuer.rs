@@ -50,7 +50,7 @@ pub enum TokenFailure {
     Unavailable(#[from] ProviderError),
 }
 
-/// Why keys are wanted.
+/// The trigger for a key fetch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FetchCause {
     Schedule,
@@ -74,7 +74,7 @@ struct FetchState {
     unknown_keys: ExpiringCache<Instant>,
 }
 
-/// One revision of an issuer.
+/// The client for one revision of an issuer.
 pub struct IssuerClient {
     pub(super) settings: Arc<Issuer>,
     pub(super) statistics: Arc<SourceStatistics>,
@@ -213,7 +213,7 @@ impl IssuerClient {
         let checked = if newest == keys { Err(invalid) } else { self.check_signature(token, newest).await? };
         let Err(invalid) = checked else { return Ok(()) };
         fetched?;
-        // Many clients give up after a bad password, so they are told to retry until the issuer was asked for the key.
+        // Many clients give up after a bad password, so report a temporary error until the key has been looked up.
         Err(match was_looked_up {
             true => invalid.into(),
             false => ProviderError::new(format!("{invalid}; keys are fetched at most once a minute")).into(),
@@ -229,7 +229,7 @@ impl IssuerClient {
         state.unknown_keys.get(&key, now).unwrap_or(now)
     }
 
-    /// Clients wait for their turn until their CONNECT times out.
+    /// Verifies with limited concurrency. A client waits for a slot until its CONNECT times out.
     async fn check_signature(
         &self,
         token: &Arc<SignedJwt>,

@@ -29,7 +29,7 @@ use crate::turns::thread_count;
 
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Issuers and authenticators, for the rest of the node.
+/// The entry point for authenticating through issuers and authenticators.
 pub struct Identities {
     host: Arc<OutputHost>,
     threads: Handle,
@@ -39,7 +39,7 @@ pub struct Identities {
 }
 
 impl Identities {
-    /// From now on the node accepts external identities, and keeps the keys of issuers current.
+    /// Starts accepting external identities, and refreshing the keys of issuers.
     pub(crate) fn start(host: Arc<OutputHost>, threads: &Handle) -> Arc<Self> {
         let this = Arc::new(Self {
             host,
@@ -104,7 +104,7 @@ impl Identities {
         }
     }
 
-    /// How each source is doing on this node.
+    /// The statistics of each issuer and authenticator on this node.
     pub fn statistics(&self) -> Vec<Arc<SourceStatistics>> {
         let (issuers, authenticators) = self.current();
         let of_issuers = issuers.iter().map(|client| &client.statistics);
@@ -116,7 +116,7 @@ impl Identities {
         issuer: &Arc<Issuer>,
         token: &Arc<SignedJwt>,
     ) -> Result<ExternalIdentity, ExternalRefusal> {
-        // An unverified token is attributed to nobody, or anybody could write to any device's log.
+        // An unverified token is not attributed to a device, or anyone could write to any device's log.
         self.issuer(issuer).verify_signature(token).await.map_err(|failure| match failure {
             TokenFailure::Invalid(invalid) => ExternalRefusal::from(invalid),
             TokenFailure::Unavailable(_) => {
@@ -161,7 +161,7 @@ impl IdentityResolver for Identities {
     }
 
     fn count(&self, route: &ExternalRoute, code: Reason) {
-        // By name, because the settings may have changed while the client waited.
+        // Look the source up by name, because its settings may have changed while the client waited.
         let statistics = match route {
             ExternalRoute::Token(issuer, _) => {
                 self.issuers.lock().get(&issuer.name).map(|it| Arc::clone(&it.statistics))

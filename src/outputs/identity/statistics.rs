@@ -1,4 +1,4 @@
-//! How an issuer or authenticator is doing on this node, for metrics and warnings.
+//! An issuer's or authenticator's counters and last failure on this node, for metrics and warnings.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! The keys of an authenticator.
+//! Parses and validates the settings of an authenticator.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -18,7 +18,7 @@ use crate::definition::{TIME_UNITS, time};
 use crate::error::InvalidKey;
 
 const TIMEOUT_DEFAULT_MS: u64 = 3000;
-/// The client waits for its CONNACK meanwhile.
+/// The timeout is capped because the client is waiting for its CONNACK.
 const TIMEOUT_RANGE_MS: RangeInclusive<u64> = 100..=20_000;
 const CACHE_DEFAULT_MS: u64 = 300_000;
 const CACHE_RANGE_MS: RangeInclusive<u64> = 0..=86_400_000;
@@ -39,7 +39,7 @@ struct AuthenticatorKeys {
     cache: Option<String>,
 }
 
-/// The next revision of an authenticator, from keys whose secrets were taken out.
+/// Builds the next revision of an authenticator, from settings whose secrets have been extracted.
 pub(super) fn read(
     name: &str,
     keys: &Json,

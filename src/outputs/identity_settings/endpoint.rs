@@ -1,4 +1,4 @@
-//! The keys `url` and `tls`.
+//! The `url` and `tls` settings of an issuer or authenticator.
 
 use rookery_engine::domain::identity::IdentityEndpoint;
 use serde_json::{Value as Json, json};
@@ -26,7 +26,7 @@ pub(super) fn read(url: &str, tls: Option<TlsKeys>) -> Result<IdentityEndpoint, 
     Ok(IdentityEndpoint { url: url.into(), ca, certificate, server_name, ..IdentityEndpoint::default() })
 }
 
-/// The keys of an endpoint, with `{"set": true}` in the place of each secret.
+/// Adds an endpoint's settings to `keys`, with `{"set": true}` in place of each secret.
 pub(super) fn to_json(endpoint: &IdentityEndpoint, keys: &mut Json) {
     keys["url"] = json!(endpoint.url.as_str());
     for (key, pem) in [("ca", &endpoint.ca), ("certificate", &endpoint.certificate)] {

@@ -1,4 +1,4 @@
-//! The keys of an issuer.
+//! Parses and validates the settings of a JWT issuer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -91,7 +91,7 @@ struct RoleKeys {
     grants: BTreeMap<String, String>,
 }
 
-/// The next revision of an issuer, from keys whose secrets were taken out.
+/// Builds the next revision of an issuer, from settings whose secrets have been extracted.
 pub(super) fn read(
     name: &str,
     keys: &Json,

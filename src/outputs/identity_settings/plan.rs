@@ -1,4 +1,4 @@
-//! From the keys that a caller sends to the command that stores an issuer or authenticator.
+//! Turns requested settings into the catalog command that stores an issuer or authenticator.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,17 +23,15 @@ use crate::host::{OutputHost, endpoint_binding};
 use crate::plan::{check_name, check_size, differences, merge_secrets};
 use crate::secrets::Secrets;
 
-/// What a global admin wants an issuer or authenticator to be.
+/// A global admin's request to create or update an issuer or authenticator.
 pub struct WantedIdentity {
-    /// Which of the two.
     pub kind: IdentityKind,
-    /// Its name.
     pub name: String,
-    /// Its keys, with the values of secrets.
+    /// The settings, including plaintext secrets.
     pub keys: Json,
     /// The registries and brokers of the same fleet file, which take precedence over others with the same name.
     pub preferred_spaces: Vec<SpaceId>,
-    /// Leaves the secrets out of the command, which is then only good for a copy of the catalog.
+    /// Omits the secrets from the command, which must then be applied only to a copy of the catalog.
     pub is_dry_run: bool,
 }
 
@@ -41,11 +39,11 @@ pub struct WantedIdentity {
 pub struct IdentityPlan {
     /// `None` if nothing changes.
     pub command: Option<Command>,
-    /// The keys that change; empty for a new resource.
+    /// The settings that change; empty for a new resource.
     pub differences: Vec<String>,
 }
 
-/// Validates the keys. The resource has the names of its secrets, without their values.
+/// Validates the settings. The returned resource has the names of its secrets, but not their values.
 fn read(
     catalog: &Catalog,
     wanted: &mut WantedIdentity,

@@ -70,14 +70,14 @@ pub(super) fn formatted(
     };
     match format {
         RecordFormat::Raw => payload.clone(),
-        // U-I6.
+        // The format of Yandex IoT Core's data stream exports (U-I6).
         RecordFormat::Record => {
             let shown = text.map_or_else(|| STANDARD.encode(&payload), str::to_owned);
             to_bytes(
                 &json!({ "device_id": device_id, "mqtt_topic": topic, "payload": shown, "is_base64": text.is_none() }),
             )
         }
-        // U-I2, U-I3.
+        // The format of Yandex IoT Core's triggers (U-I2, U-I3).
         RecordFormat::Trigger => {
             let mut details = json!(space);
             if let SpaceField::RegistryId(_) = space {

@@ -1,4 +1,4 @@
-//! The items of `each`.
+//! Splits a message into items, for an output's `each` setting.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

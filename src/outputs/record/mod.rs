@@ -1,4 +1,4 @@
-//! From a message to the records that a target gets.
+//! Renders a message into the records that are sent to a target.
 //!
 //! Reading order: [`subject`] has the variables of a message, [`items`] splits it for `each`, and [`formats`] writes a
 //! record without `fields`. Decoding and all expressions of one message share one budget.
@@ -28,17 +28,17 @@ use crate::definition::target::{InfluxKeys, TargetKeys};
 use crate::expression::{Expression, NoValue, Variables};
 use crate::line_protocol;
 
-/// The user property by which a bridge recognizes a message that has passed it.
+/// The user property with which a bridge marks messages, to detect loops.
 pub(crate) const VIA: &str = "rookery-via";
 
-/// The most bytes of records that expressions or a decoder make of one message.
+/// Maximum total size of the records computed from one message.
 const RECORDS_BYTES_MAX: usize = 1 << 20;
-/// The most missing keys that a preview reports.
+/// Maximum missing keys that a preview reports.
 const MISSING_KEYS_MAX: usize = 200;
 /// The cost of noting a missing key.
 const MISSING_KEY_STEPS: usize = 16;
 
-/// What a target gets.
+/// One unit of data for a target, such as a row or a Kafka record.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct OutputRecord {
     pub id: String,
@@ -49,13 +49,13 @@ pub(crate) struct OutputRecord {
     pub binary_fields: u128,
 }
 
-/// What becomes of a message.
+/// The result of rendering one message.
 #[derive(Debug, Default)]
 pub(crate) struct Rendering {
     pub records: Vec<OutputRecord>,
     /// Why there are no records.
     pub skipped: &'static str,
-    /// Each as `EXPRESSION: KEY`.
+    /// The keys that expressions did not find, each as `EXPRESSION: KEY`.
     pub missing_keys: BTreeSet<String>,
 }
 
@@ -113,7 +113,7 @@ struct Evaluation<'a> {
     definition: &'a Definition,
     subject: &'a RenderedMessage<'a>,
     variables: Variables<'a>,
-    /// What remains of [`RECORDS_BYTES_MAX`].
+    /// The unused part of [`RECORDS_BYTES_MAX`].
     bytes_left: usize,
     made: Rendering,
 }

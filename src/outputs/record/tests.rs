@@ -85,14 +85,14 @@ fn new_features_are_reported_with_their_key() {
     }
 }
 
-/// A limit of wall time once made such a message a dead letter on a busy machine.
+/// The budget must not depend on wall time, which would make this message a dead letter on a busy machine.
 #[test]
 fn a_day_of_readings_with_many_fields_fits_the_budget() {
     let fields: Json = (0..30).map(|index| (format!("f{index}"), "item.v * 1.8 + size(json)")).collect();
     assert_eq!(render(json!({ "each": "json", "fields": fields }), &readings(1440)).unwrap().len(), 1440);
 }
 
-/// The first of these once took gigabytes.
+/// Without a memory budget, the first expression allocates gigabytes.
 #[test]
 fn expensive_expressions_fail_within_the_memory_cap() {
     let copies = format!("[{}]", ["json"; 200].join(","));

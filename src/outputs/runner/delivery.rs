@@ -1,6 +1,6 @@
-//! Sends one batch, and decides what follows from each failure, for all targets alike.
+//! Sends one batch, and handles its failures in the same way for all targets.
 //!
-//! | Failure | What follows |
+//! | Failure | Action |
 //! | --- | --- |
 //! | the target is not ready | the unconfirmed records are retried after a pause; after a timeout in smaller requests |
 //! | the content is refused | the request is halved until the record is found; its message becomes a dead letter |
@@ -26,9 +26,10 @@ struct Delivery {
     /// The lengths of the parts in which the pending records are to be sent. The next part is the last entry.
     parts: Vec<usize>,
     retries: Option<SendRetries>,
-    /// Also set for the batch of a message in doubt, which was gathered regardless of the limits of `batch`.
+    /// Whether each record gets its own request. Also set when retrying an unclear failure, because that batch ignores
+    /// the `batch` limits.
     is_one_by_one: bool,
-    /// Concerns the first pending record.
+    /// The earlier unclear failures of the first pending record.
     doubt: Option<RecordDoubt>,
     /// The last request before the unclear failure that is being narrowed down.
     unclear_since: Option<u64>,
@@ -39,7 +40,7 @@ struct Delivery {
 /// The result of one request.
 struct Answer {
     confirmed: usize,
-    /// Concerns the unconfirmed records.
+    /// Why the remaining records were not confirmed.
     failure: Option<SendFailure>,
 }
 
@@ -141,7 +142,7 @@ impl Delivery {
             Ok(()) => pace.grow(bytes, (now() - started).div_duration_f64(limit)),
             Err(failure) if failure.is_timeout => {
                 pace.shrink(bytes);
-                // A firewall that has forgotten one connection has probably forgotten all.
+                // If a firewall has dropped one connection's state, it has probably dropped the others too.
                 target.close_idle(std::time::Duration::ZERO);
             }
             Err(SendFailure { retry_after: Some(pause), blame: Blame::Target | Blame::Unclear, .. }) => {
@@ -162,7 +163,7 @@ impl Delivery {
         Answer { confirmed, failure: failure.map(|failure| failure.without(secrets.values())) }
     }
 
-    /// The first `count` records have failed. They are the start of a part of `part` records.
+    /// Handles the failure of the first `count` records, which begin a part of `part` records.
     async fn fail(&mut self, part: usize, count: usize, failure: SendFailure) -> Result<(), RunnerStopped> {
         if self.skip_doubt_if_requested() {
             return Ok(());
@@ -257,7 +258,7 @@ impl Delivery {
         }
     }
 
-    /// The first record has failed, and the cause may be the record or the target.
+    /// Handles a failure of the first record that either the record or the target may have caused.
     async fn doubt_first(&mut self, failure: SendFailure) -> Result<(), RunnerStopped> {
         let mut doubt = self.doubt.take().unwrap_or_else(|| self.new_doubt(&failure));
         // A transactional target is judged without pauses: its errors are reproducible, and the whole lane waits.

@@ -1,7 +1,8 @@
-//! What a runner has read of each partition, and how far the target has taken it.
+//! Lanes: a runner's read-ahead buffers, one per partition, with their delivery progress.
 //!
-//! A lane lends messages to one batch at a time, so each publisher's messages stay in order. While a message is in
-//! doubt, its publisher is held back in the lane and occupies no batch; other publishers overtake it.
+//! A lane lends messages to one batch at a time, so each publisher's messages stay in order. A message is *in doubt* if
+//! it is unclear whether the message or the target caused its failure. Its publisher is then held back in the lane
+//! without occupying a batch, and other publishers overtake it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -18,21 +19,21 @@ use crate::definition::BatchLimits;
 use crate::record::device_of;
 use crate::targets::contract::RecordOutcome;
 
-/// What a message in memory costs beside its bytes.
+/// The memory overhead per buffered message.
 pub(super) const MESSAGE_OVERHEAD_BYTES: usize = 320;
 /// With this many publishers held back the whole lane waits, so that an outage does not cause a request per publisher.
 const HOLDS_MAX: usize = 4;
-/// How many topics of blamed messages a lane remembers. Beyond that it forgets one.
+/// How many topics of blamed messages a lane remembers. At the limit, one is evicted.
 const BLAMED_TOPICS_MAX: usize = 256;
 
-/// A partition, while this node reads it. It has another `generation` each time.
+/// Identifies a lane. `generation` changes each time this node starts reading the partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct LaneId {
     pub partition: u16,
     generation: u64,
 }
 
-/// A message that is out of its queue, and not acknowledged.
+/// A message that has been read from its queue, but not acknowledged.
 #[derive(Debug)]
 pub(super) struct LaneMessage {
     pub lane: LaneId,
@@ -42,7 +43,7 @@ pub(super) struct LaneMessage {
     pub unsent: Option<BTreeSet<String>>,
     /// `Stored` if any record was stored.
     pub outcome: Option<RecordOutcome>,
-    /// Why the message is to become a dead letter.
+    /// If set, the message becomes a dead letter with this error.
     pub error: Option<String>,
     read_at: Instant,
 }
@@ -85,7 +86,7 @@ struct Lane {
     blamed_topics: BTreeSet<Bytes>,
     /// How many messages are in a batch.
     lent: usize,
-    /// Of all waiting, held and lent messages.
+    /// The memory used by all waiting, held and lent messages.
     weight: usize,
     /// Where the next page begins.
     next: Option<QueuePosition>,
@@ -130,17 +131,17 @@ fn push_merged(done: &mut Vec<DoneRange>, (range, at): DoneRange) {
     }
 }
 
-/// At least one message.
+/// The messages of one batch; never empty.
 pub(super) struct LaneBatch {
     pub messages: Vec<LaneMessage>,
-    /// Concerns the first message.
+    /// The earlier unclear failures of the first message.
     pub doubt: Option<Box<RecordDoubt>>,
 }
 
-/// What a runner may do next about batches.
+/// The result of trying to form a batch.
 pub(super) enum Gathered {
     Batch(LaneBatch),
-    /// A batch will be due then.
+    /// No batch is due before this time.
     Until(Instant),
     Nothing,
 }
@@ -164,7 +165,7 @@ impl Lanes {
         self.generations
     }
 
-    /// From now on these partitions are read, one bit each.
+    /// Sets the partitions to read, as a bit mask.
     pub fn set_partitions(&mut self, partitions: u64) {
         self.generations += 1;
         self.lanes.retain(|partition, _| partitions >> partition & 1 == 1);
@@ -184,7 +185,7 @@ impl Lanes {
         self.lanes.get_mut(&id.partition).filter(|lane| lane.generation == id.generation)
     }
 
-    /// Whether this node still reads it.
+    /// Whether the lane still exists in this generation.
     pub fn has(&self, id: LaneId) -> bool {
         self.lanes.get(&id.partition).is_some_and(|lane| lane.generation == id.generation)
     }
@@ -193,7 +194,8 @@ impl Lanes {
         self.lanes.len()
     }
 
-    /// The lanes that weigh less than this and have not asked for a page, with where it begins. They are to ask now.
+    /// Marks the lanes below `weight_max` that have no read in flight as reading, and returns them with their next
+    /// positions. The caller must start the reads.
     pub fn begin_reading(&mut self, weight_max: usize) -> Vec<(LaneId, Option<QueuePosition>)> {
         let hungry = self.lanes.iter_mut().filter(|(_, lane)| !lane.is_reading && lane.weight < weight_max);
         let ask = |(partition, lane): (&u16, &mut Lane)| {
@@ -203,12 +205,12 @@ impl Lanes {
         hungry.map(ask).collect()
     }
 
-    /// The answer has come; `None` if it could not be read.
+    /// Completes a read. `page` is `None` if the read failed.
     pub fn add_page(&mut self, id: LaneId, page: Option<QueuePage>, read_at: Instant) {
         let Some(lane) = self.lane(id) else { return };
         lane.is_reading = false;
         let Some(page) = page.filter(|page| !page.messages.is_empty()) else { return };
-        // The partition was lost, and has started again.
+        // The position went backwards, so the partition was lost and recreated.
         if lane.next.is_some_and(|next| page.first < next) {
             return self.begin(id.partition);
         }
@@ -226,8 +228,8 @@ impl Lanes {
         }
     }
 
-    /// The next batch, of the lanes that are in none and have waited longest. With `is_one_by_one` there is nothing to
-    /// wait for, and each lane is a batch of its own, so that many requests are under way.
+    /// Forms the next batch from the idle lanes, oldest first. With `is_one_by_one`, each lane immediately becomes its
+    /// own batch, so that requests run concurrently.
     pub fn gather(&mut self, limits: BatchLimits, is_one_by_one: bool, now: Instant) -> Gathered {
         if let Some(batch) = self.lanes.values_mut().find_map(|lane| lane.release_due(now)) {
             return Gathered::Batch(batch);
@@ -245,7 +247,7 @@ impl Lanes {
             let messages: usize = free.iter().map(|lane| lane.waiting.len()).sum();
             let bytes =
                 free.iter().map(|lane| lane.weight).sum::<usize>() - messages * MESSAGE_OVERHEAD_BYTES;
-            // A lane that does not read has no room for more, so waiting would only hold it up.
+            // A lane that is not reading is full, so waiting for more messages would only delay it.
             if messages < limits.messages && bytes < limits.bytes && free.iter().all(|lane| lane.is_reading) {
                 return Gathered::Until(hold_due.map_or(due, |other| other.min(due)));
             }
@@ -265,7 +267,7 @@ impl Lanes {
         Gathered::Batch(LaneBatch { messages: batch, doubt: None })
     }
 
-    /// A lent message is finished. Returns whether it was the last one that its lane had lent.
+    /// Marks a lent message as finished. Returns whether its lane has no other lent messages.
     pub fn settle(&mut self, done: &LaneMessage) -> bool {
         let Some(lane) = self.lane(done.lane) else { return false };
         lane.lent -= 1;
@@ -348,7 +350,7 @@ mod tests {
         QueuePosition { number, offset: number }
     }
 
-    /// Gives each lane that asks these messages, and lets it ask again.
+    /// Completes each requested read with these messages, and starts the next reads.
     fn feed(lanes: &mut Lanes, asked: &[(LaneId, Option<QueuePosition>)], numbers: Range<u64>, now: Instant) {
         let message = Arc::new(QueuedMessage::new(
             Timestamp::default(),

@@ -41,28 +41,28 @@ use crate::record::Renderer;
 use crate::targets;
 use crate::turns::TurnQueue;
 
-/// Acknowledgements wait this long for more, because each is an entry of a log. So much may be sent again after the
-/// loss of a node.
+/// Acknowledgements are batched for this long, because each costs a Raft log entry. Messages delivered within this
+/// window may be sent again after a node failure.
 const ACKNOWLEDGE_WAIT: Duration = Duration::from_millis(200);
-/// How long a runner that stops waits for the answers to its requests, and then for its acknowledgements.
+/// How long a stopping runner waits for responses, and then for its acknowledgements to commit.
 const STOP_WAIT: Duration = Duration::from_secs(2);
-/// The largest page.
+/// Maximum bytes per read from a queue.
 const PAGE_BYTES_MAX: usize = 256 * 1024;
 /// A lane may hold one page in a batch, and read one ahead.
 const PAGES_PER_LANE: usize = 2;
-/// Pooled connections are closed after one to two times this idle time, before firewalls tend to forget them.
+/// Pooled connections are closed after one to two times this idle time, before firewalls typically drop them.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
-/// What a runner is to do.
+/// The supervisor's current instructions to a runner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RunnerOrders {
-    /// The partitions that it reads, one bit each.
+    /// The partitions to read, as a bit mask.
     pub partitions: u64,
-    /// Its share of the memory.
+    /// The runner's share of the memory for outputs.
     pub memory_bytes: usize,
 }
 
-/// What a runner is started with.
+/// The parameters for starting a runner.
 #[derive(Clone)]
 pub(crate) struct RunnerAssignment {
     pub host: Arc<OutputHost>,
@@ -76,12 +76,12 @@ pub(crate) struct RunnerAssignment {
 struct Runner {
     state: Arc<RunnerState>,
     batches: JoinSet<()>,
-    /// At most one for each lane, which bounds the channel of their answers.
+    /// The queue reads in flight. There is at most one per lane, which bounds the `pages` channel.
     requests: BTreeMap<u16, PendingRequest>,
     pages: mpsc::UnboundedSender<(LaneId, Option<QueuePage>)>,
 }
 
-/// Runs until it is told to stop.
+/// Runs the output until the supervisor drops the `orders` sender.
 pub(crate) async fn run(assignment: RunnerAssignment) {
     restart_after_panics(&assignment.health, assignment.orders.clone(), || run_once(assignment.clone()))
         .await;
@@ -126,7 +126,7 @@ async fn run_once(assignment: RunnerAssignment) -> Result<(), JoinError> {
     loop {
         let wanted = *orders.borrow_and_update();
         if std::mem::replace(&mut partitions, wanted.partitions) != wanted.partitions {
-            // What is done of a partition that moves need not be sent again by its next leader.
+            // Acknowledge first, so that a partition's next leader does not resend finished messages.
             runner.acknowledge();
             state.lanes.lock().set_partitions(partitions);
             runner.requests.retain(|partition, _| partitions >> partition & 1 == 1);
@@ -167,7 +167,7 @@ async fn run_once(assignment: RunnerAssignment) -> Result<(), JoinError> {
     Ok(())
 }
 
-/// Waits until the output can be run: its key may be missing.
+/// Opens the target, and retries until that succeeds: the key for its secrets may be missing.
 async fn prepare(RunnerAssignment { host, output, epoch, health, .. }: RunnerAssignment) -> RunnerState {
     let (trouble, mut backoff) = (Trouble::new(&health), RETRY);
     loop {
@@ -203,7 +203,7 @@ impl Runner {
         let RunnerState { host, output, lanes, .. } = &*self.state;
         let mut lanes = lanes.lock();
         let share = memory_bytes / lanes.len().max(1) / PAGES_PER_LANE;
-        // Half for the bytes of the messages, half for what each costs beside them.
+        // Half is for message content, and half for the per-message overhead.
         let bytes_max = (share / 2).clamp(1, PAGE_BYTES_MAX);
         let messages_max = (bytes_max / MESSAGE_OVERHEAD_BYTES).max(1) as u32;
         for (lane, from) in lanes.begin_reading(2 * bytes_max + MESSAGE_OVERHEAD_BYTES) {
@@ -218,7 +218,7 @@ impl Runner {
         }
     }
 
-    /// Returns when the next is due.
+    /// Starts the batches that are due, and returns when the next one will be.
     fn start_batches(&mut self) -> Option<Instant> {
         let definition = &self.state.renderer.definition;
         while self.batches.len() < definition.parallel.min(self.state.target.parallel_max()) {
@@ -242,7 +242,7 @@ impl Runner {
         }
     }
 
-    /// Its successor begins at the heads of the queues, so whatever is not on record by then is sent again.
+    /// Waits briefly for batches in flight, and acknowledges them. The next runner resends anything unacknowledged.
     async fn stop(mut self, partitions: u64) {
         self.state.is_stopping.send_replace(true);
         let _late = timeout(STOP_WAIT, async { while self.batches.join_next().await.is_some() {} }).await;

@@ -115,7 +115,7 @@ impl PendingRecords {
         })
     }
 
-    /// Leaves the partitions that have moved to their new leaders. Returns whether any record was removed.
+    /// Removes the records of partitions that have moved to another leader. Returns whether there were any.
     pub fn drop_moved(&mut self) -> bool {
         let lanes = self.state.lanes.lock();
         let before = self.records.len();

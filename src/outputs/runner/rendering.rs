@@ -1,4 +1,4 @@
-//! Renders a batch in turns, as far as the output's memory allows.
+//! Renders a batch in time slices (turns), within the output's memory limit.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -16,7 +16,7 @@ use crate::turns::TURN;
 
 /// The records of a batch may exceed `batch.bytes`, which counts messages, by this factor.
 const RENDERED_BYTES_FACTOR: usize = 2;
-/// What a record costs in addition to its body and key.
+/// The memory overhead per record, besides its body and key.
 const RECORD_OVERHEAD_BYTES: usize = 192;
 /// Memory is charged at the end of a turn, so this bounds how far concurrent turns can exceed the limit.
 const TURN_BYTES_MAX: usize = 1 << 20;

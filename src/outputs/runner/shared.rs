@@ -1,4 +1,4 @@
-//! What a runner and its batches work with.
+//! The state that a runner shares with its batches.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub(super) struct RunnerState {
     pub health: Arc<OutputHealth>,
     pub renderer: Renderer,
     pub target: Box<dyn OutputTarget>,
-    /// Only to keep them out of what a target has said.
+    /// Used only to redact the target's responses.
     pub secrets: Secrets,
     pub lanes: Mutex<Lanes>,
     pub memory: RecordMemory,

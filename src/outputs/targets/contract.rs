@@ -1,4 +1,4 @@
-//! What every target does.
+//! The traits that targets implement.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub(crate) trait OutputTarget: Send + Sync {
     /// Connects, logs in, and checks what can be checked without a message.
     fn test(&self) -> SendFuture<'_>;
 
-    /// What the target does by itself while its output runs. It never ends.
+    /// The target's background work while its output runs. Never completes.
     fn run(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::pending())
     }
@@ -40,7 +40,7 @@ pub(crate) trait OutputTarget: Send + Sync {
     /// Closes the pooled connections that have been idle for at least this long.
     fn close_idle(&self, _idle: Duration) {}
 
-    /// Most calls of [`Self::send`] at a time.
+    /// Maximum concurrent calls of [`Self::send`].
     fn parallel_max(&self) -> usize {
         usize::MAX
     }
@@ -62,7 +62,7 @@ pub(crate) trait TransactionalTarget: Send + Sync {
     fn dry_run<'a>(&'a self, batch: &'a [BatchEntry<'a>]) -> SendFuture<'a>;
 }
 
-/// What a target has done with a record.
+/// The result for a record that the target has accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RecordOutcome {
     Stored,

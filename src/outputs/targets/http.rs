@@ -1,4 +1,4 @@
-//! A web service.
+//! The HTTP (webhook) target.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,7 @@ use crate::secrets::Secrets;
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const JSON_LINES: HeaderValue = HeaderValue::from_static("application/x-ndjson");
 
-/// What is encoded in `Rookery-Topic`, beside all that is not ASCII.
+/// The characters that are percent-encoded in `Rookery-Topic`, in addition to non-ASCII ones.
 const ENCODED_IN_TOPICS: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'"');
 
 pub(super) struct HttpTarget {
@@ -67,7 +67,7 @@ pub(super) fn signing_key(secrets: &Secrets) -> Result<Option<hmac::Key>, Invali
     secrets.get("signing_key").map(read).transpose()
 }
 
-/// As Standard Webhooks defines it.
+/// Signs a request according to the Standard Webhooks specification.
 fn signature(key: &hmac::Key, id: &str, seconds: u64, body: &[u8]) -> String {
     let mut signed = hmac::Context::with_key(key);
     signed.update(format!("{id}.{seconds}.").as_bytes());
@@ -175,7 +175,7 @@ impl HttpTarget {
             ids.update(record.id.as_bytes());
         }
         body.extend_from_slice(after.as_bytes());
-        // The same only for the same records: a receiver may drop a request whose id it knows.
+        // Derive the ID from the records, because a receiver may use it to deduplicate requests.
         let id = hex::encode(&ids.finish().as_ref()[..16]);
         self.post(&id, HeaderMap::from_iter([(CONTENT_TYPE, kind)]), body.into()).await
     }
@@ -185,7 +185,7 @@ impl OutputTarget for HttpTarget {
     fn send<'a>(&'a self, batch: &'a [BatchEntry<'a>], receipts: &'a Arc<SendReceipts>) -> SendFuture<'a> {
         Box::pin(async move {
             match (self.format, self.body) {
-                // U-I5.
+                // The batch format of Yandex IoT Core's triggers (U-I5).
                 (RecordFormat::Trigger, _) => {
                     self.send_together(batch, [r#"{"messages":["#, ",", "]}"], JSON).await?
                 }
@@ -204,7 +204,7 @@ impl OutputTarget for HttpTarget {
         self.client.close_idle(idle);
     }
 
-    /// Services that take POST alone answer HEAD in many ways, so only a refused login and a redirect count.
+    /// POST-only services respond to HEAD in many ways, so only an authentication error or a redirect fails the test.
     fn test(&self) -> SendFuture<'_> {
         Box::pin(async move {
             let answer = self.request(Method::HEAD, HeaderMap::new(), Bytes::new()).await?;

@@ -1,4 +1,4 @@
-//! InfluxDB. A point that is written again replaces itself, so a batch that was partly taken can be repeated.
+//! The InfluxDB target. Writing a point is idempotent, so a partially accepted batch can be retried.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub(super) fn headers(keys: &InfluxKeys, secrets: &Secrets) -> Result<HeaderMap,
         HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"))]);
     if let Some(token) = secrets.get("token") {
         let login = match keys.url.path() {
-            // Version 1 has users and passwords.
+            // InfluxDB 1 uses a username and password.
             path if token.contains(':') && !path.contains("api/") => {
                 format!("Basic {}", STANDARD.encode(token))
             }
@@ -48,7 +48,7 @@ impl InfluxTarget {
         self.0.request(Method::POST, HeaderMap::new(), lines.join(&b'\n').into()).await
     }
 
-    /// A write without points. Version 2 finds fault with that itself, after it has checked the rest.
+    /// Sends an empty write. InfluxDB 2 rejects the empty body, but only after it has checked everything else.
     async fn check(&self) -> Result<(), SendFailure> {
         let answer = self.write(&[]).await?;
         match self.0.verdict(&answer) {
@@ -70,7 +70,7 @@ impl OutputTarget for InfluxTarget {
     fn send<'a>(&'a self, batch: &'a [BatchEntry<'a>], receipts: &'a Arc<SendReceipts>) -> SendFuture<'a> {
         Box::pin(async move {
             let answer = self.write(batch).await?;
-            // A URL without its database gets 400 too, and that is no fault of the messages.
+            // A URL without a database also gets 400, which must not be blamed on the messages.
             if answer.status == StatusCode::BAD_REQUEST {
                 self.check().await?;
             }

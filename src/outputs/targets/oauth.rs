@@ -35,7 +35,7 @@ struct Grant {
 pub(super) struct OauthClient {
     client: WebClient,
     form: Bytes,
-    /// The login as Basic authentication encodes it, to keep it out of errors.
+    /// The client credentials, kept to redact them from errors.
     login: zeroize::Zeroizing<String>,
     grant: Mutex<Arc<OnceCell<Grant>>>,
 }
@@ -84,7 +84,7 @@ impl OauthClient {
         cell.get_or_init(fetch).await.header.clone()
     }
 
-    /// The service has rejected this token.
+    /// Discards a token that the service has rejected.
     pub fn discard(&self, header: &HeaderValue) {
         self.current_unless(|grant| grant.header.as_ref() == Ok(header));
     }

@@ -21,7 +21,7 @@ use crate::definition::url::{HostPort, TargetUrl};
 use crate::dial::{TargetDialer, TargetStream, tls_failure};
 use crate::failure::{Blame, SendFailure, root_cause, tls_cause};
 
-/// Of a longer or slower answer the rest is not read, and its connection is closed.
+/// Limits for reading a response body. Beyond them, the rest is discarded and the connection is closed.
 const ANSWER_BYTES_MAX: usize = 16 * 1024;
 const ANSWER_WAIT: Duration = Duration::from_secs(1);
 
@@ -55,7 +55,7 @@ pub(crate) struct WebClient {
     dialer: TargetDialer,
     address: HostPort,
     uri: Uri,
-    /// Those of every request.
+    /// Headers sent with every request.
     headers: HeaderMap,
     proxy: Option<WebProxy>,
     pool: ConnectionPool<Connection>,
@@ -63,14 +63,14 @@ pub(crate) struct WebClient {
     answer_wait: Duration,
 }
 
-/// What a server has said.
+/// An HTTP response.
 pub(crate) struct WebAnswer {
     pub status: StatusCode,
     retry_after: Option<Duration>,
     pub body: Vec<u8>,
     /// Whether `body` is the whole body.
     pub is_complete: bool,
-    /// The `Authorization` of this request alone, to keep it out of errors.
+    /// This request's `Authorization` value, kept to redact it from errors.
     pub token: Option<HeaderValue>,
 }
 
@@ -103,7 +103,7 @@ impl WebClient {
         }
     }
 
-    /// For a caller that needs the whole body of an answer, and has its own deadline.
+    /// Sets the body size limit and removes the read timeout, for callers that have their own deadline.
     #[must_use]
     pub fn reading_up_to(self, answer_bytes_max: usize) -> Self {
         Self { answer_bytes_max, answer_wait: Duration::MAX, ..self }
@@ -113,7 +113,7 @@ impl WebClient {
         self.pool.close_idle(idle);
     }
 
-    /// `headers` count unless the output has its own of that name.
+    /// Sends a request. The output's configured headers override `headers`.
     pub async fn request(
         &self,
         method: Method,
@@ -128,7 +128,7 @@ impl WebClient {
             *request.headers_mut() = headers.clone();
             request
         };
-        // The server may have closed a kept connection just now, which says nothing about the request.
+        // The server may just have closed a pooled connection, so a failure here is retried on a new one.
         if let Some(connection) = self.pool.take(|connection| !connection.sender.is_closed())
             && let Ok(answer) = self.exchange(connection, request()).await
         {
@@ -187,7 +187,7 @@ impl WebClient {
         Ok(WebAnswer { status: head.status, retry_after, body, is_complete, token: None })
     }
 
-    /// What an answer means for the batch.
+    /// Classifies a response by its status code.
     pub fn verdict(&self, answer: &WebAnswer) -> Result<(), SendFailure> {
         let (blame, step) = match answer.status.as_u16() {
             200..300 => return Ok(()),
@@ -226,7 +226,7 @@ fn connection_failure(address: &HostPort, error: &hyper::Error) -> SendFailure {
     failure.saying(root_cause(error))
 }
 
-/// Seconds, or a time of day.
+/// Parses `Retry-After`, which is either a number of seconds or an HTTP date.
 fn retry_after(text: &str) -> Option<Duration> {
     let until = || u64::try_from(OffsetDateTime::parse(text, &Rfc2822).ok()?.unix_timestamp()).ok();
     text.trim().parse().ok().or_else(|| until()?.checked_sub(clock::now().seconds())).map(Duration::from_secs)

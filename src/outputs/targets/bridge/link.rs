@@ -1,4 +1,4 @@
-//! One connection to the remote broker, from CONNECT on.
+//! A bridge's MQTT connection to the remote broker.
 
 use std::time::Duration;
 
@@ -18,24 +18,24 @@ use crate::definition::target::{MqttKeys, split_shared};
 use crate::dial::{TargetDialer, TargetStream};
 use crate::failure::SendFailure;
 
-/// The largest packet that is taken: the largest payload of any server of ours, and its topic and properties.
+/// The incoming packet limit: the largest payload that Rookery supports, plus the topic and properties.
 const LIMITS: FrameLimits = FrameLimits { packet_bytes_max: (4 << 20) + (64 << 10) };
 const KEEP_ALIVE_S: u16 = 30;
-/// How long the remote keeps what the bridge is to receive, and how many such messages may be under way.
+/// The Session Expiry Interval and Receive Maximum that the bridge requests.
 const SESSION_EXPIRY_S: u32 = 7 * 24 * 3600;
 pub(super) const RECEIVE_MAXIMUM: u16 = 256;
 const CONNACK_WAIT: Duration = Duration::from_secs(10);
-/// Far from those that messages begin with.
+/// Reserved for SUBSCRIBE. Publishes count up from 1.
 const SUBSCRIBE_IDENTIFIER: PacketIdentifier = PacketIdentifier::new(u16::MAX).expect("it is not 0");
 
-/// Who the bridge is to the remote.
+/// The settings and credentials for connecting to the remote broker.
 pub(super) struct BridgeLogin {
     pub dialer: TargetDialer,
     pub keys: MqttKeys,
     pub password: Option<Zeroizing<String>>,
 }
 
-/// What the remote has announced.
+/// The remote broker's limits, from its CONNACK.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RemoteLimits {
     pub version: Version,
@@ -45,7 +45,7 @@ pub(super) struct RemoteLimits {
     pub keep_alive: Duration,
 }
 
-/// A connection that has had its CONNACK.
+/// An established connection.
 pub(super) struct BridgeLink {
     reader: ReadHalf<Box<dyn TargetStream>>,
     writer: WriteHalf<Box<dyn TargetStream>>,
@@ -58,7 +58,7 @@ pub(super) struct BridgeLink {
 }
 
 impl BridgeLink {
-    /// Connects with MQTT 5, or else 3.1.1, and asks for the subscriptions. `is_kept` says whether with a session.
+    /// Connects with MQTT 5, falling back to 3.1.1, and subscribes. `is_kept` requests a persistent session.
     pub async fn open(login: &BridgeLogin, client_id: &str, is_kept: bool) -> Result<Self, SendFailure> {
         let mut link = match Self::connect(login, Version::V5, client_id, is_kept).await? {
             Ok(link) => link,
@@ -67,9 +67,9 @@ impl BridgeLink {
         let MqttKeys { prefix, receive, .. } = &login.keys;
         let parts = receive.iter().map(|filter| split_shared(filter));
         let filters: Vec<String> = parts.map(|(group, filter)| format!("{group}{prefix}{filter}")).collect();
-        // Retained messages would be published here again after each reconnect.
+        // Without `SendIfNew`, retained messages would be republished locally after each reconnect.
         let options = |filter: &str| SubscribeOptions {
-            // MQTT-3.8.3-4 forbids it for a shared subscription.
+            // MQTT-3.8.3-4 forbids No Local for a shared subscription.
             no_local: split_shared(filter).0.is_empty(),
             retain_as_published: true,
             retain_handling: RetainHandling::SendIfNew,
@@ -86,7 +86,7 @@ impl BridgeLink {
         Ok(link)
     }
 
-    /// The inner error is one that an older version may not have.
+    /// Connects with one protocol version. An inner error means that an older version may still work.
     async fn connect(
         login: &BridgeLogin,
         version: Version,
@@ -153,7 +153,7 @@ impl BridgeLink {
         } else if properties.qos_maximum == Some(0) {
             return Err(link.failure("login", "takes no message with QoS 1"));
         }
-        // Version 3.1.1 has no way to say, and its servers drop what is beyond their own limit.
+        // MQTT 3.1.1 has no Receive Maximum, and its servers drop messages beyond their own limit.
         let usual_maximum = if version.has_properties() { 1000 } else { 20 };
         let keep_alive_s = properties.server_keep_alive_s.filter(|it| *it > 0).unwrap_or(KEEP_ALIVE_S);
         link.remote = RemoteLimits {
@@ -170,7 +170,7 @@ impl BridgeLink {
         SendFailure::not_ready(step, format_args!("{} {what}", self.name))
     }
 
-    /// Reads what [`Self::next_packet`] has given. A refused subscription and DISCONNECT are errors.
+    /// Decodes a packet from [`Self::next_packet`]. A rejected subscription and DISCONNECT are errors.
     pub fn decode<'a>(&self, packet: &'a ServerFrame) -> Result<ServerPacket<'a>, SendFailure> {
         match packet.decode(self.remote.version) {
             Ok(ServerPacket::Suback(answers))
@@ -187,8 +187,7 @@ impl BridgeLink {
         }
     }
 
-    /// Writes what there is to write until a packet has come; without `reads`, until the connection fails. Nothing is
-    /// lost if it is dropped.
+    /// Writes pending output until a packet arrives or, if `reads` is false, until the connection fails. Cancel-safe.
     pub async fn next_packet(&mut self, reads: bool) -> Result<ServerFrame, SendFailure> {
         loop {
             if reads {

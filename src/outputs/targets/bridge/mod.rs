@@ -1,7 +1,7 @@
-//! Another MQTT broker, in both directions over one [`link`]: [`sending`] and [`receiving`].
+//! The MQTT bridge: [`sending`] to and [`receiving`] from another broker over one [`link`].
 //!
-//! The client is made of the engine's codec. A library would acknowledge what it receives by itself, or hide which
-//! PUBACK is of which message, and both decide here whether a message is lost.
+//! The client is built on the engine's codec. Client libraries either acknowledge incoming messages automatically, or
+//! hide which message a PUBACK belongs to. The bridge needs control of both to avoid losing messages.
 
 mod link;
 mod receiving;
@@ -35,14 +35,14 @@ use crate::health::{OutputHealth, Trouble};
 use crate::host::OutputHost;
 use crate::secrets::Secrets;
 
-/// The pauses before a bridge that receives connects again.
+/// The reconnect backoff for a bridge with `receive` filters.
 const RECONNECT: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(15));
 /// Bytes of received messages that may wait to be published; beyond them the connection is not read.
 const RECEIVED_BYTES_MAX: usize = 4 << 20;
 /// More than a batch ever leaves in the write buffer.
 const UNWRITTEN_BYTES_MAX: usize = 32 << 20;
 
-/// Received messages on their way, in their order. Each gives its packet identifier and its size.
+/// Received messages that are being published locally, in order. Each yields its packet identifier and size.
 type Publishing<'a> = FuturesOrdered<BoxFuture<'a, Result<(Option<PacketIdentifier>, usize), SendFailure>>>;
 
 pub(super) struct BridgeTarget {
@@ -65,7 +65,7 @@ impl BridgeTarget {
         let (batches, waiting) = mpsc::channel(1);
         Self {
             login: BridgeLogin { dialer, keys: keys.clone(), password: secrets.0.get("password").cloned() },
-            // Every server takes 23 letters and digits.
+            // Every MQTT server must accept a client ID of up to 23 letters and digits.
             client_id: keys.client_id.clone().unwrap_or_else(|| format!("rookery{}", output.id)),
             local: LocalSide {
                 host: Arc::clone(host),
@@ -78,7 +78,7 @@ impl BridgeTarget {
         }
     }
 
-    /// A bridge that receives is always connected. Any other connects for its first batch.
+    /// A bridge with `receive` filters stays connected. Other bridges connect when they have a batch to send.
     async fn keep_connected(&self) {
         let (receives, mut waiting) = (!self.login.keys.receive.is_empty(), self.waiting.lock().await);
         let (mut backoff, mut pause, mut trouble) = (RECONNECT, Duration::ZERO, None);
@@ -107,7 +107,7 @@ impl BridgeTarget {
         }
     }
 
-    /// Ends when the connection does. What was received and not acknowledged comes again.
+    /// Runs until the connection ends. The remote broker redelivers unacknowledged messages.
     async fn serve(
         &self,
         link: &mut BridgeLink,
@@ -164,7 +164,7 @@ impl BridgeTarget {
     }
 }
 
-/// Ends when the runner waits no longer for the batch.
+/// Completes when the runner cancels the batch.
 async fn given_up(batch: &mut Option<BridgeBatch>) {
     match batch {
         Some(batch) => batch.reply.closed().await,
@@ -202,7 +202,7 @@ impl OutputTarget for BridgeTarget {
         })
     }
 
-    /// With another client identifier, or it would take over from the bridge itself.
+    /// Uses a different client ID, to avoid taking over the running bridge's session.
     fn test(&self) -> SendFuture<'_> {
         Box::pin(async move {
             let client_id = format!("rookerytest{:08x}", rand::random::<u32>());

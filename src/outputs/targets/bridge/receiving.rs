@@ -1,4 +1,4 @@
-//! What a bridge receives is published here, and acknowledged to the remote after that.
+//! Publishes the messages that a bridge receives. They are acknowledged to the remote broker only afterwards.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -31,15 +31,15 @@ pub(super) struct LocalSide {
 }
 
 impl LocalSide {
-    /// The properties of a message that passes the bridge.
+    /// Adds the bridge's loop detection marker to a message's properties.
     pub fn marked(&self, properties: Properties<'_>) -> Bytes {
         let mut marked = properties.without_unsendable().unwrap_or_else(|| properties.to_vec());
         Property::UserProperty(VIA, &self.via).write(&mut marked).expect("an id is short");
         marked.into()
     }
 
-    /// The message to publish here. There is none if it has passed this bridge before, or if a kept session brings it
-    /// for a filter that the output has no more.
+    /// The message to publish locally. `None` if it has already passed through this bridge, or if the persistent
+    /// session delivered it for a filter that has since been removed.
     pub fn local(&self, keys: &MqttKeys, packet: &PublishRef<'_>) -> Option<QueuedMessage> {
         let message = self.wanted(keys, packet);
         self.health.discarded.fetch_add(message.is_none().into(), Ordering::Relaxed);

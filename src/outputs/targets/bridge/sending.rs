@@ -1,4 +1,4 @@
-//! One batch on the connection of a bridge: as many messages are under way as the remote allows.
+//! Sends one batch over a bridge, with as many messages in flight as the remote broker allows.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -19,9 +19,9 @@ use crate::targets::contract::SendReceipts;
 /// No further message is encoded while this much waits to be written.
 const BUFFERED_BYTES_MAX: usize = 1 << 20;
 
-/// A record as the remote gets it.
+/// A record, prepared as a PUBLISH for the remote broker.
 pub(super) struct RemoteMessage {
-    /// Its index in the batch.
+    /// The record's index in the batch.
     pub index: usize,
     pub topic: Arc<str>,
     pub properties: Bytes,
@@ -29,10 +29,10 @@ pub(super) struct RemoteMessage {
     pub retain: bool,
 }
 
-/// A batch, and who waits for it.
+/// A batch in progress, and the channel for its result.
 pub(super) struct BridgeBatch {
     unsent: VecDeque<RemoteMessage>,
-    /// A connection has one batch at a time, and all of it is answered before the next. So each begins at 1.
+    /// Starts at 1 for each batch, because a connection finishes one batch before it starts the next.
     next_identifier: PacketIdentifier,
     unanswered: VecDeque<(PacketIdentifier, RemoteMessage)>,
     /// The failure with the lowest index. Nothing is sent after a failure.
@@ -59,7 +59,7 @@ impl BridgeBatch {
         }
     }
 
-    /// Gives the connection what the remote has room for.
+    /// Encodes messages into the link's buffer, up to the remote broker's Receive Maximum.
     pub fn write(&mut self, link: &mut BridgeLink) {
         let remote = link.remote;
         while self.failure.is_none()
@@ -88,7 +88,7 @@ impl BridgeBatch {
                 );
             }
             self.unanswered.push_back((self.next_identifier, it));
-            // The last is that of SUBSCRIBE.
+            // Skip 65,535, which is reserved for SUBSCRIBE.
             self.next_identifier = Some(self.next_identifier.next())
                 .filter(|it| it.get() != u16::MAX)
                 .unwrap_or(PacketIdentifier::FIRST);
@@ -129,10 +129,10 @@ impl BridgeBatch {
         self.unanswered.is_empty() && (self.unsent.is_empty() || self.failure.is_some())
     }
 
-    /// Answers the runner. `lost` says why the connection has ended.
+    /// Reports the result to the runner. `lost` is set if the connection has failed.
     pub fn finish(mut self, lost: Option<SendFailure>) {
-        // A server of version 3.1.1 has no other way to refuse a message. It may have taken later ones, or not
-        // answered earlier ones, but the first without an answer is the one to try again.
+        // An MQTT 3.1.1 server can reject a message only by disconnecting. It is unknown which message caused that, so
+        // retry from the first unacknowledged one.
         match (lost, self.unanswered.front().map(|(_, it)| it.index), self.unsent.front().map(|it| it.index))
         {
             (Some(lost), Some(at), _) => self.fail(at, Blame::Unclear, lost),

@@ -59,14 +59,14 @@ pub(super) struct KafkaTarget {
     routes: Mutex<Arc<OnceCell<Routes>>>,
 }
 
-/// Where the partitions of the topic are.
+/// The leader of each partition of the topic, and the connections to the brokers.
 struct Routes {
     leaders: Vec<i32>,
     brokers: BTreeMap<i32, (HostPort, ConnectionPool<KafkaConnection>)>,
     fetched_at: Instant,
 }
 
-/// What one broker is sent.
+/// The part of a batch that goes to one broker.
 #[derive(Default)]
 struct Share {
     partitions: BTreeMap<i32, KafkaBatch>,
@@ -150,7 +150,7 @@ impl KafkaTarget {
         }
     }
 
-    /// By broker ID, as much of the batch as fits into one request each.
+    /// Splits a batch by broker ID, taking as much as fits into one request per broker.
     fn shares(&self, batch: &[BatchEntry<'_>], routes: &Routes) -> BTreeMap<i32, Share> {
         let mut shares = BTreeMap::<i32, Share>::new();
         for (index, entry) in batch.iter().enumerate() {

@@ -19,7 +19,7 @@ const LZ4_UNCOMPRESSED: u32 = 1 << 31;
 /// The records of one request for one partition.
 #[derive(Default)]
 pub(super) struct KafkaBatch {
-    /// Their indices in the runner's batch.
+    /// The records' indices in the runner's batch.
     pub indices: Vec<usize>,
     encoded: Vec<u8>,
     scratch: Vec<u8>,

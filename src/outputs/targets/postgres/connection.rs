@@ -21,7 +21,7 @@ use crate::secrets::Secrets;
 use crate::targets::contract::BatchEntry;
 use crate::targets::pool::ConnectionTask;
 
-/// What the server may send in answer to the login or a transaction, in addition to quotations of the rows.
+/// The response size limit for authentication or a transaction, excluding row data quoted in errors.
 const ANSWER_BYTES_MAX: usize = 256 * 1024;
 /// An error may quote a value in its message, its detail and its context.
 const QUOTATIONS_MAX: usize = 4;
@@ -129,7 +129,7 @@ impl PostgresServer {
         }
     }
 
-    /// For an error that no row can have caused.
+    /// Converts an error that no row can have caused.
     pub fn not_ready(&self, error: &Error) -> SendFailure {
         SendFailure { blame: Blame::Target, ..self.failure(error) }
     }

@@ -1,4 +1,4 @@
-//! PostgreSQL, exactly once.
+//! The PostgreSQL target, with exactly-once delivery.
 //!
 //! The transaction that inserts into the user's [`table`] also records the [`progress`] of each partition, and leaves
 //! out the messages that are recorded already. That holds if the [`connection`] loses the answer to COMMIT, if a node
@@ -39,7 +39,7 @@ pub(super) struct PostgresTarget {
     table: UserTable,
     progress: ProgressTable,
     rewind: RewindCheck,
-    /// Settings last for one transaction, and statements are unnamed, so a connection pooler may be in between.
+    /// The SQL that starts a transaction. Settings are transaction-local and statements unnamed, to support poolers.
     begin: String,
     pool: ConnectionPool<Writer>,
 }

@@ -24,7 +24,7 @@ pub(super) fn position_of(entry: &BatchEntry<'_>) -> (TermKey, i64) {
 }
 
 pub(super) struct ProgressTable {
-    /// Quoted.
+    /// The quoted table name.
     pub name: String,
     pub queue_id: String,
 }
@@ -54,7 +54,7 @@ impl ProgressTable {
             RETURNING part, term, "position""#,
             self.name
         );
-        // In the order of their keys, so that two transactions cannot deadlock.
+        // Rows are locked in key order, so that two transactions cannot deadlock.
         let (parts, terms): (Vec<i32>, Vec<i64>) = positions.keys().copied().unzip();
         let numbers: Vec<i64> = positions.values().copied().collect();
         let values: [(&(dyn ToSql + Sync), Type); 4] = [

@@ -42,9 +42,9 @@ fn joined<'a>(
 }
 
 pub(super) struct UserTable {
-    /// Quoted.
+    /// The quoted table name.
     pub name: String,
-    /// In the order of the output's fields.
+    /// The column names, in the order of the output's fields.
     pub columns: Vec<String>,
     pub upsert: Vec<String>,
 }
