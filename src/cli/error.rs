@@ -23,10 +23,7 @@ pub enum CliError {
     },
     /// Standard input, output or the terminal failed.
     #[error("cannot use {stream}: {error}")]
-    Stream {
-        stream: &'static str,
-        error: io::Error,
-    },
+    Stream { stream: &'static str, error: io::Error },
     /// A command-line value is invalid.
     #[error("{flag} {rule} (got {value:?})")]
     Argument {

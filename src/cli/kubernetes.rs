@@ -51,10 +51,7 @@ pub enum KubernetesError {
     PodName(String),
     /// The service account's token or CA file is unreadable.
     #[error("cannot read {path}: {reason}")]
-    Account {
-        path: String,
-        reason: String,
-    },
+    Account { path: String, reason: String },
     /// The connection failed or timed out.
     #[error("cannot reach the Kubernetes API at {address}: {reason}")]
     Unreachable {
@@ -73,9 +70,7 @@ pub enum KubernetesError {
     },
     /// The StatefulSet does not exist, for example after the deployment was deleted.
     #[error("the Kubernetes API has no StatefulSet {set}")]
-    NoSet {
-        set: String,
-    },
+    NoSet { set: String },
     /// The API rejected the request for the StatefulSet.
     #[error(
         "the Kubernetes API returned {status} for {set}: check that the pod's service account can get its \
@@ -98,9 +93,7 @@ pub enum KubernetesError {
     },
     /// The response is malformed.
     #[error("the response for {set} has no replica count")]
-    Answer {
-        set: String,
-    },
+    Answer { set: String },
 }
 
 impl KubernetesError {

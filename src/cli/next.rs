@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_start_names_what_is_not_usual() {
+    fn the_first_start_hint_includes_non_default_addresses() {
         let address = |text: &str| text.parse().unwrap();
         let usual = [("mqtts", address("0.0.0.0:8883")), ("api", address("127.0.0.1:8443"))];
         let next = after_first_start(Path::new("/srv/data"), &usual, true);

@@ -99,7 +99,7 @@ impl ResourceKind {
     }
 
     /// Like [`Self::id_of`], but tries a stale read first, because diagnostic commands must work during an outage.
-    pub async fn id_as_known(
+    pub async fn id_allowing_stale(
         &'static self,
         client: &mut Client,
         reference: &Reference,

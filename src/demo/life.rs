@@ -49,7 +49,7 @@ const ARCHIVE_TURNS: [Duration; 2] = [Duration::from_secs(40), Duration::from_se
 const RETRY: Duration = Duration::from_secs(25);
 
 /// Creates the devices and runs them until the future is dropped.
-pub async fn go_on(
+pub async fn run(
     client: &ClientArguments,
     mqtts: SocketAddr,
     fleet: &DemoFleet,
@@ -143,7 +143,7 @@ async fn archive(client: &ClientArguments, mqtts: SocketAddr, fleet: &DemoFleet)
         persistent: true,
         ..login(mqtts, &fleet.registry, &fleet.registry_password)
     };
-    let [away, connected] = ARCHIVE_TURNS;
+    let [offline_time, connected] = ARCHIVE_TURNS;
     let fetch = async |is_first: bool| -> Result<(), DemoError> {
         let mut session = open(client, &connection).await?;
         if is_first {
@@ -160,7 +160,7 @@ async fn archive(client: &ClientArguments, mqtts: SocketAddr, fleet: &DemoFleet)
     for turn in 0_u32.. {
         // Subscribe only once: if the user deletes the session, no new backlog builds up.
         let _ = fetch(turn == 0).await;
-        sleep(away).await;
+        sleep(offline_time).await;
     }
 }
 

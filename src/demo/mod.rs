@@ -117,9 +117,9 @@ async fn perform(arguments: &DemoArguments, config: &Config, node: &RunningNode)
     let fleet = DemoFleet::create(&client, &config.node.data_dir).await?;
     fleet.introduce()?;
     let webhook = Webhook::start(&client, &fleet).await?;
-    story::tell(&client, mqtts, &fleet).await?;
-    webhook.tell().await?;
-    let sprinkler = Box::pin(sleeper::tell(&client, mqtts, &fleet)).await?;
+    story::demonstrate(&client, mqtts, &fleet).await?;
+    webhook.demonstrate().await?;
+    let sprinkler = Box::pin(sleeper::demonstrate(&client, mqtts, &fleet)).await?;
     if arguments.once {
         return say("Everything was delivered.");
     }
@@ -131,7 +131,7 @@ async fn perform(arguments: &DemoArguments, config: &Config, node: &RunningNode)
             token.trim()
         ))?;
     }
-    Box::pin(life::go_on(&client, mqtts, &fleet, sprinkler)).await?;
+    Box::pin(life::run(&client, mqtts, &fleet, sprinkler)).await?;
     std::future::pending().await
 }
 

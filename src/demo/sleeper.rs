@@ -24,10 +24,10 @@ const HISTORY: &str = "rookery.fleet.v1.HistoryService";
 /// The sprinkler's sleep time before and after the config update, in seconds.
 const INTERVALS_S: [u64; 2] = [60, 15];
 /// Polling interval for the chart history.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs and prints the step, and returns the sprinkler's final state.
-pub async fn tell(
+pub async fn demonstrate(
     client: &ClientArguments,
     mqtts: SocketAddr,
     fleet: &DemoFleet,
@@ -110,7 +110,7 @@ async fn show_history(api: &mut Client, fleet: &DemoFleet) -> Result<(), DemoErr
             say("\nCharts: the node keeps history for the last hour, day and week")?;
             return say(&format!("  greenhouse   message rate   {rate:.1}/s"));
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
     Err(DemoError::NotDelivered("the first point of the charts", WAIT_MAX.as_secs()))
 }

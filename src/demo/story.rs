@@ -23,31 +23,35 @@ use super::{DemoError, say};
 pub const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// Sends telemetry to the backend and a command to a device, both with QoS 1, and prints each step.
-pub async fn tell(client: &ClientArguments, mqtts: SocketAddr, fleet: &DemoFleet) -> Result<(), DemoError> {
-    let mut back_end = open(client, &login(mqtts, &fleet.registry, &fleet.registry_password)).await?;
+pub async fn demonstrate(
+    client: &ClientArguments,
+    mqtts: SocketAddr,
+    fleet: &DemoFleet,
+) -> Result<(), DemoError> {
+    let mut backend = open(client, &login(mqtts, &fleet.registry, &fleet.registry_password)).await?;
     let certificate = certificate(mqtts, &fleet.thermometer_certificate, &fleet.thermometer_key);
     let mut thermometer = open(client, &certificate).await?;
     let mut valve = open(client, &login(mqtts, &fleet.valve, &fleet.valve_password)).await?;
 
     say("\nTelemetry: thermometer -> backend")?;
-    subscribe(&mut back_end, "$devices/+/events/#").await?;
+    subscribe(&mut backend, "$devices/+/events/#").await?;
     say("  backend      subscribed to  $devices/+/events/#")?;
     let topic = format!("$devices/{}/events/temperature", fleet.thermometer);
     publish(&mut thermometer, &topic, b"21.5").await?;
     say(&format!("  thermometer  published      {topic}  21.5"))?;
-    let received = receive(&mut back_end, "telemetry").await?;
+    let received = receive(&mut backend, "telemetry").await?;
     say(&format!("  backend      received       {received}"))?;
 
     say("\nCommand: backend -> valve")?;
     subscribe(&mut valve, "$me/device/commands/#").await?;
     say("  valve        subscribed to  $me/device/commands/#")?;
     let topic = format!("$devices/{}/commands/open", fleet.valve);
-    publish(&mut back_end, &topic, b"40").await?;
+    publish(&mut backend, &topic, b"40").await?;
     say(&format!("  backend      published      {topic}  40"))?;
     let received = receive(&mut valve, "the command").await?;
     say(&format!("  valve        received       {received}"))?;
 
-    for session in [back_end, thermometer, valve] {
+    for session in [backend, thermometer, valve] {
         session.close().await?;
     }
     Ok(())

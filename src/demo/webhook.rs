@@ -47,7 +47,7 @@ impl Webhook {
     }
 
     /// Waits for the first request and prints it.
-    pub async fn tell(mut self) -> Result<(), DemoError> {
+    pub async fn demonstrate(mut self) -> Result<(), DemoError> {
         say("\nOutput: thermometer -> webhook")?;
         say(&format!("  output       forwards       {TOPICS}"))?;
         let body = timeout(WAIT_MAX, self.bodies.recv()).await.ok().flatten();

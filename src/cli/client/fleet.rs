@@ -7,7 +7,7 @@ use rookery_proto::rookery::fleet::v1::fleet_service_client::FleetServiceClient;
 use tonic::transport::Channel;
 use tonic::{Request, Streaming};
 
-use super::{ANSWER_BYTES_MAX, Client, RETRY, may_pass};
+use super::{ANSWER_BYTES_MAX, Client, RETRY, is_retryable};
 use crate::error::CliError;
 use crate::output::remark;
 
@@ -48,7 +48,7 @@ impl Client {
                 None => self.connect().await,
             };
             match connected {
-                Err(error) if may_pass(&error) && attempt < self.attempts => {
+                Err(error) if is_retryable(&error) && attempt < self.attempts => {
                     if attempt == 1 {
                         remark(&format!("{error}; trying again"));
                     }

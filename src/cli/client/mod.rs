@@ -79,7 +79,7 @@ pub struct Client {
     /// Whether to allow stale reads.
     stale: bool,
     /// True until the stale-data warning has been printed.
-    notes_age: bool,
+    warns_if_stale: bool,
     folder_id: String,
     folder_id_as_written: String,
     attempts: u32,
@@ -120,7 +120,7 @@ impl Client {
             missing_token_file: None,
             uses_login: false,
             stale: arguments.stale,
-            notes_age: true,
+            warns_if_stale: true,
             folder_id: arguments.folder_id.trim().to_owned(),
             folder_id_as_written: arguments.folder_id.clone(),
             attempts: arguments.retry,
@@ -194,7 +194,7 @@ impl Client {
         let mut backoff = RETRY;
         for attempt in 1.. {
             match self.attempt(&method, &path, message.clone(), &key).await {
-                Err(error) if may_pass(&error) && attempt < self.attempts => {
+                Err(error) if is_retryable(&error) && attempt < self.attempts => {
                     if attempt == 1 {
                         remark(&format!("{error}; trying again"));
                     }
@@ -287,7 +287,7 @@ impl Client {
                 if let Some(since) =
                     answer.metadata().get("stale-since").and_then(|since| since.to_str().ok())
                 {
-                    self.note_age(method, since);
+                    self.warn_stale(method, since);
                 }
                 Ok(answer.into_inner())
             }
@@ -296,9 +296,9 @@ impl Client {
     }
 
     /// Warns once that the node is not serving and its data may be stale, except for cluster and node calls.
-    fn note_age(&mut self, method: &MethodDescriptor, since: &str) {
+    fn warn_stale(&mut self, method: &MethodDescriptor, since: &str) {
         let is_about_nodes = matches!(method.parent_service().name(), "ClusterService" | "NodeService");
-        if !is_about_nodes && std::mem::take(&mut self.notes_age) {
+        if !is_about_nodes && std::mem::take(&mut self.warns_if_stale) {
             let since = seconds(since);
             note(&format!("note: this node has not served since {since} UTC; its data may be stale"));
         }
@@ -353,7 +353,7 @@ impl AnswerStream {
 }
 
 /// Whether the error is transient, so that a retry may succeed.
-pub(crate) fn may_pass(error: &CliError) -> bool {
+pub(crate) fn is_retryable(error: &CliError) -> bool {
     match error {
         CliError::Refused { code, .. } => *code == Code::Unavailable,
         // Waiting does not fix a certificate.

@@ -210,7 +210,8 @@ fn write_status(status: &Value) -> Result<(), CliError> {
     };
     let format = status.number("format").unwrap_or_default();
     let head = format!("cluster {}, leader {leader}, format {format}\n", status.text("cluster_id"));
-    let mut nodes: Vec<_> = nodes(status).iter().map(short_hash).map(health::as_far_as_known).collect();
+    let mut nodes: Vec<_> =
+        nodes(status).iter().map(short_hash).map(health::without_unknown_counters).collect();
     if terminal::width().is_some() {
         nodes.sort_by_key(|node| health::complaint(node).is_none());
     }

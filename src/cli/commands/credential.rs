@@ -16,7 +16,7 @@ use crate::resource::{BROKER, ResourceKind};
 use crate::secret;
 
 /// Warns users who add a CA as a client certificate and expect the devices that it signed to connect.
-const ONLY_A_LOGIN: &str = "note: this is a CA certificate. Added here, it authenticates only a client with the CA's own key. To \
+const CA_AS_CLIENT_CERTIFICATE: &str = "note: this is a CA certificate. Added here, it authenticates only a client with the CA's own key. To \
      onboard the devices that the CA has signed, use: rookery registry authority add";
 
 impl CommandContext {
@@ -36,7 +36,7 @@ impl CommandContext {
                 if kind.word != BROKER.word
                     && parse_pem(&text).is_ok_and(|(parsed, _)| is_authority(&parsed.der))
                 {
-                    note(ONLY_A_LOGIN);
+                    note(CA_AS_CLIENT_CERTIFICATE);
                 }
                 let mut added = Value::from_message(&result, self.format.spelling())?;
                 if let (Value::Object(fields), Format::Text, true) =

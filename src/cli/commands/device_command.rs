@@ -149,7 +149,7 @@ impl CommandContext {
 
     fn print_command(&self, answer: &DynamicMessage) -> Result<(), CliError> {
         let shown = match self.format {
-            Format::Text => for_people(answer)?,
+            Format::Text => as_text_output(answer)?,
             _ => Value::facts_with_nulls(answer, self.format.spelling())?,
         };
         print_object(self.format, &shown)
@@ -165,7 +165,7 @@ fn read_payload(source: impl Read) -> io::Result<Vec<u8>> {
 }
 
 /// Formats a command for text output: status first, unset fields omitted, and UTF-8 payloads decoded.
-fn for_people(answer: &DynamicMessage) -> Result<Value, CliError> {
+fn as_text_output(answer: &DynamicMessage) -> Result<Value, CliError> {
     let command: pb::Command = typed(answer)?;
     let all = Value::from_message(answer, Spelling::Snake)?;
     let mut shown = Value::Object(Vec::new());

@@ -67,7 +67,7 @@ fn describe_losses(status: &Value, is_total: bool, what: &str) -> Option<String>
 }
 
 /// Removes the counters from an unreachable node's row, because they are unknown rather than zero.
-pub(super) fn as_far_as_known(mut node: Value) -> Value {
+pub(super) fn without_unknown_counters(mut node: Value) -> Value {
     if node.text("state") == "unreachable"
         && let Value::Object(fields) = &mut node
     {
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_without_a_leader_is_wrong_and_one_that_starts_is_not() {
+    fn leaderless_partitions_are_unhealthy_but_starting_ones_are_not() {
         let status = |counts: &str| -> Value {
             serde_json::from_str(&format!(r#"{{"leader":"n1","queues":{{"partitions":24,{counts}}}}}"#))
                 .unwrap()
@@ -230,7 +230,7 @@ mod tests {
 
     /// Regression: `cluster status` exited with 0 although a node with a full disk rejected all changes.
     #[test]
-    fn a_node_that_serves_with_a_reason_to_complain_is_not_well() {
+    fn a_serving_node_with_a_problem_is_unhealthy() {
         let status = |state: &str, reason: &str| -> Value {
             let node = format!(r#"{{"name":"n1","state":"{state}","reason":"{reason}"}}"#);
             serde_json::from_str(&format!(r#"{{"leader":"n1","nodes":[{node}]}}"#)).unwrap()

@@ -11,7 +11,7 @@ use rookery_engine::clock;
 use rookery_engine::store::departure;
 use serde_json::json;
 
-use self::patience::may_pass;
+use self::patience::is_retryable;
 use super::{CLUSTER, CommandContext};
 use crate::arguments::cluster::Confirmed;
 use crate::error::CliError;
@@ -22,11 +22,11 @@ use crate::output::value::Value;
 const NODE: &str = "rookery.admin.v1.NodeService";
 
 /// Retry delay.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// How long the preStop hook retries each of the node and the Kubernetes API. Each also gets at most a quarter of the
 /// command's timeout, to leave time for draining.
-const ASKING_MAX: Duration = Duration::from_secs(60);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a node tries to leave a cluster whose voters may have been stopped with it.
 const DISPENSABLE_MAX: Duration = Duration::from_secs(15);
@@ -49,7 +49,7 @@ impl CommandContext {
     /// absence.
     pub(super) async fn leave(&mut self, leave: &Leave<'_>, if_scaled_down: bool) -> Result<(), CliError> {
         let begun = clock::monotonic();
-        let patience = ASKING_MAX.min(leave.limit / 4);
+        let patience = QUERY_TIMEOUT.min(leave.limit / 4);
         // Only the hook retries. An interactive user should see a failure immediately.
         let node = self.own_name(if if_scaled_down { patience } else { Duration::ZERO }).await?;
         let fate = if if_scaled_down {
@@ -62,10 +62,10 @@ impl CommandContext {
             leave.confirmed.ask(&question)?;
             PodFate::Surplus
         };
-        self.tell(leave, &format!("{node} is waiting for its clients to disconnect")).await;
-        let drained = self.drain_patiently(&node, leave, begun).await;
+        self.report_progress(leave, &format!("{node} is waiting for its clients to disconnect")).await;
+        let drained = self.drain_with_retries(&node, leave, begun).await;
         if let Err(error) = &drained {
-            self.tell(leave, &error.to_string()).await;
+            self.report_progress(leave, &error.to_string()).await;
         }
         if fate == PodFate::Returns {
             self.wait_for_others(&node, leave, begun).await;
@@ -73,17 +73,17 @@ impl CommandContext {
         }
         if matches!(fate, PodFate::Returns | PodFate::Stopped) {
             drained?;
-            self.tell(leave, &format!("{node} is drained and stays a member")).await;
+            self.report_progress(leave, &format!("{node} is drained and stays a member")).await;
             return Ok(());
         }
         if fate == PodFate::Dispensable {
             let brief = Leave { limit: leave.limit.min(begun.elapsed() + DISPENSABLE_MAX), ..*leave };
-            if self.remove_patiently(&node, &brief, begun).await.is_err() {
+            if self.remove_with_retries(&node, &brief, begun).await.is_err() {
                 return Ok(());
             }
         } else {
             self.hand_over_replicas(&node, leave, begun).await;
-            self.remove_patiently(&node, leave, begun).await?;
+            self.remove_with_retries(&node, leave, begun).await?;
         }
         note(&format!("{node} was removed from its cluster"));
         match leave.data_dir {
@@ -102,18 +102,22 @@ impl CommandContext {
 
 impl CommandContext {
     async fn ask_kubernetes(&mut self, node: &str, leave: &Leave<'_>, patience: Duration) -> PodFate {
-        self.tell(leave, &format!("{node} is asking Kubernetes whether its pod will be recreated")).await;
+        self.report_progress(
+            leave,
+            &format!("{node} is asking Kubernetes whether its pod will be recreated"),
+        )
+        .await;
         match kubernetes::fate(patience).await {
             Ok(fate) => fate,
             Err(error) => {
-                self.tell(leave, &format!("{error}; the node stays a member")).await;
+                self.report_progress(leave, &format!("{error}; the node stays a member")).await;
                 error.assumed_fate()
             }
         }
     }
 
     /// Removes the node from its cluster, retrying until the command's timeout.
-    async fn remove_patiently(
+    async fn remove_with_retries(
         &mut self,
         node: &str,
         leave: &Leave<'_>,
@@ -124,11 +128,11 @@ impl CommandContext {
                 Ok(_) => return Ok(()),
                 // The removal disconnects the node from the cluster, so the response may be lost.
                 Err(_) if self.is_removed().await => return Ok(()),
-                Err(error) if may_pass(&error) && begun.elapsed() < leave.limit => {
-                    self.tell(leave, &format!("{error}; trying again")).await;
+                Err(error) if is_retryable(&error) && begun.elapsed() < leave.limit => {
+                    self.report_progress(leave, &format!("{error}; trying again")).await;
                 }
                 Err(error) => {
-                    self.tell(leave, &format!("{node} stays a member: {error}")).await;
+                    self.report_progress(leave, &format!("{node} stays a member: {error}")).await;
                     return Err(error);
                 }
             }

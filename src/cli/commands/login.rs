@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::arguments::admin::LoginArguments;
 use crate::arguments::{ClientArguments, Format};
-use crate::client::{Client, may_pass, saved_login};
+use crate::client::{Client, is_retryable, saved_login};
 use crate::error::{CliError, using};
 use crate::next::quoted;
 use crate::output::table::seconds;
@@ -74,7 +74,7 @@ async fn wait_for_approval(
                 _ => {}
             },
             Err(CliError::Refused { reason, .. }) if reason == "LOGIN_THROTTLED" => interval += SLOW_DOWN,
-            Err(error) if may_pass(&error) => note(&format!("{error}; trying again")),
+            Err(error) if is_retryable(&error) => note(&format!("{error}; trying again")),
             Err(error) => return Err(error),
         }
     }

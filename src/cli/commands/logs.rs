@@ -30,7 +30,7 @@ impl CommandContext {
         kind: &'static ResourceKind,
         arguments: &LogsArguments,
     ) -> Result<(), CliError> {
-        let entity = kind.id_as_known(&mut self.client, &arguments.target.reference()).await?;
+        let entity = kind.id_allowing_stale(&mut self.client, &arguments.target.reference()).await?;
         let levels: Vec<_> = arguments.levels.iter().copied().map(RecordLevel::name).collect();
         let mut request = json!({ "entity_id": entity, "levels": levels, "limit": arguments.limit });
         for (field, flag, text) in

@@ -37,7 +37,7 @@ impl CommandContext {
         if terminal::is_watched() {
             let status = self.status_of_all().await?;
             let voters = nodes(&status).iter().filter(|node| node.text("role") == "voter").count();
-            remark(&format!("{node} is now a voter{}", what_voters_survive(voters)));
+            remark(&format!("{node} is now a voter{}", voter_tolerance(voters)));
         }
         Ok(())
     }
@@ -55,7 +55,7 @@ impl CommandContext {
 }
 
 /// Describes how many voters may fail, and points out that an even count tolerates no more than one voter fewer.
-fn what_voters_survive(voters: usize) -> String {
+fn voter_tolerance(voters: usize) -> String {
     let lost = voters.saturating_sub(1) / 2;
     match voters % 2 {
         0 => format!(": {voters} voters survive the loss of {lost}, as {} do", voters.saturating_sub(1)),
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn an_even_number_of_voters_gains_nothing() {
-        assert_eq!(what_voters_survive(4), ": 4 voters survive the loss of 1, as 3 do");
-        assert_eq!(what_voters_survive(5), ": 5 voters survive the loss of 2");
+        assert_eq!(voter_tolerance(4), ": 4 voters survive the loss of 1, as 3 do");
+        assert_eq!(voter_tolerance(5), ": 5 voters survive the loss of 2");
     }
 }

@@ -17,7 +17,7 @@ use crate::error::CliError;
 use crate::mqtt::print::Print;
 use crate::mqtt::properties::{dynamic, object, payload};
 use crate::mqtt::publish::{
-    COMMANDS_CAN_WAIT, NOT_RECEIVED, NOT_RETAINED, is_device_command, lines_of_stdin,
+    NOT_RECEIVED, NOT_RETAINED, QUEUE_COMMAND_HINT, is_device_command, lines_of_stdin,
 };
 use crate::output::table::{Column, STORED_AT};
 use crate::output::value::{Spelling, Value};
@@ -93,7 +93,7 @@ impl CommandContext {
             if let Some(text) = missed.filter(|text| !said.contains(text)) {
                 note(text);
                 if text != NOT_RETAINED && is_device_command(&arguments.topic) {
-                    note(COMMANDS_CAN_WAIT);
+                    note(QUEUE_COMMAND_HINT);
                 }
                 said.push(text);
             }

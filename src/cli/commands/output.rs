@@ -115,7 +115,7 @@ impl CommandContext {
             (&BROKER, owner.broker_name.clone().map(Reference::Name)),
         ];
         match given.into_iter().find_map(|(kind, reference)| Some((kind, reference?))) {
-            Some((kind, reference)) => kind.id_as_known(&mut self.client, &reference).await.map(Some),
+            Some((kind, reference)) => kind.id_allowing_stale(&mut self.client, &reference).await.map(Some),
             None => Ok(None),
         }
     }

@@ -52,7 +52,7 @@ const BACKLOG_COLUMNS: &[Column] = &[
 impl CommandContext {
     /// Explains why a device is online or offline.
     pub(super) async fn why(&mut self, arguments: &WhyArguments) -> Result<(), CliError> {
-        let id = DEVICE.id_as_known(&mut self.client, &arguments.target.reference()).await?;
+        let id = DEVICE.id_allowing_stale(&mut self.client, &arguments.target.reference()).await?;
         let request = json!({ "device_id": id, "language": arguments.language.tag() });
         self.diagnose("GetDeviceStatus", request).await
     }
@@ -63,7 +63,7 @@ impl CommandContext {
         kind: &'static ResourceKind,
         target: &Target,
     ) -> Result<(), CliError> {
-        let id = kind.id_as_known(&mut self.client, &target.reference()).await?;
+        let id = kind.id_allowing_stale(&mut self.client, &target.reference()).await?;
         self.diagnose("GetBackendStatus", json!({ "space_id": id })).await
     }
 
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_sentence_comes_first_and_no_text_of_a_device_leaves_its_line() {
+    fn the_explanation_comes_first_and_device_text_is_escaped() {
         let status: Value = serde_json::from_str(
             r#"{"registry_id":"r1","sentence":"It was cut off.","advice":"Allow it.",
                 "missing_rule":{"devices":{"id":"d1"},"publish":["it's/{name}"]},

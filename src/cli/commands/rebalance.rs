@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_more_than_its_share_gives_the_rest_away() {
+    fn nodes_shed_sessions_above_their_share() {
         assert_eq!(to_move(&[3000, 3000, 0], 5), [1000, 1000, 0]);
         assert_eq!(to_move(&[1040, 1000, 960], 5), [0, 0, 0], "within the tolerance");
         assert_eq!(to_move(&[1040, 1000, 960], 0), [40, 0, 0]);

@@ -36,7 +36,7 @@ impl CommandContext {
             _ => "PRESENCE_UNSPECIFIED",
         };
         let registry_id = match arguments.registry.reference() {
-            Some(reference) => REGISTRY.id_as_known(&mut self.client, &reference).await?,
+            Some(reference) => REGISTRY.id_allowing_stale(&mut self.client, &reference).await?,
             None => String::new(),
         };
         if arguments.condition.is_some() || arguments.count_by.is_some() {

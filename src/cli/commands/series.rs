@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_stay_and_so_does_what_is_none_of_ours() {
+    fn rotation_keeps_the_newest_backups_and_unrelated_files() {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
         let second = |second: u64| Timestamp::from_nanoseconds(second * 1_000_000_000);

@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_comes_first_and_all_of_it_fits_on_a_screen() {
+    fn problems_come_first_and_the_summary_fits_on_a_screen() {
         let node = |number: u32, state: &str| {
             let reason = if state == "leader" {
                 ""

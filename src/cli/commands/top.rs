@@ -168,7 +168,7 @@ impl ClusterSample {
                 fields.extend(flow.fields(Spelling::Snake));
             }
         }
-        let mut rows: Vec<Value> = rows.into_iter().map(health::as_far_as_known).collect();
+        let mut rows: Vec<Value> = rows.into_iter().map(health::without_unknown_counters).collect();
         if terminal::width().is_some() {
             rows.sort_by_key(|node| health::complaint(node).is_none());
         }

@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_stand_in_their_lists() {
+    fn objects_are_nested_in_the_right_lists() {
         let all = || {
             vec![
                 registry("a"),

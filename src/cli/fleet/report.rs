@@ -71,9 +71,9 @@ pub(super) fn mistakes(format: Format, answers: &ApplyResults, mistakes: &Mistak
     for mistake in &told {
         note(&one_line(&format!("{}: {}", mistakes.show(mistake.location), mistake.message)));
     }
-    let untold = mistakes.count() - told.len();
-    if untold > 0 {
-        note(&format!("and {} more", grouped(untold)));
+    let omitted = mistakes.count() - told.len();
+    if omitted > 0 {
+        note(&format!("and {} more", grouped(omitted)));
     }
     Ok(())
 }

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_fits_stays_and_the_rest_gets_a_form_of_its_own() {
+    fn valid_names_are_kept_and_invalid_ones_get_unique_replacements() {
         let texts = [
             "AA:BB:CC",
             "zigbee2mqtt",

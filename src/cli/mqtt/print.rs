@@ -19,7 +19,7 @@ pub struct Print {
     /// Whether to print the topic, QoS and message ID too.
     details: bool,
     /// The output is a terminal, so control characters in messages must be escaped.
-    to_people: bool,
+    is_terminal: bool,
     /// Whether to prefix each payload with its topic: on a terminal, if the filters can match several topics.
     names_topic: bool,
 }
@@ -27,9 +27,9 @@ pub struct Print {
 impl Print {
     /// Chooses the options for a subscription to `filters`.
     pub fn new(format: Format, details: bool, filters: &[String]) -> Self {
-        let to_people = stdout().is_terminal();
+        let is_terminal = stdout().is_terminal();
         let selects_many = filters.len() > 1 || filters.iter().any(|filter| has_wildcard(filter));
-        Self { format, details, to_people, names_topic: to_people && selects_many }
+        Self { format, details, is_terminal, names_topic: is_terminal && selects_many }
     }
 
     /// Formats one message. By default this is the payload and a newline. With details, the topic, QoS, message ID and
@@ -55,7 +55,7 @@ impl Print {
     }
 
     fn payload(&self, payload: &[u8]) -> Vec<u8> {
-        if !self.to_people {
+        if !self.is_terminal {
             return payload.to_vec();
         }
         let mut shown = String::new();
@@ -102,13 +102,13 @@ fn object(publish: &PublishRef<'_>, more: Vec<(String, Value)>) -> Value {
 mod tests {
     use super::*;
 
-    fn printed(format: Format, details: bool, to_people: bool, payload: &[u8]) -> Vec<u8> {
+    fn printed(format: Format, details: bool, is_terminal: bool, payload: &[u8]) -> Vec<u8> {
         let publish = PublishRef { topic: "a\nb", payload, ..PublishRef::default() };
-        Print { format, details, to_people, names_topic: false }.message(&publish, Vec::new())
+        Print { format, details, is_terminal, names_topic: false }.message(&publish, Vec::new())
     }
 
     #[test]
-    fn a_terminal_gets_one_line_per_message_and_everybody_else_its_bytes() {
+    fn payloads_are_escaped_only_on_a_terminal() {
         // Regression: a payload could clear the user's screen, and binary payloads were corrupted when redirected.
         let payload = b"\x1b[2J\n\xc2\x9b\xff\x00on";
         assert_eq!(printed(Format::Text, false, true, payload), b"\\u{1b}[2J\\n\\u{9b}\\xff\\u{0}on\n");
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_message_has_more_is_in_details_and_objects_only() {
+    fn properties_appear_only_with_details_or_json() {
         let pair = |name: &str| {
             Value::Object(vec![
                 ("name".into(), Value::Text(name.into())),
@@ -139,7 +139,7 @@ mod tests {
         ];
         let publish = PublishRef { topic: "t", payload: b"m", ..PublishRef::default() };
         let printed = |format, details| {
-            let print = Print { format, details, to_people: false, names_topic: false };
+            let print = Print { format, details, is_terminal: false, names_topic: false };
             String::from_utf8(print.message(&publish, more.clone())).unwrap()
         };
         assert_eq!(printed(Format::Text, false), "m\n");

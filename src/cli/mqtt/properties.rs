@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_text_have_another_name() {
+    fn binary_fields_get_a_base64_suffix() {
         let message = pb::Message { correlation_data: Bytes::from_static(b"\xff"), ..pb::Message::default() };
         let message = dynamic(&message).unwrap();
         assert_eq!(object(&message, Spelling::Snake).unwrap().text("correlation_data_base64"), "/w==");

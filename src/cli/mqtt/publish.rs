@@ -31,7 +31,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 /// Printed if a message had no subscribers.
 pub const NOT_RECEIVED: &str = "note: nobody received the message: no client is subscribed to its topic";
 /// Printed after [`NOT_RECEIVED`] for a device command.
-pub const COMMANDS_CAN_WAIT: &str =
+pub const QUEUE_COMMAND_HINT: &str =
     "hint: to queue a command for an offline device: rookery command send DEVICE -m PAYLOAD";
 /// Printed if the retain flag had no effect.
 pub const NOT_RETAINED: &str = "note: the message was not retained: this topic does not store messages";
@@ -71,7 +71,7 @@ pub async fn run(client: &ClientArguments, arguments: &PublishArguments) -> Resu
     if publisher.has_missed && kind == Some(Kind::Commands) {
         note(NOT_RECEIVED);
         if is_device_command(&arguments.topic) {
-            note(COMMANDS_CAN_WAIT);
+            note(QUEUE_COMMAND_HINT);
         }
     }
     publisher.session.close().await

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_words_of_the_server_are_the_cause_and_command_no_terminal() {
+    fn reason_strings_are_included_and_escaped() {
         let refused = |reason, said| session(Version::V5, reason, said);
         let text = refused(Reason::BadUserNameOrPassword, Some("wrong\u{1b}[2J"));
         assert!(

@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_hides_or_commands_is_escaped_and_reads_back_equal() {
+    fn control_characters_are_escaped_and_round_trip() {
         let text = "a\u{1b}\u{7f}\u{9b}2J\u{202e}\u{feff}\\\u{2028}\u{e0041}\n😀";
         for json in [line(&[text]), pretty(&[text])] {
             assert!(json.lines().all(|line| line.chars().all(is_plain)), "{json:?}");

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_is_gone_is_told_apart_from_one_that_reads() {
+    fn a_closed_pipe_is_detected() {
         // Regression: `rookery mqtt subscribe ... | head -n 1` never exited, because the closed pipe was ignored.
         let (reader, mut writer) = io::pipe().unwrap();
         assert!(write_to(&mut writer, b"one\n").unwrap());

@@ -109,9 +109,9 @@ pub fn to_table(columns: &[Column], rows: &[Value]) -> String {
 
 /// Renders a table for a terminal: orders columns by `place`, drops empty and overflowing ones, and wraps long text.
 fn narrow(columns: &[Column], rows: &[Value], room: usize) -> String {
-    let says_something =
+    let has_content =
         |column: &Column| rows.is_empty() || rows.iter().any(|row| !cell(row, column).is_empty());
-    let mut columns: Vec<Column> = columns.iter().copied().filter(says_something).collect();
+    let mut columns: Vec<Column> = columns.iter().copied().filter(has_content).collect();
     columns.sort_by_key(|column| column.place);
     let headings = columns.iter().map(|column| match column.is_time() {
         true => format!("{} (UTC)", column.terminal_heading),

@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn what_hides_or_commands_is_escaped_so_that_it_reads_back() {
+    fn control_and_invisible_characters_are_escaped() {
         // U+009B in a client ID made a whole list of sessions unreadable for YAML parsers.
         assert_eq!(yaml("{\"id\":\"pump\u{9b}2J\"}"), "id: \"pump\\u009b2J\"\n");
         let lines = "{\"text\":\"one\\ntwo\u{202e}\u{e0041}😀\"}";

@@ -84,7 +84,7 @@ fn a_broken_quotation_is_a_mistake_of_its_line_and_swallows_nothing() {
 }
 
 #[test]
-fn totals_and_repeated_headers_are_no_devices() {
+fn totals_and_repeated_headers_are_skipped() {
     let text =
         "name,label.n\na,1\n\u{feff}Name,label.n\ntotal,2\nSubtotal,3\nTotal,x\nname,\nИтого:,\"1 234,5\"\n";
     let table = read(text, &ALL).unwrap();
@@ -95,7 +95,7 @@ fn totals_and_repeated_headers_are_no_devices() {
 }
 
 #[test]
-fn what_a_spreadsheet_has_destroyed_is_named_and_no_password_is_repeated() {
+fn corrupted_cells_are_reported_without_quoting_passwords() {
     let text = "id;password;description\n4,9E+12;;\na;#N/A;\nb;1.23457E+15;\n7.0;;#N/A\n";
     let table = read(text, &ALL).unwrap();
     assert_eq!(lines(&table.mistakes), [2, 3, 4]);
@@ -153,7 +153,7 @@ proptest! {
     }
 
     #[test]
-    fn no_device_of_a_damaged_table_is_lost_without_a_word(
+    fn no_device_of_a_damaged_table_is_lost_silently(
         body in damaged(vec(select(&["\"a, b\"", "c", "", "\"d\"\"\""][..]), 1..8).prop_map(|cells| {
             cells.iter().enumerate().map(|(number, cell)| format!("pump{number},{cell}\n")).collect()
         }))

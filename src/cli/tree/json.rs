@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_knows_its_place() {
+    fn keys_and_values_have_positions() {
         let mut mistakes = Mistakes::default();
         let file = mistakes.open("f.json".to_owned());
         let node =

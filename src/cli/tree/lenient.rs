@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn halves_of_characters_become_one() {
+    fn surrogate_pairs_are_decoded() {
         for (text, expected) in [
             (r#"["\ud83d\ude00x\u0041"]"#, "😀xA"),
             (r#"["\\ud83d\\ude00"]"#, r"\ud83d\ude00"),

@@ -81,7 +81,7 @@ fn shortened(part: &dyn fmt::Display) -> String {
 pub struct Mistakes {
     files: Vec<String>,
     found: Vec<Mistake>,
-    untold: usize,
+    omitted: usize,
     notes: Vec<Mistake>,
 }
 
@@ -107,7 +107,7 @@ impl Mistakes {
     /// Records an error. `rule` must not quote anything that may be secret.
     pub fn add(&mut self, location: Location, path: &Path<'_>, rule: impl fmt::Display) {
         match self.is_full() {
-            true => self.untold += 1,
+            true => self.omitted += 1,
             false => self.found.push(Mistake::new(location, path, &rule)),
         }
     }
@@ -131,7 +131,7 @@ impl Mistakes {
 
     /// The total number of errors, including those beyond the limit.
     pub fn count(&self) -> usize {
-        self.found.len() + self.untold
+        self.found.len() + self.omitted
     }
 
     /// The recorded errors, sorted by position.

@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_yaml_is_told_with_its_place() {
+    fn invalid_yaml_is_reported_with_its_position() {
         let said = mistakes_of("a: 1\nb: [1, 2\nc: 3\n");
         assert!(
             said.len() == 1 && said[0].starts_with("f.yaml:3:") && said[0].contains("is not valid YAML"),
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_behind_the_last_line() {
+    fn positions_never_exceed_the_last_line() {
         let documents = read("a: 1\n? ", 0, &mut Mistakes::default());
         assert_eq!(documents[0].fields()[1].0.location.line, 2);
     }

@@ -22,12 +22,12 @@ impl CommandContext {
             if begun.elapsed() >= leave.limit {
                 let text =
                     format!("{node} is stopping although the other voters have no majority without it");
-                return self.tell(leave, &text).await;
+                return self.report_progress(leave, &text).await;
             }
             if !std::mem::replace(&mut told, true) {
                 let text =
                     format!("{node} is waiting for another voter: the others have no majority without it");
-                self.tell(leave, &text).await;
+                self.report_progress(leave, &text).await;
             }
             self.pause_and_reconnect().await;
         }
@@ -84,13 +84,13 @@ mod tests {
     }
 
     #[test]
-    fn of_two_that_end_at_once_one_goes_first() {
+    fn the_lower_id_stops_first_when_two_voters_drain() {
         let both = nodes(&[("voter", "leader"), ("voter", "draining"), ("voter", "draining")]);
         assert!(suffice_without("n2", &both) && !suffice_without("n3", &both));
     }
 
     #[test]
-    fn nobody_waits_for_what_cannot_help() {
+    fn learners_and_small_clusters_do_not_wait() {
         let learner = nodes(&[("voter", "unreachable"), ("voter", "leader"), ("learner", "draining")]);
         assert!(suffice_without("n3", &learner));
         assert!(suffice_without("n1", &nodes(&[("voter", "draining")])));

@@ -9,7 +9,7 @@ use rookery_engine::clock;
 use serde_json::json;
 use tonic::Code;
 
-use super::{AGAIN, Leave, NODE};
+use super::{Leave, NODE, RETRY_DELAY};
 use crate::client::Client;
 use crate::commands::CommandContext;
 use crate::error::CliError;
@@ -21,7 +21,7 @@ const NOTE_MAX: usize = 1000;
 
 impl CommandContext {
     /// Writes a message to standard error and, if reachable, to the node's log. Also starts draining the node.
-    pub(super) async fn tell(&mut self, leave: &Leave<'_>, text: &str) {
+    pub(super) async fn report_progress(&mut self, leave: &Leave<'_>, text: &str) {
         note(text);
         let text: String = text.chars().take(NOTE_MAX).collect();
         let request = json!({ "sessions_per_second": leave.rate, "note": text });
@@ -31,7 +31,7 @@ impl CommandContext {
 
     /// Waits for the retry delay, then rereads the token and CA files and reconnects.
     pub(in crate::commands) async fn pause_and_reconnect(&mut self) {
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_DELAY).await;
         // If the files are being replaced, keep the old client until the next retry.
         if let Ok(client) = Client::new(&self.arguments) {
             self.client = client;
@@ -43,7 +43,7 @@ impl CommandContext {
         let begun = clock::monotonic();
         let details = loop {
             match self.client.call(NODE, "GetStatus", json!({})).await {
-                Err(error) if may_pass(&error) && begun.elapsed() < patience => {
+                Err(error) if is_retryable(&error) && begun.elapsed() < patience => {
                     note(&format!("{error}; trying again"));
                     self.pause_and_reconnect().await;
                 }
@@ -55,7 +55,7 @@ impl CommandContext {
     }
 
     /// Drains the node, retrying until the command's timeout.
-    pub(super) async fn drain_patiently(
+    pub(super) async fn drain_with_retries(
         &mut self,
         node: &str,
         leave: &Leave<'_>,
@@ -63,7 +63,7 @@ impl CommandContext {
     ) -> Result<(), CliError> {
         loop {
             match self.drain(node, leave.rate, Some(leave.limit.saturating_sub(begun.elapsed()))).await {
-                Err(error) if may_pass(&error) && begun.elapsed() < leave.limit => {
+                Err(error) if is_retryable(&error) && begun.elapsed() < leave.limit => {
                     note(&format!("{error}; trying again"));
                     self.pause_and_reconnect().await;
                 }
@@ -74,7 +74,7 @@ impl CommandContext {
 }
 
 /// Whether a later attempt may succeed: leadership may still be moving, or the node has yet to read a renewed file.
-pub(super) fn may_pass(error: &CliError) -> bool {
+pub(super) fn is_retryable(error: &CliError) -> bool {
     match error {
         // A node without a cluster has nothing to leave, so do not delay its pod's termination.
         CliError::Refused { reason, .. } if reason == "NO_CLUSTER" => false,

@@ -12,7 +12,7 @@ use crate::commands::partition::{MOVE_POLL, replicas_on};
 use crate::output::counted;
 
 /// How long the evacuation outlasts the command's timeout, in case the removal is still in progress.
-const EVACUATED_LONGER: Duration = Duration::from_secs(90);
+const EVACUATION_MARGIN: Duration = Duration::from_secs(90);
 
 impl CommandContext {
     /// Moves the node's replicas to other nodes. Reserves a quarter of the timeout for the removal, which is rejected
@@ -27,11 +27,11 @@ impl CommandContext {
                 return;
             }
             if !std::mem::replace(&mut is_marked, true) {
-                let duration = leave.limit + EVACUATED_LONGER;
+                let duration = leave.limit + EVACUATION_MARGIN;
                 if let Err(error) = self.set_evacuated(node, Some(duration.as_secs())).await {
-                    return self.tell(leave, &format!("{node} keeps its replicas: {error}")).await;
+                    return self.report_progress(leave, &format!("{node} keeps its replicas: {error}")).await;
                 }
-                self.tell(
+                self.report_progress(
                     leave,
                     &format!("{node} is waiting until its {} have moved", counted(left, "replica")),
                 )
@@ -52,12 +52,18 @@ impl CommandContext {
             let needy = counted(needy, "partition");
             if begun.elapsed() >= leave.limit {
                 return self
-                    .tell(leave, &format!("{node} is stopping although {needy} will pause without it"))
+                    .report_progress(
+                        leave,
+                        &format!("{node} is stopping although {needy} will pause without it"),
+                    )
                     .await;
             }
             if !std::mem::replace(&mut is_told, true) {
-                self.tell(leave, &format!("{node} is waiting for other replicas of {needy} to catch up"))
-                    .await;
+                self.report_progress(
+                    leave,
+                    &format!("{node} is waiting for other replicas of {needy} to catch up"),
+                )
+                .await;
             }
             tokio::time::sleep(MOVE_POLL).await;
         }
@@ -86,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_needed_while_another_replica_is_away_or_behind() {
+    fn a_node_is_needed_while_another_replica_is_offline_or_behind() {
         assert!(needs(&partition("abc", "b", ""), "a") && needs(&partition("abc", "", "c"), "a"));
         assert!(!needs(&partition("abc", "", "a"), "a") && !needs(&partition("abcde", "b", ""), "a"));
         assert!(!needs(&partition("abc", "b", ""), "d"), "it has no replica of it");

@@ -96,7 +96,7 @@ const LOG_KEYS: [&str; 4] = ["level", "off", "group", "folder"];
 const LOG_LEVELS: [&str; 6] = ["trace", "debug", "info", "warn", "error", "fatal"];
 
 /// Fields whose positions are kept after parsing, because later errors may refer to them.
-const BLAMED: [&str; 14] = [
+const LOCATED_FIELDS: [&str; 14] = [
     "id",
     "name",
     "folder",
@@ -397,7 +397,7 @@ impl FleetFile {
     }
 
     fn common(&mut self, fields: &mut Fields, directory: &FilePath, path: &Path<'_>) -> EntityFields {
-        let (location, locations) = (fields.location, fields.locations(&BLAMED));
+        let (location, locations) = (fields.location, fields.locations(&LOCATED_FIELDS));
         let location_of = |key: &str| {
             locations.iter().find(|(known, _)| *known == key).map_or(location, |(_, location)| *location)
         };

@@ -15,7 +15,7 @@ const OPTIONS: TableOptions<'static> = TableOptions {
 };
 
 /// An unknown column with one of these prefixes is treated as a misspelling.
-const MEANT: [&str; 5] = ["label", "lable", "alias", "cert", "pass"];
+const KNOWN_PREFIXES: [&str; 5] = ["label", "lable", "alias", "cert", "pass"];
 
 /// Spellings of booleans, including those of localized spreadsheets.
 const YES: [&str; 6] = ["true", "yes", "1", "wahr", "vrai", "истина"];
@@ -70,7 +70,7 @@ fn unknown_column(number: usize, column: &TableColumn, header: Location, mistake
     // Scale the edit distance with the word length: `ip` is not a misspelled `id`.
     let is_misspelt = known.iter().any(|word| strsim::osa_distance(word, &name) <= word.len() / 4);
     let has_key = name.split_once('.').is_some_and(|(_, key)| key.starts_with(char::is_alphabetic));
-    if is_misspelt || has_key || MEANT.iter().any(|beginning| name.starts_with(beginning)) {
+    if is_misspelt || has_key || KNOWN_PREFIXES.iter().any(|beginning| name.starts_with(beginning)) {
         let rule =
             format!("{written}: unknown column; expected {}, label.KEY, alias.ALIAS", known.join(", "));
         mistakes.add(header, &Path::Root, rule);

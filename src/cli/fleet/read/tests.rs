@@ -28,7 +28,7 @@ fn mistakes(fleet: &FleetFile) -> Vec<String> {
 }
 
 #[test]
-fn every_mistake_is_told_at_its_place() {
+fn every_error_is_reported_with_its_position() {
     let text = "\
 registries:
   - name: plant 7
@@ -100,7 +100,7 @@ fn rules_are_read_and_checked() {
 }
 
 #[test]
-fn a_rule_whose_condition_is_gone_is_no_rule_for_all() {
+fn a_null_device_selector_is_an_error() {
     let yaml = "registries:\n- name: a\n  rules:\n  - devices:\n      # id: x\n    publish: [a]\n";
     let json = r#"{"registries": [{"name": "a", "rules": [{"devices": null, "publish": ["a"]}]}]}"#;
     for text in [yaml, json] {
@@ -124,7 +124,7 @@ fn registries_that_share_their_devices_by_a_merge_have_each_their_own() {
 }
 
 #[test]
-fn columns_for_people_are_noted_and_misspelt_ones_refused() {
+fn unknown_columns_are_noted_and_misspelled_ones_rejected() {
     let with = |table: &str| {
         fleet(&[("f.yaml", "registries: [{name: a, devices_from: [d.csv]}]"), ("d.csv", table)])
     };

@@ -67,7 +67,7 @@ pub fn decide<'p>(context: PolicyContext<'_>, policies: &[AttachedPolicy<'p>]) -
     if by_name == Some(Truth::Yes) {
         let mut rights = named.rights();
         if !others.is_empty() {
-            rights.add(unnamed.rights().doubted(OTHER_CLIENT));
+            rights.add(unnamed.rights().into_uncertain(OTHER_CLIENT));
         }
         return CertificateAccess::Connects(rights);
     }
@@ -82,7 +82,7 @@ pub fn decide<'p>(context: PolicyContext<'_>, policies: &[AttachedPolicy<'p>]) -
     for (connection, allowed) in &connections {
         match allowed {
             Truth::Yes => rights.add(connection.rights()),
-            Truth::Maybe => rights.add(connection.rights().doubted(NO_CONNECT)),
+            Truth::Maybe => rights.add(connection.rights().into_uncertain(NO_CONNECT)),
             Truth::No => {}
         }
     }
@@ -172,7 +172,7 @@ impl<'p> Evaluation<'_, 'p> {
         let mut topics = TopicSet::default();
         for (_, statement, holds) in self.statements(action, true) {
             let allowed = self.allowed(statement, hints);
-            topics.add(if holds == Truth::Yes { allowed } else { allowed.doubted(UNDECIDED) });
+            topics.add(if holds == Truth::Yes { allowed } else { allowed.into_uncertain(UNDECIDED) });
         }
         for (_, statement, holds) in self.statements(action, false) {
             if statement.is_inverted {
@@ -229,7 +229,7 @@ fn certain_if_exact(topics: TopicSet, resource: &Expanded, written: &str) -> Top
     if resource.is_exact() {
         return topics;
     }
-    let mut topics = topics.doubted(VARIABLE);
+    let mut topics = topics.into_uncertain(VARIABLE);
     for lost in &mut topics.lost {
         (lost.written, lost.reason) = (written.to_owned(), VARIABLE);
     }

@@ -254,8 +254,8 @@ fn in_both(one: SourceRights, other: SourceRights) -> SourceRights {
         publish: one.publish.intersect(&other.publish),
         subscribe: one.subscribe.intersect(&other.subscribe),
     };
-    both.add(one.doubted(ONE_CERTIFICATE));
-    both.add(other.doubted(ONE_CERTIFICATE));
+    both.add(one.into_uncertain(ONE_CERTIFICATE));
+    both.add(other.into_uncertain(ONE_CERTIFICATE));
     both
 }
 

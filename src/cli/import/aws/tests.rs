@@ -148,7 +148,7 @@ fn things_get_their_certificates_and_the_rights_of_their_policies() {
 }
 
 #[test]
-fn what_does_not_fit_together_is_named() {
+fn inconsistent_exports_are_reported() {
     let error = imported(&[
         ("things.json", r#"{"things":[{"thingName":"pump-1"}]}"#.to_owned()),
         ("principals.json", arns("principals", &[])),

@@ -15,7 +15,7 @@ use crate::import::report::code;
 const BY_HAND: &str = "import each listener separately, with --passwords, --acl and --dynsec";
 
 /// Options that affect authentication or topics, but have no equivalent in a fleet file.
-const NOT_TAKEN: [&str; 7] = [
+const UNSUPPORTED_OPTIONS: [&str; 7] = [
     "allow_anonymous",
     "psk_file",
     "use_identity_as_username",
@@ -41,16 +41,16 @@ struct ConfigurationReader<'a> {
     /// One entry for each listener with `per_listener_settings`, otherwise one in total.
     listeners: Vec<SecurityFiles>,
     sessions: &'a mut SessionOptions,
-    not_taken: &'a mut Vec<String>,
+    unsupported: &'a mut Vec<String>,
     mistakes: &'a mut ImportMistakes,
 }
 
-/// Reads the configuration and its includes. Adds relevant but unsupported options to `not_taken`.
+/// Reads the configuration and its includes. Adds relevant but unsupported options to `unsupported`.
 pub(super) fn read(
     path: &Path,
     encoding: Option<TextEncoding>,
     sessions: &mut SessionOptions,
-    not_taken: &mut Vec<String>,
+    unsupported: &mut Vec<String>,
     mistakes: &mut ImportMistakes,
 ) -> SecurityFiles {
     let path = file::expand(path);
@@ -61,7 +61,7 @@ pub(super) fn read(
         is_per_listener: false,
         listeners,
         sessions,
-        not_taken,
+        unsupported,
         mistakes,
     };
     let is_read = reader.file(&path, true);
@@ -124,8 +124,8 @@ impl ConfigurationReader<'_> {
             "mount_point" => {
                 self.mistakes.add(location, format!("mount_point keeps listeners apart: {BY_HAND}"))
             }
-            _ if NOT_TAKEN.contains(&option) && value != "false" => {
-                self.not_taken.push(format!("{}: {}", code(&location.to_string()), code(option)));
+            _ if UNSUPPORTED_OPTIONS.contains(&option) && value != "false" => {
+                self.unsupported.push(format!("{}: {}", code(&location.to_string()), code(option)));
             }
             _ => {
                 if let Err(rule) = self.sessions.read(option, value) {

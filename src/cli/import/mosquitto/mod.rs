@@ -54,10 +54,10 @@ pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportRe
     registry.drops_refused = true;
     let (mut mistakes, mut report) = (ImportMistakes::default(), ImportReport::new("Mosquitto"));
     let MosquittoArguments { passwords, acl, dynsec, .. } = arguments.clone();
-    let (mut sessions, mut not_taken) = (SessionOptions::default(), Vec::new());
+    let (mut sessions, mut unsupported) = (SessionOptions::default(), Vec::new());
     let files = match &arguments.conf {
         Some(path) => {
-            configuration::read(path, arguments.text.encoding, &mut sessions, &mut not_taken, &mut mistakes)
+            configuration::read(path, arguments.text.encoding, &mut sessions, &mut unsupported, &mut mistakes)
         }
         None => SecurityFiles { passwords, acl, dynsec },
     };
@@ -72,7 +72,7 @@ pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportRe
     report.missing(
         "Options that were not imported",
         "In Rookery every client needs its own password or certificate. Configure bridges on the remote broker.",
-        not_taken,
+        unsupported,
     );
     users.add_to(&mut registry, &mut report);
     users.report(&mut report);

@@ -41,8 +41,11 @@ impl SourceRights {
     }
 
     /// Marks all permissions as uncertain, so that they are reported instead of granted.
-    pub fn doubted(self, reason: &'static str) -> Self {
-        Self { publish: self.publish.doubted(reason), subscribe: self.subscribe.doubted(reason) }
+    pub fn into_uncertain(self, reason: &'static str) -> Self {
+        Self {
+            publish: self.publish.into_uncertain(reason),
+            subscribe: self.subscribe.into_uncertain(reason),
+        }
     }
 }
 

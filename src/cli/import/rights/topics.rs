@@ -150,7 +150,7 @@ impl TopicSet {
     }
 
     /// Moves all `sure` filters to `lost`.
-    pub fn doubted(mut self, reason: &'static str) -> Self {
+    pub fn into_uncertain(mut self, reason: &'static str) -> Self {
         let lost = self.sure.drain(..).map(|filter| LostTopics { filter, written: String::new(), reason });
         self.lost.extend(lost);
         self
@@ -168,7 +168,7 @@ impl TopicSet {
     pub fn subtract_all_but(&mut self, spared: &Self, is_certain: bool) {
         let before = std::mem::replace(self, self.intersect(spared));
         if !is_certain {
-            self.add(before.doubted(DENIED));
+            self.add(before.into_uncertain(DENIED));
         }
     }
 

@@ -95,7 +95,7 @@ fn one_column_gives_name_and_id() {
 }
 
 #[test]
-fn what_cannot_be_taken_is_reported_and_stops_nothing() {
+fn unsupported_values_are_reported_without_failing() {
     let table = format!(
         "id,password_hash,Created At,\na,{},24.03.2026,\nb,$2b$12$Secret,2026-03-24,x\nTotal,,,2\n",
         "c".repeat(64)

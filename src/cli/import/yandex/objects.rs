@@ -224,23 +224,23 @@ impl ObjectReader<'_> {
         if !has_id {
             return ObjectKind::Wrapper;
         }
-        if node.has_any(&["device_id", "broker_id"]) || self.surroundings_say(around, "password") {
+        if node.has_any(&["device_id", "broker_id"]) || self.context_contains(around, "password") {
             return ObjectKind::Password;
         }
         if node.has_any(&["registry_id"]) {
-            return match node.has_any(&DESCRIBED) || self.surroundings_say(around, "device") {
+            return match node.has_any(&DESCRIBED) || self.context_contains(around, "device") {
                 true => ObjectKind::Device,
                 false => ObjectKind::Unclear,
             };
         }
-        match self.surroundings_say(around, "device") && !node.has_any(&["folder_id", "log_options"]) {
+        match self.context_contains(around, "device") && !node.has_any(&["folder_id", "log_options"]) {
             true => ObjectKind::Device,
             false => ObjectKind::Space,
         }
     }
 
     /// Whether the enclosing list's key, or at the top level the file name, contains `word`.
-    fn surroundings_say(&self, around: Surroundings<'_>, word: &str) -> bool {
+    fn context_contains(&self, around: Surroundings<'_>, word: &str) -> bool {
         let name = if around.key.is_empty() { self.stem.as_str() } else { around.key };
         name.to_lowercase().contains(word)
     }

@@ -145,7 +145,7 @@ fn objects_inside_of_others_belong_to_them() {
 }
 
 #[test]
-fn what_may_be_a_registry_or_a_broker_is_asked_for() {
+fn an_ambiguous_registry_or_broker_requires_a_flag() {
     let folder = tempfile::tempdir().unwrap();
     write(folder.path(), &[("x.json", r#"[{"id":"r1","name":"a"}]"#)]);
     let error = read(folder.path()).unwrap_err();
@@ -212,7 +212,7 @@ fn mistakes_come_all_at_once_with_file_and_line() {
 }
 
 #[test]
-fn what_contradicts_itself_is_in_the_report() {
+fn conflicting_values_are_reported() {
     let pem = pem();
     let folder = guide(&pem);
     let other = format!(
