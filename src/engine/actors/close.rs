@@ -42,7 +42,7 @@ pub enum CloseReason {
     Violation(Violation),
     /// The client violated the WebSocket protocol, or sent an unexpected PROXY header.
     #[error("{}", .0.problem)]
-    Misused(Cause),
+    TransportViolation(Cause),
     /// The client sent nothing for 1.5 times its keep-alive (U-M8).
     #[error("keepalive timeout")]
     KeepAliveTimeout,
@@ -110,7 +110,7 @@ impl CloseReason {
             | Self::StreamEnded
             | Self::ConnectionLost
             | Self::ConnectTimeout
-            | Self::Misused(_)
+            | Self::TransportViolation(_)
             | Self::Refused { .. } => return None,
             Self::PublishNotAllowed { .. } | Self::CredentialsRevoked => Reason::NotAuthorized,
             Self::MessageRefused(refusal) => refusal.reason(),
@@ -142,7 +142,7 @@ impl CloseReason {
             Self::MessageRefused(_) | Self::QueueLost | Self::AcknowledgementSkipped => {
                 return (End::Unnamed, self.to_string());
             }
-            Self::Misused(cause) => return (End::ProtocolViolation, cause.problem.to_owned()),
+            Self::TransportViolation(cause) => return (End::ProtocolViolation, cause.problem.to_owned()),
             Self::NotStored(why) => return (End::NotStored, why.clone()),
             Self::Disconnected | Self::DisconnectedWithWill => End::Disconnected,
             Self::StreamEnded => End::StreamEnded,
@@ -176,7 +176,7 @@ impl CloseReason {
 
     /// Whether a client whose CONNECT is still being processed gets "server unavailable", so that it tries another
     /// node.
-    pub fn sends_away(&self) -> bool {
+    pub fn reports_unavailable(&self) -> bool {
         matches!(self, Self::ConnectTimeout | Self::ShuttingDown | Self::NodeGone | Self::Fenced)
     }
 

@@ -22,7 +22,7 @@ use crate::actors::address::post::post_always;
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::close::CloseReason;
 use crate::actors::message::route::GroupTarget;
-use crate::actors::message::{DealtMessage, OutgoingMessage};
+use crate::actors::message::{AssignedMessage, OutgoingMessage};
 use crate::actors::routing::{fan_out, lookup};
 use crate::actors::shard::{Control, Shards};
 use crate::actors::space::Space;
@@ -196,9 +196,9 @@ impl Observer {
         for GroupTarget { name, group, .. } in &route.groups {
             let member = &group.members[turn % group.members.len()];
             if member.node_id.is_none() {
-                fan_out::deal_on_this_node(
+                fan_out::deliver_to_local_member(
                     &self.shards,
-                    &DealtMessage { group: group.id, hops: 0, name, message },
+                    &AssignedMessage { group: group.id, hops: 0, name, message },
                     member,
                 );
             }

@@ -79,7 +79,7 @@ pub enum PublisherError {
     #[error("the node has lost its cluster")]
     Fenced,
     /// Another node did not acknowledge the message in time. Its sessions may still get it.
-    #[error("another node did not acknowledge the message within {} s", TAKEN_WITHIN.as_secs())]
+    #[error("another node did not acknowledge the message within {} s", ACKNOWLEDGEMENT_TIMEOUT.as_secs())]
     NotTaken,
     /// A node that holds a queue of the message has no room on its disk.
     #[error("the disk of a queue is full")]
@@ -93,7 +93,7 @@ pub enum PublisherError {
 
 /// How long the API waits for other nodes. A node that is silent for longer is evicted by the cluster, which ends the
 /// waiting too.
-const TAKEN_WITHIN: Duration = Duration::from_secs(15);
+const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long the API waits while the node has no lease.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
@@ -250,7 +250,7 @@ async fn deliver(
             .map(drop)
             .map_err(|_epoch_over| PublisherError::Fenced)
     };
-    tokio::time::timeout(TAKEN_WITHIN, taken).await.map_err(|_| PublisherError::NotTaken)?
+    tokio::time::timeout(ACKNOWLEDGEMENT_TIMEOUT, taken).await.map_err(|_| PublisherError::NotTaken)?
 }
 
 /// Appends a message to the queues of its route. Except for QoS 0, returns one receiver per partition, which completes

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_no_server_name_is_hidden_and_can_be_restored() {
+    fn only_an_invalid_server_name_is_hidden_and_can_be_restored() {
         let other = (0x2b, &[2, 3, 4][..]);
         for good in ["localhost", "a_b.example.com", "example.com.", "10.0.0.1", "::1"] {
             let sent = record(&[other, (SERVER_NAME, &name(good.as_bytes()))]);
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_buffer_is_heeded() {
+    fn max_fragment_length_is_parsed() {
         let asked = |body: &[u8]| Opening::of(record(&[(MAX_FRAGMENT_LENGTH, body)])).record_bytes_max;
         assert_eq!([1, 2, 3, 4].map(|code| asked(&[code])), [512, 1024, 2048, 4096].map(Some));
         assert_eq!([&[0][..], &[5], &[], &[1, 1]].map(asked), [None; 4]);

@@ -19,8 +19,8 @@ impl Transport for ClientStream<Stream> {
         self.stream().is_tls()
     }
 
-    fn is_of_foreign_page(&self) -> bool {
-        self.is_of_foreign_page()
+    fn has_untrusted_origin(&self) -> bool {
+        self.has_untrusted_origin()
     }
 
     fn refusal(&self) -> Option<Cause> {

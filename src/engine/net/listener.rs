@@ -254,7 +254,7 @@ impl Listener {
         let name = self.settings.name;
         match (self.tls.clone(), slot) {
             (tls, Some(slot)) if self.settings.proxies.include(peer.ip()) => {
-                handshakes.spawn(fresh.introduce(tls, slot, name, self.settings.proxies.timeout));
+                handshakes.spawn(fresh.read_proxy_header(tls, slot, name, self.settings.proxies.timeout));
             }
             (Some(tls), Some(slot)) => {
                 handshakes.spawn(fresh.encrypt(tls, slot, name));
@@ -337,7 +337,7 @@ impl Fresh {
     }
 
     /// Reads the client's address from the load balancer's PROXY header, and continues with the client.
-    async fn introduce(
+    async fn read_proxy_header(
         mut self,
         tls: Option<Arc<ServerTls>>,
         mut slot: HandshakeSlot,
@@ -363,7 +363,7 @@ impl Fresh {
                     self.counters.proxy_headers_refused.fetch_add(1, Ordering::Relaxed);
                 }
                 if let Some(cause) = error.cause() {
-                    refusals::tell(clock::monotonic(), proxy, cause);
+                    refusals::log_for_address(clock::monotonic(), proxy, cause);
                 }
                 return;
             }
@@ -402,7 +402,7 @@ impl Fresh {
                 counter.fetch_add(1, Ordering::Relaxed);
                 tracing::debug!(target: LOG_TARGET, listener, %peer, %error, "TLS handshake refused");
                 if let Some(cause) = refusal::cause(&error).filter(|_| self.lists_refused) {
-                    refusals::tell(clock::monotonic(), peer, cause);
+                    refusals::log_for_address(clock::monotonic(), peer, cause);
                 }
                 return;
             }

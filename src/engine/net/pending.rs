@@ -138,7 +138,7 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(3);
 
     #[test]
-    fn a4_the_oldest_is_evicted_only_when_it_is_slow() {
+    fn the_oldest_is_evicted_only_when_it_is_slow() {
         let pending = PendingHandshakes::new(2, TIMEOUT);
         let start = Instant::now();
         let mut first = pending.try_enter(start).unwrap();
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a4_waiting_for_a_connection_does_not_count_as_a_slow_handshake() {
+    fn waiting_for_a_connection_does_not_count_as_a_slow_handshake() {
         // The accept loop reserves a slot before it accepts. If the age counted from the reservation, a flood on a
         // quiet listener would evict the first legitimate client before the clients that never finish.
         let pending = PendingHandshakes::new(2, TIMEOUT);

@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a12_other_beginnings_are_refused_by_name() {
+    async fn invalid_headers_are_rejected_with_a_specific_error() {
         let long = binary(1, 0x11, &[&ADDRESSES[..], &[4, 0xff, 0xf0], &[0; 0xfff0 - 12]].concat());
         for (bytes, told) in [
             (&b""[..], "connection lost"),

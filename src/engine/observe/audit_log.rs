@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_found_by_who_what_and_when() {
+    fn records_are_filtered_by_caller_resource_and_time() {
         let directory = tempfile::tempdir().unwrap();
         let log = AuditLog::open(directory.path()).unwrap();
         let record = |at_ns, subject_id: &str, resource_id: &str| AuditRecord {

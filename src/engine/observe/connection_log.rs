@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn records_of_earlier_releases_are_read_and_new_ones_have_a_word_for_programs() {
+    fn records_are_read_with_and_without_an_event_code() {
         let dir = tempfile::tempdir().unwrap();
         let old = br#"{"t":1,"l":"Warn","e":"d","m":"disconnected: keepalive timeout"}"#;
         fs::write(dir.path().join("0000000001.log"), old).unwrap();

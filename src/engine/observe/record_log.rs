@@ -25,7 +25,7 @@ const LOG_TARGET: &str = "rookery::observe::record_log";
 const WAITING_MAX: usize = 16_384;
 
 /// The batching interval while records keep arriving.
-const GATHERED_FOR: Duration = Duration::from_millis(50);
+const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The longest that a reader waits for a writer that is stalled on the disk.
 const FLUSH_MAX: Duration = Duration::from_secs(1);
@@ -234,7 +234,7 @@ impl RecordWriter {
                 }
                 fails = self.note(Self::flush, fails);
                 // Sending to a parked thread does not wake it.
-                thread::park_timeout(GATHERED_FOR);
+                thread::park_timeout(BATCH_INTERVAL);
                 gathered.extend(entries.try_iter().take(WAITING_MAX));
             }
         }
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_disk_does_not_take_is_counted_and_the_log_goes_on() {
+    fn failed_writes_are_counted_and_logging_recovers() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         let log = open(&path);
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_rotation_the_log_goes_on_in_a_file_that_has_its_name() {
+    fn reopen_recreates_a_rotated_file() {
         let dir = tempfile::tempdir().unwrap();
         let log = open(dir.path());
         log.write("before".to_owned());

@@ -56,16 +56,16 @@ impl<Line: Eq + Hash> LogThrottle<Line> {
 
 /// Applies the process-wide [`LogThrottle`] to an address and cause. See [`LogThrottle::note`] for the result.
 pub fn is_due(now: Instant, address: IpAddr, cause: Cause) -> Option<u64> {
-    static TOLD: Mutex<Option<LogThrottle<(IpAddr, Cause)>>> = Mutex::new(None);
-    TOLD.lock().get_or_insert_default().note(now, (address, cause))
+    static THROTTLE: Mutex<Option<LogThrottle<(IpAddr, Cause)>>> = Mutex::new(None);
+    THROTTLE.lock().get_or_insert_default().note(now, (address, cause))
 }
 
 /// Logs that the client at `peer` was refused, unless that was logged recently, and remembers the client.
-pub fn tell(now: Instant, peer: SocketAddr, cause: Cause) {
+pub fn log_for_address(now: Instant, peer: SocketAddr, cause: Cause) {
     log_for_client(now, peer, &Attempt::new(peer.ip(), cause));
 }
 
-/// As [`tell`], with the credentials that the client presented.
+/// As [`log_for_address`], with the credentials that the client presented.
 pub fn log_for_client(now: Instant, peer: SocketAddr, attempt: &Attempt<'_>) {
     refused_clients::remember(now, attempt);
     let cause = attempt.cause;
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_address_is_told_about_once_a_minute_for_each_cause_and_no_flood_takes_memory() {
+    fn each_address_and_cause_is_logged_once_a_minute_with_bounded_memory() {
         let (mut told, start) = (LogThrottle::default(), Instant::now());
         let cause = |problem| Cause { problem, remedy: "", code: "" };
         let address = |number: u32| IpAddr::from(number.to_be_bytes());

@@ -12,7 +12,7 @@ use crate::actors::address::post::post_always;
 use crate::actors::close::CloseReason;
 use crate::actors::refusal::sendable;
 use crate::actors::session::event_log;
-use crate::actors::session::lease::{Parting, SessionLease};
+use crate::actors::session::lease::{DisconnectDetails, SessionLease};
 use crate::actors::shard::link::Link;
 use crate::actors::shard::wills::SentWill;
 use crate::actors::shard::{self, ShardState, flusher};
@@ -27,11 +27,11 @@ use crate::mqtt::violation::Violation;
 const LOG_TARGET: &str = "rookery::actors::connection::close";
 
 /// How long the graceful shutdown of a closed connection may take.
-const GOODBYE: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How many bytes the client may still send after the close; they are read and dropped, because closing a socket with
 /// unread bytes would reset it and could destroy the CONNACK that says why.
-const GOODBYE_BYTES_MAX: u64 = 64 * 1024;
+const DISCARDED_BYTES_MAX: u64 = 64 * 1024;
 
 impl ConnectionActor {
     pub(super) fn close(&mut self, reason: &CloseReason, context: &mut Context<Self>) {
@@ -93,17 +93,17 @@ impl ConnectionActor {
                 });
                 self.environment.event_log.disconnected(&session.identity, reason);
                 let publishes_will = reason.leaves_will() && self.has_will_in_log(&session.session_lease);
-                let parting = Parting {
+                let details = DisconnectDetails {
                     publishes_will,
-                    expiry_s: session.parting_expiry_s,
+                    expiry_s: session.disconnect_expiry_s,
                     reason: Some(reason.end().0),
                 };
                 let earlier = || shard.await_earlier_messages(self.slot, &self.environment.forwarding);
                 match sent.or(publishes_will.then(earlier).flatten()) {
                     Some(sent) => {
-                        after_will = Some((sent, self.leave_later(&session.session_lease, parting)))
+                        after_will = Some((sent, self.leave_later(&session.session_lease, details)))
                     }
-                    None => self.leave(&session.session_lease, parting),
+                    None => self.leave(&session.session_lease, details),
                 }
                 session.space.forget_snapshot(session.session_lease.id);
                 if let Some(device) = session.identity.device().cloned() {
@@ -112,11 +112,11 @@ impl ConnectionActor {
             }
             Phase::Connecting(connecting) => {
                 if let Some(session_lease) = &connecting.session_lease {
-                    self.leave(session_lease, Parting::default());
+                    self.leave(session_lease, DisconnectDetails::default());
                 }
                 event_log::ended_before_connect(self.peer, reason);
-                if reason.sends_away() {
-                    connecting.send_away(&mut shard, self.slot);
+                if reason.reports_unavailable() {
+                    connecting.send_unavailable(&mut shard, self.slot);
                 }
             }
             Phase::Opened => event_log::ended_before_connect(self.peer, reason),
@@ -139,7 +139,7 @@ impl ConnectionActor {
     fn encode_reason(&self, shard: &mut ShardState, reason: &CloseReason) {
         let Some(code) = reason.reason().filter(|_| self.link.version.get().has_properties()) else { return };
         let text = sendable(&reason.to_string());
-        let text = shard.get(self.slot.into()).and_then(|outbox| outbox.words(&text));
+        let text = shard.get(self.slot.into()).and_then(|outbox| outbox.fitting_reason_string(&text));
         shard.send_control(self.slot, |out| encode_disconnect(out, code, text));
     }
 
@@ -158,18 +158,18 @@ impl ConnectionActor {
     }
 
     /// Proposes the end of the session to the Raft log, if necessary.
-    fn leave(&self, session_lease: &SessionLease, parting: Parting) {
+    fn leave(&self, session_lease: &SessionLease, details: DisconnectDetails) {
         if self.has_to_report(session_lease) {
-            self.environment.session_leases.leave(session_lease, parting);
+            self.environment.session_leases.leave(session_lease, details);
         }
     }
 
     /// Like [`Self::leave`], but deferred until the returned function is called.
-    fn leave_later(&self, session_lease: &SessionLease, parting: Parting) -> Box<dyn FnOnce()> {
+    fn leave_later(&self, session_lease: &SessionLease, details: DisconnectDetails) -> Box<dyn FnOnce()> {
         if !self.has_to_report(session_lease) {
             return Box::new(|| {});
         }
-        Box::new(self.environment.session_leases.leave_later(session_lease, parting))
+        Box::new(self.environment.session_leases.leave_later(session_lease, details))
     }
 
     /// Publishes a last will that the connection holds instead of the catalog (before data format 3).
@@ -193,10 +193,10 @@ impl ConnectionActor {
 
 /// Records the session expiry of a client's DISCONNECT, and returns the close reason.
 pub(super) fn by_client(packet: &DisconnectRef, session: &mut LiveSession) -> CloseReason {
-    session.parting_expiry_s =
-        packet.session_expiry_s.filter(|_| session.persistent.is_some() && session.is_to_be_kept);
+    session.disconnect_expiry_s =
+        packet.session_expiry_s.filter(|_| session.persistent.is_some() && session.wants_persistence);
     match packet.reason {
-        _ if packet.session_expiry_s.is_some_and(|it| it > 0) && !session.is_to_be_kept => {
+        _ if packet.session_expiry_s.is_some_and(|it| it > 0) && !session.wants_persistence => {
             CloseReason::Violation(Violation::SessionExpiryRaised)
         }
         Reason::Success => CloseReason::Disconnected,
@@ -210,14 +210,14 @@ fn send_disconnect(link: &Rc<Link>) {
     let nothing = Box::new(tokio::io::join(tokio::io::empty(), tokio::io::sink()));
     let mut transport = link.transport.replace(nothing);
     actix_rt::spawn(async move {
-        let goodbye = async {
+        let graceful_shutdown = async {
             if transport.shutdown().await.is_ok() {
-                let mut rest = transport.take(GOODBYE_BYTES_MAX);
+                let mut rest = transport.take(DISCARDED_BYTES_MAX);
                 let _ = tokio::io::copy(&mut rest, &mut tokio::io::sink()).await;
             }
         };
         // A peer that does not complete the shutdown in time is just dropped.
-        let _ = tokio::time::timeout(GOODBYE, goodbye).await;
+        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, graceful_shutdown).await;
     });
 }
 

@@ -129,7 +129,7 @@ const PACKET_OVERHEAD_BYTES: usize = 16;
 const TOPIC_BYTES_MAX: usize = 5 * 1024;
 
 /// Delay before a session is requested again after the Raft log had no leader.
-const ASK_AGAIN: Duration = Duration::from_millis(250);
+const NO_LEADER_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 impl ConnectionActor {
     pub(super) fn handle_connect(
@@ -214,7 +214,7 @@ impl ConnectionActor {
                 .filter(|_| packet.password.is_none())
                 .map(Into::into),
             token: self.token.clone(),
-            is_of_foreign_page: self.link.transport.borrow().is_of_foreign_page(),
+            has_untrusted_origin: self.link.transport.borrow().has_untrusted_origin(),
             peer: self.peer,
         };
         let has_options = packet.version.has_properties() || announces_bridge(frame);
@@ -393,7 +393,7 @@ impl ConnectionActor {
             Err(NotAttached::NoLeader) => {
                 connecting.session_lease = None;
                 if let Some(identity) = connecting.identity.take() {
-                    let pause = actix_rt::time::sleep(ASK_AGAIN);
+                    let pause = actix_rt::time::sleep(NO_LEADER_RETRY_DELAY);
                     self.proceed_after(pause, ConnectStage::Open(identity), context);
                 }
                 Flow::Pause
@@ -430,7 +430,7 @@ impl ConnectionActor {
             return self.refuse(shard, Reason::ServerUnavailable, None);
         };
         // By now the will of the previous session, if any, is in this shard's inbox or already delivered.
-        flusher::take_in(shard);
+        flusher::drain_inbox(shard);
         self.environment.event_log.connected(&identity, self.peer, &granted.client_id);
         if connecting.session_expiry_s > 0 && granted.persistent.is_none() && self.token.is_none() {
             self.environment.event_log.session_not_kept(
@@ -467,7 +467,7 @@ impl ConnectionActor {
         let mut session =
             LiveSession::new(identity, session_lease, granted.client_id, space, space_actor, will);
         session.persistent = granted.persistent;
-        session.is_to_be_kept = session_expiry_s > 0;
+        session.wants_persistence = session_expiry_s > 0;
         session.is_bridge = is_bridge;
         self.phase = Phase::Live(Box::new(session));
         Flow::Continue
@@ -559,7 +559,7 @@ impl Connecting {
     }
 
     /// Sends "server unavailable", because the CONNECT has timed out or the node has stopped serving.
-    pub(super) fn send_away(&self, shard: &mut ShardState, slot: OutboxSlot) {
+    pub(super) fn send_unavailable(&self, shard: &mut ShardState, slot: OutboxSlot) {
         let reason = Reason::ServerUnavailable;
         traces::connected(&self.span, reason.return_code() as u8);
         send_refusal(shard, slot, reason, None);
@@ -569,7 +569,8 @@ impl Connecting {
 fn send_refusal(shard: &mut ShardState, slot: OutboxSlot, reason: Reason, text: Option<&str>) {
     shard.handle().counters.connects_refused.add(1);
     let Some(outbox) = shard.get(slot.into()) else { return };
-    let (version, reason_string) = (outbox.version(), text.and_then(|text| outbox.words(text)));
+    let (version, reason_string) =
+        (outbox.version(), text.and_then(|text| outbox.fitting_reason_string(text)));
     let properties = ConnackProperties { reason_string, ..ConnackProperties::default() };
     shard.send_control(slot, |out| encode_connack(out, version, false, reason, &properties));
 }

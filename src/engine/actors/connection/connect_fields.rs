@@ -12,8 +12,8 @@ const CLIENT_IDENTIFIER: &str = "client identifier";
 
 /// The requested session expiry. Before MQTT 5, Clean Session 0 requests the longest expiry that the server allows.
 pub(super) fn asked_expiry_s(packet: &ConnectRef<'_>) -> u32 {
-    let is_for_ever = !packet.version.has_properties() && !packet.clean_session;
-    if is_for_ever { u32::MAX } else { packet.properties.session_expiry_s }
+    let is_unlimited = !packet.version.has_properties() && !packet.clean_session;
+    if is_unlimited { u32::MAX } else { packet.properties.session_expiry_s }
 }
 
 pub(super) fn will_of(will: &WillRef<'_>) -> Will {

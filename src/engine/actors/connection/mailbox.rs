@@ -56,7 +56,7 @@ impl LiveSession {
         let change = MailboxChange::reply(device.clone(), (id, has_failed), packet.payload, clock::now());
         environment.catalog.change_mailbox_async(change, move |result| {
             handle.control(match result {
-                Ok(()) => Control::GoOn(slot.into()),
+                Ok(()) => Control::Resume(slot.into()),
                 Err(error) => Control::Close(slot.into(), CloseReason::NotStored(error.to_string())),
             });
         });
@@ -80,7 +80,7 @@ impl LiveSession {
         if reservation.is_none() && !self.logged.is_forgotten() {
             actix_rt::spawn(async move {
                 tokio::time::sleep(RETRY_INTERVAL).await;
-                handle.control(Control::GoOn(slot.into()));
+                handle.control(Control::Resume(slot.into()));
             });
             return Some(Flow::Later);
         }

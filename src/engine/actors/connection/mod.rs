@@ -308,7 +308,7 @@ impl ConnectionActor {
                 None => return 0,
                 Some(Flow::Continue) => {
                     self.skipped_bytes = announced;
-                    self.link.go_on();
+                    self.link.wake_for_tail();
                     return self.skip(bytes.len());
                 }
                 Some(Flow::Pause | Flow::Later | Flow::Unnumbered) => {

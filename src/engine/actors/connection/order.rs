@@ -28,14 +28,14 @@ const TOPICS_MAX: usize = 1_000;
 
 /// The retained messages of a connection that are in flight through the Raft log.
 #[derive(Debug, Default)]
-pub struct Logged {
+pub struct RetainedOrder {
     /// The topics of the in-flight messages. May also contain topics of completed ones.
     topics: HashSet<Arc<str>>,
     count: Arc<Count>,
     /// Whether a message has gone straight to its subscribers since the last retained one.
     has_passed: Cell<bool>,
     /// Set while a retained message waits for other nodes; becomes true when they have the earlier messages.
-    are_taken: Option<Arc<AtomicBool>>,
+    are_acknowledged: Option<Arc<AtomicBool>>,
     /// Whether the client has disconnected, so that its messages can no longer wait.
     is_forgotten: bool,
 }
@@ -76,12 +76,12 @@ impl Drop for RetainedInFlight {
     fn drop(&mut self) {
         let is_last = self.count.messages.fetch_sub(1, Ordering::SeqCst) == 1;
         if is_last && self.count.is_awaited.swap(false, Ordering::SeqCst) {
-            self.shard.control(Control::GoOn(self.target));
+            self.shard.control(Control::Resume(self.target));
         }
     }
 }
 
-impl Logged {
+impl RetainedOrder {
     /// Tracks a retained message that is about to be proposed.
     pub fn add(
         &mut self,
@@ -109,7 +109,7 @@ impl Logged {
         self.topics.is_empty()
     }
 
-    /// Whether a non-retained message may be delivered now. If not, [`Control::GoOn`] resumes the connection later.
+    /// Whether a non-retained message may be delivered now. If not, [`Control::Resume`] resumes the connection later.
     #[inline]
     pub fn lets_pass(&mut self, shard: &mut ShardState, topic: &str) -> bool {
         self.is_empty() || self.has_arrived(shard, topic)
@@ -133,16 +133,16 @@ impl Logged {
             let Some(tickets) = shard.send_ahead(slot) else { return false };
             self.has_passed.set(false);
             if !tickets.is_empty() {
-                let are_taken = Arc::clone(self.are_taken.insert(Arc::default()));
+                let are_acknowledged = Arc::clone(self.are_acknowledged.insert(Arc::default()));
                 let handle = Arc::clone(&shard.shards()[usize::from(slot.shard)]);
-                forwarding.when_taken(tickets, move || {
-                    are_taken.store(true, Ordering::SeqCst);
-                    handle.control(Control::GoOn(slot.into()));
+                forwarding.when_acknowledged(tickets, move || {
+                    are_acknowledged.store(true, Ordering::SeqCst);
+                    handle.control(Control::Resume(slot.into()));
                 });
             }
         }
-        self.are_taken.take_if(|are_taken| are_taken.load(Ordering::SeqCst));
-        self.are_taken.is_none() || self.is_forgotten
+        self.are_acknowledged.take_if(|are_acknowledged| are_acknowledged.load(Ordering::SeqCst));
+        self.are_acknowledged.is_none() || self.is_forgotten
     }
 
     /// Whether all retained messages have completed. If so, drains the shard's inbox, where they may still be waiting,
@@ -152,7 +152,7 @@ impl Logged {
         let is_over = self.is_forgotten || self.count.messages.load(Ordering::SeqCst) == 0;
         if is_over && !self.is_empty() {
             self.topics.clear();
-            flusher::take_in(shard);
+            flusher::drain_inbox(shard);
         }
         is_over
     }

@@ -251,10 +251,11 @@ impl LiveSession {
         let (dispatcher, publisher) = (&environment.dispatcher, &self.identity.principal);
         let handle = Arc::clone(&environment.shards[usize::from(slot.shard)]);
         // Only custom topics need order tracking, because all messages of a permanent topic go through the Raft log.
-        let on_its_way =
+        let retained_in_flight =
             route.topic.is_free().then(|| self.logged.add(&route.topic, publisher.device(), &handle, slot));
-        let on_its_way = on_its_way.map(|it| (it, Arc::clone(dispatcher), Arc::clone(&self.space)));
-        let arrived = move || on_its_way.map_or((), |(it, out, space)| it.applied(&out, &space.id));
+        let retained_in_flight =
+            retained_in_flight.map(|it| (it, Arc::clone(dispatcher), Arc::clone(&self.space)));
+        let arrived = move || retained_in_flight.map_or((), |(it, out, space)| it.applied(&out, &space.id));
         let Some(packet_identifier) = packet.packet_identifier else {
             let done = move |_tickets| arrived();
             dispatcher.store_or_deliver(&self.space, publisher, &route.topic, message, done);
@@ -317,8 +318,9 @@ impl LiveSession {
             &route.topic,
             message,
             move |tickets| {
-                forwarding
-                    .when_taken(tickets, move || handle.control(Control::Stored { pending, result: Ok(()) }));
+                forwarding.when_acknowledged(tickets, move || {
+                    handle.control(Control::Stored { pending, result: Ok(()) })
+                });
             },
         );
     }

@@ -17,7 +17,7 @@ use crate::actors::message::route::{PacketOptions, QueuedRoute};
 use crate::actors::refusal::MessageRefusal;
 use crate::actors::routing::fan_out;
 use crate::actors::shard::frame::{AcknowledgedFrame, encode_acknowledged, encode_plain};
-use crate::actors::shard::link::RetainedTurn;
+use crate::actors::shard::link::BacklogState;
 use crate::actors::shard::outbox::PublishAnswer;
 use crate::actors::shard::{QueuePublisher, ShardState};
 use crate::actors::space_actor::activity::Activity;
@@ -227,7 +227,7 @@ impl LiveSession {
         environment: &Environment,
         shard: &mut ShardState,
         target: LocalSlot,
-    ) -> RetainedTurn {
+    ) -> BacklogState {
         shard.start_chunk();
         for _ in 0..SENT_AT_ONCE_MAX {
             match shard.feeds().next_message(target) {
@@ -238,7 +238,7 @@ impl LiveSession {
                 Err(turn) => return turn,
             }
         }
-        RetainedTurn::Due
+        BacklogState::Due
     }
 
     /// Encodes a queued QoS 1 or 2 message, or returns the reason to drop it. A QoS 0 message is sent directly.

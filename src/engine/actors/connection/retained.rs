@@ -13,7 +13,7 @@ use crate::actors::message::route::PacketOptions;
 use crate::actors::shard::delivery::Room;
 use crate::actors::shard::frame::{encode_acknowledged, encode_plain};
 use crate::actors::shard::held::HeldMessage;
-use crate::actors::shard::link::RetainedTurn;
+use crate::actors::shard::link::BacklogState;
 use crate::actors::shard::{self, ShardState, flusher};
 use crate::actors::space_actor::messages::Subscribed;
 use crate::domain::catalog::{Catalog, DueMessage, RetainedReader, StoredMessage};
@@ -24,7 +24,7 @@ use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
 
 /// Maximum number of topics checked in one go before the thread's other connections get their turn.
-const LOOKS_MAX: usize = 256;
+const TOPICS_PER_TURN_MAX: usize = 256;
 
 /// The state of a session between a SUBSCRIBE and its last stored message. Live messages are held back meanwhile.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ impl CatchUp {
     /// Must be called before the SUBSCRIBE is proposed.
     pub(super) fn new(environment: &Environment, shard: &mut ShardState) -> Self {
         let held_from_index = environment.catalog.read(Catalog::applied_index);
-        flusher::take_in(shard);
+        flusher::drain_inbox(shard);
         Self { reader: RetainedReader::default(), held_from_index, has_used_window: false }
     }
 
@@ -80,15 +80,15 @@ fn held_and_stored<'a>(
 impl ConnectionActor {
     /// Continues sending, in this order: retained messages, held live messages, device commands, the session's queue.
     pub(super) fn send_retained(&mut self) {
-        let Phase::Live(session) = &mut self.phase else { return self.link.retained.set(RetainedTurn::Over) };
+        let Phase::Live(session) = &mut self.phase else { return self.link.retained.set(BacklogState::Over) };
         let shard = shard::current();
         let (shard, target) = (&mut shard.borrow_mut(), self.slot.into());
         let mut turn = session.continue_catch_up(&self.environment, shard, target);
-        if turn == RetainedTurn::Over {
+        if turn == BacklogState::Over {
             turn = shard.send_commands(target);
             if session.persistent.is_some() {
                 turn = Some(session.send_queued(&self.environment, shard, target))
-                    .filter(|it| *it != RetainedTurn::Over)
+                    .filter(|it| *it != BacklogState::Over)
                     .unwrap_or(turn);
             }
         }
@@ -121,7 +121,7 @@ impl LiveSession {
             return;
         }
         // After this the connection has received everything applied before the subscription.
-        flusher::take_in(shard);
+        flusher::drain_inbox(shard);
         let catalog = environment.catalog.view();
         for (filter, options) in granted {
             catch_up.reader.add(&catalog, &self.identity.principal, filter, options, message.position);
@@ -134,7 +134,7 @@ impl LiveSession {
         environment: &Environment,
         shard: &mut ShardState,
         target: LocalSlot,
-    ) -> RetainedTurn {
+    ) -> BacklogState {
         if let Some(turn) = self.send_retained(environment, shard, target) {
             return turn;
         }
@@ -143,11 +143,11 @@ impl LiveSession {
         // messages.
         let is_crowded = shard.is_crowded(target, QoS::AtMostOnce, 0);
         if has_used_window && (shard.has_waiting(target) || !is_crowded && shard.awaits_receipt(target)) {
-            return RetainedTurn::Waits;
+            return BacklogState::Waits;
         }
         self.catch_up = None;
         shard.release(target);
-        RetainedTurn::Over
+        BacklogState::Over
     }
 
     /// Sends the next retained messages. Returns `None` once all are sent.
@@ -156,11 +156,11 @@ impl LiveSession {
         environment: &Environment,
         shard: &mut ShardState,
         target: LocalSlot,
-    ) -> Option<RetainedTurn> {
+    ) -> Option<BacklogState> {
         let catch_up = self.catch_up.as_mut().filter(|catch_up| !catch_up.reader.is_empty())?;
         let catalog = environment.catalog.view();
         let principal = &self.identity.principal;
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..TOPICS_PER_TURN_MAX {
             if catch_up.reader.is_empty() {
                 return None;
             }
@@ -168,7 +168,7 @@ impl LiveSession {
                 let bytes = due.message.topic.len() + due.properties.len() + due.message.payload.len();
                 if shard.is_crowded(target, due.qos, bytes) && catch_up.reader.may_be_overtaken() {
                     if shard.has_waiting(target) {
-                        return Some(RetainedTurn::Waits);
+                        return Some(BacklogState::Waits);
                     }
                     catch_up.give_way(shard, target, &catalog, &self.space.id);
                     continue;
@@ -178,7 +178,7 @@ impl LiveSession {
                         shard.ahead_of_held(target, |shard| shard.send_retained(target, &due));
                         catch_up.has_used_window |= due.qos != QoS::AtMostOnce;
                     }
-                    Room::Later => return Some(RetainedTurn::Waits),
+                    Room::Later => return Some(BacklogState::Waits),
                     Room::Never => {
                         shard.handle().counters.stored_messages_left_out.add(1);
                         environment.event_log.stored_messages_left_out(&self.identity, 1);
@@ -187,7 +187,7 @@ impl LiveSession {
             }
             catch_up.reader.advance(&catalog, principal);
         }
-        Some(RetainedTurn::Due)
+        Some(BacklogState::Due)
     }
 }
 

@@ -7,7 +7,7 @@ use actix::prelude::Addr;
 use smol_str::SmolStr;
 
 use super::incoming::UnreleasedIdentifiers;
-use super::order::Logged;
+use super::order::RetainedOrder;
 use super::retained::CatchUp;
 use super::topic_aliases::TopicAliases;
 use crate::actors::environment::ConnectionSettings;
@@ -48,9 +48,9 @@ pub struct LiveSession {
     /// DISCONNECT.
     pub will: Option<Will>,
     /// Whether the client wanted its session to be kept after the connection.
-    pub is_to_be_kept: bool,
+    pub wants_persistence: bool,
     /// The expiry that the client has asked for in its DISCONNECT, in seconds.
-    pub(super) parting_expiry_s: Option<u32>,
+    pub(super) disconnect_expiry_s: Option<u32>,
     /// Whether the next packet is a command reply that has already been written to the Raft log.
     pub(super) has_reported_reply: bool,
     /// Whether the client is an MQTT 3.x bridge, which needs No Local and Retain As Published but cannot request them.
@@ -58,7 +58,7 @@ pub struct LiveSession {
     /// The route of the last publish: most clients publish to one topic.
     pub(super) last_route: Option<Rc<Route>>,
     /// The client's retained messages that are in flight through the Raft log.
-    pub(super) logged: Logged,
+    pub(super) logged: RetainedOrder,
     /// The stored messages that new subscriptions must get before live messages.
     pub(super) catch_up: Option<Box<CatchUp>>,
     /// The packet IDs of the client's QoS 2 publishes that await PUBREL.
@@ -89,12 +89,12 @@ impl LiveSession {
             space_actor,
             will,
             persistent: None,
-            is_to_be_kept: false,
-            parting_expiry_s: None,
+            wants_persistence: false,
+            disconnect_expiry_s: None,
             has_reported_reply: false,
             is_bridge: false,
             last_route: None,
-            logged: Logged::default(),
+            logged: RetainedOrder::default(),
             catch_up: None,
             incoming: UnreleasedIdentifiers::default(),
             home: None,

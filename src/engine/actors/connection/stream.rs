@@ -15,7 +15,7 @@ use tokio::io::ReadBuf;
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::close::CloseReason;
 use crate::actors::shard;
-use crate::actors::shard::link::{Link, RetainedTurn};
+use crate::actors::shard::link::{BacklogState, Link};
 
 /// Size of the read buffer of a thread, in bytes.
 const READ_BUFFER_BYTES: usize = 128 * 1024;
@@ -33,10 +33,7 @@ thread_local! {
 pub enum ReadEvent {
     /// `length` bytes are in the thread's read buffer; [`with_read_bytes`] gives access to them. The last `received` of
     /// them are new, those before were kept from an earlier read.
-    Bytes {
-        length: usize,
-        received: usize,
-    },
+    Bytes { length: usize, received: usize },
     /// The connection has resumed, so its buffered packets can be handled.
     Resumed,
     /// There may be room for retained messages that are still to be sent.
@@ -119,11 +116,11 @@ impl Stream for ReadStream {
         {
             return Poll::Pending;
         }
-        if this.link.retained.get() == RetainedTurn::Due {
+        if this.link.retained.get() == BacklogState::Due {
             return Poll::Ready(Some(ReadEvent::Retained));
         }
         if this.link.take_resumed() {
-            shard::current().borrow_mut().listen_again(this.slot);
+            shard::current().borrow_mut().restart_keep_alive(this.slot);
             if !this.link.tail.borrow().is_empty() {
                 return Poll::Ready(Some(ReadEvent::Resumed));
             }
@@ -140,7 +137,7 @@ impl Stream for ReadStream {
             Err(_) => match this.link.transport.borrow().refusal() {
                 Some(cause) => {
                     shard::current().borrow().handle().counters.protocol_violations.add(1);
-                    CloseReason::Misused(cause)
+                    CloseReason::TransportViolation(cause)
                 }
                 None => CloseReason::ConnectionLost,
             },

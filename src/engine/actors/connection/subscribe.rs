@@ -21,7 +21,7 @@ use crate::actors::message::OutgoingMessage;
 use crate::actors::message::route::PacketOptions;
 use crate::actors::session::reply::Reply;
 use crate::actors::shard::frame::{encode_acknowledged, encode_plain};
-use crate::actors::shard::link::RetainedTurn;
+use crate::actors::shard::link::BacklogState;
 use crate::actors::shard::{self, ShardState};
 use crate::actors::space_actor::activity::Activity;
 use crate::actors::space_actor::messages::{
@@ -162,7 +162,7 @@ impl ConnectionActor {
     fn finish_subscribe(&mut self, message: &Subscribed) {
         if let Phase::Live(session) = &mut self.phase {
             session.subscribed(&mut shard::current().borrow_mut(), &self.environment, self.slot, message);
-            self.link.retained.set(RetainedTurn::Due);
+            self.link.retained.set(BacklogState::Due);
             self.resume();
         }
     }

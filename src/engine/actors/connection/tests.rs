@@ -298,7 +298,7 @@ impl AsyncWrite for Faulty {
 
 /// U-A9: a client whose login cannot be checked now is asked to retry, and a certificate needs no check.
 #[actix_rt::test]
-async fn a25_a_full_queue_of_the_password_threads_answers_return_code_3() {
+async fn a_full_queue_of_the_password_threads_answers_return_code_3() {
     let pool = PoolSettings { threads: 1, queue_max: 0 };
     let world = World::with_passwords(VerifierSettings { pool, ..VerifierSettings::default() }).await;
     let (mut near, far) = tokio::io::duplex(4096);
@@ -312,7 +312,7 @@ async fn a25_a_full_queue_of_the_password_threads_answers_return_code_3() {
 }
 
 #[actix_rt::test]
-async fn a37_a_panic_in_one_connection_ends_that_one_only_and_fires_its_will() {
+async fn a_panic_in_one_connection_ends_that_one_only_and_fires_its_will() {
     let world = World::new().await;
     let mut witness = world.subscriber("wills/#", QoS::AtMostOnce).await;
     let (mut near, far) = tokio::io::duplex(4096);
@@ -431,7 +431,7 @@ async fn flood(mut client: DuplexStream, bytes: &[u8]) {
 
 /// Without a limit on responses, a client that pings and never reads would exhaust the node's memory.
 #[actix_rt::test]
-async fn a31_a_client_that_asks_and_never_reads_the_answers_is_closed() {
+async fn a_client_that_asks_and_never_reads_the_answers_is_closed() {
     let world = World::new().await;
     flood(world.client(None).await, &[0xc0, 0].repeat(1024)).await;
     assert_eq!(world.counter(|counters| counters.sessions_closed_slow.get()), 1);
@@ -440,7 +440,7 @@ async fn a31_a_client_that_asks_and_never_reads_the_answers_is_closed() {
 
 /// A PUBACK makes room in the window whether or not its message has left the server.
 #[actix_rt::test]
-async fn a31_a_client_that_acknowledges_blindly_and_never_reads_is_closed() {
+async fn a_client_that_acknowledges_blindly_and_never_reads_is_closed() {
     let world = World::new().await;
     let mut subscriber = world.subscriber("a", QoS::AtLeastOnce).await;
     let mut publisher = world.client(None).await;
@@ -458,7 +458,7 @@ async fn a31_a_client_that_acknowledges_blindly_and_never_reads_is_closed() {
 /// Data pipelined after CONNECT is buffered during the password check. A full read would cost 128 KiB for each
 /// unauthenticated client.
 #[actix_rt::test]
-async fn a1_little_is_read_from_a_client_that_is_not_logged_in() {
+async fn reads_are_limited_before_authentication() {
     let world = World::new().await;
     let (mut near, far) = tokio::io::duplex(1024 * 1024);
     world.accept(Box::new(far));

@@ -72,11 +72,11 @@ fn messages(chunk: &[u8]) -> Vec<(String, QoS, Vec<u8>)> {
     for frame in ChunkReader::new(chunk).expect("a version") {
         match frame.expect("a chunk") {
             ChunkFrame::Space(_) | ChunkFrame::Tag(_) | ChunkFrame::LastAttached(_) => {}
-            ChunkFrame::Dealt(frame) => frame.read(|dealt, _| {
+            ChunkFrame::Dealt(frame) => frame.read(|assigned, _| {
                 messages.push((
-                    dealt.name.to_owned(),
-                    dealt.message.qos,
-                    dealt.message.payload.bytes().to_vec(),
+                    assigned.name.to_owned(),
+                    assigned.message.qos,
+                    assigned.message.payload.bytes().to_vec(),
                 ));
             }),
             ChunkFrame::Topic(topic) => topics.push(topic.to_owned()),

@@ -29,7 +29,7 @@ use tokio::sync::watch;
 use self::wire::ChunkWriter;
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::message::route::Route;
-use crate::actors::message::{DealtMessage, OutgoingMessage};
+use crate::actors::message::{AssignedMessage, OutgoingMessage};
 use crate::actors::space::groups::ConnectedMember;
 use crate::mqtt::qos::QoS;
 use crate::store::{LinkLoad, Links};
@@ -173,13 +173,18 @@ impl Forwarding {
     }
 
     /// As [`Self::send_message`], to one member of a shared subscription.
-    pub fn send_dealt(&self, node_id: u64, dealt: &DealtMessage<'_>, member: OutboxSlot) -> Option<Ticket> {
-        if dealt.message.qos == QoS::AtMostOnce && self.is_full(node_id) {
+    pub fn send_assigned(
+        &self,
+        node_id: u64,
+        assigned: &AssignedMessage<'_>,
+        member: OutboxSlot,
+    ) -> Option<Ticket> {
+        if assigned.message.qos == QoS::AtMostOnce && self.is_full(node_id) {
             self.counters.messages_dropped_link_full.fetch_add(1, Ordering::Relaxed);
             return None;
         }
         let mut chunk = ChunkWriter::default();
-        chunk.deal(dealt, member);
+        chunk.deal(assigned, member);
         self.counters.messages_forwarded.fetch_add(1, Ordering::Relaxed);
         self.send(node_id, chunk.finish()).map(|sequence| Ticket { node_id, sequence })
     }
@@ -205,7 +210,7 @@ impl Forwarding {
 
     /// Calls `done` when [`Self::wait_for`] would return; at once if there is nothing to wait for, or no runtime to
     /// wait on.
-    pub fn when_taken(self: &Arc<Self>, tickets: Vec<Ticket>, done: impl FnOnce() + Send + 'static) {
+    pub fn when_acknowledged(self: &Arc<Self>, tickets: Vec<Ticket>, done: impl FnOnce() + Send + 'static) {
         match Handle::try_current() {
             Ok(runtime) if !tickets.is_empty() => {
                 let this = Arc::clone(self);

@@ -14,7 +14,7 @@ use super::wire::{CHUNK_BYTES, ChunkWriter};
 use super::{Forwarding, Ticket};
 use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::message::route::{GroupTarget, NumberedTopic, Remote, Route};
-use crate::actors::message::{DealtMessage, OutgoingMessage};
+use crate::actors::message::{AssignedMessage, OutgoingMessage};
 use crate::clock;
 use crate::mqtt::qos::QoS;
 use crate::observe::histogram::Histogram;
@@ -114,12 +114,12 @@ impl Outgoing {
     pub fn deal(
         &mut self,
         node_id: u64,
-        dealt: &DealtMessage<'_>,
+        assigned: &AssignedMessage<'_>,
         member: OutboxSlot,
         pending: Option<PendingSlot>,
     ) {
         let node = self.node(node_id);
-        node.chunk.deal(dealt, member);
+        node.chunk.deal(assigned, member);
         if let Some(pending) = pending {
             node.is_awaited = true;
             node.awaiting.push_back((node.serial, pending));

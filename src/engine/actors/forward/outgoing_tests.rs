@@ -8,7 +8,7 @@ use crate::mqtt::properties::Properties;
 
 const LIMIT: usize = 1024 * 1024;
 
-const NOBODY: [u32; 0] = [];
+const NONE_SETTLED: [u32; 0] = [];
 
 fn route(topic: &str, nodes: &[(u64, QoS)]) -> Route {
     Route::to_nodes(SpaceId::Broker(BrokerId::new("b1")), topic, nodes)
@@ -58,7 +58,7 @@ fn a_node_gets_each_message_once_per_turn_with_the_weaker_qos_and_in_order() {
 }
 
 #[test]
-fn a_chunk_stands_for_itself_whatever_was_sent_before() {
+fn each_chunk_is_self_contained() {
     let links = FakeLinks::default();
     let mut outgoing = Outgoing::new(0, links.forwarding(LIMIT));
     let mut other_shard = Outgoing::new(1, links.forwarding(LIMIT));
@@ -91,7 +91,7 @@ fn a_chunk_leaves_early_when_it_is_full() {
 }
 
 #[test]
-fn what_waits_is_settled_by_its_own_chunk_and_not_before_it_is_shipped() {
+fn a_puback_waits_until_its_own_chunk_is_sent_and_acknowledged() {
     let links = FakeLinks::default();
     let mut outgoing = Outgoing::new(3, links.forwarding(LIMIT));
     let a = route("a", &[(2, QoS::AtLeastOnce)]);
@@ -99,7 +99,7 @@ fn what_waits_is_settled_by_its_own_chunk_and_not_before_it_is_shipped() {
     outgoing.append(&a, &sent(b"1", QoS::AtLeastOnce), Some(place(1)));
     outgoing.append(&a, &sent(b"2", QoS::AtLeastOnce), Some(place(2)));
     assert!(outgoing.is_waiting());
-    assert_eq!(settled(&mut outgoing), NOBODY);
+    assert_eq!(settled(&mut outgoing), NONE_SETTLED);
     outgoing.ship();
     outgoing.append(&a, &sent(b"q", QoS::AtMostOnce), None);
     outgoing.ship();
@@ -110,7 +110,7 @@ fn what_waits_is_settled_by_its_own_chunk_and_not_before_it_is_shipped() {
     assert_eq!(settled(&mut outgoing), [1, 2]);
     outgoing.settle(3, 9);
     outgoing.settle(2, 2);
-    assert_eq!(settled(&mut outgoing), NOBODY);
+    assert_eq!(settled(&mut outgoing), NONE_SETTLED);
     // Another shard's chunk was the last one that the node has acknowledged.
     outgoing.settle(2, 7);
     assert_eq!(settled(&mut outgoing), [3], "the fourth has not been sent");
@@ -129,7 +129,7 @@ fn each_node_settles_once() {
     outgoing.ship();
     outgoing.settle(3, 1);
     assert_eq!(settled(&mut outgoing), [1]);
-    assert_eq!(settled(&mut outgoing), NOBODY);
+    assert_eq!(settled(&mut outgoing), NONE_SETTLED);
     outgoing.settle(2, 1);
     assert_eq!(settled(&mut outgoing), [1]);
 }
@@ -144,7 +144,7 @@ fn nothing_is_waited_for_from_a_node_without_sessions() {
     links.0.lock().unregistered.insert(2);
     outgoing.append(&a, &sent(b"2", QoS::AtLeastOnce), Some(place(2)));
     outgoing.ship();
-    assert_eq!(settled(&mut outgoing), NOBODY, "the first was sent, and is settled when the link ends");
+    assert_eq!(settled(&mut outgoing), NONE_SETTLED, "the first was sent, and is settled when the link ends");
     outgoing.settle(2, 1);
     assert_eq!(settled(&mut outgoing), [1, 2]);
 }

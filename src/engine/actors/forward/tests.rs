@@ -12,7 +12,7 @@ fn route(nodes: &[(u64, QoS)]) -> Route {
 }
 
 #[tokio::test]
-async fn who_waits_outside_of_shards_waits_for_every_node() {
+async fn wait_for_needs_an_acknowledgement_from_every_node() {
     let links = FakeLinks::default();
     let forwarding = links.forwarding(1000);
     links.0.lock().unregistered.insert(4);
@@ -36,7 +36,7 @@ async fn who_waits_outside_of_shards_waits_for_every_node() {
 }
 
 #[test]
-fn nobody_is_made_to_wait_outside_of_shards_by_a_full_link() {
+fn send_message_drops_qos_0_for_a_congested_node() {
     let links = FakeLinks::default();
     let forwarding = links.forwarding(1000);
     let route = route(&[(2, QoS::AtLeastOnce), (3, QoS::AtLeastOnce)]);
@@ -54,7 +54,7 @@ fn nobody_is_made_to_wait_outside_of_shards_by_a_full_link() {
 }
 
 #[test]
-fn a_node_without_links_reaches_nobody() {
+fn nothing_is_sent_before_the_links_are_connected() {
     let forwarding = Forwarding::new(1000);
     assert_eq!(
         forwarding.send_message(
@@ -66,7 +66,7 @@ fn a_node_without_links_reaches_nobody() {
 }
 
 #[test]
-fn the_last_sequence_of_a_link_is_that_of_whoever_sent_last() {
+fn last_sent_tracks_each_link_separately() {
     let links = FakeLinks::default();
     let forwarding = links.forwarding(1000);
     assert_eq!(forwarding.last_sent(2), 0);

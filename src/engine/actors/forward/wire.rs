@@ -23,7 +23,7 @@
 
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::message::route::Route;
-use crate::actors::message::{DealtMessage, OutgoingMessage, OutgoingPayload};
+use crate::actors::message::{AssignedMessage, OutgoingMessage, OutgoingPayload};
 use crate::domain::id::{BrokerId, IdError, RegistryId};
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::once::PublishTag;
@@ -50,7 +50,7 @@ const MESSAGE_QOS_0: u8 = 3;
 const MESSAGE_QOS_1: u8 = 4;
 const MESSAGE: u8 = 5;
 const TAG: u8 = 6;
-const DEALT: u8 = 7;
+const ASSIGNED: u8 = 7;
 const LAST_ATTACHED: u8 = 8;
 
 const REGISTRY: u8 = 1;
@@ -143,22 +143,22 @@ impl ChunkWriter {
     ///
     /// # Panics
     /// If the topic name has 65,536 bytes or more.
-    pub fn deal(&mut self, dealt: &DealtMessage<'_>, member: OutboxSlot) {
+    pub fn deal(&mut self, assigned: &AssignedMessage<'_>, member: OutboxSlot) {
         self.start();
-        let (message, payload) = (dealt.message, dealt.message.payload.bytes());
-        let name_length = u16::try_from(dealt.name.len()).expect("a topic has fewer than 65,536 bytes");
+        let (message, payload) = (assigned.message, assigned.message.payload.bytes());
+        let name_length = u16::try_from(assigned.name.len()).expect("a topic has fewer than 65,536 bytes");
         let [properties, more_properties] = message.properties.parts();
         let parts: [&[u8]; _] = [
-            &[DEALT],
-            &dealt.group.0.to_be_bytes(),
+            &[ASSIGNED],
+            &assigned.group.0.to_be_bytes(),
             &member.shard.to_be_bytes(),
             &member.index.to_be_bytes(),
             &member.generation.to_be_bytes(),
-            &[dealt.hops, message.qos.bits(), message.retain.into()],
+            &[assigned.hops, message.qos.bits(), message.retain.into()],
             &name_length.to_be_bytes(),
             &length_of(message.properties.len()),
             &length_of(payload.len()),
-            dealt.name.as_bytes(),
+            assigned.name.as_bytes(),
             properties,
             more_properties,
             payload,
@@ -241,19 +241,19 @@ pub enum ChunkFrame<'a> {
     LastAttached(u64),
     /// The QoS 2 deduplication tag of the message in the next frame.
     Tag(PublishTag),
-    /// A message for one member of a shared subscription. Decode it with [`DealtFrame::read`].
-    Dealt(DealtFrame<'a>),
+    /// A message for one member of a shared subscription. Decode it with [`AssignedFrame::read`].
+    Dealt(AssignedFrame<'a>),
 }
 
 /// An encoded message for one member of a shared subscription. Decoded on demand, so that [`ChunkFrame`] stays small.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DealtFrame<'a>(&'a [u8]);
+pub struct AssignedFrame<'a>(&'a [u8]);
 
-impl DealtFrame<'_> {
+impl AssignedFrame<'_> {
     /// Calls `take` with the decoded message and the member's slot.
-    pub fn read(&self, take: impl FnOnce(&DealtMessage<'_>, OutboxSlot)) {
+    pub fn read(&self, take: impl FnOnce(&AssignedMessage<'_>, OutboxSlot)) {
         let mut reader = ChunkReader { rest: self.0, has_space: false, topics: 0 };
-        reader.dealt(take).expect("it was read when the frame was found");
+        reader.assigned(take).expect("it was read when the frame was found");
     }
 }
 
@@ -352,16 +352,16 @@ impl<'a> ChunkReader<'a> {
                 Ok(ChunkFrame::Tag(PublishTag { publisher, serial: number()?, lowest: number()? }))
             }
             LAST_ATTACHED => Ok(ChunkFrame::LastAttached(u64::from_be_bytes(self.number()?))),
-            DEALT => {
+            ASSIGNED => {
                 let all = self.rest;
-                self.dealt(|_, _| {})?;
-                Ok(ChunkFrame::Dealt(DealtFrame(&all[..all.len() - self.rest.len()])))
+                self.assigned(|_, _| {})?;
+                Ok(ChunkFrame::Dealt(AssignedFrame(&all[..all.len() - self.rest.len()])))
             }
             _ => Err(ChunkError::UnknownFrame(tag)),
         }
     }
 
-    fn dealt(&mut self, take: impl FnOnce(&DealtMessage<'_>, OutboxSlot)) -> Result<(), ChunkError> {
+    fn assigned(&mut self, take: impl FnOnce(&AssignedMessage<'_>, OutboxSlot)) -> Result<(), ChunkError> {
         let (group, shard) =
             (QueueId(u64::from_be_bytes(self.number()?)), u16::from_be_bytes(self.number()?));
         let (index, generation) = (u32::from_be_bytes(self.number()?), u32::from_be_bytes(self.number()?));
@@ -374,7 +374,10 @@ impl<'a> ChunkReader<'a> {
         let payload = OutgoingPayload::Copied(self.take(lengths.2)?);
         let message =
             OutgoingMessage { payload, retain: retain != 0, ..OutgoingMessage::new(&[], properties, qos) };
-        take(&DealtMessage { group, hops, name, message: &message }, OutboxSlot { shard, index, generation });
+        take(
+            &AssignedMessage { group, hops, name, message: &message },
+            OutboxSlot { shard, index, generation },
+        );
         Ok(())
     }
 

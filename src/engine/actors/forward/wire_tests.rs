@@ -67,7 +67,7 @@ fn read(chunk: &[u8]) -> Result<Vec<Sent>, ChunkError> {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read_again(messages in vec(sent(), 1..30)) {
+    fn chunks_round_trip(messages in vec(sent(), 1..30)) {
         assert_eq!(read(&write(&messages)), Ok(messages));
     }
 
@@ -92,7 +92,7 @@ proptest! {
 }
 
 #[test]
-fn a38_control_characters_in_a_topic_end_nothing() {
+fn control_characters_in_a_topic_are_not_delimiters() {
     let message = |topic: &str, payload: &[u8]| Sent {
         space: SpaceId::Broker(BrokerId::new("b1")),
         topic: topic.to_owned(),
@@ -144,7 +144,7 @@ fn a_small_chunk_behind_a_large_one_does_not_keep_its_memory() {
 }
 
 #[test]
-fn every_rule_is_checked() {
+fn malformed_chunks_return_specific_errors() {
     let chunk = |frames: &[u8]| [&[VERSION], frames].concat();
     let cases: [(Vec<u8>, ChunkError); 15] = [
         (vec![], ChunkError::Truncated),

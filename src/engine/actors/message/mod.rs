@@ -113,7 +113,7 @@ impl<'a> OutgoingMessage<'a> {
 
 /// A message that is assigned directly, without a queue, to one member of a shared subscription.
 #[derive(Debug, Clone, Copy)]
-pub struct DealtMessage<'a> {
+pub struct AssignedMessage<'a> {
     /// The ID of the shared subscription.
     pub group: QueueId,
     /// How many times the message has been reassigned to another member.

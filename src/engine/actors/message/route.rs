@@ -142,7 +142,7 @@ pub(crate) struct NameTargets {
 impl NameTargets {
     /// Whether these subscribers receive messages from `publisher`.
     #[inline]
-    pub fn hear(&self, publisher: Option<&OutboxSlot>) -> bool {
+    pub fn receives_from(&self, publisher: Option<&OutboxSlot>) -> bool {
         self.options.only_from.is_none() || self.options.only_from.as_ref() == publisher
     }
 

@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 
-use crate::actors::forward::wire::{ChunkError, ChunkFrame, ChunkReader, DealtFrame};
+use crate::actors::forward::wire::{AssignedFrame, ChunkError, ChunkFrame, ChunkReader};
 use crate::actors::message::OutgoingMessage;
 use crate::actors::message::route::Route;
 use crate::actors::routing::{fan_out, lookup};
@@ -99,14 +99,14 @@ impl ChunkRouter {
 
     /// Routes a message for one member of a shared subscription. If the member has left, the shard reassigns it.
     #[inline(never)]
-    fn deal(&mut self, frame: &DealtFrame<'_>, spaces: &Spaces, unpacked: &mut Unpacked) {
+    fn deal(&mut self, frame: &AssignedFrame<'_>, spaces: &Spaces, unpacked: &mut Unpacked) {
         unpacked.messages += 1;
-        frame.read(|dealt, slot| {
-            let group = spaces.groups.get(dealt.group);
+        frame.read(|assigned, slot| {
+            let group = spaces.groups.get(assigned.group);
             let mut members = group.iter().flat_map(|group| &group.members);
             let member = members.find(|member| member.slot == slot && member.node_id.is_none());
             let shard = usize::from(slot.shard) % unpacked.batches.len();
-            unpacked.batches[shard].push_dealt(dealt, member, &mut self.scratch);
+            unpacked.batches[shard].push_assigned(assigned, member, &mut self.scratch);
         });
     }
 

@@ -29,18 +29,18 @@ pub struct Peers {
     dispatcher: watch::Sender<Option<Weak<Dispatcher>>>,
     sources: Arc<Mutex<HashMap<LinkSource, Arc<Mutex<LinkReceiver>>>>>,
     /// The handler for requests from other nodes, once this node is ready.
-    answering: OnceLock<Answering>,
+    answering: OnceLock<PeerRequestHandler>,
 }
 
 /// Handles an encoded request, and returns the encoded response.
-pub type Answering = Box<dyn Fn(Bytes) -> BoxFuture<Result<Bytes, String>> + Send + Sync>;
+pub type PeerRequestHandler = Box<dyn Fn(Bytes) -> BoxFuture<Result<Bytes, String>> + Send + Sync>;
 
 /// The receive state for one epoch of another node.
 #[derive(Default)]
 struct LinkReceiver {
     incoming: ChunkRouter,
     /// Whether a malformed chunk was logged.
-    has_complained: bool,
+    has_logged_error: bool,
 }
 
 impl Peers {
@@ -60,7 +60,7 @@ impl Peers {
     }
 
     /// Sets the handler for requests from other nodes, which are opaque to this module.
-    pub fn answer_by(&self, answering: Answering) {
+    pub fn answer_by(&self, answering: PeerRequestHandler) {
         // Only the first call has an effect.
         let _ = self.answering.set(answering);
     }
@@ -139,7 +139,7 @@ impl LinkReceiver {
             }
             Err(error) => {
                 counters.chunks_malformed.fetch_add(1, Ordering::Relaxed);
-                if !std::mem::replace(&mut self.has_complained, true) {
+                if !std::mem::replace(&mut self.has_logged_error, true) {
                     let (node_id, epoch) = (from.node_id, from.epoch);
                     tracing::error!(target: LOG_TARGET, node_id, epoch, %error, "dropped a malformed batch of messages from another node");
                 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::forward::{Forwarding, Ticket};
 use crate::actors::message::route::{GroupTarget, Route};
-use crate::actors::message::{DealtMessage, OutgoingMessage};
+use crate::actors::message::{AssignedMessage, OutgoingMessage};
 use crate::actors::routing::{fan_out, lookup};
 use crate::actors::shard::Shards;
 use crate::actors::space::Space;
@@ -80,10 +80,12 @@ impl Dispatcher {
                 continue;
             };
             group.end_turn(position);
-            let dealt = DealtMessage { group: group.id, hops: 0, name, message };
+            let assigned = AssignedMessage { group: group.id, hops: 0, name, message };
             match member.node_id {
-                None => fan_out::deal_on_this_node(&self.shards, &dealt, member),
-                Some(node_id) => tickets.extend(self.forwarding.send_dealt(node_id, &dealt, member.slot)),
+                None => fan_out::deliver_to_local_member(&self.shards, &assigned, member),
+                Some(node_id) => {
+                    tickets.extend(self.forwarding.send_assigned(node_id, &assigned, member.slot))
+                }
             }
         }
         tickets

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::actors::address::slot::{LocalSlot, PendingSlot};
 use crate::actors::message::route::{NameTargets, PacketOptions, Route, ShardTargets};
-use crate::actors::message::{DealtMessage, OutgoingMessage, ReceivedPacket};
+use crate::actors::message::{AssignedMessage, OutgoingMessage, ReceivedPacket};
 use crate::actors::shard::frame::{self, AcknowledgedFrame, SharedPayload};
 use crate::actors::shard::inbox::ShardBatch;
 use crate::actors::shard::{ShardState, Shards};
@@ -112,8 +112,9 @@ pub fn deliver_once(
     if !route.names.is_empty() && spaces.seen.insert(tag, catalog) {
         deliver_here(shard, route, message);
     }
-    let is_dealt = !route.groups.is_empty() && spaces.dealt.insert(tag, catalog);
-    shard.forward(route, message, pending) + if is_dealt { deal(shard, route, message, pending) } else { 0 }
+    let is_assigned = !route.groups.is_empty() && spaces.assigned.insert(tag, catalog);
+    shard.forward(route, message, pending)
+        + if is_assigned { deal(shard, route, message, pending) } else { 0 }
 }
 
 /// Sends a message to one member of each shared subscription. Returns how many acknowledgements other nodes owe.
@@ -149,7 +150,7 @@ pub(crate) fn deliver_burst(shard: &mut ShardState, shards: &[ShardTargets], bur
 fn deliver_here(shard: &mut ShardState, route: &Route, message: &OutgoingMessage<'_>) {
     let mut scratch = std::mem::take(&mut shard.scratch);
     for group in &route.names {
-        if !group.hear(message.publisher.as_ref()) {
+        if !group.receives_from(message.publisher.as_ref()) {
             continue;
         }
         let mut encoder = Encoder::new(group, message);
@@ -216,7 +217,7 @@ pub fn collect(
     scratch: &mut Vec<u8>,
 ) {
     for group in &route.names {
-        if !group.hear(message.publisher.as_ref()) {
+        if !group.receives_from(message.publisher.as_ref()) {
             continue;
         }
         let mut encoder = Encoder::new(group, message);
@@ -259,8 +260,8 @@ pub fn deliver_on_this_node(shards: &Shards, route: &Route, message: &OutgoingMe
 }
 
 /// Hands a message to a member of a shared subscription on this node, from a thread that is not a shard.
-pub fn deal_on_this_node(shards: &Shards, dealt: &DealtMessage<'_>, member: &ConnectedMember) {
+pub fn deliver_to_local_member(shards: &Shards, assigned: &AssignedMessage<'_>, member: &ConnectedMember) {
     let mut batch = ShardBatch::default();
-    batch.push_dealt(dealt, Some(member), &mut Vec::new());
+    batch.push_assigned(assigned, Some(member), &mut Vec::new());
     shards[usize::from(member.slot.shard) % shards.len()].push(batch);
 }

@@ -67,7 +67,7 @@ pub struct LoginAttempt {
     pub token: Option<TokenLogin>,
     /// Whether the client is a web page of an untrusted origin. Browsers present certificates without asking the user,
     /// so a certificate alone says nothing about who wrote the page.
-    pub is_of_foreign_page: bool,
+    pub has_untrusted_origin: bool,
     pub peer: SocketAddr,
 }
 
@@ -237,7 +237,7 @@ impl Authenticator {
             // No password: the certificate decides alone, and the username is ignored (U-A8).
             None => match attempt.certificate {
                 Some(certificate) => {
-                    let is_trusted = !attempt.is_of_foreign_page;
+                    let is_trusted = !attempt.has_untrusted_origin;
                     let der = attempt.certificate_der;
                     match (self.by_certificate(&certificate, der.as_deref(), is_trusted), der) {
                         (Ok(identity), _) => LoginVerdict::Now(Ok(identity)),

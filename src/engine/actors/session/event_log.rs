@@ -370,7 +370,9 @@ fn remedy(refusal: &LoginRefusal) -> Option<&'static str> {
         _ if refusal.why == Refusal::NotListed => {
             Some("create a device with that name (`rookery refused` shows it)")
         }
-        _ if refusal.why == Refusal::Blocked => Some("to admit the device again, run `rookery registry unblock`"),
+        _ if refusal.why == Refusal::Blocked => {
+            Some("to admit the device again, run `rookery registry unblock`")
+        }
         _ if refusal.why == Refusal::CertificateSignature => {
             Some("sign it with SHA-256 or SHA-384, or register it (`rookery device certificate add`)")
         }
@@ -402,7 +404,7 @@ fn cause(reason: &CloseReason) -> Option<Cause> {
     /// A TLS client begins with the byte 0x16, which reads as a CONNECT with these flags.
     const FLAGS_OF_TLS: u8 = 0x6;
     let (why, problem, remedy) = match reason {
-        CloseReason::Misused(cause) => return Some(*cause),
+        CloseReason::TransportViolation(cause) => return Some(*cause),
         CloseReason::Refused { code: OTHER_VERSION } => (
             Refusal::OtherVersion,
             "it uses a version of MQTT that the server does not support",
@@ -429,7 +431,7 @@ fn cause(reason: &CloseReason) -> Option<Cause> {
 /// Logs a connection that closed before it had a session.
 pub fn ended_before_connect(peer: SocketAddr, reason: &CloseReason) {
     if let Some(cause) = cause(reason) {
-        refusals::tell(clock::monotonic(), peer, cause);
+        refusals::log_for_address(clock::monotonic(), peer, cause);
     }
     tracing::debug!(target: TARGET, %peer, "disconnected before CONNECT was accepted: {}", one_line(reason));
 }

@@ -51,7 +51,9 @@ pub fn reason(lease: &Lease) -> String {
     match &*lease.state().borrow() {
         LeaseState::Fenced { reason, .. } => reason.clone(),
         // The lease has expired, but the cluster task has not updated the state yet.
-        LeaseState::Serving { .. } if !lease.is_valid() => "the lease expired without contact with a quorum".to_owned(),
+        LeaseState::Serving { .. } if !lease.is_valid() => {
+            "the lease expired without contact with a quorum".to_owned()
+        }
         LeaseState::Serving { .. } => String::new(),
     }
 }

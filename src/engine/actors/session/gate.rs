@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_is_sent_away_when_the_node_drains_or_is_cut_off() {
+    async fn waiting_clients_are_rejected_when_the_node_drains_or_is_cut_off() {
         for close in [ConnectGate::set_draining, ConnectGate::set_cut_off] {
             let gate = gate();
             let mut waiting = std::pin::pin!(gate.until_decided());
@@ -157,13 +157,13 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_a_cluster_lets_nobody_wait() {
+    fn a_node_that_has_not_joined_rejects_clients_immediately() {
         let gate = ConnectGate::new(OwnNode::default(), Lease::default());
         assert_eq!(gate.admittance(), GateVerdict::Shut);
     }
 
     #[test]
-    fn there_is_a_limit_to_those_who_wait() {
+    fn the_memory_of_waiting_clients_is_limited() {
         let gate = gate();
         let permit = gate.permit(WAITING_BYTES_MAX - WAITING_BYTES_MIN);
         assert!(permit.is_some() && gate.permit(0).is_none());

@@ -35,7 +35,7 @@ const WILL_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The details of a disconnect that go into the Raft entry.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Parting {
+pub struct DisconnectDetails {
     /// Whether the will that the catalog keeps is published.
     pub publishes_will: bool,
     /// The new expiry of the persistent session, in seconds.
@@ -87,7 +87,7 @@ pub struct SessionLeases {
 #[derive(Debug, Clone, Copy)]
 struct Closing {
     epoch: u64,
-    parting: Parting,
+    details: DisconnectDetails,
     /// Whether the proposal has failed and must be retried.
     is_refused: bool,
 }
@@ -116,7 +116,7 @@ impl SessionLeases {
                     .compare_exchange(ASKED, OPEN, Ordering::AcqRel, Ordering::Acquire)
                     .is_err()
                 {
-                    this.close(session_lease.id, session_lease.epoch, Parting::default());
+                    this.close(session_lease.id, session_lease.epoch, DisconnectDetails::default());
                 } else {
                     let takes_over = takes_over || opened.replaced.is_some();
                     let after =
@@ -128,7 +128,7 @@ impl SessionLeases {
                 session_lease.stage.store(OVER, Ordering::Release);
                 // The open may still be applied, so propose a close after it.
                 if error.may_have_applied() {
-                    this.close(session_lease.id, session_lease.epoch, Parting::default());
+                    this.close(session_lease.id, session_lease.epoch, DisconnectDetails::default());
                 }
                 done(Err(error));
             }
@@ -175,10 +175,10 @@ impl SessionLeases {
     }
 
     /// Closes the session of a connection that has ended.
-    pub fn leave(self: &Arc<Self>, session_lease: &SessionLease, parting: Parting) {
+    pub fn leave(self: &Arc<Self>, session_lease: &SessionLease, details: DisconnectDetails) {
         // A session that is still being opened is closed by `open`.
         if session_lease.stage.swap(OVER, Ordering::AcqRel) == OPEN {
-            self.close(session_lease.id, session_lease.epoch, parting);
+            self.close(session_lease.id, session_lease.epoch, details);
         }
     }
 
@@ -187,12 +187,12 @@ impl SessionLeases {
     pub fn leave_later(
         self: &Arc<Self>,
         session_lease: &SessionLease,
-        parting: Parting,
+        details: DisconnectDetails,
     ) -> impl FnOnce() + use<> {
         session_lease.stage.store(OVER, Ordering::Release);
         let (this, id, epoch) = (Arc::clone(self), session_lease.id, session_lease.epoch);
-        self.closing.lock().insert(id, Closing { epoch, parting, is_refused: false });
-        move || this.close(id, epoch, parting)
+        self.closing.lock().insert(id, Closing { epoch, details, is_refused: false });
+        move || this.close(id, epoch, details)
     }
 
     /// Whether the command that ends the session is pending.
@@ -205,10 +205,10 @@ impl SessionLeases {
         self.closing.lock().len()
     }
 
-    fn close(self: &Arc<Self>, id: SessionId, epoch: u64, parting: Parting) {
-        self.closing.lock().insert(id, Closing { epoch, parting, is_refused: false });
+    fn close(self: &Arc<Self>, id: SessionId, epoch: u64, details: DisconnectDetails) {
+        self.closing.lock().insert(id, Closing { epoch, details, is_refused: false });
         let this = Arc::clone(self);
-        let Parting { publishes_will, expiry_s, reason } = parting;
+        let DisconnectDetails { publishes_will, expiry_s, reason } = details;
         let command = CloseSession { id, epoch, at: clock::now(), publishes_will, expiry_s, reason };
         self.catalog.close_session_async(command, move |result| {
             let mut closing = this.closing.lock();
@@ -238,8 +238,8 @@ impl SessionLeases {
                 backoff.reset();
             }
             before = left;
-            for (id, Closing { epoch, parting, .. }) in refused {
-                self.close(id, epoch, parting);
+            for (id, Closing { epoch, details, .. }) in refused {
+                self.close(id, epoch, details);
             }
         }
     }

@@ -211,8 +211,10 @@ fn checked(
     let name = authority.naming.device_name(&facts.fields);
     let device = name.as_ref().ok().and_then(|name| Some(catalog.device_by_name(registry, name)?.id.clone()));
     if !(facts.not_before_s..=facts.not_after_s).contains(&now.seconds().cast_signed()) {
-        let refusal =
-            OnboardingRefusal::new(Refusal::CertificateDates, "its certificate has expired or is not yet valid");
+        let refusal = OnboardingRefusal::new(
+            Refusal::CertificateDates,
+            "its certificate has expired or is not yet valid",
+        );
         return Err(OnboardingRefusal { device, ..refusal });
     }
     let name = name.map_err(OnboardingRefusal::unnamed)?;

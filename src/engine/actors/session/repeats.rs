@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 const PERIOD: Duration = Duration::from_secs(60);
 
 /// The maximum number of errors logged per session and period.
-const MISTAKES_MAX: usize = 10;
+const ERRORS_MAX: usize = 10;
 
 /// The maximum number of sessions logged per period. Metrics still count the errors that are not logged.
 const SESSIONS_MAX: usize = 100_000;
@@ -23,7 +23,7 @@ pub struct Repeats {
 
 impl Repeats {
     /// Whether to log this error. `who` is a session, or a username to cover all its sessions.
-    pub fn is_due(&mut self, now: Instant, who: impl Hash, mistake: impl Hash) -> bool {
+    pub fn is_due(&mut self, now: Instant, who: impl Hash, error: impl Hash) -> bool {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         let session = hasher.hash_one(who);
         if self.since.is_none_or(|since| now.saturating_duration_since(since) >= PERIOD) {
@@ -32,8 +32,8 @@ impl Repeats {
         if self.logged.len() >= SESSIONS_MAX && !self.logged.contains_key(&session) {
             return false;
         }
-        let (hash, logged) = (hasher.hash_one(mistake), self.logged.entry(session).or_default());
-        let is_due = logged.len() < MISTAKES_MAX && !logged.contains(&hash);
+        let (hash, logged) = (hasher.hash_one(error), self.logged.entry(session).or_default());
+        let is_due = logged.len() < ERRORS_MAX && !logged.contains(&hash);
         logged.extend(is_due.then_some(hash));
         is_due
     }
@@ -45,11 +45,11 @@ mod tests {
     use crate::domain::session::SessionId;
 
     #[test]
-    fn a_session_is_logged_once_for_each_of_a_few_mistakes_in_a_period() {
+    fn errors_are_deduplicated_and_limited_per_session_and_period() {
         let (mut repeats, now) = (Repeats::default(), crate::clock::monotonic());
         let (one, other) = (SessionId::first_of(1), SessionId::first_of(2));
         let logged = (0..100).filter(|number| repeats.is_due(now, one, number / 2)).count();
-        assert_eq!(logged, MISTAKES_MAX);
+        assert_eq!(logged, ERRORS_MAX);
         assert!(repeats.is_due(now, other, 0) && !repeats.is_due(now, other, 0));
         assert!(repeats.is_due(now + PERIOD, one, 0));
     }

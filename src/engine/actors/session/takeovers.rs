@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn two_that_take_over_in_a_loop_are_slowed_down_and_others_are_not() {
+    fn takeovers_are_rate_limited_per_client() {
         let (takeovers, now) = (Arc::new(Takeovers::default()), crate::clock::monotonic());
         let granted = (0..100).filter(|_| admitted(&takeovers, "loop", true, now)).count();
         assert_eq!(granted, usize::try_from(BURST).expect("small"));
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn those_that_are_not_open_yet_are_rivals_too() {
+    fn replacing_a_session_that_is_still_opening_counts_as_a_takeover() {
         let (takeovers, now) = (Arc::new(Takeovers::default()), crate::clock::monotonic());
         let opening: Vec<_> =
             (0..100).filter_map(|_| takeovers.admit(client("storm"), false, now).ok()).collect();
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_never_contested_is_not_remembered() {
+    fn a_client_without_takeovers_keeps_no_bucket() {
         let takeovers = Arc::new(Takeovers::default());
         assert!(admitted(&takeovers, "a", false, crate::clock::monotonic()));
         assert_eq!(takeovers.buckets.lock().len(), 0);

@@ -166,7 +166,7 @@ impl ShardState {
     /// As [`Self::settle`], for a rejected message. Only MQTT 5 acknowledgements can carry the error.
     pub fn refuse(&mut self, pending: PendingSlot, reason: Reason, text: &str) {
         if let Some(outbox) = self.get(pending.target).filter(|outbox| outbox.version().has_properties()) {
-            let text = outbox.words(text).filter(|_| outbox.wants_problem_information);
+            let text = outbox.fitting_reason_string(text).filter(|_| outbox.wants_problem_information);
             let state = outbox.acknowledgements();
             state
                 .refusal_answers

@@ -20,7 +20,7 @@ pub trait Transport: AsyncRead + AsyncWrite + Unpin {
 
     /// Whether the client is a web page whose origin may not authenticate with a client certificate alone. Known once
     /// CONNECT has arrived.
-    fn is_of_foreign_page(&self) -> bool {
+    fn has_untrusted_origin(&self) -> bool {
         false
     }
 

@@ -14,7 +14,7 @@ use super::outbox::Outbox;
 use super::state::ShardState;
 use crate::actors::address::slot::{LocalSlot, PendingSlot};
 use crate::actors::message::route::GroupTarget;
-use crate::actors::message::{DealtMessage, OutgoingMessage};
+use crate::actors::message::{AssignedMessage, OutgoingMessage};
 use crate::actors::space::groups::{ConnectedMember, LiveGroup};
 use crate::domain::queue::QueueId;
 use crate::domain::window::WindowMessage as _;
@@ -52,23 +52,28 @@ impl CleanGroups<'_> {
         };
         let group = &*target.group;
         let name = &*target.name;
-        let dealt = DealtMessage { group: group.id, hops: 0, name, message };
-        let Some((position, room)) = self.choose(group, group.turn(), &dealt) else { return 0 };
+        let assigned = AssignedMessage { group: group.id, hops: 0, name, message };
+        let Some((position, room)) = self.choose(group, group.turn(), &assigned) else { return 0 };
         group.end_turn(position);
-        self.send_to_member(&group.members[position], room, dealt, pending)
+        self.send_to_member(&group.members[position], room, assigned, pending)
     }
 
     /// The first member from `first` on that has room or, failing that, the first member that can buffer the message.
     #[inline]
-    fn choose(&mut self, group: &LiveGroup, first: usize, dealt: &DealtMessage<'_>) -> Option<(usize, Room)> {
-        let message = dealt.message;
-        let bytes = dealt.name.len() + message.properties.len() + message.payload.bytes().len();
+    fn choose(
+        &mut self,
+        group: &LiveGroup,
+        first: usize,
+        assigned: &AssignedMessage<'_>,
+    ) -> Option<(usize, Room)> {
+        let message = assigned.message;
+        let bytes = assigned.name.len() + message.properties.len() + message.payload.bytes().len();
         let mut busy = None;
         for (position, member) in group.from(first) {
             let room = match member.node_id.map(|node_id| self.shard.nodes.state(node_id)) {
                 Some((true, true)) => Room::Now,
                 // The publisher has already waited for room on the link, and a passed-on message is already in memory.
-                Some((_, has_room)) if has_room || dealt.hops > 0 => Room::Later,
+                Some((_, has_room)) if has_room || assigned.hops > 0 => Room::Later,
                 Some(_) => Room::Never,
                 None if member.slot.shard == self.shard.number => {
                     self.room_of_member(member.slot.into(), bytes)
@@ -116,24 +121,24 @@ impl CleanGroups<'_> {
         &mut self,
         member: &ConnectedMember,
         room: Room,
-        mut dealt: DealtMessage<'_>,
+        mut assigned: AssignedMessage<'_>,
         pending: Option<PendingSlot>,
     ) -> u16 {
         if room == Room::Later {
-            dealt.hops = dealt.hops.max(BUSY_HOPS_MAX);
+            assigned.hops = assigned.hops.max(BUSY_HOPS_MAX);
         }
         if let Some(node_id) = member.node_id {
             self.shard.handle().wait_for_nodes(true);
-            self.shard.nodes.deal(node_id, &dealt, member.slot, pending);
+            self.shard.nodes.deal(node_id, &assigned, member.slot, pending);
             self.shard.handle().counters.messages_forwarded.add(1);
             self.shard.wake_flusher();
             return 1;
         }
         let mut scratch = std::mem::take(&mut self.shard.scratch);
         if member.slot.shard != self.shard.number {
-            self.shard.batch_for(member.slot.shard).push_dealt(&dealt, Some(member), &mut scratch);
+            self.shard.batch_for(member.slot.shard).push_assigned(&assigned, Some(member), &mut scratch);
         } else {
-            match encode_for_member(&mut scratch, &dealt, Some(member)) {
+            match encode_for_member(&mut scratch, &assigned, Some(member)) {
                 MemberPacket::Plain(payload) => {
                     self.shard.deliver_plain(member.slot.into(), &scratch, &payload)
                 }
@@ -147,8 +152,8 @@ impl CleanGroups<'_> {
     }
 
     /// Delivers a message that another thread has assigned to a connection of this thread.
-    pub(super) fn deliver_dealt(mut self, target: Option<LocalSlot>, frame: &AcknowledgedFrame) {
-        let may_wait = frame.dealt.is_none_or(|(hops, _)| hops >= BUSY_HOPS_MAX);
+    pub(super) fn deliver_assigned(mut self, target: Option<LocalSlot>, frame: &AcknowledgedFrame) {
+        let may_wait = frame.assigned.is_none_or(|(hops, _)| hops >= BUSY_HOPS_MAX);
         match target.map(|target| (target, self.room_of_member(target, frame.bytes()))) {
             Some((target, Room::Now)) => self.shard.deliver_acknowledged(target, frame),
             Some((target, Room::Later)) if may_wait => self.shard.deliver_acknowledged(target, frame),
@@ -161,13 +166,13 @@ impl CleanGroups<'_> {
         let held = ended.held.iter().flat_map(|held| held.iter()).filter_map(HeldMessage::acknowledged);
         let unacknowledged = ended.acknowledgements.iter().flat_map(|state| state.window.frames());
         let tick = self.shard.wheel.now();
-        for frame in unacknowledged.chain(held).filter(|frame| frame.dealt.is_some()) {
+        for frame in unacknowledged.chain(held).filter(|frame| frame.assigned.is_some()) {
             if frame.is_expired(tick) {
                 self.shard.note_expired(1, 0);
             } else {
                 // Reset the hop count, so that the message can search for a member with room again.
                 let mut frame = frame.clone().at(tick);
-                frame.dealt = frame.dealt.map(|(_, version)| (0, version));
+                frame.assigned = frame.assigned.map(|(_, version)| (0, version));
                 self.pass_on(Some(target), &frame);
             }
         }
@@ -180,7 +185,7 @@ impl CleanGroups<'_> {
     /// Sends a packet to a member after the one at `from`.
     #[cold]
     fn pass_on(&mut self, from: Option<LocalSlot>, frame: &AcknowledgedFrame) {
-        let found = frame.dealt.filter(|(hops, _)| *hops < HOPS_MAX).zip(self.live_group(frame.group));
+        let found = frame.assigned.filter(|(hops, _)| *hops < HOPS_MAX).zip(self.live_group(frame.group));
         let Some(((hops, version), group)) = found else {
             return self.shard.handle().counters.group_messages_dropped.add(1);
         };
@@ -201,7 +206,8 @@ impl CleanGroups<'_> {
         }
         let message = OutgoingMessage::new(packet.payload, properties, packet.qos);
         let message = OutgoingMessage { retain: packet.retain, ..message };
-        let dealt = DealtMessage { group: group.id, hops: hops + 1, name: packet.topic, message: &message };
+        let assigned =
+            AssignedMessage { group: group.id, hops: hops + 1, name: packet.topic, message: &message };
         let from = from.map(|from| self.shard.slot(from));
         let before = group.members.iter().position(|it| Some(it.slot) == from && it.node_id.is_none());
         // A slow member's share is spread round-robin. Later hops go to the next member, so that all are tried.
@@ -209,10 +215,10 @@ impl CleanGroups<'_> {
             Some(before) if hops > 0 || before == group.turn() => (before + 1) % group.members.len(),
             _ => group.turn(),
         };
-        if let Some((position, room)) = self.choose(&group, first, &dealt) {
+        if let Some((position, room)) = self.choose(&group, first, &assigned) {
             group.end_turn(position);
             self.shard.handle().counters.group_messages_passed_on.add(u64::from(Some(position) != before));
-            self.send_to_member(&group.members[position], room, dealt, None);
+            self.send_to_member(&group.members[position], room, assigned, None);
         }
     }
 }

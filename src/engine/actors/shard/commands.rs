@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::frame::{encode_acknowledged, encode_plain};
 use super::inbox::Control;
-use super::link::RetainedTurn;
+use super::link::BacklogState;
 use super::outbox::{TakenFrom, TakenMessage};
 use super::state::ShardState;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
@@ -40,14 +40,14 @@ impl ShardState {
         let (waiting, now) = (self.commands.entry(target).or_default(), clock::now());
         waiting.retain(|earlier| now < earlier.command.expires_at);
         waiting.push_back(handover);
-        link.retained.set(RetainedTurn::Due);
+        link.retained.set(BacklogState::Due);
         link.wake();
     }
 
     /// Sends a connection's waiting commands while the client has room for them.
     #[inline]
-    pub fn send_commands(&mut self, target: LocalSlot) -> RetainedTurn {
-        let Some(mut waiting) = self.commands.remove(&target) else { return RetainedTurn::Over };
+    pub fn send_commands(&mut self, target: LocalSlot) -> BacklogState {
+        let Some(mut waiting) = self.commands.remove(&target) else { return BacklogState::Over };
         while let Some(handover) = waiting.pop_front_if(|next| self.has_room_for_command(next)) {
             let connection = handover.carrier.connection;
             match (self.is_wanted(&handover) && self.write_command(&handover), handover.carrier.qos) {
@@ -62,10 +62,10 @@ impl ShardState {
             waiting.retain(|handover| self.pending_command(handover).is_some());
         }
         if waiting.is_empty() {
-            return RetainedTurn::Over;
+            return BacklogState::Over;
         }
         self.commands.insert(target, waiting);
-        RetainedTurn::Waits
+        BacklogState::Waits
     }
 
     fn read_catalog<T>(&self, read: impl FnOnce(&Catalog) -> T) -> Option<T> {

@@ -25,7 +25,7 @@ impl ShardState {
     }
 
     /// Restarts the keep-alive timer when reading resumes, because the client's packets may be waiting in the socket.
-    pub fn listen_again(&mut self, slot: OutboxSlot) {
+    pub fn restart_keep_alive(&mut self, slot: OutboxSlot) {
         let tick = self.wheel.now();
         if let Some(outbox) = self.get(slot.into()) {
             outbox.deadlines.last_read_tick = tick;

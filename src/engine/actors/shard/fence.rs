@@ -38,7 +38,7 @@ impl ShardState {
                     // Restart the keep-alive timer, because the client's packets may be waiting in the socket.
                     outbox.deadlines.last_read_tick = tick;
                 }
-                link.go_on();
+                link.wake_for_tail();
             }
             // Connections with unwritten output are still in the dirty list.
             self.wake_flusher();

@@ -42,7 +42,7 @@ fn tick(state: &Rc<RefCell<ShardState>>) {
     for (index, generation) in shard.wheel.advance() {
         shard.check_deadlines(LocalSlot { index, generation });
     }
-    shard.give_up_wills();
+    shard.time_out_wills();
     shard.resume_publishers();
     shard.resume_slowed();
     shard.tick_queueing();
@@ -81,7 +81,7 @@ impl Future for Flusher {
 /// subscribers on this shard, and must not overtake the previous session's last will, which may be in the inbox.
 // Inlined, because a call costs 2 to 6 % of the instructions of a message.
 #[inline(always)]
-pub fn take_in(shard: &mut ShardState) {
+pub fn drain_inbox(shard: &mut ShardState) {
     let received = shard.handle().take();
     shard.notify_refused(&received.refused_shards);
     for batch in &received.batches {
@@ -94,11 +94,11 @@ pub fn take_in(shard: &mut ShardState) {
             shard.handle().counters.connection_panics.add(1);
         }
     }
-    shard.note_taken(&received.settled);
+    shard.note_acknowledged(&received.settled);
 }
 
 fn turn(shard: &mut ShardState) {
-    take_in(shard);
+    drain_inbox(shard);
     let was_congested = shard.congested();
     shard.hand_over();
     shard.ship();
@@ -155,7 +155,7 @@ fn apply(shard: &mut ShardState, control: Control) {
         Control::Command(handover) => shard.take_command(handover),
         Control::NextRound => shard.next_round(),
         Control::ReportProgress => shard.report_progress(),
-        Control::GoOn(target) => {
+        Control::Resume(target) => {
             if let Some(link) = shard.get(target).and_then(|outbox| outbox.link.as_ref()) {
                 link.resume();
             }

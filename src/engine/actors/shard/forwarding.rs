@@ -46,7 +46,7 @@ impl ShardState {
     }
 
     /// Records what other nodes have acknowledged.
-    pub(super) fn note_taken(&mut self, settled: &[Ticket]) {
+    pub(super) fn note_acknowledged(&mut self, settled: &[Ticket]) {
         for ticket in settled {
             self.nodes.settle(ticket.node_id, ticket.sequence);
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::wheel::TICK_MS;
 use crate::actors::message::route::PacketOptions;
-use crate::actors::message::{DealtMessage, OutgoingMessage, OutgoingPayload, ReceivedPacket};
+use crate::actors::message::{AssignedMessage, OutgoingMessage, OutgoingPayload, ReceivedPacket};
 use crate::actors::space::groups::ConnectedMember;
 use crate::domain::queue::QueueId;
 use crate::domain::window::WindowMessage;
@@ -44,7 +44,7 @@ pub struct AcknowledgedFrame {
     /// Whether this is a device command, which is never redelivered within a connection.
     pub(super) is_command: bool,
     /// Set for a shared subscription without a queue: how often the message was reassigned, and its MQTT version.
-    pub(super) dealt: Option<(u8, Version)>,
+    pub(super) assigned: Option<(u8, Version)>,
     /// The ID of that shared subscription.
     pub(super) group: QueueId,
 }
@@ -61,7 +61,7 @@ impl AcknowledgedFrame {
             since_tick: 0,
             flags: 0,
             is_command: false,
-            dealt: None,
+            assigned: None,
             group: QueueId(0),
         }
     }
@@ -159,7 +159,7 @@ pub fn encode_acknowledged(
         since_tick: 0,
         flags: 0,
         is_command: false,
-        dealt: None,
+        assigned: None,
         group: QueueId(0),
     }
 }
@@ -176,7 +176,7 @@ pub(super) enum MemberPacket {
 #[inline]
 pub(super) fn encode_for_member(
     scratch: &mut Vec<u8>,
-    &DealtMessage { group, hops, name, message }: &DealtMessage<'_>,
+    &AssignedMessage { group, hops, name, message }: &AssignedMessage<'_>,
     member: Option<&ConnectedMember>,
 ) -> MemberPacket {
     let (version, asked) =
@@ -193,7 +193,7 @@ pub(super) fn encode_for_member(
         Some(packet) => AcknowledgedFrame::received(packet),
         None => encode_acknowledged(scratch, name, message, &options(), retain),
     };
-    (frame.dealt, frame.group) = (Some((hops, version)), group);
+    (frame.assigned, frame.group) = (Some((hops, version)), group);
     MemberPacket::Acknowledged(frame)
 }
 

@@ -16,7 +16,7 @@ use super::frame::{AcknowledgedFrame, MemberPacket, SharedPayload, encode_for_me
 use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::close::CloseReason;
 use crate::actors::forward::Ticket;
-use crate::actors::message::DealtMessage;
+use crate::actors::message::AssignedMessage;
 use crate::actors::space::groups::ConnectedMember;
 use crate::domain::catalog::WillFate;
 use crate::domain::device_command::Handover;
@@ -126,14 +126,14 @@ impl ShardBatch {
     }
 
     /// Adds a message for a member of a shared subscription. Without a member, the receiving shard picks one.
-    pub fn push_dealt(
+    pub fn push_assigned(
         &mut self,
-        dealt: &DealtMessage<'_>,
+        assigned: &AssignedMessage<'_>,
         member: Option<&ConnectedMember>,
         scratch: &mut Vec<u8>,
     ) {
         let target = member.map(|member| LocalSlot::from(member.slot));
-        match encode_for_member(scratch, dealt, member) {
+        match encode_for_member(scratch, assigned, member) {
             MemberPacket::Plain(payload) => self.push_plain(scratch, &payload, &target.into_iter().collect()),
             MemberPacket::Acknowledged(frame) => {
                 self.shared_bytes += frame.bytes();
@@ -204,7 +204,7 @@ pub enum Control {
     /// It is time to tell the queues what their clients have acknowledged.
     ReportProgress,
     /// Resume a paused connection.
-    GoOn(LocalSlot),
+    Resume(LocalSlot),
     /// Requests a connection's backlog. There is no response if the connection has closed.
     Inspect(LocalSlot, oneshot::Sender<Inspection>),
     /// Asks for at most this many connections, the largest backlog first.
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_inbox_gives_the_batch_back_and_remembers_whom_to_tell() {
+    fn a_full_inbox_returns_the_batch_and_records_its_sender() {
         let shard = ShardHandle::default();
         assert!(shard.offer(batch(INBOX_BYTES_MAX), 3).is_ok());
         assert!(shard.offer(batch(1), 4).is_err());
@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_is_no_shard_waits_until_there_is_room() {
+    async fn push_when_room_waits_until_the_inbox_is_drained() {
         let shard = ShardHandle::default();
         shard.push_when_room(batch(INBOX_BYTES_MAX)).await;
         let mut second = std::pin::pin!(shard.push_when_room(batch(1)));
@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nodes_have_taken_is_told_once_per_node_and_only_to_a_shard_that_waits() {
+    fn acknowledgements_are_merged_per_node_and_ignored_unless_awaited() {
         let shard = ShardHandle::default();
         let ticket = |node_id, sequence| Ticket { node_id, sequence };
         shard.settle(ticket(2, 1));

@@ -10,7 +10,7 @@ use crate::mqtt::version::Version;
 /// Whether a connection has a backlog to send: retained messages, held live messages, device commands or queued
 /// messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RetainedTurn {
+pub enum BacklogState {
     /// There is nothing to send.
     Over,
     /// The connection should send more now.
@@ -62,7 +62,7 @@ pub struct Link {
     pub tail: RefCell<Vec<u8>>,
     /// The outbox has bytes that the socket did not take.
     pub write_blocked: Cell<bool>,
-    pub retained: Cell<RetainedTurn>,
+    pub retained: Cell<BacklogState>,
     pub read_turn: Cell<ReadTurn>,
 }
 
@@ -83,7 +83,7 @@ impl Link {
             close: RefCell::new(None),
             tail: RefCell::new(Vec::new()),
             write_blocked: Cell::new(false),
-            retained: Cell::new(RetainedTurn::Over),
+            retained: Cell::new(BacklogState::Over),
             read_turn: Cell::new(ReadTurn::None),
         }
     }
@@ -110,8 +110,8 @@ impl Link {
 
     /// Resumes sending a waiting backlog, because the client may have room again.
     pub fn note_room(&self) {
-        if self.retained.get() == RetainedTurn::Waits {
-            self.retained.set(RetainedTurn::Due);
+        if self.retained.get() == BacklogState::Waits {
+            self.retained.set(BacklogState::Due);
             self.wake();
         }
     }
@@ -152,12 +152,12 @@ impl Link {
     /// Unpauses the connection, which handles `tail` first and then reads again.
     pub fn resume(&self) {
         self.paused.set(false);
-        self.go_on();
+        self.wake_for_tail();
     }
 
     /// Wakes the connection to handle `tail`, without clearing `paused`. Used when the node regains its lease, for
     /// example.
-    pub fn go_on(&self) {
+    pub fn wake_for_tail(&self) {
         self.resumed.set(true);
         self.wake();
     }

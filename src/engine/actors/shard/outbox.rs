@@ -283,7 +283,7 @@ impl Outbox {
 
     /// `text` as a Reason String, unless it would exceed the client's Maximum Packet Size (MQTT5-3.2.2-19,
     /// MQTT5-3.14.2-3).
-    pub fn words<'a>(&self, text: &'a str) -> Option<&'a str> {
+    pub fn fitting_reason_string<'a>(&self, text: &'a str) -> Option<&'a str> {
         (text.len() + REASON_BYTES <= self.packet_bytes_max as usize).then_some(text)
     }
 

@@ -13,7 +13,7 @@ use super::inbox::{Control, SLOW_AFTER_S, TakenPage};
 use super::outbox::{Outbox, TakenFrom, TakenMessage};
 use super::state::ShardState;
 use crate::actors::address::slot::LocalSlot;
-use crate::actors::message::{DealtMessage, OutgoingMessage};
+use crate::actors::message::{AssignedMessage, OutgoingMessage};
 use crate::actors::space::groups::{ConnectedMember, LiveGroups};
 use crate::domain::catalog::MailboxStep;
 use crate::domain::queue::group_feed::{GroupFeed, GroupPlace};
@@ -312,7 +312,7 @@ impl PersistentGroups<'_> {
         let mut scratch = std::mem::take(&mut self.shard.scratch);
         let packet = encode_for_member(
             &mut scratch,
-            &DealtMessage { group, hops: 0, name, message: &message },
+            &AssignedMessage { group, hops: 0, name, message: &message },
             Some(member),
         );
         let sent = match packet {
@@ -321,7 +321,7 @@ impl PersistentGroups<'_> {
             }
             // If the member disconnects, the queue redelivers the message, so the shard must not pass it on.
             MemberPacket::Acknowledged(mut frame) => {
-                frame.dealt = None;
+                frame.assigned = None;
                 let fits = self.shard.check_packet_size(member.slot.into(), frame.bytes());
                 fits.map(|()| self.shard.persistent_groups().start_exchange(member.slot.into(), &frame))
             }

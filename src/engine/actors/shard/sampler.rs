@@ -11,10 +11,10 @@ use crate::clock;
 
 /// One in this many PUBLISH packets is sampled, unless a sample is in progress. Reading the clock for each packet would
 /// cost more than delivering it.
-const ONE_OF: u32 = 64;
+const SAMPLE_INTERVAL: u32 = 64;
 
 /// After this time an unfinished sample is recorded as it is, because its subscriber is not reading.
-const GIVEN_UP_AFTER: Duration = Duration::from_secs(10);
+const SAMPLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state of a shard's current sample.
 #[derive(Debug, Default)]
@@ -40,8 +40,8 @@ impl ShardState {
     #[inline]
     pub fn begin_sample(&mut self, packets: u32) {
         self.sampler.handled += packets;
-        if self.sampler.handled >= ONE_OF {
-            self.sampler.handled %= ONE_OF;
+        if self.sampler.handled >= SAMPLE_INTERVAL {
+            self.sampler.handled %= SAMPLE_INTERVAL;
             self.start_sample();
         }
     }
@@ -50,7 +50,7 @@ impl ShardState {
     fn start_sample(&mut self) {
         let now = clock::monotonic();
         let age = |followed: &Followed| now.saturating_duration_since(followed.read_at);
-        if let Some(late) = self.sampler.followed.take_if(|followed| age(followed) > GIVEN_UP_AFTER) {
+        if let Some(late) = self.sampler.followed.take_if(|followed| age(followed) > SAMPLE_TIMEOUT) {
             self.handle().delivery_times.record(age(&late));
         }
         if self.sampler.followed.is_none() {

@@ -45,14 +45,14 @@ fn measured(shard: &ShardState) -> u64 {
 fn one_of_many_messages_is_measured_when_it_is_written() {
     let (mut shard, slot, _client) = shard(0, 100_000);
     let target = LocalSlot::from(slot);
-    publish(&mut shard, ONE_OF - 1, &[target]);
+    publish(&mut shard, SAMPLE_INTERVAL - 1, &[target]);
     write_now(&mut shard, slot);
     assert_eq!(measured(&shard), 0);
     publish(&mut shard, 1, &[target, target]);
     assert_eq!(measured(&shard), 0, "it is in the outbox only");
     write_now(&mut shard, slot);
     assert_eq!(measured(&shard), 1, "its first copy counts");
-    publish(&mut shard, 3 * ONE_OF, &[target]);
+    publish(&mut shard, 3 * SAMPLE_INTERVAL, &[target]);
     write_now(&mut shard, slot);
     assert_eq!(measured(&shard), 2, "one at a time is followed");
 }
@@ -61,7 +61,7 @@ fn one_of_many_messages_is_measured_when_it_is_written() {
 async fn a_message_counts_when_its_last_byte_is_written() {
     let (mut shard, slot, mut client) = shard(0, 15);
     publish(&mut shard, 1, &[slot.into()]);
-    shard.sampler.handled = ONE_OF;
+    shard.sampler.handled = SAMPLE_INTERVAL;
     publish(&mut shard, 1, &[slot.into()]);
     write_now(&mut shard, slot);
     assert_eq!(measured(&shard), 0, "five of its ten bytes are written");
@@ -71,13 +71,13 @@ async fn a_message_counts_when_its_last_byte_is_written() {
 }
 
 #[test]
-fn what_nobody_gets_and_whoever_is_gone_is_forgotten() {
+fn a_sample_is_dropped_without_a_subscriber_or_on_disconnect() {
     let (mut shard, slot, _client) = shard(0, 100_000);
-    publish(&mut shard, ONE_OF, &[]);
+    publish(&mut shard, SAMPLE_INTERVAL, &[]);
     shard.deliver_plain(slot.into(), b"of another message", &None);
     write_now(&mut shard, slot);
     assert_eq!(measured(&shard), 0);
-    publish(&mut shard, ONE_OF, &[slot.into()]);
+    publish(&mut shard, SAMPLE_INTERVAL, &[slot.into()]);
     shard.remove(slot);
     let again = shard.insert(Rc::new(Link::new(Box::new(tokio::io::duplex(100).1))));
     shard.deliver_plain(again.into(), b"of its successor", &None);
@@ -91,7 +91,7 @@ fn a_message_is_followed_into_another_shard() {
     let (mut to, slot, _client) = shard(1, 100_000);
     let targets: Arc<[LocalSlot]> = Arc::from([slot.into()]);
     from.transfer_plain(1, b"before it", &None, &targets);
-    from.sampler.handled = ONE_OF;
+    from.sampler.handled = SAMPLE_INTERVAL;
     from.begin_sample(1);
     from.transfer_plain(1, b"followed", &None, &targets);
     from.transfer_plain(1, b"its second copy", &None, &targets);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::acknowledgement::DUP_FLAG;
 use super::frame::AcknowledgedFrame;
 use super::inbox::{Control, Recorded};
-use super::link::RetainedTurn;
+use super::link::BacklogState;
 use super::outbox::{ConnectionFeed, Outbox};
 use super::state::ShardState;
 use crate::actors::address::slot::LocalSlot;
@@ -103,7 +103,7 @@ impl SessionFeeds<'_> {
             link.resume();
         }
         fed.feed.take(page);
-        link.retained.set(RetainedTurn::Due);
+        link.retained.set(BacklogState::Due);
         link.wake();
         self.shard.bytes += fed.feed.waiting().1;
     }
@@ -111,27 +111,27 @@ impl SessionFeeds<'_> {
     /// The next queued message, if the connection can accept one now.
     ///
     /// # Errors
-    /// [`RetainedTurn::Waits`] until the client has room again; [`RetainedTurn::Over`] until the next page arrives.
-    pub fn next_message(mut self, target: LocalSlot) -> Result<NextMessage, RetainedTurn> {
+    /// [`BacklogState::Waits`] until the client has room again; [`BacklogState::Over`] until the next page arrives.
+    pub fn next_message(mut self, target: LocalSlot) -> Result<NextMessage, BacklogState> {
         let limits = self.shard.limits.window;
         let unwritten_max = self.shard.queued_delivery_limit();
         loop {
-            let outbox = self.shard.get(target).ok_or(RetainedTurn::Over)?;
+            let outbox = self.shard.get(target).ok_or(BacklogState::Over)?;
             let in_flight_max = usize::from(limits.in_flight_messages_max.min(outbox.receive_maximum));
             let has_room = outbox.output.pending_bytes() < unwritten_max;
             let in_flight_max = if has_room { in_flight_max.saturating_sub(outbox.queued().0) } else { 0 };
             let step = self.with_feed(target, |feed| feed.step(in_flight_max).ok_or(feed.has_waiting()));
-            match step.ok_or(RetainedTurn::Over)? {
+            match step.ok_or(BacklogState::Over)? {
                 Ok(FeedStep::Publish(next)) => return Ok(next),
                 Ok(FeedStep::Release(packet_identifier)) => self.send_release(target, packet_identifier),
                 Err(true) => {
                     self.close_if_blocked(target);
-                    return Err(RetainedTurn::Waits);
+                    return Err(BacklogState::Waits);
                 }
                 Err(false) => {
                     self.fetch(target);
                     self.shard.persistent_groups().mark_member_ready(target);
-                    return Err(RetainedTurn::Over);
+                    return Err(BacklogState::Over);
                 }
             }
         }
@@ -178,7 +178,7 @@ impl SessionFeeds<'_> {
         has_ledger.into_iter().for_each(|has_ledger| self.shard.count_unsent(reason, has_ledger));
     }
 
-    /// Handles the client's acknowledgement to a queued message.
+    /// Handles the client's acknowledgement of a queued message.
     ///
     /// # Errors
     /// [`Unexpected`] if the answer is not valid for the message.

@@ -68,7 +68,7 @@ fn tick(shard: &mut ShardState, ticks: u64) {
 
 /// A client must not time out while the server has paused reading to wait for its disk.
 #[test]
-fn nobody_is_silent_whom_the_server_does_not_listen_to() {
+fn keep_alive_does_not_expire_while_reading_is_paused() {
     let (mut shard, link, slot) = shard_with_one();
     shard.get(slot.into()).expect("it is there").deadlines.silence_ticks_max = 4;
     link.read_again_at.set(Some(1));
@@ -194,7 +194,7 @@ fn taken(node_id: u64, sequence: u64) -> Ticket {
 
 /// A turn in which the shard learns what nodes have acknowledged.
 fn taken_by(shard: &mut ShardState, settled: &[Ticket]) {
-    shard.note_taken(settled);
+    shard.note_acknowledged(settled);
     shard.ship();
     shard.finish_wills();
 }
@@ -226,7 +226,7 @@ fn pubacks_keep_their_order_whatever_each_waits_for() {
 }
 
 #[test]
-fn a_connection_that_is_gone_leaves_its_place_to_the_next_without_its_acknowledgements() {
+fn a_reused_slot_ignores_acknowledgements_for_its_previous_connection() {
     let (mut shard, _link, slot, _links) = shard_with_links();
     publish(&mut shard, slot, 1, &[2]);
     shard.ship();
@@ -242,7 +242,7 @@ fn a_connection_that_is_gone_leaves_its_place_to_the_next_without_its_acknowledg
 }
 
 #[test]
-fn a_shard_is_told_what_nodes_have_taken_while_it_waits_for_it() {
+fn a_shard_receives_acknowledgements_only_while_it_awaits_some() {
     let (mut shard, _link, slot, _links) = shard_with_links();
     shard.handle().settle(taken(2, 1));
     assert_eq!(shard.handle().take().settled, []);
@@ -259,7 +259,7 @@ fn a_shard_is_told_what_nodes_have_taken_while_it_waits_for_it() {
 }
 
 #[test]
-fn a_publisher_that_waits_for_a_node_goes_on_when_its_link_has_room_or_has_ended() {
+fn a_paused_publisher_resumes_when_the_link_backlog_clears() {
     let (mut shard, link, slot, links) = shard_with_links();
     let route = Route::to_nodes(SpaceId::Broker(BrokerId::new("b1")), "a", &[(2, QoS::AtLeastOnce)]);
     links.set_load(2, BACKLOG + 1, false);
@@ -293,7 +293,7 @@ fn only_the_connection_of_the_session_is_ended_and_it_holds_the_entry_back() {
 }
 
 #[test]
-fn after_a_snapshot_only_sessions_that_it_has_go_on() {
+fn a_snapshot_closes_sessions_that_it_does_not_contain() {
     let (mut shard, link, slot) = shard_with_one();
     let guard = Arc::new(Effects::new().hold(1));
     link.epoch.set(7);
@@ -308,7 +308,7 @@ fn after_a_snapshot_only_sessions_that_it_has_go_on() {
 
 /// A client must not time out while the server is not allowed to read.
 #[test]
-fn nobody_is_silent_on_a_node_without_a_lease() {
+fn keep_alive_does_not_expire_without_a_lease() {
     let (mut shard, link, slot) = shard_with_one();
     shard.get(slot.into()).expect("it is there").deadlines.silence_ticks_max = 4;
     link.is_live.set(true);
@@ -320,7 +320,7 @@ fn nobody_is_silent_on_a_node_without_a_lease() {
 
 /// After a slow CONNECT, the next scheduled check can be 15 seconds away, so it must be rescheduled.
 #[test]
-fn a_keep_alive_is_looked_at_from_its_beginning_on() {
+fn keep_alive_expires_on_time_after_a_slow_connect() {
     for waited in 0..60 {
         let (mut shard, link, slot) = shard_with_one();
         shard.get(slot.into()).expect("it is there").deadlines.handshake_ticks_max = 100;
@@ -334,7 +334,7 @@ fn a_keep_alive_is_looked_at_from_its_beginning_on() {
 }
 
 #[test]
-fn a_keep_alive_that_begins_while_nothing_is_read_counts_from_the_first_reading_on() {
+fn keep_alive_restarts_when_reading_resumes() {
     for paused in 0..60 {
         let (mut shard, link, slot) = shard_with_one();
         link.paused.set(true);
@@ -342,7 +342,7 @@ fn a_keep_alive_that_begins_while_nothing_is_read_counts_from_the_first_reading_
         tick(&mut shard, paused);
         link.resume();
         assert!(link.take_resumed());
-        shard.listen_again(slot);
+        shard.restart_keep_alive(slot);
         tick(&mut shard, 1500 / TICK_MS);
         assert_eq!(link.take_close(), None, "after {paused} ticks");
         tick(&mut shard, 1);
@@ -391,17 +391,17 @@ fn a_session_leaves_the_log_when_every_node_has_its_will() {
 }
 
 #[test]
-fn a_will_that_a_node_does_not_take_is_not_waited_for_for_ever() {
+fn the_wait_for_an_unacknowledged_will_times_out() {
     let (mut shard, _link, slot, _links) = shard_with_links();
     let (has_left, guard) = end_with_will(&mut shard, slot, &[2]);
     taken_by(&mut shard, &[]);
     for _ in 0..9 {
         tick(&mut shard, 1);
-        shard.give_up_wills();
+        shard.time_out_wills();
     }
     assert_eq!((has_left.get(), Arc::strong_count(&guard)), (false, 2));
     tick(&mut shard, 1);
-    shard.give_up_wills();
+    shard.time_out_wills();
     assert_eq!((has_left.get(), Arc::strong_count(&guard)), (true, 1));
     taken_by(&mut shard, &[taken(2, 1)]);
 }

@@ -67,8 +67,9 @@ impl ShardState {
         if !tickets.is_empty() {
             missing += 1;
             let handle = Arc::clone(&self.shards[usize::from(slot.shard)]);
-            forwarding
-                .when_taken(tickets, move || handle.control(Control::Stored { pending, result: Ok(()) }));
+            forwarding.when_acknowledged(tickets, move || {
+                handle.control(Control::Stored { pending, result: Ok(()) })
+            });
         }
         Some(SentWill { pending, missing, holds_entries: false })
     }
@@ -145,7 +146,7 @@ impl ShardState {
     }
 
     /// Stops waiting for wills that a receiver does not acknowledge in time.
-    pub(super) fn give_up_wills(&mut self) {
+    pub(super) fn time_out_wills(&mut self) {
         let tick = self.wheel.now();
         let is_late = |waiting: &Waiting| tick.wrapping_sub(waiting.since_tick) >= WAIT_TICKS_MAX;
         let waiting = self.wills.waiting.iter();

@@ -15,7 +15,7 @@ use crate::domain::principal::SpaceId;
 use crate::domain::session::ClientName;
 
 /// The number of hash buckets in `last_wills`. A collision only makes a CONNECT wait briefly for another client's will.
-const WILL_PLACES: usize = 1024;
+const WILL_BUCKETS: usize = 1024;
 
 /// All topic spaces. A space is created when a session on any node first uses it, and is never removed; an unused one
 /// costs about 1 kB. Spaces outlive their actors, so a panic loses no subscriptions, and the replacement actor
@@ -26,7 +26,7 @@ pub struct Spaces {
     /// Deduplicates persistent sessions' QoS 2 messages for this node's subscribers.
     pub seen: SeenMessages,
     /// As `seen`, for the messages that this node assigns to shared subscriptions without queues.
-    pub dealt: SeenMessages,
+    pub assigned: SeenMessages,
     /// The connection limit of this node, which the spaces share. Set when the listeners open.
     pub connections_max: OnceLock<u64>,
     own_node: OwnNode,
@@ -39,12 +39,12 @@ pub struct Spaces {
 
 impl Spaces {
     pub fn new(own_node: OwnNode) -> Self {
-        let last_wills = (0..WILL_PLACES).map(|_| AtomicU64::new(0)).collect();
-        let (groups, seen, dealt) = Default::default();
+        let last_wills = (0..WILL_BUCKETS).map(|_| AtomicU64::new(0)).collect();
+        let (groups, seen, assigned) = Default::default();
         Self {
             groups,
             seen,
-            dealt,
+            assigned,
             connections_max: OnceLock::new(),
             own_node,
             last_end: AtomicU64::new(0),
@@ -66,18 +66,19 @@ impl Spaces {
     /// Records a Raft entry that has published a client's last will; `None` stands for any client. For the observer
     /// only.
     pub fn note_will(&self, client: Option<&ClientName>, index: u64) {
-        let places = client.map_or(&*self.last_wills, |client| std::slice::from_ref(self.will_place(client)));
+        let places =
+            client.map_or(&*self.last_wills, |client| std::slice::from_ref(self.will_bucket(client)));
         places.iter().for_each(|place| place.store(index, Ordering::Release));
     }
 
     /// An upper bound for the index of the last applied entry that published the client's will; 0 if there is none.
     pub fn last_will(&self, client: &ClientName) -> u64 {
-        self.will_place(client).load(Ordering::Acquire)
+        self.will_bucket(client).load(Ordering::Acquire)
     }
 
-    fn will_place(&self, client: &ClientName) -> &AtomicU64 {
+    fn will_bucket(&self, client: &ClientName) -> &AtomicU64 {
         &self.last_wills
-            [BuildHasherDefault::<DefaultHasher>::default().hash_one(client) as usize % WILL_PLACES]
+            [BuildHasherDefault::<DefaultHasher>::default().hash_one(client) as usize % WILL_BUCKETS]
     }
 
     /// The space with this ID, made if it is not in use yet.

@@ -190,7 +190,9 @@ fn not_opened(identity: &ClientIdentity, error: &StoreError) -> NotAttached {
         StoreError::Rejected(Rejection::TooMany { limit: Limit::Memory, .. }) => {
             unavailable(identity, "the node is low on memory")
         }
-        StoreError::Overloaded { .. } => unavailable(identity, "too many changes are waiting for the Raft log"),
+        StoreError::Overloaded { .. } => {
+            unavailable(identity, "too many changes are waiting for the Raft log")
+        }
         StoreError::StorageFull { .. } => unavailable(identity, "the disk is full"),
         _ => unavailable(identity, "the session could not be committed to the Raft log"),
     })

@@ -145,12 +145,12 @@ impl SpaceActor {
         let (services, principal) = (&self.services, &session.principal);
         let options = (services.settings.topics, services.catalog.writes_sessions());
         let filters = || request.requests.iter().map(|asked| asked.filter.as_str());
-        let mut in_vain = Vec::new();
+        let mut unmatchable = Vec::new();
         let mut resolve_all = |catalog: &Catalog| {
             let resolve_one = |filter| {
                 let interest = interest_of(session, filter, catalog, options)?;
                 if catalog.cannot_match(principal, &interest) {
-                    in_vain.push(filter);
+                    unmatchable.push(filter);
                 }
                 Ok(interest)
             };
@@ -161,8 +161,8 @@ impl SpaceActor {
                 true => services.catalog.read(resolve_all),
                 false => resolve_all(&services.catalog.view()),
             };
-        if !in_vain.is_empty() {
-            services.event_log.unmatchable_subscriptions(principal, session.peer, &in_vain);
+        if !unmatchable.is_empty() {
+            services.event_log.unmatchable_subscriptions(principal, session.peer, &unmatchable);
         }
         interests
     }

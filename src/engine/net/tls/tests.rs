@@ -292,7 +292,7 @@ fn a_resumed_session_has_the_certificate_of_the_first() {
 /// Chains and keys beyond the limits fail the handshake.
 #[test]
 #[cfg_attr(not(feature = "openssl-tests"), ignore = "needs the openssl command; ./tests/run runs it")]
-fn a6_giant_chains_are_refused() {
+fn giant_chains_are_refused() {
     let mut echo = echo(TlsSettings::default());
     let directory = echo.directory.path().to_owned();
     self_signed(&directory, "leaf", EC);
@@ -312,7 +312,7 @@ fn a6_giant_chains_are_refused() {
 
 /// A client that sends half a ClientHello, and one that sends nothing, are closed.
 #[test]
-fn a4_an_unfinished_handshake_is_closed() {
+fn an_unfinished_handshake_is_closed() {
     let hello_timeout = Duration::from_millis(50);
     let echo = echo(TlsSettings { hello_timeout, ..TlsSettings::default() });
     for sent in [&b""[..], &b"\x16\x03\x01\x02\x00\x01"[..]] {
@@ -338,7 +338,7 @@ fn bytes_that_are_not_tls_are_refused_at_once() {
 /// A client that presents another device's certificate but signs with its own key is not that device.
 #[test]
 #[cfg_attr(not(feature = "openssl-tests"), ignore = "needs the openssl command; ./tests/run runs it")]
-fn a22_a_certificate_without_its_key_fails_the_handshake() {
+fn a_certificate_without_its_key_fails_the_handshake() {
     use rustls::pki_types::pem::PemObject;
     let mut echo = echo(TlsSettings::default());
     let directory = echo.directory.path().to_owned();

@@ -75,8 +75,8 @@ impl Carrier {
         }
     }
 
-    pub fn is_of_foreign_page(&self) -> bool {
-        matches!(self.stage, WebSocketStage::Open(Opened { is_of_foreign_page: true }))
+    pub fn has_untrusted_origin(&self) -> bool {
+        matches!(self.stage, WebSocketStage::Open(Opened { has_untrusted_origin: true }))
     }
 
     pub fn refusal(&self) -> Option<Cause> {
@@ -118,7 +118,7 @@ impl Carrier {
         buffer: &mut ReadBuf<'_>,
         start: usize,
     ) -> Poll<io::Result<()>> {
-        let length = self.take_in(&mut buffer.filled_mut()[start..]);
+        let length = self.process_input(&mut buffer.filled_mut()[start..]);
         buffer.set_filled(start + length);
         if length > 0 {
             return Poll::Ready(Ok(()));
@@ -135,7 +135,7 @@ impl Carrier {
     }
 
     /// Processes request or frame bytes. Moves their payload to the front of `bytes`, and returns its length.
-    fn take_in(&mut self, bytes: &mut [u8]) -> usize {
+    fn process_input(&mut self, bytes: &mut [u8]) -> usize {
         let WebSocketStage::Requested { received, websockets } = &mut self.stage else {
             return self.payload(bytes);
         };

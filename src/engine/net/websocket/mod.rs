@@ -79,8 +79,8 @@ impl<S> ClientStream<S> {
     }
 
     /// Whether the client is a web page whose origin is not in [`WebSockets::origins`].
-    pub fn is_of_foreign_page(&self) -> bool {
-        matches!(&self.framing, Framing::WebSocket(carrier) if carrier.is_of_foreign_page())
+    pub fn has_untrusted_origin(&self) -> bool {
+        matches!(&self.framing, Framing::WebSocket(carrier) if carrier.has_untrusted_origin())
     }
 
     /// After a read error, the client's protocol violation that caused it, if any.

@@ -31,7 +31,7 @@ pub struct HttpAnswer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Opened {
     /// Whether the request came from a web page whose origin may not authenticate with a client certificate alone.
-    pub is_of_foreign_page: bool,
+    pub has_untrusted_origin: bool,
 }
 
 /// An HTTP error response.
@@ -98,8 +98,8 @@ pub fn answer(received: &[u8], origins: &[String]) -> Option<HttpAnswer> {
         Ok(Some((length, _))) if length > REQUEST_BYTES_MAX => refuse(&TOO_LONG),
         Ok(Some((length, mut request))) => match open(&mut request) {
             Ok(bytes) => {
-                let is_of_foreign_page = is_of_foreign_page(request.headers(), origins);
-                Some(HttpAnswer { length, bytes, outcome: Ok(Opened { is_of_foreign_page }) })
+                let has_untrusted_origin = has_untrusted_origin(request.headers(), origins);
+                Some(HttpAnswer { length, bytes, outcome: Ok(Opened { has_untrusted_origin }) })
             }
             Err(refusal) => refuse(refusal),
         },
@@ -133,7 +133,7 @@ fn open(request: &mut Request) -> Result<Vec<u8>, &'static HttpRefusal> {
 
 /// Whether the request has an untrusted `Origin`, which browsers set and pages cannot forge. An origin that equals
 /// `Host` is trusted: this port serves no pages, and non-browser clients (Paho) send such an origin.
-fn is_of_foreign_page(headers: &HeaderMap, origins: &[String]) -> bool {
+fn has_untrusted_origin(headers: &HeaderMap, origins: &[String]) -> bool {
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
     headers.get_all(header::ORIGIN).iter().any(|origin| {
         let origin = origin.to_str().unwrap_or_default();

@@ -47,12 +47,12 @@ async fn opened(room: usize) -> (DuplexStream, ClientStream<DuplexStream>) {
 }
 
 #[test]
-fn a_websocket_that_rests_costs_little() {
+fn an_idle_websocket_uses_at_most_250_bytes() {
     assert!(size_of::<Carrier>() <= 250, "{} bytes", size_of::<Carrier>());
 }
 
 #[tokio::test]
-async fn other_clients_are_served_as_they_are() {
+async fn plain_mqtt_passes_through_and_a_proxy_header_is_rejected() {
     let (mut near, mut server) = pair(100);
     for bytes in [&b"\x10"[..], b"GET / HTTP/1.1\r\n"] {
         near.write_all(bytes).await.unwrap();
@@ -180,7 +180,7 @@ fn read_all(bytes: &[u8], reads: &[usize]) -> (Vec<u8>, Vec<FrameEvent>) {
 
 proptest! {
     #[test]
-    fn payload_is_found_whatever_the_borders(
+    fn payload_is_decoded_across_frame_and_read_boundaries(
         parts in prop::collection::vec((prop::collection::vec(any::<u8>(), 0..300), any::<[u8; 4]>(), any::<bool>()), 1..8),
         reads in prop::collection::vec(1_usize..400, 1..5),
     ) {
@@ -198,7 +198,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_taken(bytes in prop::collection::vec(any::<u8>(), 0..100), reads in prop::collection::vec(1_usize..20, 1..5)) {
+    fn arbitrary_bytes_do_not_panic_the_decoder(bytes in prop::collection::vec(any::<u8>(), 0..100), reads in prop::collection::vec(1_usize..20, 1..5)) {
         let (payload, _) = read_all(&bytes, &reads);
         assert!(payload.len() <= bytes.len());
     }

@@ -147,7 +147,7 @@ async fn a_late_message_with_qos_0_does_not_reach_the_next_connection_of_a_persi
 }
 
 #[actix_rt::test]
-async fn what_nobody_here_knows_is_taken_and_reaches_nobody() {
+async fn forwarded_messages_for_unknown_spaces_or_invalid_topics_are_dropped() {
     let world = World::new().await;
     let mut witness = world.subscriber("#", QoS::AtMostOnce).await;
     let mut chunk = ChunkWriter::default();
@@ -164,7 +164,7 @@ async fn what_nobody_here_knows_is_taken_and_reaches_nobody() {
 }
 
 #[actix_rt::test]
-async fn a_chunk_that_cannot_be_read_is_dropped_as_a_whole_and_the_link_goes_on() {
+async fn a_malformed_chunk_is_dropped_without_stalling_the_link() {
     let world = World::new().await;
     let mut witness = world.subscriber("#", QoS::AtMostOnce).await;
     let mut chunk = ChunkWriter::default();

@@ -80,7 +80,7 @@ async fn a_connection_that_ends_while_its_session_is_opened_leaves_none_behind()
 }
 
 #[actix_rt::test]
-async fn who_loses_the_right_to_a_session_loses_the_connection() {
+async fn deleting_a_broker_closes_its_connections() {
     let world = World::new().await;
     let mut client = world.subscriber("a", QoS::AtMostOnce).await;
     let mut delete = create_broker(&world.certificate, 0);
@@ -161,7 +161,7 @@ async fn answer(world: &World, meanwhile: impl FnOnce()) -> Vec<u8> {
 }
 
 #[actix_rt::test]
-async fn a_client_of_a_node_without_a_lease_waits_and_is_sent_away_with_code_3_at_last() {
+async fn a_connect_without_a_lease_waits_and_then_gets_return_code_3() {
     const UNAVAILABLE: [u8; 4] = [0x20, 2, 0, 3];
     let world = World::fenced().await;
     assert_eq!(answer(&world, || {}).await, UNAVAILABLE, "after the timeout of a CONNECT");

@@ -80,7 +80,7 @@ fn handshake_messages_are_whole_and_application_data_comes_in_small_records() {
 /// BearSSL asks for small records whenever its buffer is small.
 #[test]
 #[cfg_attr(not(feature = "openssl-tests"), ignore = "needs the openssl command; ./tests/run runs it")]
-fn whoever_asks_for_small_records_gets_them() {
+fn max_fragment_length_limits_the_record_size() {
     let directory = tempfile::tempdir().unwrap();
     let (identity, _) = large_chain(directory.path());
     let echo = echo_as(&identity, TlsSettings::default(), directory);
@@ -114,7 +114,7 @@ fn whoever_asks_for_small_records_gets_them() {
 /// Devices send their configured server address as SNI, even if it is not a valid host name.
 #[test]
 #[cfg_attr(not(feature = "openssl-tests"), ignore = "needs the openssl command; ./tests/run runs it")]
-fn a_server_name_that_is_none_refuses_nobody() {
+fn invalid_server_names_are_accepted() {
     let mut echo = echo(TlsSettings::default());
     let directory = echo.directory.path().to_owned();
     for (name, recipe) in [("ec", EC), ("rsa", RSA)] {
