@@ -69,7 +69,7 @@ impl Catalog {
         self.mailboxes.oldest_finished(device).map(|(_, id)| (device.clone(), id))
     }
 
-    /// The same state after every connection that carries a command has ended.
+    /// A copy of the catalog in which all commands are released from their connections, as after a disconnect.
     pub(super) fn without_carriers(&self) -> Self {
         let mut catalog = self.clone();
         for (device, command) in self.mailboxes.iter().filter(|(_, command)| command.carrier.is_some()) {

@@ -1,5 +1,5 @@
-//! Whether an identity that was proven may have a session now: its credential may have been removed, or its
-//! registry disabled.
+//! Checks that an authenticated identity may still have a session. Its credential may have been removed, or its
+//! registry disabled, since it authenticated.
 
 pub use super::rejection::NotAdmitted;
 use super::{Catalog, Refused};
@@ -7,8 +7,8 @@ use crate::domain::credential::CredentialReference;
 use crate::domain::principal::Principal;
 use crate::domain::token::ApiAction;
 
-/// Whether `principal`, proven by `credential`, may have a session: it still exists, has the credential, and is not
-/// disabled. Only a client with a valid credential learns that it is disabled.
+/// Checks that `principal` still exists, has `credential`, and is not disabled. Only a client with a valid credential
+/// learns that it is disabled.
 ///
 /// # Errors
 /// [`NotAdmitted`] with the reason.

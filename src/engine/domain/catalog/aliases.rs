@@ -1,4 +1,4 @@
-//! Topic aliases: the rules that need to know the other aliases of the registry.
+//! Topic alias lookups, and the validation that depends on a registry's other aliases.
 
 use imbl::OrdMap;
 use smol_str::SmolStr;
@@ -17,14 +17,13 @@ use crate::domain::rights::{Rights, Rules};
 use crate::domain::rule::Traits;
 use crate::mqtt::qos::QoS;
 
-/// An alias that begins a topic.
+/// An alias that is a prefix of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AliasMatch<'a> {
-    /// The alias.
     pub alias: &'a str,
-    /// What it stands for.
+    /// The canonical topic prefix that the alias expands to.
     pub target: &'a str,
-    /// The device that has it.
+    /// The owner of the alias.
     pub device: &'a DeviceId,
 }
 
@@ -36,7 +35,7 @@ impl Catalog {
         Some(AliasMatch { alias, target, device })
     }
 
-    /// Checks the whole new alias map of a device and puts its id into the targets (U-T15).
+    /// Validates a device's complete new alias map, and replaces `{id}` in the targets (U-T15).
     pub(super) fn check_aliases(
         &self,
         registry: &RegistryId,
@@ -55,7 +54,7 @@ impl Catalog {
         Ok(resolved)
     }
 
-    /// No alias may be a prefix of another one in the registry; the device's old aliases are about to go.
+    /// No alias may be a prefix of another in the registry. Ignores the device's old aliases, which are being replaced.
     pub(super) fn check_alias_conflicts(
         &self,
         registry: &RegistryId,
@@ -101,15 +100,15 @@ impl Catalog {
         }
     }
 
-    /// The device with this id, if it belongs to the registry.
+    /// The device with this ID, if it belongs to the registry.
     pub fn device_of_registry(&self, registry: &RegistryId, id: &str) -> Option<&Device> {
         self.devices.get(id).map(AsRef::as_ref).filter(|device: &&Device| device.registry_id == *registry)
     }
 }
 
 impl Catalog {
-    /// Whether nothing that exists can reach a subscription: it names no topic of its reader, and no alias begins as it
-    /// does. Errs towards `false`, and takes few steps, whatever the filter is.
+    /// Whether a subscription cannot currently match any readable topic or alias. The check is cheap for any filter,
+    /// and returns `false` when in doubt.
     pub fn cannot_match(&self, reader: &Principal, interest: &Interest) -> bool {
         let literal = interest.filter().split(['+', '#']).next().unwrap_or_default();
         interest.depends_on_aliases()
@@ -131,7 +130,7 @@ impl Catalog {
 }
 
 impl Catalog {
-    /// Whether `reader` may read some of the free topics that a filter selects.
+    /// Whether `reader` may read some of the custom topics that a filter matches.
     fn selects_free_topics(&self, reader: &Principal, filter: &str) -> bool {
         match free_rights(reader, self) {
             Rights::Nothing => false,
@@ -173,13 +172,13 @@ fn remove_aliases(known: &mut OrdMap<SmolStr, DeviceId>, old: &TopicAliases) {
     }
 }
 
-/// The known alias that is a prefix of `text`. As no known alias is a prefix of another, it can only be the last one
-/// that is not after `text` in string order.
+/// The known alias that is a prefix of `text`. No alias is a prefix of another, so the only candidate is the greatest
+/// key not above `text`.
 fn prefix_of<'a>(known: &'a OrdMap<SmolStr, DeviceId>, text: &str) -> Option<(&'a SmolStr, &'a DeviceId)> {
     known.get_prev(text).filter(|(alias, _)| text.starts_with(alias.as_str()))
 }
 
-/// A known alias that is a prefix of `alias`, or that `alias` is a prefix of: then it is the next one in order.
+/// A known alias that is a prefix of `alias` or starts with `alias`. In the second case, it is the next key in order.
 fn conflict<'a>(known: &'a OrdMap<SmolStr, DeviceId>, alias: &str) -> Option<(&'a SmolStr, &'a DeviceId)> {
     prefix_of(known, alias).or_else(|| known.get_next(alias).filter(|(next, _)| next.starts_with(alias)))
 }

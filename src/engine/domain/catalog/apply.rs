@@ -1,4 +1,4 @@
-//! The one way in which the catalog changes.
+//! Applies commands to the catalog by dispatching each to its handler.
 
 use super::command::{Change, Command, LogPosition, Mutation};
 use super::entity::Resource;
@@ -9,10 +9,10 @@ use super::state::Catalog;
 use crate::domain::timestamp::Timestamp;
 
 impl Catalog {
-    /// Applies one command. Commands come in the order of the log. What others must act upon is appended to `events`.
+    /// Applies one command, in log order. Appends the side effects that the node must carry out to `events`.
     ///
     /// # Errors
-    /// [`Rejection`] if a rule forbids the command; then nothing changed and `events` is as before.
+    /// [`Rejection`] if a rule forbids the command. The catalog and `events` are then unchanged.
     pub fn apply(
         &mut self,
         position: impl Into<LogPosition>,

@@ -1,4 +1,4 @@
-//! What registries and brokers have in common, and how it changes.
+//! Reads and updates the attributes that registries and brokers have in common.
 
 use smol_str::SmolStr;
 
@@ -19,7 +19,7 @@ use crate::domain::session::SessionId;
 use crate::domain::timestamp::Timestamp;
 
 impl SpaceAttributes {
-    /// Without name, description and labels, and with the log options of the folder.
+    /// Default attributes: no name, description or labels, and the folder's log options.
     pub fn new(folder_id: FolderId, created_at: Timestamp) -> Self {
         let log_options = LogOptions::default_for(&folder_id);
         let (name, description) = (SmolStr::default(), SmolStr::default());
@@ -55,7 +55,7 @@ impl Indices {
 }
 
 impl Catalog {
-    /// What becomes of refused messages in a space; `None` if it does not exist.
+    /// The space's policy for rejected publishes; `None` if the space does not exist.
     pub fn refused_publish(&self, space: &SpaceId) -> Option<RefusedPublish> {
         match space {
             SpaceId::Registry(id) => self.registries.get(id).map(|it| it.attributes.refused_publish),
@@ -63,8 +63,7 @@ impl Catalog {
         }
     }
 
-    /// Changes the attributes of the registry or broker `id`, and the index of names with them. After an error nothing
-    /// has changed.
+    /// Updates the attributes of the registry or broker `id`, and the name index. Changes nothing on error.
     pub(super) fn patch_attributes(
         &mut self,
         id: &str,
@@ -105,7 +104,8 @@ impl Catalog {
         }
     }
 
-    /// What the queue of a persistent session may hold, or those of a group together; `None` if it has ended.
+    /// The queue limits of a persistent session, or the combined limits of a shared subscription's queues. `None` if
+    /// the session has ended.
     pub fn queue_limits(&self, session: SessionId) -> Option<QueueLimits> {
         let principal = &self.session(session).filter(|_| session.node == 0)?.principal;
         let settings = self.session_settings(&principal.space())?;
@@ -116,12 +116,12 @@ impl Catalog {
         })
     }
 
-    /// The expiry that a client in this space gets if it asks for `asked_s`.
+    /// The requested session expiry `asked_s`, capped by the space's setting.
     pub fn granted_expiry_s(&self, space: &SpaceId, asked_s: u32) -> u32 {
         self.session_settings(space).map_or(0, |settings| settings.expiry_s.min(asked_s))
     }
 
-    /// Acts upon settings that may differ from what they were `before`.
+    /// If the session settings differ from `before`, caps the expiry of existing sessions and emits an event.
     pub(super) fn settings_changed(
         &mut self,
         space: SpaceId,

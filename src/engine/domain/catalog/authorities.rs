@@ -1,4 +1,4 @@
-//! The authorities of registries, and what a registry remembers from its first one on.
+//! Looks up and validates the CAs of registries, and restores provisioning state from snapshots.
 
 use super::entity::Resource;
 use super::onboarding_table::OnboardingItem;
@@ -8,19 +8,19 @@ use crate::domain::authority::{AUTHORITIES_MAX, Authority};
 use crate::domain::id::RegistryId;
 
 impl Catalog {
-    /// Those of a registry, by name.
+    /// The CAs of a registry, sorted by name.
     pub fn authorities_of(&self, registry: &RegistryId) -> &[Authority] {
         self.onboarding.get(registry).map_or(&[], |it| &it.authorities)
     }
 
-    /// The authorities of all registries.
+    /// The CAs of all registries.
     pub fn all_authorities(&self) -> impl Iterator<Item = (&RegistryId, &Authority)> {
         self.onboarding.by_key.iter().filter_map(|(key, registry)| {
             Some((registry, self.authorities_of(registry).iter().find(|it| it.key_digest == *key)?))
         })
     }
 
-    /// Those whose subject has this digest. Anybody can write that name into a certificate.
+    /// The CAs whose subject has this digest. A match proves nothing, because any certificate can claim any issuer.
     pub fn authorities_named(&self, subject: [u8; 32]) -> impl Iterator<Item = (&RegistryId, &Authority)> {
         let later = self.onboarding.by_subject.range((subject, RegistryId::new(""))..);
         let registries = later.take_while(move |(known, _)| *known == subject).map(|(_, registry)| registry);
@@ -28,7 +28,7 @@ impl Catalog {
         all.filter(move |(_, authority)| authority.subject_digest == subject)
     }
 
-    /// Whether a registry may have exactly these.
+    /// Validates the complete list of a registry's CAs.
     pub(super) fn check_authorities(
         &self,
         registry: &RegistryId,
@@ -61,14 +61,14 @@ impl Catalog {
         Ok(())
     }
 
-    /// Puts back an item of a snapshot.
+    /// Restores provisioning state from a snapshot.
     pub(super) fn insert_onboarding(
         &mut self,
         registry: &RegistryId,
         item: OnboardingItem,
     ) -> Result<(), Rejection> {
         match (item, self.onboarding.get_mut(registry)) {
-            // Its registry may be deleted.
+            // This state can outlive its registry, so do not check that the registry exists.
             (OnboardingItem::Authorities(all), None) if all.is_empty() => {
                 self.onboarding.replace(registry, all)
             }

@@ -1,7 +1,7 @@
-//! The stored messages that new subscriptions of a persistent session get, page by page, through its queue.
+//! Backfill: reads stored messages in pages, to queue them for a persistent session's new subscriptions.
 //!
-//! Each topic has the value that it had when the subscriptions began. One that has changed since is skipped, because
-//! its new value comes through the spool.
+//! Only values stored before the subscription are included. A topic that has changed since is skipped, because its new
+//! value reaches the queue through the [`super::spool`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,13 +23,12 @@ use crate::domain::session::{Session, SessionId};
 use crate::domain::subscription::SubscriptionOptions;
 use crate::mqtt::qos::QoS;
 
-/// A page ends when this many topics were looked at.
+/// Maximum number of topics examined per page.
 const LOOKS_MAX: usize = 1024;
 
-/// What a node's configuration says about stored messages.
+/// The node settings that affect the delivery of stored messages.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct BackfillSettings {
-    /// Switches of the topic rules.
     pub topics: TopicOptions,
     /// Whether messages of permanent topics are sent with RETAIN (U-T19).
     pub retain_flag_on_stored: bool,
@@ -38,7 +37,7 @@ pub struct BackfillSettings {
 /// A filter over canonical topics, with the next message that it selects.
 struct Cursor<'a> {
     filter: SmolStr,
-    /// Of a permanent topic.
+    /// Set for filters on permanent topics; `None` for custom topics.
     stored: Option<StoredFilter>,
     asked: SubscriptionOptions,
     next: Option<&'a Arc<StoredMessage>>,

@@ -1,4 +1,4 @@
-//! Changes of brokers: free topic spaces.
+//! Creates, updates and deletes broker namespaces.
 
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ impl Catalog {
         Ok((OperationMetadata::CreateBroker { id }, OperationResponse::Broker(broker)))
     }
 
-    /// Puts a broker that is not there into the table and its indices.
+    /// Inserts a new broker into the table and its indices.
     pub(super) fn insert_broker(&mut self, broker: &Arc<Broker>) {
         self.index.add_space(&SpaceId::Broker(broker.id.clone()), &broker.attributes);
         self.brokers.insert(broker.id.clone(), Arc::clone(broker));
@@ -74,10 +74,10 @@ impl Catalog {
         Ok((OperationMetadata::UpdateBroker { id: input.id }, OperationResponse::Broker(broker)))
     }
 
-    /// Acts upon a broker that keeps retained messages from now on, or does not any more.
+    /// Applies a change of the broker's `retained` setting.
     pub(super) fn retained_changed(&mut self, before: &Broker, after: &Broker, events: &mut Vec<Event>) {
         if before.retained != after.retained {
-            // They could no longer be cleared.
+            // With retained messages disabled, clients could no longer clear the existing ones.
             self.remove_messages_of(&SpaceId::Broker(after.id.clone()));
             events.push(Event::RetainedChanged { broker: after.id.clone() });
         }

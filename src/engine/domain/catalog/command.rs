@@ -1,8 +1,7 @@
-//! The commands of the catalog. One command is one indivisible change.
+//! The commands of the catalog's state machine. Each command is applied atomically.
 //!
-//! The form of every field (length, pattern) is checked before a command is made, by the functions of
-//! [`crate::domain::name`], [`crate::domain::labels`] and their neighbours; whatever depends on the state is checked
-//! when the command is applied.
+//! Field syntax (length, pattern) is validated before a command is proposed, by modules such as [`crate::domain::name`]
+//! and [`crate::domain::labels`]. Checks that depend on the state run when the command is applied.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -44,28 +43,27 @@ use crate::domain::token::ApiToken;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::version::Version;
 
-/// One step of the machine.
+/// One state transition of the catalog.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "commands are moved a few times and never kept in numbers")]
 pub enum Command {
-    /// A change made through the management API; leaves an operation behind.
+    /// A change made through the management API, which is recorded as an operation.
     Mutate(Mutation),
-    /// Makes an API token.
+    /// Creates an API token.
     CreateToken(NewToken),
     /// Revokes an API token.
     RevokeToken {
-        /// The token.
         id: TokenId,
     },
-    /// Stores or clears the message of a permanent topic, or, from format 2 on, of a free one.
+    /// Stores or clears the message of a permanent topic or, from format 2 on, of a custom topic.
     SetPermanent(SetPermanent),
-    /// Notes when devices were last seen. Unknown devices are skipped.
+    /// Records when devices were last seen. Unknown devices are skipped.
     LastSeen(Vec<LastSeen>),
     /// Replaces the limits.
     SetLimits(CatalogLimits),
     /// Sets or removes quotas of a folder. From format 4 on.
     ChangeQuotas(FolderId, QuotaChanges),
-    /// Opens a session, in place of the older one of the same device and client identifier (U-M6).
+    /// Opens a session, taking over an older session with the same device and client ID (U-M6).
     OpenSession(OpenSession),
     /// Ends a session. Unknown ones are skipped.
     CloseSession(CloseSession),
@@ -73,13 +71,12 @@ pub enum Command {
     ChangeSubscriptions(ChangeSubscriptions),
     /// Removes everything but certificates from certificate texts. From format 2 on.
     CleanCertificates(CleanCertificates),
-    /// Makes an entity what a fleet file says. From format 2 on.
+    /// Creates or updates an entity to match a fleet file. From format 2 on.
     Put(Put),
     /// A piece of a command that is too large for one entry. From format 3 on.
     Part(CommandPart),
-    /// Ends a persistent session, and its connection. From format 3 on, as all that follow.
+    /// Ends a persistent session and its connection. This and all following commands need at least format 3.
     DeleteSession {
-        /// The session.
         id: SessionId,
     },
     /// Changes an output.
@@ -88,66 +85,61 @@ pub enum Command {
     ChangeIdentity(IdentityChange),
     /// Changes a command for a device.
     ChangeMailbox(MailboxChange),
-    /// Changes the authorities of a registry, or onboards a device.
+    /// Changes the CAs of a registry, or provisions a device.
     ChangeOnboarding(RegistryId, OnboardingChange),
-    /// Stores a message if that of its topic still has this index, or if there is none and the index is 0.
+    /// Compare-and-swap: stores a message only if the topic's current message has this log index. 0 means no message.
     ReplaceStored(SetPermanent, u64),
-    /// Notes that a call was made with a token. An unknown one is skipped.
+    /// Records that a token was used. Ignored if the token is unknown.
     TokenUsed {
-        /// The token.
         id: TokenId,
-        /// When.
         at: Timestamp,
     },
-    /// Lets time pass: sessions expire, and wills are published.
+    /// Runs time-based work, such as expiring sessions and publishing delayed last wills.
     Tick {
         /// The time of the catalog's leader.
         now: Timestamp,
     },
-    /// Notes up to where partitions have taken the spool.
+    /// Records how far each partition has consumed the spool.
     SpoolTaken(Vec<(u16, Stamp)>),
     /// Removes spool items that every partition with an affected queue has consumed. From format 4 on.
     DiscardSpooled(Vec<Stamp>),
-    /// Changes where the replicas of partitions are wanted.
+    /// Changes the desired replicas of partitions.
     Place(Vec<PlacementChange>),
     /// As [`Self::Place`], and records which partitions lose data at this time. From format 4 on.
     PlaceAfterLoss(Vec<PlacementChange>, Timestamp),
-    /// An operator has seen the losses with these partitions and stamps. From format 4 on.
+    /// An operator acknowledges the data losses with these partitions and stamps. From format 4 on.
     AcknowledgeLosses(Vec<(u16, Stamp)>),
-    /// Notes that partitions are as these versions of their placements want them.
+    /// Records that partitions have reached these versions of their placements.
     SettlePartitions(Vec<(u16, Stamp)>),
-    /// Asks that a node holds no replicas.
+    /// Requests that all replicas move off a node.
     Evacuate {
-        /// The node.
         node: u32,
-        /// For how long; `None` takes it back.
+        /// When the request expires; `None` cancels the evacuation.
         until: Option<Timestamp>,
     },
-    /// Notes what the configuration of a node says about replicas.
+    /// Records a node's replica settings.
     SetStorage {
-        /// The node.
         node: u32,
-        /// `None` forgets one that has left.
+        /// `None` removes the settings of a node that has left the cluster.
         settings: Option<StorageSettings>,
     },
 }
 
-/// A change made through the management API, with everything that must not be decided by each node for itself.
+/// A change made through the management API. It includes all nondeterministic inputs, such as the time and new IDs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mutation {
-    /// When; becomes `created_at` of what the change creates.
+    /// Becomes `created_at` of any new resource.
     pub at: Timestamp,
-    /// Id of the operation that the change leaves behind.
+    /// The ID of the operation that records the change.
     pub operation_id: OperationId,
-    /// Who; becomes `created_by` of the operation.
+    /// The caller, which becomes `created_by` of the operation.
     pub subject: SmolStr,
-    /// If the subject used this key before, the first operation is the answer and nothing changes (U-P9).
+    /// If the caller has used this key before, the original operation is returned and nothing changes (U-P9).
     pub idempotency_key: Option<IdempotencyKey>,
-    /// What.
     pub change: Change,
 }
 
-/// What a mutation does. Ids of new resources are chosen by the proposer.
+/// The content of a [`Mutation`]. The proposing node chooses the IDs of new resources.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
     /// Creates a registry.
@@ -156,17 +148,14 @@ pub enum Change {
     UpdateRegistry(UpdateRegistry),
     /// Deletes an empty registry with its credentials, export and stored messages.
     DeleteRegistry {
-        /// The registry.
         id: RegistryId,
     },
     /// Stops the registry and its devices from connecting (U-D3). No change if it is disabled already.
     DisableRegistry {
-        /// The registry.
         id: RegistryId,
     },
     /// Undoes `DisableRegistry`. No change if it is active already.
     EnableRegistry {
-        /// The registry.
         id: RegistryId,
     },
     /// Creates a device.
@@ -175,7 +164,6 @@ pub enum Change {
     UpdateDevice(UpdateDevice),
     /// Deletes a device with its credentials, aliases, stored messages and monitoring data.
     DeleteDevice {
-        /// The device.
         id: DeviceId,
     },
     /// Creates a broker.
@@ -184,44 +172,33 @@ pub enum Change {
     UpdateBroker(UpdateBroker),
     /// Deletes a broker with its credentials.
     DeleteBroker {
-        /// The broker.
         id: BrokerId,
     },
     /// Adds a certificate to an entity.
     AddCertificate {
-        /// The entity.
         owner: Owner,
-        /// The certificate.
         certificate: NewCertificate,
     },
     /// Removes a certificate from an entity.
     DeleteCertificate {
-        /// The entity.
         owner: Owner,
-        /// Which.
         fingerprint: Fingerprint,
     },
     /// Adds a password to an entity.
     AddPassword {
-        /// The entity.
         owner: Owner,
-        /// The password.
         password: NewPassword,
     },
     /// Removes a password from an entity.
     DeletePassword {
-        /// The entity.
         owner: Owner,
-        /// Which.
         id: PasswordId,
     },
     /// Adds the data stream export of a registry.
     AddExport(NewExport),
     /// Removes the data stream export of a registry.
     DeleteExport {
-        /// The registry.
         registry_id: RegistryId,
-        /// Its export.
         id: ExportId,
     },
     /// Replaces the topic rules of a registry. From format 2 on.
@@ -231,72 +208,60 @@ pub enum Change {
 /// A registry to create.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateRegistry {
-    /// Its id.
     pub id: RegistryId,
-    /// Its folder.
     pub folder_id: FolderId,
-    /// Its name, possibly empty.
+    /// May be empty.
     pub name: SmolStr,
-    /// Its description, possibly empty.
+    /// May be empty.
     pub description: SmolStr,
-    /// Its labels.
     pub labels: Labels,
-    /// Its log options; `None` means the default for the folder.
+    /// `None` means the default for the folder.
     pub log_options: Option<LogOptions>,
-    /// Its first credentials.
     pub credentials: NewCredentials,
-    /// How long its sessions may outlive their connections, in seconds. The store sets this, by the format.
+    /// The maximum session expiry, in seconds. The store sets this according to the data format.
     pub session_expiry_s: u32,
 }
 
 /// A device to create.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateDevice {
-    /// Its id.
     pub id: DeviceId,
-    /// Its registry.
     pub registry_id: RegistryId,
-    /// Its name, possibly empty.
+    /// May be empty.
     pub name: SmolStr,
-    /// Its description, possibly empty.
+    /// May be empty.
     pub description: SmolStr,
-    /// Its labels.
     pub labels: Labels,
-    /// Its aliases; targets may contain `{id}`.
+    /// Targets may contain `{id}`.
     pub topic_aliases: TopicAliases,
-    /// Its first credentials.
     pub credentials: NewCredentials,
 }
 
 /// A broker to create.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateBroker {
-    /// Its id.
     pub id: BrokerId,
-    /// Its folder.
     pub folder_id: FolderId,
-    /// Its name, possibly empty.
+    /// May be empty.
     pub name: SmolStr,
-    /// Its description, possibly empty.
+    /// May be empty.
     pub description: SmolStr,
-    /// Its labels.
     pub labels: Labels,
-    /// Its log options; `None` means the default for the folder.
+    /// `None` means the default for the folder.
     pub log_options: Option<LogOptions>,
-    /// Its first credentials.
     pub credentials: NewCredentials,
-    /// Whether it keeps retained messages. From format 2 on.
+    /// Whether the broker stores retained messages. From format 2 on.
     pub retained: bool,
-    /// How long its sessions may outlive their connections, in seconds. The store sets this, by the format.
+    /// The maximum session expiry, in seconds. The store sets this according to the data format.
     pub session_expiry_s: u32,
 }
 
 /// The position of a command in the log. One entry holds many commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct LogPosition {
-    /// The index of its entry.
+    /// The index of the log entry.
     pub index: u64,
-    /// How many commands of the entry come before it.
+    /// The number of earlier commands in the same entry.
     pub offset: u32,
 }
 
@@ -307,7 +272,7 @@ impl From<u64> for LogPosition {
     }
 }
 
-/// Changes of the fields that every entity has. `None` leaves a field as it is.
+/// Changes to the fields that every entity has. `None` leaves a field unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AttributesPatch {
     /// The new name.
@@ -316,87 +281,81 @@ pub struct AttributesPatch {
     pub description: Option<SmolStr>,
     /// The new set of labels.
     pub labels: Option<Labels>,
-    /// Changes within fields that are not replaced as a whole.
+    /// Changes to individual entries of fields that are not replaced as a whole.
     pub entries: EntriesPatch,
-    /// Of a registry or broker. From format 3 on.
+    /// Only for registries and brokers. From format 3 on.
     pub refused_publish: Option<RefusedPublish>,
-    /// Likewise.
+    /// Only for registries and brokers. From format 3 on.
     pub sessions: SessionSettingsPatch,
 }
 
-/// Entries of a map that are set or, without a value, removed; the others stay.
+/// Changes to a map: `Some` sets an entry, and `None` removes it. Other entries are unchanged.
 pub type Edits = BTreeMap<SmolStr, Option<SmolStr>>;
 
 /// Changes of single entries. They are applied to the current state, so that neither of two concurrent changes is lost.
 /// Each kind of entity uses the fields that it has.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EntriesPatch {
-    /// Of the labels.
     pub labels: Edits,
-    /// Of a device's aliases; targets may contain `{id}`.
+    /// Only for devices. Targets may contain `{id}`.
     pub topic_aliases: Edits,
-    /// Of the log options of a registry or broker.
+    /// Only for registries and brokers.
     pub log_options: Option<LogOptionsEdit>,
 }
 
-/// Changes of a registry.
+/// Changes to a registry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpdateRegistry {
-    /// The registry.
     pub id: RegistryId,
     /// The common fields.
     pub attributes: AttributesPatch,
-    /// `None` leaves the log options as they are; `Some(None)` resets them to the default for the folder.
+    /// `None` leaves the log options unchanged; `Some(None)` resets them to the default for the folder.
     pub log_options: Option<Option<LogOptions>>,
 }
 
-/// Changes of a device.
+/// Changes to a device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpdateDevice {
-    /// The device.
     pub id: DeviceId,
     /// The common fields.
     pub attributes: AttributesPatch,
-    /// The new set of aliases; targets may contain `{id}`. `None` leaves them as they are.
+    /// The new set of aliases; targets may contain `{id}`. `None` leaves them unchanged.
     pub topic_aliases: Option<TopicAliases>,
-    /// Whether it is kept from connecting. `None` leaves that as it is. From format 3 on.
+    /// Disables or enables the device; `None` means no change. From format 3 on.
     pub disabled: Option<bool>,
 }
 
-/// Changes of a broker.
+/// Changes to a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpdateBroker {
-    /// The broker.
     pub id: BrokerId,
     /// The common fields.
     pub attributes: AttributesPatch,
-    /// `None` leaves the log options as they are; `Some(None)` resets them to the default for the folder.
+    /// `None` leaves the log options unchanged; `Some(None)` resets them to the default for the folder.
     pub log_options: Option<Option<LogOptions>>,
-    /// Whether it keeps retained messages from now on; `None` leaves that as it is. From format 2 on.
+    /// Enables or disables retained messages; `None` means no change. From format 2 on.
     pub retained: Option<bool>,
 }
 
 /// The new topic rules of a registry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SetRules {
-    /// The registry.
     pub registry_id: RegistryId,
-    /// All its rules, of a form that was checked.
+    /// The complete, validated list of rules.
     pub rules: Vec<Rule>,
-    /// The revision that they replace; if there is another by now, the change is refused.
+    /// The expected current revision. The change is rejected if the revision differs.
     pub revision: u64,
 }
 
 /// A data stream export to add.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewExport {
-    /// Its id.
     pub id: ExportId,
-    /// Its name, possibly empty.
+    /// May be empty.
     pub name: SmolStr,
     /// The registry to export from.
     pub registry_id: RegistryId,
-    /// Which topics; empty means all that can be exported.
+    /// An empty filter matches all topics that can be exported.
     pub mqtt_topic_filter: SmolStr,
     /// Database of the stream.
     pub database: SmolStr,
@@ -406,16 +365,15 @@ pub struct NewExport {
     pub service_account_id: SmolStr,
 }
 
-/// An API token to make, and when to.
+/// An API token to create.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewToken {
-    /// The token.
     pub token: ApiToken,
-    /// When it is made; otherwise the existing token is the outcome.
+    /// If the condition is not met, the command returns the existing token instead.
     pub condition: TokenCondition,
 }
 
-/// On what condition a token is made.
+/// The condition for creating a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TokenCondition {
     /// Always; a token with the same secret is a conflict.
@@ -426,94 +384,86 @@ pub enum TokenCondition {
     NewSecret,
 }
 
-/// A publish to a permanent topic, or a retained one to a free topic.
+/// A publish to a permanent topic, or a retained publish to a custom topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SetPermanent {
-    /// The topic space.
     pub space: SpaceId,
-    /// The canonical topic: of kind `state` or `config`, or free.
+    /// The canonical topic: a `state`, `config` or custom topic.
     pub topic: Arc<str>,
-    /// The message; an empty one clears the topic (U-T20).
+    /// An empty payload clears the topic (U-T20).
     pub payload: Bytes,
-    /// Its properties, in the encoding of MQTT 5.
+    /// The properties, in MQTT 5 encoding.
     pub properties: Bytes,
-    /// Its QoS.
     pub qos: QoS,
-    /// When it was published.
+    /// The publish time.
     pub at: Timestamp,
-    /// The session that it came from: it may have asked not to get its own messages.
+    /// The publisher's session, for the No Local option.
     pub origin: Option<SessionId>,
-    /// The device that publishes to a free topic, if it is one.
+    /// Set if a device publishes to a custom topic.
     pub publisher: Option<DeviceId>,
-    /// If a persistent session publishes it with QoS 2, and may repeat it.
+    /// The deduplication key, if a persistent session publishes with QoS 2.
     pub tag: Option<PublishTag>,
 }
 
-/// What was last seen of one device. Each time replaces the stored one only if it is later.
+/// An update of a device's activity times. Each timestamp replaces the stored one only if it is later.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LastSeen {
-    /// The device.
     pub device_id: DeviceId,
-    /// The update; absent fields stay as they are.
+    /// The update; absent fields stay unchanged.
     pub monitoring: MonitoringRecord,
 }
 
-/// A session to open for a proven identity.
+/// A session to open for an authenticated identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OpenSession {
-    /// Where its connection is.
     pub id: SessionId,
-    /// The epoch of its node; in another the command is refused.
+    /// The node's epoch. The command is rejected if that epoch has ended.
     pub epoch: u64,
-    /// Who it is.
     pub principal: Principal,
-    /// The client identifier as sent.
+    /// The client ID as sent.
     pub client_id: SmolStr,
-    /// What the identity was proven with.
+    /// The credential that the client authenticated with.
     pub credential: CredentialReference,
     /// The address of the client, if known.
     pub peer: Option<IpAddr>,
-    /// When.
     pub at: Timestamp,
     /// The version of MQTT that the client speaks.
     pub version: Version,
     /// `None` is a clean start of a session that ends with its connection. From format 3 on.
     pub request: Option<SessionRequest>,
-    /// The will, if the catalog is to publish it. From format 3 on.
+    /// The last will, if the catalog is responsible for publishing it. From format 3 on.
     pub will: Option<Will>,
-    /// Whether it counts as the last use of its certificate. From format 3 on.
+    /// Whether to update `last_used_at` of the client certificate. From format 3 on.
     pub notes_use: bool,
 }
 
-/// What a client asks for that may get a persistent session.
+/// The parameters for creating or resuming a persistent session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionRequest {
-    /// Whether the session that it has is to end.
+    /// Whether to discard the client's existing session.
     pub clean_start: bool,
-    /// How long it wants the session to outlive the connection, in seconds.
+    /// The requested session expiry, in seconds.
     pub expiry_s: u32,
-    /// The queue, if the session is new; a random number.
+    /// A random queue ID, used if the session is new.
     pub queue: QueueId,
     /// The number of partitions, if this is the first persistent session.
     pub partitions: u16,
     /// The partitions that a new session avoids, one bit each. From format 4 on.
     pub stopped_partitions: u64,
-    /// The session to delete if the login has no room for a new one. From format 4 on.
+    /// The session to evict if the identity has reached its session quota. From format 4 on.
     pub displace: Option<DisplacementCandidate>,
 }
 
 /// A session to end because its connection has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CloseSession {
-    /// The session.
     pub id: SessionId,
-    /// The epoch in which it was opened; a session of another is left alone.
+    /// The node epoch in which the session was opened. A session from another epoch is not closed.
     pub epoch: u64,
-    /// When.
     pub at: Timestamp,
     /// Whether the will is published, if the catalog has one. From format 3 on.
     pub publishes_will: bool,
-    /// The expiry that the client has asked for as it left, in seconds. From format 3 on.
+    /// The session expiry from the client's DISCONNECT, in seconds. From format 3 on.
     pub expiry_s: Option<u32>,
     /// Why the connection has ended. From format 3 on.
     pub reason: Option<End>,
@@ -524,24 +474,24 @@ pub struct CloseSession {
 pub struct ChangeSubscriptions {
     /// The connection. If it has a persistent session, that one is changed.
     pub id: SessionId,
-    /// The epoch in which it was opened.
+    /// The node epoch in which the connection was opened.
     pub epoch: u64,
-    /// Filters that the proposer found valid for the session, with what to grant. One that the session has already gets
-    /// the new options.
+    /// Filters that the proposing node has validated, with the options to grant. An existing subscription with the same
+    /// filter gets the new options.
     pub added: Vec<(SmolStr, SubscriptionOptions)>,
     /// For each of `added`, whether a persistent session wants stored messages for it. From format 3 on.
     pub wants_stored: Vec<bool>,
     /// Filters to remove; unknown ones are skipped.
     pub removed: Vec<SmolStr>,
-    /// Maximum number of subscriptions that the session may have (U-M12); beyond it filters are refused one by one.
+    /// Maximum number of subscriptions that the session may have (U-M12); beyond it filters are rejected one by one.
     pub subscriptions_max: u32,
 }
 
-/// Stored certificate texts with everything but certificates removed, such as a private key. Releases that write format
-/// 1 kept texts whole; the new ones come in the command, so that no node has to find them for itself.
+/// Replaces stored PEM texts with versions that contain only certificates. Format 1 stored the whole upload, which
+/// could include a private key. The command carries the cleaned texts, so that applying it needs no parsing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CleanCertificates {
-    /// Where a text is stored, and the new one. What is not there any more is skipped.
+    /// Each location with its cleaned text. Locations that no longer exist are skipped.
     pub texts: Vec<(CertificateLocation, Arc<str>)>,
     /// Whether all texts are clean after this command.
     pub is_last: bool,
@@ -552,26 +502,23 @@ pub struct CleanCertificates {
 pub enum CertificateLocation {
     /// Among the credentials of an entity.
     Credential {
-        /// The certificate.
         digest: CertificateDigest,
-        /// When it was added: it may have been removed and added again with another text.
+        /// Detects a certificate that was removed and then added again with a different text.
         created_at: Timestamp,
     },
-    /// In the operation that added it.
+    /// In the operation that added the certificate.
     Operation(OperationId),
 }
 
-/// A piece of the bytes of a command.
+/// One chunk of a large encoded command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommandPart {
-    /// Names the command; a random number.
+    /// A random ID that all parts of the command share.
     pub command: u64,
     /// Counts the parts from 0.
     pub number: u32,
-    /// Whether none follows.
     pub is_last: bool,
-    /// When it was proposed.
+    /// When the part was proposed.
     pub at: Timestamp,
-    /// Its bytes.
     pub bytes: Bytes,
 }

@@ -1,4 +1,4 @@
-//! Changes of certificates and passwords, alike for registries, devices and brokers.
+//! Adds and removes the certificates and passwords of registries, devices and brokers.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ impl Catalog {
             Limit::CertificatesPerEntity,
         )?;
         self.check_certificate_is_free(&input)?;
-        // Two certificates of one SHA-1 could not be told apart when one is to be deleted.
+        // Certificates are deleted by fingerprint, so an entity must not have two with the same SHA-1.
         if certificates.iter().any(|held| held.fingerprint == input.fingerprint) {
             return Err(Rejection::CertificateTaken { fingerprint: input.fingerprint });
         }
@@ -50,7 +50,7 @@ impl Catalog {
         Ok((OperationMetadata::DeleteCertificate { owner, fingerprint }, OperationResponse::Empty))
     }
 
-    /// Removes a certificate, and ends the sessions that have logged in with it.
+    /// Removes a certificate, and ends the sessions that authenticated with it.
     pub(super) fn take_out_certificate(
         &mut self,
         owner: &Owner,
@@ -70,7 +70,7 @@ impl Catalog {
         Ok(removed)
     }
 
-    /// A CONNECT with a certificate was accepted.
+    /// Records the time of an accepted CONNECT with this certificate.
     pub(super) fn note_certificate_use(&mut self, digest: &CertificateDigest, at: Timestamp) {
         let held = self.index.certificates.get(digest).and_then(|owner| self.credentials.get_mut(owner));
         if let Some(used) = held.and_then(|held| held.certificates.iter_mut().find(|it| it.digest == *digest))
@@ -79,7 +79,7 @@ impl Catalog {
         }
     }
 
-    /// How many certificates there are.
+    /// The number of certificates.
     pub fn certificate_count(&self) -> usize {
         self.index.certificates.len()
     }
@@ -183,7 +183,7 @@ impl Catalog {
     pub(super) fn insert_certificate(&mut self, owner: &Owner, certificate: Arc<Certificate>) {
         self.index.certificates.insert(certificate.digest, owner.clone());
         let certificates = &mut self.credentials.entry(owner.clone()).or_default().certificates;
-        // Most have one, and there are as many as there are devices.
+        // Avoid spare capacity: every device has such a vector, usually with one element.
         certificates.reserve_exact(1);
         certificates.push(certificate);
     }
@@ -194,7 +194,7 @@ impl Catalog {
         passwords.push(password);
     }
 
-    /// Removes everything that an entity which is going away could log in with.
+    /// Removes all credentials of an entity that is being deleted.
     pub(super) fn remove_credentials(&mut self, owner: &Owner) {
         let Some(held) = self.credentials.remove(owner) else { return };
         for certificate in &held.certificates {
@@ -210,7 +210,7 @@ impl Catalog {
         }
     }
 
-    /// A certificate selects one identity, so it belongs to one entity of the whole server (U-A3).
+    /// A certificate determines the client's identity, so it must be unique in the cluster (U-A3).
     pub(super) fn check_certificate_is_free(&self, certificate: &NewCertificate) -> Result<(), Rejection> {
         if self.index.certificates.contains_key(&certificate.digest) {
             let fingerprint = certificate.fingerprint.clone();

@@ -1,7 +1,7 @@
-//! Finding devices among many, by name.
+//! Substring search over device names, IDs and labels.
 //!
-//! A search field sends several queries a second, and tens of thousands of devices are scattered in memory. So what is
-//! searched is gathered once, contiguously, and used for as long as no device changes.
+//! A search field sends several queries per second, and tens of thousands of devices are scattered in memory. The
+//! searchable text is therefore copied into one contiguous buffer, which is reused until a device changes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,36 +21,34 @@ use crate::domain::principal::Principal;
 use crate::domain::timestamp::Timestamp;
 use crate::domain::token::{ApiAction, ApiToken};
 
-/// Which devices, and which page of them. What is absent selects all.
+/// Search criteria and pagination. An unset criterion matches all devices.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DeviceSearch {
-    /// Those of a registry.
     pub registry: Option<RegistryId>,
-    /// Those whose name, id, or one of whose labels as `key=value`, has this part; of several, separated by spaces or
-    /// commas, each. Upper and lower case are the same.
+    /// Case-insensitive search terms, separated by spaces or commas. Each term must occur in the device's name, its ID,
+    /// or one of its labels as `key=value`.
     pub text: SmolStr,
-    /// Those that have a session, or those that have none.
+    /// Selects only online or only offline devices.
     pub is_online: Option<bool>,
     /// Maximum number of devices.
     pub size: usize,
-    /// Where the page before ended.
+    /// The end of the previous page.
     pub after: Option<DevicePosition>,
-    /// Those in folders in which this token may read.
+    /// Restricts the search to folders that this token may read.
     pub reader: Option<Arc<ApiToken>>,
 }
 
-/// One page of devices, by name, then id.
+/// One page of devices, by name, then ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundDevices {
-    /// The page.
     pub devices: Vec<Arc<Device>>,
-    /// The end of the page, if there is another.
+    /// The end of this page, if another page follows.
     pub next: Option<DevicePosition>,
-    /// Devices on all pages.
+    /// The number of matching devices on all pages.
     pub total: usize,
 }
 
-/// A position in the order of devices, whether a device is there or not.
+/// A pagination cursor, which stays valid if its device is deleted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DevicePosition {
     name: SmolStr,
@@ -65,13 +63,13 @@ impl DevicePosition {
         Self { name: device.name.clone(), id: device.id.as_str().into() }
     }
 
-    /// The position as text for a client.
+    /// Encodes the position as a page token.
     pub fn encode(&self) -> String {
-        // Neither may contain a slash.
+        // Names and IDs cannot contain a slash.
         URL_SAFE_NO_PAD.encode(format!("{TOKEN_KIND}{}/{}", self.name, self.id))
     }
 
-    /// Reads such a text.
+    /// Decodes a page token.
     ///
     /// # Errors
     /// [`PageError::BadToken`].
@@ -84,16 +82,16 @@ impl DevicePosition {
     }
 }
 
-/// Follows each name, id and label in the text that is searched. None of them contains it.
+/// Terminates each name, ID and label in the search text. These values cannot contain it.
 const SEPARATOR: char = '\n';
 
-/// The devices of a catalog, by name, then id.
+/// The search index: all devices, sorted by name and then ID.
 #[derive(Debug)]
 pub struct DeviceDirectory {
-    /// What it was made of.
+    /// The device table that the index was built from.
     devices: OrdMap<DeviceId, Arc<Device>>,
     entries: Vec<DirectoryEntry>,
-    /// Names, ids and labels of all, in lower case.
+    /// The names, IDs and labels of all devices, in lower case.
     text: String,
     positions: HashMap<DeviceId, usize>,
     registries: HashMap<RegistryId, usize>,
@@ -102,14 +100,14 @@ pub struct DeviceDirectory {
 #[derive(Debug)]
 struct DirectoryEntry {
     device: Arc<Device>,
-    /// The number of its registry.
+    /// The registry's number in [`DeviceDirectory::registries`].
     registry: usize,
-    /// Where its text ends, and that of the next one begins.
+    /// The end offset of this device in [`DeviceDirectory::text`].
     text_end: usize,
 }
 
 impl DeviceDirectory {
-    /// Gathers the devices. Takes some ten milliseconds for tens of thousands.
+    /// Builds the index. Takes tens of milliseconds for tens of thousands of devices.
     pub fn new(catalog: &Catalog) -> Self {
         let mut sorted: Vec<&Arc<Device>> = catalog.devices.values().collect();
         sorted.sort_unstable_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
@@ -125,17 +123,17 @@ impl DeviceDirectory {
         let positions =
             entries.iter().enumerate().map(|(position, entry)| (entry.device.id.clone(), position));
         let positions = positions.collect();
-        // Their alphabets are ASCII, so nothing moves.
+        // The text is ASCII, so changing its case preserves the offsets.
         text.make_ascii_lowercase();
         Self { devices: catalog.devices.clone(), entries, text, positions, registries }
     }
 
-    /// Whether the devices of the catalog are still those that were gathered.
+    /// Whether the index is up to date with the catalog's devices.
     pub fn is_of(&self, catalog: &Catalog) -> bool {
         self.devices.ptr_eq(&catalog.devices)
     }
 
-    /// Finds devices; `catalog` says which are online.
+    /// Runs a search. `catalog` supplies the online status and the folders.
     pub fn search(&self, search: &DeviceSearch, catalog: &Catalog) -> FoundDevices {
         let online = search.is_online.map(|wanted| (wanted, self.online(catalog)));
         let registry = search.registry.as_ref().map(|id| self.registries.get(id));
@@ -180,7 +178,7 @@ impl DeviceDirectory {
         &self.text[start..self.entries[position].text_end]
     }
 
-    /// The positions of devices whose text has this part, in order.
+    /// The positions of the devices whose text contains `part`, in order.
     fn positions_of<'a>(&'a self, part: &'a str) -> impl Iterator<Item = usize> + 'a {
         let (mut position, mut from) = (0, 0);
         std::iter::from_fn(move || {
@@ -211,7 +209,7 @@ impl DeviceDirectory {
         Some(readable)
     }
 
-    /// For each position whether the device has a session of its own.
+    /// Whether each device is online, by position. Live views do not count.
     fn online(&self, catalog: &Catalog) -> Vec<bool> {
         let mut online = vec![false; self.entries.len()];
         let devices = catalog.sessions.iter().filter(|session| !session.is_view());
@@ -225,19 +223,19 @@ impl DeviceDirectory {
 }
 
 impl Catalog {
-    /// Since when a device has a session of its own, and not only one that an API token has opened.
+    /// When the device's oldest open connection began. Live views do not count.
     pub fn online_since(&self, device: &Device) -> Option<Timestamp> {
         let principal = Principal::Device { device: device.id.clone(), registry: device.registry_id.clone() };
         let sessions = self.sessions.of_entity(&principal).into_iter().filter_map(|id| self.sessions.get(id));
         sessions.filter(|session| !session.is_view()).map(|session| session.opened_at).min()
     }
 
-    /// How many devices of a registry have a session of their own.
+    /// The number of online devices in a registry. Live views do not count.
     pub fn devices_online(&self, registry: &RegistryId) -> u64 {
         self.sessions.devices_online(registry)
     }
 
-    /// The filters that the sessions of a device have.
+    /// The topic filters that a device's connections subscribe to.
     pub fn filters_of(&self, device: &Device) -> Vec<String> {
         let principal = Principal::Device { device: device.id.clone(), registry: device.registry_id.clone() };
         let sessions =
@@ -248,7 +246,7 @@ impl Catalog {
             .collect()
     }
 
-    /// When a device was last seen while it had a session, or when that ended.
+    /// The later of the device's last activity and its last disconnect.
     pub fn offline_since(&self, device: &Device) -> Option<Timestamp> {
         let known = self.monitoring(&device.id)?;
         known.last_disconnect_time.max(known.last_online_time)

@@ -1,4 +1,4 @@
-//! Changes of devices.
+//! Creates, updates and deletes devices.
 
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ impl Catalog {
         Ok((OperationMetadata::CreateDevice { id }, OperationResponse::Device(device)))
     }
 
-    /// Puts a device that is not there into the table and its indices. Its registry exists.
+    /// Inserts a new device into the table and its indices. The registry must exist.
     pub(super) fn insert_device(&mut self, device: &Arc<Device>) {
         let registry_id = &device.registry_id;
         let id = SmolStr::new(device.id.as_str());
@@ -125,7 +125,7 @@ impl Catalog {
         Ok((OperationMetadata::UpdateDevice { id: input.id }, OperationResponse::Device(device)))
     }
 
-    /// Acts upon a change of whether a device may connect, and of the names under which it gets its commands.
+    /// Disconnects a disabled device. Otherwise, if its aliases changed, retries the assignment of waiting commands.
     pub(super) fn reach_changed(&mut self, before: &Device, device: &Device, events: &mut Vec<Event>) {
         if device.is_disabled {
             self.retire_certificates(device);

@@ -1,4 +1,4 @@
-//! Which persistent session is deleted when a login or a shared subscription has no room for a new one.
+//! Chooses the persistent session to evict (displace) when an identity or a shared subscription is at its limit.
 //!
 //! The catalog does not know which queues hold messages. The node that proposes a session therefore asks the partitions
 //! about the candidates, and puts its choice into the command.
@@ -15,7 +15,7 @@ use crate::domain::subscription::split_shared;
 const CANDIDATES_MAX: usize = 32;
 
 impl Catalog {
-    /// The quota of a login's persistent sessions.
+    /// The quota of persistent sessions for an identity.
     pub(super) fn session_quota(&self, principal: &Principal) -> (Limit, u64) {
         match principal.device() {
             Some(_) => (Limit::SessionsPerDevice, self.limits.sessions_per_device_max),
@@ -23,8 +23,8 @@ impl Catalog {
         }
     }
 
-    /// The sessions that a new session of this login could displace; none if there is room. Those without subscriptions
-    /// come first, then the oldest.
+    /// The sessions that a new session of this identity could displace; empty if there is room. Sessions without
+    /// subscriptions come first, then the oldest.
     ///
     /// Connected sessions are candidates only for a device without keep-alive that has no offline session. Its earlier
     /// connections are probably dead, and would lock it out.
@@ -52,8 +52,8 @@ impl Catalog {
         found
     }
 
-    /// If a concurrent CONNECT has already displaced the `chosen` session, the next younger one takes its place: the
-    /// older ones were passed over for a reason.
+    /// If a concurrent CONNECT has already displaced the `chosen` session, uses the next younger one, because the
+    /// proposing node deliberately skipped the older ones.
     pub(super) fn session_to_displace(
         &self,
         principal: &Principal,
@@ -67,8 +67,8 @@ impl Catalog {
                 .filter(|id| self.persistent.sessions.get(*id).is_some_and(|it| it.principal == *principal)))
     }
 
-    /// The offline member that makes room in a full group. A member with only shared subscriptions has no messages of
-    /// its own, and goes first.
+    /// The offline member that makes room in a full shared subscription. A member with only shared subscriptions has no
+    /// messages of its own, and goes first.
     pub(super) fn member_to_displace(&self, group: &SubscriberGroup) -> Option<SessionId> {
         let offline = group.members.iter().filter(|_| self.has_format_4()).filter_map(|id| {
             let state = self.persistence(*id).filter(|it| it.connection.is_none())?;

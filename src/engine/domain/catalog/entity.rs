@@ -1,4 +1,4 @@
-//! The resources as the catalog keeps them.
+//! The resource types that the catalog stores.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,43 +17,36 @@ use crate::domain::rule::Traits;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
 
-/// Alias to target, ordered by alias. Targets are canonical topic prefixes with the device's id in them (U-T15).
+/// Alias to target, ordered by alias. Targets are canonical topic prefixes with the device's ID in them (U-T15).
 pub type TopicAliases = BTreeMap<SmolStr, SmolStr>;
 
-/// Kind of a thing that the catalog holds; names it in errors.
+/// A type of resource, for error messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Resource {
-    /// A registry.
     Registry,
-    /// A device.
     Device,
-    /// A broker: a free topic space.
+    /// A broker namespace.
     Broker,
-    /// A certificate of one of the above.
     Certificate,
-    /// A password of one of the above.
     Password,
     /// A data stream export.
     Export,
-    /// An output.
     Output,
     /// An issuer of JWTs.
     Issuer,
     /// An HTTP service that checks passwords.
     Authenticator,
-    /// A message that an output has set aside.
+    /// A message that an output could not deliver.
     DeadLetter,
-    /// An operation.
     Operation,
-    /// An API token.
     Token,
     /// A session of a client.
     Session,
     /// A command for a device.
     Command,
-    /// A CA whose devices are onboarded.
+    /// A CA that is trusted for provisioning.
     Authority,
-    /// The name of a deleted device, which is not onboarded.
+    /// The name of a deleted device, which is blocked from provisioning.
     BlockedName,
 }
 
@@ -80,19 +73,16 @@ impl fmt::Display for Resource {
     }
 }
 
-/// An entity that holds credentials and can log in.
+/// An entity that has credentials and can authenticate.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Owner {
-    /// A registry.
     Registry(RegistryId),
-    /// A device.
     Device(DeviceId),
-    /// A broker.
     Broker(BrokerId),
 }
 
 impl Owner {
-    /// The id of the entity; the ids of all kinds share one namespace (U-D2).
+    /// The ID of the entity; the IDs of all kinds share one namespace (U-D2).
     pub fn id(&self) -> &str {
         match self {
             Self::Registry(id) => id.as_str(),
@@ -111,66 +101,54 @@ impl Owner {
     }
 }
 
-/// Whether a registry lets its clients in. Creation and deletion happen at once, so there are no states for them.
+/// Whether a registry accepts connections. Creation and deletion are atomic, so there are no transitional states.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum RegistryStatus {
-    /// It does.
     #[default]
     Active,
     /// Neither the registry nor its devices may connect (U-D3).
     Disabled,
 }
 
-/// What registries and brokers have in common.
+/// The attributes that registries and brokers have in common.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SpaceAttributes {
-    /// The folder that owns it; never changes.
+    /// The owning folder, which never changes.
     pub folder_id: FolderId,
-    /// When it was created.
     pub created_at: Timestamp,
-    /// Unique among those of its kind in the folder unless empty.
+    /// Unless empty, unique among the folder's registries or among its brokers.
     pub name: SmolStr,
-    /// Free text.
     pub description: SmolStr,
-    /// User labels.
     pub labels: Labels,
-    /// Where its log goes.
     pub log_options: LogOptions,
-    /// What becomes of refused messages of its clients.
+    /// The policy for rejected publishes.
     pub refused_publish: RefusedPublish,
-    /// What it allows persistent sessions.
     pub sessions: SessionSettings,
 }
 
-/// A registry.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Registry {
-    /// Identifier and MQTT login.
+    /// Also the MQTT username.
     pub id: RegistryId,
-    /// Its folder, name and the like.
     pub attributes: SpaceAttributes,
-    /// Whether its clients may connect.
     pub status: RegistryStatus,
 }
 
 /// A device of a registry.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Device {
-    /// Identifier and MQTT login.
+    /// Also the MQTT username.
     pub id: DeviceId,
-    /// The registry that holds it; never changes.
+    /// Never changes.
     pub registry_id: RegistryId,
-    /// When it was created.
     pub created_at: Timestamp,
     /// Unique in the registry unless empty.
     pub name: SmolStr,
-    /// Free text.
     pub description: SmolStr,
-    /// User labels.
     pub labels: Labels,
-    /// User-chosen names for beginnings of the device's topics.
+    /// User-chosen names for prefixes of the device's topics.
     pub topic_aliases: TopicAliases,
-    /// Whether it is kept from connecting.
+    /// A disabled device cannot connect.
     pub is_disabled: bool,
 }
 
@@ -181,38 +159,34 @@ impl Device {
     }
 }
 
-/// The rules of one registry with the number of their version. Kept when the last rule is gone, so that no number comes
-/// twice.
+/// A registry's topic rules and their revision. The record outlives the last rule, so that revisions are never reused.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RegistryRules {
-    /// The rules.
     pub rules: Rules,
     /// Grows with every change; 0 before the first.
     pub revision: u64,
 }
 
-/// A broker: a free topic space whose clients share its credentials.
+/// A broker namespace: a topic space with only custom topics, whose clients share its credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Broker {
-    /// Identifier and MQTT login.
+    /// Also the MQTT username.
     pub id: BrokerId,
-    /// Its folder, name and the like.
     pub attributes: SpaceAttributes,
-    /// Whether RETAIN counts in what its clients publish. Brokers created before this option keep ignoring it until it
-    /// is turned on: many clients set the flag on everything, and would fill the store unasked.
+    /// Whether the broker stores retained messages. Brokers created before this option existed ignore RETAIN until it
+    /// is enabled, because many clients set the flag on every message and would unexpectedly fill the store.
     pub retained: bool,
 }
 
 /// A data stream export of a registry. At most one per registry.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Export {
-    /// Identifier.
     pub id: ExportId,
     /// Unique in the folder of the registry unless empty.
     pub name: SmolStr,
     /// The registry whose messages are exported.
     pub registry_id: RegistryId,
-    /// Which topics; empty means all that can be exported.
+    /// An empty filter matches all topics that can be exported.
     pub mqtt_topic_filter: SmolStr,
     /// Database of the stream.
     pub database: SmolStr,
@@ -220,28 +194,27 @@ pub struct Export {
     pub stream: SmolStr,
     /// Account to write with.
     pub service_account_id: SmolStr,
-    /// When it was added.
     pub created_at: Timestamp,
 }
 
-/// The last message of a permanent topic, or the retained one of a free topic.
+/// The last message of a permanent topic, or the retained message of a custom topic.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct StoredMessage {
     /// The canonical topic.
     pub topic: Arc<str>,
     /// Never empty: an empty payload clears the topic (U-T20).
     pub payload: Bytes,
-    /// Its properties, in the encoding of MQTT 5.
+    /// The properties, in MQTT 5 encoding.
     pub properties: Bytes,
-    /// The QoS it was published with.
+    /// The publish QoS.
     pub qos: QoS,
-    /// Index of the log entry that stored it.
+    /// The index of the log entry that stored the message.
     pub index: u64,
-    /// The offset of its command within that entry. Snapshots leave it out: it matters to subscriptions that began in
-    /// the same entry only, and a node that installs a snapshot closes their sessions.
+    /// The offset of the command within that entry. Snapshots omit the offset: it matters only to subscriptions created
+    /// in the same entry, and a node that installs a snapshot closes their sessions.
     pub offset: u32,
-    /// When it was published.
+    /// The publish time.
     pub at: Timestamp,
-    /// The device that published it to a free topic. `None` for other publishers and topics.
+    /// Set only if a device published the message to a custom topic.
     pub publisher: Option<DeviceId>,
 }

@@ -1,4 +1,4 @@
-//! Changes of single labels, aliases and log options: what the whole field is afterwards.
+//! Applies changes to individual labels, aliases and log options, and computes the resulting fields.
 
 use super::command::{AttributesPatch, Change, EntriesPatch, UpdateBroker, UpdateRegistry};
 use super::entity::TopicAliases;
@@ -9,7 +9,7 @@ use crate::domain::labels::Labels;
 use crate::domain::log_options::LogOptions;
 
 impl AttributesPatch {
-    /// The new labels of an entity that has these; `None` if they stay.
+    /// The result of patching the `present` labels; `None` if the patch does not affect them.
     pub(super) fn new_labels(&self, present: &Labels) -> Result<Option<Labels>, Rejection> {
         match &self.labels {
             None if self.entries.labels.is_empty() => Ok(None),
@@ -18,7 +18,7 @@ impl AttributesPatch {
         }
     }
 
-    /// The new aliases of a device that has these; `None` if they stay. The rules of aliases are still to be checked.
+    /// The result of patching the `present` aliases, not yet validated; `None` if the patch does not affect them.
     pub(super) fn new_aliases(
         &self,
         whole: Option<&TopicAliases>,
@@ -38,7 +38,7 @@ impl AttributesPatch {
         Some(aliases)
     }
 
-    /// The new log options of a registry or broker of this folder that has these; `None` if they stay.
+    /// The result of patching the `present` log options; `None` if the patch does not affect them.
     pub(super) fn new_log_options(
         &self,
         whole: Option<&Option<LogOptions>>,
@@ -53,11 +53,11 @@ impl AttributesPatch {
 }
 
 impl Catalog {
-    /// The change with whole fields in the place of single entries, as they are now: for a log that knows no others.
-    /// Only right if no other change comes before it.
+    /// Converts per-entry edits into whole-field replacements, for data formats without per-entry edits. The result is
+    /// based on the current state, so it is correct only if no other change is applied first.
     ///
     /// # Errors
-    /// [`Rejection`], as when it is applied.
+    /// [`Rejection`], the same as if the command were applied.
     pub fn with_whole_fields(&self, mut change: Change) -> Result<Change, Rejection> {
         let patch = match &mut change {
             Change::UpdateRegistry(UpdateRegistry { id, attributes, log_options }) => {

@@ -1,4 +1,4 @@
-//! What an applied command means to the rest of the server.
+//! The results of applying a command: an outcome for the caller, and events for the rest of the node.
 
 use std::sync::Arc;
 
@@ -25,104 +25,91 @@ use crate::domain::token::ApiToken;
 use crate::mqtt::packet::subscribe::SubackCode;
 use crate::mqtt::qos::QoS;
 
-/// What the proposer of a command gets back.
+/// The response to the caller that proposed a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// Of a mutation: its operation, or the first one if the idempotency key was used before.
+    /// The operation of a mutation, or the original operation if the idempotency key was used before.
     Operation(Arc<Operation>),
-    /// Of making or revoking a token: that token, or the one that made a new one unnecessary.
+    /// The created or revoked token, or the existing token that made a new one unnecessary.
     Token(Arc<ApiToken>),
-    /// Of opening a session.
     SessionOpened {
-        /// Index of the command.
+        /// The log index of the command.
         index: u64,
-        /// An older session of the same login and client identifier, which this command ended.
+        /// The older session with the same username and client ID that was taken over.
         replaced: Option<SessionId>,
     },
-    /// Of changing subscriptions.
     SubscriptionsChanged {
         /// The position of the command.
         position: LogPosition,
-        /// For each filter that was to be added, in their order: the granted QoS, or failure if there were too many.
+        /// The granted QoS for each added filter, in order, or a failure code if a limit was exceeded.
         codes: Vec<SubackCode>,
-        /// The item of the spool that brings stored messages to a persistent session.
+        /// The spool item that queues stored messages for a persistent session.
         spooled: Option<Stamp>,
     },
-    /// Of making an entity what a fleet file says.
+    /// The result of applying one entity of a fleet file.
     Put(PutResult),
-    /// Of sending or canceling a command: that command.
+    /// The device command that was accepted or canceled.
     Command(Arc<MailboxCommand>),
-    /// Of replacing a stored message.
+    /// A stored message was replaced.
     Stored {
-        /// The index of the new one.
+        /// The log index of the new message.
         index: u64,
     },
-    /// Of the last part of a command: the bytes of that, to be applied in its place.
+    /// The last part of a large command has arrived. The caller must decode and apply these chunks.
     Parts(Vec<Bytes>),
-    /// Of everything else.
+    /// The command succeeded, and has no result.
     Done,
 }
 
-/// A consequence that others must act upon, in the order in which it happened.
+/// A side effect that the node must carry out. Events are emitted in the order of their changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// A registry or broker was created, so its topic space exists.
     SpaceCreated {
-        /// The space.
         space: SpaceId,
     },
-    /// The names of a registry's space changed: a device was created or deleted, or an alias changed.
+    /// Topic resolution in a registry changed: a device was created or deleted, or an alias changed.
     NamesChanged {
-        /// The registry.
         registry: RegistryId,
     },
-    /// What devices may do with the free topics of their registry may have changed: by its rules, or by the values of
-    /// one device that they match on. Their subscriptions are to be narrowed again.
+    /// Permissions on custom topics may have changed, because the topic rules or a device's name or labels changed. The
+    /// affected subscriptions must be narrowed again.
     RightsChanged {
-        /// The registry.
         registry: RegistryId,
-        /// The device, if it is about one.
+        /// The affected device; `None` means all devices.
         device: Option<DeviceId>,
     },
-    /// A certificate or password was removed from a living entity; sessions that used it must end (U-A11).
+    /// A certificate or password was removed from an existing entity; sessions that used it must end (U-A11).
     CredentialRemoved {
-        /// The entity.
         owner: Owner,
-        /// The credential.
         credential: CredentialReference,
     },
     /// A registry, device or broker is gone; all its sessions must end (U-A11).
     EntityDeleted {
-        /// What it was.
         principal: Principal,
     },
     /// All sessions of a registry and its devices must end (U-D3).
     RegistryDisabled {
-        /// The registry.
         id: RegistryId,
     },
-    /// A broker keeps retained messages from now on, or does not any more.
+    /// A broker's retained messages were enabled or disabled.
     RetainedChanged {
-        /// The broker.
         broker: BrokerId,
     },
-    /// A message was published and is stored as that of its topic, which an empty payload clears.
+    /// A message was published and stored. An empty payload clears the topic instead.
     PermanentSet {
-        /// The topic space.
         space: SpaceId,
         /// The canonical topic.
         topic: CanonicalTopic,
-        /// The message.
         payload: Bytes,
-        /// Its properties, in the encoding of MQTT 5.
+        /// The properties, in MQTT 5 encoding.
         properties: Bytes,
-        /// Its QoS.
         qos: QoS,
         /// Index of the command; the same as in the stored message.
         index: u64,
-        /// When it was published.
+        /// The publish time.
         at: Timestamp,
-        /// The session that it came from.
+        /// The publisher's session.
         origin: Option<SessionId>,
     },
     /// A session was opened, on any node.
@@ -136,29 +123,26 @@ pub enum Event {
         session: Arc<Session>,
         /// The added subscriptions, including those that replace one with the same filter.
         added: Vec<(SmolStr, SubscriptionOptions)>,
-        /// The removed subscriptions, including replaced ones; to be acted upon before `added`.
+        /// The removed subscriptions, including replaced ones. Process these before `added`.
         removed: Vec<(SmolStr, SubscriptionOptions)>,
     },
     /// A session ended, on any node, with the subscriptions that it had.
     SessionClosed {
-        /// The session as it was.
         session: Arc<Session>,
-        /// Why.
         cause: CloseCause,
     },
-    /// A persistent session has got a connection, or lost it.
+    /// The client of a persistent session connected or disconnected.
     AttachmentChanged {
         /// The persistent session.
         session: Arc<Session>,
     },
-    /// The members of a group have changed, or their options or connections. It may have ended.
+    /// The members of a shared subscription, or their options or connections, changed. No members may be left.
     GroupChanged {
-        /// The session of the group.
+        /// The session that represents the shared subscription.
         session: Arc<Session>,
     },
-    /// A persistent session or a group ended, with the subscriptions that it had.
+    /// A persistent session or a shared subscription ended, with the subscriptions that it had.
     PersistentSessionEnded {
-        /// The session as it was.
         session: Arc<Session>,
     },
     /// A persistent session that has just ended was deleted to make room.
@@ -172,46 +156,40 @@ pub enum Event {
     },
     /// The expiry of sessions or the limits of queues changed.
     SessionSettingsChanged {
-        /// Whose.
         space: SpaceId,
     },
-    /// A will has left the catalog.
+    /// A last will was published, withdrawn or rejected.
     WillEnded {
-        /// The will.
         will: Arc<PendingWill>,
-        /// What became of it.
         fate: WillFate,
     },
-    /// An output was created, changed or deleted, or the export that it serves.
+    /// An output, or the data stream export that it serves, was created, changed or deleted.
     OutputChanged {
-        /// The output, as it is or was.
+        /// The new version of the output, or the last version if it was deleted.
         output: Arc<Output>,
     },
-    /// Something has happened to a device, and somebody listens.
+    /// A lifecycle event occurred in a registry that has a subscriber or an output for such events.
     Lifecycle {
-        /// What.
         event: Arc<LifecycleEvent>,
-        /// Whether queues do not get it, because the spool is full.
+        /// Whether the event was not queued because the spool is full.
         misses_queues: bool,
     },
-    /// A connection on any node is to send a command.
+    /// A device command was assigned to a connection, which may be on any node.
     CommandSent(Arc<Handover>),
     /// The status of a command is final.
     CommandDone {
-        /// The command.
         command: Arc<MailboxCommand>,
     },
     /// The spool has a new item.
     Spooled,
     /// Partitions have consumed more of the spool, or items were discarded.
     SpoolTaken,
-    /// There are partitions, and their placement or the epoch of a node has changed.
+    /// The placement of partitions, or a node's epoch, changed. Emitted once partitions exist.
     PlacementChanged,
     /// The monitoring data of a device changed.
     MonitoringChanged {
         /// The registry that holds the device.
         registry: RegistryId,
-        /// The device.
         device: DeviceId,
     },
 }

@@ -21,7 +21,7 @@ use crate::domain::labels::Labels;
 use crate::domain::session::CloseCause;
 use crate::domain::timestamp::Timestamp;
 
-/// What admitting an [`ExternalApplicant`] does.
+/// The changes needed to admit an [`ExternalApplicant`].
 #[derive(Debug)]
 pub struct ExternalPlan {
     /// The device that the client connects as.
@@ -120,7 +120,7 @@ impl Catalog {
         }
     }
 
-    /// Decides on an applicant without changing anything.
+    /// Checks an applicant and plans its admission, without changing anything.
     ///
     /// # Errors
     /// [`Rejection`], as when the command is applied.
@@ -178,7 +178,7 @@ impl Catalog {
     /// The owner of an existing device after `own` connects, and whether that is an adoption.
     ///
     /// Adoption leaves the owner in place, so that the old and the new way of connecting both work during a migration.
-    /// Only the devices of a source that no longer exists change hands.
+    /// A device gets a new owner only if its current owner's issuer or authenticator no longer exists.
     fn next_owner(
         &self,
         device: &DeviceId,

@@ -1,4 +1,4 @@
-//! What a registry records about the devices that connect through issuers and authenticators.
+//! A registry's records of the devices that connect through issuers and authenticators.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +33,7 @@ pub struct ExternalRecord {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct ExternalTable {
     pub(super) records: OrdMap<DeviceId, ExternalRecord>,
-    /// When each source may again create a whole minute's worth of devices at once.
+    /// Rate limiter state: when each source has its full per-minute allowance of new devices again.
     pub(super) rested_at: OrdMap<IdentitySource, Timestamp>,
     /// Derived from the owners in `records`.
     pub(super) by_name: OrdMap<SmolStr, DeviceId>,

@@ -13,11 +13,11 @@ use crate::domain::subscription::split_shared;
 /// A shared subscription. It lasts as long as it has members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SubscriberGroup {
-    /// Its identifier, its login, and its whole filter in place of a client identifier.
+    /// The session that represents the shared subscription. Its `client_id` holds the whole `$share/…` filter.
     pub session: Arc<Session>,
     /// Clean and persistent sessions, in the order in which they have joined.
     pub members: Vec<SessionId>,
-    /// When its first persistent member joined. From then on it has a queue in every partition.
+    /// When the first persistent member joined. From then on, the shared subscription has a queue in every partition.
     pub queued_since: Option<Stamp>,
 }
 
@@ -27,23 +27,23 @@ impl SubscriberGroup {
         &self.session.client_id
     }
 
-    /// What follows `$share/`.
+    /// The `NAME` in `$share/NAME/FILTER`.
     pub fn name(&self) -> &str {
         split_shared(self.filter()).map_or("", |(name, _)| name)
     }
 
-    /// What follows the name.
+    /// The `FILTER` in `$share/NAME/FILTER`.
     pub fn topic_filter(&self) -> &str {
         split_shared(self.filter()).map_or("", |(_, filter)| filter)
     }
 }
 
-/// All groups of the cluster.
+/// All shared subscriptions of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct GroupTable {
     pub(super) sessions: Sessions,
     pub(super) by_id: OrdMap<SessionId, Arc<SubscriberGroup>>,
-    /// How many have queues.
+    /// The number of shared subscriptions with queues in each space.
     pub(super) queued_by_space: OrdMap<SpaceId, u64>,
 }
 

@@ -1,8 +1,8 @@
-//! Groups: shared subscriptions, whose members take turns.
+//! Manages the members of shared subscriptions.
 //!
-//! A group is named by its login and its whole filter, so all its members have the same rights. It subscribes in their
-//! place, as a session of its own that has the filter without `$share/NAME/`. So it is narrowed to those rights, and
-//! found in the index, like any other subscriber. It has QoS 1 there if it has queues, and else QoS 0.
+//! A shared subscription is identified by its username and its whole filter, so all members have the same permissions.
+//! It subscribes on their behalf, as a separate session whose filter omits `$share/NAME/`. That session is narrowed and
+//! indexed like any other subscriber. It has QoS 1 in the index if it has queues, and otherwise QoS 0.
 
 use std::sync::Arc;
 
@@ -20,14 +20,13 @@ use crate::domain::stamp::Stamp;
 use crate::domain::subscription::{SubscriptionOptions, Subscriptions, split_shared};
 use crate::mqtt::qos::QoS;
 
-/// Most members of a group. Each change of one takes a number of steps in the order of this, on every node.
+/// Maximum number of members of a shared subscription. Each membership change takes linear time on every node.
 pub const GROUP_MEMBERS_MAX: usize = 1000;
 
-/// How many events back a change of the same group is looked for.
+/// How many recent events are searched for a duplicate change event.
 const NOTED_WITHIN: usize = 256;
 
-/// No two stamps are equal, so this is as good as a random number, and the same on every node. The mixing is
-/// SplitMix64.
+/// Derives a pseudorandom ID with SplitMix64. Stamps are unique, and every node computes the same ID.
 fn drawn_id(Stamp { term, index, serial }: Stamp) -> QueueId {
     let mix = |number: u64| {
         let number = (number ^ number >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -37,7 +36,7 @@ fn drawn_id(Stamp { term, index, serial }: Stamp) -> QueueId {
     QueueId(mix(mix(mix(term) ^ index) ^ u64::from(serial)))
 }
 
-/// Not again if it was just noted: a lost node may take all members of a group with it.
+/// Emits a change event, unless one was just emitted: a node failure can remove all members at once.
 fn note_change(group: &SubscriberGroup, events: &mut Vec<Event>) {
     let is_noted =
         |event: &Event| matches!(event, Event::GroupChanged { session } if session.id == group.session.id);
@@ -47,40 +46,40 @@ fn note_change(group: &SubscriberGroup, events: &mut Vec<Event>) {
 }
 
 impl Catalog {
-    /// The group with this identifier.
+    /// The shared subscription with this identifier.
     pub fn group(&self, id: SessionId) -> Option<&Arc<SubscriberGroup>> {
         self.groups.by_id.get(&id)
     }
 
-    /// All groups, in order of their identifiers.
+    /// All shared subscriptions, sorted by ID.
     pub fn groups(&self) -> impl Iterator<Item = &Arc<SubscriberGroup>> {
         self.groups.by_id.values()
     }
 
-    /// How many groups there are.
+    /// The number of shared subscriptions.
     pub fn group_count(&self) -> usize {
         self.groups.by_id.len()
     }
 
-    /// The queues of a group: none, or one in every partition.
+    /// The queues of a shared subscription: none, or one in every partition.
     pub fn group_queues(&self, id: SessionId) -> Vec<QueueAddress> {
         let count = self.group(id).and_then(|group| group.queued_since).map_or(0, |_| self.partition_count());
         (0..count).map(|partition| QueueAddress { partition, queue: QueueId::of(id) }).collect()
     }
 
-    /// The persistent session or the group that has a queue.
+    /// The persistent session or shared subscription that owns a queue.
     pub fn queue_owner(&self, address: QueueAddress) -> Option<&Arc<Session>> {
         self.session(address.session()).or_else(|| self.session(address.queue.group()))
     }
 
-    /// Whether a space has persistent sessions, groups with queues, or outputs.
+    /// Whether a space has persistent sessions, shared subscriptions with queues, or outputs.
     pub fn has_queues(&self, space: &SpaceId) -> bool {
         self.persistent_sessions_of_space_count(space) > 0
             || self.groups.queued_by_space.contains_key(space)
             || self.outputs_of(space).next().is_some()
     }
 
-    /// Whether a filter is no shared one, or its group takes this session.
+    /// Whether the session can join the shared subscription with this filter. Always true for other filters.
     pub fn admits_member(&self, session: &Session, filter: &str) -> bool {
         let group = split_shared(filter).and_then(|_| self.groups.find(&session.principal, filter));
         group.is_none_or(|it| {
@@ -90,7 +89,7 @@ impl Catalog {
         })
     }
 
-    /// A session has subscribed with a filter, perhaps once more.
+    /// Adds a session to the shared subscription with this filter, if the filter is shared. Handles resubscribing too.
     pub(super) fn join_group(&mut self, member: &Session, filter: &str, events: &mut Vec<Event>) {
         let Some((_, topic_filter)) = split_shared(filter) else { return };
         let known = self.groups.find(&member.principal, filter).map(|group| SubscriberGroup::clone(group));
@@ -112,7 +111,7 @@ impl Catalog {
         if member.id.node == 0 && group.queued_since.is_none() {
             group.queued_since = Some(self.draw_stamp());
         }
-        // Each member decides on RETAIN for itself, so the queues keep it.
+        // Retain As Published is applied per member, so the queues must preserve the RETAIN flag.
         let qos = if group.queued_since.is_some() { QoS::AtLeastOnce } else { QoS::AtMostOnce };
         let options = SubscriptionOptions { retain_as_published: true, ..qos.into() };
         let before = group.session.subscriptions.get(topic_filter);
@@ -127,8 +126,9 @@ impl Catalog {
         self.groups.insert(Arc::new(group));
     }
 
-    /// Displaces an offline member if `member` has joined a full group through `connection`. This follows all joins of
-    /// a SUBSCRIBE, so that no group that the two have in common loses its last member, and with it its messages.
+    /// Displaces an offline member if `member` has joined a full shared subscription through `connection`. This runs
+    /// after all joins of a SUBSCRIBE. Otherwise another shared subscription of both sessions could lose its last
+    /// member, and with it its messages.
     pub(super) fn trim_group(
         &mut self,
         member: &Session,
@@ -143,7 +143,7 @@ impl Catalog {
         }
     }
 
-    /// A session has a filter no more.
+    /// Removes a session from the shared subscription with this filter, which ends when its last member leaves.
     pub(super) fn leave_group(&mut self, member: &Session, filter: &str, events: &mut Vec<Event>) {
         let found = split_shared(filter).and_then(|_| self.groups.find(&member.principal, filter));
         let Some(mut group) = found.map(|group| SubscriberGroup::clone(group)) else { return };
@@ -157,14 +157,14 @@ impl Catalog {
         }
     }
 
-    /// A session has ended.
+    /// Removes an ended session from all its shared subscriptions.
     pub(super) fn leave_groups(&mut self, member: &Session, events: &mut Vec<Event>) {
         if !self.groups.by_id.is_empty() {
             member.subscriptions.iter().for_each(|(filter, _)| self.leave_group(member, filter, events));
         }
     }
 
-    /// A persistent session has got a connection, or lost it.
+    /// Emits the events for a persistent session whose client connected or disconnected.
     pub(super) fn attachment_changed(&self, session: Arc<Session>, events: &mut Vec<Event>) {
         let shared = session.subscriptions.iter().filter(|(filter, _)| split_shared(filter).is_some());
         let groups = shared.filter_map(|(filter, _)| self.groups.find(&session.principal, filter));
@@ -172,7 +172,7 @@ impl Catalog {
         events.push(Event::AttachmentChanged { session });
     }
 
-    /// Puts back a group of a snapshot, after its members.
+    /// Restores a shared subscription from a snapshot. Its members must be restored first.
     pub(super) fn insert_group(&mut self, group: Arc<SubscriberGroup>) -> Result<(), Rejection> {
         let (id, principal) = (group.session.id, &group.session.principal);
         let is_member = |member: &SessionId| {

@@ -1,4 +1,4 @@
-//! Which connection gets a command. The catalog has all subscriptions, so every node picks the same one.
+//! Assigns device commands to connections. The catalog has all subscriptions, so every node makes the same choice.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -19,15 +19,15 @@ use crate::domain::subscription::{SubscriptionOptions, split_shared};
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
 
-/// A connection of a device, with what it subscribes to.
+/// A device's connection and its subscriptions.
 struct Recipient {
     connection: Arc<Session>,
     subscriptions: Vec<(Interest, SubscriptionOptions)>,
 }
 
 impl Catalog {
-    /// Hands each command that waits to the newest connection that subscribes to it, in their order. Without a time
-    /// that may be one past its deadline, which the connection then skips.
+    /// Assigns each waiting command, in order, to the newest connection that subscribes to it. If `now` is unknown, an
+    /// expired command may be assigned, and the connection then skips it.
     pub(super) fn hand_over(&mut self, device: &DeviceId, now: Option<Timestamp>, events: &mut Vec<Event>) {
         let is_due = |it: &&Arc<MailboxCommand>| {
             it.status == CommandStatus::Waiting && now.is_none_or(|now| now < it.expires_at)
@@ -54,7 +54,7 @@ impl Catalog {
         self.recipients(device, false).iter().any(|it| self.handover_to(it, device, command).is_some())
     }
 
-    /// Gives the live views of a device a command that was just accepted.
+    /// Sends a copy of a newly accepted command to the device's live views.
     pub(super) fn show_command(
         &self,
         device: &Device,
@@ -81,7 +81,8 @@ impl Catalog {
             ids.into_iter().filter_map(|id| self.sessions.get(id)).filter(stays).collect();
         connections.sort_by_key(|connection| Reverse((connection.opened_at, connection.id)));
         let interest = |(filter, options): (&str, SubscriptionOptions)| {
-            // A command goes to one connection anyway. The options concern permanent topics only.
+            // Ignore `$share`, because a command goes to only one connection anyway. `TopicOptions` affect only
+            // permanent topics.
             let filter = split_shared(filter).map_or(filter, |(_, filter)| filter);
             Some((resolve::granted(&principal, filter, TopicOptions::default())?, options))
         };
@@ -93,7 +94,7 @@ impl Catalog {
         connections.into_iter().filter_map(recipient).collect()
     }
 
-    /// One packet, however many subscriptions match: under the name of the one with the highest QoS.
+    /// Produces one packet even if several subscriptions match. The one with the highest QoS sets the topic name.
     fn handover_to(
         &self,
         to: &Recipient,

@@ -1,4 +1,4 @@
-//! Operations and idempotency keys, and how they are forgotten.
+//! Records, expires and evicts API operations and idempotency keys.
 
 use std::sync::Arc;
 
@@ -10,14 +10,15 @@ use super::state::Catalog;
 use crate::domain::id::OperationId;
 use crate::domain::timestamp::Timestamp;
 
-/// How many records of one kind one mutation removes at most, for one reason. A mutation adds one, so they run out.
+/// Maximum number of records that one mutation removes, per table and reason. A mutation adds only one record, so any
+/// excess shrinks over time.
 const FORGOTTEN_PER_MUTATION_MAX: usize = 64;
 
 const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
 
 impl Catalog {
-    /// The operation that a subject's key led to, if the key is still honoured at `at` (U-P9). A key whose operation
-    /// was forgotten because of a limit is not honoured either.
+    /// The operation recorded for a caller's idempotency key (U-P9). Returns `None` if the key has expired by `at`, or
+    /// if the operation was evicted.
     pub fn operation_of_key(
         &self,
         subject: &str,
@@ -31,8 +32,8 @@ impl Catalog {
         self.operations.get(&record.operation_id).cloned()
     }
 
-    /// When a resource with this ID was last deleted. Anything up to then may belong to another folder. Operations are
-    /// forgotten oldest first, so the deletion is known for as long as any earlier operation is.
+    /// When a resource with this ID was last deleted. Earlier history may belong to another folder. Operations are
+    /// evicted oldest first, so the deletion is kept for as long as any earlier operation.
     pub fn last_deleted_at(&self, id: &str) -> Option<Timestamp> {
         use OperationMetadata::{DeleteBroker, DeleteDevice, DeleteRegistry};
         let operations =
@@ -67,7 +68,7 @@ impl Catalog {
         operation
     }
 
-    /// Puts an operation that is not there into the table and its indices.
+    /// Inserts a new operation into the table and its indices.
     pub(super) fn insert_operation(&mut self, operation: &Arc<Operation>) {
         let (at, id) = (operation.created_at, operation.id.as_str());
         self.index.operations_by_entity.insert(operation.metadata.listed_under().id(), at, id);
@@ -98,7 +99,7 @@ impl Catalog {
         }
     }
 
-    /// Removes what is older than its retention at `now`, a bounded number at a time.
+    /// Removes a bounded number of expired operations and idempotency keys.
     fn forget_expired(&mut self, now: Timestamp) {
         for _ in 0..FORGOTTEN_PER_MUTATION_MAX {
             match self.oldest_operation() {
@@ -118,10 +119,10 @@ impl Catalog {
         }
     }
 
-    /// Runs before an operation is added, so that the new one stays whatever its timestamp: after a step back of the
-    /// clock it is the oldest, and clients read the operation that they have just been answered with.
+    /// Evicts before the new operation is added, so that the new one is never evicted. After the clock steps back, the
+    /// new operation is the oldest, but clients still need to read it.
     fn make_room_for_operation(&mut self, entity: &str) {
-        // Counted instead of remembered: nearly all entities are devices with one operation.
+        // A stored count is not worthwhile, because nearly all entities are devices with one operation.
         let held = || self.index.operations_by_entity.of(entity);
         let kept = self.limits.operations_per_resource_max.max(1) - 1;
         let surplus = usize::try_from((held().count() as u64).saturating_sub(kept)).unwrap_or(usize::MAX);
@@ -138,7 +139,7 @@ impl Catalog {
         }
     }
 
-    /// Runs before a key is added, for the same reason.
+    /// Evicts before the new key is added, like [`Self::make_room_for_operation`].
     fn make_room_for_key(&mut self) {
         for _ in 0..FORGOTTEN_PER_MUTATION_MAX {
             if (self.idempotency.len() as u64) < self.limits.idempotency_keys_max.max(1) {

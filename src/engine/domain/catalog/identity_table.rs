@@ -7,16 +7,16 @@ use smol_str::SmolStr;
 
 use crate::domain::identity::{HttpAuthenticator, Issuer, IssuerDiscovery};
 
-/// A change of one issuer or authenticator.
+/// A change to one issuer or authenticator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum IdentityChange {
-    /// Creates an issuer, or replaces the revision before its own.
+    /// Creates or updates an issuer. An update must have the next revision number.
     PutIssuer(Arc<Issuer>),
     /// Deletes the issuer with this name.
     DeleteIssuer(SmolStr),
     /// Stores fetched keys and endpoints. It is rejected unless an issuer without static keys has their URL.
     StoreDiscovery(Arc<IssuerDiscovery>),
-    /// Creates an authenticator, or replaces the revision before its own.
+    /// Creates or updates an authenticator. An update must have the next revision number.
     PutAuthenticator(Arc<HttpAuthenticator>),
     /// Deletes the authenticator with this name.
     DeleteAuthenticator(SmolStr),

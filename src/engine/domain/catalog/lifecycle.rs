@@ -1,7 +1,7 @@
-//! Lifecycle events come from the catalog, because its log already orders the sessions of a device across all nodes,
-//! and ends those of a node that is lost.
+//! Emits lifecycle events. The catalog produces them because its log already orders a device's sessions across all
+//! nodes, and ends the sessions of a failed node.
 //!
-//! A registry pays for them only while somebody listens.
+//! Events are built only while the registry has a subscriber or an output for them.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::session::Session;
 use crate::domain::timestamp::Timestamp;
 
-/// What an event is about, beside its device.
+/// The connection or command that an event refers to.
 #[derive(Clone, Copy)]
 pub(super) enum Occasion<'a> {
     Connection(&'a Session),
@@ -24,7 +24,7 @@ pub(super) enum Occasion<'a> {
 }
 
 impl Catalog {
-    /// A connection has begun or ended.
+    /// Emits the event for a device's connect or disconnect.
     pub(super) fn note_connection(
         &mut self,
         session: &Session,
@@ -39,7 +39,7 @@ impl Catalog {
         }
     }
 
-    /// A command is done.
+    /// Emits the event for a finished command.
     pub(super) fn note_command(
         &mut self,
         device: &DeviceId,
@@ -49,7 +49,7 @@ impl Catalog {
         let Some(registry) = self.devices.get(device).map(|device| device.registry_id.clone()) else {
             return;
         };
-        // The deadline may stand in for a time that is not known.
+        // `done_at` is the deadline if the real time is unknown. Do not report that as the event time.
         let at =
             command.done_at.filter(|at| *at < command.expires_at || command.status == CommandStatus::Expired);
         self.note_lifecycle(
@@ -61,7 +61,7 @@ impl Catalog {
         );
     }
 
-    /// Publishes an event of a device that is in the catalog.
+    /// Emits an event for a device, which must still be in the catalog.
     pub(super) fn note_lifecycle(
         &mut self,
         (registry, device): (&RegistryId, &DeviceId),
@@ -99,7 +99,7 @@ impl Catalog {
             command: if let Some(Occasion::Command(it)) = occasion { Some(Arc::clone(it)) } else { None },
         });
         let item = SpoolItem::Lifecycle(Arc::clone(&event));
-        // As with a will, nobody could repeat it.
+        // Like a last will, an event cannot be retried, so it gets twice the usual spool limit.
         let misses_queues = is_queued && !self.spool.has_room(&item, 2 * SPOOL_BYTES_MAX);
         if is_queued && !misses_queues {
             self.add_to_spool(item, None, events);

@@ -1,4 +1,4 @@
-//! Resources in the order in which the API lists them: by creation time, then id (U-P3).
+//! Resources in the order in which the API lists them: by creation time, then ID (U-P3).
 
 use std::ops::Bound;
 
@@ -11,7 +11,7 @@ use crate::domain::timestamp::Timestamp;
 /// The container of resources that are listed all together.
 pub(super) const ALL: &str = "";
 
-/// The ids of one kind of resource, for each container: a folder, a registry, or [`ALL`].
+/// The IDs of one kind of resource, for each container: a folder, a registry, or [`ALL`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Listing(OrdSet<(SmolStr, Timestamp, SmolStr)>);
 
@@ -29,7 +29,7 @@ impl Listing {
         self.0.get_min().into_iter().chain(self.0.get_max()).any(|(of, ..)| of != container)
     }
 
-    /// All of a container.
+    /// All entries of a container.
     pub(super) fn of<'a>(
         &'a self,
         container: &str,
@@ -37,7 +37,7 @@ impl Listing {
         self.starting(container, Bound::Unbounded)
     }
 
-    /// Those of a page and all after them.
+    /// The entries from the start of the requested page to the end of the container.
     pub(super) fn page<'a>(
         &'a self,
         container: &str,
@@ -47,7 +47,7 @@ impl Listing {
         self.starting(container, after.map_or(Bound::Unbounded, Bound::Excluded))
     }
 
-    /// Those from a position on.
+    /// The entries from `start` to the end of the container.
     pub(super) fn starting<'a>(
         &'a self,
         container: &str,

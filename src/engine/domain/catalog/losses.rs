@@ -12,7 +12,7 @@ impl Catalog {
         self.losses.values()
     }
 
-    /// Whether a change applies to the current placement and gives up replicas that may have had unique messages.
+    /// Whether a change applies to the current placement and abandons replicas that may have had unique messages.
     pub fn loses_data(&self, change: &PlacementChange) -> bool {
         let Some(before) = self.placements.get(usize::from(change.partition)) else { return false };
         let gives_up_replicas = match change.kind {

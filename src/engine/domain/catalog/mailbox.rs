@@ -1,7 +1,7 @@
-//! Commands: how they are accepted, and how their status follows what connections report.
+//! Accepts device commands, and updates their status from the reports of connections.
 //!
-//! The status is true because it changes only here. A connection gets a command from the entry that marks it as sent,
-//! and the end of a connection is an entry too, even if its node is lost.
+//! The status stays accurate because it changes only through the log. The entry that assigns a command to a connection
+//! also marks it as sent. Every disconnect is a log entry too, even if the node fails.
 
 use std::sync::Arc;
 
@@ -24,9 +24,9 @@ use crate::domain::session::{Session, SessionId};
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
 
-/// Finished commands of one device that are kept, however low its quota is.
+/// The number of finished commands kept per device, even if the command quota is lower.
 const DONE_PER_DEVICE_MIN: u64 = 20;
-/// For how long, in seconds.
+/// How long finished commands are kept, in seconds.
 const DONE_KEPT_S: u64 = 7 * 24 * 60 * 60;
 
 impl Catalog {
@@ -35,7 +35,7 @@ impl Catalog {
         self.mailboxes.of(device)
     }
 
-    /// One of them.
+    /// Looks up one command of a device.
     ///
     /// # Errors
     /// [`Rejection::NotFound`].
@@ -48,7 +48,7 @@ impl Catalog {
         self.mailboxes.get(device, id).ok_or_else(|| not_found(Resource::Command, &id.to_string()))
     }
 
-    /// How many commands are not done, and the bytes that all count for.
+    /// The number of pending commands, and the quota bytes of all commands, including finished ones.
     pub fn command_totals(&self) -> (u64, u64) {
         let (open, done) = (&self.mailboxes.open, &self.mailboxes.done);
         (open.count, open.bytes + done.bytes)
@@ -59,7 +59,7 @@ impl Catalog {
         session.principal.device().is_some_and(|device| self.carried(device, session.id).next().is_some())
     }
 
-    /// What a publish to a topic means for commands.
+    /// Whether a publish to this topic creates a command or replies to one.
     #[inline]
     pub fn mailbox_use(&self, space: &SpaceId, topic: &CanonicalTopic) -> Option<MailboxUse> {
         match topic.class() {
@@ -130,7 +130,8 @@ impl Catalog {
         self.require_command(device, id).cloned()
     }
 
-    /// Returns the commands that a new one replaces. They make room for it.
+    /// Checks the quotas for a new command. Returns the commands that it replaces, which do not count toward the
+    /// quotas.
     fn check_room_for(&self, device: &DeviceId, new: &MailboxCommand) -> Result<Vec<CommandId>, Rejection> {
         let open = self.mailboxes.pending(device);
         // Superseded commands on a dead connection must not keep the latest one out.
@@ -151,7 +152,7 @@ impl Catalog {
         Ok(replaced.iter().map(|command| command.id).collect())
     }
 
-    /// Outputs get what is published to `commands`, and turning the mailbox on must not end that.
+    /// A copy of a command for outputs, which must keep receiving `commands` messages when the mailbox is enabled.
     fn copy_for_outputs(&self, device: &DeviceId, command: &MailboxCommand) -> Option<SpoolItem> {
         let registry = &self.devices.get(device).filter(|_| self.has_outputs())?.registry_id;
         let topic = CanonicalTopic::parse(&command.topic(device), registry).ok()?;
@@ -172,7 +173,8 @@ impl Catalog {
         })
     }
 
-    /// A device that wakes up to a full mailbox must not push out the statuses of those very commands.
+    /// The number of finished commands to keep. A device that drains a full mailbox must not evict those commands'
+    /// statuses.
     fn done_per_device_max(&self) -> u64 {
         let quota = if self.has_format_4() { self.limits.commands_per_device_max } else { 0 };
         quota.max(DONE_PER_DEVICE_MIN)
@@ -193,7 +195,7 @@ impl Catalog {
         }
     }
 
-    /// Changes a command that is not done, and returns it.
+    /// Updates a pending command, and returns the new version.
     pub(super) fn change_command(
         &mut self,
         device: &DeviceId,
@@ -232,7 +234,8 @@ impl Catalog {
         pending.filter(move |it| it.carrier.is_some_and(|by| by.connection == connection)).map(|it| it.id)
     }
 
-    /// A connection has ended: what it had not seen acknowledged waits again, or goes to another.
+    /// Releases the unacknowledged commands of a closed connection, and reassigns them if another connection
+    /// subscribes.
     pub(super) fn take_back_commands(
         &mut self,
         ended: &Session,
@@ -246,14 +249,14 @@ impl Catalog {
         self.hand_over(device, at, events);
     }
 
-    /// When the next command expires, or is forgotten.
+    /// The next time at which a pending command expires or a finished command is deleted.
     pub(super) fn next_command_due(&self) -> Option<Timestamp> {
         let expires = self.mailboxes.open.first().map(|(at, ..)| *at);
         let forgotten = self.mailboxes.done.first().map(|(at, ..)| at.plus_seconds(DONE_KEPT_S));
         expires.into_iter().chain(forgotten).min()
     }
 
-    /// Lets one command expire, or forgets one. Returns whether one was due.
+    /// Expires one pending command, or deletes one old finished command. Returns whether any was due.
     pub(super) fn advance_commands(&mut self, now: Timestamp, events: &mut Vec<Event>) -> bool {
         let (open, done) = (self.mailboxes.open.first(), self.mailboxes.done.first());
         if let Some((at, device, id)) = open.filter(|(at, ..)| *at <= now).cloned() {
@@ -267,7 +270,7 @@ impl Catalog {
         true
     }
 
-    /// Puts back a command of a snapshot.
+    /// Restores a command from a snapshot.
     pub(super) fn insert_command(
         &mut self,
         device: &DeviceId,
@@ -294,13 +297,13 @@ fn take_report(command: &mut MailboxCommand, report: MailboxStep, at: Timestamp)
             command.attempts = command.attempts.saturating_sub(u32::from(command.attempts_max > 0));
             command.requeue(Some(at));
         }
-        // The tick that lets it expire may not have come yet.
+        // The deadline has passed, but the tick that expires the command has not run yet.
         MailboxStep::Acknowledged | MailboxStep::Rejected(_) | MailboxStep::Replied(..)
             if at >= command.expires_at =>
         {
             command.finish(CommandStatus::Expired, None);
         }
-        // Also from a connection that the log has ended meanwhile: the device has the command all the same.
+        // Accept the PUBACK even if the log has since ended its connection, because the device has the command.
         MailboxStep::Acknowledged if command.attempts > 0 => {
             (command.status, command.carrier) = (CommandStatus::Delivered, None);
             command.delivered_at.get_or_insert(at);

@@ -10,29 +10,24 @@ use crate::domain::session::SessionId;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::reason::Reason;
 
-/// A change of one command.
+/// A change to one command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MailboxChange {
-    /// Its device.
     pub device: DeviceId,
-    /// The command.
     pub id: CommandId,
-    /// When.
     pub at: Timestamp,
-    /// What happens to it.
     pub step: MailboxStep,
 }
 
-/// What happens to a command. All but the first two are reports, which change nothing if they come too late.
+/// A transition of a command. All except `Send` and `Cancel` are reports, which are ignored if they arrive too late.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MailboxStep {
-    /// It is accepted, unless the device has one with its id.
+    /// Accepts the command, unless the device already has a command with this ID.
     Send(Arc<MailboxCommand>),
-    /// It is taken back.
     Cancel,
-    /// This connection has written it with QoS 0.
+    /// This connection has written the command with QoS 0.
     Written(SessionId),
-    /// This connection has not sent it, and will not.
+    /// This connection has not sent the command, and will not send it.
     Skipped(SessionId),
     /// The device has sent PUBACK.
     Acknowledged,
@@ -48,7 +43,7 @@ impl MailboxChange {
         Self { device, id: command.id, at: command.created_at, step: MailboxStep::Send(Arc::new(command)) }
     }
 
-    /// Reports a reply, of which the beginning is kept.
+    /// Reports a reply, truncated to [`REPLY_BYTES_MAX`].
     pub fn reply(device: DeviceId, (id, has_failed): (CommandId, bool), reply: &[u8], at: Timestamp) -> Self {
         let kept = Bytes::copy_from_slice(&reply[..reply.len().min(REPLY_BYTES_MAX)]);
         Self { device, id, at, step: MailboxStep::Replied(kept, has_failed) }

@@ -1,4 +1,4 @@
-//! How full the mailboxes are, and whether waiting would make room.
+//! Backpressure for device commands: finds full mailboxes, and decides when a publisher should wait for room.
 
 use std::sync::Arc;
 
@@ -19,8 +19,8 @@ impl Catalog {
         self.mailboxes.pending_counts().filter(move |(_, count)| *count as u64 >= max)
     }
 
-    /// Whether a publisher should wait before it proposes a command, while its node has `proposed` others for the
-    /// device on their way to the log. A quarter of the quota is left for what other nodes have proposed.
+    /// Whether a publisher should wait before proposing a command. `proposed` counts this node's commands for the
+    /// device that are not applied yet. A quarter of the quota is reserved for the proposals of other nodes.
     pub fn delays_command(&self, device: &DeviceId, proposed: u64, now: Timestamp) -> bool {
         let max = self.limits.commands_per_device_max;
         let commands = self.mailboxes.of(device);

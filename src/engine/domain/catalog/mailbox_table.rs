@@ -1,4 +1,4 @@
-//! The commands of all devices, and what is derived from them.
+//! The table of device commands, with its indices and totals.
 
 use std::sync::Arc;
 
@@ -8,16 +8,16 @@ use crate::domain::device_command::{CommandId, MailboxCommand};
 use crate::domain::id::DeviceId;
 use crate::domain::timestamp::Timestamp;
 
-/// Commands by a time, their number, and the bytes that they count for.
+/// A time-ordered index of commands, with their count and quota bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Agenda {
-    /// Only the earliest command of each device: an entry for every one would add a third to its memory.
+    /// Only the earliest command of each device is indexed. Indexing all would add a third to each command's memory.
     earliest: OrdSet<(Timestamp, DeviceId, CommandId)>,
     pub(super) count: u64,
     pub(super) bytes: u64,
 }
 
-/// The part that one device has in an [`Agenda`].
+/// One device's contribution to an [`Agenda`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct AgendaShare {
     earliest: Option<(Timestamp, CommandId)>,
@@ -26,7 +26,7 @@ struct AgendaShare {
 }
 
 impl Agenda {
-    /// The earliest of all.
+    /// The earliest command of any device.
     pub(super) fn first(&self) -> Option<&(Timestamp, DeviceId, CommandId)> {
         self.earliest.get_min()
     }
@@ -102,9 +102,9 @@ impl DeviceMailbox {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Mailboxes {
     by_device: OrdMap<DeviceId, Arc<DeviceMailbox>>,
-    /// Those that are not done, by their deadlines.
+    /// Pending commands, by deadline.
     pub(super) open: Agenda,
-    /// The others, by when they were done.
+    /// Finished commands, by finish time.
     pub(super) done: Agenda,
 }
 

@@ -17,36 +17,36 @@ use crate::domain::timestamp::Timestamp;
 use crate::mqtt::characters::is_sendable;
 use crate::mqtt::properties::Properties;
 
-/// What one stored message counts for beyond its topic and payload, in bytes.
+/// The fixed overhead that each stored message adds to the byte quota.
 pub const MESSAGE_OVERHEAD_BYTES: u64 = 128;
 
 /// The topics of one space in string order.
 type SpaceMessages = OrdMap<Arc<str>, Arc<StoredMessage>>;
 
-/// All stored messages and what they sum up to.
+/// All stored messages, with their indices and totals.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Messages {
     pub(super) by_space: OrdMap<SpaceId, SpaceMessages>,
     /// Topics per holder.
     counts: OrdMap<Holder, u64>,
-    /// The free topics whose message a device has published: they go with it.
+    /// The custom topics whose retained message each device published. They are cleared when the device is deleted.
     published: OrdSet<(DeviceId, Arc<str>)>,
-    /// The messages that expire.
+    /// Messages with an expiry interval, by expiry time.
     expiring: OrdSet<(Timestamp, SpaceId, Arc<str>)>,
     pub(super) bytes: u64,
 }
 
-/// Whom a stored message counts for.
+/// The entity whose topic quota a stored message counts toward.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Holder {
     /// The device or registry that a permanent topic belongs to.
     Entity(SmolStr),
-    /// The device that published it to a free topic.
+    /// The device that published the message to a custom topic.
     Publisher(DeviceId),
 }
 
 impl Holder {
-    /// `None` for what a registry or the client of a broker published to a free topic: only bytes are limited then.
+    /// `None` if a backend or broker client published to a custom topic. Only the byte quota applies then.
     fn of(message: &StoredMessage) -> Option<Self> {
         if message.topic.starts_with('$') {
             return message.topic.split('/').nth(1).map(|id| Self::Entity(id.into()));
@@ -75,7 +75,7 @@ impl Messages {
         limits_only_growth: bool,
     ) -> Result<u64, Rejection> {
         let old = self.get(space, &message.topic);
-        // The same topic from the same publisher has the same holder, who has it counted already.
+        // If the same publisher replaces a message, the topic is already counted.
         if old.is_none_or(|old| old.publisher != message.publisher)
             && let Some(holder) = &Holder::of(message)
         {
@@ -146,7 +146,7 @@ impl Messages {
         expired.filter_map(|(_, space, topic)| self.get(space, topic))
     }
 
-    /// A topic counts for the holder of its message from now on.
+    /// Adds the message's topic to its holder's count.
     fn count(&mut self, message: &StoredMessage) {
         let Some(holder) = Holder::of(message) else { return };
         if let Holder::Publisher(device) = &holder {
@@ -167,8 +167,8 @@ impl Messages {
         };
     }
 
-    /// Forgets what is stored under the topics of a device that goes away (U-T21), and what it has published to free
-    /// topics unless another publisher has replaced it.
+    /// Removes the stored messages on a deleted device's topics (U-T21). Also removes the device's retained messages on
+    /// custom topics, unless another publisher has replaced them.
     pub(super) fn remove_device(&mut self, registry: &RegistryId, device: &DeviceId) {
         let space = SpaceId::Registry(registry.clone());
         let prefix = format!("{DEVICES}/{device}/");
@@ -183,7 +183,7 @@ impl Messages {
         }
     }
 
-    /// Forgets the whole space of a registry or broker; the devices of a registry that goes away are gone already.
+    /// Removes all messages of a space. A registry's devices must already be deleted.
     pub(super) fn remove_space(&mut self, space: &SpaceId) {
         let Some(topics) = self.by_space.remove(space) else { return };
         self.bytes -= topics.values().map(|message| message.counted_bytes()).sum::<u64>();
@@ -195,25 +195,25 @@ impl Messages {
 }
 
 impl StoredMessage {
-    /// What the message counts for in the limit of bytes.
+    /// The size that counts toward the byte quota.
     pub fn counted_bytes(&self) -> u64 {
         (self.topic.len() + self.payload.len() + self.properties.len()) as u64 + MESSAGE_OVERHEAD_BYTES
     }
 
-    /// When it expires, if ever.
+    /// When the message expires, if it has an expiry interval.
     pub fn expires_at(&self) -> Option<Timestamp> {
         let seconds = Properties::from_checked(&self.properties).expiry_s()?;
         Some(self.at.plus_seconds(seconds.into()))
     }
 
-    /// The properties with which a subscriber gets it at a given time; `None` if none does. Older releases have stored
-    /// topics and properties at which clients hang up.
+    /// The properties to send at `now`; `None` if the message has expired or its topic cannot be sent. Older releases
+    /// stored topics and properties with characters that make clients disconnect.
     pub fn sendable_at(&self, now: Timestamp) -> Option<Bytes> {
         let properties = self.properties_at(now).filter(|_| is_sendable(&self.topic))?;
         Some(Properties::from_checked(&properties).without_unsendable().map_or(properties, Bytes::from))
     }
 
-    /// Its properties at a given time, with the expiry interval counted down. `None` if it has expired.
+    /// The properties with the expiry interval counted down to `now`; `None` if the message has expired.
     pub fn properties_at(&self, now: Timestamp) -> Option<Bytes> {
         let Some(end) = self.expires_at() else { return Some(self.properties.clone()) };
         let left = end.nanoseconds.saturating_sub(now.nanoseconds).div_ceil(1_000_000_000);
@@ -229,8 +229,8 @@ impl StoredMessage {
 
 /// The messages whose topics a filter matches, in string order.
 ///
-/// Visits the topics in order, and where a topic differs from the filter at some level, continues at the next position
-/// where a match is possible. So topics under other names cost nothing, however many there are.
+/// This is a skip scan: when a topic differs from the filter at some level, the scan seeks to the next possible match.
+/// Non-matching subtrees are skipped regardless of their size.
 pub(super) fn matches<'a>(
     topics: &'a SpaceMessages,
     filter: &str,
@@ -238,7 +238,7 @@ pub(super) fn matches<'a>(
     matches_from(topics, filter, Bound::Included(String::new()))
 }
 
-/// The same from a given position on.
+/// Like [`matches()`], but starts at `position`.
 pub(super) fn matches_from<'a>(
     topics: &'a SpaceMessages,
     filter: &str,
@@ -263,11 +263,10 @@ pub(super) fn matches_from<'a>(
 
 /// The result of comparing one topic with the filter.
 enum Step {
-    /// It matches.
     Match,
-    /// It does not match; the next match could be here.
+    /// The topic does not match. The scan continues at this position.
     Continue(Bound<String>),
-    /// It does not match, and no later topic does.
+    /// Neither this topic nor any later topic matches.
     End,
 }
 
@@ -292,12 +291,12 @@ fn compare(topic: &str, levels: &[String]) -> Step {
     }
     match rest {
         None => Step::Match,
-        // Inside the subtree below a match.
+        // The topic has more levels than the filter, so skip its subtree.
         Some(_) => Step::Continue(behind_subtree(&topic[..start])),
     }
 }
 
-/// Where, after `topic`, a topic with `level` below `parent` (with its slash) could be.
+/// The first position after `topic` that could have `level` under `parent`. `parent` includes its trailing slash.
 fn seek(topic: &str, parent: &str, level: &str) -> Step {
     let exact = format!("{parent}{level}");
     if topic < exact.as_str() {
@@ -310,7 +309,7 @@ fn seek(topic: &str, parent: &str, level: &str) -> Step {
     if parent.is_empty() { Step::End } else { Step::Continue(behind_subtree(parent)) }
 }
 
-/// The first string after all that start with `prefix`, which ends with a slash: `0` follows `/` in ASCII.
+/// The lowest string above all strings with `prefix`. The prefix ends with a slash, and `0` follows `/` in ASCII.
 fn behind_subtree(prefix: &str) -> Bound<String> {
     Bound::Included(format!("{}0", &prefix[..prefix.len() - 1]))
 }

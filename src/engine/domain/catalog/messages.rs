@@ -1,4 +1,4 @@
-//! The stored messages: the last one of each permanent topic, and the last retained one of each free topic.
+//! Reads and writes stored messages: the last message of each `state` or `config` topic, and retained messages.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -19,15 +19,15 @@ use crate::domain::names::Names as _;
 use crate::domain::principal::SpaceId;
 use crate::domain::timestamp::Timestamp;
 
-/// Maximum number of expired messages removed at once: no command may take long.
+/// Maximum number of expired messages removed at once, which bounds the time to apply a command.
 const EXPIRED_MAX: usize = 32;
 
-/// The stored messages that a filter selects.
+/// The stored messages that a filter matches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Selection {
     /// In string order of the topics.
     pub messages: Vec<Arc<StoredMessage>>,
-    /// Whether there are more than were asked for. The original guarantees no more than 1,000.
+    /// Whether more messages match than were requested. Yandex IoT Core guarantees at most 1,000.
     pub truncated: bool,
 }
 
@@ -37,8 +37,8 @@ impl Catalog {
         self.messages.by_space.get(space)?.get(topic)
     }
 
-    /// The stored messages of the canonical topics that a valid filter over canonical topics matches, at most `max`.
-    /// Takes a number of steps in the order of the matching topics and of the levels that a `+` stands for.
+    /// Up to `max` stored messages that match a valid canonical filter. The cost is proportional to the number of
+    /// matches plus the number of distinct levels at each `+`.
     pub fn stored_messages(&self, space: &SpaceId, filter: &str, max: usize) -> Selection {
         let mut selection = Selection { messages: Vec::new(), truncated: false };
         let Some(topics) = self.messages.by_space.get(space) else { return selection };
@@ -52,13 +52,13 @@ impl Catalog {
         selection
     }
 
-    /// How many messages are stored, and the bytes they count for.
+    /// The number of stored messages, and their quota bytes.
     pub fn stored_message_totals(&self) -> (u64, u64) {
         let count = self.messages.by_space.values().map(OrdMap::len).sum::<usize>();
         (count as u64, self.messages.bytes)
     }
 
-    /// Whether RETAIN counts on the free topics of a space.
+    /// Whether the space stores retained messages on custom topics.
     pub fn keeps_retained(&self, space: &SpaceId) -> bool {
         match space {
             SpaceId::Broker(id) => self.brokers.get(id).is_some_and(|broker| broker.retained),
@@ -138,7 +138,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// Stores a message for its topic, or clears that.
+    /// Stores a message, or clears the topic if the payload is empty.
     pub(super) fn store_message(
         &mut self,
         LogPosition { index, offset }: LogPosition,
@@ -146,11 +146,11 @@ impl Catalog {
     ) -> Result<CanonicalTopic, Rejection> {
         let SetPermanent { space, topic, payload, properties, qos, at, publisher, .. } = input.clone();
         let canonical = self.storable_topic(&space, &topic, publisher.as_ref())?;
-        // What was kept while the registry had rules can still be removed.
+        // Messages that were retained while the registry had topic rules can still be cleared.
         if canonical.is_free() && !payload.is_empty() && !self.keeps_retained(&space) {
             return Err(Rejection::NotPermanent { topic });
         }
-        // Even if the message is then refused for lack of room: expired messages are no longer visible anyway.
+        // This is safe even if the command is then rejected, because expired messages are already invisible.
         self.remove_expired_messages(at);
         let message = StoredMessage { topic, payload, properties, qos, index, offset, at, publisher };
         if message.payload.is_empty() {
@@ -176,7 +176,7 @@ impl Catalog {
         }
     }
 
-    /// Puts back a message of a snapshot. Those of free topics stay when the rules of their registry are gone.
+    /// Restores a message from a snapshot. Retained messages are kept even if the registry no longer has topic rules.
     pub(super) fn insert_message(
         &mut self,
         space: &SpaceId,
@@ -187,7 +187,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// Reads the topic, and checks that everything is there that it and its message belong to.
+    /// Parses the topic, and checks that it can be stored and that its space, device and publisher exist.
     fn storable_topic(
         &self,
         space: &SpaceId,

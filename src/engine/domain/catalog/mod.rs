@@ -1,32 +1,32 @@
-//! The catalog: everything that the server remembers about its resources, as one deterministic machine.
+//! The catalog: the deterministic state machine that holds all replicated state except queues.
 //!
-//! [`Catalog::apply`] takes one [`Command`] at a time and checks every rule against the current state; time,
-//! identifiers and hashes of secrets come in the command. So any two nodes that apply the same commands in the same
-//! order hold the same state. The machine reads no clock, draws no random number and iterates over no map whose order
-//! may differ between nodes. Cloning it is cheap (the tables are persistent maps), which gives snapshots.
+//! [`Catalog::apply`] checks each [`Command`] against the current state. Commands carry their own timestamps, IDs and
+//! password hashes, so nodes that apply the same commands in the same order have the same state. The catalog reads no
+//! clock, generates no random numbers, and iterates over no map whose order may differ between nodes. The tables are
+//! persistent maps, so a snapshot is a cheap clone.
 //!
 //! Imports point one way. Values (`*_change`, `*_command`, [`command`], [`event`]) and tables (`*_table`) do not know
 //! the [`Catalog`]; [`state`] combines the tables; the remaining files apply commands to it or query it.
 //!
 //! Reading order:
-//! * the machine: [`entity`] and [`state`] are what it holds, [`command`] goes in, [`apply`] dispatches, an [`event`]
-//!   or a [`rejection`] comes out; [`record`] is the state as snapshots hold it;
-//! * its changes: [`registries`], [`devices`] and [`brokers`], with [`attributes`], [`entries`], [`aliases`],
-//!   [`credentials`] and [`rules`]; [`tokens`] with their [`login_index`];
-//!   [`put`] for fleet files; [`parts`] for commands that exceed one entry;
-//!   [`operation`] and [`history`] record them;
+//! * the state machine: [`entity`] and [`state`] define the data; [`apply`] dispatches a [`command`], which yields an
+//!   [`event`] or a [`rejection`]; [`record`] defines the contents of snapshots;
+//! * resources: [`registries`], [`devices`] and [`brokers`], with [`attributes`], [`entries`], [`aliases`],
+//!   [`credentials`] and [`rules`]; [`tokens`] with their [`login_index`]; [`put`] for fleet files; [`parts`] for
+//!   commands that exceed one log entry; [`operation`] and [`history`] record API changes;
 //! * clients: [`admission`], [`sessions`] in their [`session_table`], [`monitoring`], and stored [`messages`], with
 //!   [`retained`] and [`backfill`] for new subscribers;
-//! * what outlives connections: [`persistent`] sessions in their [`persistent_table`], with [`session_settings`];
-//!   [`groups`]; [`wills`]; the [`spool`] that leads to queues, and the [`placement`] of their partitions, with
-//!   their [`losses`]; [`displacement`] makes room for new sessions;
-//! * running a fleet: commands wait in a [`mailbox`] ([`mailbox_table`]) for their [`handover`]; [`authorities`] vouch
-//!   for clients at their [`onboarding`]; [`mailbox_load`] decides when publishers of commands wait;
-//!   issuers and authenticators supply external [`identities`], and
-//!   [`external`] admits their clients ([`external_table`]);
-//! * what leaves the server: [`outputs`], and [`lifecycle`] events;
+//! * state that outlives connections: [`persistent`] sessions in their [`persistent_table`], with [`session_settings`]
+//!   and [`displacement`] at the quota; shared subscriptions ([`groups`]); last [`wills`];
+//! * queues: the [`spool`] passes messages to partitions; [`placement`] tracks their replicas, and [`losses`] their
+//!   data losses;
+//! * device commands: the [`mailbox`] ([`mailbox_table`]) stores them, [`handover`] assigns them to connections, and
+//!   [`mailbox_load`] applies backpressure;
+//! * provisioning: CAs ([`authorities`]) and the devices that they register ([`onboarding`]); issuers and
+//!   authenticators ([`identities`]) and their clients ([`external`], [`external_table`]);
+//! * outgoing data: [`outputs`], and [`lifecycle`] events;
 //! * fairness: [`accounting`] fills the [`usage_table`], and [`sharing`] enforces shares and folder quotas;
-//! * questions: [`query`], [`listing`] by [`page`], [`device_search`], [`session_query`], [`stored_query`].
+//! * queries: [`query`], [`listing`] by [`page`], [`device_search`], [`session_query`], [`stored_query`].
 
 pub mod command;
 pub mod entity;

@@ -1,4 +1,4 @@
-//! When devices were last seen.
+//! Records when devices were last active, and from which address.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,7 +10,8 @@ use crate::domain::id::DeviceId;
 use crate::domain::monitoring::MonitoringRecord;
 
 impl Catalog {
-    /// Whether no other device was last at this address. Scans all devices, so do this on a view.
+    /// Whether no other device last authenticated from this address. Scans all devices, so call this on a clone of the
+    /// catalog, outside the lock.
     pub fn is_alone_at(&self, device: &DeviceId, address: IpAddr) -> bool {
         let is_there = |known: &MonitoringRecord| known.last_auth_ip == Some(address);
         !self.monitoring.iter().any(|(other, known)| other != device && is_there(known))

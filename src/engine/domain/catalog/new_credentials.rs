@@ -10,18 +10,17 @@ use crate::domain::id::PasswordId;
 pub struct NewCertificate {
     /// SHA-256 of the DER form of the first certificate in the text (U-A4).
     pub digest: CertificateDigest,
-    /// Its public identifier.
+    /// The identifier in the API.
     pub fingerprint: Fingerprint,
-    /// The certificates of the uploaded text; nothing else of it is stored (U-A4).
+    /// The certificates in the uploaded PEM text. Any other content is discarded (U-A4).
     pub certificate_data: Arc<str>,
 }
 
 /// A password to add, hashed by the proposer.
 #[derive(Clone, PartialEq, Eq)]
 pub struct NewPassword {
-    /// Its id.
     pub id: PasswordId,
-    /// Its hash in PHC string format.
+    /// The hash in PHC string format.
     pub hash: Arc<str>,
 }
 
@@ -34,8 +33,6 @@ impl std::fmt::Debug for NewPassword {
 /// Credentials given while creating an entity.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NewCredentials {
-    /// Its certificates.
     pub certificates: Vec<NewCertificate>,
-    /// Its password, if any.
     pub password: Option<NewPassword>,
 }

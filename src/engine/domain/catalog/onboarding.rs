@@ -1,4 +1,4 @@
-//! Onboarding: what becomes of a client whose certificate is unknown, but signed by an authority.
+//! Just-in-time provisioning: admits a client whose certificate is unknown, but signed by a trusted CA.
 
 use std::sync::Arc;
 
@@ -19,36 +19,36 @@ use crate::domain::credential::Certificate;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::timestamp::Timestamp;
 
-/// How an applicant is let in.
+/// The changes needed to provision an [`Applicant`].
 struct Admission {
-    /// Its device and its certificate.
+    /// The device and its new certificate.
     onboarded: Onboarded,
-    /// Whether that device has yet to be created.
+    /// Whether the device must be created.
     is_new: bool,
-    /// The certificate that it renews, if the device still has it.
+    /// The certificate being renewed, if the device still has it.
     replaced: Option<Arc<Certificate>>,
-    /// The place of the authority among those of the registry.
+    /// The index of the CA in the registry's list.
     authority: usize,
-    /// What that has as its [`Authority::rested_at`] afterwards.
+    /// The CA's new [`Authority::rested_at`].
     rested_at: Timestamp,
 }
 
 impl Catalog {
-    /// Whether an applicant would be let in now. A client that is refused so costs no entry of the log.
+    /// Checks an applicant before the command is proposed, so that a rejected client needs no log entry.
     ///
     /// # Errors
-    /// [`Rejection`], as when it is applied.
+    /// [`Rejection`], the same as if the command were applied.
     pub fn check_applicant(&self, registry: &RegistryId, applicant: &Applicant) -> Result<(), Rejection> {
         self.plan_admission(registry, applicant).map(drop)
     }
 
-    /// What an authority has done for a device, if any has.
+    /// The provisioning record of a device, if it was provisioned through a CA.
     pub fn onboarded(&self, device: &DeviceId) -> Option<&Onboarded> {
         let known = self.onboarding.get(&self.devices.get(device)?.registry_id)?;
         known.names.get(known.name_of_device.get(device)?)?.onboarded.as_ref()
     }
 
-    /// What a registry remembers about a device name from a certificate.
+    /// The registry's record for a device name from a certificate.
     pub fn name_record(&self, registry: &RegistryId, name: &str) -> Option<&NameRecord> {
         self.onboarding.get(registry)?.names.get(name)
     }
@@ -83,7 +83,7 @@ impl Catalog {
         }
     }
 
-    /// `None` if the certificate is known: another node was faster.
+    /// Returns `None` if the certificate is already registered, because another node provisioned it first.
     fn plan_admission(
         &self,
         registry: &RegistryId,
@@ -130,7 +130,7 @@ impl Catalog {
         }))
     }
 
-    /// The device that may take the certificate; `None` if the name is free.
+    /// The existing device to add the certificate to; `None` if no device has the name.
     fn device_of_applicant(
         &self,
         registry: &RegistryId,
@@ -166,7 +166,7 @@ impl Catalog {
         }
     }
 
-    /// Whether a device has a credential, or there are traces of one from before its registry had an authority.
+    /// Whether a device has a credential, or its history shows that it had one before the registry had a CA.
     fn shows_a_credential(&self, device: &DeviceId) -> bool {
         let owner = Owner::Device(device.clone());
         let is_removal = |metadata: &OperationMetadata| {
@@ -216,7 +216,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// An operator has taken a password or this certificate from an entity.
+    /// Records that an operator removed a password or this certificate, so that provisioning cannot undo the
+    /// revocation.
     pub(super) fn note_removal(&mut self, owner: &Owner, certificate: Option<&Certificate>) {
         let Some(device) = self.devices.get(owner.id()) else { return };
         if let Some(known) = self.onboarding.get_mut(&device.registry_id) {
@@ -225,14 +226,15 @@ impl Catalog {
         }
     }
 
-    /// No certificate of this device may be onboarded again, under whatever name or signature. It can still use them.
+    /// Prevents the device's certificates from being provisioned again, under any name or signature. The device itself
+    /// can still use them.
     pub(super) fn retire_certificates(&mut self, device: &Device) {
         let Some(known) = self.onboarding.get_mut(&device.registry_id) else { return };
         let held = self.credentials.get(&Owner::Device(device.id.clone()));
         known.retired.extend(held.into_iter().flat_map(|held| &held.certificates).map(|it| identity(it)));
     }
 
-    /// A device is about to be deleted: neither its certificates nor its names may bring it back.
+    /// Blocks the certificates and names of a device that is being deleted, so that provisioning cannot recreate it.
     pub(super) fn block_device(&mut self, device: &Device) {
         if self.admits_external_devices(&device.registry_id) {
             self.onboarding.get_or_insert(&device.registry_id);
@@ -244,7 +246,7 @@ impl Catalog {
         for name in names.chain(known.external.remove(&device.id)).filter(|name| !name.is_empty()) {
             let record = known.names.entry(name).or_default();
             record.onboarded.take_if(|onboarded| onboarded.device == device.id);
-            // Otherwise it is the common name of another device, which was renamed.
+            // Do not block a name that still belongs to another provisioned device, which was renamed.
             record.is_blocked = record.onboarded.is_none();
         }
     }

@@ -14,51 +14,50 @@ use crate::domain::external_identity::ExternalApplicant;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::timestamp::Timestamp;
 
-/// The authorities that a fleet file gives a registry.
+/// A registry's CAs, as declared in a fleet file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutAuthorities {
-    /// All of them.
+    /// The complete list.
     pub list: Vec<Authority>,
-    /// Whether the caller may add and change them, and not only remove them.
+    /// Whether the caller may add and change CAs. Otherwise the caller may only remove them.
     pub may_add: bool,
 }
 
-/// The device that has a common name.
+/// The device that was provisioned for a name in a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Onboarded {
-    /// The device, which may have another name by now.
+    /// The device, which may have been renamed since.
     pub device: DeviceId,
-    /// Its last certificate from an authority, which may have been removed.
+    /// The most recently provisioned certificate, which may have been removed since.
     pub certificate: CertificateDigest,
-    /// Whether an authority has created it.
+    /// Whether provisioning created the device.
     pub is_created: bool,
-    /// What identifies the machine in that certificate. Empty if the certificate was onboarded before format 4.
+    /// The certificate fields that identify the machine. Empty if it was provisioned before format 4.
     pub identifiers: FieldValues,
 }
 
-/// What has become of a common name.
+/// The provisioning state of one device name.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NameRecord {
-    /// When its last certificate begins. All that it has replaced begin earlier, so they need no record.
+    /// The start of validity of the latest certificate. Replaced certificates start earlier, so they need no record.
     pub not_before_s: Option<i64>,
-    /// Its device.
     pub onboarded: Option<Onboarded>,
-    /// Whether a device of this name was deleted, and nobody has unblocked it.
+    /// Whether a device with this name was deleted, and the name has not been unblocked.
     pub is_blocked: bool,
 }
 
-/// A part of [`Onboarding`], as snapshots hold it.
+/// One snapshot record of [`Onboarding`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OnboardingItem {
-    /// The first of a registry.
+    /// The registry's CAs. Always the first item of a registry.
     Authorities(Vec<Authority>),
-    /// A common name.
+    /// A device name from a certificate.
     Name(SmolStr, NameRecord),
     /// A removed certificate.
     Retired(CertificateDigest),
-    /// A device that has lost a credential.
+    /// A device from which a credential was removed.
     Stripped(DeviceId),
-    /// The digest of the key of an authority that the registry has or had.
+    /// The key digest of a current or former CA of the registry.
     Key([u8; 32]),
     /// A device that connects through an issuer or authenticator. From format 4 on.
     External(DeviceId, ExternalRecord),
@@ -66,18 +65,18 @@ pub enum OnboardingItem {
     ExternalRate(IdentitySource, Timestamp),
 }
 
-/// What one registry knows. It stays when the last authority is removed, so that adding that again lets nobody back in.
-/// Beyond the devices that exist it grows only with what operators delete, and forgets nothing: that would undo a
-/// revocation.
+/// The provisioning state of one registry. It outlives the last CA, so that adding the CA again does not readmit
+/// revoked devices. Apart from existing devices, it grows only when operators delete devices or credentials. Nothing is
+/// evicted, because that would undo a revocation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Onboarding {
-    /// By name.
+    /// Sorted by name.
     pub(super) authorities: Vec<Authority>,
     pub(super) names: OrdMap<SmolStr, NameRecord>,
-    /// By [`crate::domain::authority::identity`].
+    /// Removed certificates, by [`crate::domain::authority::identity`].
     pub(super) retired: OrdSet<CertificateDigest>,
     pub(super) stripped: OrdSet<DeviceId>,
-    /// Of the authorities that it has or had.
+    /// The key digests of current and former CAs.
     pub(super) keys: OrdSet<[u8; 32]>,
     pub(super) external: ExternalTable,
     /// Derived from `names`.
@@ -110,7 +109,7 @@ impl Onboarding {
     }
 }
 
-/// All registries that have had an authority or a device with an external identity.
+/// All registries that have had a CA or a device with an external identity.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct OnboardingTable {
     by_registry: OrdMap<RegistryId, Arc<Onboarding>>,
@@ -135,7 +134,7 @@ impl OnboardingTable {
         self.by_registry.iter().flat_map(|(registry, it)| it.items().map(move |item| (registry, item)))
     }
 
-    /// Gives a registry authorities that were checked.
+    /// Replaces a registry's CAs with an already validated list.
     pub(super) fn replace(&mut self, registry: &RegistryId, mut authorities: Vec<Authority>) {
         authorities.sort_by(|one, other| one.name.cmp(&other.name));
         let known = Arc::make_mut(self.by_registry.entry(registry.clone()).or_default());
@@ -150,13 +149,13 @@ impl OnboardingTable {
         }
     }
 
-    /// The registries that have or had the authority with this key. What others have removed does not count for its
-    /// certificates: their editors could otherwise keep out the devices of another folder.
+    /// The registries that have or had the CA with this key. Only their revocations apply to the CA's certificates.
+    /// Otherwise an editor could lock out the devices of another folder.
     pub(super) fn of_key(&self, key: [u8; 32]) -> impl Iterator<Item = &Onboarding> {
         self.by_registry.values().map(Arc::as_ref).filter(move |known| known.keys.contains(&key))
     }
 
-    /// A registry is deleted. Which certificates it has seen go stays, for the next registry of its authorities.
+    /// Removes a deleted registry, but keeps its revocations in case another registry adds the same CA.
     pub(super) fn remove(&mut self, registry: &RegistryId) {
         let Some(Onboarding { names, retired, keys, .. }) = self.get(registry).cloned() else { return };
         self.replace(registry, Vec::new());
@@ -172,16 +171,16 @@ impl OnboardingTable {
     }
 }
 
-/// A change of how a registry onboards devices.
+/// A change to a registry's provisioning state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OnboardingChange {
-    /// Adds an authority.
+    /// Adds a CA.
     Add(Box<Authority>),
-    /// Removes the authority with this name.
+    /// Removes the CA with this name.
     Remove(SmolStr),
-    /// Lets the name of a deleted device be onboarded again.
+    /// Lets the name of a deleted device be provisioned again.
     Unblock(SmolStr),
-    /// Gives a client's certificate to its device, unless somebody has it by now.
+    /// Adds a client's certificate to its device, unless the certificate is already registered.
     Admit(Box<Applicant>),
     /// Links or creates the device of an external identity, and updates its labels. From format 4 on.
     AdmitExternal(Box<ExternalApplicant>),

@@ -1,5 +1,5 @@
 //! The record of a change made through the management API. Every operation is finished when it becomes visible (U-P1),
-//! and a refused change leaves none (U-P2).
+//! and a rejected change leaves none (U-P2).
 
 use std::sync::Arc;
 
@@ -13,19 +13,16 @@ use crate::domain::timestamp::Timestamp;
 /// A finished change.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Operation {
-    /// Identifier.
     pub id: OperationId,
     /// When the change was made; also when the operation was last modified.
     pub created_at: Timestamp,
-    /// Who made it.
+    /// The caller.
     pub created_by: SmolStr,
-    /// What it did to which resource.
     pub metadata: OperationMetadata,
-    /// What came out.
     pub response: OperationResponse,
 }
 
-/// What an operation did, to which resource.
+/// The type of an operation, and the affected resource.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum OperationMetadata {
     CreateRegistry { id: RegistryId },
@@ -101,28 +98,21 @@ impl OperationMetadata {
 /// The result of an operation: the resource as it was right after the change.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum OperationResponse {
-    /// Of a deletion.
+    /// The resource was deleted.
     Empty,
-    /// A registry.
     Registry(Arc<Registry>),
     /// A device, without monitoring data.
     Device(Arc<Device>),
-    /// A broker.
     Broker(Arc<Broker>),
     /// An added certificate.
     Certificate {
-        /// Whose.
         owner: Owner,
-        /// The certificate.
         certificate: Arc<Certificate>,
     },
     /// An added password, without anything secret.
     Password {
-        /// Whose.
         owner: Owner,
-        /// Its id.
         id: PasswordId,
-        /// When it was added.
         created_at: Timestamp,
     },
     /// An added export.
@@ -132,21 +122,19 @@ pub enum OperationResponse {
 /// A client's key for a request, so that a retry does not act twice (U-P9).
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct IdempotencyKey {
-    /// The API method; a key used with another method is another key.
+    /// The API method. Keys are scoped to their method.
     pub method: SmolStr,
     /// The text that the client chose.
     pub key: SmolStr,
 }
 
-/// A remembered [`IdempotencyKey`] of one subject.
+/// A stored [`IdempotencyKey`] of one caller.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct IdempotencyRecord {
-    /// Who used it.
+    /// The caller.
     pub subject: SmolStr,
-    /// The key.
     pub key: IdempotencyKey,
-    /// The operation that it led to.
+    /// The operation that the first request created.
     pub operation_id: OperationId,
-    /// When.
     pub at: Timestamp,
 }

@@ -9,19 +9,18 @@ use crate::domain::output::Output;
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::QueueId;
 
-/// A change of one output.
+/// A change to one output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OutputChange {
-    /// Creates an output, or replaces the revision before its own. Whether it is paused stays as it is.
+    /// Creates or updates an output. An update must have the next revision number, and keeps the paused state.
     Put {
-        /// The output.
         output: Arc<Output>,
         /// The number of partitions, if there are none yet.
         partitions: u16,
     },
-    /// Pauses or resumes it.
+    /// Pauses (`true`) or resumes an output.
     Pause(QueueId, bool),
-    /// Deletes it, with all that waits.
+    /// Deletes an output and its queued messages.
     Delete(QueueId),
 }
 

@@ -1,6 +1,7 @@
-//! The outputs of registries and brokers, and which of them take a message.
+//! Manages the outputs of registries and brokers, and matches messages against them.
 //!
-//! They are not in the index of subscriptions: a space has few, and they take both directions, which no client may.
+//! Outputs are not in the subscription index. A space has only a few, and unlike clients they receive messages both to
+//! and from devices.
 
 use std::sync::Arc;
 
@@ -32,7 +33,7 @@ impl Catalog {
         self.outputs.by_name.values()
     }
 
-    /// Those of a registry or broker, by their names.
+    /// The outputs of a registry or broker, sorted by name.
     pub fn outputs_of<'a>(&'a self, space: &'a SpaceId) -> impl Iterator<Item = &'a Arc<Output>> {
         let from_first = self.outputs.by_name.range((space.clone(), SmolStr::default())..);
         from_first.map(|(_, output)| output).take_while(move |output| output.space == *space)
@@ -59,28 +60,28 @@ impl Catalog {
             .ok_or_else(|| not_found(Resource::Output, name))
     }
 
-    /// The output whose messages or dead letters are in the queues with this id.
+    /// The output whose messages or dead letters are in the queues with this ID.
     pub fn output_of_queue(&self, id: QueueId) -> Option<&Arc<Output>> {
         self.outputs.by_id.get(&Output::id_of(id.0))
     }
 
-    /// What the queues of a group or an output may hold together; `None` if it has ended.
+    /// The combined queue limits of a shared subscription or an output; `None` if it no longer exists.
     pub fn joint_queue_limits(&self, id: QueueId) -> Option<QueueLimits> {
         self.queue_limits(id.group()).or_else(|| Some(self.output_of_queue(id)?.limits))
     }
 
-    /// The queues of the outputs that take the messages of a topic.
+    /// The queues of the outputs that match a topic.
     pub fn outputs_taking(&self, space: &SpaceId, topic: &CanonicalTopic) -> Vec<QueueId> {
         self.outputs_of(space).filter(|it| self.takes(space, &it.intake, topic)).map(|it| it.id).collect()
     }
 
-    /// Whether an output of the space with this intake takes the messages of a topic.
+    /// Whether an output with this [`Intake`] matches a topic.
     pub fn takes(&self, space: &SpaceId, intake: &Intake, topic: &CanonicalTopic) -> bool {
         let aliases = topic.device().map(|device| self.aliases_of(device)).unwrap_or_default();
         match intake {
             Intake::Everything => is_of_clients(topic),
             Intake::Topics(filters) => filters.iter().any(|filter| selects(filter, topic, &aliases)),
-            // U-I6.
+            // Exports include only `events` and `commands` (U-I6).
             Intake::Stream(stream) => {
                 matches!(topic.kind(), Some(Kind::Events | Kind::Commands))
                     && self
@@ -90,7 +91,7 @@ impl Catalog {
         }
     }
 
-    /// The data stream exports whose messages no output takes.
+    /// The data stream exports that no output serves.
     pub fn unserved_exports(&self) -> impl Iterator<Item = &Arc<Export>> {
         self.exports.values().filter(|export| {
             let (space, served) =
@@ -136,7 +137,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// Returns the output that this one replaces.
+    /// Checks the revision and the quotas. Returns the output that this one replaces.
     fn check_output(&self, output: &Output) -> Result<Option<&Arc<Output>>, Rejection> {
         self.check_space(&output.space)?;
         let before = self.require_output(&output.space, &output.name).ok();
@@ -166,20 +167,20 @@ impl Catalog {
         }
     }
 
-    /// A space is not deleted together with its outputs, which may hold messages that were acknowledged.
+    /// A space with outputs cannot be deleted, because their queues may hold acknowledged messages.
     pub(super) fn check_has_no_output(&self, space: &SpaceId) -> Result<(), Rejection> {
         self.outputs_of(space).next().map_or(Ok(()), |output| {
             Err(Rejection::HasOutput { id: space.as_str().into(), output: output.name.clone() })
         })
     }
 
-    /// The data stream export of a registry was added or deleted.
+    /// Emits events for the outputs that depend on a data stream export, after the export was added or deleted.
     pub(super) fn export_changed(&self, space: &SpaceId, events: &mut Vec<Event>) {
         let served = self.outputs_of(space).filter(|output| matches!(output.intake, Intake::Stream(_)));
         events.extend(served.map(|output| Event::OutputChanged { output: Arc::clone(output) }));
     }
 
-    /// Puts back an output of a snapshot.
+    /// Restores an output from a snapshot.
     pub(super) fn insert_output(&mut self, output: Arc<Output>) -> Result<(), Rejection> {
         self.check_space(&output.space)?;
         let is_new = output.id == Output::id_of(output.id.0)

@@ -1,4 +1,4 @@
-//! Paging through listings: stable order, and tokens that stay valid while resources come and go (U-P3).
+//! Pagination with a stable order, and page tokens that stay valid when resources are added or deleted (U-P3).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -7,7 +7,7 @@ use smol_str::SmolStr;
 use crate::domain::id;
 use crate::domain::timestamp::Timestamp;
 
-/// Entries of a page when the request says 0.
+/// The page size if the request specifies 0.
 pub const PAGE_SIZE_DEFAULT: usize = 100;
 
 /// Maximum number of entries of a page in most listings.
@@ -21,7 +21,7 @@ pub const PAGE_TOKEN_CHARACTERS_MAX: usize = 100;
 
 const TOKEN_VERSION: u8 = 1;
 
-/// Which page of a listing.
+/// Selects one page of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PageRequest {
     /// Maximum number of entries to return, at least 1.
@@ -33,30 +33,27 @@ pub struct PageRequest {
 /// A part of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page<T> {
-    /// The entries.
     pub items: Vec<T>,
     /// Continues the listing; `None` if this was the last page.
     pub next: Option<PageToken>,
 }
 
-/// The entry that a page ended with. Later entries belong to later pages, whether they existed by then or not.
+/// The last entry of a page. The next page has the entries that sort after it, including newly created ones.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PageToken {
     pub(super) created_at: Timestamp,
     pub(super) id: SmolStr,
-    /// Distinguishes several entries of one resource; 0 where there is one.
+    /// Distinguishes several entries of one resource, such as a device's aliases; otherwise 0.
     pub(super) ordinal: u8,
 }
 
-/// Why a page request is refused.
+/// Why a page request is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PageError {
     /// The size is negative or above the limit of the listing.
     #[error("page_size must be 0 to {size_max} (got {size})")]
     BadSize {
-        /// The size.
         size: i64,
-        /// The limit.
         size_max: usize,
     },
     /// The token was not made by this server.
@@ -142,7 +139,6 @@ mod tests {
 
     #[test]
     fn forged_tokens_and_sizes_out_of_range_are_refused() {
-        // Forged page tokens, and page sizes that make no sense.
         for text in ["x", "!!!!", "AAAAAAAAAAAAAAAA", &"A".repeat(101), "AQAAAAAAAAAAAA", "AgAAAAAAAAAAAGE"] {
             assert_eq!(PageRequest::parse(1, 1000, text), Err(PageError::BadToken), "{text}");
         }

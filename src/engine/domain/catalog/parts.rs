@@ -1,7 +1,7 @@
-//! Commands that are too large for one entry of the log, and come in parts.
+//! Reassembles commands that are too large for one log entry.
 //!
-//! An entry must reach the other nodes within one heartbeat, or the log stands still. So a large message is cut up by
-//! its proposer, and the parts wait here until the last one has come. The catalog does not read them.
+//! An entry must reach the other nodes within one heartbeat, or replication stalls. The proposing node therefore splits
+//! a large message, and the catalog stores the parts as opaque bytes until the last one arrives.
 
 use std::sync::Arc;
 
@@ -13,14 +13,14 @@ use super::rejection::Rejection;
 use super::state::Catalog;
 use crate::domain::timestamp::Timestamp;
 
-/// Most parts that wait; at the limit the oldest is forgotten. A node proposes those of one command back to back.
+/// Maximum number of stored parts; at the limit, the oldest is evicted. A command's parts are proposed back to back.
 const PARTS_MAX: usize = 512;
 
-/// Parts are forgotten when a command is this much newer, in seconds: their proposer has failed.
+/// Parts older than this many seconds are discarded, because the proposing node must have failed.
 const PARTS_KEPT_S: u64 = 600;
 
 impl Catalog {
-    /// Keeps a part. The last one takes all of its command out, whether they are complete or not.
+    /// Stores a part. The last part removes all parts of its command, and returns them unless one is missing.
     pub(super) fn add_part(&mut self, part: CommandPart) -> Result<Outcome, Rejection> {
         if !part.is_last {
             self.forget_old_parts(part.at);

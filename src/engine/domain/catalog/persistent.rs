@@ -1,7 +1,7 @@
-//! Persistent sessions: how they begin, lose and get a connection, and end.
+//! Creates, resumes, detaches and expires persistent sessions.
 //!
-//! A persistent session holds the subscriptions, and its connection is an ordinary session without any. So whatever
-//! ends connections (a takeover, a revocation, the loss of a node) leaves the persistent session alone.
+//! A persistent session holds the subscriptions, and its connection is an ordinary session without any. A takeover,
+//! revocation or node failure therefore ends only the connection.
 
 use std::sync::Arc;
 
@@ -21,11 +21,11 @@ use crate::domain::stamp::Stamp;
 use crate::domain::subscription::SubscriptionOptions;
 use crate::domain::timestamp::Timestamp;
 
-/// Most sessions, wills and commands that one tick handles: no command may take long.
+/// Maximum number of sessions, last wills and commands per tick, which bounds the time to apply a tick.
 const TICK_ITEMS_MAX: usize = 10_000;
 
 impl Catalog {
-    /// What a persistent session has beside its subscriptions; `None` for any other identifier.
+    /// The connection and expiry state of a persistent session; `None` for any other ID.
     pub fn persistence(&self, id: SessionId) -> Option<&Arc<Persistence>> {
         self.persistent.state(id)
     }
@@ -35,12 +35,13 @@ impl Catalog {
         self.persistent.of_connection(connection)
     }
 
-    /// The persistent session of a login with this client identifier.
+    /// The persistent session with this identity and client ID.
     pub fn persistent_session_of_client(&self, principal: &Principal, client_id: &str) -> Option<SessionId> {
         self.persistent.of_client(principal, client_id)
     }
 
-    /// The subscriptions of a persistent session or of a group with queues, each with the stamp at which it began.
+    /// The subscriptions of a persistent session or of a shared subscription with queues, each with the stamp at which
+    /// it began.
     pub fn subscribed_since(
         &self,
         session: SessionId,
@@ -52,7 +53,7 @@ impl Catalog {
         pairs.map(|((filter, options), since)| (filter, options, *since))
     }
 
-    /// When the next tick has work: a session or command to expire, a will to publish, or a time to set for one.
+    /// When the next tick is needed: to expire a session, command or login, publish a last will, or start a timer.
     pub fn next_due(&self) -> Option<Timestamp> {
         let (session, will) = (self.persistent.first_due(), self.wills.first_due());
         session
@@ -66,7 +67,8 @@ impl Catalog {
 
     pub(super) fn tick(&mut self, position: LogPosition, now: Timestamp, events: &mut Vec<Event>) {
         for _ in 0..TICK_ITEMS_MAX {
-            // Wills first: subscribers wait for them, and a lost node leaves many sessions that need only a time.
+            // Last wills come first, because subscribers are waiting. A failed node also leaves many sessions that only
+            // need a disconnect time.
             if let Some((_, key)) = self.wills.first_due().filter(|(at, _)| *at <= now) {
                 self.advance_will(key, position, now, events);
             } else if let Some((_, id)) = self.persistent.first_due().filter(|(at, _)| *at <= now) {
@@ -84,9 +86,9 @@ impl Catalog {
         self.persistence(id).and_then(|it| it.expires_at()).is_some_and(|at| at <= now)
     }
 
-    /// Whether a client that opens a session gets its `known` one back.
+    /// Whether a connecting client resumes its existing session, `known`.
     pub(super) fn resumes(&self, known: SessionId, request: &SessionRequest, now: Timestamp) -> bool {
-        // One without expiry ends with the connection that is about to be taken over.
+        // A session with expiry 0 ends with the connection that is about to be taken over.
         let outlasts = self.persistence(known).is_some_and(|it| it.expiry_s > 0);
         !request.clean_start && outlasts && !self.has_expired(known, now)
     }
@@ -107,7 +109,7 @@ impl Catalog {
         }
     }
 
-    /// The session that has to end so that a login may have one more.
+    /// The session to evict, if the identity has reached its quota of persistent sessions.
     pub(super) fn displaced_session(
         &self,
         principal: &Principal,
@@ -122,7 +124,7 @@ impl Catalog {
             .ok_or(Rejection::TooMany { limit, max })
     }
 
-    /// Gives a connection the persistent session `id`, which is made if it does not exist.
+    /// Attaches a connection to the persistent session `id`, creating the session if necessary.
     pub(super) fn attach(
         &mut self,
         id: SessionId,
@@ -142,7 +144,7 @@ impl Catalog {
         let state =
             Persistence { expiry_s, connection: Some(connection.id), attached, left_at: None, subscribed };
         self.persistent.insert(Arc::clone(&session), Arc::new(state));
-        // An index knows of each subscription whether its client takes properties.
+        // The index records whether each subscriber supports properties, so a new MQTT version requires reindexing.
         if known.is_some_and(|(before, _)| before.version != session.version) {
             let all: Vec<_> =
                 session.subscriptions.iter().map(|(it, options)| (SmolStr::new(it), options)).collect();
@@ -152,7 +154,7 @@ impl Catalog {
         self.attachment_changed(session, events);
     }
 
-    /// The connection of a persistent session has ended, at a time that may not be known.
+    /// Marks a persistent session as offline, or ends it if its expiry is 0. `at` is the disconnect time, if known.
     pub(super) fn detach(&mut self, id: SessionId, at: Option<Timestamp>, events: &mut Vec<Event>) {
         self.persistent.change(id, |it| (it.connection, it.left_at) = (None, at));
         if self.persistence(id).is_some_and(|it| it.expiry_s == 0) {
@@ -162,7 +164,7 @@ impl Catalog {
         }
     }
 
-    /// Ends a persistent session, and for `cause` its connection if it has one.
+    /// Ends a persistent session, and closes its connection, if any, with `cause`.
     pub(super) fn end_persistent(&mut self, id: SessionId, cause: CloseCause, events: &mut Vec<Event>) {
         let Some((session, state)) = self.persistent.remove(id) else { return };
         if let Some(connection) = state.connection {
@@ -180,7 +182,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// Puts back a persistent session of a snapshot. Its credential may be gone: that ends only a connection.
+    /// Restores a persistent session from a snapshot. Its credential need not exist, because removing a credential ends
+    /// only the connection.
     pub(super) fn insert_persistent(
         &mut self,
         session: Arc<Session>,

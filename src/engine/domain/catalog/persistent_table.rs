@@ -1,4 +1,4 @@
-//! The table of persistent sessions, and what is derived from it.
+//! The table of persistent sessions and its indices.
 
 use std::sync::Arc;
 
@@ -13,15 +13,15 @@ use crate::domain::timestamp::Timestamp;
 /// All persistent sessions of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct PersistentSessions {
-    /// Who they are, and their subscriptions.
+    /// The identity and subscriptions of each session.
     pub(super) sessions: Sessions,
     states: OrdMap<SessionId, Arc<Persistence>>,
     by_connection: OrdMap<SessionId, SessionId>,
-    /// Those that are away, by when they need a tick: at once if the time at which they left is not set yet.
+    /// Offline sessions, by expiry time. A session without a disconnect time is due at once, so that a tick sets one.
     due: OrdSet<(Timestamp, SessionId)>,
-    /// Those that are away, by login and since when.
+    /// Offline sessions, by username and disconnect time.
     away: OrdSet<(SmolStr, Timestamp, SessionId)>,
-    /// Per login of a registry or broker. A device has so few that they are counted when needed.
+    /// Session counts by registry or broker username. A device has so few sessions that they are counted on demand.
     counts: OrdMap<SmolStr, u64>,
 }
 
@@ -39,7 +39,7 @@ impl PersistentSessions {
         self.by_connection.get(&connection).copied()
     }
 
-    /// There is at most one.
+    /// The only session with this identity and client ID.
     pub(super) fn of_client(&self, principal: &Principal, client_id: &str) -> Option<SessionId> {
         self.sessions.with_client_id(principal, client_id).next()
     }
@@ -55,7 +55,7 @@ impl PersistentSessions {
         self.due.len()
     }
 
-    /// The offline sessions of a login with the times at which they left, oldest first, beginning at `from`.
+    /// The offline sessions of an identity with their disconnect times, oldest first, starting at `from`.
     pub(super) fn offline(
         &self,
         principal: &Principal,
@@ -70,7 +70,7 @@ impl PersistentSessions {
         self.due.get_min().copied()
     }
 
-    /// Adds a session whose identifier is free.
+    /// Adds a session, whose ID must be unused.
     pub(super) fn insert(&mut self, session: Arc<Session>, state: Arc<Persistence>) {
         if session.principal.device().is_none() {
             *self.counts.entry(session.principal.id().into()).or_insert(0) += 1;
@@ -122,7 +122,7 @@ impl PersistentSessions {
     }
 }
 
-/// A session whose time is not set yet has only just left.
+/// A session without a disconnect time has only just gone offline, so it sorts last.
 fn away_key(session: &Session, state: &Persistence) -> (SmolStr, Timestamp, SessionId) {
     let since = state.left_at.unwrap_or(Timestamp::from_nanoseconds(u64::MAX));
     (session.principal.id().into(), since, session.id)

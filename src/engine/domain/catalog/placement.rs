@@ -1,4 +1,4 @@
-//! The partitions: how many there are, and where their replicas are to be.
+//! Records the number of partitions and the desired placement of their replicas.
 
 use std::sync::Arc;
 
@@ -16,27 +16,28 @@ impl Catalog {
         u16::try_from(self.spool.taken.len()).unwrap_or(u16::MAX)
     }
 
-    /// By partition. Empty until the catalog's leader has placed them, after the first persistent session or output.
+    /// The placement of each partition. Empty until the catalog's leader makes its first plan, after the first
+    /// persistent session or output is created.
     pub fn placements(&self) -> &[Placement] {
         &self.placements
     }
 
-    /// The nodes that are to hold no replicas, each until a time: whoever asked for it may not live to take it back.
+    /// The nodes being evacuated, with expiry times. Evacuations expire because the caller may fail before canceling.
     pub fn evacuations(&self) -> impl Iterator<Item = (u32, Timestamp)> {
         self.evacuations.iter().map(|(node, until)| (*node, *until))
     }
 
-    /// What the nodes have said of their configuration. They do so once there are partitions.
+    /// The replica settings of each node. Nodes report them once partitions exist.
     pub fn storage_settings(&self) -> impl Iterator<Item = (u32, &StorageSettings)> {
         self.storage.iter().map(|(node, settings)| (*node, settings))
     }
 
-    /// The same of one node.
+    /// The replica settings of one node.
     pub fn storage_of(&self, node: u32) -> Option<&StorageSettings> {
         self.storage.get(&node)
     }
 
-    /// Until when a node is to hold no replicas.
+    /// When the node's evacuation expires.
     pub fn evacuated_until(&self, node: u32) -> Option<Timestamp> {
         self.evacuations.get(&node).copied()
     }
@@ -48,7 +49,7 @@ impl Catalog {
         self.persistent.sessions.range(first, last).map(|it| it.id)
     }
 
-    /// Records the number of partitions, unless there is one.
+    /// Sets the number of partitions, unless it is already set.
     pub(super) fn begin_partitions(&mut self, count: u16, events: &mut Vec<Event>) {
         if self.partition_count() == 0 {
             self.spool = Spool::new(count.clamp(1, PARTITIONS_MAX));
@@ -56,10 +57,10 @@ impl Catalog {
         }
     }
 
-    /// Makes the changes that were planned for the versions that there are.
+    /// Applies placement changes, and skips any that are based on an outdated version.
     pub(super) fn place(&mut self, changes: Vec<PlacementChange>, events: &mut Vec<Event>) {
         if self.placements.is_empty() {
-            // The first plan has to name them all.
+            // The first plan must cover all partitions.
             let is_first = |it: &PlacementChange| it.replaces == Stamp::default() && !it.wanted.is_empty();
             if !changes.iter().filter(|it| is_first(it)).map(|it| it.partition).eq(0..self.partition_count())
             {
@@ -82,8 +83,8 @@ impl Catalog {
         events.push(Event::PlacementChanged);
     }
 
-    /// Connections may have been sent what the partition lacks now, so they end. If it `is_empty` their sessions do
-    /// too, and clients learn of it by a CONNACK without a session.
+    /// Closes the connections of a recovered partition, because they may have received messages that the partition has
+    /// lost. If the partition `is_empty`, their sessions end too, and the next CONNACK has Session Present = 0.
     fn interrupt_partition(&mut self, partition: u16, is_empty: bool, events: &mut Vec<Event>) {
         for id in self.sessions_of_partition(partition).collect::<Vec<_>>() {
             if is_empty {
@@ -94,7 +95,7 @@ impl Catalog {
         }
     }
 
-    /// The voters of these partitions are those that were wanted in the given versions.
+    /// Records that these partitions have reached the desired voters of the given placement versions.
     pub(super) fn settle_partitions(&mut self, reports: &[(u16, Stamp)], events: &mut Vec<Event>) {
         let mut is_changed = false;
         for (partition, version) in reports {

@@ -13,98 +13,82 @@ use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::rule::Rule;
 use crate::domain::timestamp::Timestamp;
 
-/// An entity as it should be. Absent fields stay as they are, or are empty if it is created.
+/// The desired state of an entity. Absent fields are unchanged, or empty in a new entity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Put {
-    /// When.
     pub at: Timestamp,
-    /// Id of the operation that a change leaves behind.
+    /// The ID of the operation that is recorded if anything changes.
     pub operation_id: OperationId,
-    /// Who; becomes `created_by` of the operation.
+    /// The caller, which becomes `created_by` of the operation.
     pub subject: SmolStr,
-    /// What every entity has.
     pub attributes: PutAttributes,
-    /// What it can log in with.
     pub credentials: PutCredentials,
-    /// What only its kind has.
     pub entity: PutEntity,
 }
 
-/// What every entity has.
+/// The fields that all kinds of entity share.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PutAttributes {
-    /// Its id; without one the name says which entity is meant.
+    /// Without an ID, the entity is looked up by name.
     pub id: Option<SmolStr>,
-    /// The id that it gets if it is created and none is chosen.
+    /// The ID of a new entity if `id` is not set.
     pub fresh_id: SmolStr,
-    /// Its name.
     pub name: Option<SmolStr>,
-    /// Its description.
     pub description: Option<SmolStr>,
-    /// The whole set of its labels.
+    /// Replaces all labels.
     pub labels: Option<Labels>,
-    /// When it was created, if that was somewhere else; otherwise now.
+    /// The original creation time of an imported entity. Defaults to now for a new entity.
     pub created_at: Option<Timestamp>,
-    /// Of a registry or broker. From format 3 on.
+    /// Only for registries and brokers. From format 3 on.
     pub refused_publish: Option<RefusedPublish>,
-    /// Likewise.
+    /// Only for registries and brokers. From format 3 on.
     pub sessions: SessionSettingsPatch,
-    /// The expiry of a registry or broker that is created, unless `sessions` has one. The store sets this.
+    /// The session expiry of a new registry or broker, unless `sessions` specifies one. The store sets this.
     pub new_session_expiry_s: u32,
 }
 
-/// Credentials to add unless they are there: certificates are known by their digest, passwords by their id.
+/// Credentials to add if they are missing. Certificates are matched by digest, and passwords by ID.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PutCredentials {
-    /// Certificates. The text may be empty: then only the digest is left of it.
+    /// The PEM text may be empty if only the digest is known.
     pub certificates: Vec<NewCertificate>,
-    /// Passwords. The hash may be empty for one that is there.
+    /// The hash may be empty for an existing password.
     pub passwords: Vec<NewPassword>,
-    /// Whether the entity loses all others.
+    /// Whether to remove all other credentials of the entity.
     pub is_all: bool,
 }
 
-/// What only one kind of entity has.
+/// The fields that are specific to one kind of entity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PutEntity {
-    /// A registry.
     Registry {
-        /// Its folder.
         folder_id: FolderId,
-        /// Whether its clients are kept out.
         disabled: Option<bool>,
-        /// Where its log goes.
         log_options: Option<LogOptions>,
-        /// All its topic rules.
+        /// Replaces all topic rules.
         rules: Option<Vec<Rule>>,
-        /// All its authorities. From format 3 on.
+        /// Replaces all CAs. From format 3 on.
         authorities: Option<PutAuthorities>,
     },
-    /// A device.
     Device {
-        /// Its registry.
         registry: RegistryReference,
-        /// The whole set of its aliases; targets may contain `{id}`.
+        /// Replaces all aliases. Targets may contain `{id}`.
         topic_aliases: Option<TopicAliases>,
-        /// Whether it is kept from connecting. From format 3 on.
+        /// From format 3 on.
         disabled: Option<bool>,
     },
-    /// A broker.
     Broker {
-        /// Its folder.
         folder_id: FolderId,
-        /// Where its log goes.
         log_options: Option<LogOptions>,
-        /// Whether it keeps retained messages.
+        /// Whether the broker stores retained messages.
         retained: Option<bool>,
     },
 }
 
-/// A registry as a device names it. By name it can be one whose id is not known yet, because its own command is still
-/// pending.
+/// A device's reference to its registry. A name can refer to a registry whose ID is not known yet, because the command
+/// that creates the registry is still pending.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum RegistryReference {
-    /// By id.
     Id(RegistryId),
     /// By name in a folder.
     Name(FolderId, SmolStr),

@@ -1,4 +1,4 @@
-//! What differs from the fleet file, in human-readable form.
+//! The differences between an entity and a fleet file, in human-readable form.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,22 +11,20 @@ use crate::domain::credential::Fingerprint;
 use crate::domain::id::PasswordId;
 use crate::domain::queue::QueueLimits;
 
-/// Digits of a fingerprint that tell certificates of one entity apart.
+/// The number of fingerprint digits to display, which is enough to distinguish one entity's certificates.
 const FINGERPRINT_DIGITS: usize = 8;
 
-/// What became of an entity.
+/// The result of applying a fleet file to one entity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutResult {
-    /// Its id.
     pub id: SmolStr,
-    /// What was done.
     pub change: PutChange,
-    /// What differs now; of a created entity what it has beside its name.
+    /// The changed fields. For a new entity, its settings other than the name and description.
     pub differences: Vec<Difference>,
 }
 
 impl PutResult {
-    /// How many credentials the entity loses.
+    /// The number of removed credentials.
     pub fn removals(&self) -> usize {
         let is_removal = |found: &&Difference| {
             matches!(
@@ -38,7 +36,7 @@ impl PutResult {
         self.differences.iter().filter(is_removal).count()
     }
 
-    /// The passwords that the entity did not have.
+    /// The IDs of the added passwords.
     pub fn new_passwords(&self) -> impl Iterator<Item = &PasswordId> {
         self.differences.iter().filter_map(|found| match found {
             Difference::Password { id, is_added: true } => Some(id),
@@ -47,58 +45,47 @@ impl PutResult {
     }
 }
 
-/// What a [`super::Put`] does.
+/// The effect of a [`super::Put`] on its entity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum PutChange {
-    /// Nothing: the entity is as it should be.
     Unchanged,
-    /// It is created.
     Created,
-    /// It is changed.
     Updated,
 }
 
-/// One thing that differs.
+/// One change to an entity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Difference {
-    /// A value.
+    /// A field with a single value.
     Value {
-        /// Its name.
         field: &'static str,
-        /// What it was.
         before: SmolStr,
-        /// What it is.
         after: SmolStr,
     },
     /// An entry of a map.
     Entry {
-        /// What one entry is called: `label`, `alias`, `rule` or `authority`.
+        /// The kind of entry: `label`, `alias`, `rule` or `authority`.
         word: &'static str,
-        /// Its key.
         key: SmolStr,
-        /// What it was, if it was there.
+        /// `None` if the entry was added.
         before: Option<SmolStr>,
-        /// What it is, if it is there.
+        /// `None` if the entry was removed.
         after: Option<SmolStr>,
     },
-    /// A certificate.
     Certificate {
-        /// Which.
         fingerprint: Fingerprint,
-        /// Whether it was added; otherwise it was removed.
+        /// False if the certificate was removed.
         is_added: bool,
     },
-    /// A password.
     Password {
-        /// Which.
         id: PasswordId,
-        /// Whether it was added; otherwise it was removed.
+        /// False if the password was removed.
         is_added: bool,
     },
 }
 
 impl Difference {
-    /// Notes a value that differs.
+    /// Records a value that differs.
     pub(super) fn of_value(
         found: &mut Vec<Difference>,
         field: &'static str,
@@ -111,7 +98,7 @@ impl Difference {
         }
     }
 
-    /// Notes the settings of sessions that differ.
+    /// Records the settings of sessions that differ.
     pub(super) fn of_sessions(found: &mut Vec<Difference>, before: SessionSettings, after: SessionSettings) {
         const FIELDS: [&str; 9] = [
             "session_expiry",
@@ -140,7 +127,7 @@ impl Difference {
         }
     }
 
-    /// Notes the entries that differ.
+    /// Records the entries that differ.
     pub(super) fn of_entries<'a>(
         found: &mut Vec<Difference>,
         word: &'static str,
@@ -169,7 +156,8 @@ impl fmt::Display for Difference {
             Self::Entry { word, key, before: Some(before), after: Some(after) } => {
                 write!(f, "{word} {key}: {} -> {}", or_nothing(before), or_nothing(after))
             }
-            // The target of a new alias is long, and mostly has an id in it that is not known yet.
+            // Show the value only for labels. An alias target is long, and usually contains an ID that is not known
+            // yet.
             Self::Entry { word: "label", key, after: Some(after), .. } if !after.is_empty() => {
                 write!(f, "label {key}: {after}")
             }

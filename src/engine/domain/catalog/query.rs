@@ -1,4 +1,4 @@
-//! What can be asked of the catalog. All answers come from one state; nothing here changes it.
+//! Read-only queries for resources and credentials. Each result comes from one consistent state.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -23,55 +23,52 @@ use crate::domain::principal::SpaceId;
 use crate::domain::timestamp::Timestamp;
 use crate::domain::token::{ApiToken, TokenHash};
 
-/// Whose certificate was presented.
+/// The owner of a presented certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateMatch {
-    /// The entity.
     pub principal: Principal,
-    /// What the API calls the certificate.
+    /// The certificate's identifier in the API.
     pub fingerprint: Fingerprint,
 }
 
-/// What a login must be checked against.
+/// The data needed to check a username and password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Login<'a> {
-    /// The entity that the id names.
+    /// The entity whose ID is the username.
     pub principal: Principal,
-    /// Its passwords; any of them lets it in.
+    /// Any one of these passwords is accepted.
     pub passwords: &'a [Arc<Password>],
 }
 
 /// Why a known principal must not have a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// Its registry is disabled (U-D3).
+    /// The principal's registry is disabled (U-D3).
     #[error("registry is disabled")]
     RegistryDisabled,
-    /// It is a device that is disabled.
     #[error("device is disabled")]
     DeviceDisabled,
-    /// It was deleted.
     #[error("entity does not exist any more")]
     Deleted,
 }
 
 impl Catalog {
-    /// The registry with this id.
+    /// The registry with this ID.
     pub fn registry(&self, id: &str) -> Option<&Arc<Registry>> {
         self.registries.get(id)
     }
 
-    /// The device with this id.
+    /// The device with this ID.
     pub fn device(&self, id: &str) -> Option<&Arc<Device>> {
         self.devices.get(id)
     }
 
-    /// The broker with this id.
+    /// The broker with this ID.
     pub fn broker(&self, id: &str) -> Option<&Arc<Broker>> {
         self.brokers.get(id)
     }
 
-    /// What an entity is called; empty if it has no name, or does not exist any more.
+    /// The entity's name; empty if it has no name or no longer exists.
     pub fn name_of(&self, principal: &Principal) -> &str {
         let name = match principal {
             Principal::Registry(id) => self.registry(id.as_str()).map(|registry| &registry.attributes.name),
@@ -81,7 +78,7 @@ impl Catalog {
         name.map_or("", |name| name.as_str())
     }
 
-    /// The folder that a registry or broker is in, or the registry of a device; `None` if that does not exist any more.
+    /// The folder of a registry, a broker or a device's registry; `None` if the registry or broker no longer exists.
     pub fn folder_of(&self, principal: &Principal) -> Option<&FolderId> {
         match principal.space() {
             SpaceId::Registry(id) => {
@@ -96,7 +93,7 @@ impl Catalog {
         self.folder_of(&self.principal(id)?)
     }
 
-    /// The log options of a registry or broker, or of the registry of a device; `None` if no entity has this id.
+    /// The log options of a registry or broker, or of the registry of a device; `None` if no entity has this ID.
     pub fn log_options_of(&self, id: &str) -> Option<&LogOptions> {
         match self.principal(id)?.space() {
             SpaceId::Registry(id) => {
@@ -106,12 +103,12 @@ impl Catalog {
         }
     }
 
-    /// The operation with this id, unless it was forgotten (U-D6).
+    /// The operation with this ID, unless it has expired or was evicted (U-D6).
     pub fn operation(&self, id: &OperationId) -> Option<&Arc<Operation>> {
         self.operations.get(id)
     }
 
-    /// The token with this id.
+    /// The token with this ID.
     pub fn token(&self, id: &TokenId) -> Option<&Arc<ApiToken>> {
         self.tokens.get(id)
     }
@@ -126,17 +123,17 @@ impl Catalog {
         self.monitoring.get(device)
     }
 
-    /// Every registry, in order of the id.
+    /// Every registry, sorted by ID.
     pub fn all_registries(&self) -> impl Iterator<Item = &Arc<Registry>> {
         self.registries.values()
     }
 
-    /// Every broker, in order of the id.
+    /// Every broker, sorted by ID.
     pub fn all_brokers(&self) -> impl Iterator<Item = &Arc<Broker>> {
         self.brokers.values()
     }
 
-    /// How many registries, devices and brokers there are.
+    /// The number of registries, devices and brokers.
     pub fn counts(&self) -> (usize, usize, usize) {
         (self.registries.len(), self.devices.len(), self.brokers.len())
     }
@@ -146,22 +143,23 @@ impl Catalog {
         self.index.device_counts.get(registry).copied().unwrap_or_default()
     }
 
-    /// The registry of a folder with this name; the empty name names none.
+    /// Looks up a registry by name in a folder. An empty name never matches.
     pub fn registry_by_name(&self, folder: &FolderId, name: &str) -> Option<&Arc<Registry>> {
         self.registry(self.named(NameScope::FolderRegistries(folder.clone()), name)?)
     }
 
-    /// The device of a registry with this name; the empty name names none.
+    /// Looks up a device by name in a registry. An empty name never matches.
     pub fn device_by_name(&self, registry: &RegistryId, name: &str) -> Option<&Arc<Device>> {
         self.device(self.named(NameScope::RegistryDevices(registry.clone()), name)?)
     }
 
-    /// The broker of a folder with this name; the empty name names none.
+    /// Looks up a broker by name in a folder. An empty name never matches.
     pub fn broker_by_name(&self, folder: &FolderId, name: &str) -> Option<&Arc<Broker>> {
         self.broker(self.named(NameScope::FolderBrokers(folder.clone()), name)?)
     }
 
-    /// The ids of all devices, registries, brokers and tokens that have this name. Scans all names: do this on a view.
+    /// The IDs of all devices, registries, brokers and tokens that have this name. Scans all names: call this on a
+    /// clone of the catalog, outside the lock.
     pub fn ids_named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         let entities = self.index.names.iter().filter(move |((_, known), _)| known == name);
         let tokens = self.tokens.values().filter(move |token| !name.is_empty() && token.name == name);
@@ -172,24 +170,24 @@ impl Catalog {
         self.index.names.get(&(scope, SmolStr::new(name)))
     }
 
-    /// The registries of a folder, by creation time then id.
+    /// The registries of a folder, by creation time then ID.
     pub fn registries_of_folder(&self, folder: &FolderId, page: &PageRequest) -> Page<Arc<Registry>> {
         list(&self.index.registries_by_folder, folder.as_str(), page, |id| self.registry(id))
     }
 
-    /// The brokers of a folder, by creation time then id.
+    /// The brokers of a folder, by creation time then ID.
     pub fn brokers_of_folder(&self, folder: &FolderId, page: &PageRequest) -> Page<Arc<Broker>> {
         list(&self.index.brokers_by_folder, folder.as_str(), page, |id| self.broker(id))
     }
 
-    /// The devices of a registry, by creation time then id.
+    /// The devices of a registry, by creation time then ID.
     pub fn devices_of_registry(&self, registry: &RegistryId, page: &PageRequest) -> Page<Arc<Device>> {
         list(&self.index.devices_by_registry, registry.as_str(), page, |id| self.device(id))
     }
 
-    /// The devices of all registries of a folder, by creation time then id.
+    /// The devices of all registries of a folder, by creation time then ID.
     pub fn devices_of_folder(&self, folder: &FolderId, page: &PageRequest) -> Page<Arc<Device>> {
-        // There are many devices, so they have no index by folder: the lists of its registries are merged.
+        // Devices are too numerous for a second index by folder, so merge the lists of the folder's registries.
         let registries = self.index.registries_by_folder.of(folder.as_str());
         let mut lists: Vec<_> =
             registries.map(|(_, registry)| self.index.devices_by_registry.page(registry, page)).collect();
@@ -204,17 +202,17 @@ impl Catalog {
         collect_page(merged.filter_map(|(at, id)| Some((at, id, self.device(id)?))), page.size)
     }
 
-    /// The operations of a registry, device or broker, oldest first; also after its deletion.
+    /// The operations of a registry, device or broker, oldest first. They remain after the entity is deleted.
     pub fn operations_of(&self, owner: &Owner, page: &PageRequest) -> Page<Arc<Operation>> {
         list(&self.index.operations_by_entity, owner.id(), page, |id| self.operations.get(id))
     }
 
-    /// All tokens, by creation time then id.
+    /// All tokens, by creation time then ID.
     pub fn tokens(&self, page: &PageRequest) -> Page<Arc<ApiToken>> {
         list(&self.index.tokens_by_time, ALL, page, |id| self.tokens.get(id))
     }
 
-    /// The aliases of the devices of a registry: by creation time and id of the device, then by alias.
+    /// The aliases of the devices of a registry: by creation time and ID of the device, then by alias.
     pub fn aliases_page(&self, registry: &RegistryId, page: &PageRequest) -> Page<AliasMatch<'_>> {
         let after = page.after.as_ref();
         let start = after.map_or(Bound::Unbounded, |token| Bound::Included((token.created_at, &token.id)));
@@ -278,7 +276,7 @@ impl Catalog {
         Some(CertificateMatch { principal, fingerprint: certificate.fingerprint.clone() })
     }
 
-    /// The entity that a user name names, with its passwords (U-A7).
+    /// Looks up an entity and its passwords by username (U-A7).
     pub fn login(&self, id: &str) -> Option<Login<'_>> {
         let principal = self.principal(id)?;
         let held = self.credentials.get(&owner_of(&principal));
@@ -311,7 +309,7 @@ impl Catalog {
         }
     }
 
-    /// The device with this id, or the error that says that there is none.
+    /// The device with this ID.
     ///
     /// # Errors
     /// [`Rejection::NotFound`].
@@ -319,7 +317,7 @@ impl Catalog {
         self.device(id).ok_or_else(|| not_found(Resource::Device, id))
     }
 
-    /// The registry with this id, or the error that says that there is none.
+    /// The registry with this ID.
     ///
     /// # Errors
     /// [`Rejection::NotFound`].
@@ -327,7 +325,7 @@ impl Catalog {
         self.registry(id).ok_or_else(|| not_found(Resource::Registry, id))
     }
 
-    /// The broker with this id, or the error that says that there is none.
+    /// The broker with this ID.
     ///
     /// # Errors
     /// [`Rejection::NotFound`].

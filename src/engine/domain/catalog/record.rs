@@ -1,4 +1,4 @@
-//! The state as a sequence of records: what a snapshot holds and what the state's hash is computed from.
+//! Converts the catalog to and from a sequence of records, which are used for snapshots and for the state hash.
 
 use std::sync::Arc;
 
@@ -36,153 +36,120 @@ pub enum Record {
     Format4,
     /// The quotas of a folder.
     Quotas(FolderId, FolderQuotas),
-    /// A registry.
     Registry(Arc<Registry>),
-    /// A device.
     Device(Arc<Device>),
-    /// A broker.
     Broker(Arc<Broker>),
-    /// A certificate.
     Certificate {
-        /// Whose.
         owner: Owner,
-        /// The certificate.
         certificate: Arc<Certificate>,
     },
-    /// A password.
     Password {
-        /// Whose.
         owner: Owner,
-        /// The password.
         password: Arc<Password>,
     },
     /// A data stream export.
     Export(Arc<Export>),
     /// The topic rules of a registry.
     Rules {
-        /// The registry.
         registry: RegistryId,
-        /// Its rules.
         rules: Arc<RegistryRules>,
     },
-    /// An operation.
     Operation(Arc<Operation>),
     /// An idempotency key.
     Idempotency(Arc<IdempotencyRecord>),
-    /// An API token.
     Token(Arc<ApiToken>),
     /// A stored message.
     Message {
-        /// The topic space.
         space: SpaceId,
-        /// The message.
         message: Arc<StoredMessage>,
     },
     /// When a device was last seen.
     Monitoring {
-        /// The device.
         device: DeviceId,
-        /// The times.
         monitoring: Arc<MonitoringRecord>,
     },
-    /// The epoch of a node that serves.
+    /// The epoch of a serving node.
     Epoch {
-        /// The node's Raft identifier.
+        /// The node's Raft ID.
         node: u32,
-        /// The epoch.
         epoch: u64,
     },
-    /// A session.
     Session(Arc<Session>),
-    /// The certificate texts are known to hold nothing else.
+    /// The stored PEM texts are known to contain only certificates.
     CertificatesAreClean,
-    /// A part of a command whose last one has yet to come.
+    /// A part of a large command whose last part has not arrived yet.
     Part(Arc<CommandPart>),
     /// The partitions, by their number.
     Partitions {
-        /// How far each has taken the spool.
+        /// How far each partition has consumed the spool.
         taken: Arc<Vec<Stamp>>,
-        /// Where each is; empty until they are placed.
+        /// The replicas of each partition; empty before the first plan.
         placements: Arc<Vec<Placement>>,
     },
-    /// A node that is to hold no replicas.
+    /// A node that is being evacuated.
     Evacuation {
-        /// The node.
         node: u32,
-        /// For how long.
+        /// When the evacuation expires.
         until: Timestamp,
     },
     /// An unacknowledged data loss.
     DataLoss(DataLoss),
-    /// What the configuration of a node says about replicas.
+    /// A node's replica settings.
     Storage {
-        /// The node.
         node: u32,
-        /// Its settings.
         settings: StorageSettings,
     },
-    /// A persistent session.
     PersistentSession {
-        /// Who it is, and its subscriptions.
+        /// The identity and subscriptions.
         session: Arc<Session>,
-        /// The rest.
+        /// The connection and expiry state.
         state: Arc<Persistence>,
-        /// Which of its messages with QoS 2 the catalog has stored.
+        /// The session's QoS 2 messages that the catalog has stored, for deduplication.
         seen: Option<Arc<Seen>>,
     },
-    /// A group.
+    /// A shared subscription.
     Group(Arc<SubscriberGroup>),
-    /// An output.
     Output(Arc<Output>),
-    /// An issuer.
     Issuer(Arc<Issuer>),
     /// The keys and endpoints that were fetched from an issuer.
     IssuerDiscovery(Arc<IssuerDiscovery>),
-    /// An authenticator.
     Authenticator(Arc<HttpAuthenticator>),
-    /// A command. Those of a device come in the order of their acceptance.
+    /// A device command. Each device's commands are in the order in which they were accepted.
     Command {
-        /// Its device.
         device: DeviceId,
-        /// The command.
         command: Arc<MailboxCommand>,
     },
-    /// A part of what a registry knows for onboarding.
+    /// A part of a registry's provisioning state.
     Onboarding {
-        /// The registry.
         registry: RegistryId,
-        /// The part.
         item: OnboardingItem,
     },
-    /// A will.
     Will(Arc<PendingWill>),
-    /// The index of the entry that last published a will.
+    /// The index of the most recent log entry that published a last will.
     LastWill(u64),
     /// An item of the spool.
     Spooled {
-        /// Its stamp.
         stamp: Stamp,
-        /// The item.
         entry: SpoolEntry,
     },
 }
 
-/// Records that do not make a valid state.
+/// Why records do not form a valid catalog.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ImportError {
     /// A record contradicts the ones before it, for example a device without its registry.
     #[error("record {position}: {rule}")]
     Invalid {
-        /// Its position, from 0.
+        /// The index of the record, from 0.
         position: u64,
-        /// What it contradicts.
+        /// The violated rule.
         rule: Rejection,
     },
 }
 
 impl Catalog {
-    /// The whole state, each item once, in an order that depends on the state only. What an item needs comes before it:
-    /// a registry before its devices, a device before its credentials, an epoch before its sessions.
+    /// All records, in a deterministic order. Dependencies come first: a registry before its devices, a device before
+    /// its credentials, and an epoch before its sessions.
     pub fn records(&self) -> impl Iterator<Item = Record> {
         let certificates = self
             .all_certificates()
@@ -258,7 +225,7 @@ impl Catalog {
             .chain(spooled.map(|(stamp, entry)| Record::Spooled { stamp: *stamp, entry: entry.clone() }))
     }
 
-    /// Puts a state together from the records of [`Self::records`]. `stamp` says when they were taken.
+    /// Rebuilds a catalog from the output of [`Self::records`]. `stamp` is the position at which they were taken.
     ///
     /// # Errors
     /// [`ImportError`] if a record contradicts an earlier one; limits are not applied.

@@ -1,4 +1,4 @@
-//! Changes of registries and their data stream exports.
+//! Creates, updates and deletes registries and their data stream exports.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::domain::log_options::LogOptions;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::timestamp::Timestamp;
 
-/// What a change did and what came out.
+/// The result of an API change, from which its operation record is built.
 pub(super) type Changed = Result<(OperationMetadata, OperationResponse), Rejection>;
 
 impl Catalog {
@@ -55,7 +55,7 @@ impl Catalog {
         Ok((OperationMetadata::CreateRegistry { id }, OperationResponse::Registry(registry)))
     }
 
-    /// Puts a registry that is not there into the table and its indices.
+    /// Inserts a new registry into the table and its indices.
     pub(super) fn insert_registry(&mut self, registry: &Arc<Registry>) {
         self.index.add_space(&SpaceId::Registry(registry.id.clone()), &registry.attributes);
         self.registries.insert(registry.id.clone(), Arc::clone(registry));
@@ -159,7 +159,7 @@ impl Catalog {
         Ok((metadata, OperationResponse::Export(export)))
     }
 
-    /// Puts an export that is not there into the table and its indices. Its registry exists.
+    /// Inserts a new export into the table and its indices. The registry must exist.
     pub(super) fn insert_export(&mut self, export: &Arc<Export>) {
         if let Some(registry) = self.registries.get(&export.registry_id) {
             let scope = NameScope::FolderExports(registry.attributes.folder_id.clone());
@@ -194,7 +194,7 @@ impl Catalog {
     }
 }
 
-/// Refuses one more of something when `count` reached the maximum.
+/// Rejects an addition if `count` has reached `max`.
 pub(super) fn check_count(count: usize, max: Option<u64>, limit: Limit) -> Result<(), Rejection> {
     match max {
         Some(max) if count as u64 >= max => Err(Rejection::TooMany { limit, max }),

@@ -1,4 +1,4 @@
-//! Why the catalog refuses a command. A refused command changes nothing.
+//! Why the catalog rejects a command. A rejected command changes nothing.
 
 use std::sync::Arc;
 
@@ -14,39 +14,34 @@ use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::labels::LabelError;
 use crate::domain::session::SessionId;
 
-/// Why a command is refused, as a fact about the state (U-D9 gives the status codes).
+/// The conflict with the current state that prevents a command. U-D9 lists the corresponding API status codes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
     /// There is no such resource.
     #[error("{resource} {id:?} not found")]
     NotFound {
-        /// Its kind.
         resource: Resource,
-        /// The id, or the fingerprint of a certificate.
+        /// The ID, or the fingerprint of a certificate.
         id: SmolStr,
     },
-    /// The id is in use; ids are unique across registries, devices and brokers (U-D2).
+    /// The ID is in use; IDs are unique across registries, devices and brokers (U-D2).
     #[error("ID {id:?} is already used by another {resource}")]
     IdTaken {
-        /// Kind of the resource that has it.
+        /// The type of the existing resource.
         resource: Resource,
-        /// The id.
         id: SmolStr,
     },
     /// Another resource of the kind has the name, in the same folder or registry.
     #[error("name {name:?} is already used by {resource} {id:?}")]
     NameTaken {
-        /// Its kind.
         resource: Resource,
-        /// The name.
         name: SmolStr,
-        /// The resource that has it.
+        /// The ID of the existing resource.
         id: SmolStr,
     },
-    /// The certificate belongs to an entity already, possibly to the same (U-A3).
+    /// The certificate already belongs to this or another entity (U-A3).
     #[error("certificate {fingerprint} is already added to a registry, device or broker")]
     CertificateTaken {
-        /// Which.
         fingerprint: Fingerprint,
     },
     /// An alias is a prefix of another in the registry, or the other way round (U-T17).
@@ -54,12 +49,12 @@ pub enum Rejection {
     AliasConflict {
         /// The new alias.
         alias: SmolStr,
-        /// The alias that it conflicts with.
+        /// The existing alias.
         with: SmolStr,
-        /// The device that has that.
+        /// The owner of the existing alias.
         device: DeviceId,
     },
-    /// An alias takes all its topics away from a rule.
+    /// A new alias would shadow all topics of a rule's pattern.
     #[error("topic alias {alias:?} would hide the topic rule {pattern:?}")]
     AliasHidesRule {
         /// The new alias.
@@ -67,52 +62,45 @@ pub enum Rejection {
         /// A pattern of the rule.
         pattern: SmolStr,
     },
-    /// The topics of a rule belong to an alias.
+    /// An existing alias shadows all topics of a new rule's pattern.
     #[error("topic rule {pattern:?} is hidden by topic alias {alias:?} of device {device}")]
     RuleHidden {
         /// A pattern of the new rule.
         pattern: SmolStr,
-        /// The alias that it conflicts with.
         alias: SmolStr,
-        /// The device that has that.
+        /// The owner of the alias.
         device: DeviceId,
     },
     /// Another change has replaced the rules meanwhile.
     #[error("revision: the rules of registry {registry} have revision {current} now (got {given})")]
     OldRevision {
-        /// The registry.
         registry: RegistryId,
-        /// The revision that was to be replaced.
+        /// The revision that the caller expected.
         given: u64,
-        /// The current revision.
         current: u64,
     },
-    /// An alias or its target breaks a rule of form (U-T13, U-T14).
+    /// An alias or its target is malformed (U-T13, U-T14).
     #[error("topic_aliases: {0}")]
     InvalidAlias(#[from] AliasError),
     /// More aliases than a device may have (U-T17).
     #[error("topic_aliases: must have at most {ALIASES_PER_DEVICE_MAX} entries (got {entries})")]
     TooManyAliases {
-        /// How many were given.
         entries: usize,
     },
-    /// With the new ones there would be more labels than a resource may have.
+    /// The change would exceed the maximum number of labels.
     #[error("labels: {0}")]
     InvalidLabels(#[from] LabelError),
     /// A configured limit is reached (U-D7, U-D8).
     #[error("{}", .limit.explain(*.max))]
     TooMany {
-        /// Which limit.
         limit: Limit,
-        /// Its value; 0 for limits that depend on free disk space or memory.
+        /// The limit's value; 0 for limits that depend on free disk space or memory.
         max: u64,
     },
     /// A registry with devices cannot be deleted.
     #[error("registry {id} is not empty: it has {devices} devices")]
     RegistryNotEmpty {
-        /// The registry.
         id: RegistryId,
-        /// How many devices it has.
         devices: u64,
     },
     /// A registry or broker with an output cannot be deleted.
@@ -126,9 +114,7 @@ pub enum Rejection {
     /// The change was planned for an earlier revision of an output, issuer or authenticator.
     #[error("{resource} {name:?} was changed concurrently")]
     ChangedConcurrently {
-        /// Its kind.
         resource: Resource,
-        /// Its name.
         name: SmolStr,
     },
     /// A registry or broker cannot be deleted while an issuer or authenticator refers to it.
@@ -154,83 +140,73 @@ pub enum Rejection {
     /// Another config has been stored meanwhile.
     #[error("if_version: the config has version {current} now (got {given})")]
     OtherVersion {
-        /// The version that was to be replaced.
+        /// The version that the caller expected.
         given: u64,
-        /// The current one.
         current: u64,
     },
     /// Only a pending command that the device has not acknowledged can be canceled.
     #[error("command {id} cannot be canceled: its status is {}", status.as_str())]
     NotWaiting {
-        /// The command.
         id: CommandId,
-        /// Its status.
         status: CommandStatus,
     },
-    /// The registry has an authority of this name.
+    /// The registry has a CA of this name.
     #[error("the registry already has a CA named {name:?}")]
     AuthorityNameTaken {
-        /// The name.
         name: SmolStr,
     },
     /// A CA belongs to one registry.
     #[error("the key of CA {name:?} is already used by a CA of registry {registry}")]
     AuthorityTaken {
-        /// The name of the new authority.
+        /// The name of the new CA.
         name: SmolStr,
-        /// The registry that has its key.
+        /// The registry that already has a CA with this key.
         registry: RegistryId,
     },
-    /// Otherwise one folder could capture the devices of another.
+    /// Only a global administrator may add or change a CA. Otherwise one folder could capture another's devices.
     #[error("adding or changing CA {name:?} needs the role administrator for all folders")]
     AuthorityDenied {
-        /// Its name.
         name: SmolStr,
     },
-    /// A client that an authority has signed for is not let in.
+    /// A client cannot be provisioned.
     #[error(transparent)]
     NotOnboarded(#[from] NotOnboarded),
     /// The registry has an export already.
     #[error("registry {registry} already has a data stream export")]
     ExportExists {
-        /// The registry.
         registry: RegistryId,
     },
     /// A token has this secret already.
     #[error("a token with this secret already exists")]
     TokenTaken,
-    /// The last administrator's token must not be revoked: no caller could make another.
+    /// The last non-expiring global admin token cannot be revoked, because no caller could create another.
     #[error("token {id:?} is the last non-expiring global admin token and cannot be revoked")]
     LastAdministrator {
-        /// The token.
         id: SmolStr,
     },
-    /// Only topics of kind `state` and `config` of the registry and its devices are stored, and free ones where RETAIN
-    /// counts.
+    /// The topic cannot store a message. Only `state` and `config` topics can, and custom topics in a space that stores
+    /// retained messages.
     #[error("topic {topic:?} is not a permanent topic of this topic space")]
     NotPermanent {
-        /// The topic.
         topic: Arc<str>,
     },
-    /// The epoch of the node, in which the session was to be opened, is over: the node was evicted meanwhile.
+    /// The session's node epoch has ended, because the node was evicted in the meantime.
     #[error("the epoch of node {node} is over")]
     EpochOver {
-        /// The node.
         node: u32,
     },
     /// The identity must not have a session.
     #[error(transparent)]
     NotAdmitted(#[from] NotAdmitted),
-    /// The log has not taken every part of a large command.
+    /// A part of a large command is missing from the log.
     #[error("a part of the message did not reach the log")]
     PartMissing,
-    /// Too much waits for partitions, of which one probably has no majority. Trying again later helps.
+    /// The spool is full, probably because a partition has no quorum. The caller can retry later.
     #[error("too many stored messages wait for the queues of persistent sessions")]
     SpoolFull,
     /// The session has ended.
     #[error("session {id} has ended")]
     SessionOver {
-        /// The session.
         id: SessionId,
     },
 }
@@ -250,7 +226,7 @@ pub enum Limit {
     PasswordsPerEntity,
     /// Stored permanent topics of one entity.
     PermanentTopicsPerEntity,
-    /// Free topics whose retained message is one device's.
+    /// Retained messages that one device has published to custom topics.
     RetainedTopicsPerDevice,
     /// Bytes of all stored messages.
     PermanentBytes,
@@ -270,7 +246,7 @@ pub enum Limit {
     ClientsPerBroker,
     /// Persistent sessions of one device.
     SessionsPerDevice,
-    /// Persistent sessions of the login of a registry or broker.
+    /// Persistent sessions of one registry or broker identity.
     SessionsPerLogin,
     /// Outputs of one registry or broker.
     OutputsPerSpace,
@@ -280,11 +256,11 @@ pub enum Limit {
     Issuers,
     /// Authenticators of the server.
     Authenticators,
-    /// Commands of one device that are not done.
+    /// Pending commands of one device.
     CommandsPerDevice,
-    /// Bytes of all commands that are not done.
+    /// Bytes of all pending commands.
     CommandBytes,
-    /// Authorities of one registry.
+    /// CAs of one registry.
     Authorities,
 }
 
@@ -335,7 +311,7 @@ impl std::fmt::Display for Limit {
     }
 }
 
-/// Why a proven identity must not have a session.
+/// Why an authenticated identity may not have a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NotAdmitted {
     /// The credential was removed, alone or with its entity.

@@ -1,12 +1,12 @@
-//! What new subscriptions are still to be sent of the retained messages on free topics.
+//! A cursor over the retained messages that a session's new subscriptions have yet to receive.
 //!
-//! They are read from the catalog piece by piece, in the order of their topics, as fast as the client takes them. So
-//! a reader keeps no message in memory, and each topic has the value that it has when it is read.
-//! A message that is newer than the subscription is delivered live and is skipped. So is one that a live message has
-//! overtaken: no client gets an old value after a newer one.
+//! Messages are read from the catalog one at a time, in topic order, as fast as the client accepts them. The cursor
+//! therefore holds no messages, and always sees a topic's current value. It skips messages that are newer than the
+//! subscription, because they are delivered live. It also skips *overtaken* topics, on which the client has already
+//! received a live message, so that an old value never follows a newer one.
 //!
-//! Rights are also checked at the time of reading: the reader's, and the publisher's. A message whose publisher could
-//! not send it any more is not delivered (A18).
+//! The permissions of both subscriber and publisher are checked at read time. A message is not delivered if its
+//! publisher could no longer publish it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,42 +25,41 @@ use crate::domain::subscription::SubscriptionOptions;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
 
-/// Topics that a reader remembers as overtaken before it asks for no more; about 16 MiB.
+/// Maximum number of overtaken topics per reader, about 16 MiB. At the limit, live messages must wait.
 const OVERTAKEN_TOPICS_MAX: usize = 250_000;
 
 /// The position of one session in the retained messages of its space.
 #[derive(Debug, Default)]
 pub struct RetainedReader {
-    /// By filter, the subscriptions that are not finished.
+    /// The subscriptions that still have messages to read, by filter.
     subscriptions: BTreeMap<SmolStr, Subscription>,
-    /// For each pattern the topic that it comes to next, with its filter and number. Begins with the empty topic, which
-    /// does not exist.
+    /// The next topic of each pattern, with the pattern's filter and index. Each pattern starts at the empty topic,
+    /// which sorts before all real topics.
     next: BTreeSet<(Arc<str>, SmolStr, usize)>,
-    /// The position of the newest subscription.
+    /// The log position of the newest subscription.
     newest: LogPosition,
-    /// Topics still to come that are skipped for the subscriptions up to a position.
+    /// Overtaken topics that the cursor has not reached. Subscriptions up to the given log position skip them.
     overtaken: BTreeMap<Arc<str>, LogPosition>,
 }
 
 #[derive(Debug)]
 struct Subscription {
     granted: SubscriptionOptions,
-    /// The position of the command that began it.
+    /// The log position of the SUBSCRIBE.
     position: LogPosition,
-    /// What the filter selects of the free topics, with the topic that each pattern comes to next.
+    /// The readable patterns of the filter, each with its next topic.
     patterns: Vec<(SmolStr, Option<Arc<str>>)>,
 }
 
-/// A retained message that is to be sent now.
+/// A retained message that is ready to send.
 #[derive(Debug)]
 pub struct DueMessage<'a> {
-    /// The message.
     pub message: &'a StoredMessage,
-    /// Its current properties, in the encoding of MQTT 5.
+    /// The properties with the remaining expiry interval, in MQTT 5 encoding.
     pub properties: Bytes,
     /// The QoS for the reader.
     pub qos: QoS,
-    /// The identifiers of the subscriptions that it is sent for.
+    /// The identifiers of the matching subscriptions.
     pub identifiers: BTreeSet<u32>,
 }
 
@@ -70,8 +69,8 @@ impl RetainedReader {
         self.next.is_empty()
     }
 
-    /// A subscription has begun with the command at `position`. An unfinished one with the same filter restarts, so
-    /// there are never more than the session may have.
+    /// Adds the subscription created at `position`. An unfinished subscription with the same filter restarts, so the
+    /// session's subscription limit also bounds the reader.
     pub fn add(
         &mut self,
         catalog: &Catalog,
@@ -92,7 +91,7 @@ impl RetainedReader {
         self.subscriptions.insert(filter.clone(), Subscription { granted, position, patterns });
     }
 
-    /// A subscription has ended.
+    /// Stops reading for a removed subscription.
     pub fn remove(&mut self, filter: &str) {
         let Some((filter, old)) = self.subscriptions.remove_entry(filter) else { return };
         for (number, (_, next)) in old.patterns.into_iter().enumerate() {
@@ -102,19 +101,19 @@ impl RetainedReader {
         }
     }
 
-    /// Whether there is memory for live messages to go ahead of those that are still to be read.
+    /// Whether the reader can track another overtaken topic, so that a live message may be sent first.
     pub fn may_be_overtaken(&self) -> bool {
         self.overtaken.len() < OVERTAKEN_TOPICS_MAX
     }
 
-    /// The present subscriptions skip this message: the client gets it, or a newer one of its topic, live.
+    /// Makes the current subscriptions skip this message, because the client receives it or a newer value live.
     pub fn skip(&mut self, message: &StoredMessage) {
         if self.next.first().is_some_and(|(next, ..)| *next <= message.topic) {
             self.overtaken.insert(Arc::clone(&message.topic), self.newest);
         }
     }
 
-    /// The next message. `None` if it is not for the reader, or gone.
+    /// Peeks at the next message. Returns `None` if that message was removed or must be skipped.
     pub fn look<'a>(
         &self,
         catalog: &'a Catalog,
@@ -161,13 +160,13 @@ impl RetainedReader {
         }
     }
 
-    /// All that have come to the first topic.
+    /// The patterns that are positioned at `topic`, which must be the first topic in `next`.
     fn at<'a>(&'a self, topic: &'a Arc<str>) -> impl Iterator<Item = &'a (Arc<str>, SmolStr, usize)> {
         self.next.iter().take_while(move |(next, ..)| next == topic)
     }
 }
 
-/// What a filter selects of the free topics, by the current rules.
+/// Narrows a filter to the custom topics that `reader` may read under the current rules.
 pub(super) fn patterns(catalog: &Catalog, reader: &Principal, filter: &SmolStr) -> Vec<SmolStr> {
     if filter.starts_with('$') {
         return Vec::new();
@@ -183,7 +182,8 @@ pub(super) fn patterns(catalog: &Catalog, reader: &Principal, filter: &SmolStr) 
     }
 }
 
-/// Whether the publisher of a message could send it now: it exists, it has the right, and the name is still free.
+/// Whether the publisher could still publish the message: the publisher exists and has permission, and the topic still
+/// resolves to a custom topic.
 pub(super) fn is_valid(catalog: &Catalog, space: &SpaceId, message: &StoredMessage) -> bool {
     let SpaceId::Registry(registry) = space else { return true };
     let registry = registry.clone();

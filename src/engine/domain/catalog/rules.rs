@@ -47,7 +47,7 @@ impl Catalog {
         self.rules.insert(registry.clone(), Arc::new(rules));
     }
 
-    /// Refuses a rule whose topics an alias takes away from it.
+    /// Rejects rules with a pattern that an existing alias shadows.
     pub(super) fn check_not_hidden(&self, registry: &RegistryId, rules: &Rules) -> Result<(), Rejection> {
         let hidden = rules.beginnings().find_map(|(beginning, pattern)| {
             let found = self.alias_of_topic(registry, beginning)?;
@@ -57,7 +57,7 @@ impl Catalog {
         hidden.map_or(Ok(()), Err)
     }
 
-    /// The values of a device that rules match on may have changed. No event is emitted if the registry has no rules.
+    /// Emits [`Event::RightsChanged`] if a device's name or labels changed and its registry has topic rules.
     pub(super) fn traits_changed(&self, before: &Device, after: &Device, events: &mut Vec<Event>) {
         let is_same = before.name == after.name && before.labels == after.labels;
         if !is_same && self.rules.get(&after.registry_id).is_some_and(|known| !known.rules.is_empty()) {
@@ -66,18 +66,19 @@ impl Catalog {
         }
     }
 
-    /// What the session of a device gets of the free topics by the rules of its registry. Empty for other sessions.
+    /// The custom topic patterns that a device's session receives under the topic rules. Empty for other sessions.
     pub fn free_selection(&self, session: &Session) -> FreeSelection {
         resolve::free_selection(&session.principal, session.grants(), self).unwrap_or_default()
     }
 
-    /// Whether a session exists and may read a free topic.
+    /// Whether a session exists and may read a custom topic.
     pub fn may_read_free(&self, session: SessionId, topic: &str) -> bool {
         self.session(session)
             .is_some_and(|it| free_rights(&it.principal, self).allow(Action::Subscribe, topic))
     }
 
-    /// The sessions of one device of a registry, or of all its devices: connections, persistent sessions, and groups.
+    /// The sessions of one device of a registry, or of all its devices: connections, persistent sessions, and shared
+    /// subscriptions.
     pub fn device_sessions(
         &self,
         registry: &RegistryId,

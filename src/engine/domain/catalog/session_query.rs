@@ -1,4 +1,4 @@
-//! What can be asked about sessions.
+//! Read-only queries for sessions.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -14,25 +14,24 @@ use crate::domain::session::{Session, SessionId};
 use crate::domain::timestamp::Timestamp;
 use crate::domain::token::{ApiAction, ApiToken};
 
-/// Which sessions to list. What is absent selects all; what is given must all hold.
+/// Criteria for listing sessions. A session must match all criteria that are set.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SessionFilter {
-    /// Those of a registry and its devices, or of a broker.
+    /// A registry including its devices, or a broker.
     pub space: Option<SpaceId>,
-    /// Those of one registry, device or broker itself, by its id.
+    /// The ID of the registry, device or broker that the client authenticated as.
     pub entity: Option<SmolStr>,
-    /// Those on one node, by its Raft identifier.
+    /// The Raft ID of the session's node.
     pub node: Option<u32>,
-    /// Those whose client identifier has this prefix.
     pub client_id_prefix: SmolStr,
-    /// Persistent ones that have no connection.
+    /// Selects only offline persistent sessions.
     pub is_offline: bool,
-    /// Those in folders in which this token may read.
+    /// Restricts the list to folders that this token may read.
     pub reader: Option<Arc<ApiToken>>,
 }
 
 impl SessionFilter {
-    /// Whether it selects a session, or the group that has it.
+    /// Whether a session matches. The session may also represent a shared subscription.
     pub fn selects(&self, session: &Session, catalog: &Catalog) -> bool {
         let is_readable = |token: &Arc<ApiToken>| {
             let folder = catalog.folder_of(&session.principal);
@@ -49,7 +48,7 @@ impl SessionFilter {
 }
 
 impl Catalog {
-    /// The session with this identifier, while it lasts: that of a connection, a persistent one, or a group's.
+    /// Looks up a connection, a persistent session or a shared subscription by its session ID.
     pub fn session(&self, id: SessionId) -> Option<&Arc<Session>> {
         match id.node {
             0 if id.is_group() => self.groups.sessions.get(id),
@@ -63,12 +62,12 @@ impl Catalog {
         self.session(self.persistent_session_of(connection).unwrap_or(connection))
     }
 
-    /// All persistent sessions, in order of their identifiers.
+    /// All persistent sessions, sorted by ID.
     pub fn all_persistent_sessions(&self) -> impl Iterator<Item = &Arc<Session>> {
         self.persistent.sessions.iter()
     }
 
-    /// How many persistent sessions there are, connected or not.
+    /// The number of persistent sessions, connected or not.
     #[cfg(test)]
     pub fn persistent_session_count(&self) -> usize {
         self.persistent.sessions.len()
@@ -79,28 +78,28 @@ impl Catalog {
         self.persistent.away_count()
     }
 
-    /// How many persistent sessions a registry with its devices has, or a broker.
+    /// The number of persistent sessions in a topic space.
     pub fn persistent_sessions_of_space_count(&self, space: &SpaceId) -> u64 {
         self.persistent.sessions.count_of_space(space)
     }
 
-    /// The session that a new one of this identity with this client identifier would end (U-M6).
+    /// The session that a new connection with this identity and client ID would take over (U-M6).
     pub fn session_of_client(&self, principal: &Principal, client_id: &str) -> Option<&Arc<Session>> {
         self.sessions.get(self.sessions.of_client(principal, client_id)?)
     }
 
-    /// The sessions of all connections, in order of their identifiers.
+    /// The sessions of all connections, sorted by ID.
     pub fn all_sessions(&self) -> impl Iterator<Item = &Arc<Session>> {
         self.sessions.iter()
     }
 
-    /// The sessions that `filter` selects, in order of their identifiers. Takes a number of steps in the order of the
-    /// sessions of the entity, else of the space, else of the node that is asked for, so do this on a view.
+    /// One page of the connections that match `filter`, sorted by ID. Scans all sessions of the filter's entity, space
+    /// or node, in that order of preference, so call this on a clone of the catalog, outside the lock.
     pub fn sessions(&self, filter: &SessionFilter, page: &PageRequest) -> Page<Arc<Session>> {
         self.select_sessions(&self.sessions, filter, page)
     }
 
-    /// As [`Self::sessions`], of the persistent ones, connected or not. They belong to no node.
+    /// Like [`Self::sessions`], but lists persistent sessions, online or offline. They belong to no node.
     pub fn persistent_sessions(&self, filter: &SessionFilter, page: &PageRequest) -> Page<Arc<Session>> {
         self.select_sessions(&self.persistent.sessions, filter, page)
     }
@@ -135,8 +134,8 @@ impl Catalog {
         }
     }
 
-    /// How many registries, devices and brokers have a session of their own, and not only one that an API token has
-    /// opened. Scans all sessions, so do this on a view.
+    /// The numbers of registries, devices and brokers that have a connection, not counting live views. Scans all
+    /// sessions, so call this on a clone of the catalog, outside the lock.
     pub fn online(&self) -> (usize, usize, usize) {
         let own = self.sessions.iter().filter(|it| !matches!(it.credential, CredentialReference::Token(_)));
         let principals: HashSet<&Principal> = own.map(|session| &session.principal).collect();
@@ -151,17 +150,17 @@ impl Catalog {
         (registries, devices, brokers)
     }
 
-    /// How many sessions there are in the cluster.
+    /// The number of sessions in the cluster.
     pub fn session_count(&self) -> usize {
         self.sessions.len()
     }
 
-    /// How many sessions a registry with its devices has, or a broker.
+    /// The number of connections in a topic space.
     pub fn sessions_of_space_count(&self, space: &SpaceId) -> u64 {
         self.sessions.count_of_space(space)
     }
 
-    /// Up to `size` spaces after `after` that have sessions, in order, with how many.
+    /// Up to `size` spaces that have sessions, with their session counts, in order and starting after `after`.
     pub fn spaces_with_sessions(&self, after: Option<&SpaceId>, size: usize) -> Vec<(SpaceId, u64)> {
         self.sessions.spaces(after).take(size).map(|(space, count)| (space.clone(), count)).collect()
     }
@@ -176,7 +175,7 @@ impl Catalog {
         self.sessions.epoch(node)
     }
 
-    /// The nodes that serve with their epochs, in order of the node.
+    /// The serving nodes with their epochs, sorted by node ID.
     pub fn epochs(&self) -> impl Iterator<Item = (u32, u64)> {
         self.sessions.epochs()
     }

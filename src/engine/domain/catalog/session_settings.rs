@@ -1,4 +1,4 @@
-//! The session settings of a registry or broker: which certificates open one, and what is kept for offline clients.
+//! The session settings of a registry or broker: expiry, queue limits, the mailbox, and certificate expiry checks.
 
 use crate::domain::queue::QueueLimits;
 
@@ -7,51 +7,48 @@ use crate::domain::queue::QueueLimits;
 pub struct SessionSettings {
     /// How long a session may outlive its connection, in seconds; 0 allows no persistent sessions.
     pub expiry_s: u32,
-    /// The queue of a device, or of a client of a broker.
+    /// The queue limits for a device or a broker client.
     pub device_queue: QueueLimits,
-    /// The queue of a client that logs in as the registry, and those of a group of the registry or broker.
+    /// The queue limits for a registry's backend, and for shared subscriptions of a backend or broker.
     pub backend_queue: QueueLimits,
-    /// Of a registry: for how many seconds a publish with QoS 1 to `commands` waits for its device; 0 for not at all.
+    /// Registries only: how many seconds a QoS 1 publish to `commands` is stored for its device. 0 disables the
+    /// mailbox.
     pub mailbox_s: u32,
-    /// Of a registry: whether a CONNECT with an expired certificate is rejected.
+    /// Registries only: whether a CONNECT with an expired certificate is rejected.
     pub reject_expired_certificates: bool,
 }
 
 impl Default for SessionSettings {
-    /// What releases without persistent sessions have stored.
+    /// The settings for data written by releases without persistent sessions.
     fn default() -> Self {
         Self::with_expiry(0)
     }
 }
 
-/// Changes of [`SessionSettings`]. `None` leaves a value as it is.
+/// Changes to [`SessionSettings`]. `None` leaves a value unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SessionSettingsPatch {
     /// The new expiry. A lower one also caps the sessions that exist.
     pub expiry_s: Option<u32>,
-    /// Of the queues of devices.
     pub device_queue: QueueLimitsPatch,
-    /// Of the queues of back ends.
     pub backend_queue: QueueLimitsPatch,
-    /// Of a registry. Commands that wait keep their deadlines.
+    /// Registries only. Pending commands keep their deadlines.
     pub mailbox_s: Option<u32>,
-    /// Of a registry. Open connections stay.
+    /// Registries only. Open connections are not closed.
     pub reject_expired_certificates: Option<bool>,
 }
 
-/// Changes of [`QueueLimits`]. `None` leaves a value as it is.
+/// Changes to [`QueueLimits`]. `None` leaves a value unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct QueueLimitsPatch {
     /// `Some(None)` lifts the limit.
     pub messages_max: Option<Option<u64>>,
-    /// In bytes.
     pub bytes_max: Option<u64>,
-    /// In seconds.
     pub age_max_s: Option<u32>,
 }
 
 impl SessionSettings {
-    /// With the default limits of queues.
+    /// The default settings with this session expiry.
     pub const fn with_expiry(expiry_s: u32) -> Self {
         Self {
             expiry_s,

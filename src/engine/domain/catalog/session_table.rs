@@ -1,8 +1,8 @@
-//! The table of sessions, the epochs that they live in, and what is derived from them.
+//! The table of sessions, with its indices and the epochs of the nodes.
 //!
-//! Every node holds the sessions of all nodes, so memory counts here. The indices hold hashes instead of texts; a
-//! look-up compares with the session itself. The hash may differ between versions of the server, so nothing that others
-//! see may depend on the order in which it sorts.
+//! Every node holds the sessions of all nodes, so memory use matters. The indices store hashes instead of strings, and
+//! each lookup verifies its matches against the session. The hash may differ between releases, so no observable
+//! behaviour may depend on the hash order.
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::ops::Bound;
@@ -19,18 +19,18 @@ use crate::domain::session::{Session, SessionId};
 /// All sessions of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Sessions {
-    /// Of each node that serves. All sessions of the node were opened in it.
+    /// The current epoch of each serving node. All of the node's sessions were opened in that epoch.
     epochs: OrdMap<u32, u64>,
     table: OrdMap<SessionId, Arc<Session>>,
-    /// By hash of the space, then of the entity, then of the client identifier.
+    /// By hash of the space, then of the entity, then of the client ID.
     by_owner: OrdSet<(u32, u32, u32, SessionId)>,
-    /// Those that API tokens have opened. They are few.
+    /// Live views, by the API token that opened them. There are only a few.
     by_token: OrdSet<(TokenId, SessionId)>,
     counts_by_space: OrdMap<SpaceId, u64>,
     counts_by_node: OrdMap<u32, u64>,
-    /// How many subscribe to lifecycle events.
+    /// The number of sessions that subscribe to lifecycle events.
     lifecycle_readers: OrdMap<SpaceId, u64>,
-    /// How many devices have a session of their own.
+    /// The number of online devices, not counting live views.
     online: OrdMap<RegistryId, u64>,
 }
 
@@ -49,7 +49,7 @@ impl Sessions {
         };
     }
 
-    /// The nodes that serve with their epochs, in order of the node.
+    /// The serving nodes with their epochs, sorted by node ID.
     pub(super) fn epochs(&self) -> impl Iterator<Item = (u32, u64)> {
         self.epochs.iter().map(|(node, epoch)| (*node, *epoch))
     }
@@ -72,8 +72,8 @@ impl Sessions {
         self.table.len()
     }
 
-    /// The session of a device with a client identifier that is not empty: there is at most one. Registries and brokers
-    /// may have several (U-M6).
+    /// A device's only session with this non-empty client ID. Returns `None` for registries and brokers, which may have
+    /// several (U-M6).
     pub(super) fn of_client(&self, principal: &Principal, client_id: &str) -> Option<SessionId> {
         if client_id.is_empty() || principal.device().is_none() {
             return None;
@@ -81,7 +81,7 @@ impl Sessions {
         self.with_client_id(principal, client_id).next()
     }
 
-    /// The sessions of an entity with this client identifier, in no particular order.
+    /// The sessions of an entity with this client ID, in no particular order.
     pub(super) fn with_client_id(
         &self,
         principal: &Principal,
@@ -110,7 +110,7 @@ impl Sessions {
         self.by_token.range(range).map(|(_, id)| *id).collect()
     }
 
-    /// The sessions in a space, in order. Takes a number of steps in the order of their number.
+    /// The sessions in a space, sorted by ID. The cost grows with their number.
     pub(super) fn of_space(&self, space: &SpaceId) -> Vec<SessionId> {
         let hash = hash(space);
         let same_hash = self.by_owner.range((hash, 0, 0, FIRST)..=(hash, u32::MAX, u32::MAX, LAST));
@@ -172,7 +172,7 @@ impl Sessions {
         self.online.get(registry).copied().unwrap_or_default()
     }
 
-    /// The registry of a device for which this connection, which is not in the table, would be the only one.
+    /// The device's registry, if the device has no connection other than `session`. `session` must not be in the table.
     fn registry_if_alone(&self, session: &Session) -> Option<RegistryId> {
         let Principal::Device { registry, .. } = &session.principal else { return None };
         if session.id.node == 0 || session.is_view() {
@@ -184,7 +184,7 @@ impl Sessions {
         others.all(|other| other.principal != session.principal || other.is_view()).then(|| registry.clone())
     }
 
-    /// Adds a session whose identifier is free.
+    /// Adds a session, whose ID must be unused.
     pub(super) fn insert(&mut self, session: Arc<Session>) {
         let id = session.id;
         if let Some(registry) = self.registry_if_alone(&session) {

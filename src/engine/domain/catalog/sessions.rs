@@ -1,4 +1,4 @@
-//! Sessions: how they begin, change and end.
+//! Opens and closes sessions, and changes their subscriptions.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -25,19 +25,19 @@ use crate::domain::timestamp::Timestamp;
 use crate::mqtt::packet::subscribe::SubackCode;
 use crate::mqtt::qos::QoS;
 
-/// Maximum bytes of all topic filters of one session; beyond it filters are refused.
+/// Maximum bytes of all topic filters of one session; beyond it filters are rejected.
 pub const SUBSCRIPTION_BYTES_MAX: usize = 512 * 1024;
 
-/// From format 4 on, a backend may exceed that limit while its subscriptions have at most this stored size. A session
-/// is one item of a snapshot, which holds 5 MiB.
+/// From format 4 on, a backend may exceed [`SUBSCRIPTION_BYTES_MAX`] up to this stored size. A session is one snapshot
+/// record, and a record is limited to 5 MiB.
 const BACKEND_STORED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The most that a snapshot stores for a subscription in addition to its filter.
 const SUBSCRIPTION_OVERHEAD_BYTES: usize = 64;
 
 impl Catalog {
-    /// A node begins an epoch, or serves no longer: sessions of its other epochs end. `index` is the position in the
-    /// log of what says so.
+    /// Records that a node began an epoch or stopped serving (`None`), and ends the sessions of its other epochs.
+    /// `index` is the log index of the change.
     pub fn node_changed(&mut self, index: u64, node: u32, epoch: Option<u64>, events: &mut Vec<Event>) {
         self.enter(self.stamp.term, index);
         if self.partition_count() > 0 {
@@ -55,7 +55,7 @@ impl Catalog {
         }
     }
 
-    /// Whether another session has the login and the client identifier of this one, which is not empty.
+    /// Whether another session has the same username and the same non-empty client ID.
     pub fn has_namesake(&self, id: SessionId) -> bool {
         let Some(session) = self.sessions.get(id).filter(|it| !it.client_id.is_empty()) else { return false };
         self.sessions.with_client_id(&session.principal, &session.client_id).any(|other| other != id)
@@ -69,8 +69,9 @@ impl Catalog {
     ) -> Result<Outcome, Rejection> {
         self.check_epoch(input.id, input.epoch)?;
         admitted(self, &input.principal, &input.credential)?;
-        // A node that reuses a slot has ended the previous session; if it could not log that, the session ends here.
-        // A request may still be refused afterwards, which must change nothing: its client tries another slot.
+        // A reused slot means that the previous connection closed. If the node could not log that, end the session
+        // here. A request for a persistent session can still be rejected below, and a rejection must change nothing. It
+        // is therefore rejected now, and the client retries with another slot.
         if input.request.is_some() && self.sessions.get(input.id).is_some() {
             return Err(Rejection::IdTaken { resource: Resource::Session, id: input.id.to_string().into() });
         }
@@ -133,10 +134,10 @@ impl Catalog {
         Ok(Outcome::SessionOpened { index: position.index, replaced: rivals.first().copied() })
     }
 
-    /// Decides what a new connection gets and ends. A client that gets a persistent session without having an
-    /// identifier is assigned one.
+    /// Decides which persistent session a new connection gets, and which sessions it ends. Assigns a client ID if a new
+    /// persistent session has none.
     fn plan_opening(&self, input: &mut OpenSession) -> Result<Opening, Rejection> {
-        // Who looks on with an API token is not the client whose identifier it may happen to use.
+        // A live view must not affect the persistent session of a client with the same client ID.
         let is_client = !matches!(input.credential, CredentialReference::Token(_));
         let known = self.persistent.of_client(&input.principal, &input.client_id).filter(|_| is_client);
         let mut opening = Opening { persistent: None, ended: known, displaced: None, rivals: Vec::new() };
@@ -210,7 +211,7 @@ impl Catalog {
         let mut add = |filter, options: SubscriptionOptions| match split_shared(SmolStr::as_str(filter)) {
             None => edit.add(filter, options, max),
             Some(_) if !self.admits_member(&before, filter) => SubackCode::Failure,
-            // A message that one member has begun with QoS 2 could never go to another (MQTT5-4.8.2-5).
+            // Cap at QoS 1, because a started QoS 2 delivery cannot move to another member (MQTT5-4.8.2-5).
             Some(_) => edit.add(
                 filter,
                 SubscriptionOptions { qos: options.qos.min(QoS::AtLeastOnce), ..options },
@@ -248,7 +249,7 @@ impl Catalog {
         Ok(Outcome::SubscriptionsChanged { position, codes, spooled })
     }
 
-    /// What the queue of a persistent session has to get of the stored messages for its new subscriptions.
+    /// The spool item that queues stored messages for a persistent session's new subscriptions, if any are needed.
     fn wanted_stored(
         &self,
         session: &Session,
@@ -265,7 +266,8 @@ impl Catalog {
         is_needed.then_some(SpoolItem::Subscribed { session: session.id, filters, position })
     }
 
-    /// `are_kept` goes over the old subscriptions of a persistent session, then over the new ones.
+    /// Updates the start stamps of a persistent session's subscriptions. `are_kept` has a flag for each old
+    /// subscription, followed by one for each new subscription.
     fn restamp(&mut self, id: SessionId, are_kept: impl Iterator<Item = bool>) {
         let now: Stamp = self.draw_stamp();
         self.persistent.change(id, |state| {
@@ -275,7 +277,7 @@ impl Catalog {
         });
     }
 
-    /// Ends the sessions of an entity that is deleted, also the persistent ones.
+    /// Ends all sessions of a deleted entity, including persistent sessions.
     pub(super) fn end_sessions_of(&mut self, principal: &Principal, events: &mut Vec<Event>) {
         for id in self.sessions.of_entity(principal) {
             self.end_session(id, CloseCause::Revoked, None, events);
@@ -292,7 +294,7 @@ impl Catalog {
         }
     }
 
-    /// Ends the sessions that logged in with a credential of a living entity.
+    /// Ends the sessions that authenticated with a credential. The owner must still exist.
     pub(super) fn end_sessions_of_credential(
         &mut self,
         owner: &Owner,
@@ -314,7 +316,7 @@ impl Catalog {
         }
     }
 
-    /// Puts back an epoch of a snapshot.
+    /// Restores an epoch from a snapshot.
     pub(super) fn insert_epoch(&mut self, node: u32, epoch: u64) -> Result<(), Rejection> {
         if self.sessions.epoch(node).is_some() {
             return Err(Rejection::EpochOver { node });
@@ -323,7 +325,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// Puts back a session of a snapshot.
+    /// Restores a session from a snapshot.
     pub(super) fn insert_session(&mut self, session: Arc<Session>) -> Result<(), Rejection> {
         self.check_epoch(session.id, session.epoch)?;
         admitted(self, &session.principal, &session.credential)?;
@@ -345,7 +347,7 @@ impl Catalog {
         }
     }
 
-    /// Ends the session of a connection, at a time that may not be known. Its persistent session is then away.
+    /// Ends a connection's session, and marks its persistent session as offline. `at` is the disconnect time, if known.
     pub(super) fn end_session(
         &mut self,
         id: SessionId,
@@ -377,13 +379,13 @@ impl Catalog {
     }
 }
 
-/// What opening a session does.
+/// The planned effects of opening a session.
 struct Opening {
     /// The persistent session that the connection gets, old or new.
     persistent: Option<SessionId>,
     /// The client's own persistent session, if it ends.
     ended: Option<SessionId>,
-    /// The persistent session that has to make room.
+    /// The persistent session that is evicted to stay within the quota.
     displaced: Option<SessionId>,
     /// The connections that are taken over.
     rivals: Vec<SessionId>,
@@ -391,7 +393,7 @@ struct Opening {
 
 /// The subscriptions of one session while a command changes them.
 struct Edit<'a> {
-    /// In order; what was removed leaves a gap.
+    /// The subscriptions in order, with `None` for removed ones.
     list: Vec<Option<(&'a str, SubscriptionOptions)>>,
     positions: HashMap<&'a str, FilterPosition>,
     bytes: usize,
@@ -401,11 +403,11 @@ struct Edit<'a> {
     removed: Vec<(SmolStr, SubscriptionOptions)>,
 }
 
-/// Where a filter is.
+/// The indices of a filter in the lists of an [`Edit`].
 #[derive(Clone, Copy)]
 struct FilterPosition {
     in_list: usize,
-    /// If this command has added it.
+    /// Set if the current command added the filter.
     in_added: Option<usize>,
 }
 

@@ -42,7 +42,7 @@ impl Catalog {
             .chain(brokers.map(|(_, id)| SpaceId::Broker(BrokerId::new(id))))
     }
 
-    /// Who competes with a registry or broker of this folder.
+    /// Whether other spaces exist in this folder and in other folders.
     pub fn competitors(&self, folder: &FolderId) -> Competitors {
         let listings = [&self.index.registries_by_folder, &self.index.brokers_by_folder];
         Competitors {

@@ -1,8 +1,8 @@
-//! The spool: what the catalog has published, and not every partition has taken yet.
+//! The spool: a transactional outbox that holds the catalog's messages until every partition has consumed them.
 //!
-//! Stored messages and wills are published by the catalog. If a node appended them to queues as well, a crash could
-//! store a value that a sleeping session never gets, and two writers could leave it with the older one. So the leader
-//! of each partition reads them here, in the catalog's order.
+//! The catalog publishes stored messages and last wills. If a node appended them to queues separately, a crash could
+//! store a value that an offline session never receives, and two writers could queue their values in the wrong order.
+//! Each partition leader therefore reads them from the spool, in the catalog's order.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -25,12 +25,12 @@ impl Catalog {
         later.map(|(stamp, entry)| (*stamp, &entry.item))
     }
 
-    /// Up to where a partition is known to have taken the spool.
+    /// The last stamp that a partition has reported as consumed.
     pub fn spool_taken(&self, partition: u16) -> Stamp {
         self.spool.taken.get(usize::from(partition)).copied().unwrap_or_default()
     }
 
-    /// What the items count for in [`SPOOL_BYTES_MAX`].
+    /// The total size that counts toward [`SPOOL_BYTES_MAX`].
     pub fn spool_bytes(&self) -> u64 {
         self.spool.bytes
     }
@@ -59,7 +59,7 @@ impl Catalog {
         (**owner == *client).then_some(*stamp)
     }
 
-    /// The device that has published a stored message. Without a connection it is known by its topic alone.
+    /// The device that published a stored message. Without a connection, the device is inferred from the topic.
     pub fn publisher_of(&self, message: &SetPermanent) -> Option<DeviceId> {
         let of_connection = || self.sessions.get(message.origin?)?.principal.device().cloned();
         let of_topic = || {
@@ -82,7 +82,7 @@ impl Catalog {
         stamp
     }
 
-    /// Notes how far partitions have come, and forgets what all have taken.
+    /// Records the progress of partitions, and removes the items that all partitions have consumed.
     pub(super) fn take_spool(&mut self, reports: &[(u16, Stamp)], events: &mut Vec<Event>) {
         let now = self.stamp;
         let all = Arc::make_mut(&mut self.spool.taken);

@@ -1,4 +1,4 @@
-//! The items in the spool, and how far each partition has read them.
+//! The items in the [`super::spool`], the catalog's outbox to the partitions, and how far each partition has read.
 
 use std::sync::Arc;
 
@@ -16,58 +16,53 @@ use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
 
-/// Beyond this, stored messages and subscriptions that need the spool are refused. Wills and lifecycle events may use
-/// twice as much, because nobody could repeat them; a fence always fits.
+/// Above this size, stored messages and subscriptions that need the spool are rejected. Last wills and lifecycle events
+/// may use twice as much, because they cannot be retried. A fence is always accepted.
 pub const SPOOL_BYTES_MAX: u64 = 64 << 20;
 
-/// What an item counts for beyond its texts and payload, in bytes.
+/// The fixed overhead that each item adds to the spool's size.
 const ITEM_OVERHEAD_BYTES: usize = 256;
 
-/// Something that partitions have to act upon.
+/// An item for partition leaders to process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SpoolItem {
-    /// A message for the queues whose subscriptions are older. One that is neither stored nor a will is the copy of a
-    /// command, for outputs alone.
+    /// A message for the queues whose subscriptions predate it. A message that is neither stored nor a last will is a
+    /// copy of a device command, and goes only to outputs.
     Message {
-        /// The topic space.
         space: SpaceId,
         /// The canonical topic.
         topic: Arc<str>,
-        /// The message.
         payload: Bytes,
-        /// Its properties, in the encoding of MQTT 5.
+        /// The properties, in MQTT 5 encoding.
         properties: Bytes,
-        /// The QoS with which it was published.
+        /// The publish QoS.
         qos: QoS,
-        /// Whether it is stored, and its topic is a free one.
+        /// Whether the message was stored as the retained message of a custom topic.
         retain: bool,
-        /// Whether it is stored as the message of its topic.
+        /// Whether the catalog stored the message as its topic's current value.
         is_stored: bool,
-        /// Whether it is a will.
         is_will: bool,
-        /// When it was published.
+        /// The publish time.
         at: Timestamp,
-        /// The persistent session of its publisher, which may have asked not to get its own messages.
+        /// The publisher's persistent session, for the No Local option.
         origin: Option<SessionId>,
-        /// The device that has published it.
+        /// Set if the publisher is a device.
         publisher: Option<DeviceId>,
         /// The client ID of the publisher. Empty unless an output of the space reads it.
         client_id: SmolStr,
     },
     /// A message that the server publishes.
     Lifecycle(Arc<LifecycleEvent>),
-    /// A persistent session has new subscriptions with QoS 1 or 2, and wants what is stored for them.
+    /// A persistent session needs the stored messages for its new QoS 1 or 2 subscriptions.
     Subscribed {
-        /// The session.
         session: SessionId,
         /// The filters as sent.
         filters: Vec<SmolStr>,
-        /// The position of the command that began them.
+        /// The log position of the SUBSCRIBE.
         position: LogPosition,
     },
-    /// An epoch of a node has ended: nothing that it has proposed may follow the wills of its clients.
+    /// A node's epoch has ended. No message from that epoch may be queued after the last wills of the node's clients.
     Fence {
-        /// The node.
         node: u32,
     },
 }
@@ -119,17 +114,16 @@ impl SpoolItem {
 /// An item in the spool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpoolEntry {
-    /// The item.
     pub item: Arc<SpoolItem>,
-    /// The client whose will it is: if that comes back, it waits until the item is taken.
+    /// For a last will, its client. If that client reconnects, it waits until the item is consumed.
     pub will_of: Option<Arc<ClientName>>,
 }
 
-/// The items, and how far each partition has come.
+/// The items, and the progress of each partition.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Spool {
     pub(super) entries: OrdMap<Stamp, SpoolEntry>,
-    /// By partition; its length is their number.
+    /// The last consumed stamp of each partition. The length is the number of partitions.
     pub(super) taken: Arc<Vec<Stamp>>,
     /// The wills among the items, by client.
     pub(super) wills: OrdSet<(Arc<ClientName>, Stamp)>,

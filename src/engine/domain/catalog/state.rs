@@ -1,7 +1,7 @@
 //! The tables of the catalog and the indices over them.
 //!
-//! A table holds what is stored; an index is derived from the tables and is rebuilt when a snapshot is read. All are
-//! persistent maps, so that a clone of the whole catalog takes the same short time at any size.
+//! Tables are stored in snapshots, and indices are rebuilt from the tables when a snapshot is loaded. All are
+//! persistent maps, so cloning the catalog takes constant time.
 
 use std::sync::Arc;
 
@@ -37,10 +37,10 @@ use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 use crate::domain::token::{ApiToken, TokenHash};
 
-/// Everything that the server remembers, as one value.
+/// The complete state of the catalog.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Catalog {
-    /// The entry that is applied, or was last, with the number of stamps drawn in it.
+    /// The log entry that is being applied or was applied last, and the number of stamps issued in it.
     pub(super) stamp: Stamp,
     pub(super) limits: CatalogLimits,
     pub(super) usage: UsageTable,
@@ -56,10 +56,10 @@ pub struct Catalog {
     pub(super) tokens: OrdMap<TokenId, Arc<ApiToken>>,
     pub(super) messages: Messages,
     pub(super) monitoring: OrdMap<DeviceId, Arc<MonitoringRecord>>,
-    /// Those of connections.
+    /// The sessions of open connections.
     pub(super) sessions: Sessions,
     pub(super) persistent: PersistentSessions,
-    /// Of the persistent sessions that have stored messages with QoS 2.
+    /// Deduplicates the stored messages that each persistent session publishes with QoS 2.
     pub(super) seen: OrdMap<SessionId, Arc<Seen>>,
     pub(super) groups: GroupTable,
     pub(super) outputs: OutputTable,
@@ -73,7 +73,7 @@ pub struct Catalog {
     /// By partition.
     pub(super) losses: OrdMap<u16, DataLoss>,
     pub(super) storage: OrdMap<u32, StorageSettings>,
-    /// By their command and their number.
+    /// The parts of incomplete large commands, by command ID and part number.
     pub(super) parts: OrdMap<(u64, u32), Arc<CommandPart>>,
     /// See [`Self::certificates_are_clean`].
     pub(super) certificates_are_clean: bool,
@@ -109,7 +109,7 @@ impl NameScope {
     }
 }
 
-/// What is derived from the tables.
+/// The indices derived from the tables.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Indices {
     pub(super) certificates: OrdMap<CertificateDigest, Owner>,
@@ -140,12 +140,12 @@ impl Catalog {
         self.stamp.index
     }
 
-    /// At least every stamp that was given out so far, and less than any later one.
+    /// The current stamp, which is no lower than any issued stamp, and lower than all future stamps.
     pub fn stamp(&self) -> Stamp {
         self.stamp
     }
 
-    /// What is applied next belongs to this entry of the log, which may have begun already.
+    /// Sets the log entry that the following commands belong to. Does nothing if that entry is already current.
     pub fn enter(&mut self, term: u64, index: u64) {
         if (self.stamp.term, self.stamp.index) != (term, index) {
             self.stamp = Stamp { term, index, serial: 0 };
@@ -173,13 +173,13 @@ impl Catalog {
         &self.limits
     }
 
-    /// Whether it is known that the certificate texts hold nothing but certificates. Once it is, it stays so.
+    /// Whether all stored PEM texts are known to contain only certificates. Once true, this stays true.
     pub fn certificates_are_clean(&self) -> bool {
         self.certificates_are_clean
     }
 
-    /// The same without sessions, their wills and queues and the nodes that hold them, and without what the cluster
-    /// knows of it: what outlives its cluster. Outputs keep the number of partitions, so that they miss no message.
+    /// A copy for use in another cluster, without sessions, last wills, queue placement and other cluster-specific
+    /// state. If there are outputs, the number of partitions is kept, so that they miss no messages.
     #[must_use]
     pub fn without_sessions(&self) -> Self {
         let partitions = if self.has_outputs() { self.partition_count() } else { 0 };
@@ -213,7 +213,7 @@ impl Catalog {
         restored
     }
 
-    /// Who logs in with this id, if anyone (U-D2, U-A7).
+    /// The identity with this ID as its username (U-D2, U-A7).
     pub fn principal(&self, id: &str) -> Option<Principal> {
         if let Some(device) = self.devices.get(id) {
             return Some(Principal::Device {
@@ -246,7 +246,7 @@ impl Catalog {
         Err(Rejection::IdTaken { resource, id: SmolStr::new(id) })
     }
 
-    /// Refuses a name that another resource of the scope has. Empty names are exempt (U-D4).
+    /// Rejects a name that another resource of the scope has. Empty names are exempt (U-D4).
     pub(super) fn check_name_is_free(&self, scope: NameScope, name: &str, id: &str) -> Result<(), Rejection> {
         if name.is_empty() {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Listing stored messages: by topic, and by whom they count for.
+//! Lists stored messages by topic filter and holder, and replaces them with compare-and-swap.
 
 use std::sync::Arc;
 
@@ -12,10 +12,9 @@ use super::state::Catalog;
 use crate::domain::principal::SpaceId;
 use crate::domain::timestamp::Timestamp;
 
-/// Which stored messages are meant. What is empty selects all; what is given must all hold.
+/// Criteria for listing stored messages. A message must match all criteria that are not empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredQuery {
-    /// The space that they are in.
     pub space: SpaceId,
     /// A valid filter over canonical topics.
     pub topics: SmolStr,
@@ -23,18 +22,18 @@ pub struct StoredQuery {
     pub holder: SmolStr,
 }
 
-/// A part of the stored messages.
+/// One page of stored messages.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StoredPage {
     /// In string order of their topics.
     pub messages: Vec<Arc<StoredMessage>>,
-    /// Whether there are more after the last one.
+    /// Whether another page follows.
     pub more: bool,
 }
 
 impl StoredMessage {
-    /// The id of the entity that the message counts for: the device or registry that a permanent topic belongs to, or
-    /// the device that published to a free one. Other free topics are those of the space itself.
+    /// The ID of the entity that the message is attributed to: the owner of a permanent topic, or the device that
+    /// published to a custom topic. Other retained messages are attributed to the registry or broker.
     pub fn holder<'a>(&'a self, space: &'a SpaceId) -> &'a str {
         if self.topic.starts_with('$') {
             return self.topic.split('/').nth(1).unwrap_or_default();
@@ -44,8 +43,9 @@ impl StoredMessage {
 }
 
 impl Catalog {
-    /// The stored messages after the topic `after`: at most `size`, and no more than have `bytes_max` bytes together
-    /// unless it is one alone. May scan all messages of the space, so do this on a view.
+    /// Up to `size` stored messages after the topic `after`. Their total size is at most `bytes_max`, unless the page
+    /// has only one message. May scan all messages of the space, so call this on a clone of the catalog, outside the
+    /// lock.
     pub fn stored_page(&self, filter: &StoredQuery, after: &str, size: usize, bytes_max: u64) -> StoredPage {
         let mut page = StoredPage::default();
         let mut bytes = 0;
@@ -69,8 +69,8 @@ impl Catalog {
         self.stored_message(space, topic).filter(|message| message.expires_at().is_none_or(|end| now < end))
     }
 
-    /// Stores a message in place of the one with this index. Whoever has read that must have done so between two
-    /// entries of the log, because the messages of one entry share their index.
+    /// Stores a message only if the topic's current message has the log index `given`. The caller must have read that
+    /// index between two log entries, because all messages of one entry share an index.
     pub(super) fn replace_stored(
         &mut self,
         position: LogPosition,

@@ -1,4 +1,4 @@
-//! Changes of API tokens, including single sign-on logins.
+//! Creates, revokes and expires API tokens, including single sign-on logins.
 
 use std::sync::Arc;
 
@@ -54,7 +54,7 @@ impl Catalog {
         Ok(token)
     }
 
-    /// Puts a token that is not there into the table and its indices.
+    /// Inserts a new token into the table and its indices.
     pub(super) fn insert_token(&mut self, token: &Arc<ApiToken>) {
         if let Some(hash) = token.hash() {
             self.index.tokens_by_hash.insert(*hash, token.id.clone());
@@ -117,7 +117,7 @@ impl Catalog {
         }
     }
 
-    /// Whether any token has the role of an administrator.
+    /// Whether a non-expiring global admin token exists.
     pub fn has_administrator(&self) -> bool {
         self.administrators().next().is_some()
     }
@@ -133,7 +133,7 @@ impl Catalog {
     }
 }
 
-/// One with an end does not count: after that nobody could make another.
+/// An expiring token does not count, because no caller could create another admin token after it expires.
 fn is_lasting_administrator(token: &ApiToken) -> bool {
     token.role == Some(Role::Administrator) && token.expires_at.is_none()
 }

@@ -1,4 +1,4 @@
-//! The quotas of folders, and the indices of who uses how many bytes.
+//! Folder quotas, and the byte usage of each space and folder.
 
 use imbl::{OrdMap, OrdSet};
 

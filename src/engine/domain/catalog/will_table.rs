@@ -10,61 +10,56 @@ use crate::domain::principal::Principal;
 use crate::domain::session::{ClientName, SessionId, Will};
 use crate::domain::timestamp::Timestamp;
 
-/// Names a will: its connection, and the epoch of that. A delayed will may outlast the process of its node.
+/// Identifies a last will by its connection and node epoch, because a delayed will can outlive a node restart.
 pub type WillKey = (SessionId, u64);
 
 /// A will that is neither published nor withdrawn yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PendingWill {
-    /// Its connection.
     pub key: WillKey,
-    /// Who publishes it.
+    /// The identity that the will is published as.
     pub principal: Principal,
-    /// The client identifier of the connection; may be empty.
+    /// The client ID of the connection; may be empty.
     pub client_id: smol_str::SmolStr,
-    /// What the connection logged in with.
+    /// The credential that the connection authenticated with.
     pub credential: CredentialReference,
-    /// The persistent session of the connection. The delay counts only while that lasts.
+    /// The connection's persistent session. The will delay applies only while that session exists.
     pub session: Option<SessionId>,
-    /// The message.
     pub will: Will,
-    /// What it waits for.
     pub stage: WillStage,
 }
 
-/// What a will waits for.
+/// The state of a pending last will.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WillStage {
-    /// The end of its connection.
+    /// The node has not yet reported that the connection closed.
     Connected,
-    /// A command that has a time, from which its delay counts.
+    /// The connection has closed. The will needs a command with a timestamp to start its delay.
     Ended,
-    /// This time.
+    /// The will is due at this time.
     Delayed(Timestamp),
 }
 
-/// What became of a will.
+/// The outcome of a last will.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WillFate {
-    /// Its client disconnected, came back, or lost its access.
+    /// The client disconnected normally, reconnected, or had its access revoked.
     Withdrawn,
-    /// Its topic is not allowed.
+    /// The client may not publish to the topic.
     Refused,
-    /// It is to be delivered now.
+    /// The will must be delivered now.
     Published {
-        /// Its canonical topic.
         topic: CanonicalTopic,
-        /// Whether it is a retained message of a free topic.
+        /// Whether the will is a retained message on a custom topic.
         retain: bool,
-        /// Whether it is stored as the message of its topic.
+        /// Whether the catalog stored the will as its topic's current value.
         is_stored: bool,
-        /// Whether queues miss it, because the spool is full.
+        /// Whether the will was not queued because the spool is full.
         misses_queues: bool,
     },
 }
 
 impl PendingWill {
-    /// Whose it is.
     pub fn client(&self) -> ClientName {
         ClientName::new(&self.principal, &self.client_id)
     }
@@ -82,7 +77,7 @@ impl PendingWill {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct WillTable {
     pub(super) table: OrdMap<WillKey, Arc<PendingWill>>,
-    /// Those with a client identifier.
+    /// The wills of clients with a non-empty client ID.
     by_client: OrdSet<(ClientName, WillKey)>,
     due: OrdSet<(Timestamp, WillKey)>,
     /// See [`Catalog::last_will_index`].
@@ -110,7 +105,7 @@ impl WillTable {
     }
 
     pub(super) fn remove(&mut self, key: WillKey) -> Option<Arc<PendingWill>> {
-        // Most connections have none, and removing from a shared map copies a part of it.
+        // Look up first: most connections have no will, and `remove` on a shared persistent map copies nodes.
         let will = Arc::clone(self.table.get(&key)?);
         self.table.remove(&key);
         self.by_client.remove(&(will.client(), key));

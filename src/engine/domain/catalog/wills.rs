@@ -1,7 +1,7 @@
-//! Wills: the catalog keeps them, so that they are published once, also when the node of their connection is lost.
+//! Last wills. The catalog stores them so that each is published once, even if the client's node fails.
 //!
-//! A will waits for the end of its connection as its node reports it, even if the log has ended that connection before:
-//! the node reports when the client's last messages are out, and the will must follow them.
+//! A will waits until its node reports the disconnect, even if the log has already ended the session. The node reports
+//! only after it has forwarded the client's last messages, and the will must follow those messages.
 
 use std::sync::Arc;
 
@@ -23,12 +23,13 @@ impl Catalog {
         self.wills.table.get(&key)
     }
 
-    /// A will of an ended connection of this client that is not published yet.
+    /// A pending will from one of this client's closed connections.
     pub fn earlier_will(&self, client: &ClientName) -> Option<WillKey> {
         self.wills.of_client(client).iter().map(|will| will.key).find(|key| !self.is_connected(*key))
     }
 
-    /// The entry that last published a will; 0 if none has. A node that skips it has clients that missed the will.
+    /// The index of the most recent log entry that published a will, or 0. If a node skips that entry, its clients miss
+    /// the will.
     pub fn last_will_index(&self) -> u64 {
         self.wills.last_index
     }
@@ -59,7 +60,7 @@ impl Catalog {
             .extend(self.wills.remove(key).map(|will| Event::WillEnded { will, fate: WillFate::Withdrawn }));
     }
 
-    /// The node of a will reports the end of its connection. A repeated report changes nothing.
+    /// Handles a node's report that a connection has closed. Repeated reports are ignored.
     pub(super) fn report_will(
         &mut self,
         key: WillKey,
@@ -75,7 +76,7 @@ impl Catalog {
         }
     }
 
-    /// The connections of a node have ended, but for those of its epoch.
+    /// Makes a node's wills due, except for connections in its current `epoch`.
     pub(super) fn end_wills_of_node(&mut self, node: u32, epoch: Option<u64>) {
         let of_node =
             self.wills.table.range((SessionId::first_of(node), 0)..=(SessionId::last_of(node), u64::MAX));
@@ -86,7 +87,7 @@ impl Catalog {
         }
     }
 
-    /// A persistent session has ended, and with it the delay of its wills (MQTT5-3.1.2-8).
+    /// Cancels the will delays of a persistent session that has ended (MQTT5-3.1.2-8).
     pub(super) fn hasten_wills(&mut self, session: &Session) {
         for will in self.wills.of_client(&ClientName::new(&session.principal, &session.client_id)) {
             if matches!(will.stage, WillStage::Delayed(_)) {
@@ -95,7 +96,8 @@ impl Catalog {
         }
     }
 
-    /// A client is back, and the connections and the session that it replaces have ended.
+    /// Withdraws or publishes the earlier wills of a reconnecting client. The replaced connections and session must
+    /// already have ended.
     pub(super) fn settle_wills(
         &mut self,
         client: &ClientName,
@@ -107,7 +109,8 @@ impl Catalog {
                 WillStage::Delayed(until) => until > now,
                 WillStage::Connected | WillStage::Ended => self.delay_s(&will) > 0,
             };
-            // A namesake that lives on is mostly what is left of this client: its will would say that it is gone.
+            // An open connection with the same client ID is usually a stale connection of this client. Its will would
+            // wrongly report the client as offline.
             if is_delayed || self.is_connected(will.key) {
                 self.withdraw_will(will.key, events);
             } else if will.stage != WillStage::Connected {
@@ -165,7 +168,7 @@ impl Catalog {
             tag: None,
             publisher: pending.principal.device().filter(|_| topic.is_free()).cloned(),
         };
-        // What a quota keeps from being stored is still delivered.
+        // The will is delivered even if a quota prevents storing it.
         let is_stored = (retain || topic.is_permanent()) && self.store_message(position, &message).is_ok();
         let mut misses_queues = false;
         let is_wanted =

@@ -1,4 +1,4 @@
-//! The authorities of a [`super::Put`].
+//! Plans the changes that a [`super::Put`] makes to a registry's CAs.
 
 use crate::domain::authority::Authority;
 use crate::domain::catalog::onboarding_table::PutAuthorities;
@@ -8,7 +8,7 @@ use crate::domain::catalog::state::Catalog;
 use crate::domain::id::RegistryId;
 
 impl Catalog {
-    /// The authorities that a registry gets, unless it has the same. One that is unchanged stays as it is.
+    /// The registry's new list of CAs; `None` if nothing differs. An unchanged CA keeps its existing record.
     pub(super) fn plan_authorities(
         &self,
         registry: &RegistryId,

@@ -1,4 +1,4 @@
-//! Credentials of a [`super::Put`]: what is missing, and what is there that should not be.
+//! Plans and applies the credential changes of a [`super::Put`].
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::domain::credential::Fingerprint;
 use crate::domain::id::PasswordId;
 use crate::domain::timestamp::Timestamp;
 
-/// What to do with the credentials of an entity.
+/// The credentials to add to an entity and to remove from it.
 #[derive(Debug, Default)]
 pub(super) struct CredentialsPlan {
     removed_certificates: Vec<Fingerprint>,
@@ -27,7 +27,8 @@ pub(super) struct CredentialsPlan {
 }
 
 impl Catalog {
-    /// Compares with what the entity has, which may not exist yet, and checks every rule.
+    /// Compares the desired credentials with the current ones, and validates the changes. The entity need not exist
+    /// yet.
     pub(super) fn plan_credentials(
         &self,
         owner: &Owner,
@@ -38,7 +39,7 @@ impl Catalog {
         let held = self.credentials.get(owner).unwrap_or(&nothing);
         let mut plan = CredentialsPlan::default();
         if wanted.is_all {
-            // No fleet file knows what an authority has added.
+            // Keep a provisioned certificate, because fleet files do not list those.
             let onboarded = if let Owner::Device(id) = owner { self.onboarded(id) } else { None };
             let certificates = held.certificates.iter().filter(|held| {
                 onboarded.is_none_or(|it| it.certificate != held.digest)
@@ -111,7 +112,7 @@ impl Catalog {
         }
     }
 
-    /// Does what was planned in this very state. The entity exists.
+    /// Applies a plan that was computed from the current credentials. The entity must exist.
     pub(super) fn put_planned_credentials(
         &mut self,
         owner: &Owner,

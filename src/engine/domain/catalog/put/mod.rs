@@ -1,7 +1,7 @@
-//! Making a registry, device or broker what a fleet file says, in one command.
+//! Creates or updates a registry, device or broker to match a fleet file, in one command.
 //!
-//! [`Catalog::plan_put`] finds out what differs and checks every rule; [`Catalog::put`] does it. So what a file would
-//! change can be said without changing it, and an entity that is as it should be costs no entry of the log.
+//! [`Catalog::plan_put`] computes and validates the differences, and [`Catalog::put`] applies them. This split allows
+//! dry runs, and an unchanged entity needs no log entry.
 //!
 //! The input is in [`super::put_command`] and the result in [`super::put_result`]. [`credentials`] are planned alike
 //! for all entities, [`authorities`] for registries, and [`plan`] does the rest.

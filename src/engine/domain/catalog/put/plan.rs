@@ -1,4 +1,4 @@
-//! What a [`Put`] does to which entity.
+//! Plans and applies a [`Put`] for each kind of entity.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ use crate::domain::rights::Rules;
 use crate::domain::rule::Rule;
 use crate::domain::timestamp::Timestamp;
 
-/// An entity as it was and as it will be.
+/// An entity before the change (`None` if it is new) and after the change.
 #[derive(Debug)]
 enum Entity {
     Registry(Option<Arc<Registry>>, Arc<Registry>),
@@ -35,25 +35,24 @@ enum Entity {
     Broker(Option<Arc<Broker>>, Arc<Broker>),
 }
 
-/// Everything that a [`Put`] does, checked.
+/// The validated changes of a [`Put`].
 #[derive(Debug)]
 pub struct PutPlan {
     entity: Entity,
     credentials: CredentialsPlan,
-    /// Of a registry, if they differ.
+    /// A registry's new topic rules, if they differ.
     rules: Option<Rules>,
-    /// Likewise.
+    /// A registry's new CAs, if they differ.
     authorities: Option<Vec<Authority>>,
     result: PutResult,
 }
 
 impl PutPlan {
-    /// Whether the entity is as it should be.
+    /// Whether the entity already matches the fleet file.
     pub fn is_nothing(&self) -> bool {
         self.result.change == PutChange::Unchanged
     }
 
-    /// What comes out.
     pub fn into_result(self) -> PutResult {
         self.result
     }
@@ -74,10 +73,10 @@ impl Entity {
 }
 
 impl Catalog {
-    /// Finds out what a [`Put`] would do now.
+    /// Computes the changes that a [`Put`] would make to the current state.
     ///
     /// # Errors
-    /// [`Rejection`], as when it is applied.
+    /// [`Rejection`], the same as if the command were applied.
     pub fn plan_put(&self, put: &Put) -> Result<PutPlan, Rejection> {
         let mut found = Vec::new();
         let attributes = &put.attributes;
@@ -115,7 +114,7 @@ impl Catalog {
         Ok(PutPlan { entity, credentials, rules, authorities, result })
     }
 
-    /// Makes an entity what it should be.
+    /// Plans a [`Put`], applies the changes, and records an operation.
     pub(in crate::domain::catalog) fn put(
         &mut self,
         put: Put,
@@ -286,7 +285,7 @@ impl Catalog {
         Ok(Entity::Broker(before.cloned(), Arc::new(broker)))
     }
 
-    /// The rules that a registry gets, unless it has the same: their order means nothing.
+    /// The registry's new topic rules; `None` if they equal the current rules, in any order.
     fn plan_rules(
         &self,
         registry: &RegistryId,
@@ -413,7 +412,7 @@ impl PutAttributes {
     }
 
     fn put_sessions(&self, present: &mut SessionSettings, is_known: bool, found: &mut Vec<Difference>) {
-        // A new entity lists what is unusual about it, whatever the format.
+        // For a new entity, report differences from the standard defaults, regardless of the data format.
         let usual = if is_known { *present } else { SessionSettings::with_expiry(WEEK_S) };
         Difference::of_sessions(found, usual, usual.patched(&self.sessions));
         if !is_known {
@@ -422,7 +421,7 @@ impl PutAttributes {
         *present = present.patched(&self.sessions);
     }
 
-    /// Puts the fields into an entity. For a new one, name and description are not listed as differences.
+    /// Applies the common fields to an entity. For a new entity, name and description are not reported as differences.
     fn put(
         &self,
         name: &mut SmolStr,

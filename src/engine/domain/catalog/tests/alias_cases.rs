@@ -1,4 +1,4 @@
-//! The numbered topic cases about aliases that conflict or are malformed.
+//! Tests of conflicting and malformed aliases.
 
 use super::{Fixture, aliases, create_registry, device};
 use crate::domain::catalog::{
@@ -33,7 +33,7 @@ fn case_134_and_135_neighbours_are_allowed_and_the_id_is_substituted() {
 fn case_136_own_aliases_conflict_too() {
     let mut fixture = Fixture::new();
     let result = fixture.add_alias("d1", "my/ali", "$devices/d1/");
-    // Of two new aliases in one map either may be named.
+    // If two new aliases conflict, the error may name either one.
     assert!(matches!(result, Err(Rejection::AliasConflict { .. })), "{result:?}");
 }
 
@@ -77,7 +77,7 @@ fn case_143_an_update_replaces_the_whole_map() {
     assert_eq!(fixture.set_aliases("d1", &only), Ok(aliases(&only)));
     assert_eq!(fixture.events, [Event::NamesChanged { registry: RegistryId::new("r") }]);
     assert_eq!(fixture.catalog.alias_covering(&RegistryId::new("r"), "my/alias/events"), None);
-    // The device may take its own old alias back, also with a prefix of it.
+    // A device may reuse its own old alias, or a prefix of it.
     assert!(fixture.set_aliases("d1", &[("my/", "$devices/d1/")]).is_ok());
 }
 
@@ -141,7 +141,7 @@ fn alias_pages_continue_within_a_device() {
     assert!(fixture.catalog.aliases_page(&RegistryId::new("r3"), &PageRequest::first(9)).items.is_empty());
 }
 
-/// `sensors/#` was granted and never matched anything, and nothing reported that.
+/// A filter such as `sensors/#` is granted even if it can never match, so that must be detectable.
 #[test]
 fn subscriptions_that_nothing_can_reach_are_known() {
     let mut fixture = Fixture::new();

@@ -1,4 +1,4 @@
-//! Any sequence of commands gives the same state everywhere, and the records carry all of it.
+//! Checks that any command sequence gives the same state on every node, and that snapshots preserve all of that state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -106,27 +106,27 @@ fn change() -> impl Strategy<Value = Change> {
     ]
 }
 
-/// What happens next.
+/// One step of a generated test case.
 #[allow(clippy::large_enum_variant, reason = "a few dozen steps per case")]
 #[derive(Debug, Clone)]
 enum Step {
-    /// A change, with an idempotency key or none, some hours after the last.
+    /// An API change, an optional idempotency key, and the hours since the previous step.
     Change(Change, Option<u8>, u64),
-    /// What a fleet file says of an entity.
+    /// Applies one entity of a fleet file.
     Put(Put),
-    /// A message for a topic, or its end.
+    /// Stores a message on a topic, or clears the topic.
     Message(&'static str, bool),
     /// A node begins an epoch or ends it.
     Node(u32, Option<u64>),
-    /// A session of an entity with a client identifier, in an epoch, by certificate or password.
+    /// Opens a session: ID, epoch, entity, client ID, and a choice of certificate or password.
     Open(SessionId, u64, &'static str, &'static str, bool),
-    /// The same by password in the epoch of its node, with a clean start or not, an expiry, and the delay of a will.
+    /// Opens a persistent session with a password: ID, entity, client ID, clean start, expiry and will delay.
     Resume(SessionId, &'static str, &'static str, bool, u32, u32),
-    /// The end of a session, with its will or without.
+    /// Closes a session, with or without publishing its last will.
     Close(SessionId, u64, bool),
-    /// What leaders, operators and devices do, by its number.
+    /// A command from a leader, operator or device, selected by number.
     Duty(u8),
-    /// Its subscriptions.
+    /// Adds and removes subscriptions of a session.
     Subscribe(SessionId, u64, Vec<&'static str>, Vec<&'static str>),
 }
 
@@ -229,7 +229,7 @@ fn open(
     fixture.apply(Command::OpenSession(session)).map(|_| ())
 }
 
-/// A step about persistent sessions, at a time that follows the log.
+/// The command for a step that involves persistent sessions. Its time is derived from the log index.
 fn persistent_command(catalog: &Catalog, step: &Step) -> Option<Command> {
     let seconds = u32::try_from(catalog.applied_index()).ok()?;
     let now = at(seconds);
@@ -296,7 +296,7 @@ fn persistent_command(catalog: &Catalog, step: &Step) -> Option<Command> {
     })
 }
 
-/// Entities that keep sessions and can log in, and nodes that serve: random changes seldom get so far.
+/// Sets up entities with passwords and session expiry, and serving nodes. Random steps rarely reach this state.
 fn prepared() -> Vec<Step> {
     let (mut registry, mut broker) = (create_registry("r1", ""), create_broker("b1", ""));
     if let (Change::CreateRegistry(registry), Change::CreateBroker(broker)) = (&mut registry, &mut broker) {
@@ -310,7 +310,7 @@ fn prepared() -> Vec<Step> {
         .collect()
 }
 
-/// What an observer knows of the sessions from events alone.
+/// Reconstructs the sessions from events alone.
 fn heard(events: &[Event]) -> BTreeMap<SessionId, Arc<Session>> {
     let mut known = BTreeMap::new();
     for event in events {
@@ -326,7 +326,7 @@ fn heard(events: &[Event]) -> BTreeMap<SessionId, Arc<Session>> {
                 );
             }
             Event::SubscriptionsChanged { session, added, removed } => {
-                // A group begins with its subscription.
+                // The first event of a shared subscription is its subscription change.
                 let new_group = || Session { subscriptions: Default::default(), ..Session::clone(session) };
                 let before = known.insert(session.id, Arc::clone(session));
                 let before = before
@@ -363,7 +363,7 @@ fn run(steps: &[Step]) -> Fixture {
     fixture.apply(Command::SetLimits(limits)).expect("always allowed");
     let mut now = 0;
     for (number, step) in steps.iter().enumerate() {
-        // Refusals are part of the game; the fixture checks that they change nothing.
+        // Rejections are expected. The fixture checks that they change nothing.
         let _ = match step.clone() {
             Step::Message(topic, clear) => {
                 fixture.set_permanent(topic, if clear { "" } else { "x" }).map(|_| ())

@@ -63,7 +63,7 @@ fn pages_follow_each_other_while_devices_come_and_go() {
     let first = find(&fixture.catalog, &search("pump", 2));
     assert_eq!((names(&first), first.total), (vec!["Pump-1", "pump-2"], 5));
     let token = first.next.expect("there are more").encode();
-    // The device that the page ended with, and the next one, are gone; one came before and one after that position.
+    // Delete the page's last device and the next one. Then add one device before the cursor and one after it.
     for id in ["d3", "d0"] {
         fixture.done(Change::DeleteDevice { id: DeviceId::new(id) });
     }

@@ -35,7 +35,7 @@ fn aliases_of(fixture: &Fixture, device: &str) -> Vec<(String, String)> {
 
 #[test]
 fn a_change_of_one_alias_leaves_the_others_and_keeps_all_rules() {
-    // Commands that added aliases at the same time wrote whole maps, and all but the last were lost.
+    // If concurrent commands replaced the whole alias map, all but the last change would be lost.
     let mut fixture = Fixture::new();
     fixture.done(aliases("d2", &[("one", Some("$devices/{id}/events/1"))]));
     fixture.done(aliases("d2", &[("two", Some("$devices/{id}/events/2")), ("cmd", None), ("absent", None)]));

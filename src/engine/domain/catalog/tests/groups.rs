@@ -1,4 +1,4 @@
-//! Groups: who is in one, when it has queues, and what ends it. And stored messages that are repeated with QoS 2.
+//! Tests of shared subscriptions (members, queues and removal), and of QoS 2 deduplication for stored messages.
 
 use bytes::Bytes;
 
@@ -108,7 +108,7 @@ fn a_stored_message_that_is_repeated_with_qos_2_replaces_no_newer_one() {
     assert!(fixture.catalog.seen.is_empty());
 }
 
-/// Workers with a new client identifier at each start filled their group, although none was connected.
+/// Workers that use a new client ID at each start must not fill a shared subscription with offline members.
 #[test]
 fn a_full_group_displaces_an_offline_member_from_format_4_on() {
     let mut fixture = keeping();

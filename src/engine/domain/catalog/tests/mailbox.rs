@@ -1,4 +1,4 @@
-//! Commands: which connection gets one, and what the end of a connection or a late report makes of its status.
+//! Tests of device commands: assignment to connections, and the status after disconnects and late reports.
 
 use bytes::Bytes;
 
@@ -12,7 +12,7 @@ use crate::domain::session::SessionId;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::reason::Reason;
 
-/// Accepts a command that lives for a minute. Those with an even id expect a reply.
+/// Accepts a command that expires after a minute. Commands with an even ID expect a reply.
 pub(super) fn send(number: u64, seconds: u32) -> Command {
     let command = MailboxCommand::new(CommandId(number), Bytes::from_static(b"open"), at(seconds), 60);
     let command = MailboxCommand { expects_reply: number.is_multiple_of(2), ..command };
@@ -42,7 +42,7 @@ impl Fixture {
         self.catalog.commands_of(&DeviceId::new("d1")).iter().map(|it| (it.status, it.attempts)).collect()
     }
 
-    /// Who was handed which command since the last call.
+    /// The (connection, command ID) assignments since the last call.
     fn handovers(&mut self) -> Vec<(SessionId, u64)> {
         let sent = self.events.drain(..).filter_map(|event| match event {
             Event::CommandSent(it) => Some((it.carrier.connection, it.command.id.0)),
@@ -133,7 +133,7 @@ fn send_with(number: u64, key: &str, attempts_max: u32) -> Command {
     Command::ChangeMailbox(MailboxChange::send(DeviceId::new("d1"), command))
 }
 
-/// Replaced commands were sent again when their dead connection ended. Format 3 must keep doing so.
+/// Format 4 must not resend a replaced command when its dead connection closes. Format 3 must still do so.
 #[test]
 fn sent_commands_are_replaced_and_canceled_from_format_4_on() {
     for (has_format_4, status) in [(false, CommandStatus::Waiting), (true, CommandStatus::Canceled)] {

@@ -1,4 +1,4 @@
-//! Tests of the catalog as a whole. The fixture is that of the numbered topic cases.
+//! Tests of the catalog as a whole. The fixture has the same devices and aliases as the fixture of the topic tests.
 
 mod alias_cases;
 mod determinism;
@@ -39,7 +39,7 @@ use crate::mqtt::qos::QoS;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-/// A catalog with a counter for time, log index and operation ids.
+/// A catalog with a counter for time, log index and operation IDs.
 struct Fixture {
     catalog: Catalog,
     step: u64,
@@ -130,7 +130,7 @@ impl Fixture {
         Ok(self.catalog.device(device).expect("just updated").topic_aliases.clone())
     }
 
-    /// What the command line's "add alias" does: read, modify, write the whole map.
+    /// Adds an alias with a read-modify-write of the whole map.
     fn add_alias(&mut self, device: &str, alias: &str, target: &str) -> Result<TopicAliases, Rejection> {
         let old = self.catalog.device(device).expect("in the fixture").topic_aliases.clone();
         let mut pairs: Vec<(&str, &str)> =

@@ -1,4 +1,4 @@
-//! Onboarding: what a registry remembers, so that nobody whom an operator has put out comes back.
+//! Tests that provisioning cannot readmit devices and certificates that an operator has removed.
 
 use super::persistent::at;
 use super::{Fixture, add_certificate, certificate};
@@ -38,7 +38,7 @@ pub(super) fn add_authority(registry: &str) -> Command {
     Command::ChangeOnboarding(RegistryId::new(registry), OnboardingChange::Add(Box::new(authority)))
 }
 
-/// A certificate with a higher number begins later. A new device has its name as its id.
+/// A certificate with a higher number has a later start of validity. A new device's ID equals its name.
 pub(super) fn admit(registry: &str, name: &str, number: u8) -> Command {
     let applicant = Applicant {
         key_digest: [2; 32],

@@ -11,7 +11,7 @@ use crate::domain::queue::QueueLimits;
 use crate::domain::quota::CatalogLimits;
 use crate::domain::timestamp::Timestamp;
 
-/// The first revision of the output of a registry, whose id follows from the registry's.
+/// The first revision of the output of a registry, whose ID follows from the registry's.
 pub(super) fn output(registry: &str, topics: &[&str]) -> Output {
     Output {
         id: Output::id_of(registry.bytes().map(u64::from).sum::<u64>() << 8),

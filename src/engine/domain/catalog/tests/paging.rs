@@ -1,4 +1,4 @@
-//! Pages of listings while resources come and go (U-P3).
+//! Tests of pagination while resources are added and deleted (U-P3).
 
 use super::{Fixture, device};
 use crate::domain::catalog::{Change, PageRequest};
@@ -24,7 +24,7 @@ fn pages_survive_inserts_and_deletions() {
             break;
         }
         if seen.len() == 2 {
-            // The device that the token names goes away, and new ones come in.
+            // Delete the device in the page token, and add a new device.
             fixture.done(Change::DeleteDevice { id: DeviceId::new("d2") });
             create(&mut fixture, "d0");
         }

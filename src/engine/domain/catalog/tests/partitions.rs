@@ -41,7 +41,7 @@ impl Fixture {
         }))
     }
 
-    /// Returns the item that brings the stored messages.
+    /// Returns the stamp of the spool item that queues the stored messages.
     fn subscribe(&mut self, added: &[(&str, QoS, bool)]) -> Result<Option<Stamp>, Rejection> {
         let change = ChangeSubscriptions {
             id: id(1, 1),

@@ -1,4 +1,4 @@
-//! Persistent sessions: what resumes them, what leaves them alone, and what ends them.
+//! Tests of resuming, detaching and ending persistent sessions.
 
 use super::sessions::{EPOCH, fixture, id, open};
 use super::{Fixture, owner};
@@ -16,7 +16,7 @@ use crate::mqtt::packet::subscribe::SubackCode;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::version::Version;
 
-/// What `r` and `b` allow.
+/// The maximum session expiry of `r` and `b`.
 pub(super) const EXPIRY_S: u32 = 100;
 
 pub(super) const PARTITIONS: u16 = 2;
@@ -25,7 +25,7 @@ pub(super) fn at(seconds: u32) -> Timestamp {
     Timestamp::default().plus_seconds(seconds.into())
 }
 
-/// The fixture of sessions, in which `r` and `b` keep them.
+/// The session fixture, with persistent sessions enabled for `r` and `b`.
 pub(super) fn keeping() -> Fixture {
     let mut fixture = fixture();
     let sessions = SessionSettingsPatch { expiry_s: Some(EXPIRY_S), ..SessionSettingsPatch::default() };
@@ -47,7 +47,7 @@ impl Fixture {
         }));
     }
 
-    /// The CONNECT of a client that wants its session back, and kept for ever.
+    /// A CONNECT that resumes the session and requests unlimited expiry.
     pub(super) fn asking(&self, id: SessionId, entity: &str, client_id: &str, seconds: u32) -> OpenSession {
         let queue = QueueId(self.step);
         let request = SessionRequest {

@@ -1,4 +1,4 @@
-//! What a fleet file does to one entity.
+//! Tests of applying a fleet file to one entity.
 
 use super::{Fixture, aliases, certificate, create_registry, password};
 use crate::domain::catalog::{

@@ -1,4 +1,4 @@
-//! Retained messages of free topics.
+//! Retained messages of custom topics.
 
 use bytes::Bytes;
 use smol_str::SmolStr;
@@ -71,7 +71,7 @@ impl Fixture {
         self.done(Change::UpdateBroker(input));
     }
 
-    /// What a client gets that subscribes to these filters now.
+    /// The retained messages that a new subscriber to these filters receives.
     fn read(&self, reader: &Principal, filters: &[&str]) -> Vec<String> {
         rest(&mut self.reader(reader, filters), &self.catalog, reader)
     }
@@ -212,7 +212,7 @@ fn a_slow_reader_gets_each_topic_once_and_what_is_newer_comes_live() {
         fixture.retain(&broker(), topic, "old").expect("allowed");
     }
     let mut reader = fixture.reader(&broker(), &["#", "d"]);
-    // Past the beginning, and past `a`.
+    // Advance past the start position, and then past `a`.
     reader.advance(&fixture.catalog, &broker());
     assert!(
         reader
@@ -288,7 +288,7 @@ fn a_message_that_expires_counts_down_and_then_makes_room() {
 
     let left = |fixture: &Fixture, seconds| {
         let mut reader = fixture.reader(&broker(), &["a"]);
-        // It begins before the first topic.
+        // The cursor starts before the first topic.
         reader.advance(&fixture.catalog, &broker());
         let due = reader.look(&fixture.catalog, &broker(), at(seconds))?;
         Properties::from_checked(&due.properties).expiry_s()
@@ -299,14 +299,14 @@ fn a_message_that_expires_counts_down_and_then_makes_room() {
     fixture.apply(message("b", 110, Vec::new())).expect("allowed");
     assert_eq!(fixture.catalog.stored_message_totals().0, 1);
 
-    // One that took its place lasts.
+    // A replacement without an expiry interval does not expire.
     fixture.apply(message("a", 120, ten_seconds)).expect("allowed");
     fixture.apply(message("a", 121, Vec::new())).expect("allowed");
     fixture.apply(message("b", 200, Vec::new())).expect("allowed");
     assert_eq!(fixture.read(&broker(), &["#"]), ["a=x", "b=x"]);
 }
 
-/// A message after the subscription in the same entry came twice: live, and as a retained one.
+/// A message that follows the subscription in the same log entry must not arrive both live and as a retained message.
 #[test]
 fn within_one_log_entry_only_what_precedes_the_subscription_is_retained_for_it() {
     let mut fixture = Fixture::new();

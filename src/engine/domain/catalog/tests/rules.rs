@@ -271,9 +271,9 @@ fn operations_are_forgotten_after_thirty_days_and_above_the_limits() {
 
 #[test]
 fn a44_an_operation_outlives_its_own_making_when_the_clock_went_back() {
-    // With the limits reached, the oldest record goes for the new one. After a step back of the clock the new one was
-    // the oldest, so it went itself: the Python SDK, which always reads the operation again, got NOT_FOUND for a change
-    // that had been made, and a retry with the same key made the change twice.
+    // At the limit, the oldest record is evicted. After the clock steps back, the new record is the oldest, but must
+    // stay. Otherwise the Python SDK, which always rereads the operation, gets NOT_FOUND for a successful change, and a
+    // retry with the same key applies the change twice.
     let mut fixture = Fixture::new();
     let limits =
         CatalogLimits { operations_per_resource_max: 2, idempotency_keys_max: 1, ..CatalogLimits::default() };

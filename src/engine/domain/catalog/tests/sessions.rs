@@ -187,13 +187,13 @@ fn a_device_has_one_session_per_client_identifier_and_others_have_many() {
     assert_eq!(fixture.catalog.session_of_client(&newer.principal, "c"), Some(&newer));
     assert_eq!(fixture.catalog.session_of_client(&newer.principal, ""), None);
 
-    // Without a client identifier, and for registries and brokers, there is no takeover (U-M6).
+    // Without a client ID, and for registries and brokers, there is no takeover (U-M6).
     for (index, (entity, client_id)) in (10..).zip([("d1", ""), ("d1", ""), ("r", "c"), ("b", "c")]) {
         assert_eq!(fixture.open(id(1, index), entity, client_id), None);
         assert_eq!(fixture.open(id(2, index), entity, client_id), None);
     }
     assert_eq!(fixture.catalog.session_count(), 3 + 8);
-    // What a session had is free again when it ends.
+    // The client ID is available again after the session ends.
     fixture.close(id(2, 1), EPOCH);
     assert_eq!(fixture.open(id(1, 1), "d1", "c"), None);
 }
@@ -387,7 +387,7 @@ fn sessions_are_counted_and_listed_by_space_entity_node_and_client_identifier() 
     let nobody = SessionFilter { entity: Some("nobody".into()), ..all.clone() };
     assert_eq!(fixture.listed(&nobody), []);
 
-    // Pages continue after their token, whatever ends in between, and repeat nothing.
+    // Each page continues after its token without repeats, even if sessions end in between.
     for filter in [all, in_space, of_device, SessionFilter { node: Some(1), ..SessionFilter::default() }] {
         let expected = fixture.listed(&filter);
         let mut found = Vec::new();

@@ -1,4 +1,4 @@
-//! The fairness rule and folder quotas. One registry could use up the stored messages and commands of every folder.
+//! Tests of the fairness rule and folder quotas, which stop one registry from exhausting the storage of all folders.
 
 use bytes::Bytes;
 
@@ -38,7 +38,7 @@ fn teams(names: &[&str]) -> Fixture {
     fixture
 }
 
-/// Stores a message that counts for `bytes`.
+/// Stores a message that uses `bytes` of the quota.
 fn store(fixture: &mut Fixture, name: &str, number: usize, bytes: usize) -> Result<(), Rejection> {
     let topic = format!("$devices/d-{name}/state/{number}");
     let message = SetPermanent {
@@ -55,7 +55,7 @@ fn store(fixture: &mut Fixture, name: &str, number: usize, bytes: usize) -> Resu
     fixture.apply(Command::SetPermanent(message)).map(drop)
 }
 
-/// How many percent of the limit a registry can store.
+/// The percentage of the limit that a registry can fill.
 fn fill(fixture: &mut Fixture, name: &str) -> usize {
     (0..200).take_while(|number| store(fixture, name, *number, 1000).is_ok()).count()
 }

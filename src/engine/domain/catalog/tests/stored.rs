@@ -112,7 +112,7 @@ fn the_bytes_of_all_stored_messages_are_limited() {
 
 #[test]
 fn a_lowered_limit_blocks_only_growth_from_format_4_on() {
-    // No device could update its state while the total exceeded the limit.
+    // Devices must be able to update their state while the total exceeds the limit.
     let mut fixture = Fixture::new();
     fixture.set_permanent("$devices/d1/state", "old").expect("allowed");
     let limits = CatalogLimits { permanent_bytes_max: 100, ..CatalogLimits::default() };

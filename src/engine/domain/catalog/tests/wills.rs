@@ -1,4 +1,4 @@
-//! Wills: published once, after their delay, whatever becomes of their node.
+//! Tests that last wills are published once, after their delay, even if their node fails.
 
 use bytes::Bytes;
 
@@ -29,7 +29,7 @@ impl Fixture {
         self.admit(OpenSession { will: will(EVENTS, delay_s), ..self.asking(id, "d1", "c", 0) }).unwrap();
     }
 
-    /// What became of wills since the last call.
+    /// The outcomes of wills since the last call.
     fn fates(&mut self) -> Vec<&'static str> {
         let fates = self.events.drain(..).filter_map(|event| match event {
             Event::WillEnded { fate: WillFate::Withdrawn, .. } => Some("withdrawn"),
