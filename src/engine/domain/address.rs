@@ -1,7 +1,7 @@
 //! Canonical topics: the one form under which a message is checked, stored, exported and routed.
 //!
-//! Every other spelling (`$me`, alias, dollar-less) is resolved to this form in `resolve` before anything else
-//! happens to a message.
+//! `resolve` converts every other form (`$me`, an alias, or a built-in topic without its `$`) to this form before a
+//! message is processed.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -19,15 +19,15 @@ pub const REGISTRIES: &str = "$registries";
 pub const MONITORING: &str = "$monitoring";
 /// First level of lifecycle events.
 pub const LIFECYCLE: &str = "$lifecycle";
-/// First level of the session's own names: `$me/device/events` is the device's own topic.
+/// First level of the shorthand for a client's own topics, such as `$me/device/events`.
 pub const ME: &str = "$me";
 /// Third and last level of a monitoring topic.
 pub const MONITORING_LEVEL: &str = "json";
 
-/// Longest subtopic, in characters, counted after the slash after the kind (U-T3).
+/// Maximum length of the subtopic, which follows `<kind>/`, in characters (U-T3).
 pub const SUBTOPIC_CHARACTERS_MAX: usize = 1024;
 
-/// What a canonical topic addresses.
+/// The type of a canonical topic, with its parsed levels.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum TopicClass {
     /// `$devices/<device>/<kind>[/sub]`.
@@ -37,7 +37,7 @@ pub enum TopicClass {
         /// The third level.
         kind: Kind,
     },
-    /// `$registries/<registry>/<kind>[/sub]`, always of the registry of the space.
+    /// `$registries/<registry>/<kind>[/sub]`. The registry is always the owner of the topic space.
     Registry {
         /// The third level.
         kind: Kind,
@@ -49,7 +49,8 @@ pub enum TopicClass {
     },
     /// `$lifecycle/<device>/<type>`. The device may be deleted.
     Lifecycle,
-    /// A topic of a broker, or of a registry with rules: anything that does not start with `$` and means nothing else.
+    /// A custom topic, in a broker or in a registry with topic rules. It has no leading `$`, and is not an alias or
+    /// another form of a built-in topic.
     Free,
 }
 
@@ -60,7 +61,7 @@ pub struct CanonicalTopic {
     class: TopicClass,
 }
 
-/// Why a text is not a canonical topic of a registry.
+/// Why a string is not a canonical topic of a registry.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     /// The first level is none of `$devices`, `$registries` and `$monitoring`.
@@ -69,7 +70,7 @@ pub enum AddressError {
         /// The first level.
         level: String,
     },
-    /// A topic needs its three leading parts.
+    /// The topic has fewer than three levels.
     #[error("topic must have at least three levels")]
     TooShort,
     /// The second level is not an identifier.
@@ -81,7 +82,6 @@ pub enum AddressError {
     /// The topic belongs to another registry.
     #[error("topic must address the own registry (got {registry:?})")]
     ForeignRegistry {
-        /// The registry it names.
         registry: String,
     },
     /// The third level is not a kind, or not `json` in a monitoring topic, or has levels below `json`.
@@ -90,16 +90,15 @@ pub enum AddressError {
     /// The subtopic is too long (U-T3).
     #[error("subtopic must have at most {SUBTOPIC_CHARACTERS_MAX} characters (got {characters})")]
     SubtopicTooLong {
-        /// Its length in characters.
         characters: usize,
     },
 }
 
 impl CanonicalTopic {
-    /// Reads a canonical topic of the space of `registry`.
+    /// Parses a canonical topic in the topic space of `registry`.
     ///
-    /// The text must already be a valid MQTT topic name (no wildcards). Whether a device of the topic exists is not
-    /// checked: that takes the catalog (`resolve`).
+    /// The text must already be a valid MQTT topic name (no wildcards). The addressed device need not exist: `resolve`
+    /// checks that against the catalog.
     ///
     /// # Errors
     /// [`AddressError`] with the first rule that the text breaks.
@@ -108,7 +107,7 @@ impl CanonicalTopic {
         Ok(Self { text: Arc::from(text), class })
     }
 
-    /// The canonical topic of a broker: the text itself, which must be a valid MQTT topic name without leading `$`.
+    /// Wraps a custom topic. The text must be a valid MQTT topic name without a leading `$`.
     pub fn free(text: &str) -> Self {
         Self { text: Arc::from(text), class: TopicClass::Free }
     }
@@ -124,7 +123,6 @@ impl CanonicalTopic {
         Self { text: Arc::from(format!("{LIFECYCLE}/{device}/{kind}")), class: TopicClass::Lifecycle }
     }
 
-    /// The topic text.
     pub fn as_str(&self) -> &str {
         &self.text
     }
@@ -134,7 +132,6 @@ impl CanonicalTopic {
         Arc::clone(&self.text)
     }
 
-    /// What the topic addresses.
     pub fn class(&self) -> &TopicClass {
         &self.class
     }
@@ -155,7 +152,7 @@ impl CanonicalTopic {
         }
     }
 
-    /// Whether the topic is none of the built-in ones.
+    /// Whether this is a custom topic rather than a built-in topic.
     pub fn is_free(&self) -> bool {
         self.class == TopicClass::Free
     }
@@ -165,7 +162,7 @@ impl CanonicalTopic {
         self.kind().is_some_and(Kind::is_permanent)
     }
 
-    /// The part from the third level on (`events/bedroom`); the whole text of a free topic or a lifecycle event.
+    /// The part from the third level on (`events/bedroom`); the whole text of a custom topic or a lifecycle event.
     pub fn suffix(&self) -> &str {
         match self.class {
             TopicClass::Lifecycle | TopicClass::Free => &self.text,

@@ -1,7 +1,7 @@
-//! Topic aliases: user-chosen names for the beginning of a device topic.
+//! Topic aliases: user-chosen names for a prefix of a device topic.
 //!
-//! An alias and its target are compared and replaced as raw strings, not on level boundaries (U-T12): alias `temp` of
-//! `$devices/D/events/temp` makes `temperature` name `$devices/D/events/temperature`.
+//! An alias and its target are compared and replaced as raw strings, not on level boundaries (U-T12). If `temp` is an
+//! alias of `$devices/D/events/temp`, then `temperature` resolves to `$devices/D/events/temperature`.
 
 use super::address::{DEVICES, SUBTOPIC_CHARACTERS_MAX, check_subtopic};
 use super::id::DeviceId;
@@ -9,16 +9,16 @@ use super::kind::Kind;
 use super::permission::{Side, reads};
 use crate::mqtt::topic::{TOPIC_LEVELS_MAX, level_count};
 
-/// Maximum number of aliases of one device, as in the original service.
+/// Maximum number of aliases per device, as in Yandex IoT Core.
 pub const ALIASES_PER_DEVICE_MAX: usize = 5;
 
 /// Longest alias, in characters (U-T13).
 pub const ALIAS_CHARACTERS_MAX: usize = 1024;
 
-/// What a target may contain in place of the id of its device.
+/// The placeholder for the device ID in a target.
 pub const ID_PLACEHOLDER: &str = "{id}";
 
-/// Why an alias or its target is refused. All of them are bad arguments (U-T17).
+/// Why an alias or its target is rejected. The API reports all of these as invalid arguments (U-T17).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AliasError {
     /// The alias is empty.
@@ -27,25 +27,21 @@ pub enum AliasError {
     /// The alias is longer than [`ALIAS_CHARACTERS_MAX`].
     #[error("topic alias must have at most {ALIAS_CHARACTERS_MAX} characters (got {characters})")]
     TooLong {
-        /// Its length in characters.
         characters: usize,
     },
-    /// The alias has more levels than any topic.
+    /// The alias has more levels than a topic may have.
     #[error("topic alias must have at most {TOPIC_LEVELS_MAX} levels (got {levels})")]
     TooManyLevels {
-        /// How many it has.
         levels: usize,
     },
-    /// The alias starts with `$`, the mark of canonical topics.
+    /// The alias starts with `$`, which is reserved for built-in topics.
     #[error("topic alias must not start with $ (got {alias:?})")]
     Reserved {
-        /// The alias.
         alias: String,
     },
     /// The alias contains a wildcard or U+0000.
     #[error("topic alias must not contain '+', '#' or U+0000 (got {character:?})")]
     BadCharacter {
-        /// The first such character.
         character: char,
     },
     /// The target is not a topic of the device itself.
@@ -65,21 +61,19 @@ pub enum AliasError {
     /// The target contains a wildcard or U+0000.
     #[error("alias target must not contain '+', '#' or U+0000 (got {character:?})")]
     BadTargetCharacter {
-        /// The first such character.
         character: char,
     },
-    /// The subtopic of the target is longer than any subtopic.
+    /// The target's subtopic exceeds the length limit.
     #[error("alias target must have a subtopic of at most {SUBTOPIC_CHARACTERS_MAX} characters")]
     TargetTooLong,
-    /// The target has more levels than any topic.
+    /// The target has more levels than a topic may have.
     #[error("alias target must have at most {TOPIC_LEVELS_MAX} levels (got {levels})")]
     TargetTooManyLevels {
-        /// How many it has.
         levels: usize,
     },
 }
 
-/// Checks the form of an alias (U-T13). A leading `/` is allowed.
+/// Validates the syntax of an alias (U-T13). A leading `/` is allowed.
 ///
 /// # Errors
 /// [`AliasError`] with the first rule that the alias breaks.
@@ -103,11 +97,11 @@ pub fn validate_alias(alias: &str) -> Result<(), AliasError> {
     }
 }
 
-/// Replaces `{id}` in the target of an alias of the device `own`, checks the result (U-T14) and returns it: the form
-/// that is stored and shown (U-T15).
+/// Replaces `{id}` in an alias target with the device ID `own`, and validates the result (U-T14). The returned target
+/// is the form that is stored and displayed (U-T15).
 ///
 /// # Errors
-/// [`AliasError`] with the first rule that the target breaks, above all that it must address the own device.
+/// [`AliasError`] with the first rule that the target breaks. In particular, the target must address `own`.
 pub fn resolve_target(target: &str, own: &DeviceId) -> Result<String, AliasError> {
     let resolved = target.replace(ID_PLACEHOLDER, own.as_str());
     let foreign = || AliasError::ForeignTarget { device: own.clone(), target: excerpt(target) };
@@ -134,13 +128,13 @@ pub fn resolve_target(target: &str, own: &DeviceId) -> Result<String, AliasError
     }
 }
 
-/// Whether two aliases cannot live in one registry: one is a raw string prefix of the other, or they are equal.
+/// Whether two aliases conflict within a registry: they are equal, or one is a raw string prefix of the other.
 /// `my/ali` conflicts with `my/alias/`; `my/alias1/` does not.
 pub fn conflicts(a: &str, b: &str) -> bool {
     a.starts_with(b) || b.starts_with(a)
 }
 
-/// Whether a side may read some topic that begins with the target of an alias.
+/// Whether `side` may subscribe to at least one topic that starts with this alias target.
 pub(super) fn is_readable(side: Side, target: &str) -> bool {
     target.split('/').nth(2).and_then(Kind::parse).is_none_or(|kind| reads(side, kind))
 }
@@ -149,7 +143,7 @@ fn is_forbidden(character: char) -> bool {
     matches!(character, '+' | '#' | '\0')
 }
 
-/// The beginning of a text from outside, short enough for an error message.
+/// Truncates user input for an error message.
 fn excerpt(text: &str) -> String {
     const EXCERPT_CHARACTERS: usize = 100;
     text.chars().take(EXCERPT_CHARACTERS).collect()

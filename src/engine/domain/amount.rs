@@ -1,6 +1,6 @@
-//! Numbers as people write them: `65,536`, `16 MiB`, `30s`.
+//! Parses and formats human-readable numbers, such as `65,536`, `16 MiB` and `30s`.
 
-/// Units of sizes. `MB` is not among them: it means 1000² to some and 1024² to others.
+/// Size units. `MB` is omitted because it can mean either 1000² or 1024² bytes.
 pub const BYTE_UNITS: [(&str, u64); 9] = [
     ("B", 1),
     ("KiB", 1 << 10),
@@ -13,22 +13,22 @@ pub const BYTE_UNITS: [(&str, u64); 9] = [
     ("Ti", 1 << 40),
 ];
 
-/// Units of how long sessions and messages are kept, in seconds.
+/// Time units for session and message expiry, with their length in seconds.
 pub const TIME_UNITS: [(&str, u64); 5] = [("s", 1), ("m", 60), ("min", 60), ("h", 3600), ("d", 86_400)];
 
-/// The time that is never over, as in MQTT 5.
+/// The interval that means "never expires", as in MQTT 5.
 pub const FOREVER_S: u32 = u32::MAX;
 
-/// What stands for the absence of a limit.
+/// The keyword for no limit.
 pub const UNLIMITED: &str = "unlimited";
 
-/// A whole number of `own`, from a text that may end with one of `units`, in either case. Both are multiples of the
-/// same base; a text without a unit counts in `own`.
+/// Parses a number with an optional case-insensitive suffix from `units`, and converts it to a whole number of `own`.
+/// `own` is the size of the result's unit, on the same scale as `units`, and is also the default unit.
 pub fn parse(text: &str, units: &[(&str, u64)], own: u64) -> Option<u64> {
     let text = text.trim();
     let (digits, word) =
         text.split_at(text.find(|it: char| !it.is_ascii_digit() && it != ',').unwrap_or(text.len()));
-    // `1,5` is one and a half in half of the world.
+    // Accept commas only as thousands separators, because `1,5` means 1.5 in many locales.
     if digits.starts_with(',') || digits.split(',').skip(1).any(|group| group.len() != 3) {
         return None;
     }
@@ -40,7 +40,7 @@ pub fn parse(text: &str, units: &[(&str, u64)], own: u64) -> Option<u64> {
     number.checked_mul(*factor).filter(|all| all.is_multiple_of(own)).map(|all| all / own)
 }
 
-/// A number in the largest of `units` that it is a multiple of; of equal units the first.
+/// Formats a number in the largest unit that divides it exactly. Among equal units, the first is used.
 pub fn text(number: u64, units: &[(&str, u64)]) -> String {
     let fitting = units.iter().rev().filter(|(_, factor)| number > 0 && number.is_multiple_of(*factor));
     match fitting.max_by_key(|(_, factor)| *factor) {
@@ -49,7 +49,7 @@ pub fn text(number: u64, units: &[(&str, u64)]) -> String {
     }
 }
 
-/// A time in the [`TIME_UNITS`].
+/// Formats a duration in [`TIME_UNITS`], or as `unlimited`.
 pub fn time_text(seconds: u32) -> String {
     if seconds == FOREVER_S { UNLIMITED.to_owned() } else { text(seconds.into(), &TIME_UNITS) }
 }

@@ -1,4 +1,5 @@
-//! An authority: a CA of a registry whose devices are let in by their first CONNECT.
+//! The CAs (authorities) that a registry trusts for just-in-time provisioning, which registers a device at its first
+//! CONNECT.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,43 +12,43 @@ use super::id::DeviceId;
 use super::labels::Labels;
 use super::timestamp::Timestamp;
 
-/// Authorities of one registry.
+/// Maximum number of CAs per registry.
 pub const AUTHORITIES_MAX: usize = 10;
-/// Devices that an authority onboards in a minute, unless it says otherwise.
+/// Default limit on the devices that one CA provisions per minute.
 pub const PER_MINUTE_DEFAULT: u32 = 6000;
 
 const MINUTE_NS: u64 = 60_000_000_000;
 
-/// An authority.
+/// A trusted CA and its provisioning settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Authority {
     /// Unique in its registry.
     pub name: SmolStr,
     /// The certificate of the CA.
     pub certificate: Certificate,
-    /// SHA-256 of its subject, by which the certificates that it has signed name it.
+    /// SHA-256 of the CA's subject, which is the issuer name in the certificates that the CA signs.
     pub subject_digest: [u8; 32],
-    /// SHA-256 of its public key. A key belongs to one registry, however often its certificate is issued anew.
+    /// SHA-256 of the CA's public key. A key belongs to one registry, even if the CA certificate is reissued.
     pub key_digest: [u8; 32],
-    /// Whether it creates devices. Otherwise it only gives certificates to those that are listed.
+    /// Whether unknown devices are created. Otherwise certificates are only added to existing (listed) devices.
     pub admits_any: bool,
-    /// Where its certificates hold the device name.
+    /// Where the device name is in a client certificate.
     pub naming: NamingRule,
-    /// For the devices that it creates.
+    /// The labels of newly created devices.
     pub labels: Labels,
-    /// Most devices that it onboards in a minute; at least 1.
+    /// Maximum number of devices provisioned per minute; at least 1.
     pub per_minute: u32,
-    /// From when it may onboard a whole minute's worth at once again.
+    /// Rate limiter state: the time at which the full allowance of `per_minute` devices is available again.
     pub rested_at: Timestamp,
 }
 
 impl Authority {
-    /// Whom it admits, in the word of the API.
+    /// The API value of the `admit` setting.
     pub const fn admit(&self) -> &'static str {
         if self.admits_any { "any" } else { "listed" }
     }
 
-    /// All that its owner has chosen, for people. Equal texts mean equal choices.
+    /// A human-readable summary of the CA's settings. Equal summaries mean equal settings.
     pub fn summary(&self) -> String {
         let labels: String = self.labels.iter().map(|(key, value)| format!(" {key}={value}")).collect();
         let naming = match &self.naming {
@@ -63,46 +64,47 @@ impl Authority {
         )
     }
 
-    /// [`Self::rested_at`] after one more device; `None` if that would be too many.
+    /// The value of [`Self::rested_at`] after provisioning another device; `None` if the rate limit is reached.
     pub fn after_one_more(&self, now: Timestamp) -> Option<Timestamp> {
         rested_after_one_more(self.rested_at, self.per_minute, now)
     }
 }
 
-/// The rate limit of provisioning: when it has its full allowance again after one more device, or `None` at the limit.
+/// Charges one device to a provisioning rate limit. Returns when the full allowance is available again, or `None` if
+/// the limit is reached.
 pub fn rested_after_one_more(rested_at: Timestamp, per_minute: u32, now: Timestamp) -> Option<Timestamp> {
     let share_ns = MINUTE_NS / u64::from(per_minute.max(1));
     let rested_ns = rested_at.max(now).nanoseconds.saturating_add(share_ns);
     (rested_ns - now.nanoseconds <= MINUTE_NS).then_some(Timestamp::from_nanoseconds(rested_ns))
 }
 
-/// A client whose certificate an authority has signed. Its proposer has checked signature, dates and name.
+/// A client to provision. The proposing node has verified its certificate's signature, validity period and device name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applicant {
-    /// That of the authority.
+    /// The [`Authority::key_digest`] of the signing CA.
     pub key_digest: [u8; 32],
-    /// The certificate; it counts as added now.
+    /// The client certificate, with the current time as `created_at`.
     pub certificate: Certificate,
-    /// When that begins, in seconds since 1970.
+    /// The start of the certificate's validity, in seconds since 1970.
     pub not_before_s: i64,
     /// The device name in the certificate.
     pub name: SmolStr,
-    /// What else identifies the machine. Always empty before format 4.
+    /// Other certificate fields that identify the machine. Always empty before format 4.
     pub identifiers: FieldValues,
-    /// The id of its device, if that is created.
+    /// The device ID to use if a new device is created.
     pub fresh_id: DeviceId,
 }
 
-/// Why an applicant is not let in.
+/// Why a client is not provisioned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NotOnboarded {
-    /// The authority was removed meanwhile.
+    /// The CA was removed meanwhile.
     #[error("no authority has signed the certificate")]
     NoAuthority,
-    /// There is no such device, and the authority creates none.
+    /// The device does not exist, and the CA admits only listed devices.
     #[error("no device has the name in the certificate")]
     NotListed,
-    /// The device has or had another credential, which this one does not renew.
+    /// The device has or had another credential, and this certificate is not a renewal of it.
     #[error("the device with the name in the certificate has or had another credential")]
     NameTaken,
     /// Another machine has the same name.
@@ -114,15 +116,16 @@ pub enum NotOnboarded {
     /// The certificate was removed or replaced.
     #[error("the certificate was removed")]
     Removed,
-    /// Beyond [`Authority::per_minute`].
+    /// The rate limit [`Authority::per_minute`] is reached.
     #[error("the authority onboards too many devices at once")]
     TooFast,
 }
 
-/// What a removed certificate is known by: the digest of the part that its CA has signed. That of the whole would not
-/// do, because anybody can make a second valid ECDSA signature of a first. It stands in if the text is not known.
+/// The digest that identifies a removed certificate. It covers only the signed part, because anyone can derive a second
+/// valid ECDSA signature from an existing one. Falls back to the digest of the whole certificate if the PEM text is
+/// unavailable.
 ///
-/// The replicated machine calls this, so its result must never change.
+/// The replicated state machine calls this, so the result must never change.
 pub fn identity(certificate: &Certificate) -> CertificateDigest {
     let signed = || {
         let (_, rest) = certificate.certificate_data.split_once("CERTIFICATE-----")?;

@@ -28,7 +28,7 @@ pub struct BootTime {
 }
 
 impl BootTime {
-    /// For a clock that showed `time_ns` between two uptimes.
+    /// Derives the boot time from a clock that showed `time_ns` between the uptimes `asked_ns` and `answered_ns`.
     pub fn new(time_ns: i64, asked_ns: i64, answered_ns: i64) -> Self {
         Self { earliest: time_ns.saturating_sub(answered_ns), latest: time_ns.saturating_sub(asked_ns) }
     }
@@ -41,15 +41,14 @@ impl BootTime {
 /// The clocks of one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClockReading {
-    /// Its system clock.
     pub system: BootTime,
-    /// Its cluster time, if it has learned it.
+    /// The node's cluster time, if known.
     pub cluster: Option<BootTime>,
-    /// The cluster time that it saved before it started, in nanoseconds since 1970; 0 if there is none.
+    /// The cluster time saved by the node's previous run, in nanoseconds since 1970; 0 if there is none.
     pub saved_ns: i64,
 }
 
-/// One round of asking the voters. Voters of releases without a cluster time are left out altogether.
+/// The result of polling the voters once. Voters whose release has no cluster time are excluded.
 #[derive(Debug, Clone)]
 pub struct ClockPoll {
     /// This node's clocks.
@@ -60,7 +59,7 @@ pub struct ClockPoll {
     pub answers: Vec<ClockReading>,
     /// The number of other voters that have not answered.
     pub silent: usize,
-    /// Whether this node and those that have answered, in any release, are a majority of the voters.
+    /// Whether this node and the responding nodes, regardless of their release, are a majority of the voters.
     pub has_quorum: bool,
 }
 
@@ -73,7 +72,7 @@ pub struct ClusterTime {
 }
 
 impl ClusterTime {
-    /// Takes a poll, and returns the boot time if it is known now.
+    /// Updates the estimate from a poll. Returns the boot time, if it is known.
     pub fn update(&mut self, poll: &ClockPoll, uptime_ns: i64) -> Option<i64> {
         let voting = poll.answers.iter().chain(poll.is_voter.then_some(&poll.own));
         let clocks: Vec<BootTime> = voting.map(|reading| reading.system).collect();
@@ -82,7 +81,7 @@ impl ClusterTime {
         let corrected = if poll.answers.is_empty() && poll.silent == 0 {
             self.follow_own_clock(current, poll.own.system, uptime_ns)
         } else if voters == 1 {
-            // A learner follows the only voter, also while that voter ignores a step.
+            // A learner follows the only voter's cluster time, even while that voter ignores a clock step.
             poll.answers.iter().find_map(|it| it.cluster).map_or(current, |it| it.nearest_to(current))
         } else {
             majority_range(clocks, voters / 2 + 1).map_or(current, |range| range.nearest_to(current))
@@ -151,7 +150,7 @@ mod tests {
         ClockReading { system: BootTime::new(TRUE + error, 0, 0), cluster: None, saved_ns: TRUE - DAY / 24 }
     }
 
-    /// The first error is that of this node's clock.
+    /// `errors[0]` is the error of this node's clock.
     fn poll(errors: &[i64], silent: usize) -> ClockPoll {
         let answers = errors[1..].iter().copied().map(reading).collect();
         ClockPoll {

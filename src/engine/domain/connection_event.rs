@@ -1,31 +1,29 @@
-//! What happens to connections, as codes for programs. The connection log keeps them beside its texts, which are for
-//! people.
+//! Machine-readable codes for connection events. The connection log stores each code with a human-readable message and
+//! an optional *subject*, such as a topic.
 
-/// Why a client was refused, and what its owner can do.
+/// Why a client was rejected, and how to fix it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Cause {
-    /// What is wrong with the client.
     pub problem: &'static str,
-    /// What to do about it.
     pub remedy: &'static str,
-    /// The cause as a stable code, for programs.
+    /// A stable, machine-readable code.
     pub code: &'static str,
 }
 
-/// What happened to a connection.
+/// An event in the connection log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ConnectionEvent {
     /// A session began.
     Connected,
     /// A session ended.
     Ended(End),
-    /// A client was refused.
+    /// A client was rejected.
     Refused(Refusal),
-    /// A message was refused. Comes with its topic.
+    /// A message was rejected. The subject is its topic.
     MessageRefused(MessageFault),
-    /// Filters of a session were refused. Comes with the first of them.
+    /// Topic filters were rejected. The subject is the first rejected filter.
     SubscriptionRefused(SubscriptionFault),
-    /// A persistent session was deleted to make room for another. Comes with its client identifier.
+    /// A persistent session was deleted to make room for another. The subject is its client ID.
     SessionDisplaced,
 }
 
@@ -33,7 +31,7 @@ const CONNECTED: &str = "connected";
 const SESSION_DISPLACED: &str = "session-displaced";
 
 impl ConnectionEvent {
-    /// The code that stands for it in files and between nodes. It never changes.
+    /// The stable code used on disk and between nodes.
     pub const fn code(self) -> &'static str {
         match self {
             Self::Connected => CONNECTED,
@@ -45,7 +43,7 @@ impl ConnectionEvent {
         }
     }
 
-    /// What a code stands for; `None` if a newer release has written it.
+    /// Parses a code. Returns `None` for a code from a newer release.
     pub fn parse(code: &str) -> Option<Self> {
         if code == CONNECTED {
             return Some(Self::Connected);
@@ -61,7 +59,7 @@ impl ConnectionEvent {
         ended.or_else(refused).or_else(|| MessageFault::parse(code).map(Self::MessageRefused))
     }
 
-    /// The event and subject in a text of the connection log: records of the first releases have only the text.
+    /// Extracts the event and subject from a connection log message. Records of early releases have no code.
     pub fn of_text(text: &str) -> Option<(Self, &str)> {
         if text.starts_with("connected, ") {
             return Some((Self::Connected, ""));
@@ -81,15 +79,15 @@ macro_rules! coded {
         pub enum $name { $($(#[$case_about])* $case,)* }
 
         impl $name {
-            /// All, in order.
+            /// All variants, in declaration order.
             pub const ALL: &[Self] = &[$(Self::$case,)*];
 
-            /// The code that stands for it. It never changes.
+            /// The variant's code, which must never change.
             pub const fn code(self) -> &'static str {
                 match self { $(Self::$case => $code,)* }
             }
 
-            /// What a code stands for.
+            /// The inverse of [`Self::code`].
             pub fn parse(code: &str) -> Option<Self> {
                 match code { $($code => Some(Self::$case),)* _ => None }
             }
@@ -108,39 +106,39 @@ coded!(
         ConnectionLost = "connection-lost",
         /// Nothing was received from the client for too long.
         KeepAliveTimeout = "keep-alive-timeout",
-        /// The client published to a topic that it may not use. Comes with the topic.
+        /// The client published to a forbidden topic. The subject is the topic.
         PublishNotAllowed = "publish-not-allowed",
         /// A message was too large.
         MessageTooLarge = "message-too-large",
-        /// The client broke the protocol. Comes with how.
+        /// The client violated the protocol. The subject describes the violation.
         ProtocolViolation = "protocol-violation",
-        /// Another client has the same identity and client identifier.
+        /// Another client has the same identity and client ID.
         TakenOver = "taken-over",
         /// The credential or the entity was removed, or the registry disabled.
         AccessWithdrawn = "access-withdrawn",
         /// The JWT of the connection expired.
         TokenExpired = "token-expired",
-        /// The client did not take its messages.
+        /// The client did not read its messages fast enough.
         SlowSubscriber = "slow-subscriber",
-        /// A message could not be stored. Comes with the reason.
+        /// A message could not be stored. The subject is the reason.
         NotStored = "not-stored",
-        /// The node stops or drains.
+        /// The node is stopping or draining.
         NodeStopped = "node-stopped",
-        /// The node has lost its cluster, or has failed.
+        /// The node lost contact with the cluster, or failed.
         NodeLost = "node-lost",
-        /// An operator has ended it.
+        /// An operator ended the session.
         Kicked = "kicked",
         /// The server has failed.
         ServerFailed = "server-failed",
-        /// Known by a text only, which comes with it.
+        /// A reason without its own code. The subject describes it.
         Unnamed = "ended",
     }
 );
 
 coded!(
-    /// Why a topic filter was refused.
+    /// Why a topic filter was rejected.
     SubscriptionFault {
-        /// The client may read nothing that the filter selects. Older releases log every fault with this code.
+        /// The client may read nothing that the filter matches. Older releases log every fault with this code.
         NotAllowed = "subscription-refused",
         /// The filter is invalid or too long.
         Malformed = "subscription-malformed",
@@ -152,13 +150,13 @@ coded!(
         GroupFull = "subscription-group-full",
         /// The cluster's data format has no shared subscriptions yet.
         SharedUnsupported = "subscription-shared-unsupported",
-        /// The log did not accept the change.
+        /// The change could not be written to the Raft log.
         Unavailable = "subscription-unavailable",
     }
 );
 
 impl SubscriptionFault {
-    /// The reason as logs and warnings give it.
+    /// The text for logs and warnings.
     pub const fn text(self) -> &'static str {
         match self {
             Self::NotAllowed => "the client has no permission to read these topics",
@@ -175,25 +173,25 @@ impl SubscriptionFault {
 }
 
 coded!(
-    /// Why a message was refused.
+    /// Why a message was rejected.
     MessageFault {
-        /// Its publisher may not use the topic.
+        /// The publisher may not use the topic.
         NotAllowed = "message-not-allowed",
-        /// Its topic has a character at which subscribers hang up.
+        /// The topic contains a character that would make subscribers disconnect.
         BadTopic = "message-bad-topic",
-        /// One of its properties has.
+        /// A property contains a character that would make subscribers disconnect.
         BadProperty = "message-bad-property",
-        /// It is over a quota or limit.
+        /// The message exceeds a quota or limit.
         OverQuota = "message-over-quota",
     }
 );
 
 coded!(
-    /// Why a client was refused.
+    /// Why a client was rejected.
     Refusal {
-        /// The login exists and the password is wrong.
+        /// The username exists, but the password is wrong.
         WrongPassword = "refused-wrong-password",
-        /// No entity has this login.
+        /// No entity has this username.
         UnknownLogin = "refused-unknown-login",
         /// No entity has this certificate.
         UnknownCertificate = "refused-unknown-certificate",
@@ -205,21 +203,21 @@ coded!(
         RegistryDisabled = "refused-registry-disabled",
         /// The device is disabled.
         DeviceDisabled = "refused-device-disabled",
-        /// An authority that admits only listed devices has signed for a name that none has.
+        /// The CA admits only listed devices, and no device has the name in the certificate.
         NotListed = "refused-not-listed",
-        /// An authority has signed for the name of a device that has or had another credential.
+        /// The certificate names a device that has or had another credential.
         NameTaken = "refused-name-taken",
-        /// An authority has signed for the name of a device that was deleted.
+        /// The certificate names a deleted device.
         Blocked = "refused-blocked",
-        /// An authority has signed the certificate, but it has ended or not begun.
+        /// A trusted CA signed the certificate, but the certificate has expired or is not valid yet.
         CertificateDates = "refused-certificate-dates",
-        /// The signature algorithm of its certificate cannot be verified.
+        /// The certificate's signature algorithm is not supported.
         CertificateSignature = "refused-certificate-signature",
-        /// A different machine already has the name in its certificate.
+        /// A different machine already has the name in the certificate.
         OtherMachine = "refused-other-machine",
-        /// An authority has signed the certificate, but its common name cannot be that of a device.
+        /// A trusted CA signed the certificate, but the certificate contains no valid device name.
         CertificateName = "refused-certificate-name",
-        /// An authority has signed the certificate, but a quota or its rate is reached.
+        /// A trusted CA signed the certificate, but a quota or the CA's rate limit is reached.
         OnboardingLimit = "refused-onboarding-limit",
         /// The token is larger than 16 KiB.
         TokenTooLarge = "refused-token-too-large",
@@ -263,27 +261,27 @@ coded!(
         IdentityLimit = "refused-identity-limit",
         /// A web page whose origin is not trusted presented a certificate only.
         ForeignPage = "refused-foreign-page",
-        /// Clients with one identity and client identifier take over from each other too often.
+        /// Clients with one identity and client ID take over from each other too often.
         TakeoversTooOften = "refused-takeovers-too-often",
-        /// The server is at capacity, or has no cluster.
+        /// The server is at capacity, or has lost contact with the cluster.
         ServerUnavailable = "refused-server-unavailable",
-        /// A version of MQTT that the server does not speak.
+        /// The MQTT version is not supported.
         OtherVersion = "refused-other-version",
-        /// The client identifier cannot be used.
+        /// The client ID cannot be used.
         BadClientId = "refused-bad-client-id",
-        /// No TLS on a port for TLS.
+        /// The client sent plain text to a TLS port.
         NotEncrypted = "refused-not-encrypted",
-        /// TLS on a port without.
+        /// The client used TLS on a plain-text port.
         EncryptedOnPlainPort = "refused-encrypted-on-plain-port",
-        /// The client does not know who issued the server's certificate.
+        /// The client does not trust the CA of the server's certificate.
         UntrustedAuthority = "refused-untrusted-authority",
         /// The client does not accept the server's certificate.
         BadServerCertificate = "refused-bad-server-certificate",
-        /// WebSocket, but not as MQTT needs it.
+        /// The WebSocket request is not valid for MQTT.
         BadWebSocket = "refused-bad-websocket",
         /// A PROXY header that is missing or not expected.
         ProxyHeader = "refused-proxy-header",
-        /// Known by a text only, which comes with it.
+        /// A reason without its own code. The subject describes it.
         Unnamed = "refused",
     }
 );

@@ -1,7 +1,7 @@
 //! Certificates and passwords of registries, devices and brokers.
 //!
-//! Parsing PEM and hashing passwords cost time and need libraries; both happen before a command is made. Here are
-//! the records and the rules about their form.
+//! This file has only the records and their validation. PEM parsing and password hashing are expensive and need
+//! libraries, so they happen before a command is proposed.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::external_credential::ExternalCredential;
 use super::id::{PasswordId, TokenId};
 use super::timestamp::Timestamp;
 
-/// Shortest password, in characters, as in the original service.
+/// Minimum password length in characters, as in Yandex IoT Core.
 pub const PASSWORD_CHARACTERS_MIN: usize = 14;
 
 /// Longest password, in bytes (U-A6).
@@ -21,14 +21,14 @@ pub const PASSWORD_BYTES_MAX: usize = 128;
 /// How many of the four character groups a password must use.
 pub const PASSWORD_GROUPS_MIN: usize = 3;
 
-/// SHA-256 of a certificate's DER form: what the certificate is known by inside (U-A5).
+/// SHA-256 of a certificate's DER form, which identifies the certificate internally (U-A5).
 pub type CertificateDigest = [u8; 32];
 
 /// The public identifier of a certificate: 40 lower-case hex digits, SHA-1 of the DER form (U-A5).
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Fingerprint(SmolStr);
 
-/// A text cannot be a fingerprint.
+/// Why a string is not a valid fingerprint.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FingerprintError {
     /// Not 40 hex digits after removing `:`.
@@ -45,7 +45,7 @@ impl Fingerprint {
         Self(super::hex::encode(digest).into())
     }
 
-    /// Reads a fingerprint as a user may write it: upper case and `:` separators are accepted (U-A5).
+    /// Parses a fingerprint from user input. Upper case and `:` separators are accepted (U-A5).
     ///
     /// # Errors
     /// [`FingerprintError`] if the rest is not 40 hex digits.
@@ -57,7 +57,7 @@ impl Fingerprint {
         Err(FingerprintError::BadForm { text: text.chars().take(64).collect() })
     }
 
-    /// Wraps a text that was checked before: one read back from our own storage.
+    /// Wraps an already validated fingerprint, such as one read from storage.
     pub fn from_checked(text: impl AsRef<str>) -> Self {
         Self(SmolStr::new(text))
     }
@@ -74,18 +74,17 @@ impl fmt::Display for Fingerprint {
     }
 }
 
-/// A certificate of an entity. A client that proves possession of its key is that entity.
+/// A client certificate. A client that proves possession of the key authenticates as the certificate's owner.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Certificate {
-    /// What it is looked up by.
+    /// The internal lookup key.
     pub digest: CertificateDigest,
-    /// What the API calls it.
+    /// The identifier in the API.
     pub fingerprint: Fingerprint,
-    /// The certificates of the uploaded text, returned byte for byte: Terraform compares them.
+    /// The certificates in the uploaded PEM text. They are returned byte for byte, because Terraform compares them.
     pub certificate_data: Arc<str>,
-    /// When it was added.
     pub created_at: Timestamp,
-    /// When a CONNECT with it was last accepted. From format 3 on.
+    /// The time of the last accepted CONNECT with this certificate. From format 3 on.
     pub last_used_at: Option<Timestamp>,
 }
 
@@ -96,7 +95,6 @@ pub struct Password {
     pub id: PasswordId,
     /// The hash in PHC string format, opaque here.
     pub hash: Arc<str>,
-    /// When it was added.
     pub created_at: Timestamp,
 }
 
@@ -112,9 +110,7 @@ impl fmt::Debug for Password {
 /// Which credential a session authenticated with; removing it ends the session (U-A11).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum CredentialReference {
-    /// A certificate.
     Certificate(CertificateDigest),
-    /// A password.
     Password(PasswordId),
     /// An API token that acts on behalf of the registry or broker.
     Token(TokenId),
@@ -122,19 +118,17 @@ pub enum CredentialReference {
     External(Arc<ExternalCredential>),
 }
 
-/// Why a password is refused. The password itself is never part of the error.
+/// Why a password is rejected. The password itself is never part of the error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PasswordError {
     /// Shorter than [`PASSWORD_CHARACTERS_MIN`] characters.
     #[error("must have at least {PASSWORD_CHARACTERS_MIN} characters (got {characters})")]
     TooShort {
-        /// Its length in characters.
         characters: usize,
     },
     /// Longer than [`PASSWORD_BYTES_MAX`] bytes.
     #[error("must have at most {PASSWORD_BYTES_MAX} bytes (got {bytes})")]
     TooLong {
-        /// Its length in bytes.
         bytes: usize,
     },
     /// Too few of the groups: lower-case Latin, upper-case Latin, digits, special characters.
@@ -143,12 +137,12 @@ pub enum PasswordError {
          lower-case letters, upper-case letters, digits, special characters (got {groups})"
     )]
     TooPlain {
-        /// How many groups it uses.
+        /// The number of character groups in the password.
         groups: usize,
     },
 }
 
-/// Checks the form of a new password (U-A6). Characters outside printable ASCII count in no group.
+/// Validates a new password (U-A6). Characters outside printable ASCII belong to no character group.
 ///
 /// # Errors
 /// [`PasswordError`] naming the broken rule.

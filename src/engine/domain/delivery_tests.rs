@@ -1,4 +1,4 @@
-//! The numbered topic cases of delivery, without sessions and storage: who receives what, under which name.
+//! Tests which subscribers receive a message, and under which topic name, without sessions or storage.
 
 use super::address::{CanonicalTopic, TopicClass};
 use super::fixture::{Fixture, principal};
@@ -25,7 +25,7 @@ fn received(subscriber: (&str, &str), publishes: &[(&str, &str)]) -> Vec<String>
         .collect()
 }
 
-/// One index per space, as the actors have it.
+/// One index per space, as in a running node.
 struct Service {
     names: Fixture,
     spaces: Vec<(SpaceId, SubscriptionIndex<u32>)>,
@@ -222,7 +222,7 @@ fn u_t6_a34_alias_subscriptions_follow_the_alias_map() {
     service.names.remove_alias("r", "temp");
     service.names.remove_alias("r", "cfg");
     assert!(service.publish("d1", "$devices/d1/events/temp").is_empty());
-    // The names now belong to another device: the registry follows, the device does not read a neighbour's topic.
+    // Move the aliases to another device. The registry follows them, but a device cannot read another device's topics.
     service.names.add_alias("r", "d2", "temp", "$devices/d2/events");
     service.names.add_alias("r", "d2", "cfg", "$devices/d2/config");
     service.names.add_alias("r", "d2", "new/", "$devices/d2/");
@@ -252,7 +252,7 @@ fn u_t7_overlapping_filters_give_one_copy_per_name_at_the_highest_qos() {
     assert_eq!(service.deliver("r", &topic), [copy(QoS::AtLeastOnce), dollar_less()]);
 }
 
-/// What is sent from storage on subscribing, if `topics` are stored.
+/// The stored messages that a new subscription receives, if `topics` have stored messages.
 fn stored(as_whom: &str, filter: &str, topics: &[&str]) -> Vec<String> {
     let names = Fixture::new();
     let Some(selection) = interest(&names, as_whom, filter).stored() else {
@@ -301,7 +301,7 @@ fn cases_116_to_126_149_stored_messages() {
     assert!(stored("b", "#", &[]).is_empty());
 }
 
-/// The fixture's ordered look-up finds the covering alias whatever lies around it.
+/// The fixture's ordered lookup finds the matching alias regardless of the adjacent keys.
 #[test]
 fn the_covering_alias_is_the_greatest_key_not_above_the_topic() {
     let mut names = Fixture::new();

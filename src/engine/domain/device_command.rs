@@ -1,4 +1,4 @@
-//! A command: a message for one device that waits for it, and has a status.
+//! Device commands: messages that are stored for one device, with a deadline and a delivery status.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,34 +15,34 @@ use crate::mqtt::reason::Reason;
 
 /// Largest payload of a command, in bytes.
 pub const PAYLOAD_BYTES_MAX: usize = 64 * 1024;
-/// How long a command waits unless its sender says otherwise, in seconds.
+/// The default lifetime of a command, in seconds.
 pub const LIFETIME_DEFAULT_S: u32 = 60 * 60;
-/// The longest that it may wait.
+/// The maximum lifetime of a command, in seconds.
 pub const LIFETIME_MAX_S: u32 = 30 * 24 * 60 * 60;
-/// What is kept of a reply, in bytes.
+/// Replies are truncated to this size.
 pub const REPLY_BYTES_MAX: usize = 4 * 1024;
-/// What is shown of a payload, and so all that is kept of it once the command is done.
+/// The size of the displayed payload prefix. A finished command keeps only this prefix.
 pub const SHOWN_BYTES_MAX: usize = 1024;
 
-/// What a command counts for beyond its texts, in bytes.
+/// The fixed overhead that each command adds to the byte quota.
 const OVERHEAD_BYTES: usize = 300;
 
-/// What stands between the device and the id in the topic of a reply.
+/// The levels between the device ID and the command ID in a reply topic.
 const REPLIES: &str = "events/replies/";
 
-/// Names a command among those of its device. It is random, so that a late reply finds no other command after a
-/// restore.
+/// Identifies a command within its device. IDs are random, so that a late reply cannot match a different command after
+/// a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct CommandId(pub u64);
 
 impl CommandId {
-    /// Reads the 16 digits.
+    /// Parses 16 hex digits.
     pub fn parse(text: &str) -> Option<Self> {
         let is_well_formed = text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         is_well_formed.then(|| u64::from_str_radix(text, 16).ok().map(Self)).flatten()
     }
 
-    /// The command that a topic answers, by its part from the third level on, and whether it reports a failure.
+    /// Parses a reply topic from its third level on. Returns the command ID, and whether the reply reports a failure.
     #[inline]
     pub fn of_reply(suffix: &str) -> Option<(Self, bool)> {
         let rest = suffix.strip_prefix(REPLIES)?;
@@ -57,12 +57,12 @@ impl fmt::Display for CommandId {
     }
 }
 
-/// How far a command has come.
+/// The delivery status of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CommandStatus {
-    /// No connection has it.
+    /// The command is not assigned to a connection.
     Waiting,
-    /// It was handed to a connection.
+    /// The command was assigned to a connection for sending.
     Sent,
     /// The device has sent PUBACK.
     Delivered,
@@ -70,14 +70,14 @@ pub enum CommandStatus {
     Succeeded,
     /// The device has replied with a failure, has rejected the command, or has acknowledged none of its attempts.
     Failed,
-    /// The deadline came first.
+    /// The deadline passed before the command finished.
     Expired,
-    /// A call or a newer command has taken it back.
+    /// An API call canceled the command, or a newer command replaced it.
     Canceled,
 }
 
 impl CommandStatus {
-    /// Its name in the API and in storage.
+    /// The name in the API and in storage.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Waiting => "waiting",
@@ -90,7 +90,7 @@ impl CommandStatus {
         }
     }
 
-    /// Reads [`Self::as_str`].
+    /// The inverse of [`Self::as_str`].
     pub fn parse(text: &str) -> Option<Self> {
         let open = [Self::Waiting, Self::Sent, Self::Delivered];
         let ends = [Self::Succeeded, Self::Failed, Self::Expired, Self::Canceled];
@@ -98,56 +98,50 @@ impl CommandStatus {
     }
 }
 
-/// The connection that has a command and has yet to say what became of it.
+/// The connection that a command is assigned to, until that connection reports the result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CommandCarrier {
-    /// The connection.
     pub connection: SessionId,
     /// 0 or 1.
     pub qos: QoS,
 }
 
-/// A command.
+/// A command for a device, with its delivery state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MailboxCommand {
-    /// Its id.
     pub id: CommandId,
-    /// What follows `commands/` in its topic.
+    /// The topic levels after `commands/`.
     pub subtopic: Option<Box<str>>,
-    /// A newer command with the same key cancels it while it waits; empty for none.
+    /// A newer command with the same key cancels this command while it is waiting. Empty means no key.
     pub key: Box<str>,
-    /// The message.
     pub payload: Bytes,
-    /// Its properties, in the encoding of MQTT 5.
+    /// The properties, in MQTT 5 encoding.
     pub properties: Box<[u8]>,
-    /// Whether it is done only when the device replies.
+    /// Whether the command finishes only when the device replies.
     pub expects_reply: bool,
-    /// When it was accepted.
     pub created_at: Timestamp,
-    /// Its deadline.
     pub expires_at: Timestamp,
-    /// How far it has come.
     pub status: CommandStatus,
-    /// How often it was handed to a connection.
+    /// How many times the command was assigned to a connection.
     pub attempts: u32,
-    /// The most connections that it is sent on; 0 for no limit. From format 4 on.
+    /// The limit on `attempts`; 0 for no limit. From format 4 on.
     pub attempts_max: u32,
-    /// That connection, for as long as its end matters.
+    /// The assigned connection, while a disconnect would still change the command's status.
     pub carrier: Option<CommandCarrier>,
-    /// When the device acknowledged it, or replied.
+    /// When the device acknowledged the command or replied.
     pub delivered_at: Option<Timestamp>,
-    /// When its status became final. The deadline stands in where the log has no time.
+    /// When the status became final. Set to the deadline if the log entry has no timestamp.
     pub done_at: Option<Timestamp>,
-    /// In a box, because commands that wait are many and have none.
+    /// Boxed to save memory, because waiting commands are numerous and do not use this field.
     pub ending: Option<Box<CommandEnding>>,
 }
 
-/// What has ended a command, where its status does not say it all.
+/// Details of how a command finished, in addition to its status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CommandEnding {
-    /// The beginning of the reply; never empty.
+    /// The reply, truncated to [`REPLY_BYTES_MAX`]; never empty.
     Reply(Box<[u8]>),
-    /// The command that has canceled it. A command that is still sent is canceled if it is not acknowledged.
+    /// The newer command that replaces this one. An in-flight command is canceled only if it is not acknowledged.
     ReplacedBy(CommandId),
     /// The error code of the device's PUBACK.
     Rejected(Reason),
@@ -163,7 +157,7 @@ impl CommandEnding {
 }
 
 impl MailboxCommand {
-    /// One that waits from `now` on, without subtopic, key, properties and reply.
+    /// Creates a waiting command that has no subtopic, key or properties, and expects no reply.
     pub fn new(id: CommandId, payload: Bytes, now: Timestamp, lifetime_s: u32) -> Self {
         Self {
             id,
@@ -184,12 +178,12 @@ impl MailboxCommand {
         }
     }
 
-    /// The beginning of its reply; empty without one.
+    /// The truncated reply; empty if there is none.
     pub fn reply(&self) -> &[u8] {
         if let Some(CommandEnding::Reply(reply)) = self.ending.as_deref() { reply } else { &[] }
     }
 
-    /// The command that has canceled it.
+    /// The newer command that canceled this one.
     pub fn replaced_by(&self) -> Option<CommandId> {
         self.successor().filter(|_| self.is_done())
     }
@@ -214,30 +208,30 @@ impl MailboxCommand {
         if let CommandEnding::ReplacedBy(id) = self.ending.as_deref()? { Some(*id) } else { None }
     }
 
-    /// Whether its status is final.
+    /// Whether the status is final.
     pub fn is_done(&self) -> bool {
         self.done_at.is_some()
     }
 
-    /// Whether a reply would end it. One that was never sent can have no true reply.
+    /// Whether a reply would finish the command. A reply to a command that was never sent cannot be valid.
     pub fn awaits_reply(&self) -> bool {
         self.expects_reply && self.attempts > 0 && !self.is_done()
     }
 
-    /// What it counts for in `quotas.command_bytes_max`.
+    /// The size that counts toward `quotas.command_bytes_max`.
     pub fn counted_bytes(&self) -> u64 {
         let texts = self.subtopic.as_deref().map_or(0, str::len) + self.key.len();
         (OVERHEAD_BYTES + texts + self.payload.len() + self.properties.len() + self.reply().len()) as u64
     }
 
-    /// Its canonical topic.
+    /// The command's canonical topic.
     pub fn topic(&self, device: &DeviceId) -> String {
         let id = self.expects_reply.then(|| self.id.to_string());
         let levels = [DEVICES, device.as_str(), "commands"].into_iter();
         levels.chain(self.subtopic.as_deref()).chain(id.as_deref()).collect::<Vec<_>>().join("/")
     }
 
-    /// The properties with which it is sent at this time; `None` if the deadline has passed.
+    /// The MQTT 5 properties to send at `now`; `None` if the deadline has passed.
     pub fn properties_at(&self, device: &DeviceId, now: Timestamp) -> Option<Vec<u8>> {
         let left_s = self.expires_at.nanoseconds.saturating_sub(now.nanoseconds).div_ceil(1_000_000_000);
         let left_s = u32::try_from(left_s).unwrap_or(u32::MAX);
@@ -250,7 +244,7 @@ impl MailboxCommand {
         (left_s > 0).then_some(properties)
     }
 
-    /// Makes its status final, and lets go of what only sending needs.
+    /// Sets the final status, and frees the data that is needed only for sending.
     pub(super) fn finish(&mut self, status: CommandStatus, at: Option<Timestamp>) {
         (self.status, self.carrier, self.done_at) = (status, None, at.or(Some(self.expires_at)));
         self.properties = Box::default();
@@ -262,7 +256,7 @@ impl MailboxCommand {
         }
     }
 
-    /// Its connection has nothing more to say about it. One with QoS 0 may have been written, and is never repeated.
+    /// Releases the command from its connection. A QoS 0 command may already have been written, so it is never resent.
     pub(super) fn leave_carrier(&mut self, at: Option<Timestamp>) {
         match self.carrier.take().map(|carrier| carrier.qos) {
             None => {}
@@ -287,31 +281,29 @@ impl MailboxCommand {
     }
 }
 
-/// A command on its way to a connection.
+/// A command that a connection must send.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Handover {
-    /// Its device.
     pub device: DeviceId,
-    /// The command.
     pub command: Arc<MailboxCommand>,
     /// The connection, and the QoS of its subscription.
     pub carrier: CommandCarrier,
-    /// The epoch in which the connection was opened.
+    /// The node epoch in which the connection was opened.
     pub epoch: u64,
-    /// The topic as the connection's filter names it.
+    /// The topic name in the form that the subscription matched.
     pub name: Arc<str>,
-    /// The identifiers of the subscriptions that match it.
+    /// The MQTT 5 identifiers of the matching subscriptions.
     pub identifiers: Vec<u32>,
-    /// Whether the connection only looks on, so that nothing follows for the command.
+    /// Whether the recipient is a live view of the API, which does not affect the command's status.
     pub is_for_view: bool,
 }
 
-/// What a publish to a topic means for commands.
+/// How a publish to a topic affects device commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MailboxUse {
-    /// With QoS 1 it becomes a command, which waits for at most this many seconds.
+    /// A QoS 1 publish becomes a command with a lifetime of at most this many seconds.
     Command(u32),
-    /// It answers a command; `true` for a failure.
+    /// The publish is a reply to a command; `true` means that the command failed.
     Reply(CommandId, bool),
 }
 

@@ -80,7 +80,7 @@ pub enum NamingError {
     /// The pattern does not compile.
     #[error("must be a regular expression: {0}")]
     Syntax(String),
-    /// It is unclear which group holds the name.
+    /// The pattern has several capture groups, so the name is ambiguous.
     #[error("must have at most one capture group; write other groups as (?:...)")]
     SeveralGroups,
 }
@@ -122,7 +122,6 @@ impl FieldValues {
 /// Where the certificates of one CA hold the device name.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NamingRule {
-    /// The field.
     pub field: NameField,
     /// A regular expression that must match a whole value, and may capture a part of it. Empty matches every value.
     pub pattern: SmolStr,

@@ -1,8 +1,8 @@
-//! What a session records about the issuer or authenticator that let its client in.
+//! A session's record of the issuer or authenticator that authenticated its client.
 
 use smol_str::SmolStr;
 
-/// Who vouches for an external identity.
+/// The service that authenticated an external identity.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum IdentitySource {
     /// An issuer, by its URL: a subject is unique only within one `iss`, whatever the issuer is named here.
@@ -11,7 +11,7 @@ pub enum IdentitySource {
     Authenticator(SmolStr),
 }
 
-/// Stands in for a password or certificate. The session ends when no binding matches it any more.
+/// The credential of an externally authenticated session. The session ends when no binding matches the credential.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ExternalCredential {
     /// The issuer or authenticator.

@@ -1,4 +1,4 @@
-//! From a verified token, or the answer of an authentication service, to the identity that a client connects as.
+//! Maps a verified JWT, or the response of an authentication service, to the identity that a client connects as.
 
 use std::collections::BTreeMap;
 
@@ -54,8 +54,8 @@ impl ClaimedDevice {
     }
 }
 
-/// The subject itself if it is a valid name, or else a derived name. A subject that looks like a derived name is
-/// derived again, so nobody can choose the name that another subject gets.
+/// The subject itself if it is a valid device name, or else a derived name. A subject that looks like a derived name is
+/// derived again, so that it cannot impersonate another subject.
 fn device_name(subject: &str) -> SmolStr {
     let looks_derived = subject.rsplit_once(DERIVED_SEPARATOR).is_some_and(|(_, digits)| {
         digits.len() == DERIVED_DIGITS && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
@@ -70,7 +70,7 @@ fn device_name(subject: &str) -> SmolStr {
     format!("{start}{DERIVED_SEPARATOR}{digits}").into()
 }
 
-/// Whom an external identity connects as.
+/// The entity that an external identity connects as.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExternalTarget {
     /// A device, which may not exist yet.
@@ -96,12 +96,11 @@ impl ExternalTarget {
     }
 }
 
-/// A client that an issuer or authenticator has vouched for. The catalog has yet to admit it.
+/// A client that an issuer or authenticator has authenticated, but that the catalog has not admitted yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExternalIdentity {
     /// The binding that applies.
     pub credential: ExternalCredential,
-    /// Whom the client connects as.
     pub target: ExternalTarget,
     /// When the connection is closed.
     pub expires_at: Option<Timestamp>,
@@ -112,7 +111,6 @@ pub struct ExternalIdentity {
 pub struct ExternalApplicant {
     /// The binding that applies.
     pub credential: ExternalCredential,
-    /// The device.
     pub device: ClaimedDevice,
     /// The device's ID, if it is created.
     pub fresh_id: DeviceId,

@@ -1,7 +1,7 @@
 //! The rule by which folders, registries and brokers share a limited resource.
 //!
 //! A user may grow only while the free part of the resource is at least an eighth of what that user holds. This is a
-//! dynamic threshold, as in the shared buffers of network switches. The largest user is refused first, the remainder
+//! dynamic threshold, as in the shared buffers of network switches. The largest user is rejected first, the remainder
 //! stays available to smaller users, and no share has to be configured.
 
 use std::collections::BTreeMap;
@@ -24,7 +24,6 @@ pub enum SharedResource {
     QueueBytes,
     /// Bytes of pending commands.
     CommandBytes,
-    /// Outputs.
     Outputs,
     /// Connected clients.
     Connections,
@@ -104,7 +103,7 @@ impl Holding {
     }
 }
 
-/// Who else could need a resource, from the viewpoint of one registry or broker.
+/// Which other topic spaces compete with a registry or broker for a resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Competitors {
     /// Whether the same folder has another registry or broker.
@@ -119,7 +118,7 @@ impl Competitors {
         self.in_folder || self.in_other_folders
     }
 
-    /// How much of the resource the holder must leave free. The two levels add up, so a registry is refused before the
+    /// How much of the resource the holder must leave free. The two levels add up, so a registry is rejected before the
     /// rest of its folder, and a folder gains nothing by spreading its use over many registries.
     pub fn reserve(self, holding: Holding) -> u64 {
         let for_folder = if self.in_folder { holding.space } else { 0 };
@@ -128,7 +127,7 @@ impl Competitors {
     }
 }
 
-/// Whether the rule can refuse anyone at this total use. If not, the caller need not look up who holds what.
+/// Whether the rule can reject any user at this total usage. If not, the caller can skip looking up individual usage.
 pub fn is_contended(used: u64, limit: u64) -> bool {
     let everyone = Competitors { in_folder: true, in_other_folders: true };
     limit.saturating_sub(used) < everyone.reserve(Holding { space: used, folder: used })

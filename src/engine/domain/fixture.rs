@@ -1,5 +1,5 @@
-//! The fixture of the numbered topic cases: registry `r` with devices `d1` and `d2`, registry `r2` with device
-//! `d3`, brokers `b` and `b2`, and the aliases of `d1` and `d2`.
+//! The fixture for topic tests: registry `r` with devices `d1` and `d2` and their aliases, registry `r2` with device
+//! `d3`, and brokers `b` and `b2`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,12 +12,12 @@ use super::principal::Principal;
 use super::rights::Rules;
 use super::rule::{Rule, Traits, check_rules};
 
-/// A small registry service: devices and aliases, with the rules of alias management.
+/// A minimal substitute for the catalog, with devices and validated aliases.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Fixture {
     devices: BTreeSet<(String, String)>,
     aliases: BTreeMap<(String, String), (DeviceId, String)>,
-    /// Of the registry `r`.
+    /// The topic rules of registry `r`.
     rules: Rules,
     labels: Labels,
 }
@@ -54,8 +54,7 @@ impl Fixture {
         self.aliases.insert((registry.to_owned(), alias.to_owned()), (device, target));
     }
 
-    /// Gives the registry `r` rules that allow every device to use the topics of these patterns, for publishing and
-    /// reading.
+    /// Gives registry `r` a rule that lets every device publish and subscribe to these patterns.
     pub(super) fn with_rules(publish: &[&str], subscribe: &[&str]) -> Self {
         let patterns = |patterns: &[&str]| patterns.iter().map(|pattern| (*pattern).into()).collect();
         let rule = Rule { publish: patterns(publish), subscribe: patterns(subscribe), ..Rule::default() };
@@ -67,7 +66,7 @@ impl Fixture {
         self.aliases.remove(&(registry.to_owned(), alias.to_owned())).unwrap();
     }
 
-    /// The aliases that concern a topic, as the index wants them.
+    /// The (alias, target) pairs of the topic's device.
     pub(super) fn aliases_for(&self, topic: &CanonicalTopic) -> Vec<(&str, &str)> {
         topic.device().map_or(Vec::new(), |device| self.aliases_of(device))
     }
@@ -93,14 +92,14 @@ impl Names for Fixture {
         Some(&self.rules).filter(|rules| registry.as_str() == "r" && !rules.is_empty())
     }
 
-    /// Devices are named like their ids.
+    /// Each device's name equals its ID.
     fn traits_of(&self, registry: &RegistryId, device: &DeviceId) -> Option<Traits<'_>> {
         let known = self.devices.get(&(registry.to_string(), device.to_string()));
         known.map(|(_, id)| Traits { id, name: id, labels: &self.labels })
     }
 }
 
-/// The principal with a given name of the fixture.
+/// The fixture's principal with this ID.
 pub(super) fn principal(name: &str) -> Principal {
     match name {
         "r" | "r2" => Principal::Registry(RegistryId::new(name)),

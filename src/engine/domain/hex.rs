@@ -1,4 +1,4 @@
-//! Digests and random bytes as text.
+//! Hex encoding for digests and random bytes.
 
 /// Two lower-case hexadecimal digits for each byte.
 pub fn encode(bytes: &[u8]) -> String {

@@ -1,25 +1,25 @@
 //! Identifiers of resources.
 //!
-//! One namespace spans registries, devices and brokers (U-D2): the MQTT login carries only an id.
+//! Registries, devices and brokers share one ID namespace (U-D2), because the MQTT username is just an ID.
 
 use std::borrow::Borrow;
 use std::fmt;
 
 use smol_str::SmolStr;
 
-/// Longest identifier accepted in a request, in characters. The published API says so of every `*_id` field.
+/// Maximum length of an ID in a request, in characters. The Yandex IoT Core API specifies this for every `*_id` field.
 pub const ID_CHARACTERS_MAX: usize = 50;
 
-/// Length of the identifiers that this server generates; the original's have the same.
+/// Length of generated IDs, as in Yandex IoT Core.
 pub const GENERATED_ID_CHARACTERS: usize = 20;
 
 /// Prefix of the identifiers that this server generates (U-D1).
 pub const GENERATED_ID_PREFIX: &str = "are";
 
-/// The alphabet of generated identifiers: base32hex in lower case, as in the original's.
+/// The alphabet of generated IDs: lower-case base32hex, as in Yandex IoT Core.
 const ALPHABET: &[u8; 32] = b"0123456789abcdefghijklmnopqrstuv";
 
-/// Why a text is not an identifier.
+/// Why a string is not a valid ID.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdError {
     /// The text is empty.
@@ -28,18 +28,16 @@ pub enum IdError {
     /// The text is longer than [`ID_CHARACTERS_MAX`].
     #[error("must have at most {ID_CHARACTERS_MAX} characters (got {characters})")]
     TooLong {
-        /// Its length in characters.
         characters: usize,
     },
     /// The text has a character outside of the alphabet, or does not begin with a letter or digit.
     #[error("must match [A-Za-z0-9][A-Za-z0-9._:@-]* (got {character:?})")]
     BadCharacter {
-        /// The first such character.
         character: char,
     },
 }
 
-/// Makes the text of a fresh identifier from 17 random bytes (U-D1).
+/// Generates an ID from 17 random bytes (U-D1).
 pub fn generate(random: &[u8; GENERATED_ID_CHARACTERS - GENERATED_ID_PREFIX.len()]) -> SmolStr {
     let mut text = String::with_capacity(GENERATED_ID_CHARACTERS);
     text.push_str(GENERATED_ID_PREFIX);
@@ -47,14 +45,14 @@ pub fn generate(random: &[u8; GENERATED_ID_CHARACTERS - GENERATED_ID_PREFIX.len(
     SmolStr::new(text)
 }
 
-/// Whether ids, names and values of labels may contain a character. None of them means anything in a topic, so each
-/// of these texts is one level of one.
+/// Whether a character is allowed in IDs, names and label values. No allowed character is special in MQTT topics, so
+/// such a value never spans topic levels or acts as a wildcard.
 pub fn is_value_character(character: char) -> bool {
     character.is_ascii_alphanumeric() || matches!(character, '.' | '_' | ':' | '@' | '-')
 }
 
-/// Checks the form of an identifier. Generated ones are `[a-z0-9]+` (U-D1); those that are chosen in a fleet file may
-/// be names that devices have already, such as `zigbee2mqtt` or `AA:BB:CC`.
+/// Validates an ID. Generated IDs match `[a-z0-9]+` (U-D1), but a fleet file may use existing device names as IDs, such
+/// as `zigbee2mqtt` or `AA:BB:CC`.
 pub fn check(text: &str) -> Result<(), IdError> {
     if text.is_empty() {
         return Err(IdError::Empty);
@@ -77,12 +75,12 @@ macro_rules! identifier {
         pub struct $name(SmolStr);
 
         impl $name {
-            /// Wraps a text without checking it: for ids read back from our own storage or just generated.
+            /// Wraps a string without validation. Use this only for stored or newly generated IDs.
             pub fn new(text: impl AsRef<str>) -> Self {
                 Self(SmolStr::new(text))
             }
 
-            /// Checks and wraps a text from outside.
+            /// Validates and wraps user input.
             ///
             /// # Errors
             /// [`IdError`], as [`check`].
@@ -90,7 +88,6 @@ macro_rules! identifier {
                 check(text).map(|()| Self::new(text))
             }
 
-            /// The text of the identifier.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -125,7 +122,7 @@ identifier! {
     DeviceId
 }
 identifier! {
-    /// Identifies a broker: a free topic space, not this program.
+    /// Identifies a broker namespace: a topic space with only custom topics.
     BrokerId
 }
 identifier! {

@@ -50,13 +50,13 @@ pub struct Issuer {
     pub created_at: Timestamp,
     /// Counts changes of the settings, from 1.
     pub revision: u64,
-    /// Its URL is unique among issuers.
+    /// The endpoint's URL is unique among issuers.
     pub endpoint: IdentityEndpoint,
     /// Static keys as JWKS. If present, the URL is never contacted and there is no `sso`.
     pub jwks: Option<Arc<str>>,
     /// Each binding has a different audience.
     pub mqtt: Vec<MqttBinding>,
-    /// Its client ID is not the audience of any MQTT binding.
+    /// The OAuth client ID differs from the audience of every MQTT binding.
     pub sso: Option<SingleSignOn>,
 }
 
@@ -78,7 +78,6 @@ impl Issuer {
 pub struct MqttBinding {
     /// The value that `aud` must equal or contain.
     pub audience: SmolStr,
-    /// Whom the client connects as.
     pub identity: BoundIdentity,
     /// Never empty for a registry or broker.
     pub require: RequiredClaims,
@@ -86,7 +85,7 @@ pub struct MqttBinding {
     pub disconnect_on_expiry: bool,
 }
 
-/// What the tokens of an [`MqttBinding`] resolve to.
+/// The entity that the tokens of an [`MqttBinding`] connect as.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BoundIdentity {
     /// The device that a claim names.

@@ -1,8 +1,8 @@
-//! What one subscription of one session asks for, after resolution and narrowing.
+//! An *interest* is a topic filter after resolution and narrowing to the subscriber's permissions.
 //!
-//! `resolve::filter` makes it. A filter that a principal sends is never matched as it is: it is first rewritten to
-//! canonical patterns of exactly the topics that the principal may read. So the verdict on reading is part of the
-//! interest, and fifty thousand devices that subscribe `$devices/#` become fifty thousand patterns of one device each.
+//! A client's filter is never matched directly. `resolve::filter` first rewrites it to canonical patterns that cover
+//! only the topics that the client may read, so matching needs no permission check. For example, 50,000 devices that
+//! subscribe to `$devices/#` each get patterns for their own topics only.
 
 use std::sync::Arc;
 
@@ -14,22 +14,22 @@ use super::kind::Kind;
 use super::permission::{Side, reads};
 use crate::mqtt::topic::{has_wildcard, levels_match};
 
-/// How the name that a subscription receives is made from the canonical topic.
+/// How the topic name that a subscriber receives is derived from the canonical topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Rename {
     /// The canonical topic itself.
     Canonical,
-    /// The `$me` name, by which a session calls its own topics.
+    /// The `$me` shorthand for the subscriber's own topics.
     Me,
     /// The canonical topic without its `$` (U-T24).
     DollarLess,
 }
 
 impl Rename {
-    /// Every rule, in the order of their numbers.
+    /// All variants, in the order of their discriminants.
     pub(super) const ALL: [Self; 3] = [Self::Canonical, Self::Me, Self::DollarLess];
 
-    /// The name of `topic`. The `$me` name is meant for sessions to which the topic is their own.
+    /// Converts `topic` to this form. The `$me` form is valid only for subscribers that own the topic.
     pub fn name(self, topic: &CanonicalTopic) -> Arc<str> {
         match (self, topic.class()) {
             (Self::Canonical, _) | (_, TopicClass::Lifecycle | TopicClass::Free) => topic.shared(),
@@ -43,7 +43,7 @@ impl Rename {
     }
 }
 
-/// Which canonical topics a pattern looks at, before its suffix is compared.
+/// The topic prefix that a pattern applies to. The remaining levels are matched against the pattern's suffix.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum Scope {
     /// `$devices/<device>/…`.
@@ -62,17 +62,17 @@ pub(super) enum Scope {
     Free,
 }
 
-/// A canonical filter with a concrete kind: all that it matches is readable for its subscriber.
+/// A canonical filter without a wildcard for the kind. The subscriber may read every topic that the pattern matches.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Pattern {
-    /// Its first two levels.
+    /// The first two levels.
     pub(super) scope: Scope,
-    /// The filter from the third level on; the whole filter of a broker client, or of lifecycle events.
+    /// The filter from the third level on. For broker clients and lifecycle events, the whole filter.
     pub(super) suffix: SmolStr,
 }
 
 impl Pattern {
-    /// Whether the pattern selects the topic.
+    /// Whether the pattern matches the topic.
     pub(super) fn matches(&self, topic: &CanonicalTopic) -> bool {
         let in_scope = match (&self.scope, topic.class()) {
             (Scope::Device(own), TopicClass::Device { device, .. })
@@ -110,9 +110,10 @@ impl Pattern {
     }
 }
 
-/// Tells apart the filters of one session that narrow to the same pattern (`$devices/#` and `$devices/+/events/#`):
-/// the rename rule, and how the second, third and fourth level were written. Pattern and form together determine the
-/// filter, so (session, form) identifies a subscription below a pattern at the price of one byte.
+/// Distinguishes filters of one session that narrow to the same pattern, such as `$devices/#` and
+/// `$devices/+/events/#`. It encodes the [`Rename`] rule and the wildcards in the second, third and fourth levels.
+/// Pattern and form together determine the filter, so the index needs only this byte and the session to identify a
+/// subscription to a pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) struct Form(u8);
 
@@ -120,7 +121,7 @@ impl Form {
     /// The form of alias filters and of filters of broker clients, which are not narrowed.
     pub(super) const PLAIN: Self = Self(0);
 
-    /// The form of a filter of the family that `rename` stands for, from the levels after the first.
+    /// Encodes a filter's rename rule and the levels after its first.
     pub(super) fn new(rename: Rename, second: Slot<'_>, third: Slot<'_>, tail: Option<&str>) -> Self {
         let tail_is_hash = u8::from(tail == Some("#"));
         Self(rename as u8 | second.number() << 2 | third.number() << 4 | tail_is_hash << 6)
@@ -136,7 +137,7 @@ impl Form {
     }
 }
 
-/// A level of a filter that is looked at while narrowing.
+/// One level of a filter during narrowing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Slot<'a> {
     /// A plain level.
@@ -148,7 +149,7 @@ pub(super) enum Slot<'a> {
 }
 
 impl Slot<'_> {
-    /// Whether the level selects `level`.
+    /// Whether the level matches `level`.
     pub(super) fn admits(self, level: &str) -> bool {
         match self {
             Self::Literal(own) => own == level,
@@ -165,7 +166,7 @@ impl Slot<'_> {
     }
 }
 
-/// Whose aliases an alias filter can select: the reader's side decides which targets are readable.
+/// The subscriber of an alias filter, which determines the aliases and targets that the filter can match.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum AliasReader {
     /// The registry: aliases of all devices, targets of `events` and `state`.
@@ -189,35 +190,35 @@ impl AliasReader {
 
 /// A filter after resolution and narrowing: the unit that the subscription index stores.
 ///
-/// Depends on the principal, the filter and the options only. Later changes of devices and aliases need no new
-/// interest: patterns cover new devices and alias filters are compared with the current alias names (U-T6).
+/// An interest depends only on the principal, the filter and the options. It stays valid when devices or aliases
+/// change: patterns cover new devices, and alias filters are matched against the current aliases (U-T6).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Interest {
     pub(super) filter: SmolStr,
     pub(super) patterns: Box<[Pattern]>,
     pub(super) form: Form,
     pub(super) aliases: Option<AliasReader>,
-    /// What an exact alias filter stood for when it was granted.
+    /// The topic that an alias filter without wildcards resolved to at SUBSCRIBE.
     pub(super) alias_target: Option<Box<CanonicalTopic>>,
 }
 
 impl Interest {
-    /// The filter as the client sent it, by which it unsubscribes.
+    /// The filter as the client sent it, which UNSUBSCRIBE refers to.
     pub fn filter(&self) -> &str {
         &self.filter
     }
 
-    /// The canonical filters to which the filter was narrowed; none for a filter that selects aliases only.
+    /// The canonical filters to which the filter was narrowed; none for a filter that matches aliases only.
     pub fn canonical_filters(&self) -> impl Iterator<Item = String> {
         self.patterns.iter().map(Pattern::text)
     }
 
-    /// What an exact alias filter stood for when it was granted.
+    /// The topic that an alias filter without wildcards resolved to at SUBSCRIBE.
     pub fn alias_target(&self) -> Option<String> {
         self.alias_target.as_ref().map(ToString::to_string)
     }
 
-    /// Whether it receives nothing but what an alias brings it.
+    /// Whether the interest has no canonical pattern or resolved target, and so can match only by alias name.
     pub(super) fn depends_on_aliases(&self) -> bool {
         self.patterns.is_empty() && self.alias_target.is_none()
     }
@@ -227,7 +228,7 @@ impl Interest {
         self.monitoring().is_some()
     }
 
-    /// Whether the subscription may receive messages through the log: of permanent topics, or lifecycle events.
+    /// Whether the subscription can match messages that go through the Raft log: permanent topics and lifecycle events.
     pub fn covers_permanent(&self) -> bool {
         self.aliases.is_some()
             || self
@@ -236,7 +237,7 @@ impl Interest {
                 .any(|it| it.scope == Scope::Lifecycle || it.kind().is_some_and(Kind::is_permanent))
     }
 
-    /// Whose monitoring snapshot to send when the subscription starts (U-T23).
+    /// The devices whose current monitoring data is sent when the subscription starts (U-T23).
     pub fn monitoring(&self) -> Option<MonitoringScope<'_>> {
         self.patterns.iter().find_map(|pattern| match &pattern.scope {
             Scope::Monitoring(device) => Some(MonitoringScope::Device(device)),
@@ -245,8 +246,8 @@ impl Interest {
         })
     }
 
-    /// Which stored permanent messages to send when the subscription starts, or `None` if there can be
-    /// none: the ordinary kinds, and alias filters with wildcards (case 121).
+    /// The stored messages of permanent topics to send when the subscription starts. `None` for `events` and `commands`
+    /// filters, and for alias filters with wildcards.
     pub fn stored(&self) -> Option<StoredSelection> {
         let mut filters: Vec<StoredFilter> = self
             .patterns
@@ -269,10 +270,9 @@ impl Interest {
         (!filters.is_empty()).then_some(StoredSelection { filters })
     }
 
-    /// The names under which this subscription receives a message of `topic`, each at most once: the name that matched,
-    /// whatever name the publisher used (U-T16). `aliases` are those
-    /// of the device that the topic addresses, as (alias, target). More than one is possible if several aliases cover
-    /// the topic (case 103).
+    /// The distinct topic names under which this subscription receives a message on `topic`. The subscriber gets the
+    /// form that its filter matched, regardless of the form that the publisher used (U-T16). There can be several names
+    /// if several aliases cover the topic. `aliases` has the (alias, target) pairs of the topic's device.
     pub fn delivered_names(&self, topic: &CanonicalTopic, aliases: &[(&str, &str)]) -> Vec<Arc<str>> {
         let mut names = Vec::new();
         if self.patterns.iter().any(|pattern| pattern.matches(topic)) {
@@ -294,7 +294,7 @@ impl Interest {
     }
 }
 
-/// The alias names of a topic: for each alias whose target the topic starts with, the alias and the remainder.
+/// The alias forms of a topic. Each alias whose target is a prefix of the topic replaces that prefix.
 pub(super) fn alias_names<'a>(
     topic: &'a CanonicalTopic,
     aliases: &'a [(&str, &str)],
@@ -305,12 +305,11 @@ pub(super) fn alias_names<'a>(
     })
 }
 
-/// Whose monitoring messages a subscription receives.
+/// The devices whose monitoring messages a subscription receives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MonitoringScope<'a> {
-    /// Those of one device.
     Device(&'a DeviceId),
-    /// Those of all devices of the registry (U-T10).
+    /// All devices of the registry (U-T10).
     EveryDevice,
 }
 
@@ -321,7 +320,7 @@ pub struct StoredSelection {
     pub filters: Vec<StoredFilter>,
 }
 
-/// One filter over the stored messages, and the rule for the name of what it finds.
+/// A filter for stored messages, and the topic form in which matching messages are sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredFilter {
     filter: String,
@@ -340,12 +339,12 @@ impl StoredFilter {
         &self.filter
     }
 
-    /// The one topic that the filter selects, if it has no wildcard.
+    /// The one topic that the filter matches, if it has no wildcard.
     pub fn exact(&self) -> Option<&str> {
         (!has_wildcard(&self.filter)).then_some(&self.filter)
     }
 
-    /// What every topic that the filter selects starts with: bounds the scan of an ordered store.
+    /// The common prefix of all matching topics, which bounds a scan of an ordered map.
     pub fn prefix(&self) -> &str {
         let end = self.filter.find(['+', '#']).unwrap_or(self.filter.len());
         let literal = &self.filter[..end];
@@ -353,12 +352,12 @@ impl StoredFilter {
         if self.filter[end..].starts_with('#') { literal.trim_end_matches('/') } else { literal }
     }
 
-    /// Whether the filter selects a canonical topic.
+    /// Whether the filter matches a canonical topic.
     pub fn matches(&self, topic: &str) -> bool {
         levels_match(&self.filter, topic)
     }
 
-    /// The name under which a topic that the filter selects is sent.
+    /// The name under which a topic that the filter matches is sent.
     pub fn name(&self, topic: &CanonicalTopic) -> Arc<str> {
         match &self.name {
             StoredName::Rename(rename) => rename.name(topic),

@@ -2,16 +2,16 @@
 
 use std::fmt;
 
-/// What a topic is for: its third level.
+/// The third level of a device or registry topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
     /// Telemetry, from a device to its registry.
     Events,
-    /// Telemetry of which the last message is kept.
+    /// Telemetry whose last message is stored.
     State,
     /// Commands, from the registry to its devices.
     Commands,
-    /// Commands of which the last message is kept.
+    /// Commands whose last message is stored.
     Config,
 }
 
@@ -29,7 +29,7 @@ impl Kind {
         }
     }
 
-    /// The kind that a topic level spells, exactly: `Events` and `eventsX` are none.
+    /// Parses a topic level. The match is exact, so `Events` and `eventsX` return `None`.
     pub fn parse(level: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.as_str() == level)
     }

@@ -1,4 +1,4 @@
-//! Labels of resources. The published API permits fewer characters in values, by rules of its own.
+//! Resource labels. The Yandex IoT Core API has its own validation, which allows fewer characters in values.
 
 use std::collections::BTreeMap;
 
@@ -16,13 +16,12 @@ pub const LABEL_CHARACTERS_MAX: usize = 63;
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Labels(BTreeMap<SmolStr, SmolStr>);
 
-/// Why a set of labels is refused.
+/// Why a set of labels is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LabelError {
     /// More than [`LABELS_MAX`] pairs.
     #[error("must have at most {LABELS_MAX} entries (got {entries})")]
     TooMany {
-        /// How many were given.
         entries: usize,
     },
     /// A key is not `[a-z][-_0-9a-z]{0,62}`.
@@ -44,7 +43,7 @@ pub enum LabelError {
 }
 
 impl Labels {
-    /// Checks and takes a set of labels. Of several pairs with one key the last wins.
+    /// Validates a set of labels. If a key is repeated, the last value wins.
     ///
     /// # Errors
     /// [`LabelError`] naming the pair and the rule.
@@ -72,7 +71,7 @@ impl Labels {
         Ok(Self(labels))
     }
 
-    /// These labels with some set and, where there is no value, removed. What is set was checked by [`Self::parse`].
+    /// Returns a copy with `edits` applied; `None` removes a label. New values must have passed [`Self::parse`].
     ///
     /// # Errors
     /// [`LabelError::TooMany`].
@@ -90,7 +89,7 @@ impl Labels {
         }
     }
 
-    /// Takes pairs that were checked before: those read back from our own storage.
+    /// Wraps already validated labels, such as labels read from storage.
     pub fn from_checked(pairs: impl IntoIterator<Item = (SmolStr, SmolStr)>) -> Self {
         Self(pairs.into_iter().collect())
     }
@@ -105,12 +104,10 @@ impl Labels {
         self.0.get(key).map(SmolStr::as_str)
     }
 
-    /// How many pairs there are.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -1,4 +1,4 @@
-//! Lifecycle events: what the server publishes to `$lifecycle/DEVICE/TYPE` when something happens to a device.
+//! Lifecycle events: notifications about a device that the server publishes to `$lifecycle/DEVICE/TYPE`.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use super::id::{DeviceId, RegistryId};
 use super::stamp::Stamp;
 use super::timestamp::Timestamp;
 
-/// Bits of a sequence for the events of one entry of the log. With them it stays exact in JavaScript for eight billion
-/// entries.
+/// The low bits of a sequence number, which count events within one log entry. With 20 bits, JavaScript represents
+/// sequence numbers exactly for the first eight billion entries.
 const SERIAL_BITS: u32 = 20;
 
-/// What has happened to a device.
+/// The type of a lifecycle event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LifecycleKind {
     /// A connection began.
@@ -29,11 +29,11 @@ pub enum LifecycleKind {
     Disconnected(End),
     /// The device was created.
     Created,
-    /// Its name, description, labels or aliases were set.
+    /// The device's name, description, labels, aliases or disabled status changed.
     Updated,
-    /// It was deleted.
+    /// The device was deleted.
     Deleted,
-    /// One of its commands is done.
+    /// A command for the device finished.
     Command,
 }
 
@@ -48,7 +48,7 @@ impl LifecycleKind {
         Self::Command,
     ];
 
-    /// The last level of its topic.
+    /// The last level of the event's topic.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Connected => "connected",
@@ -65,33 +65,31 @@ impl LifecycleKind {
         if let Self::Disconnected(reason) = self { Some(reason) } else { None }
     }
 
-    /// Reads [`Self::as_str`] and [`Self::reason`].
+    /// The inverse of [`Self::as_str`] and [`Self::reason`].
     pub fn parse(text: &str, reason: Option<End>) -> Option<Self> {
         let others = [Self::Connected, Self::Created, Self::Updated, Self::Deleted, Self::Command];
         reason.map(Self::Disconnected).into_iter().chain(others).find(|kind| kind.as_str() == text)
     }
 }
 
-/// One event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LifecycleEvent {
-    /// What.
     pub kind: LifecycleKind,
     /// The registry of the device.
     pub registry: RegistryId,
-    /// The device.
     pub device: DeviceId,
-    /// Its name at that time.
+    /// The device name at the time of the event.
     pub name: SmolStr,
-    /// When. The entry that evicts a node or deletes a credential has no time; then whoever publishes it says.
+    /// `None` if the log entry has no timestamp, as for a node eviction or a deleted credential. The publishing node
+    /// then uses its current time.
     pub at: Option<Timestamp>,
     /// Grows with each event.
     pub sequence: u64,
     /// Whether the device has a connection afterwards.
     pub is_online: bool,
-    /// The client identifier and the address of the connection, if it is about one.
+    /// The client ID and address, for connection events.
     pub client: Option<(SmolStr, Option<IpAddr>)>,
-    /// The command, if it is about one.
+    /// The finished command, for command events.
     pub command: Option<Arc<MailboxCommand>>,
 }
 
@@ -113,7 +111,7 @@ struct Payload<'a> {
     command: Option<CommandFields<'a>>,
 }
 
-/// A command as the API has it, without its payload.
+/// The API representation of a command, without its payload.
 #[derive(Serialize)]
 struct CommandFields<'a> {
     id: String,
@@ -152,17 +150,16 @@ impl<'a> CommandFields<'a> {
 }
 
 impl LifecycleEvent {
-    /// The sequence of the event that has this stamp.
+    /// The sequence number of the event with this stamp.
     pub fn sequence_of(stamp: Stamp) -> u64 {
         stamp.index << SERIAL_BITS | u64::from(stamp.serial).min((1 << SERIAL_BITS) - 1)
     }
 
-    /// Where it is published.
     pub fn topic(&self) -> CanonicalTopic {
         CanonicalTopic::lifecycle(&self.device, self.kind.as_str())
     }
 
-    /// What is published. `now` stands in for a time that is not known.
+    /// The JSON payload. `now` is used if the event has no timestamp.
     pub fn payload(&self, now: Timestamp) -> Bytes {
         let milliseconds = self.at.unwrap_or(now).nanoseconds / 1_000_000;
         let payload = Payload {

@@ -1,10 +1,10 @@
-//! Where the log of a registry or broker goes.
+//! The logging options of a registry or broker.
 
 use smol_str::SmolStr;
 
 use super::id::FolderId;
 
-/// Longest destination id, in characters.
+/// Longest destination ID, in characters.
 pub const DESTINATION_CHARACTERS_MAX: usize = 64;
 
 /// Log options as the API shows them.
@@ -12,16 +12,15 @@ pub const DESTINATION_CHARACTERS_MAX: usize = 64;
 pub struct LogOptions {
     /// Whether logging is off.
     pub disabled: bool,
-    /// Where the log goes, if set.
     pub destination: Option<LogDestination>,
     /// The lowest level that is logged.
     pub min_level: LogLevel,
 }
 
-/// Some of the options.
+/// A partial update of [`LogOptions`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LogOptionsEdit {
-    /// The values of those that change.
+    /// The new values. Only the fields selected below are applied.
     pub values: LogOptions,
     /// Whether `disabled` changes.
     pub disabled: bool,
@@ -31,7 +30,6 @@ pub struct LogOptionsEdit {
     pub min_level: bool,
 }
 
-/// Where a log goes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum LogDestination {
     /// A log group.
@@ -46,21 +44,15 @@ pub enum LogLevel {
     /// Not set.
     #[default]
     Unspecified = 0,
-    /// Finest.
     Trace = 1,
-    /// For debugging.
     Debug = 2,
-    /// Ordinary events.
     Info = 3,
-    /// Something is odd.
     Warn = 4,
-    /// Something failed.
     Error = 5,
-    /// Nothing works.
     Fatal = 6,
 }
 
-/// Why log options are refused.
+/// Why log options are rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LogOptionsError {
     /// A destination is not `([a-zA-Z][-a-zA-Z0-9_.]{0,63})?`.
@@ -74,19 +66,18 @@ pub enum LogOptionsError {
     /// The level has a number that the API does not define.
     #[error("min_level must be 0 to 6 (got {number})")]
     BadLevel {
-        /// The number.
         number: i32,
     },
 }
 
 impl LogOptions {
-    /// What a registry or broker gets when none are given: its own folder, nothing else set.
+    /// The default options, whose destination is the folder of the registry or broker.
     pub fn default_for(folder: &FolderId) -> Self {
         let destination = Some(LogDestination::Folder(SmolStr::new(folder.as_str())));
         Self { disabled: false, destination, min_level: LogLevel::Unspecified }
     }
 
-    /// These options with some changed.
+    /// Returns a copy with `edit` applied.
     pub fn edited(&self, edit: &LogOptionsEdit) -> Self {
         let values = &edit.values;
         Self {
@@ -101,7 +92,7 @@ impl LogOptions {
         !self.disabled && level >= self.min_level
     }
 
-    /// Checks the form of the destination.
+    /// Validates the syntax of the destination.
     ///
     /// # Errors
     /// [`LogOptionsError::BadDestination`].

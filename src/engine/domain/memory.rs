@@ -1,10 +1,10 @@
 //! The thresholds at which a node protects itself from running out of memory. The cheapest remedy comes first.
 
-/// From here on, buffers shrink and publishers of large messages are slowed down.
+/// From this usage on, buffers shrink and publishers of large messages are slowed down.
 const BACKPRESSURE_PERCENT: u64 = 75;
-/// From here on, stored messages and commands cannot grow.
+/// From this usage on, stored messages and commands cannot grow.
 const DATA_PERCENT: u64 = 85;
-/// From here on, the node accepts no new connections or subscriptions.
+/// From this usage on, the node accepts no new connections or subscriptions.
 const SESSIONS_PERCENT: u64 = 92;
 /// The largest user reaches the last two thresholds at most this much earlier than small users.
 const RESERVE_PERCENT_MAX: u64 = 10;
@@ -57,7 +57,7 @@ impl MemoryUse {
         bytes >= self.percent_of_limit(LARGE_FOLDER_PERCENT)
     }
 
-    /// What all connections together may buffer, however little memory is free.
+    /// The total bytes that connections may always buffer, however little memory is free.
     pub fn buffer_bytes_min(self) -> u64 {
         self.percent_of_limit(BUFFERS_PERCENT_MIN)
     }

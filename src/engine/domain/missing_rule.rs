@@ -1,4 +1,4 @@
-//! The topic rule that a device lacks.
+//! Suggests a topic rule that would allow a device's rejected publish.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use super::rights::Rules;
 use super::rule::{Rule, Traits, check_rules};
 use crate::mqtt::topic::levels;
 
-/// The registry as it would be with other rules.
+/// A view of a registry with different topic rules.
 struct WithRules<'a, N> {
     names: &'a N,
     rules: Rules,
@@ -38,9 +38,9 @@ impl<N: Names> Names for WithRules<'_, N> {
     }
 }
 
-/// A rule that would let a device publish to a topic that it may not use, and to nothing else: for every device of the
-/// registry where the topic has the device's own values, else for this device alone. `None` if it may by now, and if no
-/// rule can allow it, as for built-in topics.
+/// The narrowest rule that would let a device publish to `topic`. If the topic contains the device's ID, name or a
+/// label value, the rule uses placeholders and applies to all devices; otherwise it applies only to this device.
+/// Returns `None` if the publish is already allowed, or if no rule can allow it, as for built-in topics.
 pub fn missing_rule(principal: &Principal, topic: &str, names: &impl Names) -> Option<Rule> {
     let Principal::Device { device, registry } = principal else { return None };
     if resolve::publish(principal, topic, names).is_ok() {
@@ -55,12 +55,12 @@ pub fn missing_rule(principal: &Principal, topic: &str, names: &impl Names) -> O
     if !check_rules(std::slice::from_ref(&rule)).is_empty() {
         return None;
     }
-    // The same verdict as when the device publishes: an alias or a built-in name may hide the topic from all rules.
+    // Run the real publish check, because an alias or a built-in name may shadow the topic for all rules.
     let with_rule = WithRules { names, rules: Rules::new(vec![rule.clone()]) };
     resolve::publish(principal, topic, &with_rule).ok().map(|_| rule)
 }
 
-/// The topic with placeholders for the levels that are values of the device.
+/// Replaces each level that equals the device's ID, name or a label value with a placeholder.
 fn generalized(topic: &str, device: &Traits<'_>) -> String {
     let placeholder = |level: &str| {
         if level.is_empty() {

@@ -1,24 +1,28 @@
-//! The rules of the product, as pure values: ids, principals, topics, permissions, credentials, the catalog.
+//! Business rules as pure code: IDs, principals, topics, permissions, credentials and the catalog.
 //!
 //! Reading order:
-//! * who and when: [`id`], [`principal`], [`timestamp`], [`cluster_time`], [`stamp`];
-//! * topics: [`kind`] and [`address`] are the canonical form, [`resolve`] finds it with the help of [`names`] and
-//!   [`alias`], [`permission`] decides, with the [`rights`] that each [`rule`] gives; [`refused_publish`] says what a
-//!   refusal leads to;
-//! * subscribing: a [`session`]'s [`subscription`] is cut down by [`narrow`] to an [`interest`], which enters the
-//!   [`index`]; [`window`] tracks what is in flight, [`rate`] how often something may happen;
-//! * remembering: the [`queue`] of a persistent session, and the [`placement`] of its partition;
+//! * identity and time: [`id`], [`principal`], [`timestamp`], [`cluster_time`], [`stamp`];
+//! * topics: [`kind`] and [`address`] define the canonical form, and [`resolve`] converts to it using [`names`] and
+//!   [`alias`];
+//! * authorization: [`permission`] decides, using the [`rights`] that each topic [`rule`] grants; [`refused_publish`]
+//!   is the policy for rejected messages;
+//! * subscriptions: [`narrow`] reduces a [`session`]'s [`subscription`] to an [`interest`], which the [`index`] stores;
+//! * flow control: the in-flight [`window`], and [`rate`] limits;
+//! * persistent sessions: each has a [`queue`], and [`placement`] assigns the queues' partitions to nodes;
 //! * resources: [`name`], [`labels`], [`credential`], [`log_options`], [`token`], [`output`], [`quota`], and the
 //!   [`catalog`] that holds them;
-//! * sharing a cluster: the [`fairness`] rule, and the thresholds of [`memory`];
-//! * running a fleet: a [`device_command`] waits for its device, a [`twin`] compares its config and state, an
-//!   [`authority`] (with its [`device_naming`]) or an external [`identity`] lets it in;
-//! * tokens: their [`claims`] give an [`external_identity`], whose session has an [`external_credential`];
-//! * what people are told: [`monitoring`], [`lifecycle`], [`connection_event`], [`missing_rule`], [`plain_text`],
+//! * shared resources: the [`fairness`] rule, and [`memory`] thresholds;
+//! * device management: [`device_command`], [`twin`], and provisioning by a CA ([`authority`], [`device_naming`]);
+//! * external authentication: an [`identity`] source supplies [`claims`], which map to an [`external_identity`], whose
+//!   session has an [`external_credential`];
+//! * reporting and formatting: [`monitoring`], [`lifecycle`], [`connection_event`], [`missing_rule`], [`plain_text`],
 //!   [`amount`], [`hex`].
 //!
-//! Invariants: this module knows no `async`, no actor, no socket, no disk, no wire format and no log. Time, ids and
-//! randomness come in as arguments, so that every node of a cluster computes the same result from the same input.
+//! "Format N" in comments is the cluster's data format version. "Broker" is a broker namespace, and an "entity" is a
+//! registry, device or broker.
+//!
+//! Invariants: this module uses no `async`, actors, sockets, disk, wire formats or logging. Time, IDs and randomness
+//! are passed as arguments, so that every node computes the same result from the same input.
 
 pub mod id;
 pub mod principal;

@@ -1,4 +1,4 @@
-//! What is known about the life of a device, and the monitoring message that reports it.
+//! A device's last activity times, and the monitoring message that reports them.
 
 use std::net::IpAddr;
 
@@ -7,12 +7,12 @@ use serde::Serialize;
 use super::id::{DeviceId, RegistryId};
 use super::timestamp::Timestamp;
 
-/// The monitoring data of a device. Unset fields never happened.
+/// The monitoring data of a device. `None` means that the activity never occurred.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MonitoringRecord {
     /// Last authentication.
     pub last_auth_time: Option<Timestamp>,
-    /// Its address, without port.
+    /// The client address of the last authentication, without the port.
     pub last_auth_ip: Option<IpAddr>,
     /// Last publish.
     pub last_pub_activity_time: Option<Timestamp>,
@@ -20,11 +20,11 @@ pub struct MonitoringRecord {
     pub last_sub_activity_time: Option<Timestamp>,
     /// Last activity of any kind by the device.
     pub last_online_time: Option<Timestamp>,
-    /// Last end of a connection (U-T23).
+    /// Last disconnect (U-T23).
     pub last_disconnect_time: Option<Timestamp>,
 }
 
-/// One MQTT access of a device. Each is worth a monitoring message (U-T23).
+/// An MQTT activity of a device. Each one triggers a monitoring message (U-T23).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
     /// CONNECT was accepted from this address.
@@ -35,12 +35,12 @@ pub enum Access {
     Subscribe,
     /// PINGREQ.
     Ping,
-    /// The connection ended, from either side: no sign of life by itself.
+    /// Either side closed the connection. This does not update `last_online_time`.
     Disconnect,
 }
 
 impl MonitoringRecord {
-    /// Notes an access at the time `now`.
+    /// Records an activity at `now`.
     pub fn note(&mut self, access: Access, now: Timestamp) {
         let mut update = Self::default();
         match access {
@@ -59,8 +59,8 @@ impl MonitoringRecord {
         self.merge(&update);
     }
 
-    /// Takes over what is later in `other`, field by field; the address goes with the authentication. Reports of
-    /// several connections and nodes may come in any order: the result is the same.
+    /// Keeps the later value of each timestamp, and the address of the later authentication. Reports from several
+    /// connections and nodes give the same result in any order.
     pub fn merge(&mut self, other: &Self) {
         let auth = (other.last_auth_time, other.last_auth_ip);
         if auth > (self.last_auth_time, self.last_auth_ip) {

@@ -1,5 +1,5 @@
-//! Names and descriptions of resources. The published API permits fewer characters in names than a fleet file, by
-//! rules of its own.
+//! Validates resource names and descriptions. The Yandex IoT Core API has its own validation, which allows fewer
+//! characters in names than a fleet file does.
 
 use super::id::is_value_character;
 
@@ -9,21 +9,18 @@ pub const NAME_CHARACTERS_MAX: usize = 50;
 /// Longest description, in characters.
 pub const DESCRIPTION_CHARACTERS_MAX: usize = 256;
 
-/// Why a text is not a name or not a description.
+/// Why a name or description is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     /// The text is longer than allowed.
     #[error("must have at most {characters_max} characters (got {characters})")]
     TooLong {
-        /// Its length in characters.
         characters: usize,
-        /// The limit.
         characters_max: usize,
     },
     /// A name has a character outside `[A-Za-z0-9._:@-]`.
     #[error("must match [A-Za-z0-9._:@-]* (got {character:?})")]
     BadCharacter {
-        /// The first such character.
         character: char,
     },
 }

@@ -1,14 +1,14 @@
-//! What topics mean depends on the registry: on its devices, their aliases and its rules.
+//! The registry data that topic resolution depends on: devices, aliases and topic rules.
 
 use super::id::{DeviceId, RegistryId};
 use super::rights::Rules;
 use super::rule::Traits;
 
-/// What the topic rules need to know about a registry. The catalog implements it.
+/// Lookups for topic resolution and permission checks. The catalog implements this trait.
 pub trait Names {
-    /// The alias of the registry that is a raw string prefix of `topic`, as (alias, target). There is at most one,
-    /// because no alias is a prefix of another. In an ordered map it is the greatest key not above `topic`, if that
-    /// is a prefix of it at all.
+    /// The (alias, target) pair whose alias is a raw string prefix of `topic`. There is at most one, because no alias
+    /// in a registry is a prefix of another. In an ordered map, the only candidate is the greatest key not above
+    /// `topic`.
     fn alias_covering(&self, registry: &RegistryId, topic: &str) -> Option<(&str, &str)>;
 
     /// Whether the registry has this device.
@@ -17,7 +17,7 @@ pub trait Names {
     /// The aliases of a device, at most [`super::alias::ALIASES_PER_DEVICE_MAX`], as (alias, target).
     fn aliases_of(&self, device: &DeviceId) -> Vec<(&str, &str)>;
 
-    /// The rules of a registry that has some; without rules it has no free topics.
+    /// The registry's topic rules. `None` if it has no rules, and therefore no custom topics.
     fn rules_of(&self, registry: &RegistryId) -> Option<&Rules>;
 
     /// The values that rules match on for a device of the registry.

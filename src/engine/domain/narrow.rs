@@ -1,8 +1,8 @@
-//! Narrowing: rewrites a filter to patterns of exactly what its principal may read.
+//! Narrowing: rewrites a topic filter to patterns that match only the topics that the subscriber may read.
 //!
-//! Needs no catalog: the same principal, filter and options always give the same interest, at SUBSCRIBE and later at
-//! UNSUBSCRIBE. Whether the filter is granted at all is decided in `resolve`. Only the free topics that a device may
-//! read depend on the current rules; what is selected of them is kept separate from the interest ([`free_selection`]).
+//! Narrowing needs no catalog, so the same principal, filter and options give the same [`Interest`] at SUBSCRIBE and at
+//! UNSUBSCRIBE. `resolve` decides whether the filter is granted. A device's access to custom topics does depend on the
+//! current topic rules, so those patterns are kept apart from the interest ([`free_selection`]).
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -23,17 +23,17 @@ use super::rights::Rights;
 use super::subscription::Grant;
 use crate::mqtt::topic::{TopicFilterError, intersect, validate_topic_filter};
 
-/// Longest filter of a registry or device session, in characters: the longest alias and the longest subtopic (U-T13,
-/// U-T3). The filter is kept as long as the subscription.
+/// Maximum filter length for a registry or device, in characters: the longest alias plus the longest subtopic (U-T13,
+/// U-T3). Filters stay in memory for the lifetime of the subscription.
 const FILTER_CHARACTERS_MAX: usize = ALIAS_CHARACTERS_MAX + SUBTOPIC_CHARACTERS_MAX;
 
-/// Longest topic or filter of a broker client, in characters: what the API documents for the whole topic (U-T3).
+/// Maximum length of a custom topic or a broker client's filter, in characters, as the API documents it (U-T3).
 pub const FREE_TOPIC_CHARACTERS_MAX: usize = 1024;
 
-/// Switches of the topic rules.
+/// Options for topic matching.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TopicOptions {
-    /// Whether a wildcard in the place of the kind selects the permanent kind too (U-T8). Default: yes.
+    /// Whether a wildcard at the kind level also matches `state` and `config` (U-T8). Defaults to true.
     pub kind_wildcard_covers_permanent: bool,
 }
 
@@ -43,7 +43,7 @@ impl Default for TopicOptions {
     }
 }
 
-/// Why a subscription is refused (SUBACK 0x80).
+/// Why a subscription is rejected (SUBACK 0x80).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SubscribeRefusal {
     /// Not a valid MQTT topic filter (U-M14).
@@ -54,9 +54,7 @@ pub enum SubscribeRefusal {
         "topic filter must have at most {limit} characters behind the kind or in a broker (got {characters})"
     )]
     TooLong {
-        /// Its length in characters.
         characters: usize,
-        /// The limit that it exceeds.
         limit: usize,
     },
     /// The filter can select nothing that this identity may read (U-T9).
@@ -65,19 +63,19 @@ pub enum SubscribeRefusal {
     /// The filter names a device that the registry does not have.
     #[error("topic filter names a device that the registry does not have")]
     UnknownDevice,
-    /// An exact filter of another name stands for nothing readable now (U-T18).
+    /// A filter without wildcards is neither a readable alias nor a readable custom topic (U-T18).
     #[error("no alias and no topic rule lets this identity read such a topic")]
     UnreadableAlias,
 }
 
 impl SubscribeRefusal {
-    /// Whether the text itself is bad, for any principal.
+    /// Whether the filter is invalid regardless of the subscriber.
     pub fn is_malformed(&self) -> bool {
         matches!(self, Self::Malformed(_) | Self::TooLong { .. })
     }
 }
 
-/// The interest of `principal` in `filter`, granted or not.
+/// Narrows `filter` for `principal`, without checking that the devices or aliases in it exist.
 ///
 /// # Errors
 /// [`SubscribeRefusal`] if the filter is malformed or can select nothing that the principal may ever read (U-T9).
@@ -141,7 +139,7 @@ fn free(filter: &str) -> Result<Interest, SubscribeRefusal> {
     })
 }
 
-/// Refuses a text of more than `limit` characters (U-T3).
+/// Rejects a text of more than `limit` characters (U-T3).
 fn check_length(text: &str, limit: usize) -> Result<(), SubscribeRefusal> {
     if text.len() <= limit {
         return Ok(());
@@ -152,7 +150,7 @@ fn check_length(text: &str, limit: usize) -> Result<(), SubscribeRefusal> {
     }
 }
 
-/// The levels of a filter after the first one, as far as narrowing looks at them.
+/// The levels of a filter after the first.
 #[derive(Clone, Copy)]
 struct Levels<'a> {
     second: Slot<'a>,
@@ -188,7 +186,7 @@ fn slot(level: &str) -> Slot<'_> {
     if level == "+" { Slot::Plus } else { Slot::Literal(level) }
 }
 
-/// A registry or device session as a reader.
+/// A subscribing registry or device.
 struct Reader<'a> {
     registry: &'a RegistryId,
     device: Option<&'a DeviceId>,
@@ -200,7 +198,7 @@ impl Reader<'_> {
         if self.device.is_some() { Side::Device } else { Side::Registry }
     }
 
-    /// The readable patterns of a filter of the family that starts with the level `family`; none if nothing is.
+    /// The readable patterns of a filter whose first level is `family`. The result may be empty.
     fn patterns(&self, family: &str, levels: Levels<'_>) -> Result<Vec<Pattern>, SubscribeRefusal> {
         let mut patterns = Vec::new();
         for scope in self.scopes(family, levels.second) {
@@ -223,7 +221,7 @@ impl Reader<'_> {
         Ok(patterns)
     }
 
-    /// What the second level of a filter selects, as far as the reader's rights go.
+    /// The readable scopes that the second level of a filter matches.
     fn scopes(&self, family: &str, second: Slot<'_>) -> Vec<Scope> {
         match family {
             DEVICES => match self.device {
@@ -242,8 +240,8 @@ impl Reader<'_> {
         }
     }
 
-    /// What the second level of a `$me` filter selects: `registry` in every session (U-T5), `device` and `monitoring`
-    /// in a device session.
+    /// The scopes that the second level of a `$me` filter matches: `registry` for all subscribers (U-T5), and also
+    /// `device` and `monitoring` for devices.
     fn own_scopes(&self, second: Slot<'_>) -> Vec<Scope> {
         let mut scopes = Vec::new();
         if second.admits("registry") {
@@ -260,8 +258,8 @@ impl Reader<'_> {
         scopes
     }
 
-    /// The readable kinds that the third level selects. A wildcard covers the permanent kind too, unless switched off
-    /// (U-T8).
+    /// The readable kinds that the third level matches. A wildcard includes `state` or `config`, unless
+    /// [`TopicOptions`] disables that (U-T8).
     fn kinds(&self, third: Slot<'_>) -> Vec<Kind> {
         let covers_permanent =
             matches!(third, Slot::Literal(_)) || self.options.kind_wildcard_covers_permanent;
@@ -283,7 +281,7 @@ impl Reader<'_> {
     }
 }
 
-/// The device that a second level names: `Some(None)` for every device, `None` for a level that is not an id.
+/// The device that a second level names: `Some(None)` for every device, `None` for a level that is not an ID.
 #[expect(clippy::option_option, reason = "no id, any id and one id are three different answers")]
 fn one_device(second: Slot<'_>) -> Option<Option<DeviceId>> {
     match second {
@@ -292,16 +290,15 @@ fn one_device(second: Slot<'_>) -> Option<Option<DeviceId>> {
     }
 }
 
-/// What all subscriptions of one session select among the free topics of its registry: patterns in order, each once,
-/// with all that was granted for it.
+/// The custom topic patterns that a session receives, sorted and unique, each with its merged grant.
 ///
-/// Of a session as a whole, because its filters overlap here: `#` and `cmd/#` are cut down to the same pattern. So no
-/// filter has to be distinguished from another below a pattern, and the end of one leaves the session what the others
-/// select.
+/// The selection is computed per session, because different filters, such as `#` and `cmd/#`, can narrow to the same
+/// pattern. The index therefore need not track which filter produced a pattern, and unsubscribing from one filter keeps
+/// the patterns of the others.
 pub type FreeSelection = Box<[(SmolStr, Grant)]>;
 
-/// Cuts the subscriptions of a device's session down to what it may read of the free topics. `None` if it has no such
-/// rights: the registry has no rules, or is itself the reader.
+/// Narrows a device's subscriptions to the custom topics that its topic rules let it read. Returns `None` if the
+/// subscriber is not a device, or if the registry has no rules.
 pub fn free_selection<'a, G: Into<Grant>>(
     principal: &Principal,
     subscriptions: impl Iterator<Item = (&'a str, G)>,

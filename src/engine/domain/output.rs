@@ -1,6 +1,6 @@
-//! Outputs, as far as the catalog and the queues know them: which messages they take, and how many may wait.
+//! The output settings that the catalog and the queues need: message selection and queue limits.
 //!
-//! What an output does with a message is in its definition, which only the package `rookery-outputs` reads.
+//! All other settings are in the output's definition, which only the package `rookery-outputs` parses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,71 +18,69 @@ use crate::mqtt::topic;
 /// Sends messages of a registry or broker to a target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Output {
-    /// Names the output, and its queue in every partition. It is even: the next number names its dead letters.
+    /// The ID of the output and of its queue in every partition. Always even: `id + 1` is the dead letter queue.
     pub id: QueueId,
-    /// Whose messages.
+    /// The topic space that the messages come from.
     pub space: SpaceId,
     /// Unique in the space.
     pub name: SmolStr,
-    /// When it was created.
     pub created_at: Timestamp,
-    /// Counts its definitions, from 1.
+    /// Starts at 1, and increases with each new definition.
     pub revision: u64,
-    /// Which messages.
     pub intake: Intake,
-    /// What its queues may hold together. Its dead letters may take as much again.
+    /// The combined limits of the output's queues. Dead letters have separate limits of the same size.
     pub limits: QueueLimits,
-    /// While it is paused its queue keeps filling.
+    /// A paused output still queues messages.
     pub is_paused: bool,
-    /// Whether a global administrator has chosen its target, which may then be at an inner address.
+    /// Whether a global administrator set the target. Only then may the target have a private address.
     pub is_trusted: bool,
     /// Whether an expression reads `client_id`. Never set before format 4.
     pub reads_client_id: bool,
-    /// Its keys as JSON, without the values of secrets.
+    /// The settings as JSON, without secret values.
     pub definition: Arc<str>,
-    /// The encrypted secrets, by their keys.
+    /// The encrypted secrets, by setting name.
     pub secrets: BTreeMap<SmolStr, Bytes>,
 }
 
 impl Output {
-    /// The id of an output from a random number, or from the id of either of its queues.
+    /// Derives an output ID from a random number, or from the ID of the output's message or dead letter queue.
     pub const fn id_of(number: u64) -> QueueId {
         QueueId(number & !1)
     }
 
-    /// The queues of its dead letters.
+    /// The ID of the dead letter queue.
     pub const fn dead_letters(&self) -> QueueId {
         QueueId(self.id.0 | 1)
     }
 }
 
-/// Which messages an output takes.
+/// Selects the messages that an output receives.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Intake {
-    /// All that clients publish.
+    /// All messages that clients publish.
     Everything,
-    /// Those that one of these filters selects.
+    /// Messages that match any of these filters.
     Topics(Vec<SmolStr>),
-    /// Those that the registry's data stream export selects, while it has one with this stream (U-I7).
+    /// Messages that match the registry's data stream export, while an export to this stream exists (U-I7).
     Stream(SmolStr),
 }
 
 impl Intake {
-    /// Whether it may take lifecycle events.
+    /// Whether any filter can match lifecycle events.
     pub fn has_lifecycle(&self) -> bool {
         matches!(self, Self::Topics(filters) if filters.iter().any(|filter| filter.starts_with(LIFECYCLE)))
     }
 }
 
-/// Whether a client has published to the topic, and not the server.
+/// Whether clients, rather than the server, publish to this topic.
 pub fn is_of_clients(topic: &CanonicalTopic) -> bool {
     !matches!(topic.class(), TopicClass::Monitoring { .. } | TopicClass::Lifecycle)
 }
 
-/// Whether a filter of an output selects a topic, by any of its names. `aliases` are those of the topic's device.
+/// Whether an output's filter matches any form of a topic. `aliases` are the aliases of the topic's device.
 ///
-/// Unlike a subscription, an output takes both directions, and `#` alone takes the built-in topics too: nobody who
-/// writes it there means less than everything.
+/// Unlike a subscription, an output receives messages both to and from devices. A bare `#` also matches the built-in
+/// topics that clients publish to, because users expect it to mean all messages.
 pub fn selects(filter: &str, topic: &CanonicalTopic, aliases: &[(&str, &str)]) -> bool {
     if !is_of_clients(topic) {
         return *topic.class() == TopicClass::Lifecycle && topic::matches(filter, topic.as_str());

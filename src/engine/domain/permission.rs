@@ -1,6 +1,6 @@
-//! The permission matrix of the built-in topics and the rights on free ones: one verdict.
+//! Authorization for topics: a fixed permission matrix for built-in topics, and topic rules for custom topics.
 //!
-//! Publish, subscribe, will and API publish all ask [`decide`]; no other code knows who may do what.
+//! Publishes, subscriptions, last wills and API publishes all use [`decide`]. No other code defines permissions.
 
 use super::address::{CanonicalTopic, TopicClass};
 use super::kind::Kind;
@@ -9,8 +9,8 @@ use super::principal::Principal;
 pub use super::rights::Action;
 use super::rights::{DeviceRights, Rights};
 
-/// Whether `principal` may do `action` on `topic`, which must be a topic of the principal's own space: the registry
-/// and the existence of an addressed device are checked by `resolve` before.
+/// Whether `principal` may perform `action` on `topic`. The topic must be in the principal's topic space. `resolve`
+/// checks the registry, and that an addressed device exists.
 pub fn decide(principal: &Principal, topic: &CanonicalTopic, action: Action, names: &impl Names) -> bool {
     match (topic.class(), principal) {
         (TopicClass::Free, _) => free_rights(principal, names).allow(action, topic.as_str()),
@@ -27,8 +27,8 @@ pub fn decide(principal: &Principal, topic: &CanonicalTopic, action: Action, nam
     }
 }
 
-/// What `principal` may do with the free topics of its space now: clients of a broker everything, and where a registry
-/// has rules, its own login everything and a device what they give it.
+/// The current permissions of `principal` on custom topics. Broker clients may use all of them. In a registry with
+/// topic rules, the backend may use all of them, and a device only those that the rules allow.
 pub fn free_rights<'a>(principal: &Principal, names: &'a impl Names) -> Rights<'a> {
     let (registry, device) = match principal {
         Principal::Broker(_) => return Rights::Everything,
@@ -45,7 +45,7 @@ pub fn free_rights<'a>(principal: &Principal, names: &'a impl Names) -> Rights<'
     }
 }
 
-/// The kinds that a side may subscribe to: the ordinary one first, then its permanent twin.
+/// The kinds that a side may subscribe to: first the live kind, then the permanent (stored) kind.
 pub(super) const fn readable_kinds(side: Side) -> [Kind; 2] {
     match side {
         Side::Device => [Kind::Commands, Kind::Config],
@@ -53,7 +53,7 @@ pub(super) const fn readable_kinds(side: Side) -> [Kind; 2] {
     }
 }
 
-/// Whether a side may subscribe to a kind, in the topics that concern it.
+/// Whether a side may subscribe to its topics of this kind.
 pub(super) const fn reads(side: Side, kind: Kind) -> bool {
     allows(side, kind, Action::Subscribe)
 }
@@ -63,7 +63,6 @@ pub(super) const fn reads(side: Side, kind: Kind) -> bool {
 pub(super) enum Side {
     /// A device, on its own topics or those of its registry.
     Device,
-    /// The registry.
     Registry,
 }
 

@@ -1,13 +1,12 @@
-//! Texts of clients, made safe to display.
+//! Escapes client-supplied text so that it is safe to display.
 //!
-//! A client identifier, topic or message may hold characters that control a terminal, reverse the rest of a line, end
-//! the line, or show as nothing, so that two names look alike. Whatever shows such texts to people shows these as
-//! escapes.
+//! A client ID, topic or payload may contain characters that control a terminal, reverse the text direction, break the
+//! line, or are invisible and make two names look alike. Code that displays such text must escape these characters.
 
 use std::borrow::Cow;
 
-/// Whether a character shows as itself. Others are controls (C0, DEL, C1), the line and paragraph separators, direction
-/// marks, and what Unicode calls default ignorable: zero-width characters, fillers, variation selectors and tags.
+/// Whether a character is safe to display. Unsafe are control characters (C0, DEL, C1), line and paragraph separators,
+/// direction marks, and Unicode's default ignorables: zero-width characters, fillers, variation selectors and tags.
 pub fn is_plain(character: char) -> bool {
     let hides = matches!(character,
         '\u{ad}' | '\u{34f}' | '\u{61c}' | '\u{115f}'..='\u{1160}' | '\u{17b4}'..='\u{17b5}' | '\u{180b}'..='\u{180f}'
@@ -17,18 +16,18 @@ pub fn is_plain(character: char) -> bool {
     !character.is_control() && !hides
 }
 
-/// The text on one line, in which nothing hides: other characters as `\n` or `\u{202e}`.
+/// Replaces all unsafe characters, including line breaks, with escapes such as `\n` or `\u{202e}`.
 pub fn one_line(text: &str) -> Cow<'_, str> {
     escaped(text, is_plain, |character, out| out.extend(character.escape_default()))
 }
 
-/// As [`one_line`], but line feeds stay: for texts of ours that have several lines.
+/// Like [`one_line`], but keeps line feeds. Use this for Rookery's own multi-line text.
 pub fn lines(text: &str) -> Cow<'_, str> {
     let stays = |character| character == '\n' || is_plain(character);
     escaped(text, stays, |character, out| out.extend(character.escape_default()))
 }
 
-/// The text with every character that does not stay written by `escape`.
+/// Applies `escape` to every character for which `stays` returns false.
 pub fn escaped(text: &str, stays: impl Fn(char) -> bool, escape: impl Fn(char, &mut String)) -> Cow<'_, str> {
     if text.chars().all(&stays) {
         return Cow::Borrowed(text);

@@ -1,25 +1,23 @@
-//! Who acts: the authenticated identity of an MQTT connection or of an API publish, and its topic space.
+//! The authenticated identity of an MQTT connection or an API publish, and its topic space.
 
 use super::id::{BrokerId, DeviceId, RegistryId};
 
-/// An authenticated identity. Its id is the MQTT login.
+/// An authenticated identity. Its ID is the MQTT username.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Principal {
-    /// A registry: the back-end side of its devices.
+    /// A registry's backend application.
     Registry(RegistryId),
     /// A device of a registry.
     Device {
-        /// The device itself.
         device: DeviceId,
-        /// The registry that holds it.
         registry: RegistryId,
     },
-    /// Any client of a broker; a broker has no resources per client.
+    /// A client of a broker. All clients of a broker share one identity.
     Broker(BrokerId),
 }
 
 impl Principal {
-    /// The id of the entity itself, as used for login.
+    /// The entity's ID, which is the MQTT username.
     pub fn id(&self) -> &str {
         match self {
             Self::Registry(id) => id.as_str(),
@@ -51,7 +49,7 @@ impl Principal {
 pub enum SpaceId {
     /// The space of a registry and its devices.
     Registry(RegistryId),
-    /// The free topic space of a broker.
+    /// The space of a broker, which has only custom topics.
     Broker(BrokerId),
 }
 
@@ -64,7 +62,7 @@ impl SpaceId {
         }
     }
 
-    /// The id of the resource that owns the space.
+    /// The ID of the resource that owns the space.
     pub fn as_str(&self) -> &str {
         match self {
             Self::Registry(id) => id.as_str(),

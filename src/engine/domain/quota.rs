@@ -1,7 +1,7 @@
-//! The limits that the catalog enforces. They are part of the replicated state, so that every node decides alike
-//! even while the configuration of the nodes differs.
+//! The limits that the catalog enforces. They are replicated, so that all nodes apply commands identically even while
+//! their configurations differ.
 
-/// Limits of the catalog. `None` means unlimited. At a limit the change is refused, unless said otherwise.
+/// Limits of the catalog. `None` means unlimited. A change that exceeds a limit is rejected, unless noted otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct CatalogLimits {
     /// Registries of the whole server (`iot.registries.count`); unlimited by default (U-D7).
@@ -11,22 +11,22 @@ pub struct CatalogLimits {
     /// Brokers of the whole server (`iot.brokers.count`); unlimited by default (U-D7).
     pub brokers_max: Option<u64>,
     /// Sessions of one broker on all nodes (`iot.brokerConnections.count`); unlimited by default (U-D7). Further
-    /// CONNECTs are refused.
+    /// CONNECTs are rejected.
     pub clients_per_broker_max: Option<u64>,
-    /// Persistent sessions of one device; 10 by default. At the limit the one that is away longest ends; if all are
-    /// connected, the CONNECT is refused.
+    /// Persistent sessions per device; 10 by default. At the limit, an offline session is evicted. If no session can be
+    /// evicted, the CONNECT is rejected.
     pub sessions_per_device_max: u64,
-    /// The same for the login of a registry or broker; 100,000 by default.
+    /// Like `sessions_per_device_max`, but per registry or broker identity; 100,000 by default.
     pub sessions_per_login_max: u64,
     /// Outputs of one registry or broker; 16 by default.
     pub outputs_per_space_max: u64,
-    /// Outputs altogether; 1,000 by default.
+    /// Outputs in total; 1,000 by default.
     pub outputs_max: u64,
-    /// The most that an output may give as the size of its queue; 16 GiB by default.
+    /// The largest queue size that an output may configure; 16 GiB by default.
     pub output_queue_bytes_max: u64,
-    /// Commands of one device that are not done; 100 by default.
+    /// Pending commands per device; 100 by default.
     pub commands_per_device_max: u64,
-    /// Bytes of all commands; 256 MiB by default. At the limit those that are done are forgotten first.
+    /// Bytes of all commands; 256 MiB by default. At the limit, finished commands are evicted first.
     pub command_bytes_max: u64,
     /// Certificates of one registry, device or broker; 5 by default (U-D8).
     pub certificates_per_entity_max: u64,
@@ -34,19 +34,19 @@ pub struct CatalogLimits {
     pub passwords_per_entity_max: u64,
     /// Stored permanent topics of one device, or of the registry's own topics; 1,000 by default.
     pub permanent_topics_per_entity_max: u64,
-    /// Free topics whose retained message is one device's; 10,000 by default.
+    /// Retained messages that one device has published to custom topics; 10,000 by default.
     pub retained_topics_per_device_max: u64,
     /// Bytes of all stored messages, topics and bookkeeping included; 1 GiB by default.
     pub permanent_bytes_max: u64,
     /// API tokens; 1,000 by default.
     pub tokens_max: u64,
-    /// Operations kept for one resource; 1,000 by default. At the limit the oldest is forgotten.
+    /// Operations kept per resource; 1,000 by default. At the limit, the oldest is evicted.
     pub operations_per_resource_max: u64,
-    /// Operations kept altogether; 1,000,000 by default. At the limit the oldest is forgotten.
+    /// Operations kept in total; 1,000,000 by default. At the limit, the oldest is evicted.
     pub operations_max: u64,
     /// How long an operation is kept, in seconds; 30 days by default (U-D6).
     pub operation_retention_s: u64,
-    /// Idempotency keys remembered; 100,000 by default. At the limit the oldest is forgotten.
+    /// Stored idempotency keys; 100,000 by default. At the limit, the oldest is evicted.
     pub idempotency_keys_max: u64,
     /// How long an idempotency key is honoured, in seconds; 24 hours by default (U-P9).
     pub idempotency_retention_s: u64,

@@ -1,24 +1,24 @@
-//! How often something may happen: a token bucket, represented by a single number.
+//! A token bucket rate limiter whose state is a single number.
 
 const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
 
 /// N times per second, with a burst of N after an idle second.
 ///
-/// What a caller keeps for each limited party is one number, at first 0: the time at which its bucket would be full
-/// again (the generic cell rate algorithm).
+/// The caller stores one number per bucket, initially 0: the time at which the bucket is full again. This is the
+/// generic cell rate algorithm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rate {
     interval_ns: u64,
 }
 
 impl Rate {
-    /// `None` for 0, which stands for no limit.
+    /// Returns `None` for 0, which means no limit.
     pub fn per_second(times: u32) -> Option<Self> {
         (times > 0).then(|| Self { interval_ns: NANOSECONDS_PER_SECOND / u64::from(times) })
     }
 
-    /// Takes one token at `now_ns`, on any clock that does not go back. Returns the number to keep instead of
-    /// `full_at_ns`, or `None` if the bucket is empty.
+    /// Takes one token at `now_ns`, which can come from any monotonic clock. Returns the new `full_at_ns`, or `None` if
+    /// the bucket is empty.
     pub fn admit(self, full_at_ns: u64, now_ns: u64) -> Option<u64> {
         let full_at_ns = full_at_ns.max(now_ns) + self.interval_ns;
         (full_at_ns - now_ns <= NANOSECONDS_PER_SECOND).then_some(full_at_ns)

@@ -1,9 +1,9 @@
-//! What becomes of a publish that is refused, where the protocol has no way to answer it with a reason.
+//! How a rejected publish is handled when MQTT cannot return a reason code.
 
-/// The choice of a registry or broker for clients of MQTT 3.1.1, and for messages with QoS 0.
+/// The policy of a registry or broker for rejected MQTT 3.1.1 and QoS 0 publishes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum RefusedPublish {
-    /// The connection ends: an acknowledgement always means that the message was taken.
+    /// The connection is closed, so an acknowledgement always means that the message was accepted.
     #[default]
     Disconnect,
     /// The message is acknowledged and dropped, as Mosquitto does.
@@ -11,7 +11,7 @@ pub enum RefusedPublish {
 }
 
 impl RefusedPublish {
-    /// Its word in fleet files and on the command line.
+    /// The value in fleet files and on the command line.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Disconnect => "disconnect",

@@ -1,7 +1,6 @@
-//! Resolution: from what a client wrote to what is meant, and whether it is allowed.
+//! Resolves a client's topics and filters to their canonical form, and checks permissions.
 //!
-//! The only entry point to canonical topics for publishes ([`publish`]) and to interests for subscriptions
-//! ([`filter`]); MQTT, wills and the API all pass here.
+//! [`publish`] and [`filter`] are the only entry points. MQTT packets, last wills and API calls all use them.
 
 use super::address::{
     AddressError, CanonicalTopic, DEVICES, ME, MONITORING, REGISTRIES, SUBTOPIC_CHARACTERS_MAX, TopicClass,
@@ -19,49 +18,47 @@ use super::principal::Principal;
 use crate::mqtt::characters::is_sendable;
 use crate::mqtt::topic::{TopicNameError, has_wildcard, validate_topic_name};
 
-/// Why a publish is refused. The API distinguishes malformed topics (INVALID_ARGUMENT) from the others
+/// Why a publish is rejected. The API distinguishes malformed topics (INVALID_ARGUMENT) from the others
 /// (PERMISSION_DENIED, U-P6).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PublishRefusal {
     /// Not a valid MQTT topic name.
     #[error(transparent)]
     Malformed(#[from] TopicNameError),
-    /// Subscribers would hang up at its name.
+    /// The topic contains a character that would make subscribers disconnect.
     #[error("topic must have no control character and no non-character")]
     Unsendable,
     /// The topic or its subtopic is too long (U-T3).
     #[error("topic must have at most {limit} characters, excluding any built-in prefix (got {characters})")]
     TooLong {
-        /// Its length in characters.
         characters: usize,
-        /// The limit that it exceeds.
         limit: usize,
     },
-    /// Neither a topic nor the name of one.
+    /// The topic starts like a built-in topic or an alias, but does not resolve to a valid topic.
     #[error("topic is not known: {0}")]
     Unresolvable(AddressError),
-    /// No topic, alias or other name starts like this.
+    /// The topic matches no built-in prefix or alias, and cannot be a custom topic.
     #[error("topic matches no alias and no topic family")]
     UnknownName,
     /// The addressed device does not exist in the registry.
     #[error("topic addresses a device that the registry does not have")]
     UnknownDevice,
-    /// The permission matrix says no.
+    /// The publisher lacks permission.
     #[error("topic is not writable for this identity")]
     Forbidden,
 }
 
 impl PublishRefusal {
-    /// Whether the text itself is bad, for any principal.
+    /// Whether the topic is invalid regardless of the publisher.
     pub fn is_malformed(&self) -> bool {
         matches!(self, Self::Malformed(_) | Self::Unsendable | Self::TooLong { .. })
     }
 }
 
-/// The topic that a name stands for in a session of `principal`, whether or not it may publish there.
+/// Resolves a topic name for `principal`, without checking permissions.
 ///
 /// # Errors
-/// [`PublishRefusal`] if it stands for none.
+/// [`PublishRefusal`] if the name does not resolve to a topic.
 #[inline]
 pub fn canonical(
     principal: &Principal,
@@ -93,7 +90,7 @@ pub fn publish(
         return Err(PublishRefusal::Forbidden);
     }
     let known = match (principal, canonical.class()) {
-        // A publisher that was just deleted may still be connected: nothing more is accepted from it.
+        // A device that was just deleted may still be connected. Reject its messages.
         (Principal::Device { device, registry }, _) => names.device_in_registry(registry, device.as_str()),
         (Principal::Registry(registry), TopicClass::Device { device, .. }) => {
             names.device_in_registry(registry, device.as_str())
@@ -119,7 +116,7 @@ pub fn filter(
         Principal::Registry(registry) => (registry, None),
         Principal::Device { device, registry } => (registry, Some(device)),
     };
-    // U-T4: monitoring topics of another registry's devices are as unknown as their other topics.
+    // Monitoring topics of another registry's devices count as unknown, like their other topics (U-T4).
     let exists =
         |device: &DeviceId| own == Some(device) || names.device_in_registry(registry, device.as_str());
     let known = !interest.patterns.is_empty()
@@ -148,14 +145,14 @@ pub fn filter(
     }
 }
 
-/// What a subscription asks for that was granted, now or long ago, whatever has become of the devices and aliases that
-/// it names. Without a target of its alias, so it is good for the index and not for stored messages. `None` only if the
-/// options were different when it was granted.
+/// Recomputes the interest of an already granted subscription, even if its devices or aliases no longer exist. The
+/// result has no alias target, so it suits the index but cannot select stored messages. Returns `None` only if the
+/// options have changed since the subscription was granted.
 pub fn granted(principal: &Principal, filter: &str, options: TopicOptions) -> Option<Interest> {
     narrow(principal, filter, options).ok()
 }
 
-/// A topic of a broker client: any that does not start with `$`.
+/// Validates a custom topic, which must not start with `$`.
 fn free_topic(topic: &str) -> Result<CanonicalTopic, PublishRefusal> {
     if topic.starts_with('$') {
         return Err(PublishRefusal::UnknownName);
@@ -168,13 +165,13 @@ fn free_topic(topic: &str) -> Result<CanonicalTopic, PublishRefusal> {
     }
 }
 
-/// The canonical topic that a registry or device session means by `topic`.
+/// Resolves a topic name for a registry or device.
 ///
-/// Aliases come before dollar-less names (U-T24), but an alias that covers the text without making a valid topic of it
-/// does not hide a dollar-less name: one device's alias `dev` must not cost the others theirs.
+/// Aliases take precedence over built-in topics written without `$` (U-T24), but only if they yield a valid topic.
+/// Otherwise one device's alias `dev` would break `devices/…` for all other devices.
 ///
-/// Where a registry has rules, a name that means nothing else is a free topic. So rules change no name that had a
-/// meaning.
+/// In a registry with topic rules, any remaining name is a custom topic. Adding rules therefore never changes the
+/// meaning of a name that was already valid.
 fn session_topic(
     registry: &RegistryId,
     device: Option<&DeviceId>,
@@ -201,8 +198,8 @@ fn session_topic(
     }
 }
 
-/// Whether a topic without `$` is a further name of a built-in one (U-T24). With rules, `devices/…` is one only if a
-/// device of the registry and a kind follow: many fleets have topics of their own below `devices/NAME`.
+/// Whether a topic is a built-in topic written without `$` (U-T24). With topic rules, `devices/…` qualifies only if a
+/// known device ID and a kind follow, because many fleets have custom topics under `devices/NAME`.
 fn is_dollar_less(registry: &RegistryId, topic: &str, names: &impl Names) -> bool {
     let mut levels = topic.split('/');
     match (levels.next(), levels.next()) {
@@ -216,8 +213,7 @@ fn is_dollar_less(registry: &RegistryId, topic: &str, names: &impl Names) -> boo
     }
 }
 
-/// The canonical text of a `$me` topic (U-T2, U-T5). `$me/registry/…` stands for a topic of
-/// the registry, by the registry's id (U-T11).
+/// Expands a `$me` topic to its canonical form (U-T2, U-T5). `$me/registry/…` expands with the registry's ID (U-T11).
 fn own_topic(registry: &RegistryId, device: Option<&DeviceId>, topic: &str) -> Option<String> {
     let mut parts = topic.splitn(3, '/').skip(1);
     let (entity, suffix) = (parts.next()?, parts.next()?);
@@ -229,7 +225,7 @@ fn own_topic(registry: &RegistryId, device: Option<&DeviceId>, topic: &str) -> O
     }
 }
 
-/// What `name` stands for by the alias that covers it, if one does (U-T12).
+/// Expands the alias that is a prefix of `name`, if there is one (U-T12).
 fn alias_target(
     registry: &RegistryId,
     name: &str,

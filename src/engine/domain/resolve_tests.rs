@@ -14,7 +14,7 @@ fn verdict_by(names: &Fixture, as_whom: &str, topic: &str) -> String {
     }
 }
 
-/// Under which no numbered case has another answer.
+/// A fixture with a topic rule that must not change the result of any numbered case.
 fn beside_a_rule() -> Fixture {
     Fixture::with_rules(&["plant/#"], &["plant/#"])
 }
@@ -222,7 +222,7 @@ fn cases_51_to_85_subscribe() {
     }
 }
 
-/// In registries with rules what means nothing else is a free topic.
+/// In a registry with topic rules, any name without another meaning is a custom topic.
 #[test]
 fn names_keep_their_meaning_when_rules_come() {
     let mut names = beside_a_rule();
@@ -264,7 +264,7 @@ fn names_keep_their_meaning_when_rules_come() {
     }
 }
 
-/// Every row of the table in section 4: the patterns to which a filter narrows, or nothing for 0x80.
+/// Each row has a filter and the patterns that it narrows to. An empty list means SUBACK 0x80.
 #[test]
 fn wildcards_of_section_4_narrow_to_what_the_identity_may_read() {
     let rows: [(&str, &[&str], &[&str]); 15] = [

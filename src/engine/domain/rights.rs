@@ -1,7 +1,7 @@
-//! The rules of a registry as a whole, and what they give one identity.
+//! A registry's indexed topic rules (ACL), and the permissions that they grant to an identity.
 //!
-//! A registry without rules has no free topics. With rules its own login may use all of them, and each device those
-//! that some rule gives it.
+//! A registry without rules has no custom topics. With rules, the registry's backend may use all custom topics, and a
+//! device may use those that a rule allows.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,21 +12,21 @@ use smol_str::SmolStr;
 use super::rule::{Rule, Traits, expand, literal_beginning};
 use crate::mqtt::topic::{levels, levels_match};
 
-/// The rules of one registry, of a form that was checked, in the order in which they were given.
+/// The validated rules of one registry, in their original order.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Rules {
     list: Vec<Rule>,
-    /// Positions in the list: rules that name an id; others that name a name; all others. So a device is compared with
-    /// those few that can concern it.
+    /// Positions in `list`: rules that select a device ID, other rules that select a device name, and the rest. A
+    /// device is checked only against the few rules that can apply to it.
     by_id: BTreeMap<SmolStr, Vec<usize>>,
     by_name: BTreeMap<SmolStr, Vec<usize>>,
     general: Vec<usize>,
-    /// Literal beginnings of all patterns, each with one pattern that has it.
+    /// Maps each literal prefix of a pattern to one pattern with that prefix.
     beginnings: BTreeMap<SmolStr, SmolStr>,
 }
 
 impl Rules {
-    /// Of rules that [`super::rule::check_rules`] has found to be in order.
+    /// Indexes rules that have passed [`super::rule::check_rules`].
     pub fn new(list: Vec<Rule>) -> Self {
         let mut rules = Self::default();
         for (position, rule) in list.iter().enumerate() {
@@ -44,17 +44,16 @@ impl Rules {
         rules
     }
 
-    /// All, in order.
     pub fn list(&self) -> &[Rule] {
         &self.list
     }
 
-    /// Whether there are none, and so no free topics.
+    /// Whether there are no rules, and therefore no custom topics.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
-    /// The rules that concern a device, in order, with their positions.
+    /// The rules that apply to a device, in order, with their positions.
     fn concerning(&self, device: &Traits<'_>) -> impl Iterator<Item = (usize, &Rule)> {
         let named = [self.by_id.get(device.id), self.by_name.get(device.name)];
         let mut positions: Vec<usize> =
@@ -64,59 +63,55 @@ impl Rules {
         rules.filter(|(_, rule)| rule.concerns(device))
     }
 
-    /// A pattern that selects nothing beside what an alias takes away: each topic that begins with the alias is one of
-    /// its device. `plant/#` counts as hidden by `plant/`, though `plant` alone is not.
+    /// A pattern that `alias` would shadow completely, because every topic with that prefix resolves to the alias's
+    /// device. `plant/` counts as shadowing `plant/#`, although it does not shadow the topic `plant`.
     pub fn hidden_by(&self, alias: &str) -> Option<&SmolStr> {
         let mut behind = self.beginnings.range::<str, _>((Bound::Included(alias), Bound::Unbounded));
         behind.next().filter(|(beginning, _)| beginning.starts_with(alias)).map(|(_, pattern)| pattern)
     }
 
-    /// The literal beginnings of all patterns, each with one pattern that has it.
+    /// The literal prefixes of all patterns, each with one pattern that has the prefix.
     pub fn beginnings(&self) -> impl Iterator<Item = (&str, &SmolStr)> {
         self.beginnings.iter().map(|(beginning, pattern)| (beginning.as_str(), pattern))
     }
 }
 
-/// What a principal wants to do with a topic.
+/// The action to authorize on a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Action {
-    /// Send a message to it.
     Publish,
-    /// Receive its messages.
     Subscribe,
 }
 
-/// What an identity may do with the free topics of its space.
+/// An identity's permissions on the custom topics of its space.
 #[derive(Debug, Clone, Copy)]
 pub enum Rights<'a> {
-    /// Nothing: there are no free topics, or no such device.
+    /// No access: the space has no custom topics, or the device does not exist.
     Nothing,
-    /// Everything.
+    /// Access to all custom topics.
     Everything,
-    /// What rules give a device.
+    /// Access according to the topic rules.
     Device(DeviceRights<'a>),
 }
 
-/// What the rules of its registry give a device.
+/// The permissions that a registry's rules grant to one device.
 #[derive(Debug, Clone, Copy)]
 pub struct DeviceRights<'a> {
-    /// The rules.
     pub rules: &'a Rules,
-    /// The device.
     pub device: Traits<'a>,
 }
 
 /// A pattern that a rule gives a device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Right<'a> {
-    /// With the device's own values in it: a topic filter.
+    /// The topic filter, with the placeholders replaced by the device's values.
     pub pattern: Cow<'a, str>,
     /// The position of the rule in the list, from 0.
     pub position: usize,
 }
 
 impl Rights<'_> {
-    /// Whether a free topic may be used for this action.
+    /// Whether a custom topic may be used for this action.
     pub fn allow(&self, action: Action, topic: &str) -> bool {
         match self {
             Self::Nothing => false,
@@ -127,7 +122,7 @@ impl Rights<'_> {
 }
 
 impl<'a> DeviceRights<'a> {
-    /// The patterns of all rules that concern the device, in the order of the rules, as they were written.
+    /// The unexpanded patterns of all rules that apply to the device, in rule order.
     fn patterns(&self, action: Action) -> impl Iterator<Item = (usize, &'a SmolStr)> {
         let rules = self.rules.concerning(&self.device);
         rules.flat_map(move |(position, rule)| {
@@ -136,7 +131,7 @@ impl<'a> DeviceRights<'a> {
         })
     }
 
-    /// What the device is given, in the order of the rules.
+    /// The device's expanded patterns for an action, in rule order.
     pub fn list(&self, action: Action) -> impl Iterator<Item = Right<'a>> {
         let patterns = self.patterns(action);
         patterns.filter_map(|(position, text)| Some(Right { pattern: expand(text, &self.device)?, position }))
@@ -144,15 +139,14 @@ impl<'a> DeviceRights<'a> {
 
     fn allow(&self, action: Action, topic: &str) -> bool {
         self.patterns(action).any(|(_, pattern)| {
-            // Most patterns differ at once. `dt/#` selects `dt` too.
+            // The prefix check rules out most patterns cheaply. The slash is trimmed because `dt/#` matches `dt`.
             topic.starts_with(literal_beginning(pattern).trim_end_matches('/'))
                 && expand(pattern, &self.device).is_some_and(|pattern| levels_match(&pattern, topic))
         })
     }
 }
 
-/// The right that comes closest to a topic or filter that none covers: the one that agrees with it in most levels, the
-/// first if there are several.
+/// The permission that is closest to a rejected topic or filter: the first one with the most matching leading levels.
 pub fn closest<'r, 'a>(rights: &'r [Right<'a>], text: &str) -> Option<&'r Right<'a>> {
     let common = |right: &Right<'_>| {
         let pairs = levels(&right.pattern).zip(levels(text));

@@ -1,8 +1,8 @@
-//! Topic rules: which devices of a registry may use which free topics.
+//! Topic rules (ACL), which let the devices of a registry use custom topics.
 //!
-//! Rules only allow. A pattern is a topic filter in which `{id}`, `{name}` and `{label.KEY}` stand for values of the
-//! device; a device without the value is granted nothing by it. Form and limits are checked here ([`check_rules`]),
-//! what rules mean for one device is in [`super::rights`].
+//! There are no deny rules. A pattern is a topic filter with the optional placeholders `{id}`, `{name}` and
+//! `{label.KEY}`. It grants nothing to a device that lacks one of these values. [`check_rules`] validates syntax and
+//! limits, and [`super::rights`] evaluates the rules for a device.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -17,8 +17,8 @@ use crate::mqtt::topic::{TopicFilterError, validate_topic_filter};
 /// Maximum number of rules of one registry.
 pub const RULES_MAX: usize = 1_000;
 
-/// Maximum number of rules of one registry that name neither the id nor the name of a device: they are compared for
-/// every device.
+/// Maximum number of rules per registry that select neither a device ID nor a name. Such rules are evaluated for every
+/// device.
 pub const GENERAL_RULES_MAX: usize = 100;
 
 /// Maximum number of patterns of one rule.
@@ -27,10 +27,10 @@ pub const PATTERNS_PER_RULE_MAX: usize = 32;
 /// Maximum bytes of all texts in the rules of one registry.
 pub const RULES_BYTES_MAX: usize = 256 * 1024;
 
-/// Longest pattern, in characters: as long as a free topic.
+/// Maximum pattern length in characters, the same as for a custom topic.
 pub const PATTERN_CHARACTERS_MAX: usize = 1024;
 
-/// Beginnings of patterns below which every topic is a further name of a built-in one.
+/// Pattern prefixes that are reserved, because they match only built-in topics written without `$`.
 const BUILT_IN: [&str; 5] = [
     "registries",
     "devices/{id}/events",
@@ -43,16 +43,16 @@ const ID: &str = "id";
 const NAME: &str = "name";
 const LABEL: &str = "label.";
 
-/// Some devices, and what they may do.
+/// A device selector, and the topics that the selected devices may use.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Rule {
-    /// Values that a device must have, by `id`, `name` or `label.KEY`. None: every device of the registry.
+    /// The required values of `id`, `name` or `label.KEY`. An empty map selects every device of the registry.
     pub devices: BTreeMap<SmolStr, SmolStr>,
-    /// Patterns of the topics that they may publish to.
+    /// The patterns that the devices may publish to.
     pub publish: Vec<SmolStr>,
-    /// Patterns of the topics that they may read.
+    /// The patterns that the devices may subscribe to.
     pub subscribe: Vec<SmolStr>,
-    /// For people; shown where the rule is named.
+    /// A free-text note, displayed with the rule.
     pub note: SmolStr,
 }
 
@@ -68,14 +68,12 @@ impl fmt::Display for Rule {
     }
 }
 
-/// A device, as far as rules look at it.
+/// The device attributes that rules can refer to.
 #[derive(Debug, Clone, Copy)]
 pub struct Traits<'a> {
-    /// Its id.
     pub id: &'a str,
-    /// Its name, possibly empty.
+    /// May be empty.
     pub name: &'a str,
-    /// Its labels.
     pub labels: &'a Labels,
 }
 
@@ -91,12 +89,12 @@ impl<'a> Traits<'a> {
 }
 
 impl Rule {
-    /// Whether the rule is about this device.
+    /// Whether the rule applies to this device.
     pub fn concerns(&self, device: &Traits<'_>) -> bool {
         self.devices.iter().all(|(key, value)| device.value(key) == Some(value))
     }
 
-    /// The id and the name that the rule asks for.
+    /// The device ID and the device name in the rule's selector.
     pub(super) fn asked_for(&self) -> (Option<&SmolStr>, Option<&SmolStr>) {
         (self.devices.get(ID), self.devices.get(NAME))
     }
@@ -108,10 +106,10 @@ impl Rule {
     }
 }
 
-/// The pattern with the values of a device in it, or `None` if the device lacks one.
+/// Replaces the placeholders in a pattern with a device's values. Returns `None` if the device lacks a value.
 ///
-/// A value counts only if it cannot be taken for more than a part of one level, whatever names and labels may hold one
-/// day: a device that is called `#` must not be given everything (A13).
+/// A value that could contain a wildcard or a level separator counts as missing, even if names and labels allow such
+/// characters in the future: a device named `#` must not get access to every topic.
 pub(super) fn expand<'a>(pattern: &'a str, device: &Traits<'_>) -> Option<Cow<'a, str>> {
     let Some((mut before, mut rest)) = pattern.split_once('{') else { return Some(Cow::Borrowed(pattern)) };
     let mut text = String::with_capacity(pattern.len() + 32);
@@ -134,18 +132,17 @@ fn is_plain(value: &str) -> bool {
     !value.is_empty() && value.bytes().all(is_allowed)
 }
 
-/// What every topic of a pattern begins with, for every device. `dt/#` selects `dt` too, which this ignores.
+/// The literal prefix of a pattern, before any placeholder or wildcard. Ignores that `dt/#` also matches `dt`.
 pub(super) fn literal_beginning(pattern: &str) -> &str {
     pattern.split(['{', '+', '#']).next().unwrap_or_default()
 }
 
-/// Why a rule is refused.
+/// Why a rule is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RuleError {
     /// More than [`RULES_MAX`].
     #[error("a registry must have at most {RULES_MAX} rules (got {rules})")]
     TooMany {
-        /// How many were given.
         rules: usize,
     },
     /// More than [`GENERAL_RULES_MAX`].
@@ -153,55 +150,49 @@ pub enum RuleError {
         "at most {GENERAL_RULES_MAX} rules may name neither the id nor the name of a device (got {rules})"
     )]
     TooManyGeneral {
-        /// How many do.
         rules: usize,
     },
     /// More than [`RULES_BYTES_MAX`].
     #[error("the rules of a registry must have at most {RULES_BYTES_MAX} bytes of text (got {bytes})")]
     TooLong {
-        /// How many they have.
         bytes: usize,
     },
     /// More than [`PATTERNS_PER_RULE_MAX`].
     #[error("a rule must have at most {PATTERNS_PER_RULE_MAX} patterns (got {patterns})")]
     TooManyPatterns {
-        /// How many it has.
         patterns: usize,
     },
     /// The rule allows nothing.
     #[error("a rule must allow to publish or to subscribe to something")]
     AllowsNothing,
-    /// Devices are not selected by this.
+    /// The device selector has an unknown key.
     #[error("devices are selected by id, name or label.KEY (got {key:?})")]
     UnknownKey {
-        /// What was given.
         key: String,
     },
-    /// No device has an empty id, and a device without a name is not named.
+    /// The selector has an empty ID or name. Unnamed devices cannot be selected by name.
     #[error("{key} must not be empty")]
     EmptyValue {
-        /// The key.
         key: String,
     },
-    /// Only values of the device can be put in.
+    /// The pattern has an unknown placeholder.
     #[error("{{…}} in a pattern must be {{id}}, {{name}} or {{label.KEY}} (got {found:?})")]
     UnknownPlaceholder {
-        /// What was found, from the brace on.
+        /// The rest of the pattern, starting at the brace.
         found: String,
     },
-    /// With values put in, the pattern is not a topic filter.
+    /// The expanded pattern is not a valid topic filter.
     #[error(transparent)]
     NoFilter(#[from] TopicFilterError),
     /// The pattern is longer than any topic.
     #[error("a pattern must have at most {PATTERN_CHARACTERS_MAX} characters (got {characters})")]
     PatternTooLong {
-        /// Its length in characters.
         characters: usize,
     },
-    /// The names that the pattern selects have a meaning already.
+    /// The pattern matches built-in topics.
     #[error("{beginning} names built-in topics, for which there are no rules")]
     BuiltIn {
-        /// What they begin with.
+        /// The reserved prefix.
         beginning: &'static str,
     },
     /// The note is too long.
@@ -209,21 +200,20 @@ pub enum RuleError {
     Note(#[from] NameError),
 }
 
-/// A mistake in a list of rules, and where it is: `rules[2].publish[0]`.
+/// A validation error in a list of rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuleMistake {
-    /// Where it is.
+    /// The path of the invalid field, such as `rules[2].publish[0]`.
     pub position: String,
-    /// What is wrong there.
     pub error: RuleError,
 }
 
-/// All mistakes of form in the rules of one registry; none if they may be stored.
+/// Validates the rules of one registry, and returns all errors.
 pub fn check_rules(rules: &[Rule]) -> Vec<RuleMistake> {
     let mut mistakes = Vec::new();
     let mut add = |position: String, error| mistakes.push(RuleMistake { position, error });
     if rules.len() > RULES_MAX {
-        // With thousands of rules, their number is the first mistake to report.
+        // Report only the count, rather than errors for thousands of rules.
         return vec![RuleMistake {
             position: "rules".to_owned(),
             error: RuleError::TooMany { rules: rules.len() },
@@ -290,7 +280,7 @@ fn check_pattern(pattern: &str) -> Result<(), RuleError> {
             return Err(unknown());
         }
         text.push_str(&rest[..at]);
-        // Any value: none changes what is a level and what a wildcard.
+        // Any sample value works, because real values never contain separators or wildcards.
         text.push('x');
         rest = behind;
     }
@@ -304,7 +294,7 @@ fn check_pattern(pattern: &str) -> Result<(), RuleError> {
     if pattern.starts_with('$') { Err(RuleError::BuiltIn { beginning: "$" }) } else { Ok(()) }
 }
 
-/// The beginning of a text from outside, short enough for an error message.
+/// Truncates user input for an error message.
 fn excerpt(text: &str) -> String {
     const EXCERPT_CHARACTERS: usize = 100;
     text.chars().take(EXCERPT_CHARACTERS).collect()

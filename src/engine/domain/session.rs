@@ -1,10 +1,11 @@
-//! Sessions of clients, as every node of a cluster knows them.
+//! Client sessions, as replicated to every node.
 //!
-//! A session lasts as long as its connection. It belongs to the node that holds the connection, and to that node's
-//! *epoch*: when the epoch ends, all sessions in it end, whether the node can still report that or not.
+//! An ordinary session lasts as long as its connection. It belongs to one *epoch* of the connection's node: an
+//! uninterrupted period in which that node serves clients. When the epoch ends, all its sessions end, even if the node
+//! can no longer report that.
 //!
-//! A *persistent* session belongs to no node. It holds the subscriptions and names the queue of a client, whose
-//! connections come and go as ordinary sessions without subscriptions.
+//! A *persistent* session belongs to no node. It holds a client's subscriptions and identifies the client's queue. Each
+//! connection of that client is an ordinary session without subscriptions.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -22,41 +23,41 @@ use super::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::version::Version;
 
-/// Names a session among all that the cluster has ever had, as long as its node keeps counting its generations: the
-/// slot of the connection on its node. Ordered by node first, so that the sessions of a node are neighbours.
+/// Identifies a session by the slot of its connection on a node. The generation keeps IDs unique when the node reuses a
+/// slot. IDs sort by node first, so the sessions of one node are contiguous.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct SessionId {
-    /// The node's Raft identifier.
+    /// The node's Raft ID; 0 for persistent sessions and shared subscriptions.
     pub node: u32,
     /// The shard, that is the thread of the node that serves the connection.
     pub shard: u16,
-    /// The position within the shard.
+    /// The slot within the shard.
     pub index: u32,
-    /// Counts the users of the position.
+    /// Increases each time the slot is reused.
     pub generation: u32,
 }
 
-/// What the identifier of a group has in place of a partition.
+/// The `shard` in the ID of a shared subscription. A persistent session has its partition number there.
 pub const EVERY_PARTITION: u16 = u16::MAX;
 
 impl SessionId {
-    /// Whether it names a group, which subscribes as if it were a session.
+    /// Whether this is the ID of a shared subscription, which appears in the index as one session.
     #[inline]
     pub const fn is_group(self) -> bool {
         self.node == 0 && self.shard == EVERY_PARTITION
     }
 
-    /// The least of all identifiers of sessions of a node.
+    /// The lowest possible session ID on a node.
     pub const fn first_of(node: u32) -> Self {
         Self { node, shard: 0, index: 0, generation: 0 }
     }
 
-    /// The greatest of all identifiers of sessions of a node.
+    /// The highest possible session ID on a node.
     pub const fn last_of(node: u32) -> Self {
         Self { node, shard: u16::MAX, index: u32::MAX, generation: u32::MAX }
     }
 
-    /// Reads the text that [`fmt::Display`] prints.
+    /// Parses the output of [`fmt::Display`].
     pub fn parse(text: &str) -> Option<Self> {
         let is_digit = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
         if text.len() != 28 || !text.bytes().all(is_digit) {
@@ -71,7 +72,7 @@ impl SessionId {
     }
 }
 
-/// 28 lower-case hex digits; texts have the order of the identifiers.
+/// Formats the ID as 28 lower-case hex digits. The strings sort in the same order as the IDs.
 impl fmt::Display for SessionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { node, shard, index, generation } = self;
@@ -79,137 +80,128 @@ impl fmt::Display for SessionId {
     }
 }
 
-/// A session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Session {
-    /// Where its connection is.
     pub id: SessionId,
-    /// The epoch of its node in which it was opened.
+    /// The node epoch in which the session was opened.
     pub epoch: u64,
-    /// Who it is.
     pub principal: Principal,
-    /// The client identifier as sent; may be empty. A device has at most one session per non-empty identifier (U-M6).
+    /// The client ID as sent; may be empty. A device has at most one session per non-empty client ID (U-M6).
     pub client_id: SmolStr,
-    /// What it logged in with; its removal ends the session (U-A11).
+    /// The credential that the client authenticated with. Removing it ends the session (U-A11).
     pub credential: CredentialReference,
     /// The address of the client, if known.
     pub peer: Option<IpAddr>,
-    /// When it was opened.
     pub opened_at: Timestamp,
     /// The version of MQTT that the client speaks.
     pub version: Version,
-    /// Its subscriptions.
     pub subscriptions: Subscriptions,
 }
 
 impl Session {
-    /// Whether an API token has opened it to look on. It is not the client whose rights it has.
+    /// Whether this is a live view: a session that an API token has opened with an entity's permissions. A live view
+    /// does not count as a client of that entity.
     pub fn is_view(&self) -> bool {
         matches!(self.credential, CredentialReference::Token(_))
     }
 
-    /// What it was granted with each of its filters.
+    /// The session's filters with their grants.
     pub fn grants(&self) -> impl Iterator<Item = (&str, Grant)> {
         self.subscriptions.iter().map(|(filter, options)| (filter, Grant::new(options, self.version)))
     }
 }
 
-/// What a persistent session has beside its [`Session`], whose credential, address and version are those of its newest
-/// connection.
+/// The additional state of a persistent session. Its [`Session`] has the credential, address and MQTT version of the
+/// latest connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Persistence {
-    /// How long it outlives its connection, in seconds.
+    /// The session expiry interval, in seconds.
     pub expiry_s: u32,
-    /// `None` while the client is away.
+    /// `None` while the client is offline.
     pub connection: Option<SessionId>,
-    /// When its newest connection began.
+    /// When the latest connection was opened.
     pub attached: Stamp,
-    /// Since when the client is away. After the loss of its node or its access, the next tick sets this.
+    /// When the client went offline. After a node failure or a revocation, the catalog's next tick sets this.
     pub left_at: Option<Timestamp>,
-    /// When each of its subscriptions began, in their order.
+    /// When each subscription was created, in the order of [`Session::subscriptions`].
     pub subscribed: Box<[Stamp]>,
 }
 
 impl Persistence {
-    /// When it ends unless the client comes back; `None` while it is connected.
+    /// When the session expires unless the client reconnects; `None` while the client is connected.
     pub fn expires_at(&self) -> Option<Timestamp> {
         self.left_at.map(|at| at.plus_seconds(self.expiry_s.into()))
     }
 }
 
-/// What a client is known by when it comes back.
+/// Identifies a client across reconnects.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientName {
-    /// The id of its registry, device or broker.
+    /// The username: the ID of the registry, device or broker.
     pub login: SmolStr,
-    /// Its client identifier.
     pub client_id: SmolStr,
 }
 
 impl ClientName {
-    /// Of a client that has logged in.
     pub fn new(principal: &Principal, client_id: &SmolStr) -> Self {
         Self { login: principal.id().into(), client_id: client_id.clone() }
     }
 }
 
-/// The will of a connection (U-M9). Its topic is checked when it is published.
+/// The last will of a connection (U-M9). The topic is authorized at publish time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Will {
     /// The topic as the client wrote it.
     pub topic: Arc<str>,
-    /// The message.
     pub payload: Bytes,
-    /// Its properties, in the encoding of MQTT 5.
+    /// The properties, in MQTT 5 encoding.
     pub properties: Bytes,
-    /// Its QoS.
     pub qos: QoS,
-    /// Whether it is stored, if its topic is a free one.
+    /// The RETAIN flag, which applies only to custom topics.
     pub retain: bool,
-    /// How long it waits for the client of a persistent session to come back, in seconds.
+    /// The Will Delay Interval in seconds, which applies only to persistent sessions.
     pub delay_s: u32,
 }
 
 /// A persistent session that may be deleted to make room for a new one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DisplacementCandidate {
-    /// The session.
     pub session: SessionId,
     /// `None` if the session is connected.
     pub offline_since: Option<Timestamp>,
 }
 
-/// Why a persistent session had to make room.
+/// Why a persistent session was evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DisplacementCause {
-    /// Its login has reached the quota of persistent sessions.
+    /// The identity reached its quota of persistent sessions.
     SessionQuota,
-    /// One of its shared subscriptions has reached the limit of members.
+    /// One of the session's shared subscriptions reached its member limit.
     GroupFull,
 }
 
 /// Why a session ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CloseCause {
-    /// Its connection ended.
+    /// The connection was closed.
     Closed,
-    /// The same device, or a client with a persistent session, opened another with the same client identifier (U-M6).
+    /// The same device, or a client with a persistent session, connected again with the same client ID (U-M6).
     TakenOver {
-        /// The other.
+        /// The new session.
         by: SessionId,
     },
-    /// Its credential or entity was removed, or its registry disabled (U-A11, U-D3).
+    /// The credential or entity was removed, or the registry was disabled (U-A11, U-D3).
     Revoked,
-    /// The epoch of its node ended.
+    /// The node's epoch ended.
     NodeGone,
-    /// An operator deleted its persistent session.
+    /// An operator deleted the persistent session.
     Deleted,
-    /// The partition of its persistent session has lost its majority.
+    /// The partition with the session's queue lost its quorum.
     QueueLost,
 }
 
 impl CloseCause {
-    /// The same as a code of the connection log.
+    /// The corresponding code in the connection log.
     pub const fn end(self) -> End {
         match self {
             Self::Closed | Self::QueueLost => End::Unnamed,

@@ -1,31 +1,31 @@
-//! The order of what the catalog has done, in a form that partitions can compare.
+//! Logical timestamps that order the catalog's changes. Partitions compare them to detect stale requests.
 
-/// A point in the catalog's history. The term comes first, so stamps keep rising even if a cluster is restarted from
-/// old copies of its volumes: its next term is the time of day.
+/// A position in the catalog's history. The term is compared first, so stamps keep increasing even if a cluster
+/// restarts from old copies of its volumes: the next term is derived from the wall clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct Stamp {
-    /// The term of an entry of the catalog's log.
+    /// The Raft term of the log entry.
     pub term: u64,
-    /// Its index.
+    /// The index of the log entry.
     pub index: u64,
-    /// Counts the stamps that were given out while the entry was applied.
+    /// Counts the stamps issued while the entry is applied.
     pub serial: u32,
 }
 
 impl Stamp {
-    /// The entry alone, as one number of the same order.
+    /// Packs the term and index into one number with the same ordering.
     pub fn entry(self) -> u128 {
         u128::from(self.term) << 64 | u128::from(self.index)
     }
 
-    /// The beginning of the entry that [`Self::entry`] has given.
+    /// The inverse of [`Self::entry`], with serial 0.
     pub fn of_entry(entry: u128) -> Self {
         Self { term: (entry >> 64) as u64, index: entry as u64, serial: 0 }
     }
 }
 
 impl From<u64> for Stamp {
-    /// The beginning of the entry at an index, in a log whose terms are not known.
+    /// The first stamp at a log index, for use when the term is unknown.
     fn from(index: u64) -> Self {
         Self { term: 0, index, serial: 0 }
     }

@@ -1,4 +1,4 @@
-//! Subscriptions: what a client has asked for with a topic filter, and how it is sent the messages.
+//! Subscription options, and the compact list of a session's subscriptions.
 
 use std::fmt;
 
@@ -11,12 +11,12 @@ pub fn split_shared(filter: &str) -> Option<(&str, &str)> {
     (!name.is_empty() && !name.contains(['+', '#']) && !filter.is_empty()).then_some((name, filter))
 }
 
-/// What is granted with a topic filter. All but the QoS is of MQTT 5; other clients cannot ask for it.
+/// The options granted with a topic filter. All except the QoS require MQTT 5.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SubscriptionOptions {
-    /// The highest QoS of its messages.
+    /// The maximum delivery QoS.
     pub qos: QoS,
-    /// Whether the client does not get what it publishes on the same connection.
+    /// Whether messages published on the same connection are excluded.
     pub no_local: bool,
     /// Whether messages keep the RETAIN flag with which they were published.
     pub retain_as_published: bool,
@@ -40,7 +40,7 @@ impl SubscriptionOptions {
         flag(self.no_local, Self::NO_LOCAL) | flag(self.retain_as_published, Self::RETAIN_AS_PUBLISHED)
     }
 
-    /// The options from a value of [`Self::flags`]. `None` if that cannot have produced it.
+    /// Restores options from the output of [`Self::flags`]. Returns `None` if `flags` has unknown bits.
     pub fn new(qos: QoS, flags: u8, identifier: Option<u32>) -> Option<Self> {
         let options = Self {
             qos,
@@ -52,7 +52,7 @@ impl SubscriptionOptions {
     }
 }
 
-/// How a session is sent the messages that a filter selects. Small, because the index has one for each subscription.
+/// The delivery parameters of a subscription. Kept small, because the index stores one per subscription.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Grant {
     qos: QoS,
@@ -61,7 +61,6 @@ pub struct Grant {
 }
 
 impl Grant {
-    /// Of a subscription of a client that speaks this version.
     pub fn new(options: SubscriptionOptions, version: Version) -> Self {
         Self {
             qos: options.qos,
@@ -76,25 +75,25 @@ impl Grant {
         self.qos
     }
 
-    /// Whether the client speaks a version whose messages have properties.
+    /// Whether the client's MQTT version supports properties.
     #[inline]
     pub const fn has_properties(self) -> bool {
         self.has_properties
     }
 
-    /// Whether the session has asked for more than a QoS; the details are in the list of its subscriptions.
+    /// Whether the subscription has options other than the QoS. They are in the session's [`Subscriptions`].
     #[inline]
     pub const fn is_particular(self) -> bool {
         self.is_particular
     }
 
-    /// The same for a connection that speaks this version.
+    /// Adapts the grant to a connection's MQTT version.
     #[must_use]
     pub fn for_version(self, version: Version) -> Self {
         Self { has_properties: version.has_properties(), ..self }
     }
 
-    /// Of two filters of one session that select the same message: it is sent once (U-T7).
+    /// Merges the grants of two overlapping filters of one session, so that a message is sent only once (U-T7).
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self {
@@ -118,22 +117,22 @@ impl fmt::Debug for Grant {
     }
 }
 
-/// The subscriptions of a session: topic filters as sent, each once, with what was granted, in the order in which they
-/// were made. Kept in one piece of memory, because there are as many of these as there are connections in the cluster.
+/// A session's distinct topic filters, as sent, with their options, in subscription order. They are packed into one
+/// allocation, because every node stores one list per connection in the cluster.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Subscriptions {
-    /// For each the digit of its QoS, the filter, and [`END`]. With more options [`PARTICULAR`] comes first, and their
-    /// flags and identifier, as a fixed number of hexadecimal digits, follow the digit.
+    /// Each entry is a QoS digit, the filter, and [`END`]. An entry with more options starts with [`PARTICULAR`], and
+    /// has its flags and subscription identifier as fixed-width hex after the QoS digit.
     packed: Box<str>,
 }
 
-/// Ends a subscription in memory. No string of MQTT has it (MQTT-1.5.3-2).
+/// Terminates a packed entry. MQTT strings cannot contain this character (MQTT-1.5.3-2).
 const END: char = '\0';
 
-/// Begins a subscription with more than a QoS.
+/// Marks a packed entry that has options other than the QoS.
 const PARTICULAR: char = '*';
 
-/// Digits of flags and identifier.
+/// The number of hex digits for the flags and the subscription identifier.
 const OPTION_DIGITS: usize = 9;
 
 /// A topic filter contains the character U+0000.
@@ -142,7 +141,7 @@ const OPTION_DIGITS: usize = 9;
 pub struct NulInFilter;
 
 impl Subscriptions {
-    /// Of the filters in `list`, which has each once.
+    /// Packs a list of subscriptions, which must not contain duplicate filters.
     ///
     /// # Errors
     /// [`NulInFilter`].
@@ -168,22 +167,21 @@ impl Subscriptions {
         Ok(Self { packed: packed.into() })
     }
 
-    /// All, in order.
+    /// Iterates in subscription order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, SubscriptionOptions)> {
         self.packed.split_terminator(END).map(|entry| read(entry).expect("only what can be read is written"))
     }
 
-    /// How many there are. Takes a number of steps in the order of their length, as all look-ups here.
+    /// The number of subscriptions. Like all lookups here, this scans the packed string.
     pub fn len(&self) -> usize {
         self.packed.matches(END).count()
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.packed.is_empty()
     }
 
-    /// What was granted with a filter, if it is subscribed to.
+    /// The options of the subscription with this filter.
     pub fn get(&self, filter: &str) -> Option<SubscriptionOptions> {
         self.iter().find(|(known, _)| *known == filter).map(|(_, options)| options)
     }

@@ -5,14 +5,12 @@ use time::OffsetDateTime;
 /// Nanoseconds since 1970-01-01T00:00:00Z, never negative. Covers years up to 2554.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct Timestamp {
-    /// Nanoseconds since the epoch.
     pub nanoseconds: u64,
 }
 
 const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
 
 impl Timestamp {
-    /// From nanoseconds since the epoch.
     pub const fn from_nanoseconds(nanoseconds: u64) -> Self {
         Self { nanoseconds }
     }
@@ -27,7 +25,7 @@ impl Timestamp {
         (self.nanoseconds % NANOSECONDS_PER_SECOND) as u32
     }
 
-    /// This much later, saturating at the maximum.
+    /// Adds seconds, saturating at the maximum.
     #[must_use]
     pub const fn plus_seconds(self, seconds: u64) -> Self {
         let later = seconds.saturating_mul(NANOSECONDS_PER_SECOND);

@@ -1,4 +1,4 @@
-//! API tokens: who may call the management API, and what for.
+//! API tokens and the roles that authorize calls to the management API.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use super::timestamp::Timestamp;
 /// SHA-256 of a token's secret. Secrets have enough entropy to need no salt.
 pub type TokenHash = [u8; 32];
 
-/// What the bearer of a token may do, everywhere or in a folder.
+/// A set of permissions that a token has globally or in one folder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// Reads what registries, devices and brokers are.
+    /// Reads the metadata of registries, devices and brokers.
     Auditor,
-    /// Reads.
+    /// Reads everything except messages.
     Viewer,
     /// Publishes on behalf of devices.
     DeviceWriter,
@@ -25,14 +25,14 @@ pub enum Role {
     RegistryWriter,
     /// Reads, changes and publishes.
     Editor,
-    /// All of it, and the tokens.
+    /// Has all permissions, including token management.
     Administrator,
 }
 
-/// What a call does, as far as roles tell it apart.
+/// The permission that an API call requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ApiAction {
-    /// Reads what registries, devices and brokers are.
+    /// Reads the metadata of registries, devices and brokers.
     Inspect,
     /// Reads anything but messages.
     Read,
@@ -47,7 +47,6 @@ pub enum ApiAction {
 }
 
 impl Role {
-    /// Whether it allows an action.
     pub const fn allows(self, action: ApiAction) -> bool {
         match self {
             Self::Auditor => matches!(action, ApiAction::Inspect),
@@ -61,7 +60,7 @@ impl Role {
 }
 
 impl ApiAction {
-    /// The least privileged role that allows it.
+    /// The least privileged role that allows this action.
     pub const fn role(self) -> Role {
         match self {
             Self::Inspect => Role::Auditor,
@@ -90,27 +89,26 @@ impl fmt::Display for Role {
 /// A role in a folder.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct FolderGrant {
-    /// The folder.
     pub folder_id: FolderId,
-    /// What it allows on the registries and brokers of the folder, and on the devices of these registries.
+    /// Applies to the folder's registries, their devices, and the folder's brokers.
     pub role: Role,
 }
 
-/// How the bearer of a token is known.
+/// How the holder of a token authenticates.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub enum TokenProof {
-    /// By a secret, of which this is the hash. It is shown once and never stored.
+    /// The hash of a secret. The secret itself is shown once and never stored.
     Secret(TokenHash),
-    /// By tokens that the holder of an RSA key gets for what it signs.
+    /// An RSA key, whose holder exchanges signed JWTs for access tokens.
     Key {
-        /// The public half: SubjectPublicKeyInfo in DER form.
+        /// The SubjectPublicKeyInfo in DER form.
         public_key: Bytes,
-        /// The issuer that its signatures must name; empty: any.
+        /// The required issuer of the signed JWTs; empty allows any issuer.
         service_account_id: SmolStr,
     },
 }
 
-/// Someone who has signed in at an issuer.
+/// A user who has logged in through single sign-on.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Person {
     /// The issuer's name.
@@ -124,7 +122,6 @@ pub struct Person {
 /// How a token derives from single sign-on.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SsoOrigin {
-    /// Who logged in.
     pub person: Person,
     /// Whether the token is the login itself. Otherwise a login created it, directly or through other tokens.
     pub is_login: bool,
@@ -132,26 +129,24 @@ pub struct SsoOrigin {
     pub additional_roles: Vec<Role>,
 }
 
-/// An API token, or the key of a service account, as the server keeps it.
+/// A stored API token or service account key.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct ApiToken {
-    /// Also the subject id that operations name in `created_by`.
+    /// Also appears in `created_by` of the token's operations.
     pub id: TokenId,
-    /// What its maker calls it; need not be unique.
+    /// A display name, which need not be unique.
     pub name: SmolStr,
-    /// What it allows in all folders, and on what is in none; `None` if it counts in folders only.
+    /// The global role, for all folders and for resources outside folders. `None` if the token has only folder roles.
     pub role: Option<Role>,
-    /// What it allows beside that.
+    /// Additional roles in individual folders.
     pub grants: Vec<FolderGrant>,
-    /// How its bearer is known.
     pub proof: TokenProof,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// Id of the token that made this one; empty for the first.
+    /// The ID of the token that created this one; empty for the first token.
     pub created_by: SmolStr,
-    /// From when on it is of no use. From format 3 on.
+    /// From format 3 on.
     pub expires_at: Option<Timestamp>,
-    /// When it was last used, roughly. From format 3 on.
+    /// Approximate. From format 3 on.
     pub last_used_at: Option<Timestamp>,
     /// Set for a login and for the tokens that it creates. From format 4 on.
     pub sso: Option<Arc<SsoOrigin>>,
@@ -179,22 +174,21 @@ impl ApiToken {
         self.role.iter().chain(self.sso.iter().flat_map(|sso| &sso.additional_roles)).copied()
     }
 
-    /// Whether it has ended.
     pub fn has_expired(&self, now: Timestamp) -> bool {
         self.expires_at.is_some_and(|end| end <= now)
     }
 
-    /// Whether it allows an action in all folders, and on what is in none.
+    /// Whether the token allows an action globally: in all folders, and on resources outside folders.
     pub fn allows(&self, action: ApiAction) -> bool {
         self.global_roles().any(|role| role.allows(action))
     }
 
-    /// Whether it allows an action in a folder.
+    /// Whether the token allows an action in a folder.
     pub fn allows_in(&self, folder: &FolderId, action: ApiAction) -> bool {
         self.allows(action) || self.roles_in(folder).any(|role| role.allows(action))
     }
 
-    /// Whether it has a role in a folder. Its bearer does not learn what is in other folders.
+    /// Whether the token has any role in a folder. The contents of other folders are hidden from the caller.
     pub fn reaches(&self, folder: &FolderId) -> bool {
         self.role.is_some() || self.roles_in(folder).next().is_some()
     }
@@ -203,13 +197,13 @@ impl ApiToken {
         self.grants.iter().filter(move |grant| grant.folder_id == *folder).map(|grant| grant.role)
     }
 
-    /// Its roles, for people: `viewer, editor in plant-a`.
+    /// Formats the roles for display, such as `viewer, editor in plant-a`.
     pub fn roles(&self) -> String {
         let grants = self.grants.iter().map(|grant| format!("{} in {}", grant.role, grant.folder_id));
         self.global_roles().map(|role| role.to_string()).chain(grants).collect::<Vec<_>>().join(", ")
     }
 
-    /// What a presented secret is looked up by; a key has none.
+    /// The hash by which a presented secret is looked up; `None` for a service account key.
     pub fn hash(&self) -> Option<&TokenHash> {
         match &self.proof {
             TokenProof::Secret(hash) => Some(hash),
@@ -217,7 +211,7 @@ impl ApiToken {
         }
     }
 
-    /// The public half of a service account's key.
+    /// The public key of a service account.
     pub fn public_key(&self) -> Option<&Bytes> {
         match &self.proof {
             TokenProof::Secret(_) => None,
@@ -225,7 +219,7 @@ impl ApiToken {
         }
     }
 
-    /// The issuer that the signatures of a key must name; empty if any will do, or this is no key.
+    /// The required issuer of JWTs signed with the key. Empty if any issuer is allowed, or if the token is not a key.
     pub fn service_account_id(&self) -> &str {
         match &self.proof {
             TokenProof::Secret(_) => "",

@@ -1,34 +1,34 @@
-//! The documents of a twin: JSON objects that are patched and compared.
+//! Device twin documents: JSON objects that can be patched and compared.
 //!
-//! Texts and numbers are kept as they were written, so `30` never becomes `30.0` and no digit of a large number is
-//! lost. Only proposers and readers come here: the replicated machine parses no JSON.
+//! Strings and numbers keep their original text, so `30` never becomes `30.0` and large numbers lose no digits. This
+//! code runs only for reads and before a change is proposed: the replicated state machine never parses JSON.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde_json::value::RawValue;
 
-/// Deepest nesting of a document, which bounds the stack and how often a byte is read.
+/// Maximum nesting depth, which bounds stack use and the number of times that a byte is parsed.
 const DEPTH_MAX: usize = 64;
 
-/// Why bytes are no document.
+/// Why a payload is not a twin document.
 #[derive(Debug, thiserror::Error)]
 pub enum TwinError {
-    /// They are no JSON.
+    /// The payload is not valid JSON.
     #[error("must be JSON: {0}")]
     Syntax(#[from] serde_json::Error),
-    /// C firmware has sent the terminator of its string.
+    /// The payload ends with NUL, typically because C firmware sent the string terminator.
     #[error("must be JSON, but ends with a NUL byte")]
     TrailingNul,
-    /// They are JSON of another kind.
+    /// The payload is JSON, but not an object.
     #[error("must be a JSON object")]
     NoObject,
-    /// Beyond [`DEPTH_MAX`].
+    /// The nesting exceeds [`DEPTH_MAX`].
     #[error("must be nested at most {DEPTH_MAX} deep")]
     TooDeep,
 }
 
-/// A JSON object, with its keys in order.
+/// A JSON object with sorted keys.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TwinDocument(BTreeMap<String, TwinValue>);
 
@@ -36,12 +36,12 @@ pub struct TwinDocument(BTreeMap<String, TwinValue>);
 enum TwinValue {
     Object(TwinDocument),
     List(Vec<TwinValue>),
-    /// As it was written.
+    /// The original JSON text.
     Scalar(Box<str>),
 }
 
 impl TwinDocument {
-    /// Reads a payload.
+    /// Parses a payload.
     ///
     /// # Errors
     /// [`TwinError`].
@@ -55,7 +55,6 @@ impl TwinDocument {
         }
     }
 
-    /// Whether it has no key.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -77,7 +76,7 @@ impl TwinDocument {
         }
     }
 
-    /// The values of this config that `state` lacks or has otherwise.
+    /// The values of this config that are missing or different in `state`.
     #[must_use]
     pub fn difference(&self, state: &Self) -> Self {
         let differing = self.0.iter().filter_map(|(key, wanted)| {
@@ -112,7 +111,7 @@ impl TwinValue {
         })
     }
 
-    /// Whether both are the same value, however they are written.
+    /// Whether two values are equal, ignoring differences in notation.
     fn means(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Object(TwinDocument(one)), Self::Object(TwinDocument(other))) => {
@@ -139,7 +138,7 @@ fn float(text: &str) -> Option<u32> {
     text.parse::<f32>().ok().filter(|float| float.is_normal() && float.fract() != 0.0).map(f32::to_bits)
 }
 
-/// A number in one form for each value: whether it is negative, its significant digits, and their power of ten.
+/// Normalizes a number to its sign (`true` if negative), significant digits and decimal exponent.
 fn decimal(text: &str) -> Option<(bool, String, i64)> {
     let unsigned = text.strip_prefix('-').unwrap_or(text);
     if !unsigned.starts_with(|first: char| first.is_ascii_digit()) {
@@ -229,7 +228,7 @@ mod tests {
         }
     }
 
-    /// cJSON prints the float 0.1 as 0.10000000149011612, and such a twin was never in sync.
+    /// cJSON prints the float 0.1 as 0.10000000149011612, which must not keep a twin out of sync.
     #[test]
     fn fractions_are_compared_as_32_bit_floats() {
         for (config, state, is_in_sync) in [

@@ -1,60 +1,60 @@
-//! The in-flight window: what a session has sent with QoS 1 or 2 and not seen acknowledged, and what waits behind it.
+//! The in-flight window: unacknowledged QoS 1 and 2 messages to a client, and the messages queued behind them.
 //!
-//! A pure machine: it hands out packet identifiers, keeps messages until their PUBACK or PUBREC, and says which to send
-//! (again). It lives as long as the connection; no session state survives it (U-M5).
+//! The window is a pure state machine. It assigns packet identifiers, keeps messages until their PUBACK or PUBREC, and
+//! decides which to send or resend. Its state is discarded with the connection (U-M5).
 
 use std::collections::VecDeque;
 
-/// The limits of a window. Where they come from: the configuration (`limits.*`).
+/// The limits of a window, from the `limits.*` settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WindowLimits {
     /// Maximum number of messages sent and not yet acknowledged. 1 to 65,535.
     pub in_flight_messages_max: u16,
     /// Maximum number of messages in flight and waiting, together.
     pub messages_max: usize,
-    /// Maximum number of their bytes, together.
+    /// Maximum total size of in-flight and waiting messages.
     pub bytes_max: usize,
 }
 
-/// What to do with a message that was offered.
+/// The result of [`Window::offer`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Offer {
-    /// Send it now, with this packet identifier.
+    /// The caller must send the message now, with this packet identifier.
     Send(u16),
-    /// It waits until the window has room.
+    /// The message is queued until the window has room.
     Queued,
-    /// It would have to wait, and has no time left; the message was not taken.
+    /// The message was not accepted, because it would have to wait and has already expired.
     Expired,
-    /// The window is full, and so is the queue behind it; the message was not taken.
+    /// The message was not accepted, because the window and its queue are full.
     Full,
 }
 
 /// A message in a window.
 pub trait WindowMessage {
-    /// Whether it is sent with QoS 2, so that the client answers with PUBREC and PUBCOMP instead of PUBACK.
+    /// Whether the message has QoS 2, so that the client responds with PUBREC and PUBCOMP instead of PUBACK.
     fn is_exactly_once(&self) -> bool;
 
-    /// Whether a second copy would do harm: it is a retained value, or a command with a deadline.
+    /// Whether the message must never be resent, because it is a retained message or a command with a deadline.
     fn is_sent_once(&self) -> bool;
 
-    /// Whether it has waited for too long to be sent at this tick (MQTT5-3.3.2-5).
+    /// Whether the message has expired at this tick (MQTT5-3.3.2-5).
     fn is_expired(&self, tick: u32) -> bool;
 }
 
-/// A client's acknowledgement of a message that it was sent.
+/// An acknowledgement packet from the client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Answer {
     /// PUBACK.
     Acknowledged,
-    /// PUBREC: it has the message, which need not be kept any more.
+    /// PUBREC: the client has the message, so the window can free it.
     Received,
-    /// PUBREC with an error: it does not want the message.
+    /// PUBREC with an error code: the client rejects the message.
     Refused,
     /// PUBCOMP.
     Completed,
 }
 
-/// The answer does not fit this message.
+/// The acknowledgement does not match the message's QoS or delivery stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unexpected;
 
@@ -66,20 +66,20 @@ struct InFlight<F> {
     stage: Stage<F>,
 }
 
-/// How far the delivery of a message is.
+/// The delivery stage of an in-flight message.
 #[derive(Debug)]
 enum Stage<F> {
-    /// Sent, with its bytes.
+    /// The PUBLISH was sent. Holds the frame and its size in bytes.
     Sent(F, usize),
-    /// The client has it: PUBREL was sent, and PUBCOMP is awaited (QoS 2).
+    /// PUBREL was sent, and PUBCOMP is awaited (QoS 2).
     Released,
 }
 
 /// The window of one session over frames of type `F`. Time comes in as ticks of any unit.
 #[derive(Debug)]
 pub struct Window<F> {
-    /// Only messages whose exchange is open, sorted by how soon `next_packet_identifier` comes round to theirs. That is
-    /// the order of sending, unless one stays open while all other identifiers are used.
+    /// Unfinished exchanges, sorted by how soon `next_packet_identifier` wraps around to their identifier. This is the
+    /// send order, unless an exchange stays open through a full cycle of identifiers.
     in_flight: VecDeque<InFlight<F>>,
     waiting: VecDeque<(F, usize)>,
     bytes: usize,
@@ -120,7 +120,7 @@ impl<F: WindowMessage> Window<F> {
         sent.chain(self.waiting.iter().map(|(frame, _)| frame))
     }
 
-    /// For how many ticks the first message in flight has been so; 0 without one.
+    /// The age of the first in-flight message in ticks; 0 if there is none.
     pub fn oldest_ticks(&self, tick: u32) -> u32 {
         self.in_flight.front().map_or(0, |entry| tick.wrapping_sub(entry.first_sent_tick))
     }
@@ -190,7 +190,7 @@ impl<F: WindowMessage> Window<F> {
         self.in_flight.front().is_some_and(|first| first.packet_identifier == self.next_packet_identifier)
     }
 
-    /// Ends, because a message is started only while fewer than 65,535 are in flight.
+    /// The loop terminates, because a message is started only while fewer than 65,535 are in flight.
     #[cold]
     fn skip_identifiers_in_use(&mut self) {
         while self.is_next_identifier_in_use() {
@@ -199,8 +199,8 @@ impl<F: WindowMessage> Window<F> {
         }
     }
 
-    /// Takes an answer. One to a message that is not in flight is ignored: MQTT 3.1.1 does not make it an error, and a
-    /// client may repeat itself.
+    /// Handles an acknowledgement. An unknown packet identifier is ignored: MQTT 3.1.1 does not make that an error, and
+    /// clients may send duplicates.
     ///
     /// # Errors
     /// [`Unexpected`]; nothing has changed then.
@@ -226,7 +226,7 @@ impl<F: WindowMessage> Window<F> {
         Ok(())
     }
 
-    /// Most answers are to the first message.
+    /// Checks the first message before searching, because most acknowledgements arrive in order.
     #[inline]
     fn position(&self, packet_identifier: u16) -> Option<usize> {
         let is_first = self.in_flight.front()?.packet_identifier == packet_identifier;
@@ -240,8 +240,8 @@ impl<F: WindowMessage> Window<F> {
         self.in_flight.binary_search_by_key(&wanted, |entry| distance(entry.packet_identifier)).ok()
     }
 
-    /// The next waiting message that the window has room for now, if any: its identifier and itself. Expired ones are
-    /// dropped.
+    /// Moves the next waiting message into the window if there is room, and returns it with its packet identifier.
+    /// Drops expired messages on the way.
     pub fn next_to_send(&mut self, tick: u32, limits: &WindowLimits) -> Option<(u16, &F)> {
         if self.waiting.is_empty() || self.in_flight.len() >= usize::from(limits.in_flight_messages_max) {
             return None;
@@ -260,7 +260,7 @@ impl<F: WindowMessage> Window<F> {
         }
     }
 
-    /// Drops the waiting messages that have expired, wherever they stand. Looks at each one.
+    /// Scans all waiting messages, and drops the expired ones.
     pub fn drop_expired(&mut self, tick: u32) {
         self.waiting.retain(|(frame, bytes)| {
             let is_expired = frame.is_expired(tick);
@@ -282,8 +282,9 @@ impl<F: WindowMessage> Window<F> {
     /// The messages that have been in flight for `age_ticks` or more, to be sent again with DUP (MQTT-3.3.1-1); each
     /// counts as sent at `tick`.
     ///
-    /// The first copy is still on its way, so there is none where a second would do harm: libraries hand both copies of
-    /// a message with QoS 2 to their program, and that of a retained value could follow a newer one.
+    /// The first copy is still in transit, so messages are skipped if a duplicate would be harmful. Client libraries
+    /// pass both copies of a QoS 2 message to the application, and a duplicate retained message could follow a newer
+    /// value.
     pub fn overdue(&mut self, tick: u32, age_ticks: u32) -> impl Iterator<Item = (u16, &F)> {
         self.in_flight.iter_mut().filter_map(move |entry| {
             let Stage::Sent(frame, _) = &entry.stage else { return None };
@@ -298,7 +299,7 @@ impl<F: WindowMessage> Window<F> {
         })
     }
 
-    /// Gives the memory of emptied queues back; for sessions that have gone quiet.
+    /// Frees the memory of empty queues. Called for idle sessions.
     pub fn shrink(&mut self) {
         if self.in_flight.is_empty() && self.waiting.is_empty() {
             self.in_flight = VecDeque::new();
@@ -445,7 +446,7 @@ mod tests {
         }
     }
 
-    /// Acknowledged messages kept their places behind an open one, which stopped all delivery.
+    /// Acknowledged messages must not occupy the window behind an unacknowledged one, which would stop all delivery.
     #[test]
     fn open_messages_take_their_own_places_and_identifiers_only() {
         let limits = WindowLimits { in_flight_messages_max: 6, messages_max: 6, ..LIMITS };
@@ -483,7 +484,7 @@ mod tests {
         assert_eq!(window.offer(|| 'x', 1, 0, &limits), Offer::Queued);
     }
 
-    /// A paused `mosquitto_sub` printed each message with QoS 2 twice.
+    /// A retransmission would make a paused `mosquitto_sub` print each QoS 2 message twice.
     #[test]
     fn messages_with_qos_2_and_retained_ones_are_never_overdue() {
         let mut window = Window::default();

@@ -1,4 +1,4 @@
-//! All filters below one scope: of one device, of the registry, of the aliases, of a broker.
+//! The filters of one scope, such as one device's topics, the registry's topics, aliases or custom topics.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::trie::Trie;
 use crate::domain::subscription::Grant;
 use crate::mqtt::topic::{has_wildcard, levels_match};
 
-/// Up to this many filters are a plain list: a device has one to four, and comparing them is faster than any search.
+/// Up to this many filters are kept in a list. A device typically has one to four, so a linear scan is fastest.
 const FEW_MAX: usize = 8;
 
 /// Filters and their subscribers.
@@ -20,7 +20,7 @@ pub(super) enum FilterIndex<K> {
     Many(Box<ManyFilters<K>>),
 }
 
-/// Exact filters by text, the others by level.
+/// Exact filters in a map, and wildcard filters in a trie.
 #[derive(Debug)]
 pub(super) struct ManyFilters<K> {
     exact: BTreeMap<SmolStr, SubscriberSet<K>>,
@@ -34,7 +34,7 @@ impl<K> Default for FilterIndex<K> {
 }
 
 impl<K: Copy + Ord> FilterIndex<K> {
-    /// Adds a subscriber to `filter` or replaces what it was granted. Returns whether it is new.
+    /// Adds a subscriber to `filter`, or replaces its grant. Returns whether the subscriber is new.
     pub(super) fn insert(&mut self, filter: &SmolStr, own: Subscriber<K>, granted: Grant) -> bool {
         match self {
             Self::Few(few) => {
@@ -60,7 +60,7 @@ impl<K: Copy + Ord> FilterIndex<K> {
         }
     }
 
-    /// Removes a subscriber from `filter`. Returns whether it was there.
+    /// Removes a subscriber from `filter`. Returns whether it was present.
     pub(super) fn remove(&mut self, filter: &SmolStr, own: Subscriber<K>) -> bool {
         match self {
             Self::Few(few) => {
@@ -84,7 +84,7 @@ impl<K: Copy + Ord> FilterIndex<K> {
         }
     }
 
-    /// Calls `visit` with the subscribers of each filter that selects `name`.
+    /// Calls `visit` with the subscribers of each filter that matches `name`.
     pub(super) fn visit<'a>(&'a self, name: &str, visit: &mut impl FnMut(&'a SubscriberSet<K>)) {
         match self {
             Self::Few(few) => {

@@ -1,4 +1,4 @@
-//! Free topics of registries against the definition: each delivery checked against each filter and each right.
+//! Compares delivery on a registry's custom topics with a model that checks every filter and permission.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +45,7 @@ fn names(patterns: &[String]) -> Fixture {
     Fixture::with_rules(&["nothing/of/this"], &patterns)
 }
 
-/// As the observer does it when a subscription or a right has changed.
+/// Updates the index as a node does after a subscription or permission changes.
 fn select(index: &mut SubscriptionIndex<u8>, names: &Fixture, held: &Held, session: u8) {
     let filters = held.get(&session).into_iter().flatten().map(|(filter, qos)| (filter.as_str(), *qos));
     let selection = resolve::free_selection(&principal(who(session)), filters, names);
@@ -65,8 +65,8 @@ fn expected(names: &Fixture, held: &Held, topic: &str) -> Option<Vec<(u8, QoS)>>
 proptest! {
     #![proptest_config(ProptestConfig { cases: 512, ..ProptestConfig::default() })]
 
-    /// Sessions subscribe and unsubscribe while the rules change; then each gets one copy of what it may read and asked
-    /// for, and nothing else. When all have gone nothing is left.
+    /// Sessions subscribe and unsubscribe while the rules change. Each must receive exactly one copy of every readable
+    /// message that it subscribes to, and nothing else. The index must be empty after all sessions end.
     #[test]
     fn each_session_gets_what_it_asked_for_and_may_read(
         before in prop::collection::vec(pattern(), 1..5),
@@ -115,7 +115,7 @@ proptest! {
     }
 }
 
-/// Both are cut down to the same pattern.
+/// Both filters narrow to the same pattern.
 #[test]
 fn of_two_filters_that_overlap_one_may_end() {
     let names = Fixture::with_rules(&["all"], &["do/{name}/#"]);

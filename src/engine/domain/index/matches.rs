@@ -1,4 +1,4 @@
-//! What a look-up in the index yields.
+//! The result of a lookup in the subscription index.
 
 use std::sync::Arc;
 
@@ -6,14 +6,14 @@ use super::subscribers::SubscriberSet;
 use crate::domain::interest::Rename;
 use crate::domain::subscription::Grant;
 
-/// The receivers of one message, by the name under which they receive it. Reusable from look-up to look-up.
+/// The subscribers of one message, grouped by the topic name that they receive. Reusable across lookups.
 #[derive(Debug)]
 pub struct Matches<K> {
     /// One group per name; no two have the same name, none is empty.
     pub groups: Vec<NameGroup<K>>,
-    /// Collected since the last naming, by rename rule.
+    /// Subscribers collected since the last [`Self::name_collected`], indexed by [`Rename`].
     collected: [Vec<(K, Grant)>; Rename::ALL.len()],
-    /// Emptied target lists, kept for their memory.
+    /// Empty target lists, kept to reuse their allocations.
     spare: Vec<Vec<(K, Grant)>>,
 }
 
@@ -22,7 +22,7 @@ pub struct Matches<K> {
 pub struct NameGroup<K> {
     /// The topic name to put on the wire.
     pub name: Arc<str>,
-    /// The receivers in ascending order, each once, with all that was granted for this name (U-T7).
+    /// The distinct subscribers in ascending order, each with its merged grant for this name (U-T7).
     pub targets: Vec<(K, Grant)>,
 }
 
@@ -33,7 +33,6 @@ impl<K> Default for Matches<K> {
 }
 
 impl<K: Copy + Ord> Matches<K> {
-    /// An empty buffer.
     pub fn new() -> Self {
         Self::default()
     }
@@ -56,7 +55,7 @@ impl<K: Copy + Ord> Matches<K> {
         });
     }
 
-    /// Forgets the groups and keeps their memory.
+    /// Removes all groups, but keeps their allocations.
     pub fn clear(&mut self) {
         for group in self.groups.drain(..) {
             let mut targets = group.targets;
@@ -72,7 +71,7 @@ impl<K: Copy + Ord> Matches<K> {
         });
     }
 
-    /// Turns what was collected into groups with the names that `name` makes.
+    /// Moves the collected subscribers into groups. `name` supplies the topic name for each rename rule.
     pub(super) fn name_collected(&mut self, name: impl Fn(Rename) -> Arc<str>) {
         for rename in Rename::ALL {
             let collected = &mut self.collected[rename as usize];
@@ -95,7 +94,7 @@ impl<K: Copy + Ord> Matches<K> {
     }
 }
 
-/// Sorts by subscriber and puts together what each was granted. What came from one filter is in order already.
+/// Sorts by subscriber, and merges the grants of duplicates. The subscribers of a single filter are already sorted.
 fn merge<K: Copy + Ord>(targets: &mut Vec<(K, Grant)>) {
     if targets.is_sorted_by(|(left, _), (right, _)| left < right) {
         return;

@@ -1,12 +1,15 @@
-//! The subscriptions of one topic space: which sessions receive a message, and under which name.
+//! The subscription index of one topic space, which finds a message's subscribers and the topic name that each
+//! receives.
 //!
-//! Invariants: one canonical index serves canonical, `$me` and dollar-less subscriptions alike; what is stored is
-//! already narrowed to what its subscriber may read, so a match never needs a permission check; a removed subscription
-//! leaves nothing behind; no change stops the readers for long, however many subscriptions there are. The last is why
-//! the maps are trees: growing a hash map of half a million devices takes a tenth of a second under the write lock.
+//! Invariants:
+//! * One index serves all topic forms: canonical, `$me`, and without `$`.
+//! * Filters are narrowed to the subscriber's permissions before insertion, so a match needs no permission check.
+//! * Removing a subscription frees all its entries.
+//! * No change blocks readers for long. The maps are therefore trees: growing a hash map of half a million devices
+//!   would hold the write lock for 100 ms.
 //!
-//! In reading order: `subscribers` (the subscribers of one filter), `trie` (filters with wildcards), `filters` (all
-//! filters below one scope), `matches` (what a look-up yields), and here the space as a whole.
+//! Reading order: `subscribers` (the subscribers of one filter), `trie` (wildcard filters), `filters` (all filters of
+//! one scope), `matches` (lookup results), and this file for the whole space.
 
 mod filters;
 mod matches;
@@ -31,7 +34,7 @@ use super::narrow::FreeSelection;
 use super::permission::{Side, reads};
 use super::subscription::Grant;
 
-/// All subscriptions of one space. `K` is whatever the caller addresses a session by.
+/// All subscriptions of one space. `K` identifies a session.
 ///
 /// Bounded by the limit on subscriptions per session (U-M12), which the caller enforces.
 #[derive(Debug)]
@@ -43,7 +46,7 @@ pub struct SubscriptionIndex<K> {
     every_monitoring: SubscriberSet<K>,
     lifecycle: FilterIndex<K>,
     free: FilterIndex<K>,
-    /// What [`Self::select_free`] has put into `free`.
+    /// The custom topic patterns that [`Self::select_free`] has indexed for each subscriber.
     selected: BTreeMap<K, FreeSelection>,
     registry_aliases: FilterIndex<K>,
     device_aliases: BTreeMap<DeviceId, FilterIndex<K>>,
@@ -74,7 +77,7 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         Self::default()
     }
 
-    /// Adds a subscription, or replaces what was granted if the subscriber has it already. Returns whether it is new.
+    /// Adds a subscription, or replaces its grant if it exists. Returns whether the subscription is new.
     pub fn insert(&mut self, interest: &Interest, subscriber: K, granted: impl Into<Grant>) -> bool {
         let granted = granted.into();
         let own = Subscriber { key: subscriber, form: interest.form };
@@ -137,10 +140,10 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         was_there
     }
 
-    /// Replaces what the session of a device gets of the free topics of its registry. Returns whether that is a change.
+    /// Replaces the custom topic patterns of a device's session. Returns whether anything changed.
     ///
-    /// Other patterns are computed again when they have to go; these are remembered, because the rules by which they
-    /// were narrowed may have changed by then.
+    /// Other patterns are recomputed for removal. These patterns are stored instead, because the topic rules that
+    /// produced them may have changed by then.
     pub fn select_free(&mut self, subscriber: K, selection: FreeSelection) -> bool {
         let before = self.selected.get(&subscriber).map(AsRef::as_ref).unwrap_or_default();
         if *before == *selection {
@@ -166,9 +169,9 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         true
     }
 
-    /// Takes from `other` all that [`Self::select_free`] has put there, except that the `kept` subscribers stay as they
-    /// are here. `other` gets what is replaced. For registries only: brokers have their subscriptions in the same
-    /// place.
+    /// Swaps the patterns set by [`Self::select_free`] with those of `other`, except that the `kept` subscribers keep
+    /// their current patterns. Use this only for registries, because brokers store their ordinary subscriptions in the
+    /// same field.
     pub fn swap_free(&mut self, other: &mut Self, kept: impl Iterator<Item = K>) {
         for subscriber in kept {
             other.select_free(subscriber, self.selected.remove(&subscriber).unwrap_or_default());
@@ -177,9 +180,9 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         std::mem::swap(&mut self.selected, &mut other.selected);
     }
 
-    /// Finds who receives a message of `topic`: one copy per distinct (subscriber, name) with all that its filters were
-    /// granted (U-T7). `aliases` are those of the device that the topic addresses, as (alias, target); empty for other
-    /// topics. What `out` held before is dropped, its memory is reused.
+    /// Finds the subscribers of `topic`: one entry per distinct (subscriber, topic name), with the merged grant of its
+    /// filters (U-T7). `aliases` has the (alias, target) pairs of the topic's device, if any. Clears `out` first, and
+    /// reuses its memory.
     pub fn matches(&self, topic: &CanonicalTopic, aliases: &[(&str, &str)], out: &mut Matches<K>) {
         out.clear();
         let suffix = topic.suffix();
@@ -200,8 +203,8 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
             TopicClass::Lifecycle => self.lifecycle.visit(suffix, &mut |set| out.collect(set)),
             TopicClass::Free => {
                 self.free.visit(suffix, &mut |set| out.collect(set));
-                // Where a registry has free topics, its own login may read them all: by the filters that select
-                // aliases.
+                // A registry's backend may read all custom topics. Its filters without `$` are indexed as alias
+                // filters.
                 self.registry_aliases.visit(suffix, &mut |set| out.collect(set));
             }
         }
@@ -224,12 +227,12 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         filters.filter(|filters| !filters.is_empty())
     }
 
-    /// How many subscriptions there are: distinct pairs of subscriber and filter.
+    /// The number of subscriptions: distinct pairs of subscriber and filter.
     pub fn len(&self) -> usize {
         self.subscriptions
     }
 
-    /// Whether no structure holds anything: what must be true when the last subscription is gone.
+    /// Whether all internal structures are empty, as they must be after the last subscription is removed.
     #[cfg(test)]
     fn holds_nothing(&self) -> bool {
         let filters =
@@ -248,8 +251,8 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
     }
 }
 
-/// Removes something below an entry of `map`, and the entry when nothing is left in it. `remove` returns whether it
-/// found something and whether the entry is empty afterwards.
+/// Calls `remove` on an entry of `map`, and deletes the entry if it becomes empty. `remove` returns whether it found
+/// the subscription, and whether the entry is now empty.
 fn remove_below<V>(
     map: &mut BTreeMap<DeviceId, V>,
     id: &DeviceId,

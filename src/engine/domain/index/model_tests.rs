@@ -1,4 +1,4 @@
-//! The index against the definition: every subscription checked one by one.
+//! Compares the index with a model that checks every subscription individually.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::domain::principal::Principal;
 use crate::domain::resolve::{self, TopicOptions};
 use crate::mqtt::qos::QoS;
 
-/// Levels that make most generated filters mean something.
+/// Levels chosen so that most generated filters can match real topics.
 fn level() -> impl Strategy<Value = &'static str> {
     prop::sample::select(vec![
         "+", "events", "state", "commands", "config", "a", "b", "", "json", "d1", "temp",
@@ -50,7 +50,7 @@ fn id() -> impl Strategy<Value = &'static str> {
     prop::sample::select(vec!["d1", "d2", "d3", "r", "r2", "+", "nobody"])
 }
 
-/// Filters of a known family over all that narrowing looks at.
+/// Filters for each built-in prefix, with all combinations of the levels that narrowing inspects.
 fn every_short_filter() -> Vec<String> {
     let mut filters = Vec::new();
     for family in ["$devices", "$registries", "$monitoring", "$me", "devices", "registries"] {
@@ -67,7 +67,7 @@ fn every_short_filter() -> Vec<String> {
     filters
 }
 
-/// A filter: one that some principal is granted, or any text that looks like one.
+/// Generates either a filter that some principal is granted, or an arbitrary filter-like string.
 fn filter_text() -> impl Strategy<Value = String> {
     let names = names();
     let mut useful = every_short_filter();
@@ -126,7 +126,7 @@ fn qos(strong: bool) -> QoS {
 
 type Deliveries = BTreeMap<(u8, String), QoS>;
 
-/// What the definition says: ask every subscription, keep one copy per name at the highest QoS.
+/// The expected deliveries: checks every subscription, and keeps one copy per name at the highest QoS.
 fn model(
     names: &Fixture,
     subscriptions: &BTreeMap<(u8, String), (Interest, QoS)>,
@@ -164,8 +164,8 @@ fn found(
 proptest! {
     #![proptest_config(ProptestConfig { cases: 512, ..ProptestConfig::default() })]
 
-    /// Sessions subscribe, change and unsubscribe at random; then every topic finds what the definition says, no
-    /// session matches a topic that it may not read, and after the last removal nothing is left.
+    /// Sessions subscribe, resubscribe and unsubscribe at random. Lookups must agree with the model, no session may
+    /// match an unreadable topic, and the index must be empty after the last removal.
     #[test]
     fn index_agrees_with_the_definition(
         steps in prop::collection::vec((0u8..20, filter_text(), any::<bool>(), 0u8..4), 1..60),
@@ -203,7 +203,7 @@ proptest! {
         prop_assert!(index.holds_nothing());
     }
 
-    /// A filter is granted or not, but what it narrows to selects exactly the readable part of what it says.
+    /// A narrowed filter matches exactly the readable topics that the original filter matches.
     #[test]
     fn narrowing_keeps_exactly_what_is_readable(
         who in who(),
@@ -222,7 +222,7 @@ proptest! {
         prop_assert_eq!(delivered, readable, "{} {}", text, topic);
     }
 
-    /// The free topics of a broker follow plain MQTT matching.
+    /// The custom topics of a broker follow plain MQTT matching.
     #[test]
     fn broker_spaces_match_as_the_standard_says(
         filters in prop::collection::vec("(\\+|[ab]?)(/(\\+|[ab]?)){0,3}(/#)?", 1..40),
@@ -255,7 +255,7 @@ proptest! {
     }
 }
 
-/// The byte that tells filters of one session apart does its job: different filters never share a entry.
+/// Different filters of one session never share an index entry.
 #[test]
 fn form_and_pattern_determine_the_filter() {
     let names = names();
@@ -274,7 +274,7 @@ fn form_and_pattern_determine_the_filter() {
     }
 }
 
-/// The same filter again and again, and a hundred thousand sessions behind one filter, cost what they hold.
+/// Repeated subscriptions add no entries, and one filter can have a hundred thousand subscribers.
 #[test]
 fn a29_repetition_and_crowds() {
     let names = names();

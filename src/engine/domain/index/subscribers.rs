@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use crate::domain::interest::Form;
 use crate::domain::subscription::Grant;
 
-/// One subscription below a filter: the session, and which of its filters was narrowed to this one.
+/// One subscription to a pattern. `key` is the session, and `form` identifies the filter that produced the pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Subscriber<K> {
     pub(super) key: K,
     pub(super) form: Form,
 }
 
-/// Sets up to this size are sorted vectors; the move of one element costs no more than a tree would.
+/// Sets up to this size are sorted vectors, because shifting so few elements is no slower than updating a tree.
 const FEW_MAX: usize = 16;
 
-/// A subscriber with what it was granted, laid out so that a set of one needs no memory beyond it.
+/// A subscriber and its grant, flattened so that a set with one member needs no additional memory.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Member<K> {
     key: K,
@@ -33,7 +33,7 @@ impl<K: Copy> Member<K> {
     }
 }
 
-/// A set of subscribers with what they were granted, ordered by subscriber.
+/// A set of subscribers with their grants, ordered by subscriber.
 #[derive(Debug, Default)]
 #[expect(clippy::box_collection, reason = "most sets have one member and must stay at two words")]
 pub(super) enum SubscriberSet<K> {
@@ -55,7 +55,7 @@ impl<K: Copy + Ord> SubscriberSet<K> {
         matches!(self, Self::Empty)
     }
 
-    /// Adds a subscriber or replaces what it was granted. Returns whether it is new.
+    /// Adds a subscriber, or replaces its grant. Returns whether the subscriber is new.
     pub(super) fn insert(&mut self, own: Subscriber<K>, granted: Grant) -> bool {
         match self {
             Self::Empty => {
@@ -90,7 +90,7 @@ impl<K: Copy + Ord> SubscriberSet<K> {
         }
     }
 
-    /// Removes a subscriber. Returns whether it was there.
+    /// Removes a subscriber. Returns whether it was present.
     pub(super) fn remove(&mut self, own: Subscriber<K>) -> bool {
         match self {
             Self::Empty => false,

@@ -41,7 +41,7 @@ impl<K> Default for Trie<K> {
 }
 
 impl<K: Copy + Ord> Trie<K> {
-    /// Adds a subscriber to `filter` or replaces what it was granted. Returns whether it is new.
+    /// Adds a subscriber to `filter`, or replaces its grant. Returns whether the subscriber is new.
     pub(super) fn insert(&mut self, filter: &str, own: Subscriber<K>, granted: Grant) -> bool {
         let mut node = self;
         for level in filter.split('/') {
@@ -54,7 +54,7 @@ impl<K: Copy + Ord> Trie<K> {
         node.here.insert(own, granted)
     }
 
-    /// Removes a subscriber from `filter`, and the nodes that nothing needs any more. Returns whether it was there.
+    /// Removes a subscriber from `filter`, and prunes empty nodes. Returns whether the subscriber was present.
     pub(super) fn remove(&mut self, filter: &str, own: Subscriber<K>) -> bool {
         self.remove_below(Some(filter), own)
     }
@@ -90,13 +90,13 @@ impl<K: Copy + Ord> Trie<K> {
         }
     }
 
-    /// Calls `visit` with the subscribers of each filter that selects `name`.
+    /// Calls `visit` with the subscribers of each filter that matches `name`.
     pub(super) fn visit<'a>(&'a self, name: &str, visit: &mut impl FnMut(&'a SubscriberSet<K>)) {
         self.visit_below(Some(name), visit);
     }
 
     fn visit_below<'a>(&'a self, rest: Option<&str>, visit: &mut impl FnMut(&'a SubscriberSet<K>)) {
-        // `#` stands for the levels that are left, or for none: `X/#` selects `X`.
+        // `#` matches zero or more remaining levels, so `X/#` also matches `X`.
         visit(&self.hash);
         let Some(rest) = rest else {
             visit(&self.here);

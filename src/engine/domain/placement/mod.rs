@@ -1,7 +1,7 @@
-//! Which partition a client's queue is in, and which nodes hold the replicas of each partition.
+//! Assigns queues to partitions, and the replicas of each partition to nodes.
 //!
-//! The catalog's leader makes a [`plan`], and the catalog records what is wanted. The Raft membership of a partition
-//! remains the truth: its leader moves towards what is wanted, and reports when it is there.
+//! The catalog's leader computes a [`plan`], and the catalog records the desired replicas. A partition's Raft
+//! membership remains authoritative: its leader changes the membership to match, and reports when it has finished.
 
 pub mod plan;
 
@@ -12,22 +12,22 @@ use super::principal::Principal;
 use super::stamp::Stamp;
 use super::timestamp::Timestamp;
 
-/// The number of partitions, unless a test or a measurement asks for another.
+/// The default number of partitions. Only tests and benchmarks override it.
 pub const PARTITIONS: u16 = 24;
 
-/// The most that may be asked for.
+/// The maximum number of partitions.
 pub const PARTITIONS_MAX: u16 = 64;
 
-/// What the configuration of a node says about replicas. It is in the catalog, so that every leader plans alike.
+/// A node's replica settings. They are stored in the catalog, so that every leader computes the same plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StorageSettings {
-    /// Whether it is to hold replicas.
+    /// Whether the node should hold replicas.
     pub stores: bool,
-    /// What fails together with it; empty if that is not known.
+    /// The node's failure domain; empty if unknown.
     pub zone: SmolStr,
-    /// Replicas of a partition, if there are as many nodes. The highest of all nodes counts.
+    /// The replication factor, if there are enough nodes. The highest value of any node applies.
     pub replicas: u8,
-    /// When it has been away for so long, its replicas are rebuilt elsewhere; 0: never.
+    /// After the node has been offline this long, its replicas are rebuilt on other nodes. 0 means never.
     pub replace_after_s: u64,
 }
 
@@ -37,8 +37,8 @@ impl Default for StorageSettings {
     }
 }
 
-/// The partition of a client's queue: by its device, or else by its login and client identifier. The hash (FNV-1a) is
-/// part of the format.
+/// A client's *home* partition, from a hash of its device ID, or else of its username and client ID. The hash (FNV-1a)
+/// is part of the data format.
 pub fn home(principal: &Principal, client_id: &str, partitions: u16) -> u16 {
     let client_id = if principal.device().is_some() { "" } else { client_id };
     partition_of(principal.id().bytes().chain([0]).chain(client_id.bytes()), partitions)
@@ -55,7 +55,7 @@ pub fn running_partition(preferred: u16, partitions: u16, stopped: u64, random: 
     random.checked_rem(running.len() as u64).map_or(preferred, |index| running[index as usize])
 }
 
-/// The home of a message that comes without a connection: that of its device, if it has one.
+/// The partition for a message without a connection: the device's home partition, or else the topic's.
 pub fn home_of_message(device: Option<&DeviceId>, topic: &[u8], partitions: u16) -> u16 {
     match device {
         Some(device) => partition_of(device.as_str().bytes().chain([0]), partitions),
@@ -63,7 +63,7 @@ pub fn home_of_message(device: Option<&DeviceId>, topic: &[u8], partitions: u16)
     }
 }
 
-/// What stands in for the home of a publisher where that is not known: it keeps the order of one topic.
+/// The partition for a message whose publisher is unknown. Hashing the topic preserves the order within that topic.
 pub fn home_of_topic(topic: &[u8], partitions: u16) -> u16 {
     partition_of(topic.iter().copied(), partitions)
 }
@@ -71,30 +71,31 @@ pub fn home_of_topic(topic: &[u8], partitions: u16) -> u16 {
 fn partition_of(bytes: impl Iterator<Item = u8>, partitions: u16) -> u16 {
     let hash = bytes
         .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
-    // The low bits of this hash depend on the low bits of the bytes alone.
+    // Mix in the high bits, because the low bits of FNV-1a depend only on the low bits of each byte.
     let folded = hash ^ (hash >> 32);
     (folded % u64::from(partitions.clamp(1, PARTITIONS_MAX))) as u16
 }
 
-/// The node of a replica. The upper half of a replica's Raft identifier is random, so that none is used twice.
+/// The node of a replica: the lower half of its Raft ID. The upper half is random, so that IDs are never reused.
 pub const fn node_of(replica: u64) -> u32 {
     replica as u32
 }
 
-/// Where one partition is, by the Raft identifiers of its replicas.
+/// The desired and actual replicas of one partition, by Raft ID.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Placement {
     /// Changes with `wanted`.
     pub version: Stamp,
-    /// Who is to vote. The first is the preferred leader, and founds the partition.
+    /// The desired voters. The first is the preferred leader, and bootstraps the partition.
     pub wanted: Vec<u64>,
-    /// Who votes, as last reported; empty until the partition is founded.
+    /// The actual voters, as last reported; empty until the partition is bootstrapped.
     pub voters: Vec<u64>,
-    /// All that may hold data: those above, and those that were wanted since the last report.
+    /// All replicas that may hold data: the voters, and every replica that was in `wanted` since the last report.
     pub replicas: Vec<u64>,
-    /// Whether the partition has reported that it is as this version wants it.
+    /// Whether the partition has reported that its voters match this version.
     pub is_settled: bool,
-    /// The replica that the only voter continues, and since when; until the next report.
+    /// After a quorum loss: the replica whose data the only voter recovers, and the stamp of that decision. Cleared by
+    /// the next report.
     pub survivor: Option<(u64, Stamp)>,
 }
 
@@ -113,34 +114,32 @@ pub struct DataLoss {
     pub sessions: u64,
 }
 
-/// New wanted replicas for a partition.
+/// A new set of desired replicas for a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlacementChange {
-    /// Its number.
     pub partition: u16,
-    /// The version that was planned for; another one is left alone.
+    /// The placement version that the plan is based on. The change is ignored if the current version differs.
     pub replaces: Stamp,
     /// As [`Placement::wanted`].
     pub wanted: Vec<u64>,
-    /// What becomes of its messages.
     pub kind: PlacementKind,
 }
 
-/// How a partition gets to new replicas. In all but a move these are all new.
+/// How a partition reaches its desired replicas. Except in a move, all of these replicas are new.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PlacementKind {
-    /// Its leader moves there.
+    /// The partition's leader changes the Raft membership.
     Move,
-    /// It is founded by them. Ignored if it has been founded meanwhile.
+    /// The replicas bootstrap the partition. Ignored if it has been bootstrapped in the meantime.
     Found,
-    /// The same after its replicas were lost, and with them all that it held.
+    /// The partition is bootstrapped again, empty, because its replicas were lost.
     Restart,
-    /// Its majority is lost. The only wanted replica continues this one, which is on the same node.
+    /// The quorum was lost. The only desired replica recovers the data of this surviving replica on the same node.
     Continue(u64),
 }
 
 impl PlacementChange {
-    /// Gives up the replicas of a partition for one on `node`, which continues `survivor` if there is one.
+    /// Replaces all replicas of a partition with one on `node`, which recovers the data of `survivor`, if any.
     pub fn recovery(
         (partition, before): (u16, &Placement),
         node: u32,
@@ -157,18 +156,18 @@ fn new_replica(node: u32, random: u32) -> u64 {
 }
 
 impl Placement {
-    /// Whether the partition may hold messages.
+    /// Whether the partition has been bootstrapped, and so may hold messages.
     pub fn is_founded(&self) -> bool {
         !self.voters.is_empty()
     }
 
-    /// Whether the nodes that pass `is_left` are a majority both of the voters and of those that are wanted. While
-    /// replicas move, either may be in force.
+    /// Whether the nodes that satisfy `is_left` are a majority of both the actual and the desired voters. During a
+    /// move, either membership may be in effect.
     pub fn keeps_majority(&self, is_left: impl Fn(u32) -> bool) -> bool {
         !self.is_founded() || has_majority(&self.voters, &is_left) && has_majority(&self.wanted, &is_left)
     }
 
-    /// Whether so many of its voters have left the cluster that the rest are no majority.
+    /// Whether so many voters have left the cluster that the rest cannot form a quorum.
     pub fn is_lost(&self, is_member: impl Fn(u32) -> bool) -> bool {
         self.is_founded() && !has_majority(&self.voters, is_member)
     }
@@ -191,7 +190,7 @@ impl Placement {
         Self { version, wanted: change.wanted, voters, replicas, is_settled: false, survivor }
     }
 
-    /// The partition is as it is wanted.
+    /// Records that the actual voters now match the desired voters.
     pub fn settle(&mut self) {
         self.voters.clone_from(&self.wanted);
         self.replicas.clone_from(&self.wanted);

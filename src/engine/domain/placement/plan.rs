@@ -1,4 +1,4 @@
-//! Where the replicas of all partitions belong: in different zones, evenly on the nodes, with few moves.
+//! Plans the placement of all replicas: spread across zones, balanced across nodes, and with few moves.
 
 use std::cmp::Reverse;
 
@@ -6,40 +6,39 @@ use smol_str::SmolStr;
 
 use super::{Placement, PlacementChange, PlacementKind, new_replica, node_of};
 
-/// A member of the cluster, as placing sees it.
+/// A cluster member, as input to the planner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaHost {
-    /// Its Raft identifier in the catalog.
+    /// The node's ID in the catalog's Raft group.
     pub node: u32,
-    /// Whether it is to hold replicas.
+    /// Whether the node should hold replicas.
     pub is_candidate: bool,
-    /// Whether it is there.
     pub presence: HostPresence,
-    /// Empty: it shares one with no other.
+    /// An empty zone is not shared with any other node.
     pub zone: SmolStr,
 }
 
-/// Whether a node is there.
+/// The availability of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HostPresence {
-    /// It takes replicas.
+    /// The node is serving, and can receive new replicas.
     Serves,
-    /// It keeps its voters, and gets nothing new.
+    /// The node is offline. It keeps its voters, but receives no new replicas.
     Away,
-    /// It keeps only the voters that no other node can take.
+    /// The node has been offline for too long. It keeps only the voters that no other node can take.
     Overdue,
 }
 
-/// How many partitions there are, and how many replicas each is to have.
+/// The number of partitions, and their replication factor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PlanSize {
-    /// Partitions.
     pub partitions: u16,
-    /// Replicas of each, if there are as many candidates.
+    /// Replicas per partition, if there are enough candidate nodes.
     pub replicas: usize,
 }
 
-/// The changes that give each partition its replicas. `hosts` are all members. Lost partitions are left alone.
+/// Computes the necessary placement changes. `hosts` lists all cluster members. Skips partitions whose majority of
+/// voters has left the cluster.
 pub fn plan(
     present: &[Placement],
     size: PlanSize,
@@ -55,7 +54,7 @@ pub fn plan(
         layout.resize(partition, placement, size.replicas);
         while layout.improve(partition) {}
     }
-    // A move for the sake of even numbers may free a place in a better zone.
+    // Balancing the load may make a better zone available, so repeat both steps.
     while layout.move_replica() || (0..before.len()).any(|partition| layout.improve(partition)) {}
     while layout.move_first_place() {}
 
@@ -66,7 +65,7 @@ pub fn plan(
         if places.is_empty() || is_same || before.is_lost(|node| hosts.iter().any(|it| it.node == node)) {
             continue;
         }
-        // The founder may be at work already. With the same identifiers a partition could be founded twice.
+        // A bootstrap may be in progress. Reusing its replica IDs could bootstrap the partition twice.
         let kind = if before.is_founded() { PlacementKind::Move } else { PlacementKind::Found };
         let known = |node| before.replica_on(node).filter(|_| before.is_founded());
         let wanted = nodes.map(|node| known(node).unwrap_or_else(|| new_replica(node, random()))).collect();
@@ -75,8 +74,9 @@ pub fn plan(
     changes
 }
 
-/// The candidates. While too few of them serve and one is expected back, the other nodes count as overdue, and so keep
-/// what nobody can take: an evacuation must not leave two replicas where waiting leaves three.
+/// The nodes that may hold replicas. While too few candidates are serving and one is expected back, non-candidates are
+/// included as overdue, and so keep the replicas that no other node can take. An evacuation must not leave two replicas
+/// if waiting would keep three.
 fn holders(hosts: &[ReplicaHost], replicas: usize) -> Vec<ReplicaHost> {
     let candidates = |presence| hosts.iter().filter(|it| it.is_candidate && it.presence == presence).count();
     let waits = candidates(HostPresence::Serves) < replicas && candidates(HostPresence::Away) > 0;
@@ -87,15 +87,15 @@ fn holders(hosts: &[ReplicaHost], replicas: usize) -> Vec<ReplicaHost> {
     hosts.iter().filter_map(holder).collect()
 }
 
-/// A plan in the making. Candidates are given by their positions in `hosts`.
+/// A plan under construction. Nodes are identified by their index in `hosts`.
 struct Layout<'a> {
     hosts: Vec<&'a ReplicaHost>,
-    /// By partition, the candidates that have it.
+    /// The nodes of each partition. The first is the preferred leader.
     places: Vec<Vec<usize>>,
 }
 
 impl<'a> Layout<'a> {
-    /// The wanted replicas that can stay.
+    /// Starts from the currently desired replicas that can stay on their nodes.
     fn kept(before: &[&Placement], hosts: Vec<&'a ReplicaHost>) -> Self {
         let kept = |placement: &&Placement| {
             let place = |replica: &u64| hosts.iter().position(|it| it.node == node_of(*replica));
@@ -128,7 +128,8 @@ impl<'a> Layout<'a> {
         self.places[partition].push(to);
     }
 
-    /// Takes the worst replicas away, or adds some: where the data still is, or else where they fit best.
+    /// Removes the worst replicas, or adds replicas, until there are `count`. Prefers nodes that still have the data,
+    /// then less used zones, then less loaded nodes.
     fn resize(&mut self, partition: usize, before: &Placement, count: usize) {
         let cost = |layout: &Self, host: usize| {
             let ReplicaHost { node, presence, .. } = layout.hosts[host];
@@ -150,7 +151,7 @@ impl<'a> Layout<'a> {
         }
     }
 
-    /// Moves one replica of a partition off a node that is overdue, or to a zone that has fewer of them.
+    /// Moves one replica off an overdue node, or to a zone with fewer replicas of the partition.
     fn improve(&mut self, partition: usize) -> bool {
         let mut places = self.places[partition].clone();
         places.sort_by_key(|host| Reverse((self.hosts[*host].presence, self.replicas(*host))));
@@ -169,7 +170,7 @@ impl<'a> Layout<'a> {
         found.map(|(from, to)| self.exchange(partition, from, to)).is_some()
     }
 
-    /// Moves one replica from a full node to an emptier one, if that makes them more even and no zone more crowded.
+    /// Moves one replica to a less loaded node, if that improves the balance without worsening the zone spread.
     fn move_replica(&mut self) -> bool {
         let mut loads: Vec<(usize, usize)> = self.serving().map(|host| (self.replicas(host), host)).collect();
         loads.sort_unstable();
@@ -181,22 +182,22 @@ impl<'a> Layout<'a> {
                     && self.neighbours(*partition, to, from) <= self.neighbours(*partition, from, from)
             };
             let movable = (0..self.places.len()).filter(|_| many > few + 1).filter(is_movable);
-            // A move costs least where the leader can stay.
+            // Prefer a move that does not change the leader, because it is cheaper.
             Some((movable.min_by_key(|partition| self.places[*partition][0] == from)?, from, to))
         });
         found.map(|(partition, from, to)| self.exchange(partition, from, to)).is_some()
     }
 
-    /// Hands one first place from a node that has many to one that has few, through others if the two share no
-    /// partition. Returns whether it did.
+    /// Moves one preferred leadership from a node with many to a node with few, through intermediate nodes if the two
+    /// share no partition. Returns whether a move was found.
     fn move_first_place(&mut self) -> bool {
         let steps = self.serving().find_map(|from| self.way_to_fewer(from));
         steps.iter().flatten().for_each(|(partition, position)| self.places[*partition].swap(0, *position));
         steps.is_some()
     }
 
-    /// The shortest chain of partitions, each with the position of its next first node, that ends at a node with at
-    /// least two first places fewer than `from`.
+    /// Finds the shortest chain of leader changes that ends at a node with at least two fewer preferred leaderships
+    /// than `from`. Each step is a partition and the position of its new preferred leader.
     fn way_to_fewer(&self, from: usize) -> Option<Vec<(usize, usize)>> {
         let (many, mut reached, mut next) = (self.first_places(from), vec![(from, Vec::new())], 0);
         while let Some((holder, way)) = reached.get(next).cloned() {

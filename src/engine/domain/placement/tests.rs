@@ -19,7 +19,7 @@ fn host(node: u32, is_candidate: bool, serves: bool) -> ReplicaHost {
     ReplicaHost { node, is_candidate, presence, zone: "".into() }
 }
 
-/// Candidates from 1 on, one for each letter, which is its zone.
+/// One candidate node per letter, numbered from 1. The letter is the node's zone.
 fn in_zones(zones: &str) -> Vec<ReplicaHost> {
     (1..)
         .zip(zones.chars())
@@ -56,7 +56,7 @@ impl Cluster {
         self.placements.iter().filter_map(most).max().unwrap()
     }
 
-    /// Makes the planned changes, and checks that none is left.
+    /// Applies the planned changes, and checks that a second plan is empty.
     fn follow(&mut self, hosts: &[ReplicaHost]) -> Vec<PlacementChange> {
         let size = self.size();
         let changes = plan(&self.placements, size, hosts, || {
@@ -145,7 +145,7 @@ fn a_cluster_shrinks_to_one_node_by_evacuation() {
     }
 }
 
-/// Partitions were left with two replicas, and stopped when one of those lost its volume.
+/// An evacuation must not leave two replicas, because the partition would stop if either lost its volume.
 #[test]
 fn an_evacuation_waits_for_a_node_that_is_away_if_no_other_is_free() {
     let (mut cluster, mut members) = (Cluster::settled(4), hosts(1..=4, &[3]));

@@ -1,8 +1,8 @@
 //! The leader's side of a shared subscription's queue: which consumer holds which messages.
 //!
-//! A *consumer* is one thread that serves members of the group. Only acknowledgements are logged, so a new leader
-//! reassigns every unacknowledged message. Requests may be repeated and responses lost: each request names the last
-//! page that the consumer received, and a page that the consumer did not receive is released.
+//! A *consumer* is one thread that serves members of the shared subscription. Only acknowledgements are logged, so a
+//! new leader reassigns every unacknowledged message. Requests may be repeated and responses lost: each request names
+//! the last page that the consumer received, and a page that the consumer did not receive is released.
 //!
 //! A consumer *declines* a message that is too large for its members, and is not offered that message again.
 
@@ -29,10 +29,9 @@ pub struct Declined {
     pub ranges: Vec<Range<QueuePosition>>,
 }
 
-/// A consumer's request for messages from a group's queue.
+/// A consumer's request for messages from a shared subscription's queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Take {
-    /// The queue.
     pub queue: QueueId,
     /// The consumer's ID, a random number.
     pub consumer: u64,

@@ -69,7 +69,7 @@ pub fn appended_bytes(commands: &[QueueCommand]) -> usize {
     bytes.sum()
 }
 
-/// A change of one queue.
+/// A change to one queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QueueChange {
     /// A connection starts to consume the queue. Ignored if a newer connection has attached.
@@ -95,7 +95,8 @@ pub enum QueueChange {
         /// Messages answered with PUBREC.
         received: Vec<Range<QueuePosition>>,
     },
-    /// Members of a group, or an output, have acknowledged these messages, none of which is older than this time.
+    /// Members of a shared subscription, or an output, have acknowledged these messages, none of which is older than
+    /// this time.
     Acknowledge(Vec<Range<QueuePosition>>, Timestamp),
     /// The client is about to publish with QoS 2. Ignored if a newer connection may have read the serials.
     Receive {
@@ -103,21 +104,18 @@ pub enum QueueChange {
         connection: Stamp,
         /// The serial of the first identifier. The other identifiers get consecutive serials.
         first_serial: u64,
-        /// The packet identifiers.
         identifiers: Vec<u16>,
     },
     /// These packet identifiers are free again. Ignored if a newer connection has attached.
     Release {
         /// When the connection was opened.
         connection: Stamp,
-        /// The packet identifiers.
         identifiers: Vec<u16>,
     },
     /// Records which message the client has published with a serial. From format 4 on.
     Fingerprint {
         /// The packet identifier. The command is ignored if the identifier has another serial by now.
         identifier: u16,
-        /// The serial.
         serial: u64,
         /// A hash of the topic and the payload.
         fingerprint: u64,
@@ -150,9 +148,8 @@ pub struct NewHead {
 /// Messages to drop for one reason. Messages that have already left the queue are ignored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Discard {
-    /// The messages.
     pub ranges: Vec<Range<QueuePosition>>,
-    /// Those of the messages for which a client may be waiting for a PUBREL.
+    /// The subset of `ranges` for which a client may be waiting for a PUBREL.
     pub exactly_once: Vec<Range<QueuePosition>>,
     /// Why the messages are dropped.
     pub reason: DropReason,

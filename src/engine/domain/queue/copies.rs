@@ -1,4 +1,4 @@
-//! Which queues get a message, and in what form.
+//! Determines which queues receive a message, and with which topic name and options.
 //!
 //! The number of queues per message is bounded only by the session quotas. Each queue adds eight bytes to the command
 //! of its partition, so a million queues result in commands of a third of a megabyte.
@@ -21,7 +21,7 @@ use crate::mqtt::qos::QoS;
 /// The queues of one partition that get a message in the same form.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueueCopy {
-    /// The partition of the queues, or [`EVERY_PARTITION`] for groups and outputs.
+    /// The partition of the queues, or [`EVERY_PARTITION`] for shared subscriptions and outputs.
     partition: u16,
     queues: Vec<QueueId>,
     form: CopyForm,
@@ -45,7 +45,7 @@ pub fn is_queued(session: SessionId, granted: Grant) -> bool {
     QueueAddress::of(session).is_some() && granted.qos() != QoS::AtMostOnce
 }
 
-/// Subscription identifiers in the encoding of MQTT 5.
+/// Subscription identifiers in MQTT 5 encoding.
 pub fn encode_identifiers<'a>(options: impl Iterator<Item = &'a SubscriptionOptions>) -> Bytes {
     let mut encoded = Vec::new();
     let identifiers: BTreeSet<u32> = options.filter_map(|options| options.identifier).collect();
@@ -119,8 +119,8 @@ pub fn of_outputs(copies: &[QueueCopy]) -> &[QueueCopy] {
     copies.last().filter(|copy| copy.form.is_for_outputs).map_or(&[], std::slice::from_ref)
 }
 
-/// The partitions that get a message, as a bit set. Groups and outputs get the message in the publisher's `home`
-/// partition, which spreads a fleet over all partitions and preserves the order of each device.
+/// The partitions that get a message, as a bit set. Shared subscriptions and outputs get the message in the publisher's
+/// `home` partition, which spreads a fleet over all partitions and preserves the order of each device.
 pub fn partitions_of(copies: &[QueueCopy], home: u16) -> u64 {
     copies.iter().fold(0, |all, copy| all | 1 << copy.partition(home))
 }

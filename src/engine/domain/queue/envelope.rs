@@ -1,4 +1,4 @@
-//! What a message has in the queue of an output, beside what it has for a session.
+//! The metadata of a message in an output's queue, and the generation of unique message IDs.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -7,24 +7,24 @@ use smol_str::SmolStr;
 use crate::domain::id::DeviceId;
 use crate::domain::timestamp::Timestamp;
 
-/// A clock that is further behind the last id than this was set back, and is believed.
+/// A clock this far behind the last ID is assumed to have been set back, and IDs restart from that clock.
 const BEHIND_MAX_NS: u64 = 1_000_000_000;
-/// The least distance between the times of one author. PostgreSQL rounds to microseconds, ties to even, so exactly one
-/// microsecond would not keep a key of device and time unique.
+/// The minimum gap between the timestamps of one [`IdAuthor`]. PostgreSQL rounds to microseconds, ties to even, so a
+/// gap of exactly one microsecond would not keep a (device, time) key unique.
 const STEP_NS: u64 = 1001;
 
-/// Who has published a message, and what it is known by.
+/// Identifies a message and its publisher.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Envelope {
     /// The client ID of the publisher. Empty unless an output of the space reads it.
     pub client_id: SmolStr,
-    /// The device that has published it, or that a lifecycle event is about.
+    /// The publishing device, or the device that a lifecycle event is about.
     pub device: Option<DeviceId>,
-    /// The end of its id, which begins with the message's time (U-I1).
+    /// The last byte of the message ID. The rest of the ID is the message's timestamp (U-I1).
     pub suffix: u8,
-    /// Where it was appended. Unlike its position this never changes, so a target can tell what it has had.
+    /// The append position. Unlike the queue position it never changes, so a target can use it to detect duplicates.
     pub place: FirstPlace,
-    /// Why it is a dead letter.
+    /// Set only for dead letters.
     pub failure: Option<Box<DeadLetterCause>>,
 }
 
@@ -43,27 +43,26 @@ pub fn new_term(now: Timestamp, random: u32) -> u64 {
     (now.nanoseconds ^ u64::from(random)).max(1)
 }
 
-/// Why a message was set aside.
+/// Why a message became a dead letter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeadLetterCause {
-    /// When.
     pub at: Timestamp,
-    /// What the target or an expression has said.
+    /// The error from the target or from an expression.
     pub error: SmolStr,
-    /// Whether a bridge has received it, and could not publish it.
+    /// Whether this is an inbound message that a bridge could not publish.
     pub is_received: bool,
 }
 
-/// Who makes an id. No two of these make the same.
+/// The generator of a message ID. Each generator has its own ID suffix.
 #[derive(Debug, Clone, Copy)]
 pub enum IdAuthor {
     /// The node that has accepted the message.
     Node(u32),
-    /// The leader of the partition that has taken it from the spool.
+    /// The partition leader that read the message from the catalog's spool.
     Partition(u16),
 }
 
-/// Makes the ids of one author unique, by giving no time twice.
+/// Keeps the IDs of one [`IdAuthor`] unique by never issuing the same timestamp twice.
 #[derive(Debug, Default)]
 pub struct IdMint(AtomicU64);
 
@@ -79,7 +78,7 @@ impl IdMint {
         };
         let last = self.0.update(Ordering::Relaxed, Ordering::Relaxed, after);
         let suffix = match author {
-            // So a single node has the original's `00`.
+            // Subtract 1, so that a single node has the suffix `00`, as in Yandex IoT Core.
             IdAuthor::Node(node) => node.wrapping_sub(1) as u8 & 0x7f,
             IdAuthor::Partition(partition) => partition as u8 | 0x80,
         };

@@ -38,7 +38,6 @@ const NOT_REPORTED: u64 = 0;
 pub struct QueuePage {
     /// The position of the first message.
     pub first: QueuePosition,
-    /// The messages.
     pub messages: Vec<Arc<QueuedMessage>>,
     /// Messages with lower numbers may have been sent to an earlier connection.
     pub sent: u64,
@@ -70,7 +69,6 @@ impl QueuePage {
 /// The next message of a feed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NextMessage {
-    /// The message.
     pub message: Arc<QueuedMessage>,
     /// The packet identifier to send the message with.
     pub packet_identifier: u16,
@@ -94,7 +92,7 @@ pub enum FeedStep {
     Release(u16),
 }
 
-/// What a sent message is waiting for.
+/// The event that a sent message is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Puback,

@@ -1,4 +1,4 @@
-//! A feed alone, and against the queue that it reports to.
+//! Tests of a feed, both alone and together with its queue.
 
 use bytes::Bytes;
 

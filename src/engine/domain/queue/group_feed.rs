@@ -24,7 +24,7 @@ use crate::mqtt::qos::QoS;
 const ROOM_DIVISOR: usize = 4;
 const PAGE_BYTES_MAX: u32 = 64 * 1024;
 
-/// The location of a message in a group's queues.
+/// The location of a message in a shared subscription's queues.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupPlace {
     partition: u16,
@@ -53,7 +53,7 @@ struct Lane {
     oldest_at: Timestamp,
 }
 
-/// The queues of one group, for one consumer.
+/// The queues of one shared subscription, for one consumer.
 #[derive(Debug)]
 pub struct GroupFeed {
     queue: QueueId,

@@ -20,7 +20,7 @@ pub enum DropReason {
     Removed,
     /// The Message Expiry Interval passed.
     Expired,
-    /// The message exceeded the Maximum Packet Size of the client, or of all members of the group.
+    /// The message exceeded the Maximum Packet Size of the client, or of all members of the shared subscription.
     TooLarge,
     /// The client no longer had permission to read the topic.
     Forbidden,
@@ -137,7 +137,7 @@ pub struct QueueLedger {
     pub drops: Option<Box<DropHistory>>,
 }
 
-/// What a queue has dropped.
+/// The record of a queue's dropped messages.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DropHistory {
     /// See [`QueueTotals::dropped`].
@@ -159,7 +159,6 @@ impl QueueLedger {
         Self { accepted, delivered, has_expiring: waiting > 0, drops }
     }
 
-    /// The counters.
     pub fn totals(&self) -> QueueTotals {
         let dropped = self.drops.as_ref().map(|drops| drops.counts).unwrap_or_default();
         QueueTotals { accepted: self.accepted, delivered: self.delivered, dropped }

@@ -27,7 +27,6 @@ pub struct QueuedMessage {
     pub identifiers: Bytes,
     /// All other properties, in MQTT 5 encoding.
     pub properties: Bytes,
-    /// The payload.
     pub payload: Bytes,
     /// Present only in the queue of an output.
     pub envelope: Option<Box<Envelope>>,

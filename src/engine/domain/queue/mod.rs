@@ -1,11 +1,11 @@
-//! Queues: the messages that wait for a persistent session, a group or an output.
+//! Queues: the messages that wait for a persistent session, a shared subscription or an output.
 //!
 //! This file has the IDs and limits of queues. [`copies`] decides which queues get a [`message`]. A [`partition`] is
 //! the state machine that holds the [`state`] of queues and applies each [`command`]; [`invariants`] checks the result.
 //! The [`removal`] of each message is counted in the queue's [`ledger`].
 //! A [`feed`] delivers one queue to a client. QoS 2 needs [`once`] and the record of [`exchanges`]. The [`assigner`] of
-//! a group (a shared subscription) assigns messages to each [`group_feed`] that requests them. In the queue of an
-//! output, a message has an [`envelope`]. [`inheritance`] adjusts a recovered partition.
+//! a shared subscription assigns messages to each [`group_feed`] that requests them. In the queue of an output, a
+//! message has an [`envelope`]. [`inheritance`] adjusts a recovered partition.
 
 pub mod assigner;
 pub mod command;
@@ -35,12 +35,12 @@ use super::timestamp::Timestamp;
 pub struct QueueId(pub u64);
 
 impl QueueId {
-    /// The session ID of the group that owns this queue, assuming that a group owns it.
+    /// The session ID of the shared subscription that owns this queue, assuming that a shared subscription owns it.
     pub const fn group(self) -> SessionId {
         QueueAddress { partition: EVERY_PARTITION, queue: self }.session()
     }
 
-    /// The queue ID of a group or a persistent session.
+    /// The queue ID of a shared subscription or a persistent session.
     pub const fn of(owner: SessionId) -> Self {
         Self((owner.index as u64) << 32 | owner.generation as u64)
     }
@@ -57,7 +57,6 @@ impl fmt::Display for QueueId {
 pub struct QueueAddress {
     /// The partition number.
     pub partition: u16,
-    /// The queue.
     pub queue: QueueId,
 }
 
@@ -69,7 +68,8 @@ impl QueueAddress {
         SessionId { node: 0, shard: self.partition, index, generation }
     }
 
-    /// The queue of a persistent session; `None` for the ID of a connection. A group's address has [`EVERY_PARTITION`].
+    /// The queue of a persistent session; `None` for the ID of a connection. A shared subscription's address has
+    /// [`EVERY_PARTITION`].
     #[inline]
     pub const fn of(session: SessionId) -> Option<Self> {
         let queue = QueueId::of(session);
@@ -124,7 +124,7 @@ pub const READ_AHEAD_MAX: u64 = 1000;
 
 /// The number of packet identifiers for a session's own queue. A message's identifier is its number modulo this value,
 /// plus one, so every node redelivers with the same identifier (MQTT-4.4.0-1). Higher identifiers are for the messages
-/// of groups.
+/// of shared subscriptions.
 pub const SESSION_IDENTIFIERS: u64 = 32_768;
 
 /// The position of a message in a queue. It includes a byte offset, so that moving the head needs no disk read.
@@ -147,7 +147,6 @@ impl QueuePosition {
 /// The status of a queue, for operators.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueReport {
-    /// The queue.
     pub address: QueueAddress,
     /// Messages that are not acknowledged.
     pub messages: u64,

@@ -207,14 +207,14 @@ impl Numbering {
             && self.serials.release(identifier).is_some_and(|serial| self.open.remove(&serial))
     }
 
-    /// Frees the identifier of a refused message, which the client may reuse immediately. Returns the serial, which
+    /// Frees the identifier of a rejected message, which the client may reuse immediately. Returns the serial, which
     /// stays open until [`Self::forget`]: another node could still find the serial in the queue and use it for the next
     /// message.
     pub fn refuse(&mut self, identifier: u16) -> Option<u64> {
         self.serials.release(identifier)
     }
 
-    /// Records that the release of a refused message is committed.
+    /// Records that the release of a rejected message is committed.
     pub fn forget(&mut self, serial: u64) {
         self.open.remove(&serial);
     }

@@ -22,7 +22,7 @@ pub(super) enum DeliveredMessages {
     Before(NewHead),
     /// Individual messages of a session.
     OfSession(Vec<Range<QueuePosition>>),
-    /// Individual messages of a group or an output, none of which is older than this time.
+    /// Individual messages of a shared subscription or an output, none of which is older than this time.
     OfGroup(Vec<Range<QueuePosition>>, Timestamp),
 }
 
@@ -153,7 +153,7 @@ impl Queue {
         if let Some(exchanges) = self.state.exchanges.as_mut().filter(|_| first < end) {
             exchanges.abandon(exchanges.abandoned.first().map_or(first, |range| range.start)..end);
         }
-        // No connection has ever been attached to the queue of a group or an output.
+        // No connection has ever been attached to the queue of a shared subscription or an output.
         if self.state.connection == Stamp::default() {
             self.skip_acknowledged(head.oldest_at);
         }

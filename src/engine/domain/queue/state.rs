@@ -52,7 +52,6 @@ pub struct QueueState {
     pub ledger: Option<QueueLedger>,
 }
 
-/// A queue.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Queue {
     /// Equal on all replicas.
@@ -97,7 +96,7 @@ impl QueueState {
         self.exchanges.as_deref().map_or((0, 0), Exchanges::acknowledged_size)
     }
 
-    /// What the queue has dropped since it has had a ledger.
+    /// The drops since the queue's ledger was opened.
     pub fn drop_history(&self) -> Option<&DropHistory> {
         self.ledger.as_ref()?.drops.as_deref()
     }
