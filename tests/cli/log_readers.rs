@@ -82,7 +82,7 @@ fn a_node_that_waits_for_the_other_founders_says_so_and_warns_of_nothing() {
         .env("ROOKERY_ENDPOINT", waiting.address("api").to_string())
         .env("ROOKERY_CA_FILE", waiting.ca_path());
     let said = failed(&status.output().expect("the program starts"));
-    assert!(said.contains("1 of 3 expected nodes are there"), "{said}");
+    assert!(said.contains("1 of 3 expected nodes found"), "{said}");
     assert!(holds_within(WAIT, || ops::get(&waiting, "/readyz").1.contains("1 of 3")));
     let warnings: Vec<_> = waiting.log().all().into_iter().filter(|line| line.contains(" WARN ")).collect();
     // The limit on open files is that of the machine.

@@ -131,7 +131,7 @@ impl Voters {
     /// Campaigns in an unused term above `term`.
     pub(crate) async fn campaign_beyond(&self, term: u64, slack: Duration) {
         let before = unused_term(term, time_of_day_ms(), rand::random());
-        tracing::info!(term = before + 1, "this node stands for election after a restart of the cluster");
+        tracing::info!(term = before + 1, "starting an election after a cluster restart");
         if assumptions::step_down_to(&self.raft, before).await {
             self.campaign(slack).await;
         }

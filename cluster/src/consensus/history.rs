@@ -179,8 +179,8 @@ impl Contradiction {
         let Contradiction { theirs, committed } = self;
         format!(
             "{node_name} holds changes that the cluster lacks: it has applied the log up to index {} (written by node {} in \
-             term {}), and at index {} the leader has another entry. It serves nobody. To give its changes up and take the \
-             cluster's state: `rookery node rejoin`, then restart it. To make its data the truth: `rookery cluster recover`",
+             term {}), and at index {} the leader has another entry. It is fenced. To discard its changes and use the \
+             cluster's state: `rookery node rejoin`, then restart it. To rebuild the cluster from its data: `rookery cluster recover`",
             committed.index, committed.leader_id.node_id, committed.leader_id.term, theirs.index
         )
     }

@@ -46,11 +46,7 @@ impl ElectionContext {
     pub(crate) fn voters(&self, raft: &Raft) -> Voters {
         Voters {
             raft: raft.clone(),
-            node_id: self
-                .local_member
-                .get()
-                .expect("a Raft core runs only on a node that has its place")
-                .node_id,
+            node_id: self.local_member.get().expect("a Raft core runs only on a cluster member").node_id,
             channels: self.channels.clone(),
             applied: Arc::clone(&self.applied),
             history: Arc::clone(&self.history),

@@ -75,7 +75,7 @@ enum CallFailure {
     Channel(#[from] ChannelError),
     #[error("{}: {}", .0.code(), .0.message())]
     Status(#[from] Status),
-    #[error("the answer is not understood: {0}")]
+    #[error("invalid response: {0}")]
     Answer(#[from] ConvertError),
 }
 
@@ -127,10 +127,10 @@ impl RaftPeer {
         let now = Instant::now();
         if let Some(error) = failure {
             if self.outage.get_or_insert(Outage { since: now, is_logged: false }).is_due(now) {
-                tracing::warn!(node_id = self.target, %error, "a member is out of reach of replication");
+                tracing::warn!(node_id = self.target, %error, "cannot replicate to a member");
             }
         } else if self.outage.take().is_some_and(|outage| outage.is_logged) {
-            tracing::info!(node_id = self.target, "a member is back in reach of replication");
+            tracing::info!(node_id = self.target, "replication to a member has resumed");
         }
     }
 
@@ -213,7 +213,7 @@ enum SnapshotFailure {
     Read(#[from] io::Error),
     #[error(transparent)]
     Call(#[from] CallFailure),
-    #[error("the node takes no more of the snapshot")]
+    #[error("the snapshot transfer timed out")]
     Stuck,
 }
 

@@ -87,7 +87,7 @@ impl SnapshotIntake {
         receiver: Receiver,
         mut chunks: Streaming<SnapshotChunk>,
     ) -> Result<SnapshotIntake, Status> {
-        let incomplete = || Status::invalid_argument("a snapshot begins with its description");
+        let incomplete = || Status::invalid_argument("the first snapshot chunk has no header");
         let SnapshotChunk { head, data: first } = next(&mut chunks).await?.ok_or_else(incomplete)?;
         let head = head.ok_or_else(incomplete)?;
         let vote = convert::vote(head.vote).map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -138,7 +138,7 @@ async fn take_over(
         invalid => Status::data_loss(invalid.to_string()),
     })?;
     let covered = last_log_id.map(|id| id.index);
-    tracing::info!(?covered, bytes = head.total_bytes, "a snapshot of the leader has arrived");
+    tracing::info!(?covered, bytes = head.total_bytes, "received a snapshot from the leader");
     install(&raft, vote, snapshot).await
 }
 
@@ -185,6 +185,6 @@ fn unwritable(error: impl std::fmt::Display) -> Status {
 }
 
 async fn next(chunks: &mut Streaming<SnapshotChunk>) -> Result<Option<SnapshotChunk>, Status> {
-    let late = |_elapsed| Status::deadline_exceeded("the snapshot does not arrive");
+    let late = |_elapsed| Status::deadline_exceeded("timed out waiting for a snapshot chunk");
     timeout(CHUNK_TIMEOUT, chunks.message()).await.map_err(late)?
 }

@@ -63,7 +63,7 @@ impl VoteRecovery {
             if self.first_contact_at.get().is_some_and(|at| at.elapsed() >= WAIT_MAX) {
                 tracing::warn!(
                     ?silent,
-                    "this node has waited for voters since its start, and goes on without them"
+                    "some voters have not responded since this node started; continuing without them"
                 );
                 break;
             }

@@ -123,11 +123,11 @@ impl std::fmt::Display for EvictionReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             EvictionReason::Unspecified => "for an unknown reason",
-            EvictionReason::Silent => "it asked for no lease in time",
+            EvictionReason::Silent => "it did not renew its lease in time",
             EvictionReason::Unreachable => "it and another node cannot reach each other",
             EvictionReason::Stalled => "it is behind and makes no progress",
-            EvictionReason::Left => "it has ended in order",
-            EvictionReason::Restarted => "its process has ended, and a new one has taken its place",
+            EvictionReason::Left => "it shut down cleanly",
+            EvictionReason::Restarted => "its process was restarted",
         })
     }
 }

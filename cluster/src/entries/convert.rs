@@ -12,7 +12,7 @@ use crate::entries::record::{self, LogIdRecord, RecordError, VoteRecord};
 pub(crate) enum ConvertError {
     #[error("the message has no vote")]
     NoVote,
-    #[error("the message says nothing")]
+    #[error("the message is empty")]
     Empty,
     #[error("an entry of the message is not valid: {0}")]
     Entry(#[from] RecordError),

@@ -42,13 +42,13 @@ pub enum ClusterStartError {
         rule: String,
     },
     /// A recovery was started and interrupted.
-    #[error("{} exists: a recovery was cut off; repeat it before this node is started", path.display())]
+    #[error("{} exists: a recovery was interrupted; run it again before starting this node", path.display())]
     RecoveryUnfinished {
         /// The file with the recovery plan.
         path: PathBuf,
     },
     /// The data directory holds no cluster state to recover.
-    #[error("data directory {} holds no state of a cluster; nothing can be recovered from it", path.display())]
+    #[error("data directory {} holds no cluster state; nothing can be recovered from it", path.display())]
     NothingToRecover {
         /// The data directory.
         path: PathBuf,
@@ -84,7 +84,7 @@ pub enum ClusterStartError {
         found: u64,
     },
     /// The log starts after the newest snapshot, so entries between them are lost.
-    #[error("no snapshot in {} reaches log index {purged_index}, where the log begins; the node cannot go on with this data directory: start it with an empty one, so that it joins its cluster anew, or restore a backup", path.display())]
+    #[error("no snapshot in {} reaches log index {purged_index}, where the log begins; the node cannot use this data directory: start it with an empty one to rejoin the cluster, or restore a backup", path.display())]
     SnapshotMissing {
         /// The directory of the snapshots.
         path: PathBuf,
@@ -92,7 +92,7 @@ pub enum ClusterStartError {
         purged_index: u64,
     },
     /// The newest snapshot is damaged or of an unknown format.
-    #[error("snapshot {} is not usable: {rule}; move it away only if losing what it holds is acceptable", path.display())]
+    #[error("snapshot {} is not usable: {rule}; move it away only if you accept losing its data", path.display())]
     SnapshotInvalid {
         /// The snapshot file.
         path: PathBuf,
@@ -120,7 +120,7 @@ pub enum ClusterStartError {
 pub enum ProposeError {
     /// The proposal queue is full. The command was not accepted; retry later.
     #[error(
-        "too many commands wait for the log: {queued_commands} commands of {queued_bytes} bytes (limits {commands_max} and {bytes_max})"
+        "too many commands are queued for the log: {queued_commands} commands of {queued_bytes} bytes (limits {commands_max} and {bytes_max})"
     )]
     Overloaded {
         /// The number of queued commands.
@@ -211,7 +211,7 @@ pub enum CommandOutcome {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {
     /// The target or this node is not a cluster member.
-    #[error("node {node_id} is not known here")]
+    #[error("node {node_id} is not a known member")]
     UnknownNode {
         /// The target's Raft ID.
         node_id: u64,
@@ -231,7 +231,7 @@ pub enum AskError {
         reason: String,
     },
     /// The node rejected the request.
-    #[error("node {node_id} does not answer this: {reason}")]
+    #[error("node {node_id} rejected the request: {reason}")]
     Refused {
         /// The target's Raft ID.
         node_id: u64,

@@ -246,9 +246,9 @@ mod tests {
         assert_eq!((lease.is_valid(), lease.epoch()), (true, Some(7)));
         lease.extend(7, now_ns() + 1_000_000_000);
         assert!(lease.remaining() > Some(Duration::from_secs(30)), "a promise is not taken back");
-        lease.set_epoch(None, "given up");
+        lease.set_epoch(None, "evicted");
         assert_eq!((lease.is_valid(), lease.epoch(), lease.remaining()), (false, None, None));
-        assert_eq!(reason(&lease).as_deref(), Some("given up"));
+        assert_eq!(reason(&lease).as_deref(), Some("evicted"));
     }
 
     #[tokio::test]

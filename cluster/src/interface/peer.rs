@@ -81,6 +81,6 @@ impl PeerService for NoPeers {
     fn link_changed(&self, _node_id: u64) {}
 
     fn answer(&self, _from: u64, _question: Bytes) -> BoxFuture<Result<Bytes, String>> {
-        Box::pin(std::future::ready(Err("this node answers no questions".to_owned())))
+        Box::pin(std::future::ready(Err("this node does not handle peer requests".to_owned())))
     }
 }

@@ -100,7 +100,7 @@ impl Stop {
             return Some(Status::aborted("a newer connection of the same node replaces this one"));
         }
         match self.table.borrow().judge(self.node_id, self.own_id, epochs) {
-            EpochVerdict::Over => Some(Status::failed_precondition("an epoch of the link is over")),
+            EpochVerdict::Over => Some(Status::failed_precondition("an epoch of the link has ended")),
             EpochVerdict::Current | EpochVerdict::NotYet => None,
         }
     }
@@ -147,7 +147,7 @@ impl ChunkDelivery {
             Ok(()) => Status::ok(""),
             Err(status) => status,
         };
-        tracing::debug!(node = self.peer.node_id, reason = status.message(), "a link from a node ended");
+        tracing::debug!(node = self.peer.node_id, reason = status.message(), "incoming link closed");
         status
     }
 
@@ -181,7 +181,7 @@ impl ChunkDelivery {
             let Some(message) = message else { return Ok(()) };
             self.report(epochs, &message);
             if epochs.sender == 0 && !message.chunks.is_empty() {
-                return Err(Status::failed_precondition("a node that is not registered delivers nothing"));
+                return Err(Status::failed_precondition("an unregistered node cannot send chunks"));
             }
             self.deliver(epochs, &mut intake, message).await?;
         }
@@ -263,7 +263,7 @@ impl ChunkDelivery {
 async fn next_message(requests: &mut Streaming<DeliverRequest>) -> Result<Option<DeliverRequest>, Status> {
     match timeout(SILENCE_MAX, requests.message()).await {
         Ok(message) => message,
-        Err(_elapsed) => Err(Status::deadline_exceeded("the sender of the link says nothing")),
+        Err(_elapsed) => Err(Status::deadline_exceeded("timed out waiting for the link's sender")),
     }
 }
 

@@ -34,13 +34,13 @@ enum LinkError {
     Channel(#[from] ChannelError),
     #[error("no connection within {} s", CONNECT_TIME_MAX.as_secs())]
     ConnectTimeout,
-    #[error("nothing heard for {} ms", SILENCE_MAX.as_millis())]
+    #[error("no response for {} ms", SILENCE_MAX.as_millis())]
     Silent,
     #[error("{} ({:?})", .0.message(), .0.code())]
     Refused(#[from] Status),
     #[error("the node ended the link")]
     Ended,
-    #[error("the link serves other epochs now")]
+    #[error("the link's epochs have changed")]
     Retargeted,
     #[error(transparent)]
     Acknowledgement(#[from] AcknowledgementError),
@@ -80,8 +80,12 @@ pub(super) async fn run(context: Arc<LinkContext>, peer: Arc<LinkPeer>) {
             LinkError::Channel(ChannelError::UnknownNode(_)) if !was_open => {
                 tracing::debug!(node = peer.node_id, %error, "no link yet");
             }
-            LinkError::Acknowledgement(_) => tracing::error!(node = peer.node_id, %error, "the link broke"),
-            _ if was_open || !is_reported => tracing::warn!(node = peer.node_id, %error, "no link"),
+            LinkError::Acknowledgement(_) => {
+                tracing::error!(node = peer.node_id, %error, "invalid acknowledgement on a link; reconnecting")
+            }
+            _ if was_open || !is_reported => {
+                tracing::warn!(node = peer.node_id, %error, "no link to a node; reconnecting")
+            }
             _ => tracing::debug!(node = peer.node_id, %error, "still no link"),
         }
         is_reported |= !matches!(error, LinkError::Channel(ChannelError::UnknownNode(_)));

@@ -125,7 +125,7 @@ mod tests {
         table.set_epochs(&BTreeMap::from([(1, 0), (2, 6)]));
         assert_eq!(judge(&table, 0, 0), EpochVerdict::Current);
         assert_eq!(judge(&table, 6, 0), EpochVerdict::Over, "nothing is delivered outside of epochs");
-        assert_eq!(judge(&table, 6, 5), EpochVerdict::Over, "given up");
+        assert_eq!(judge(&table, 6, 5), EpochVerdict::Over, "evicted");
         assert_eq!(judge(&table, 6, 9), EpochVerdict::NotYet);
         table.set_epochs(&BTreeMap::from([(1, 9), (2, 6)]));
         assert_eq!(judge(&table, 6, 9), EpochVerdict::Current);

@@ -26,7 +26,7 @@ pub(super) async fn run(inner: Arc<Inner>, propose: Propose) {
         let own_id = inner.own_id();
         let settled = settled.map(|changed_index| SystemChange::SettleLease(SettleLease { changed_index }));
         let evicted = evicted.into_iter().map(|Eviction { node_id, epoch, reason }| {
-            tracing::warn!(node_id, epoch, %reason, "giving a node up");
+            tracing::warn!(node_id, epoch, %reason, "evicting a node");
             let reason = reason.into();
             let evicted = EvictNode { node_id, epoch, reason, decided_in_term: term, decided_by: own_id };
             SystemChange::Evict(evicted)
@@ -36,9 +36,9 @@ pub(super) async fn run(inner: Arc<Inner>, propose: Propose) {
             match proposed {
                 Ok(Ok(_index)) => {}
                 Ok(Err(error)) => {
-                    tracing::warn!(%error, "a decision about leases could not be committed yet")
+                    tracing::warn!(%error, "cannot commit an eviction or lease change yet")
                 }
-                Err(_elapsed) => tracing::warn!("a decision about leases could not be committed in time"),
+                Err(_elapsed) => tracing::warn!("timed out committing an eviction or lease change"),
             }
         }
     }

@@ -166,7 +166,7 @@ fn a_lease_that_was_granted_lasts_although_a_shorter_one_followed() {
             return;
         }
     }
-    panic!("node 3 was never given up");
+    panic!("node 3 was never evicted");
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn a_release_that_cannot_write_the_format_of_the_cluster_gets_no_lease() {
     };
     let (old, both) = (Formats::announced(1, 1), Formats::announced(1, 2));
     assert_eq!((ask(&mut leader, old), ask(&mut leader, both)), ((Ok(()), true), (Ok(()), true)));
-    let nonsense = "the formats that the node writes make no sense".to_owned();
+    let nonsense = "the node reported an invalid range of data formats".to_owned();
     assert_eq!(ask(&mut leader, None), (Err(nonsense), false));
     let set = SystemChange::SetFormat(SetFormat { format: 2, lease: None });
     leader.nodes.apply(4, &SystemCommand { change: Some(set) });

@@ -121,9 +121,9 @@ pub(crate) struct LeaseAnswer {
 /// Why a lease request was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LeaseRefusal {
-    #[error("the asked node does not lead")]
+    #[error("the contacted node is not the leader")]
     NotLeader,
-    #[error("the request is of another term")]
+    #[error("the request is for a different term")]
     OtherTerm,
     #[error("the leader is still applying its log")]
     NotReady,
@@ -131,9 +131,9 @@ pub(crate) enum LeaseRefusal {
     OtherEpoch,
     #[error("the node is being evicted: {0}")]
     Evicting(EvictionReason),
-    #[error("the leader has not heard from a quorum")]
+    #[error("the leader has no contact with a quorum")]
     NoQuorum,
-    #[error("the formats that the node writes make no sense")]
+    #[error("the node reported an invalid range of data formats")]
     NoFormats,
     #[error("{0}")]
     OtherFormat(OtherFormat),

@@ -270,7 +270,7 @@ impl LivenessControl {
     pub(crate) async fn retire(&self) {
         let inner = &self.inner;
         inner.is_retired.store(true, Ordering::Release);
-        inner.applied.lease.end_for_good("the node is ending");
+        inner.applied.lease.end_for_good("the node is shutting down");
         let nodes = inner.applied.nodes();
         let (Some(epoch), Some(running)) = (inner.applied.own_epoch(), inner.running()) else { return };
         if nodes.registered().len() < 2 {
@@ -283,9 +283,13 @@ impl LivenessControl {
             ..EvictNode::default()
         };
         match timeout(RETIRE_MAX, (running.propose)(SystemChange::Evict(evicted))).await {
-            Ok(Ok(index)) => tracing::debug!(index, "the others know that this node ends"),
-            Ok(Err(error)) => tracing::warn!(%error, "the others wait until the lease of this node is over"),
-            Err(_elapsed) => tracing::warn!("the others wait until the lease of this node is over"),
+            Ok(Ok(index)) => tracing::debug!(index, "announced this node's shutdown"),
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "cannot announce the shutdown; other nodes will wait for this node's lease to expire")
+            }
+            Err(_elapsed) => tracing::warn!(
+                "cannot announce the shutdown; other nodes will wait for this node's lease to expire"
+            ),
         }
     }
 }
@@ -405,7 +409,7 @@ impl Inner {
                 events.push(ClusterEventKind::Unfenced, self.own_id(), None, text);
             }
             LeaseState::Fenced { reason, .. } => {
-                let text = format!("this node serves nobody: {reason}");
+                let text = format!("this node is fenced and not serving clients: {reason}");
                 events.push(ClusterEventKind::Fenced, self.own_id(), None, text);
             }
         }

@@ -91,7 +91,7 @@ pub(super) async fn run(inner: Arc<Inner>, propose: Propose) {
             Next::Over => {
                 inner.applied.lease.explain(REMOVED);
                 tracing::error!(
-                    "this node was removed from its cluster and is not heard any more; \
+                    "this node was removed from its cluster, and the other nodes reject it; \
                      to join again it needs an empty data directory"
                 );
                 return;
@@ -107,7 +107,7 @@ pub(super) async fn run(inner: Arc<Inner>, propose: Propose) {
             Next::EndFormer(evicted) => {
                 let epoch = evicted.epoch;
                 if let Err(error) = propose(SystemChange::Evict(evicted)).await {
-                    tracing::warn!(%error, "the others still wait for the process before this one");
+                    tracing::warn!(%error, "cannot end the epoch of this node's previous process; retrying");
                     sleep(POLL_INTERVAL).await;
                     continue;
                 }
@@ -116,9 +116,9 @@ pub(super) async fn run(inner: Arc<Inner>, propose: Propose) {
                 let _elapsed = timeout(APPLIED_MAX, nodes.wait_for(is_applied)).await;
             }
             Next::Propose(register) => {
-                inner.applied.lease.explain("the node is joining those that serve");
+                inner.applied.lease.explain("the node is registering with the leader");
                 if let Err(error) = propose(SystemChange::Register(register)).await {
-                    tracing::warn!(%error, "the node could not be registered yet");
+                    tracing::warn!(%error, "cannot register this node with the leader; retrying");
                     sleep(POLL_INTERVAL).await;
                     continue;
                 }
@@ -189,7 +189,7 @@ impl Inner {
             );
         }
         if !damping.is_over(now) {
-            return wait("it was evicted soon after it began to serve, so it waits a while");
+            return wait("backing off, because it was evicted soon after it started serving");
         }
         Next::Propose(RegisterNode { node_id: origin.node_id, incarnation: origin.incarnation, after_epoch })
     }

@@ -154,7 +154,7 @@ fn changes(before: &Membership, now: &Membership) -> Vec<(u64, String)> {
             (Some(_), false, true) => "has become a voter".to_owned(),
             (Some(_), true, false) => "has become a learner".to_owned(),
             (Some(old), ..) if old.address != member.address => format!("is now at {}", member.address),
-            (Some(old), ..) if old.name != member.name => format!("was called {} until now", old.name),
+            (Some(old), ..) if old.name != member.name => format!("was renamed from {}", old.name),
             (Some(_), ..) => continue,
         };
         changes.push((id, format!("node {id} ({}) {what}", member.name)));
@@ -197,7 +197,7 @@ async fn renew(inner: &Arc<Inner>, running: &Running, channels: &Channels) -> Du
         }
         Err(reason) => {
             inner.leader_monitor.lock().record_failure(vote, Instant::now());
-            tracing::debug!(leader, reason, "the leader does not answer");
+            tracing::debug!(leader, reason, "lease renewal failed");
             // Without a lease there is nothing to lose by waiting longer.
             if inner.applied.lease.is_valid() { INTERVAL_REFUSED } else { INTERVAL_MAX }
         }

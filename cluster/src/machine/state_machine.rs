@@ -107,7 +107,7 @@ impl Machine {
     }
 
     fn local_member(&self) -> &LocalMember {
-        self.local_member.get().expect("a Raft core runs only on a node that has a place in a cluster")
+        self.local_member.get().expect("a Raft core runs only on a cluster member")
     }
 
     /// Why the replica can no longer be trusted, if so.
@@ -278,7 +278,7 @@ impl Machine {
         let change = state.nodes.apply(index, command);
         if let Err(error) = self.applied.formats.check(state.nodes.format()) {
             let fault = format!("log entry {index} cannot be applied: {error}");
-            tracing::error!(%fault, "this release cannot be a member of the cluster any more");
+            tracing::error!(%fault, "this release does not support the cluster's data format");
             state.fault = Some(fault.clone());
             return Err(ApplyError::Fault(fault));
         }

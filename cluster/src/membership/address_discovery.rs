@@ -61,8 +61,8 @@ impl AddressDiscovery {
                 reported = Instant::now();
                 tracing::warn!(
                     ?missing,
-                    "no leader is heard, and these members do not answer at the addresses that the cluster knows; if they have \
-                     new ones, start the nodes with them in --join; if they are lost for good, see `rookery cluster recover`"
+                    "there is no leader, and these members are unreachable at their recorded addresses; if they have \
+                     new ones, start the nodes with them in --join; if they are permanently lost, see `rookery cluster recover`"
                 );
             }
         }

@@ -204,7 +204,7 @@ impl Sightings {
         };
         let all: Vec<String> = self.clusters.iter().map(each).collect();
         format!(
-            "the addresses to join belong to different clusters: {}; name one of them only",
+            "the addresses to join belong to different clusters: {}; list addresses of only one cluster",
             all.join(" and ")
         )
     }
@@ -230,10 +230,7 @@ impl Sightings {
                 format!("; no answer from {}", silent.join(", "))
             };
             let known = list(&everyone);
-            return Some(format!(
-                "{} of {expected} expected nodes are there: {known}{silent}",
-                everyone.len()
-            ));
+            return Some(format!("{} of {expected} expected nodes found: {known}{silent}", everyone.len()));
         }
         let quiet: BTreeSet<Label> = self
             .seen
@@ -242,7 +239,7 @@ impl Sightings {
             .map(|(old, _)| old.label.clone())
             .collect();
         if !quiet.is_empty() {
-            return Some(format!("no answer any more from {}", list(&quiet)));
+            return Some(format!("lost contact with {}", list(&quiet)));
         }
         if let Some((other, _)) = self.seen.values().find(|(other, _)| other.sees != everyone) {
             let missing: BTreeSet<Label> = everyone.difference(&other.sees).cloned().collect();
@@ -253,7 +250,7 @@ impl Sightings {
             });
         }
         let lowest = everyone.first().filter(|lowest| **lowest != self.me.label)?;
-        Some(format!("{lowest} has the lowest name and is about to found the cluster"))
+        Some(format!("{lowest} has the lowest name and is about to bootstrap the cluster"))
     }
 
     fn ambiguous_name(&self) -> Option<String> {
@@ -391,17 +388,13 @@ mod tests {
         let now = Instant::now();
         let all = ["a", "b", "c"];
         let mut lowest = board("a", Some(3), &all);
-        waits_for(
-            &lowest,
-            now,
-            "1 of 3 expected nodes are there: a at a:8550; no answer from a:8550, b:8550",
-        );
+        waits_for(&lowest, now, "1 of 3 expected nodes found: a at a:8550; no answer from a:8550, b:8550");
         lowest.note("a:8550", candidate("a", 3, &["a"]), now);
         lowest.note("b:8550", candidate("b", 3, &["a", "b"]), now);
         waits_for(
             &lowest,
             now,
-            "2 of 3 expected nodes are there: a at a:8550, b at b:8550; no answer from c:8550",
+            "2 of 3 expected nodes found: a at a:8550, b at b:8550; no answer from c:8550",
         );
         lowest.note("c:8550", candidate("c", 3, &all), now);
         waits_for(&lowest, now, "b at b:8550 does not see c at c:8550 yet");
@@ -424,13 +417,13 @@ mod tests {
         lowest.note("b:8550", candidate("b", 3, &all), now);
         lowest.note("c:8550", candidate("c", 3, &all), now);
         let later = now + FRESH * 2;
-        waits_for(&lowest, later, "no answer any more from b at b:8550, c at c:8550");
+        waits_for(&lowest, later, "lost contact with b at b:8550, c at c:8550");
         assert_eq!(lowest.sees().len(), 3);
         // The lowest node has bootstrapped and is down. The others must wait for it, even though they see each other.
         let mut other = board("b", Some(3), &all);
         other.note("a:8550", candidate("a", 3, &all), now);
         other.note("c:8550", candidate("c", 3, &all), later);
-        waits_for(&other, later, "no answer any more from a at a:8550");
+        waits_for(&other, later, "lost contact with a at a:8550");
         other.note("a:8550", member("x"), later);
         assert!(matches!(other.decide(later), FoundingDecision::Join { .. }));
     }

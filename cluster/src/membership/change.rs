@@ -107,8 +107,7 @@ impl Changer {
     /// This node's credentials, including the CA that signs the certificates of joining nodes.
     fn credentials(&self) -> Result<&PeerCredentials, ChangeError> {
         let credentials = self.local_member.get().and_then(|local_member| local_member.credentials.as_ref());
-        credentials
-            .ok_or_else(|| ChangeError::Unavailable("this node has no certificate of a cluster".to_owned()))
+        credentials.ok_or_else(|| ChangeError::Unavailable("this node has no cluster certificate".to_owned()))
     }
 
     /// Whether this node was removed, as far as it knows.
@@ -235,14 +234,14 @@ impl Changer {
                 return Err(ChangeError::NotAdmitted(rule));
             }
             if nodes.format() < FORMAT_OF_LEASES {
-                let rule = "the lease can be changed when all nodes run this release; until then it is that of their configuration";
+                let rule = "the lease can be changed when all nodes run this release; until then each node uses its configured value";
                 return Err(ChangeError::NotAdmitted(rule.to_owned()));
             }
             let before = nodes.lease(self.unrecorded_lease);
             if before.changed_index != 0 && before.current == asked {
                 return Ok(());
             }
-            tracing::info!(lease_ms, "leases last another time from now on");
+            tracing::info!(lease_ms, "changing the lease length");
             let set = SetLease { lease_ms, outstanding_ms: milliseconds(before.longest) };
             self.system(&leading.raft, SystemChange::SetLease(set)).await
         })
@@ -284,8 +283,7 @@ impl Changer {
             check_formats(&request, &nodes)?;
             let admitted = nodes.admitted(&request.request_id);
             if let Some(node_id) = admitted.filter(|node_id| has_run(&nodes, *node_id)) {
-                let refused =
-                    format!("this request was answered before, with identifier {node_id}, which was used");
+                let refused = format!("this join request was already used for node ID {node_id}");
                 return Ok(JoinResponse { refused, request_used: true, ..JoinResponse::default() });
             }
             leading.refuse_taken(&request.name, &request.address, admitted)?;
@@ -293,7 +291,7 @@ impl Changer {
             let admit = AdmitNode { request_id: request.request_id.clone(), name: request.name.clone() };
             self.system(&leading.raft, SystemChange::Admit(admit)).await?;
             let node_id = self.nodes().admitted(&request.request_id);
-            let node_id = node_id.ok_or_else(|| unconfirmed("the identifier is not known yet"))?;
+            let node_id = node_id.ok_or_else(|| unconfirmed("the node ID is not known yet"))?;
             let certificate = self.certify(&request, node_id)?;
             let JoinRequest { name, address, never_votes, .. } = request;
             let peer = RaftMember { name, address, never_votes };
@@ -302,7 +300,7 @@ impl Changer {
                 name = peer.name,
                 address = peer.address,
                 version = request.version,
-                "a node joins"
+                "admitting a new node"
             );
             let added = ChangeMembers::SetNodes(BTreeMap::from([(node_id, peer)]));
             leading.raft.change_membership(added, true).await?;
@@ -331,14 +329,14 @@ impl Changer {
             }
             leading.situation.removal(node_id).map_err(|refusal| {
                 let reason = format!(
-                    "node {node_id}, which is gone, has the name {name} and cannot be removed: {refusal}"
+                    "node {node_id}, which is unreachable, has the name {name} and cannot be removed: {refusal}"
                 );
                 ChangeError::NotAdmitted(reason)
             })?;
             tracing::warn!(
                 node_id,
                 name,
-                "a node without data joins under the name of a member that is gone, which is removed"
+                "removing an unreachable member, because an empty node is joining under its name"
             );
             self.remove_now(&leading, node_id).await?;
             leading = self.leading().await?;
@@ -368,7 +366,7 @@ impl Changer {
     }
 
     async fn promote_now(&self, leading: &Leading, node_id: u64) -> Result<(), ChangeError> {
-        tracing::info!(node_id, "a learner becomes a voter");
+        tracing::info!(node_id, "promoting a learner to voter");
         let added = ChangeMembers::AddVoterIds(BTreeSet::from([node_id]));
         leading.raft.change_membership(added, true).await?;
         let voters = self.final_voters(&leading.raft).await?;
@@ -377,7 +375,7 @@ impl Changer {
 
     /// Retires the Raft ID first, so that the removal is permanent even if this leader fails.
     async fn remove_now(&self, leading: &Leading, node_id: u64) -> Result<(), ChangeError> {
-        tracing::info!(node_id, "a member is removed");
+        tracing::info!(node_id, "removing a member");
         self.system(&leading.raft, SystemChange::Remove(RemoveNode { node_id, is_dead: false })).await?;
         self.expel(leading, node_id).await
     }
@@ -407,7 +405,7 @@ impl Changer {
         }
         let metrics = raft.metrics().borrow().clone();
         if is_joint(&metrics) {
-            return Err(unconfirmed("two sets of voters are in force"));
+            return Err(unconfirmed("the change of voters is still in progress"));
         }
         Ok(voters(&metrics))
     }
@@ -452,7 +450,7 @@ impl Changer {
         }
         if lost_quorum(&seen) {
             // Without a quorum no node can be evicted, so the set of registered nodes is unreliable.
-            return Err(ChangeError::Unavailable("the leader hears from no quorum of voters".to_owned()));
+            return Err(ChangeError::Unavailable("the leader has no quorum of voters".to_owned()));
         }
         self.final_voters(&raft).await?;
         let seen = raft.metrics().borrow().clone();
@@ -520,7 +518,7 @@ fn check_formats(request: &JoinRequest, nodes: &Nodes) -> Result<(), ChangeError
     let (oldest, newest) = (request.oldest_format, request.newest_format);
     let formats = Formats::announced(oldest, newest).ok_or_else(|| {
         ChangeError::NotAdmitted(format!(
-            "the formats {oldest} to {newest} that the node writes make no sense"
+            "the node reported an invalid range of data formats: {oldest} to {newest}"
         ))
     })?;
     formats.check(nodes.format()).map_err(|error| ChangeError::NotAdmitted(error.to_string()))

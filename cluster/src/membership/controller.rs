@@ -35,7 +35,7 @@ pub(crate) async fn run(router: Router, mut me: RaftMember, keeps_name: bool, wa
         if changer.is_untidy(wanted)
             && let Err(error) = changer.tidy(wanted).await
         {
-            problems.note("the membership could not be brought in order", &error);
+            problems.note("an automatic membership change failed", &error);
         }
         let known = changer.peers().remove(&changer.node_id());
         if let Some(known) = known.as_ref().filter(|known| keeps_name && !known.name.is_empty()) {
@@ -44,7 +44,7 @@ pub(crate) async fn run(router: Router, mut me: RaftMember, keeps_name: bool, wa
         if known.is_some_and(|known| known != me)
             && let Err(error) = router.ask_any_member(announcement(changer.node_id(), &me)).await
         {
-            problems.note("the cluster did not take this node's new name or address", &error);
+            problems.note("cannot update this node's name or address in the cluster", &error);
         }
     }
 }
@@ -70,7 +70,7 @@ impl LoggedProblems {
         let now = Instant::now();
         self.last = Some(now);
         if self.logged.is_none_or(|logged| now - logged >= REPORT) {
-            tracing::warn!(%error, "{what}; it is tried again");
+            tracing::warn!(%error, "{what}; retrying");
             self.logged = Some(now);
         }
     }

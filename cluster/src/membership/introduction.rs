@@ -162,13 +162,13 @@ impl Introducer {
             return Ok(refused("name and address must have 1 to 255 bytes"));
         }
         if request.request_id.len() != REQUEST_ID_BYTES {
-            return Ok(refused("the request's identifier must have 16 bytes"));
+            return Ok(refused("the request ID must have 16 bytes"));
         }
         let Some((host, _)) = self.member() else {
-            return Ok(refused("the asked node belongs to no cluster itself"));
+            return Ok(refused("the contacted node is not a cluster member either"));
         };
         let Ok(_slot) = self.inner.joins.try_acquire() else {
-            return Err(Status::resource_exhausted("too many nodes join at the same time"));
+            return Err(Status::resource_exhausted("too many concurrent join requests"));
         };
         Ok(host.admit(request).await)
     }
@@ -176,7 +176,7 @@ impl Introducer {
     /// Logs an invalid proof and rejects it after a delay.
     async fn refuse(&self, remote: SocketAddr, differs: SecretDiffers) -> Status {
         if self.may_log(remote.ip()) {
-            tracing::warn!(%remote, "join secret differs: the node that asks has another one");
+            tracing::warn!(%remote, "join secret differs: rejected a request from a node with a different secret");
         }
         if let Ok(_slot) = self.inner.penalties.try_acquire() {
             sleep(PENALTY).await;

@@ -70,7 +70,7 @@ pub(crate) async fn obtain_credentials(
 
 fn found() -> Result<PeerCredentials, PeerPkiError> {
     let cluster_id = new_cluster_id();
-    tracing::info!(cluster_id, "this node founds a cluster");
+    tracing::info!(cluster_id, "bootstrapping a new cluster");
     PeerCredentials::found(&PeerIdentity { cluster_id, node_id: FOUNDER_NODE_ID })
 }
 
@@ -288,7 +288,7 @@ impl Report {
                 tracing::warn!(address, "a node cannot be asked about its cluster: {problem}");
             }
             // Not a warning, because the nodes of a new cluster never start simultaneously.
-            _ => tracing::info!(address, "a node cannot be asked about its cluster: {problem}"),
+            _ => tracing::info!(address, "cannot query a node for cluster discovery: {problem}"),
         }
         self.problems.insert(address.to_owned(), problem);
     }

@@ -31,7 +31,7 @@ pub(crate) struct MembershipSituation {
 pub(crate) enum ChangeRefusal {
     #[error("node {0} is not a member of this cluster")]
     Unknown(u64),
-    #[error("node {0} was removed; its identifier is never used again")]
+    #[error("node {0} was removed; its ID is never reused")]
     Removed(u64),
     #[error("node {0} is the last voter; a cluster needs one")]
     LastVoter(u64),
@@ -55,18 +55,18 @@ pub(crate) enum ChangeRefusal {
          wait until it has caught up"
     )]
     LagTooLarge { node_id: u64, lag: u64 },
-    #[error("the leader has heard nothing of the log of node {0}; wait until it has caught up")]
+    #[error("the leader does not know the log position of node {0}; wait until it has caught up")]
     LagUnknown(u64),
     #[error("node {0} was started with cluster.vote = false; it stays a learner")]
     NeverVotes(u64),
-    #[error("there are {VOTERS_MAX} voters already, which is the most")]
+    #[error("there are {VOTERS_MAX} voters already, which is the maximum")]
     EnoughVoters,
 }
 
 /// A warning for the operator about an allowed change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Warning {
-    #[error("{voters} voters survive no more losses than {} do; an odd number is better", voters - 1)]
+    #[error("{voters} voters tolerate no more failures than {} do; an odd number is better", voters - 1)]
     EvenVoters { voters: usize },
 }
 

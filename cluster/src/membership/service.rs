@@ -89,7 +89,8 @@ impl Router {
 
     /// Makes the change, if this node leads.
     async fn make(&self, change: Option<Change>) -> Result<ChangeResponse, ChangeError> {
-        let change = change.ok_or_else(|| ChangeError::NotAdmitted("a change must be named".to_owned()))?;
+        let change =
+            change.ok_or_else(|| ChangeError::NotAdmitted("the request contains no change".to_owned()))?;
         let mut response = ChangeResponse::default();
         match change {
             Change::Remove(node_id) => self.changer.remove(node_id).await?,
@@ -134,7 +135,7 @@ impl Membership for Router {
         if let (Some(Change::SetAddress(set)), 0 | 1) = (&request.change, request.hops)
             && set.node_id != from
         {
-            return Err(Status::permission_denied("a node names only its own address"));
+            return Err(Status::permission_denied("a node may only change its own address"));
         }
         self.route(request).await.map(Response::new)
     }
@@ -171,7 +172,7 @@ impl Host for Router {
                     let address =
                         leader.and_then(|leader| changer.peers().remove(&leader)).map(|peer| peer.address);
                     let reason = match &address {
-                        Some(_) => "the asked node is not the leader",
+                        Some(_) => "the contacted node is not the leader",
                         None => "there is no leader at the moment",
                     };
                     JoinResponse { ask_address: address.unwrap_or_default(), ..refused(reason.to_owned()) }

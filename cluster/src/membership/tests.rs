@@ -190,7 +190,7 @@ async fn nobody_founds_while_the_founder_is_away() {
     drop(a);
     let waits = |peer: &Peer| {
         let decision = peer.introducer.board(|board| board.decide(tokio::time::Instant::now()));
-        matches!(decision, FoundingDecision::Wait(reason) if reason.contains("no answer any more from a"))
+        matches!(decision, FoundingDecision::Wait(reason) if reason.contains("lost contact with a"))
     };
     until(|| waits(&b) && waits(&c)).await;
     assert!(!joins_b.is_finished() && !joins_c.is_finished());

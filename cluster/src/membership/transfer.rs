@@ -42,7 +42,7 @@ impl Changer {
             if !leading.situation.transfer(node_id)? {
                 return Ok(());
             }
-            tracing::info!(node_id, "leadership is transferred");
+            tracing::info!(node_id, "transferring leadership");
             caught_up(&leading.raft, node_id, 0, PROMOTION_LAG_MAX).await?;
             // Pause proposals, so that the log stops growing while the successor catches up.
             let _paused = self.proposals.hold().await;
@@ -69,7 +69,7 @@ impl Changer {
         let refused = |reason: &str| Err(ChangeError::Unavailable(reason.to_owned()));
         let seen = raft.metrics().borrow().clone();
         if seen.current_leader != Some(from) || seen.current_term != request.term {
-            return refused("the node that asks is not the leader of this term");
+            return refused("the caller is not the leader of this term");
         }
         if !voters(&seen).contains(&self.node_id()) {
             return Err(ChangeRefusal::NotVoter(self.node_id()).into());

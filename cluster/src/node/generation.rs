@@ -175,13 +175,14 @@ async fn until_serving(raft: &Raft) -> Result<(), ClusterStartError> {
             || metrics.state == ServerState::Leader && applied.is_some() && applied >= metrics.last_log_index
     };
     let stopped = |reason: String| ClusterStartError::Raft { reason };
-    let seen = metrics.wait_for(serving).await.map_err(|_closed| stopped("it ended".to_owned()))?;
+    let seen =
+        metrics.wait_for(serving).await.map_err(|_closed| stopped("the Raft core stopped".to_owned()))?;
     seen.running_state.as_ref().map_err(|fatal| stopped(fatal.to_string())).copied()
 }
 
 async fn stop_raft(raft: &Raft, log: &LogStore) {
     if let Err(error) = raft.shutdown().await {
-        tracing::error!(%error, "the Raft core did not end in order");
+        tracing::error!(%error, "the Raft core did not stop cleanly");
     }
     close_log(log).await;
 }
@@ -189,7 +190,7 @@ async fn stop_raft(raft: &Raft, log: &LogStore) {
 async fn close_log(log: &LogStore) {
     let log = log.clone();
     if let Err(error) = tokio::task::spawn_blocking(move || log.close()).await {
-        tracing::error!(%error, "the log was not closed in order");
+        tracing::error!(%error, "the log was not closed cleanly");
     }
 }
 

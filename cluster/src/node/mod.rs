@@ -364,7 +364,7 @@ impl<R: Replica> ClusterNode<R> {
         if let Some(supervisor) = supervisor
             && let Err(error) = supervisor.await
         {
-            tracing::error!(%error, "the node did not end in order");
+            tracing::error!(%error, "the node did not stop cleanly");
         }
     }
 

@@ -59,7 +59,7 @@ impl RaftService {
 
     fn raft(&self) -> Result<Raft, Status> {
         let raft = self.raft.borrow().clone();
-        raft.ok_or_else(|| Status::unavailable("this node does not replicate at the moment"))
+        raft.ok_or_else(|| Status::unavailable("replication is not running on this node"))
     }
 
     async fn append(
@@ -90,7 +90,7 @@ impl RaftService {
         own_vote(from, vote)?;
         if vote.is_committed() && !self.elections.vote_recovery.admits_leader() {
             return Err(Status::unavailable(
-                "this node has just started and waits for the other voters, who may know a later leader",
+                "this node has just started and is waiting for the other voters, which may know a newer leader",
             ));
         }
         Ok(())
@@ -123,7 +123,7 @@ fn own_vote(from: u64, vote: &Vote) -> Result<(), Status> {
     if vote.leader_id.node_id == from {
         Ok(())
     } else {
-        Err(Status::permission_denied("the vote is of another node"))
+        Err(Status::permission_denied("the vote belongs to another node"))
     }
 }
 
@@ -174,14 +174,14 @@ impl raft_server::Raft for RaftService {
         // A pre-vote; see `ballot`.
         if request.vote.leader_id.term == 0 {
             if !self.elections.heard.misses_leader(&raft) {
-                return Err(Status::failed_precondition("this node hears a leader"));
+                return Err(Status::failed_precondition("this node has a leader"));
             }
             if self.elections.heard.unfit_leader() == Some(from) {
                 return Err(Status::failed_precondition("the caller was just deposed as an unfit leader"));
             }
         } else if !self.supports(&raft, request.last_log_id).await {
             return Err(Status::failed_precondition(
-                "this node has just started and waits for the other voters, who may have more of the log",
+                "this node has just started and is waiting for the other voters, which may have a longer log",
             ));
         }
         let answer = raft.vote(request).await.map_err(stopped)?;
@@ -198,7 +198,7 @@ impl raft_server::Raft for RaftService {
         let local_member = self.elections.local_member.get();
         let receiver = Receiver {
             raft,
-            snapshots: Arc::clone(&local_member.expect("only a node that has a place replicates").snapshots),
+            snapshots: Arc::clone(&local_member.expect("only a cluster member replicates").snapshots),
             guard: Arc::clone(&self.guard),
             heard: Arc::clone(&self.elections.heard),
             applied: Arc::clone(&self.elections.applied),
@@ -219,7 +219,7 @@ impl raft_server::Raft for RaftService {
         let from = authenticated(&request)?;
         let raft = self.raft()?;
         if raft.metrics().borrow().state != ServerState::Leader {
-            return Err(Status::failed_precondition("this node does not lead"));
+            return Err(Status::failed_precondition("this node is not the leader"));
         }
         let (guard, proposals) = (Arc::clone(&self.guard), self.proposals.clone());
         let intake = ProposalIntake { raft, guard, proposals, from };

@@ -69,7 +69,7 @@ impl SharedNode {
 
     /// The node's identity in its cluster. May only be called once the node belongs to one.
     pub(crate) fn local_member(&self) -> &LocalMember {
-        self.local_member.get().expect("only a node that has a place replicates")
+        self.local_member.get().expect("only a cluster member replicates")
     }
 
     /// A handle for proposing node table changes.

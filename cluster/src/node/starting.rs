@@ -218,9 +218,7 @@ pub(crate) fn take(
         credentials,
     };
     if shared.local_member.set(local_member).is_err() {
-        return Err(ClusterStartError::Raft {
-            reason: "the node has a place in a cluster already".to_owned(),
-        });
+        return Err(ClusterStartError::Raft { reason: "the node already belongs to a cluster".to_owned() });
     }
     shared.view.show_membership(shared.local_member());
     start_links(shared, *node_id);
@@ -258,10 +256,7 @@ pub(crate) fn open_credentials(
         Some(credentials) if *credentials.identity() == of_identity => credentials,
         Some(credentials) => {
             let found = credentials.identity().uri();
-            return Err(invalid(format!(
-                "they must be those of {} (are those of {found})",
-                of_identity.uri()
-            )));
+            return Err(invalid(format!("they must belong to {} (got {found})", of_identity.uri())));
         }
         None if identity.certified || identity.node_id != FOUNDER_NODE_ID => {
             return Err(invalid("they must exist on a member of a cluster".to_owned()));

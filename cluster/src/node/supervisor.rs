@@ -85,7 +85,7 @@ pub(crate) async fn run(
         // Stopping the Raft core does not stop a snapshot write, which must end before the data directory is unlocked.
         let snapshots = Arc::clone(&local_member.snapshots);
         if let Err(error) = tokio::task::spawn_blocking(move || snapshots.close()).await {
-            tracing::error!(%error, "writing of snapshots did not end in order");
+            tracing::error!(%error, "writing of snapshots did not stop cleanly");
         }
     }
     drop(home);
@@ -128,7 +128,7 @@ async fn join(
         match settled {
             Ok(()) => break,
             Err(error) => {
-                tracing::error!(%error, "this node cannot take its place in a cluster yet");
+                tracing::error!(%error, "this node cannot join or bootstrap a cluster; retrying");
                 shared.publish_down(NodeState::Joining, Some(error.to_string()));
             }
         }
@@ -261,7 +261,7 @@ fn snapshot_is_due(shared: &SharedNode) -> bool {
 async fn trigger_snapshot(generation: &Generation) {
     // The metrics show when the core has stopped.
     if let Err(fatal) = generation.raft.trigger().snapshot().await {
-        tracing::debug!(%fatal, "no snapshot from a Raft core that ended");
+        tracing::debug!(%fatal, "cannot trigger a snapshot: the Raft core has stopped");
     }
 }
 
@@ -322,7 +322,7 @@ async fn end(shared: &SharedNode, home: &mut ProcessResources, mut generation: G
         match tokio::time::timeout(DRAIN_MAX, driver).await {
             Ok(Ok(())) => home.driver = None,
             Ok(Err(error)) => tracing::error!(%error, "the task that proposes commands failed"),
-            Err(_elapsed) => tracing::warn!("commands were still waiting when the node ended"),
+            Err(_elapsed) => tracing::warn!("timed out committing pending commands at shutdown"),
         }
     }
     shared.detach();

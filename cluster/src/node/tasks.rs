@@ -167,7 +167,7 @@ async fn step_aside(shared: Arc<SharedNode>) {
                 Ok(_) => {
                     tracing::warn!(
                         to = member.name,
-                        "the disk is nearly full; another node leads from now on"
+                        "the disk is nearly full; transferred leadership to another node"
                     );
                     break;
                 }
@@ -187,7 +187,7 @@ async fn until_serving(shared: &SharedNode, raft: &Raft) -> Result<(), ClusterSt
         // The sender lives in `shared`, so this cannot fail.
         _serving = state.wait_for(|state| matches!(state, LeaseState::Serving { .. })) => Ok(()),
         _ended = metrics.wait_for(|metrics| metrics.running_state.is_err()) => {
-            Err(ClusterStartError::Raft { reason: "it ended".to_owned() })
+            Err(ClusterStartError::Raft { reason: "the Raft core stopped".to_owned() })
         }
     }
 }

@@ -106,7 +106,7 @@ impl<T: Send + 'static> Driver<T> {
         let progress = self.pending.take_progress();
         self.window.forget(progress.settled, progress.abandoned);
         if progress.gap && !self.window.is_empty() {
-            self.lose("commands arrived in another order");
+            self.lose("commands reached the log out of order");
         }
     }
 

@@ -111,7 +111,7 @@ impl ProposalIntake {
         match &command.change {
             Some(SystemChange::Register(register)) if register.node_id == self.from => Ok(command),
             Some(SystemChange::Evict(evicted)) if evicted.node_id == self.from => Ok(command),
-            _ => Err(Status::permission_denied("a node may only register itself and give itself up")),
+            _ => Err(Status::permission_denied("a node may only register or evict itself")),
         }
     }
 }

@@ -121,7 +121,7 @@ impl LeaderLink {
                         Ok(receiver) => match receiver.await {
                             Ok(Ok(_applied)) => LeaderLinkEvent::Committed { first_sequence },
                             Ok(Err(ClientWriteError::ForwardToLeader(_))) => {
-                                lost("this node leads no more".to_owned())
+                                lost("this node is no longer the leader".to_owned())
                             }
                             Ok(Err(error)) => lost(error.to_string()),
                             Err(_gone) => lost("the Raft core ended".to_owned()),
@@ -186,8 +186,10 @@ fn verdict(answer: ProposeResponse) -> LeaderLinkEvent {
     let ProposeResponse { first_sequence, result } = answer;
     match result {
         Some(Verdict::CommittedIndex(_)) => LeaderLinkEvent::Committed { first_sequence },
-        Some(Verdict::NotLeader(_)) => LeaderLinkEvent::Lost { reason: "the node leads no more".to_owned() },
+        Some(Verdict::NotLeader(_)) => {
+            LeaderLinkEvent::Lost { reason: "the node is no longer the leader".to_owned() }
+        }
         Some(Verdict::Refused(reason)) => LeaderLinkEvent::Lost { reason },
-        None => LeaderLinkEvent::Lost { reason: "the answer is not understood".to_owned() },
+        None => LeaderLinkEvent::Lost { reason: "invalid response".to_owned() },
     }
 }

@@ -28,7 +28,7 @@ const CONFIRM_MAX: Duration = Duration::from_millis(500);
 /// Why a ReadIndex request failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NoIndex {
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeader,
     #[error("no quorum confirms that this node leads")]
     NoQuorum,

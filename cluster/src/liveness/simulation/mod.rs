@@ -346,7 +346,7 @@ impl World {
             && process.lease_until > 0
             && process.lease_until + MARGIN > process.clock(self.now)
         {
-            self.fault = Some(format!("node {node_id} was given up under its lease of epoch {epoch}"));
+            self.fault = Some(format!("node {node_id} was evicted under its lease of epoch {epoch}"));
         }
         self.evicted.push((self.now, node_id));
     }

@@ -215,9 +215,9 @@ async fn when_the_leader_dies_the_others_wait_for_its_lease_and_serve_on() {
     };
     assert!(!evicted_under_lease);
     until("passage of the barrier", || passed.load(Ordering::SeqCst).then_some(())).await;
-    assert!(cluster.evicted(survivor, leader, epochs[&leader]).await.contains("no lease in time"));
+    assert!(cluster.evicted(survivor, leader, epochs[&leader]).await.contains("did not renew its lease"));
     let now = cluster.all_serve().await;
-    assert!(now.iter().all(|(node_id, epoch)| epochs[node_id] == *epoch), "the others were never given up");
+    assert!(now.iter().all(|(node_id, epoch)| epochs[node_id] == *epoch), "the others were never evicted");
     cluster.shutdown().await;
 }
 
@@ -232,7 +232,7 @@ async fn a_node_that_is_cut_off_is_fenced_and_comes_back_in_a_new_epoch() {
     cluster.proxies.isolate(lonely);
     cluster.fenced(lonely, "no leader heard for").await;
     assert!(!own.lease().is_valid());
-    assert_eq!(own.liveness().epoch, Some(epochs[&lonely]), "it does not know yet that it was given up");
+    assert_eq!(own.liveness().epoch, Some(epochs[&lonely]), "it does not know yet that it was evicted");
     assert!(!passed.load(Ordering::SeqCst));
     cluster.evicted(other, lonely, epochs[&lonely]).await;
     assert!(!own.lease().is_valid());
@@ -240,7 +240,7 @@ async fn a_node_that_is_cut_off_is_fenced_and_comes_back_in_a_new_epoch() {
     let held = cluster.running[&lonely].effects.hold(own.shared.machine.applied_index().unwrap() + 1);
     cluster.proxies.heal();
     cluster.fenced(lonely, "still being closed").await;
-    assert!(passed.load(Ordering::SeqCst), "nobody waits on behalf of a node that was given up");
+    assert!(passed.load(Ordering::SeqCst), "nobody waits on behalf of a node that was evicted");
     assert_eq!(own.liveness().epoch, None);
     drop(held);
     cluster.serves_again(lonely, epochs[&lonely]).await;
@@ -299,7 +299,7 @@ async fn a_leader_without_a_quorum_fences_itself() {
     let reason = cluster.fenced(leader, "no").await;
     assert!(reason.contains("quorum") || reason.contains("no leader heard"), "{reason}");
     let text = cluster.evicted(other, leader, epochs[&leader]).await;
-    assert!(text.contains("no lease in time"), "{text}");
+    assert!(text.contains("did not renew its lease"), "{text}");
     cluster.proxies.heal();
     cluster.serves_again(leader, epochs[&leader]).await;
     cluster.shutdown().await;
@@ -362,7 +362,7 @@ async fn a_node_that_ends_in_order_keeps_nobody_waiting() {
     ended.node.shutdown().await;
     assert!(!ended.node.lease().is_valid());
     let text = cluster.evicted(other, leaving, epochs[&leaving]).await;
-    assert!(text.contains("ended in order"), "{text}");
+    assert!(text.contains("shut down cleanly"), "{text}");
     cluster.shutdown().await;
 }
 
@@ -383,7 +383,7 @@ async fn nobody_waits_for_a_process_whose_successor_has_the_directory() {
     let held = effects.hold(1);
     let back = start(&cluster.dir.path().join(killed.to_string()), settings, effects).await;
     let text = cluster.evicted(other, killed, epochs[&killed]).await;
-    assert!(text.contains("a new one has taken its place"), "{text}");
+    assert!(text.contains("process was restarted"), "{text}");
     assert_eq!(back.node.lease().epoch(), None);
     drop(held);
     cluster.running.insert(killed, back);

@@ -116,7 +116,7 @@ impl Peer {
     /// Waits until the others have evicted the node.
     async fn gives_up(&self, node_id: u64) {
         let is_gone = || self.node.shared.machine.nodes().epoch(node_id).is_none();
-        until(&format!("{node_id} is given up"), is_gone).await;
+        until(&format!("{node_id} is evicted"), is_gone).await;
     }
 }
 
