@@ -26,6 +26,7 @@ use super::heard::{LEADER_TIMEOUT, LeaderContact};
 use crate::entries::raft::Vote;
 use crate::interface::health::{LeaderHealth, election_slack};
 use crate::interface::lease::now_ns;
+use crate::interface::node_names::node_name;
 
 /// Time between two checks.
 const ROUND: Duration = Duration::from_millis(100);
@@ -135,6 +136,7 @@ impl ElectionGuard {
             if results.is_certain() {
                 tracing::warn!(
                     node_id = leader.node_id,
+                    node_name = node_name(leader.node_id),
                     "deposing the leader: its disk is slow or it accepts no connections"
                 );
                 let _stopped =

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use crate::entries::raft::{LogId, TypeConfig};
 use crate::interface::health::SyncLatency;
 use crate::interface::lease::now_ns;
+use crate::interface::node_names::node_label;
 use crate::storage::log_store::LogStore;
 
 /// Log verification state of one process, which outlives its Raft cores.
@@ -178,10 +179,13 @@ impl Contradiction {
     pub(crate) fn explain(&self, node_name: &str) -> String {
         let Contradiction { theirs, committed } = self;
         format!(
-            "{node_name} holds changes that the cluster lacks: it has applied the log up to index {} (written by node {} in \
+            "{node_name} holds changes that the cluster lacks: it has applied the log up to index {} (written by {} in \
              term {}), and at index {} the leader has another entry. It is fenced. To discard its changes and use the \
              cluster's state: `rookery node rejoin`, then restart it. To rebuild the cluster from its data: `rookery cluster recover`",
-            committed.index, committed.leader_id.node_id, committed.leader_id.term, theirs.index
+            committed.index,
+            node_label(committed.leader_id.node_id),
+            committed.leader_id.term,
+            theirs.index
         )
     }
 }

@@ -24,6 +24,7 @@ use tonic::transport::Channel;
 use super::append_calls::AppendCalls;
 use crate::entries::convert::{self, ConvertError};
 use crate::entries::raft::{RaftMember, Snapshot, TypeConfig, Vote};
+use crate::interface::node_names::node_name;
 use crate::transport::{ChannelError, Channels, MESSAGE_BYTES_MAX, Purpose};
 
 /// The size of a snapshot chunk.
@@ -127,10 +128,19 @@ impl RaftPeer {
         let now = Instant::now();
         if let Some(error) = failure {
             if self.outage.get_or_insert(Outage { since: now, is_logged: false }).is_due(now) {
-                tracing::warn!(node_id = self.target, %error, "cannot replicate to a member");
+                tracing::warn!(
+                    node_id = self.target,
+                    node_name = node_name(self.target),
+                    %error,
+                    "cannot replicate to a member"
+                );
             }
         } else if self.outage.take().is_some_and(|outage| outage.is_logged) {
-            tracing::info!(node_id = self.target, "replication to a member has resumed");
+            tracing::info!(
+                node_id = self.target,
+                node_name = node_name(self.target),
+                "replication to a member has resumed"
+            );
         }
     }
 

@@ -21,6 +21,7 @@ use super::assumptions::bare_vote;
 use super::ballot::{PRE_VOTE_TIMEOUT, Voters, WAIT_MAX};
 use crate::entries::convert;
 use crate::entries::raft::Vote;
+use crate::interface::node_names::node_labels;
 use crate::transport::Purpose;
 
 /// The retry delay for voters that have not responded.
@@ -63,6 +64,7 @@ impl VoteRecovery {
             if self.first_contact_at.get().is_some_and(|at| at.elapsed() >= WAIT_MAX) {
                 tracing::warn!(
                     ?silent,
+                    nodes = node_labels(&silent),
                     "some voters have not responded since this node started; continuing without them"
                 );
                 break;

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::broadcast;
 
 use crate::interface::lease::now_ns;
+use crate::interface::node_names::node_name;
 
 /// The number of events kept. Older ones are discarded.
 const KEPT_MAX: usize = 1_000;
@@ -116,8 +117,10 @@ impl ClusterEvents {
             return;
         }
         match kind {
-            ClusterEventKind::Fenced | ClusterEventKind::NodeEvicted => tracing::warn!(node_id, "{text}"),
-            _ => tracing::info!(node_id, "{text}"),
+            ClusterEventKind::Fenced | ClusterEventKind::NodeEvicted => {
+                tracing::warn!(node_id, node_name = node_name(node_id), "{text}")
+            }
+            _ => tracing::info!(node_id, node_name = node_name(node_id), "{text}"),
         }
         kept.last_sequence += 1;
         let event =

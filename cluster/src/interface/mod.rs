@@ -5,6 +5,7 @@
 //! at a [`barrier`] until they are complete on all nodes. The node reports through [`status`], [`events`] and
 //! [`error`]. [`formats`] defines data format versions, [`disk_space`] measures free space, [`health`] detects slow
 //! disks, and [`group_commit`] batches commands.
+//! [`node_names`] lets log lines call nodes by name.
 
 pub mod barrier;
 pub mod disk_space;
@@ -15,6 +16,7 @@ pub mod formats;
 pub mod group_commit;
 pub mod health;
 pub mod lease;
+pub mod node_names;
 pub mod options;
 pub mod peer;
 pub mod replica;

@@ -40,6 +40,7 @@ use crate::interface::barrier::Barrier;
 use crate::interface::effects::Effects;
 use crate::interface::formats::{Release, WrittenFormat};
 use crate::interface::lease::now_ns;
+use crate::interface::node_names::node_name;
 use crate::interface::peer::PeerService;
 use crate::transport::Channels;
 pub(crate) use receiver::LinkService;
@@ -169,7 +170,12 @@ impl Links {
     #[must_use]
     pub fn send(&self, node_id: u64, chunk: Bytes) -> Option<u64> {
         if chunk.len() > CHUNK_BYTES_MAX {
-            tracing::error!(node_id, bytes = chunk.len(), "a chunk is too long for the link and was dropped");
+            tracing::error!(
+                node_id,
+                node_name = node_name(node_id),
+                bytes = chunk.len(),
+                "a chunk is too long for the link and was dropped"
+            );
             return None;
         }
         self.inner.peers.get(node_id)?.send(chunk)

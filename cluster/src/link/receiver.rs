@@ -23,6 +23,7 @@ use super::peer::LinkPeer;
 use super::table::{EpochTable, EpochVerdict};
 use super::{LinkContext, Links, SILENCE_MAX};
 use crate::interface::formats::Formats;
+use crate::interface::node_names::node_name;
 use crate::interface::peer::LinkSource;
 use crate::transport::{ask, authenticated};
 
@@ -147,7 +148,12 @@ impl ChunkDelivery {
             Ok(()) => Status::ok(""),
             Err(status) => status,
         };
-        tracing::debug!(node = self.peer.node_id, reason = status.message(), "incoming link closed");
+        tracing::debug!(
+            node = self.peer.node_id,
+            node_name = node_name(self.peer.node_id),
+            reason = status.message(),
+            "incoming link closed"
+        );
         status
     }
 

@@ -18,6 +18,7 @@ use super::peer::{LinkAttempt, LinkPeer, SenderStep};
 use super::queue::{AcknowledgementError, ChunkBatch};
 use super::{HEARTBEAT, LinkContext, SILENCE_MAX};
 use crate::interface::lease::now_ns;
+use crate::interface::node_names::node_name;
 use crate::transport::ChannelError;
 
 /// The gRPC method of a link.
@@ -70,6 +71,7 @@ pub(super) async fn run(context: Arc<LinkContext>, peer: Arc<LinkPeer>) {
             context.service.link_changed(peer.node_id);
             backoff.reset();
         }
+        let (node, node_name) = (peer.node_id, node_name(peer.node_id));
         match error {
             LinkError::Retargeted => {
                 backoff.reset();
@@ -78,15 +80,15 @@ pub(super) async fn run(context: Arc<LinkContext>, peer: Arc<LinkPeer>) {
             }
             // At startup, the node table is loaded before the members' addresses are known.
             LinkError::Channel(ChannelError::UnknownNode(_)) if !was_open => {
-                tracing::debug!(node = peer.node_id, %error, "no link yet");
+                tracing::debug!(node, node_name, %error, "no link yet");
             }
             LinkError::Acknowledgement(_) => {
-                tracing::error!(node = peer.node_id, %error, "invalid acknowledgement on a link; reconnecting")
+                tracing::error!(node, node_name, %error, "invalid acknowledgement on a link; reconnecting")
             }
             _ if was_open || !is_reported => {
-                tracing::warn!(node = peer.node_id, %error, "no link to a node; reconnecting")
+                tracing::warn!(node, node_name, %error, "no link to a node; reconnecting")
             }
-            _ => tracing::debug!(node = peer.node_id, %error, "still no link"),
+            _ => tracing::debug!(node, node_name, %error, "still no link"),
         }
         is_reported |= !matches!(error, LinkError::Channel(ChannelError::UnknownNode(_)));
         tokio::select! {
@@ -148,7 +150,7 @@ fn take_answer(
     let Some(accepted) = answer.accepted_sequence else { return Ok(()) };
     let answered = peer.answered(attempt, accepted)?;
     if answered.opened {
-        tracing::info!(node = peer.node_id, "link open");
+        tracing::info!(node = peer.node_id, node_name = node_name(peer.node_id), "link open");
     }
     if let Some(sequence) = answered.acknowledged {
         context.service.acknowledged(peer.node_id, sequence);

@@ -10,6 +10,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use super::grants::Eviction;
 use super::{Inner, Propose};
 use crate::entries::command::{EvictNode, SettleLease, SystemChange};
+use crate::interface::node_names::node_name;
 
 /// How often the leader checks the other nodes. An eviction is delayed by up to this time.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -26,7 +27,7 @@ pub(super) async fn run(inner: Arc<Inner>, propose: Propose) {
         let own_id = inner.own_id();
         let settled = settled.map(|changed_index| SystemChange::SettleLease(SettleLease { changed_index }));
         let evicted = evicted.into_iter().map(|Eviction { node_id, epoch, reason }| {
-            tracing::warn!(node_id, epoch, %reason, "evicting a node");
+            tracing::warn!(node_id, node_name = node_name(node_id), epoch, %reason, "evicting a node");
             let reason = reason.into();
             let evicted = EvictNode { node_id, epoch, reason, decided_in_term: term, decided_by: own_id };
             SystemChange::Evict(evicted)

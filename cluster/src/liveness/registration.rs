@@ -12,6 +12,7 @@ use crate::entries::nodes::{Nodes, last_epoch};
 use crate::entries::record::NodeRecord;
 use crate::interface::lease::REMOVED;
 use crate::interface::lease::now_ns;
+use crate::interface::node_names::node_labels;
 
 /// Registration requires a response from the leader that is at most this old.
 const HEARD_MAX_NS: u64 = 2_000_000_000;
@@ -181,7 +182,7 @@ impl Inner {
         let unreachable: Vec<u64> =
             nodes.registered().intersection(&self.unreachable.borrow()).copied().collect();
         if !unreachable.is_empty() {
-            return wait(&format!("cannot reach {unreachable:?}"));
+            return wait(&format!("cannot reach {}", node_labels(&unreachable)));
         }
         if !heard.may_register {
             return wait(

@@ -12,6 +12,7 @@ use super::{Inner, LivenessControl, Running, ServerMetrics};
 use crate::entries::raft::{Membership, Vote};
 use crate::interface::events::ClusterEventKind;
 use crate::interface::lease::now_ns;
+use crate::interface::node_names::{node_label, node_name};
 use crate::transport::{Channels, Purpose};
 
 /// Renewals per lease period, so that a few lost responses do not let the lease expire.
@@ -57,7 +58,9 @@ impl RenewalState {
             (Some((leader, _)), _) if *leader == own_id => {
                 "this node leads but hears from no quorum of voters".to_owned()
             }
-            (Some((leader, _)), Some(refusal)) => format!("node {leader} grants no lease: {refusal}"),
+            (Some((leader, _)), Some(refusal)) => {
+                format!("{} rejected the lease request: {refusal}", node_label(*leader))
+            }
             (_, None) if self.at_ns == 0 => "no leader heard since the node started".to_owned(),
             _ => "no leader heard for the length of a lease".to_owned(),
         }
@@ -127,7 +130,7 @@ fn note(inner: &Inner, before: &ServerMetrics, now: &ServerMetrics) {
     if before.current_leader != now.current_leader {
         let term = now.vote.leader_id.term;
         let text = match now.current_leader {
-            Some(leader) => format!("node {leader} leads in term {term}"),
+            Some(leader) => format!("{} is the leader in term {term}", node_label(leader)),
             None => format!("no leader is known in term {term}"),
         };
         events.push(ClusterEventKind::LeaderChanged, now.current_leader.unwrap_or_default(), None, text);
@@ -197,7 +200,7 @@ async fn renew(inner: &Arc<Inner>, running: &Running, channels: &Channels) -> Du
         }
         Err(reason) => {
             inner.leader_monitor.lock().record_failure(vote, Instant::now());
-            tracing::debug!(leader, reason, "lease renewal failed");
+            tracing::debug!(leader, node_name = node_name(leader), reason, "lease renewal failed");
             // Without a lease there is nothing to lose by waiting longer.
             if inner.applied.lease.is_valid() { INTERVAL_REFUSED } else { INTERVAL_MAX }
         }

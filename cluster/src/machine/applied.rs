@@ -15,6 +15,7 @@ use crate::interface::effects::Effects;
 use crate::interface::events::{ClusterEventKind, ClusterEvents};
 use crate::interface::formats::{Formats, WrittenFormat};
 use crate::interface::lease::{Lease, REMOVED};
+use crate::interface::node_names::node_label;
 use crate::interface::replica::NodeChange;
 use crate::link::Links;
 use crate::storage::local_member::LocalMember;
@@ -159,13 +160,15 @@ impl Applied {
 
     fn note(&self, index: u64, change: NodeChange, reason: EvictionReason) {
         let (kind, node_id, text) = match change {
-            NodeChange::Registered { node_id, epoch } => {
-                (ClusterEventKind::NodeRegistered, node_id, format!("node {node_id} serves in epoch {epoch}"))
-            }
+            NodeChange::Registered { node_id, epoch } => (
+                ClusterEventKind::NodeRegistered,
+                node_id,
+                format!("{} serves in epoch {epoch}", node_label(node_id)),
+            ),
             NodeChange::Evicted { node_id, epoch } => (
                 ClusterEventKind::NodeEvicted,
                 node_id,
-                format!("node {node_id} was evicted, which ends epoch {epoch}: {reason}"),
+                format!("{} was evicted, which ends epoch {epoch}: {reason}", node_label(node_id)),
             ),
         };
         self.events.push(kind, node_id, Some(index), text);

@@ -24,6 +24,7 @@ use crate::entries::raft::{
 use crate::entries::record::{self, LogIdRecord, MembershipRecord, SnapshotHeader};
 use crate::interface::error::{ClusterStartError, CommandOutcome, ProposeError, UnavailableReason};
 use crate::interface::formats::WrittenFormat;
+use crate::interface::node_names;
 use crate::interface::replica::{AnyReplica, AnyResponse, NodeChange, RestoreError, SnapshotView};
 use crate::machine::applied::Applied;
 use crate::machine::dedup::{self, DedupTable, DedupVerdict};
@@ -59,6 +60,15 @@ struct State {
     generation: u64,
     /// Why the replica can no longer be trusted.
     fault: Option<String>,
+}
+
+impl State {
+    fn set_membership(&mut self, membership: StoredMembership) {
+        for (node_id, member) in membership.membership().nodes() {
+            node_names::record(*node_id, &member.name);
+        }
+        self.membership = membership;
+    }
 }
 
 /// Why entries were not applied.
@@ -159,7 +169,7 @@ impl Machine {
         state.last_applied = header.last_log_id.map(LogId::from);
         let applied_next = state.last_applied.map_or(0, |id| id.index + 1);
         self.applied_next.store(applied_next, Ordering::Release);
-        state.membership = membership;
+        state.set_membership(membership);
         state.dedup = DedupTable::from_records(&header.dedup);
         state.nodes = nodes;
         let ProcessId { node_id, incarnation } = self.local_member().origin();
@@ -203,7 +213,7 @@ impl Machine {
                 self.apply_batch(&mut state, entry.log_id, &payload.0, &mut outcome)?;
             }
             EntryPayload::Membership(membership) => {
-                state.membership = StoredMembership::new(Some(entry.log_id), membership);
+                state.set_membership(StoredMembership::new(Some(entry.log_id), membership));
             }
         }
         state.last_applied = Some(entry.log_id);

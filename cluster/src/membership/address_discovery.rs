@@ -16,6 +16,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use super::dial::Dialer;
 use crate::consensus::heard::LeaderContact;
 use crate::entries::raft::Raft;
+use crate::interface::node_names::{node_labels, node_name};
 use crate::machine::applied::Applied;
 use crate::pki::PeerIdentity;
 use crate::transport::Channels;
@@ -61,6 +62,7 @@ impl AddressDiscovery {
                 reported = Instant::now();
                 tracing::warn!(
                     ?missing,
+                    nodes = node_labels(missing.keys()),
                     "there is no leader, and these members are unreachable at their recorded addresses; if they have \
                      new ones, start the nodes with them in --join; if they are permanently lost, see `rookery cluster recover`"
                 );
@@ -83,7 +85,12 @@ impl AddressDiscovery {
         let places: BTreeSet<&String> = self.join.iter().chain(known.values()).collect();
         for (found, address) in self.who_is_at(places).await {
             if found.cluster_id == self.identity.cluster_id && missing.remove(&found.node_id).is_some() {
-                tracing::info!(node_id = found.node_id, address, "a member was found at a new address");
+                tracing::info!(
+                    node_id = found.node_id,
+                    node_name = node_name(found.node_id),
+                    address,
+                    "a member was found at a new address"
+                );
                 self.channels.set_found(found.node_id, address);
             }
         }

@@ -26,6 +26,7 @@ use crate::entries::nodes::Nodes;
 use crate::entries::raft::Metrics;
 use crate::entries::raft::{LogPayload, Raft, RaftMember};
 use crate::interface::formats::{FORMAT_OF_LEASES, Formats};
+use crate::interface::node_names::node_name;
 use crate::interface::options::LEASE_RANGE;
 use crate::pki::{PeerCredentials, PeerIdentity};
 use crate::proposer::pause::Pause;
@@ -155,7 +156,7 @@ impl Changer {
             self.drop_silent(&mut leading.situation).await;
             let warning = leading.situation.promotion(node_id)?;
             if let Some(warning) = &warning {
-                tracing::warn!(node_id, "{warning}");
+                tracing::warn!(node_id, node_name = node_name(node_id), "{warning}");
             }
             self.promote_now(&leading, node_id).await?;
             Ok(warning)
@@ -366,7 +367,7 @@ impl Changer {
     }
 
     async fn promote_now(&self, leading: &Leading, node_id: u64) -> Result<(), ChangeError> {
-        tracing::info!(node_id, "promoting a learner to voter");
+        tracing::info!(node_id, node_name = node_name(node_id), "promoting a learner to voter");
         let added = ChangeMembers::AddVoterIds(BTreeSet::from([node_id]));
         leading.raft.change_membership(added, true).await?;
         let voters = self.final_voters(&leading.raft).await?;
@@ -375,7 +376,7 @@ impl Changer {
 
     /// Retires the Raft ID first, so that the removal is permanent even if this leader fails.
     async fn remove_now(&self, leading: &Leading, node_id: u64) -> Result<(), ChangeError> {
-        tracing::info!(node_id, "removing a member");
+        tracing::info!(node_id, node_name = node_name(node_id), "removing a member");
         self.system(&leading.raft, SystemChange::Remove(RemoveNode { node_id, is_dead: false })).await?;
         self.expel(leading, node_id).await
     }

@@ -16,6 +16,7 @@ use super::change::{ChangeError, Changer};
 use super::dial::MESSAGE_BYTES_MAX;
 use super::introduction::Host;
 use super::{ChangeReport, MembershipError};
+use crate::interface::node_names::node_label;
 use crate::interface::peer::BoxFuture;
 use crate::transport::{Purpose, authenticated};
 
@@ -82,7 +83,10 @@ impl Router {
         let request = ChangeRequest { hops: request.hops + 1, ..request };
         let answer = timeout(FORWARD_TIMEOUT, MembershipClient::new(channel).change(request)).await;
         let answer = answer.map_err(|_elapsed| {
-            Status::unavailable(format!("node {node_id} does not answer; the change may still take effect"))
+            Status::unavailable(format!(
+                "{} does not answer; the change may still take effect",
+                node_label(node_id)
+            ))
         })?;
         Ok(answer?.into_inner())
     }

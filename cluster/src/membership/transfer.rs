@@ -23,6 +23,7 @@ use super::rules::{ChangeRefusal, PROMOTION_LAG_MAX};
 use crate::entries::command::CommandBatch;
 use crate::entries::raft::Metrics;
 use crate::entries::raft::{LogPayload, Raft};
+use crate::interface::node_names::{node_label, node_name};
 use crate::transport::Purpose;
 
 /// Time for the successor to receive the rest of the log.
@@ -42,7 +43,7 @@ impl Changer {
             if !leading.situation.transfer(node_id)? {
                 return Ok(());
             }
-            tracing::info!(node_id, "transferring leadership");
+            tracing::info!(node_id, node_name = node_name(node_id), "transferring leadership");
             caught_up(&leading.raft, node_id, 0, PROMOTION_LAG_MAX).await?;
             // Pause proposals, so that the log stops growing while the successor catches up.
             let _paused = self.proposals.hold().await;
@@ -154,7 +155,9 @@ async fn until_leader(raft: &Raft, node_id: u64) -> Result<(), ChangeError> {
         return Ok(());
     }
     Err(ChangeError::Unavailable(match raft.metrics().borrow().current_leader {
-        Some(other) => format!("node {node_id} was not elected, node {other} leads"),
-        None => format!("node {node_id} was not elected within {} s", ELECTION.as_secs()),
+        Some(other) => {
+            format!("{} was not elected; {} is the leader", node_label(node_id), node_label(other))
+        }
+        None => format!("{} was not elected within {} s", node_label(node_id), ELECTION.as_secs()),
     }))
 }

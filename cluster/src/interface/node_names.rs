@@ -1,0 +1,49 @@
+//! Maps Raft IDs to node names for logs and other messages, because operators know their nodes by name.
+//!
+//! Like the logger, the map is global to the process. Tests that run several clusters in one process share it, so
+//! only text may depend on it. Removed nodes keep their entries, since Raft IDs are never reused.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+
+static NAMES: Mutex<BTreeMap<u64, String>> = Mutex::new(BTreeMap::new());
+
+/// Records a member's current name. An empty name is ignored.
+pub(crate) fn record(node_id: u64, name: &str) {
+    if !name.is_empty() {
+        NAMES.lock().insert(node_id, name.to_owned());
+    }
+}
+
+/// The value for the `node_name` log field; `None` until this node has applied a membership that includes `node_id`.
+#[must_use]
+pub fn node_name(node_id: u64) -> Option<String> {
+    NAMES.lock().get(&node_id).cloned()
+}
+
+/// Names a node in a sentence: `node 3 (n2)`, or `node 3` if its name is unknown.
+pub(crate) fn node_label(node_id: u64) -> String {
+    match node_name(node_id) {
+        Some(name) => format!("node {node_id} ({name})"),
+        None => format!("node {node_id}"),
+    }
+}
+
+/// A comma-separated list of [`node_label`]s.
+pub(crate) fn node_labels<'a>(node_ids: impl IntoIterator<Item = &'a u64>) -> String {
+    node_ids.into_iter().copied().map(node_label).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_label_has_the_latest_name_or_only_the_id() {
+        record(9001, "old");
+        record(9001, "n2");
+        record(9002, "");
+        assert_eq!(node_labels(&[9001, 9002]), "node 9001 (n2), node 9002");
+    }
+}
