@@ -279,7 +279,7 @@ mod tests {
         drop(session);
         let (mut messages, mut left_out) = (0, 0);
         let end = loop {
-            match answers.recv().await.expect("the end is told") {
+            match answers.recv().await.expect("the stream ends with a status") {
                 Ok((answer, _place)) => {
                     messages += u64::from(answer.message.is_some());
                     left_out += answer.left_out;

@@ -438,7 +438,7 @@ mod tests {
             assert_eq!(
                 outcome_of(&known(&[], None), path, &viewer).await,
                 Err(Code::Unavailable),
-                "who knows"
+                "cannot be verified"
             );
         }
         let revoked = known(&ALL, Some(&[]));

@@ -141,7 +141,7 @@ where
 fn uri_of_call(uri: &Uri, path: &PathAndQuery) -> Uri {
     let mut parts = uri.clone().into_parts();
     parts.path_and_query = Some(path.clone());
-    Uri::from_parts(parts).expect("an address stays one with another path")
+    Uri::from_parts(parts).expect("replacing the path keeps the URI valid")
 }
 
 /// Encodes a message as an uncompressed, length-prefixed gRPC frame.

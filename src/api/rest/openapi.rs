@@ -67,7 +67,7 @@ impl SchemaWriter {
                 "schemas": self.schemas,
                 "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
                 "responses": {
-                    "error": { "description": "What went wrong.", "content": { "application/json": { "schema": error } } },
+                    "error": { "description": "An error.", "content": { "application/json": { "schema": error } } },
                 },
             },
         })
@@ -95,7 +95,7 @@ impl SchemaWriter {
             "description": self.comment(&method.parent_service().parent_file(), method.path()),
             "parameters": parameters,
             "responses": {
-                "200": { "description": "Done.", "content": { content_type: { "schema": answer } } },
+                "200": { "description": "Success.", "content": { content_type: { "schema": answer } } },
                 "default": { "$ref": "#/components/responses/error" },
             },
         });
@@ -347,7 +347,7 @@ mod tests {
         let follow = get("/paths/~1rookery~1v1~1messages:follow/get");
         assert!(follow["responses"]["200"]["content"]["application/x-ndjson"].is_object());
         assert!(
-            follow["description"].as_str().is_some_and(|text| text.starts_with("Sends what is published"))
+            follow["description"].as_str().is_some_and(|text| text.starts_with("Opens a live view"))
         );
 
         let mut found = Vec::new();

@@ -92,11 +92,11 @@ impl Template {
             None => (path, ""),
         };
         let segment = |text: &str| match text.strip_prefix('{').and_then(|text| text.strip_suffix('}')) {
-            None if text.contains(['{', '}', '*']) => Err(format!("{text} is more than this server reads")),
+            None if text.contains(['{', '}', '*']) => Err(format!("unsupported path segment {text}")),
             None => Ok(Segment::Literal(text.to_owned())),
             Some(name) => match method.input().get_field_by_name(name) {
                 Some(field) if field.kind() == Kind::String && !field.is_list() => Ok(Segment::Field(field)),
-                _ => Err(format!("{name} is no text field of the request")),
+                _ => Err(format!("{name} is not a string field of the request")),
             },
         };
         let segments = path.split('/').map(segment).collect::<Result<_, _>>()?;
@@ -173,10 +173,10 @@ fn routes_of(method: &MethodDescriptor, option: &ExtensionDescriptor) -> Result<
         return Ok(Vec::new());
     }
     if method.is_client_streaming() {
-        return Err("a stream of requests has no form in REST".to_owned());
+        return Err("REST does not support client streaming".to_owned());
     }
     let Value::Message(rule) = options.get_extension(option).into_owned() else {
-        return Err("the option is no message".to_owned());
+        return Err("the option is not a message".to_owned());
     };
     let more = rule.get_field_by_name("additional_bindings");
     let more =
@@ -189,7 +189,7 @@ fn route(method: &MethodDescriptor, number: usize, rule: &DynamicMessage) -> Res
     let has_body = match text(rule, "body").as_str() {
         "" => false,
         "*" => true,
-        other => return Err(format!("body {other:?} is more than this server reads")),
+        other => return Err(format!("unsupported body {other:?}")),
     };
     let grpc = format!("/{}/{}", method.parent_service().full_name(), method.name());
     Ok(RestRoute {
@@ -276,7 +276,7 @@ mod tests {
     #[test]
     fn each_published_path_is_there_and_no_two_are_alike() {
         let published = ROUTES.0.iter().filter(|route| route.is_published()).count();
-        assert_eq!(published, 49, "of the original service, with discovery, operations and tokens");
+        assert_eq!(published, 49, "Yandex routes, with discovery, operations and tokens");
         for route in &ROUTES.0 {
             let path = route.template().replace(['{', '}'], "");
             let RouteMatch::Route(found, _) = ROUTES.find(&route.verb, &path) else {

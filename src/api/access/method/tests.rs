@@ -20,7 +20,7 @@ const ROLES: [Role; 6] = [
 
 /// Builds a request whose ID fields all refer to the fixture folder with this number.
 fn request(method: &Method, number: u8) -> DynamicMessage {
-    let mut request = DynamicMessage::new(method.request.clone().expect("it is one of ours"));
+    let mut request = DynamicMessage::new(method.request.clone().expect("the method has a descriptor"));
     let folder = if number == 1 { "own" } else { "other" };
     let ids = [
         ("folder_id", folder.to_owned()),
@@ -196,16 +196,16 @@ fn nobody_reaches_another_folder_or_learns_of_it() {
 fn a_request_must_name_something_and_only_what_is_in_the_folder() {
     let editor = token(None, &[("own", Role::Editor)]);
     let export = &METHODS["/rookery.fleet.v1.FleetService/Export"];
-    let everything = DynamicMessage::new(export.request.clone().expect("it is one of ours"));
+    let everything = DynamicMessage::new(export.request.clone().expect("the method has a descriptor"));
     assert!(matches!(outcome(&editor, export, &everything), Err(AccessRefusal::Denied(_))));
     assert_eq!(outcome(&editor, export, &request(export, 1)), Ok(()));
 
     let routes = &METHODS["/rookery.admin.v1.SpaceService/GetRoutes"];
-    let nothing = DynamicMessage::new(routes.request.clone().expect("it is one of ours"));
+    let nothing = DynamicMessage::new(routes.request.clone().expect("the method has a descriptor"));
     assert!(matches!(outcome(&editor, routes, &nothing), Err(AccessRefusal::Denied(_))));
 
     let sessions = &METHODS["/rookery.admin.v1.SessionService/List"];
-    let nothing = DynamicMessage::new(sessions.request.clone().expect("it is one of ours"));
+    let nothing = DynamicMessage::new(sessions.request.clone().expect("the method has a descriptor"));
     assert_eq!(outcome(&editor, sessions, &nothing), Ok(()), "its handler leaves out what is elsewhere");
     let mut two = request(sessions, 1);
     assert_eq!(outcome(&editor, sessions, &two), Ok(()));
