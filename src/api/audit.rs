@@ -181,7 +181,7 @@ impl Auditor {
     }
 
     fn left_out(&self, call: &AuditedCall, code: i32) -> Option<u64> {
-        let alike = RefusalKey {
+        let key = RefusalKey {
             person: call.token.as_deref().and_then(ApiToken::person).cloned(),
             event_type: call.event_type,
             address: call.address,
@@ -193,7 +193,7 @@ impl Auditor {
         if refusals.len() >= THROTTLES_KEPT && !refusals.contains_key(&subject) {
             refusals.retain(|_, throttle| !throttle.is_over(now));
         }
-        refusals.entry(subject).or_default().note(now, alike)
+        refusals.entry(subject).or_default().note(now, key)
     }
 }
 
@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_change_has_a_record_and_a_flood_of_refused_calls_few() {
+    fn changes_are_always_recorded_and_rejections_are_throttled() {
         let directory = tempfile::tempdir().expect("a directory");
         let log = AuditLog::open(directory.path()).expect("it opens");
         let auditor = Auditor::new(log.clone());

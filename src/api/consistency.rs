@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_may_allow_old_answers() {
+    fn a_caller_may_allow_stale_reads() {
         let of_call = |value| Consistency::of_call("/a.B/Get", &headers(ALLOW_STALE, value));
         assert_eq!(of_call("true"), Ok(Consistency::Local));
         assert_eq!(of_call("false"), Ok(Consistency::Linearizable));

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_a_certificate_text_the_certificate_is_kept() {
+    fn only_certificates_are_kept_from_pem_text() {
         let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("certificate");
         let pem = made.cert.pem();
         let alone = format!("\r\n{pem}\n\n");
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_certificates_are_refused_by_place() {
+    fn invalid_certificates_are_reported_by_index() {
         let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("certificate");
         let violation = read_certificates([made.cert.pem().as_str(), "x"].into_iter()).expect_err("bad text");
         assert_eq!(violation.field, "certificates[1].certificate_data");

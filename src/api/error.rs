@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn violations_are_told_in_text_and_in_details() {
+    fn violations_appear_in_the_message_and_the_details() {
         let status = Status::from(ApiError::Invalid(vec![
             FieldViolation::new("name", "must match x"),
             FieldViolation::new("labels", "must have at most 64 entries (got 65)"),
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn no_message_outgrows_the_headers_of_clients() {
+    fn long_error_messages_are_truncated() {
         let topic = "ы".repeat(1024);
         let status = Status::from(ApiError::from(PublishError::NotAllowed { topic }));
         assert!(status.message().len() <= MESSAGE_BYTES_MAX + 3, "{}", status.message().len());

@@ -263,7 +263,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_caller_that_does_not_read_holds_nobody_up_and_is_told_what_it_missed() {
+    async fn a_slow_caller_gets_a_drop_count_and_causes_no_backpressure() {
         const SENT: u64 = 3000;
         let (near, mut session) = tokio::io::duplex(1024);
         let viewer = Viewer { stream: near, received: ReceiveBuffer::new(LIMITS) };

@@ -150,7 +150,7 @@ pub async fn ask(
 #[derive(Debug)]
 pub struct ClusterAnswers<T> {
     /// Pairs of node name and response.
-    pub told: Vec<(String, T)>,
+    pub responses: Vec<(String, T)>,
     /// Nodes that did not respond, or whose release does not support the request.
     pub silent_nodes: Vec<String>,
 }
@@ -166,10 +166,10 @@ pub async fn ask_all<T>(
         let question = question.clone();
         async move { (&member.name, ask(operators, member.node_id, question).await) }
     }));
-    let mut answers = ClusterAnswers { told: Vec::new(), silent_nodes: Vec::new() };
+    let mut answers = ClusterAnswers { responses: Vec::new(), silent_nodes: Vec::new() };
     for (name, answer) in asked.await {
         match answer.ok().and_then(&take) {
-            Some(told) => answers.told.push((name.clone(), told)),
+            Some(value) => answers.responses.push((name.clone(), value)),
             None => answers.silent_nodes.push(name.clone()),
         }
     }
@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_is_known_by_its_code_and_that_of_an_older_node_by_its_name() {
+    fn node_errors_decode_from_the_code_or_the_legacy_prefix() {
         for status in
             [Status::not_found("session_id: gone"), Status::unavailable("busy"), Status::aborted("new")]
         {
@@ -238,8 +238,8 @@ mod tests {
             else {
                 panic!("a refusal is one");
             };
-            let told = status_of(refused_code, &text);
-            assert_eq!((told.code(), told.message()), (status.code(), status.message()));
+            let decoded = status_of(refused_code, &text);
+            assert_eq!((decoded.code(), decoded.message()), (status.code(), status.message()));
         }
         let older = status_of(0, "NOT_FOUND: session_id: there is no session \"x\"");
         assert_eq!(

@@ -21,9 +21,9 @@ const BEHIND_S: u64 = 5 * 60;
 const DROPPED_LATELY_S: u64 = 3600;
 
 /// The output reports of all nodes.
-pub struct NodeParts(ClusterAnswers<OutputReports>);
+pub struct NodeOutputReports(ClusterAnswers<OutputReports>);
 
-impl NodeParts {
+impl NodeOutputReports {
     /// Asks all nodes at once.
     pub async fn ask(operators: &dyn Operators, question: &question::Question) -> Self {
         let take = |answer| if let answer::Answer::Outputs(reports) = answer { Some(reports) } else { None };
@@ -32,21 +32,21 @@ impl NodeParts {
 
     /// Each node's report for one output.
     pub fn of<'a>(&'a self, output: &'a Output) -> impl Iterator<Item = &'a output_reports::Report> {
-        self.0.told.iter().flat_map(|(_, it)| &it.reports).filter(|report| report.id == output.id.0)
+        self.0.responses.iter().flat_map(|(_, it)| &it.reports).filter(|report| report.id == output.id.0)
     }
 }
 
 /// The backlogs and node reports for a set of outputs.
 pub struct OutputStatuses {
     backlogs: OutputBacklogs,
-    parts: NodeParts,
+    parts: NodeOutputReports,
 }
 
 impl OutputStatuses {
     /// Queries partitions and nodes concurrently, so that their timeouts overlap.
-    pub async fn of(outputs: &Outputs, operators: &dyn Operators, meant: &[Arc<Output>]) -> Self {
+    pub async fn of(outputs: &Outputs, operators: &dyn Operators, selected: &[Arc<Output>]) -> Self {
         let question = question::Question::Outputs(AskOutputs {});
-        let (backlogs, parts) = tokio::join!(outputs.backlogs(meant), NodeParts::ask(operators, &question));
+        let (backlogs, parts) = tokio::join!(outputs.backlogs(selected), NodeOutputReports::ask(operators, &question));
         Self { backlogs, parts }
     }
 

@@ -40,11 +40,11 @@ pub fn conditions(
         let is_registered = members.iter().any(|member| member.node_id == node && member.epoch.is_some());
         is_registered && !silent_nodes.contains(&node)
     };
-    let heard = queues.partitions();
+    let reported = queues.partitions();
     let behind = queues.behind();
     let running = queues.running_replicas();
     let condition = |(number, placement): (usize, &Placement)| {
-        let (leader, is_full) = heard.get(number).map_or((None, false), |it| (it.leader_node, it.is_full));
+        let (leader, is_full) = reported.get(number).map_or((None, false), |it| (it.leader_node, it.is_full));
         let mut condition =
             PartitionCondition { is_full, ..PartitionCondition::new(placement, leader, serves) };
         let mut zones = Vec::new();
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn the_weakest_founded_partition_says_how_many_losses_the_queues_survive() {
+    fn the_weakest_initialized_partition_determines_fault_tolerance() {
         let cases = [
             (partition(&[1], &[1], Some(1)), "ok", 0),
             (partition(&[1, 2, 3], &[1, 2, 3], Some(2)), "ok", 1),

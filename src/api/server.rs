@@ -85,7 +85,7 @@ use super::grpc::token::TokenApi;
 use super::grpc::twin::TwinApi;
 use super::grpc::usage::UsageApi;
 use super::headers::HeadersLayer;
-use super::iam::Bearers;
+use super::iam::CatalogTokens;
 use super::rest::RestLayer;
 use super::tracing::TraceLayer;
 use super::validate::descriptors;
@@ -174,7 +174,7 @@ pub async fn serve(
         call_timeout: limits.call_timeout.mul_f64(0.95),
     };
     let headers = HeadersLayer(Arc::clone(&backend.operators));
-    let bearers = Bearers::new(backend.catalog, backend.operators);
+    let bearers = CatalogTokens::new(backend.catalog, backend.operators);
     let server = Server::builder()
         .accept_http1(true)
         .concurrency_limit_per_connection(limits.calls_per_connection_max)

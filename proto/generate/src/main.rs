@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_code_is_that_of_the_proto_files() {
+    fn generated_code_is_up_to_date() {
         let written = read(&proto().join("src/generated")).expect("the code is there");
         let due = generate().expect("the .proto files are valid");
         let changed: Vec<_> =

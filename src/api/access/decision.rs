@@ -86,7 +86,7 @@ pub fn of_request(
     if token.grants.is_empty() {
         return Err(AccessRefusal::Denied(denied(token, action, None)));
     }
-    if method.scope != FolderScope::Filtered && !names.iter().any(|name| name.is_own) {
+    if method.scope != FolderScope::Filtered && !names.iter().any(|name| name.is_top_level) {
         let text = format!("{}: specify a folder, or a resource in one", denied(token, action, None));
         return Err(AccessRefusal::Denied(text));
     }

@@ -10,7 +10,7 @@ use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::domain::token::ApiAction;
 
-use super::named::names_anything;
+use super::named::identifies_folder;
 use crate::api::consistency::is_read;
 use crate::api::validate;
 
@@ -137,7 +137,7 @@ impl Method {
             | ("rookery.devices.v1.CredentialService", "ListCertificates") => FolderScope::Filtered,
             // Otherwise one folder could capture the devices of another.
             ("rookery.devices.v1.AuthorityService", "Add") => FolderScope::Cluster,
-            _ if method.is_client_streaming() || !names_anything(&method.input()) => FolderScope::Cluster,
+            _ if method.is_client_streaming() || !identifies_folder(&method.input()) => FolderScope::Cluster,
             _ => FolderScope::Named,
         };
         let is_change = !is_read(name) && name != "Publish" && needed != Needed::Nothing;

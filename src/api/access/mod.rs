@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_token_is_judged_by_the_newest_state() {
+    async fn tokens_are_checked_against_the_latest_catalog() {
         let viewer = headers(&["Bearer viewer"]);
         for path in [GET_DEVICE, REFLECT] {
             assert_eq!(outcome_of(&known(&[], Some(&ALL)), path, &viewer).await, Ok(()), "made a moment ago");
@@ -451,7 +451,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_a_leader_only_those_reads_fail_that_must_be_new() {
+    async fn only_linearizable_reads_fail_without_a_leader() {
         let cut_off = known(&ALL, None);
         let mut admin = headers(&["Bearer admin"]);
         assert_eq!(outcome_of(&cut_off, GET_DEVICE, &admin).await, Err(Code::Unavailable));
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_exactly_one_good_token_nothing_is_reached() {
+    async fn calls_require_exactly_one_valid_token() {
         let long = format!("Bearer {}", "x".repeat(SECRET_BYTES_MAX + 1));
         let bad: [&[&str]; 7] = [
             &[],
@@ -513,7 +513,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn health_and_the_way_to_a_token_are_open() {
+    async fn health_discovery_and_token_exchange_need_no_token() {
         let open = [
             "/grpc.health.v1.Health/Check",
             "/yandex.cloud.endpoint.ApiEndpointService/List",
@@ -529,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn the_called_host_has_always_a_port() {
+    fn the_called_host_always_has_a_port() {
         let called = |uri: &str, host: Option<&str>| {
             let mut request = Request::builder().uri(uri);
             if let Some(host) = host {

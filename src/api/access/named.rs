@@ -52,7 +52,7 @@ fn named(field: &str) -> Option<Named> {
 
 /// Whether this request type can identify a folder. Only top-level fields count, because a nested field may be part of
 /// the new value.
-pub fn names_anything(request: &MessageDescriptor) -> bool {
+pub fn identifies_folder(request: &MessageDescriptor) -> bool {
     request.fields().any(|field| field.kind() == Kind::String && named(field.name()).is_some())
 }
 
@@ -66,7 +66,7 @@ pub struct Name {
     /// The resource ID.
     pub id: String,
     /// Whether this is a top-level field of the request.
-    pub is_own: bool,
+    pub is_top_level: bool,
 }
 
 /// Collects all resource references in a request, including nested ones.
@@ -76,14 +76,14 @@ pub fn names_of(request: &DynamicMessage) -> Vec<Name> {
     names
 }
 
-fn gather(message: &DynamicMessage, is_own: bool, names: &mut Vec<Name>) {
+fn gather(message: &DynamicMessage, is_top_level: bool, names: &mut Vec<Name>) {
     if message.descriptor().name() == LOG_OPTIONS {
         return;
     }
     for (field, value) in message.fields() {
         match (value, named(field.name())) {
             (Value::String(id), Some(named)) if !id.is_empty() => {
-                names.push(Name { field: field.name().to_owned(), named, id: id.clone(), is_own });
+                names.push(Name { field: field.name().to_owned(), named, id: id.clone(), is_top_level });
             }
             (Value::Message(inner), _) => gather(inner, false, names),
             (Value::List(values), _) => {
@@ -109,14 +109,14 @@ impl Name {
                 catalog.principal(id)?
             }
         };
-        let is_meant = match (self.named, &principal) {
+        let is_selected = match (self.named, &principal) {
             (Named::Registry, principal) => matches!(principal, Principal::Registry(_)),
             (Named::Device, principal) => matches!(principal, Principal::Device { .. }),
             (Named::Broker, principal) => matches!(principal, Principal::Broker(_)),
             (Named::Space, principal) => !matches!(principal, Principal::Device { .. }),
             _ => true,
         };
-        catalog.folder_of(&principal).filter(|_| is_meant).cloned()
+        catalog.folder_of(&principal).filter(|_| is_selected).cloned()
     }
 
     /// Whether this is an operation that `token` created. Its creator may read it even after the resource is deleted.

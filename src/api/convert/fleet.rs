@@ -98,8 +98,8 @@ impl Context {
         let log_options = registry.log.map(|log| log_options(log, &folder_id)).transpose()?;
         let authorities = registry.authorities.map(|list| self.authorities(&list)).transpose()?;
         let rules = registry.rules.map(|list| rules_of_request(&list.rules));
-        if let Some(mistake) = check_rules(rules.as_deref().unwrap_or_default()).into_iter().next() {
-            return Err(FieldViolation::new(mistake.position, mistake.error));
+        if let Some(invalid) = check_rules(rules.as_deref().unwrap_or_default()).into_iter().next() {
+            return Err(FieldViolation::new(invalid.position, invalid.error));
         }
         let (attributes, credentials) = self.common(ObjectFields {
             id,

@@ -24,7 +24,7 @@ use crate::api::validate::FieldViolation;
 
 /// Maximum number of IDs to query for one name, because each query makes all nodes read their logs. Further resources
 /// with that name are matched by name only.
-const NAMESAKES_MAX: usize = 4;
+const IDS_PER_NAME_MAX: usize = 4;
 /// Extra records to request in the first round, because records at either end of a page may share a timestamp.
 const SPARE_RECORDS: usize = 16;
 /// Records to request in later rounds, if the page is not full yet, for example because a node ignores a filter.
@@ -42,8 +42,8 @@ impl AuditApi {
     }
 
     /// Sends each request to all nodes and collects the results.
-    async fn ask(&self, requests: &[pb::ListAuditRecordsRequest], wanted: Wanted) -> Found {
-        let mut found = Found { told: Vec::new(), silent_nodes: Vec::new() };
+    async fn ask(&self, requests: &[pb::ListAuditRecordsRequest], wanted: RoundQuery) -> Found {
+        let mut found = Found { responses: Vec::new(), silent_nodes: Vec::new() };
         for request in requests {
             let question = question::Question::AuditRecords(pb::ListAuditRecordsRequest {
                 until: wanted.until_ns.map(|until| timestamp(Timestamp::from_nanoseconds(until))),
@@ -55,8 +55,8 @@ impl AuditApi {
                 answer::Answer::AuditRecords(found) => Some(found.records),
                 _ => None,
             });
-            let ClusterAnswers { told, silent_nodes } = answers.await;
-            found.told.extend(told);
+            let ClusterAnswers { responses, silent_nodes } = answers.await;
+            found.responses.extend(responses);
             found.silent_nodes.extend(silent_nodes);
         }
         found
@@ -84,9 +84,9 @@ type Found = ClusterAnswers<Vec<pb::AuditRecord>>;
 
 /// A record's sort key. A digest breaks timestamp ties, identically on every node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Place(Reverse<u64>, u64);
+struct SortKey(Reverse<u64>, u64);
 
-impl Place {
+impl SortKey {
     fn of(record: &pb::AuditRecord) -> Self {
         let digest = Sha256::digest(record.encode_to_vec());
         Self(Reverse(time_ns(record)), digest[..8].iter().fold(0, |all, byte| all << 8 | u64::from(*byte)))
@@ -108,7 +108,7 @@ fn time_ns(record: &pb::AuditRecord) -> u64 {
 
 /// One round's query: each node's newest `records` records before `until_ns`.
 #[derive(Debug, Clone, Copy)]
-struct Wanted {
+struct RoundQuery {
     until_ns: Option<u64>,
     records: usize,
 }
@@ -117,8 +117,8 @@ struct Wanted {
 struct AuditPage {
     request: pb::ListAuditRecordsRequest,
     /// The end of the previous page.
-    after: Option<Place>,
-    records: BTreeMap<Place, pb::AuditRecord>,
+    after: Option<SortKey>,
+    records: BTreeMap<SortKey, pb::AuditRecord>,
     silent_nodes: BTreeSet<String>,
     rounds: usize,
     /// All records newer than this have been fetched. `None` before the first round, or if no records remain.
@@ -131,7 +131,7 @@ impl AuditPage {
             || FieldViolation::new("page_token", "must be the next_page_token of an earlier response");
         let after = match request.page_token.as_str() {
             "" => None,
-            token => Some(Place::parse(token).ok_or_else(foreign)?),
+            token => Some(SortKey::parse(token).ok_or_else(foreign)?),
         };
         Ok(Self {
             request,
@@ -144,22 +144,22 @@ impl AuditPage {
     }
 
     /// Returns the next query; `None` when the page is complete.
-    fn wanted(&self) -> Option<Wanted> {
+    fn wanted(&self) -> Option<RoundQuery> {
         let size = limit(self.request.limit);
         if self.rounds == 0 {
-            let after = self.after.map(|Place(Reverse(at_ns), _)| at_ns.saturating_add(1));
+            let after = self.after.map(|SortKey(Reverse(at_ns), _)| at_ns.saturating_add(1));
             let until_ns = after.into_iter().chain(self.request.until.as_ref().map(nanoseconds)).min();
-            return Some(Wanted { until_ns, records: size + SPARE_RECORDS });
+            return Some(RoundQuery { until_ns, records: size + SPARE_RECORDS });
         }
         let horizon_ns =
             self.horizon_ns.filter(|_| self.records.len() <= size && self.rounds < ROUNDS_MAX)?;
-        Some(Wanted { until_ns: Some(horizon_ns.saturating_add(1)), records: FURTHER_RECORDS })
+        Some(RoundQuery { until_ns: Some(horizon_ns.saturating_add(1)), records: FURTHER_RECORDS })
     }
 
-    fn add(&mut self, found: Found, wanted: Wanted) {
+    fn add(&mut self, found: Found, wanted: RoundQuery) {
         // A node with a full response may have more records at its oldest timestamp, so only newer records are
         // complete.
-        let full = found.told.iter().filter(|(_, records)| records.len() >= wanted.records);
+        let full = found.responses.iter().filter(|(_, records)| records.len() >= wanted.records);
         let horizon_ns = full.filter_map(|(_, records)| records.iter().map(time_ns).min()).max();
         // If a stalled clock gave thousands of records one timestamp, step past it so that older records stay
         // reachable.
@@ -168,11 +168,11 @@ impl AuditPage {
             if is_stuck { self.horizon_ns.and_then(|at| at.checked_sub(1)) } else { horizon_ns };
         self.rounds += 1;
         self.silent_nodes.extend(found.silent_nodes);
-        for (node, records) in found.told {
+        for (node, records) in found.responses {
             for record in records {
                 if Some(time_ns(&record)) > self.horizon_ns && self.fits(&record) {
                     let record = pb::AuditRecord { node: node.clone(), ..record };
-                    let place = Some(Place::of(&record)).filter(|place| Some(*place) > self.after);
+                    let place = Some(SortKey::of(&record)).filter(|place| Some(*place) > self.after);
                     self.records.extend(place.map(|place| (place, record)));
                 }
             }
@@ -191,12 +191,12 @@ impl AuditPage {
         let size = limit(self.request.limit);
         let last = match self.records.len() > size {
             true => self.records.keys().nth(size - 1).copied(),
-            false => self.horizon_ns.map(|at_ns| Place(Reverse(at_ns.saturating_add(1)), u64::MAX)),
+            false => self.horizon_ns.map(|at_ns| SortKey(Reverse(at_ns.saturating_add(1)), u64::MAX)),
         };
         pb::ListAuditRecordsResponse {
             records: self.records.into_values().take(size).collect(),
             silent_nodes: self.silent_nodes.into_iter().collect(),
-            next_page_token: last.map(Place::token).unwrap_or_default(),
+            next_page_token: last.map(SortKey::token).unwrap_or_default(),
         }
     }
 }
@@ -213,8 +213,8 @@ fn with_ids(request: &pb::ListAuditRecordsRequest, catalog: &Catalog) -> Vec<pb:
     let by_resource =
         resources.map(|id| pb::ListAuditRecordsRequest { resource_id: id.to_owned(), ..request.clone() });
     once(request.clone())
-        .chain(by_resource.take(NAMESAKES_MAX))
-        .chain(by_subject.take(NAMESAKES_MAX))
+        .chain(by_resource.take(IDS_PER_NAME_MAX))
+        .chain(by_subject.take(IDS_PER_NAME_MAX))
         .collect()
 }
 
@@ -247,8 +247,8 @@ mod tests {
                         log.iter().filter(|it| wanted.until_ns.is_none_or(|until| time_ns(it) < until));
                     (node.to_string(), early.rev().take(wanted.records).cloned().collect())
                 };
-                let told = logs.iter().enumerate().map(answer).collect();
-                page.add(Found { told, silent_nodes: Vec::new() }, wanted);
+                let responses = logs.iter().enumerate().map(answer).collect();
+                page.add(Found { responses, silent_nodes: Vec::new() }, wanted);
             }
             let answer = page.finish();
             pages.push(answer.records);
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_have_every_record_once_also_where_many_share_a_time() {
+    fn pages_list_each_record_once_despite_equal_timestamps() {
         let logs = [log(100, 1, 2), log(90, 3, 2), log(80, 40, 2), Vec::new()];
         for limit in [7, 90, 270, 1000] {
             let pages = pages(&logs, pb::ListAuditRecordsRequest { limit, ..Default::default() });
@@ -277,14 +277,14 @@ mod tests {
     }
 
     #[test]
-    fn what_an_older_node_does_not_filter_is_passed_over_without_a_gap() {
+    fn records_from_older_nodes_are_filtered_without_gaps() {
         let request = pb::ListAuditRecordsRequest { failed: true, limit: 5, ..Default::default() };
         let all = pages(&[log(15_000, 1, 7000), log(10, 1, 2)], request).concat();
         assert_eq!((all.len(), distinct(&all)), (8, 8));
     }
 
     #[test]
-    fn a_clock_that_stood_still_does_not_hide_what_was_before() {
+    fn a_stalled_clock_does_not_hide_older_records() {
         let mut stuck = log(3000, 1, 3000);
         stuck[1..].iter_mut().for_each(|it| it.at = Some(timestamp(Timestamp::from_nanoseconds(5000))));
         let request = pb::ListAuditRecordsRequest { failed: true, ..Default::default() };

@@ -221,6 +221,6 @@ impl Backend {
 }
 
 /// Runs a catalog scan on a blocking thread, because this runtime's threads also renew leases.
-pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
+pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
     tokio::task::spawn_blocking(work).await.map_err(|_| Status::internal("the listing failed"))
 }

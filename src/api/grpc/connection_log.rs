@@ -40,9 +40,9 @@ impl ConnectionLogService for ConnectionLogApi {
             answer::Answer::ConnectionLog(found) => Some(found.records),
             _ => None,
         });
-        let ClusterAnswers { told, silent_nodes } = answers.await;
+        let ClusterAnswers { responses, silent_nodes } = answers.await;
         let mut response = pb::ListConnectionLogResponse { silent_nodes, ..Default::default() };
-        for (node, records) in told {
+        for (node, records) in responses {
             response.records.extend(records.into_iter().map(|mut record| {
                 record.node.clone_from(&node);
                 record

@@ -14,7 +14,7 @@ use rookery_engine::verify::authority::CertificateFacts;
 use rookery_proto::rookery::devices::v1::{self as pb, credential_service_server::CredentialService};
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, aside, space_of};
+use super::call::{Backend, accept, run_blocking, space_of};
 use crate::api::convert::authority::details;
 use crate::api::convert::{entity_type, timestamp};
 use crate::api::error::ApiError;
@@ -25,16 +25,16 @@ const PAGE_SIZE_MAX: usize = 1000;
 
 /// A cache of certificate expiry times, in seconds since 1970. Parsing a whole fleet's certificates takes a second, and
 /// overview pages poll often.
-type KnownEnds = HashMap<CertificateDigest, i64>;
+type ExpiryCache = HashMap<CertificateDigest, i64>;
 
 pub struct CredentialApi {
     backend: Backend,
-    ends: Arc<Mutex<KnownEnds>>,
+    expiries: Arc<Mutex<ExpiryCache>>,
 }
 
 impl CredentialApi {
     pub fn new(backend: Backend) -> Self {
-        Self { backend, ends: Arc::default() }
+        Self { backend, expiries: Arc::default() }
     }
 
     async fn set_disabled(
@@ -59,12 +59,12 @@ fn selected<'a>(
     catalog: &'a Catalog,
     request: &pb::ListCertificatesRequest,
     reader: &ApiToken,
-    ends: &mut KnownEnds,
+    expiries: &mut ExpiryCache,
 ) -> Vec<(i64, Principal, &'a Certificate)> {
     let until = request
         .ends_within_s
         .map_or(i64::MAX, |it| clock::now().plus_seconds(it.into()).seconds().cast_signed());
-    let is_meant = |owner: &Principal| {
+    let is_selected = |owner: &Principal| {
         (request.space_id.is_empty() || owner.space().as_str() == request.space_id)
             && catalog.folder_of(owner).is_some_and(|folder| reader.allows_in(folder, ApiAction::Read))
     };
@@ -72,10 +72,10 @@ fn selected<'a>(
         |(owner, _): &(&Owner, _)| request.entity_id.is_empty() || owner.id() == request.entity_id;
     let mut found = Vec::new();
     for (owner, certificate) in catalog.all_certificates().filter(of_entity) {
-        let Some(owner) = catalog.principal(owner.id()).filter(is_meant) else { continue };
+        let Some(owner) = catalog.principal(owner.id()).filter(is_selected) else { continue };
         let end = match &*certificate.certificate_data {
             "" => i64::MAX,
-            text => *ends
+            text => *expiries
                 .entry(certificate.digest)
                 .or_insert_with(|| CertificateFacts::of_pem(text).map_or(i64::MAX, |it| it.not_after_s)),
         };
@@ -84,8 +84,8 @@ fn selected<'a>(
         }
     }
     // Evict deleted certificates once they make up more than half of the cache.
-    if ends.len() > 2 * catalog.certificate_count() {
-        ends.retain(|digest, _| catalog.by_certificate(digest).is_some());
+    if expiries.len() > 2 * catalog.certificate_count() {
+        expiries.retain(|digest, _| catalog.by_certificate(digest).is_some());
     }
     found.sort_unstable_by_key(|(end, _, certificate)| (*end, certificate.digest));
     found
@@ -123,9 +123,9 @@ impl CredentialService for CredentialApi {
                 request.entity_id
             )));
         }
-        let ends = Arc::clone(&self.ends);
-        let listing = aside(move || {
-            let found = selected(&catalog, &request, &call.caller.token, &mut ends.lock());
+        let expiries = Arc::clone(&self.expiries);
+        let listing = run_blocking(move || {
+            let found = selected(&catalog, &request, &call.caller.token, &mut expiries.lock());
             let (page, next_page_token) = offset.page(&found, size);
             let certificates = page.iter().map(|(_, owner, it)| summary(&catalog, owner, it)).collect();
             pb::ListCertificatesResponse { certificates, next_page_token, total: found.len() as u64 }

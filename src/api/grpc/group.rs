@@ -8,7 +8,7 @@ use rookery_engine::domain::session::SessionId;
 use rookery_proto::rookery::admin::v1::{self as pb, group_service_server::GroupService};
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, aside};
+use super::call::{Backend, accept, run_blocking};
 use super::session::filter;
 use crate::api::convert::group::{connections, members, summary};
 use crate::api::error::ApiError;
@@ -62,19 +62,19 @@ impl GroupService for GroupApi {
         let catalog = self.backend.catalog.view();
         let (filter, view) =
             (filter(&catalog, call, &request.space_id, &request.entity_id)?, catalog.clone());
-        let (page, has_more, connected) = aside(move || {
-            let mut meant = view.groups().filter(|group| {
+        let (page, has_more, connected) = run_blocking(move || {
+            let mut selected = view.groups().filter(|group| {
                 after.is_none_or(|after| group.session.id > after)
                     && group.name().starts_with(&request.name_prefix)
                     && filter.selects(&group.session, &view)
             });
-            let page: Vec<_> = meant.by_ref().take(size).cloned().collect();
+            let page: Vec<_> = selected.by_ref().take(size).cloned().collect();
             let connected: BTreeSet<_> = page.iter().flat_map(|group| connections(&view, group)).collect();
-            (page, meant.next().is_some(), connected)
+            (page, selected.next().is_some(), connected)
         })
         .await?;
         let (queues, reports) = self.reports(&catalog, &page, &connected).await;
-        let answer = aside(move || {
+        let answer = run_blocking(move || {
             let listed = |it: &Arc<SubscriberGroup>| {
                 summary(&catalog, it, queues.found.get(&it.session.id), Some(&reports))
             };

@@ -28,7 +28,7 @@ impl HealthApi {
     /// end. Must be called on the runtime of the server.
     pub fn start(ready: Checks, stop: oneshot::Receiver<()>) -> Self {
         let (status, seen) = watch::channel(status(&ready));
-        tokio::spawn(task::essential("gRPC health", look(ready.clone(), status, stop)).boxed());
+        tokio::spawn(task::essential("gRPC health", poll_readiness(ready.clone(), status, stop)).boxed());
         Self { ready, seen }
     }
 }
@@ -40,15 +40,15 @@ fn status(ready: &Checks) -> ServingStatus {
     }
 }
 
-async fn look(ready: Checks, seen: watch::Sender<ServingStatus>, stop: oneshot::Receiver<()>) {
-    let mut turns = interval(INTERVAL);
-    turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+async fn poll_readiness(ready: Checks, seen: watch::Sender<ServingStatus>, stop: oneshot::Receiver<()>) {
+    let mut ticks = interval(INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     tokio::pin!(stop);
     loop {
         tokio::select! {
             // Completes only when the sender is dropped.
             _ = &mut stop => break,
-            _ = turns.tick() => {
+            _ = ticks.tick() => {
                 let now = status(&ready);
                 seen.send_if_modified(|known| std::mem::replace(known, now) != now);
             }
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn health_is_what_the_checks_say() {
+    async fn health_follows_the_readiness_checks() {
         let is_ready = Arc::new(AtomicBool::new(false));
         let checked = Arc::clone(&is_ready);
         let run = move || if checked.load(Ordering::SeqCst) { Ok(None) } else { Err("draining".to_owned()) };

@@ -56,11 +56,11 @@ impl HistoryService for HistoryApi {
             answer::Answer::History(history) if history.step_s == step_s => Some(history.recorded),
             _ => None,
         });
-        let ClusterAnswers { told, silent_nodes } = answers.await;
+        let ClusterAnswers { responses, silent_nodes } = answers.await;
         // After a process pause, a node's recorded time can exceed the interval.
         let within =
             |step: NodeStep| NodeStep { recorded_ms: step.recorded_ms.clamp(1, step_s * 1000), ..step };
-        let steps = told.into_iter().flat_map(|(_, steps)| steps).map(within);
+        let steps = responses.into_iter().flat_map(|(_, steps)| steps).map(within);
         let points = merge(steps, silent_nodes.is_empty());
         Ok(Response::new(pb::History { step_s, points, silent_nodes }))
     }
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_a_lease_has_no_say_in_who_is_online() {
+    fn online_counts_ignore_nodes_without_a_lease() {
         let steps =
             [step(10, 10_000, None, 1.0), step(10, 9000, Some((9.0, 7.0)), 0.0), step(20, 10_000, None, 3.0)];
         assert_eq!(merged(&steps, true), [(10, 9.0, 7.0, 1.0), (20, 9.0, 0.0, 3.0)]);

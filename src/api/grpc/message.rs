@@ -22,7 +22,7 @@ use tokio::sync::Semaphore;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, aside, not_found};
+use super::call::{Backend, accept, run_blocking, not_found};
 use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::follow::{StoredTimes, ViewSender, Viewer};
@@ -87,7 +87,7 @@ impl MessageApi {
         bytes_max: u64,
     ) -> Result<StoredPage, Status> {
         let catalog = self.backend.catalog.view();
-        aside(move || catalog.stored_page(&filter, &after, size, bytes_max)).await
+        run_blocking(move || catalog.stored_page(&filter, &after, size, bytes_max)).await
     }
 }
 

@@ -24,7 +24,7 @@ use crate::api::convert::timestamp;
 use crate::api::error::ApiError;
 use crate::api::names;
 use crate::api::operators::ask_all;
-use crate::api::output_reports::{NodeParts, OutputStatuses};
+use crate::api::output_reports::{NodeOutputReports, OutputStatuses};
 use crate::api::validate::FieldViolation;
 
 pub struct OutputApi {
@@ -138,16 +138,16 @@ impl OutputService for OutputApi {
         let (call, pb::ListOutputsRequest { space_id, name }) = accept(request)?;
         let catalog = self.backend.catalog.view();
         let only = (!space_id.is_empty()).then(|| space_of(&catalog, &space_id)).transpose()?;
-        let is_meant = |space: &SpaceId| {
+        let is_selected = |space: &SpaceId| {
             only.as_ref().is_none_or(|only| only == space)
                 && allows(&call.caller.token, ApiAction::Read, space, &catalog)
         };
         let outputs =
-            catalog.outputs().filter(|it| is_meant(&it.space) && (name.is_empty() || it.name == name));
+            catalog.outputs().filter(|it| is_selected(&it.space) && (name.is_empty() || it.name == name));
         let outputs: Vec<_> = outputs.cloned().collect();
         let unserved = catalog.unserved_exports().filter_map(|export| {
             let space = SpaceId::Registry(export.registry_id.clone());
-            (name.is_empty() && is_meant(&space)).then(|| UnservedExport {
+            (name.is_empty() && is_selected(&space)).then(|| UnservedExport {
                 registry_id: export.registry_id.to_string(),
                 registry_name: catalog.name_of(&space.owner()).to_owned(),
                 stream: export.stream.to_string(),
@@ -210,14 +210,14 @@ impl OutputService for OutputApi {
         let question = question::Question::TestOutput(self.find(&space_id, &name)?.id.0);
         let take = |answer| if let answer::Answer::TestOutput(test) = answer { Some(test) } else { None };
         let answers = ask_all(&*self.backend.operators, &question, take).await;
-        let told = answers.told.into_iter().map(|(node, test)| pb::NodeTest { node, ..test });
+        let responses = answers.responses.into_iter().map(|(node, test)| pb::NodeTest { node, ..test });
         let silent = answers.silent_nodes.into_iter().map(|node| pb::NodeTest {
             node,
             ok: false,
             step: "node".to_owned(),
             problem: "the node is not responding".to_owned(),
         });
-        Ok(Response::new(pb::TestResponse { nodes: told.chain(silent).collect() }))
+        Ok(Response::new(pb::TestResponse { nodes: responses.chain(silent).collect() }))
     }
 
     async fn test_draft(&self, request: Request<pb::Output>) -> Result<Response<pb::TestResponse>, Status> {
@@ -241,7 +241,7 @@ impl OutputService for OutputApi {
         let (_, pb::OutputName { space_id, name }) = accept(request)?;
         let output = self.find(&space_id, &name)?;
         let parts =
-            NodeParts::ask(&*self.backend.operators, &question::Question::SkipOutput(output.id.0)).await;
+            NodeOutputReports::ask(&*self.backend.operators, &question::Question::SkipOutput(output.id.0)).await;
         let messages = parts.of(&output).map(|it| it.failing).sum();
         Ok(Response::new(pb::MessageCount { messages, more: false }))
     }

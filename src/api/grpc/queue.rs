@@ -12,7 +12,7 @@ use rookery_proto::rookery::admin::v1::{self as pb, queue_service_server::QueueS
 use rookery_proto::rookery::messages::v1::Message;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, aside, limit};
+use super::call::{Backend, accept, run_blocking, limit};
 use super::session::{filter, queue_of};
 use crate::api::convert::group::summary;
 use crate::api::convert::message::queued;
@@ -97,7 +97,7 @@ impl QueueService for QueueApi {
             // Partitions do not know who owns a queue, so list the matching owners and query their queues.
             let (filter, view) =
                 (filter(&catalog, call, &request.space_id, &request.entity_id)?, catalog.clone());
-            let owners = aside(move || owners(&view, &filter)).await?;
+            let owners = run_blocking(move || owners(&view, &filter)).await?;
             QueueReports::of(&self.backend.queues, &catalog, owners.into_iter()).await
         };
         let mut found: Vec<_> = reports.found.iter().filter(|(_, report)| report.messages > 0).collect();

@@ -46,9 +46,9 @@ impl RuleService for RuleApi {
     async fn set_rules(&self, request: Request<pb::Rules>) -> Result<Response<pb::Rules>, Status> {
         let (call, request) = accept(request)?;
         let rules = rules_of_request(&request.rules);
-        let mistakes = check_rules(&rules).into_iter();
+        let errors = check_rules(&rules).into_iter();
         let violations: Vec<_> =
-            mistakes.map(|found| FieldViolation::new(found.position, found.error)).collect();
+            errors.map(|found| FieldViolation::new(found.position, found.error)).collect();
         if !violations.is_empty() {
             return Err(ApiError::from(violations).into());
         }
@@ -66,7 +66,7 @@ impl RuleService for RuleApi {
         let (_, request) = accept(request)?;
         let catalog = self.backend.catalog.view();
         let device = catalog.require_device(&request.device_id).map_err(ApiError::from)?;
-        let question = Asked { catalog: &catalog, device, topics: self.backend.operators.topic_options() };
+        let question = PermissionCheck { catalog: &catalog, device, topics: self.backend.operators.topic_options() };
         let answer = match request.question {
             None => {
                 let list = |action| question.rights(action).iter().map(|it| question.right(it)).collect();
@@ -81,13 +81,13 @@ impl RuleService for RuleApi {
 }
 
 /// Evaluates the topic permissions of one device.
-struct Asked<'a> {
+struct PermissionCheck<'a> {
     catalog: &'a Catalog,
     device: &'a Device,
     topics: TopicOptions,
 }
 
-impl<'a> Asked<'a> {
+impl<'a> PermissionCheck<'a> {
     fn principal(&self) -> Principal {
         Principal::Device { device: self.device.id.clone(), registry: self.device.registry_id.clone() }
     }
@@ -107,7 +107,7 @@ impl<'a> Asked<'a> {
     }
 
     /// The first permission whose pattern satisfies `covers`, or else the closest match to `text`.
-    fn because(&self, action: Action, text: &str, covers: impl Fn(&str) -> bool) -> Option<pb::Right> {
+    fn deciding_rule(&self, action: Action, text: &str, covers: impl Fn(&str) -> bool) -> Option<pb::Right> {
         let rights = self.rights(action);
         let found = rights.iter().find(|right| covers(&right.pattern)).or_else(|| closest(&rights, text));
         found.map(|found| self.right(found))
@@ -118,11 +118,11 @@ impl<'a> Asked<'a> {
         match resolve::publish(&self.principal(), topic, self.catalog) {
             Err(refusal) if refusal.is_malformed() => Err(FieldViolation::new("publish", refusal)),
             Err(_) => {
-                let right = self.because(Action::Publish, topic, |_| false);
+                let right = self.deciding_rule(Action::Publish, topic, |_| false);
                 Ok(pb::Answer { allowed: false, topics: Vec::new(), right })
             }
             Ok(found) => {
-                let by_rule = || self.because(Action::Publish, topic, |right| levels_match(right, topic));
+                let by_rule = || self.deciding_rule(Action::Publish, topic, |right| levels_match(right, topic));
                 let right = if found.is_free() { by_rule() } else { None };
                 Ok(pb::Answer { allowed: true, topics: vec![found.to_string()], right })
             }
@@ -138,12 +138,12 @@ impl<'a> Asked<'a> {
             granted => granted.ok().filter(|interest| !self.catalog.cannot_match(&principal, interest)),
         };
         let Some(interest) = granted else {
-            let right = self.because(Action::Subscribe, filter, |_| false);
+            let right = self.deciding_rule(Action::Subscribe, filter, |_| false);
             return Ok(pb::Answer { allowed: false, topics: Vec::new(), right });
         };
         let subscription = std::iter::once((filter, QoS::AtMostOnce));
         let free = resolve::free_selection(&principal, subscription, self.catalog).unwrap_or_default();
-        let by_rule = || self.because(Action::Subscribe, filter, |right| intersect(filter, right).is_some());
+        let by_rule = || self.deciding_rule(Action::Subscribe, filter, |right| intersect(filter, right).is_some());
         let right = if free.is_empty() { None } else { by_rule() };
         let free = free.iter().map(|(pattern, _)| pattern.to_string());
         let topics = interest.canonical_filters().chain(interest.alias_target()).chain(free).collect();

@@ -8,7 +8,7 @@ use rookery_proto::rookery::node::v1::{answer, question};
 use smol_str::SmolStr;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, Call, accept, aside, space_of};
+use super::call::{Backend, Call, accept, run_blocking, space_of};
 use crate::api::convert::session::SessionParts;
 use crate::api::error::ApiError;
 use crate::api::operators::{ask, find_member};
@@ -94,7 +94,7 @@ impl SessionService for SessionApi {
             ..filter(&catalog, call, &request.space_id, &request.entity_id)?
         };
         let view = catalog.clone();
-        let listing = aside(move || match filter.is_offline {
+        let listing = run_blocking(move || match filter.is_offline {
             true => view.persistent_sessions(&filter, &page),
             false => view.sessions(&filter, &page),
         });

@@ -41,12 +41,12 @@ impl TokenApi {
     }
 }
 
-fn end(expires_in_s: u32) -> Option<Timestamp> {
+fn expiry_time(expires_in_s: u32) -> Option<Timestamp> {
     (expires_in_s > 0).then(|| clock::now().plus_seconds(expires_in_s.into()))
 }
 
 /// Builds a response that tells the audit log the new token's ID.
-fn about<T>(token: &ApiToken, answer: T) -> Response<T> {
+fn audited_response<T>(token: &ApiToken, answer: T) -> Response<T> {
     let mut response = Response::new(answer);
     response.extensions_mut().insert(AffectedResource(token.id.as_str().into()));
     response
@@ -68,14 +68,14 @@ impl TokenService for TokenApi {
             proof: TokenProof::Secret(hash_secret(secret.as_bytes())),
             created_at: clock::now(),
             created_by: SmolStr::new(call.caller.token.id.as_str()),
-            expires_at: end(request.expires_in_s),
+            expires_at: expiry_time(request.expires_in_s),
             last_used_at: None,
             sso: call.caller.token.sso_of_created_token(),
         };
         let made = self.backend.catalog.create_token(new).await.map_err(ApiError::from)?;
         tracing::info!(token = %made.id, roles = made.roles(), subject = %made.created_by, "Create token");
         let answer = pb::CreateTokenResponse { token: Some(token(&made)), secret };
-        Ok(about(&made, answer))
+        Ok(audited_response(&made, answer))
     }
 
     async fn add_key(
@@ -99,13 +99,13 @@ impl TokenService for TokenApi {
             proof: TokenProof::Key { public_key: public_key.into(), service_account_id },
             created_at: clock::now(),
             created_by: SmolStr::new(call.caller.token.id.as_str()),
-            expires_at: end(request.expires_in_s),
+            expires_at: expiry_time(request.expires_in_s),
             last_used_at: None,
             sso: call.caller.token.sso_of_created_token(),
         };
         let added = self.backend.catalog.create_token(key).await.map_err(ApiError::from)?;
         tracing::info!(token = %added.id, roles = added.roles(), subject = %added.created_by, "Add key");
-        Ok(about(&added, pb::AddKeyResponse { token: Some(token(&added)) }))
+        Ok(audited_response(&added, pb::AddKeyResponse { token: Some(token(&added)) }))
     }
 
     async fn list(

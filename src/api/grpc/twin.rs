@@ -27,12 +27,12 @@ use crate::api::twin::{StoredTwin, difference, document, topic};
 use crate::api::validate::{FieldViolation, subtopic};
 
 /// The number of lock stripes.
-const TURNS: usize = 1024;
+const LOCK_STRIPES: usize = 1024;
 
 pub struct TwinApi {
     backend: Backend,
     /// Striped locks that serialize updates of one twin on this node, so that only updates on different nodes conflict.
-    turns: Vec<Mutex<()>>,
+    locks: Vec<Mutex<()>>,
     hasher: RandomState,
 }
 
@@ -128,7 +128,7 @@ impl TwinReading {
 
 impl TwinApi {
     pub fn new(backend: Backend) -> Self {
-        Self { backend, turns: (0..TURNS).map(|_| Mutex::default()).collect(), hasher: RandomState::new() }
+        Self { backend, locks: (0..LOCK_STRIPES).map(|_| Mutex::default()).collect(), hasher: RandomState::new() }
     }
 
     /// Retries on version conflicts. Each conflict means that another update succeeded, so the system as a whole makes
@@ -176,8 +176,8 @@ impl TwinService for TwinApi {
     async fn update(&self, request: Request<pb::UpdateTwinRequest>) -> Result<Response<pb::Twin>, Status> {
         let (call, request) = accept(request)?;
         subtopic("part", &request.part).map_err(ApiError::from)?;
-        let (turn, bytes_max) = (
-            self.hasher.hash_one((&request.device_id, &request.part)) as usize % TURNS,
+        let (stripe, bytes_max) = (
+            self.hasher.hash_one((&request.device_id, &request.part)) as usize % LOCK_STRIPES,
             self.backend.publisher.payload_bytes_max(),
         );
         let change = convert(request.config.len(), move || {
@@ -187,7 +187,7 @@ impl TwinService for TwinApi {
                 .map_err(|error| ApiError::from(FieldViolation::new("config", error)))
         })
         .await??;
-        let _turn = self.turns[turn].lock().await;
+        let _guard = self.locks[stripe].lock().await;
         Self::change(&self.backend.catalog_for(&call), Arc::new(change)).await.map(Response::new)
     }
 }

@@ -11,7 +11,7 @@ use rookery_proto::rookery::admin::v1::{self as pb, usage_service_server::UsageS
 use rookery_proto::rookery::node::v1::NodeUsage;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, aside};
+use super::call::{Backend, accept, run_blocking};
 use crate::api::audit::AffectedResource;
 use crate::api::convert::entity_type;
 use crate::api::error::ApiError;
@@ -36,9 +36,9 @@ impl UsageService for UsageApi {
     async fn get(&self, request: Request<pb::GetUsageRequest>) -> Result<Response<pb::Usage>, Status> {
         let (call, request) = accept(request)?;
         let spaces_max = usize::try_from(request.limit).ok().filter(|it| *it > 0).unwrap_or(SPACES_DEFAULT);
-        let ClusterAnswers { told: nodes, silent_nodes } = ask_nodes(&*self.backend.operators).await;
+        let ClusterAnswers { responses: nodes, silent_nodes } = ask_nodes(&*self.backend.operators).await;
         let catalog = self.backend.catalog.view();
-        let answer = aside(move || {
+        let answer = run_blocking(move || {
             let token = &call.caller.token;
             let usage = ResourceUsage::all(&catalog, &nodes);
             let mut folders: Vec<_> = known_folders(&catalog)

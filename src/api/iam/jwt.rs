@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn the_times_of_official_clients_are_taken_and_no_others() {
+    fn lifetime_and_clock_skew_are_limited() {
         let audience = json!("https://iam.localhost:8443/iam/v1/tokens");
         let cases = [
             (0, 3600, Ok(())),
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn it_must_be_for_this_service() {
+    fn the_audience_must_be_the_token_service() {
         let ours = "https://iam.api.cloud.yandex.net/iam/v1/tokens";
         assert_eq!(check(&json!(["x", ours]), 0, 60), Ok(()));
         for other in [json!(""), json!([]), json!("https://iam.localhost/iam/v1/tokens/other")] {
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn only_one_algorithm_is_taken_and_a_key_must_be_named() {
+    fn ps256_and_a_key_id_are_required() {
         let parse = |header: Value| Jwt::parse(&text(&header, &json!({}))).map(|jwt| jwt.key_id);
         assert_eq!(parse(header()), Ok(TokenId::new("aje0")));
         for other in ["none", "HS256", "RS256", "ps256", ""] {

@@ -27,19 +27,19 @@ use super::operators::Operators;
 use rookery_engine::domain::token::ApiToken;
 
 /// The [`Tokens`] implementation that is backed by the catalog.
-pub struct Bearers {
+pub struct CatalogTokens {
     catalog: CatalogHandle,
     operators: Arc<dyn Operators>,
 }
 
-impl Bearers {
+impl CatalogTokens {
     /// `operators` supplies the signing key.
     pub fn new(catalog: CatalogHandle, operators: Arc<dyn Operators>) -> Self {
         Self { catalog, operators }
     }
 }
 
-impl Tokens for Bearers {
+impl Tokens for CatalogTokens {
     fn find(&self, secret: &[u8]) -> Option<Caller> {
         let hash = hash_secret(secret);
         self.catalog.read(|catalog| {

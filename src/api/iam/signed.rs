@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_of_a_token_can_be_changed() {
+    fn a_tampered_token_is_rejected() {
         let token = sign(&SECRET, &account(), END).expect("it is a key");
         let signature = token.rsplit_once('.').expect("three parts").1;
         let later = format!("t1.{}.{signature}", URL_SAFE_NO_PAD.encode("9999 aje0"));

@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn the_document_says_what_the_definitions_say() {
+    fn the_document_matches_the_proto_definitions() {
         let document: Json = serde_json::from_slice(&DOCUMENT).expect("JSON");
         let get = |pointer: &str| document.pointer(pointer).unwrap_or_else(|| panic!("{pointer} is missing"));
         let devices = get("/paths/~1iot-devices~1v1~1devices~1{deviceId}/get");

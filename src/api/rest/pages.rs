@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_sent_once() {
+    fn a_matching_etag_returns_not_modified() {
         let (status, tag) = answer("GET", "/", "").expect("the page");
         assert_eq!(status, 200);
         assert_eq!(answer("HEAD", "/", "").expect("the page").0, 200);

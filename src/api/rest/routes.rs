@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn each_published_path_is_there_and_no_two_are_alike() {
+    fn all_yandex_routes_exist_and_no_route_is_shadowed() {
         let published = ROUTES.0.iter().filter(|route| route.is_published()).count();
         assert_eq!(published, 49, "Yandex routes, with discovery, operations and tokens");
         for route in &ROUTES.0 {

@@ -42,7 +42,7 @@ fn path_query_and_body_become_one_message() {
 }
 
 #[test]
-fn a_body_is_read_as_editors_save_it() {
+fn bodies_may_be_empty_or_use_a_bom_or_utf_16() {
     let expected = Ok(r#"{"registryId":"a"}"#);
     let text = "{\"registryId\": \"a\"}\r\n";
     let utf_16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -79,7 +79,7 @@ fn parameters_that_cannot_be_understood_are_named() {
 }
 
 #[test]
-fn of_a_bad_body_the_place_is_named_and_no_value_repeated() {
+fn body_errors_give_the_position_but_not_the_value() {
     let cases: [(&[u8], &str); 7] = [
         (b"{\"registryId\": \"a\"", "body: must be JSON: EOF while parsing an object at line 1 column 18"),
         (b"{\"password\": 4711}", "password: must be a string at line 1 column 17"),

@@ -94,7 +94,7 @@ fn exactly_one_member_must_be_chosen() {
 }
 
 #[test]
-fn messages_inside_are_checked_too() {
+fn nested_messages_are_validated() {
     let destination = Some(pb::log_options::Destination::LogGroupId("1bad".to_owned()));
     let request = pb::CreateRegistryRequest {
         folder_id: "b1g0".to_owned(),

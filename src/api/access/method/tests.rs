@@ -157,7 +157,7 @@ yandex.cloud.operation.OperationService
 ";
 
 #[test]
-fn every_method_says_which_roles_in_a_folder_reach_it() {
+fn every_method_allows_the_expected_folder_roles() {
     let mut found = BTreeMap::<&str, BTreeMap<String, Vec<&str>>>::new();
     // Nodes call each other on another listener.
     let mut paths: Vec<_> = METHODS.keys().filter(|path| !path.starts_with("/rookery.cluster.")).collect();
@@ -175,7 +175,7 @@ fn every_method_says_which_roles_in_a_folder_reach_it() {
 }
 
 #[test]
-fn nobody_reaches_another_folder_or_learns_of_it() {
+fn other_folders_are_inaccessible_and_hidden() {
     let administrator = token(None, &[("own", Role::Administrator)]);
     for (path, method) in METHODS
         .iter()
@@ -193,7 +193,7 @@ fn nobody_reaches_another_folder_or_learns_of_it() {
 }
 
 #[test]
-fn a_request_must_name_something_and_only_what_is_in_the_folder() {
+fn a_folder_role_requires_all_resources_to_be_in_the_folder() {
     let editor = token(None, &[("own", Role::Editor)]);
     let export = &METHODS["/rookery.fleet.v1.FleetService/Export"];
     let everything = DynamicMessage::new(export.request.clone().expect("the method has a descriptor"));
@@ -249,7 +249,7 @@ fn an_auditor_sees_a_device_without_its_monitoring_data() {
 }
 
 #[test]
-fn events_are_called_as_in_the_original_where_it_has_them() {
+fn audit_event_types_match_yandex_iot_core() {
     let cases = [
         ("yandex.cloud.iot.devices.v1.DeviceService/Create", "yandex.cloud.audit.iot.devices.CreateDevice"),
         (

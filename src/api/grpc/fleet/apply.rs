@@ -1,6 +1,6 @@
 //! Applies the objects of a fleet file through the Raft log.
 //!
-//! Each object is one command, and up to [`UNDER_WAY_MAX`] are in flight. A dry run does the same on a copy of the
+//! Each object is one command, and up to [`IN_FLIGHT_MAX`] are in flight. A dry run does the same on a copy of the
 //! catalog. An object that is refused because of another entity, such as an alias that has yet to move, is retried
 //! after the rest.
 
@@ -29,7 +29,7 @@ use tonic::{Code, Status, Streaming};
 
 use super::author::Author;
 use super::conflict;
-use super::failure::{concerns_all, field_of, may_be_in_the_way, rejection_of};
+use super::failure::{aborts_call, field_of, may_succeed_on_retry, rejection_of};
 use super::identities::FileIdentities;
 use super::outputs::{FileOutputs, ListedOutput};
 use super::superseded;
@@ -42,7 +42,7 @@ use crate::api::validate::FieldViolation;
 use rookery_engine::domain::token::ApiAction;
 
 /// Maximum number of commands in flight.
-const UNDER_WAY_MAX: usize = 256;
+const IN_FLIGHT_MAX: usize = 256;
 
 /// Maximum object size, in bytes. Fits the maximum credentials and aliases, and is half of the log's limit.
 const OBJECT_BYTES_MAX: usize = 512 * 1024;
@@ -278,7 +278,7 @@ impl Apply {
                 .map(|it| Ok(ReadObject::Tried(Box::new(it))))
                 .right_future()
         });
-        let mut objects = std::pin::pin!(objects.buffer_unordered(UNDER_WAY_MAX));
+        let mut objects = std::pin::pin!(objects.buffer_unordered(IN_FLIGHT_MAX));
         while let Some(object) = objects.next().await {
             match object? {
                 ReadObject::Tried(attempt) => self.take(*attempt).await?,
@@ -325,7 +325,7 @@ impl Apply {
                 self.updated += u64::from(answer.change() == pb::apply_response::Change::Update);
                 self.answer(pb::ApplyResponse { number, ..answer }).await
             }
-            Err(error) if concerns_all(&error) => Err(error.into()),
+            Err(error) if aborts_call(&error) => Err(error.into()),
             Err(error) => self.refuse(number, error).await,
         }
     }
@@ -338,7 +338,7 @@ impl Apply {
             let attempts = postponed.into_iter().rev();
             let attempts =
                 attempts.map(move |(number, command, _)| shared.clone().attempt(number, Ok(command)));
-            let mut attempts = stream::iter(attempts).buffer_unordered(UNDER_WAY_MAX);
+            let mut attempts = stream::iter(attempts).buffer_unordered(IN_FLIGHT_MAX);
             while let Some(attempt) = attempts.next().await {
                 self.take(attempt).await?;
             }
@@ -368,12 +368,12 @@ impl Apply {
                 };
                 self.answer(answer).await
             }
-            Err((Some(command), error)) if may_be_in_the_way(&error) => {
+            Err((Some(command), error)) if may_succeed_on_retry(&error) => {
                 self.postponed.push((number, command, error));
                 Ok(())
             }
             // The other objects would fail in the same way.
-            Err((_, error)) if concerns_all(&error) => Err(error.into()),
+            Err((_, error)) if aborts_call(&error) => Err(error.into()),
             Err((_, error)) => self.refuse(number, error).await,
         }
     }
@@ -461,7 +461,7 @@ impl Apply {
             let (shared, subject) = (self.shared.clone(), self.shared.author.subject());
             let deletions =
                 surplus.into_iter().map(move |device| shared.clone().delete(device, subject.clone()));
-            let mut deletions = stream::iter(deletions).buffer_unordered(UNDER_WAY_MAX);
+            let mut deletions = stream::iter(deletions).buffer_unordered(IN_FLIGHT_MAX);
             while let Some(deleted) = deletions.next().await {
                 let device = deleted.map_err(ApiError::from)?;
                 let name = self.shared.machine.read(|catalog| {

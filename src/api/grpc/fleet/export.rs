@@ -35,10 +35,10 @@ pub(super) fn objects(
     request: &pb::ExportRequest,
     is_global_admin: bool,
 ) -> impl Stream<Item = Result<pb::FleetObject, Status>> + use<> {
-    let is_meant = |folder_id: &str| request.folder_id.is_empty() || request.folder_id == folder_id;
+    let is_selected = |folder_id: &str| request.folder_id.is_empty() || request.folder_id == folder_id;
     let mut registries: Vec<_> = catalog
         .all_registries()
-        .filter(|entry| is_meant(entry.attributes.folder_id.as_str()))
+        .filter(|entry| is_selected(entry.attributes.folder_id.as_str()))
         .cloned()
         .collect();
     registries.sort_by(|one, other| {
@@ -46,7 +46,7 @@ pub(super) fn objects(
     });
     let mut brokers: Vec<_> = catalog
         .all_brokers()
-        .filter(|entry| is_meant(entry.attributes.folder_id.as_str()))
+        .filter(|entry| is_selected(entry.attributes.folder_id.as_str()))
         .cloned()
         .collect();
     brokers.sort_by(|one, other| {

@@ -14,7 +14,7 @@ pub(super) fn rejection_of(error: &ApiError) -> Option<&Rejection> {
 }
 
 /// Whether applying the file's other objects might resolve the error.
-pub(super) fn may_be_in_the_way(error: &ApiError) -> bool {
+pub(super) fn may_succeed_on_retry(error: &ApiError) -> bool {
     matches!(
         rejection_of(error),
         Some(
@@ -28,7 +28,7 @@ pub(super) fn may_be_in_the_way(error: &ApiError) -> bool {
 }
 
 /// Whether all other objects would fail too, because the store is unavailable or the token was revoked.
-pub(super) fn concerns_all(error: &ApiError) -> bool {
+pub(super) fn aborts_call(error: &ApiError) -> bool {
     match error {
         ApiError::Revoked => true,
         ApiError::Store(error) => !matches!(error, StoreError::Rejected(_) | StoreError::TooLarge { .. }),

@@ -8,7 +8,7 @@ use tonic::Status;
 
 use super::events::{DiagnosedIdentity, reason};
 use crate::api::error::ApiError;
-use crate::api::grpc::call::{Backend, aside, space_of};
+use crate::api::grpc::call::{Backend, run_blocking, space_of};
 use crate::diagnosis::language::{self, Language};
 use crate::diagnosis::message::refused_message;
 use crate::diagnosis::{DeviceFacts, diagnose};
@@ -30,9 +30,9 @@ pub async fn status(backend: &Backend, id: &str) -> Result<pb::BackendStatus, St
     // Take a new snapshot, because the events may be newer than the first one.
     let catalog = backend.catalog.view();
     let stale_since = backend.operators.stale_since();
-    aside(move || {
+    run_blocking(move || {
         let identity = DiagnosedIdentity { catalog: &catalog, principal: &principal };
-        let (happenings, evidence) = identity.merge(answers.told);
+        let (happenings, evidence) = identity.merge(answers.responses);
         let known = DeviceFacts {
             happenings,
             stale_since,

@@ -54,9 +54,9 @@ pub async fn status(
     // a blocking thread.
     let catalog = backend.catalog.view();
     let inquiry =
-        Inquiry { catalog, device, principal, sessions, stale_since: backend.operators.stale_since() };
-    let finding_out = tokio::task::spawn_blocking(move || inquiry.answer(answers, language));
-    finding_out.await.map_err(|_| Status::internal("the status could not be determined"))
+        DiagnosisInput { catalog, device, principal, sessions, stale_since: backend.operators.stale_since() };
+    let task = tokio::task::spawn_blocking(move || inquiry.answer(answers, language));
+    task.await.map_err(|_| Status::internal("the status could not be determined"))
 }
 
 /// The persistent sessions of a device. Empty while this node is not serving, because its data may be stale.
@@ -82,7 +82,7 @@ async fn kept_sessions(backend: &Backend, catalog: &Catalog, device: &Device) ->
     kept.collect()
 }
 
-struct Inquiry {
+struct DiagnosisInput {
     catalog: Catalog,
     device: Arc<Device>,
     principal: Principal,
@@ -90,11 +90,11 @@ struct Inquiry {
     stale_since: Option<Timestamp>,
 }
 
-impl Inquiry {
+impl DiagnosisInput {
     fn answer(&self, answers: ClusterAnswers<node::DeviceHistory>, language: Language) -> pb::DeviceStatus {
-        let ClusterAnswers { told, silent_nodes } = answers;
+        let ClusterAnswers { responses, silent_nodes } = answers;
         let identity = DiagnosedIdentity { catalog: &self.catalog, principal: &self.principal };
-        let (happenings, evidence) = identity.merge(told);
+        let (happenings, evidence) = identity.merge(responses);
         let known = self.known(happenings, silent_nodes);
         let mut finding = diagnose(&known);
         let looping = self.looping_command();

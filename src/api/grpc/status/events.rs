@@ -52,17 +52,17 @@ impl DiagnosedIdentity<'_> {
     }
 
     /// The events of all nodes, newest first, and the newest ones as evidence.
-    pub fn merge(&self, told: Vec<(String, node::DeviceHistory)>) -> (Vec<Happening>, Vec<pb::Evidence>) {
-        let mut told: Vec<DescribedEvent> =
-            told.into_iter().flat_map(|(node, history)| self.told(&node, history)).collect();
-        told.sort_by_key(|it| Reverse(it.happening.at));
-        let evidence = told.iter().take(EVIDENCE_MAX).map(|it| pb::Evidence {
+    pub fn merge(&self, histories: Vec<(String, node::DeviceHistory)>) -> (Vec<Happening>, Vec<pb::Evidence>) {
+        let mut events: Vec<DescribedEvent> =
+            histories.into_iter().flat_map(|(node, history)| self.events_of_node(&node, history)).collect();
+        events.sort_by_key(|it| Reverse(it.happening.at));
+        let evidence = events.iter().take(EVIDENCE_MAX).map(|it| pb::Evidence {
             at: Some(convert::timestamp(it.happening.at)),
             text: it.text.clone(),
             node: it.happening.node.clone(),
         });
         let evidence = evidence.collect();
-        (told.into_iter().map(|it| it.happening).collect(), evidence)
+        (events.into_iter().map(|it| it.happening).collect(), evidence)
     }
 
     /// Adds the ID to the advice if the client used a name as its username or in a topic.
@@ -94,27 +94,27 @@ impl DiagnosedIdentity<'_> {
     }
 
     /// Merges one node's connection log with its in-memory rejections, without duplicates.
-    fn told(&self, node: &str, history: node::DeviceHistory) -> Vec<DescribedEvent> {
-        let mut told: Vec<DescribedEvent> =
-            history.happenings.into_iter().map(|it| of_log(node, it)).collect();
-        let in_log = told.len();
+    fn events_of_node(&self, node: &str, history: node::DeviceHistory) -> Vec<DescribedEvent> {
+        let mut events: Vec<DescribedEvent> =
+            history.happenings.into_iter().map(|it| event_from_log(node, it)).collect();
+        let in_log = events.len();
         for refused in history.refused {
-            let Some(found) = self.of_memory(node, refused) else { continue };
+            let Some(found) = self.event_from_rejection(node, refused) else { continue };
             let is_same = |known: &DescribedEvent| {
                 let (known, found) = (&known.happening, &found.happening);
                 (known.event, &known.subject) == (found.event, &found.subject)
                     && known.at <= found.at.plus_seconds(SAME_TIME_S)
                     && found.at <= known.at.plus_seconds(SAME_TIME_S)
             };
-            if !told[..in_log].iter().any(is_same) {
-                told.push(found);
+            if !events[..in_log].iter().any(is_same) {
+                events.push(found);
             }
         }
-        told
+        events
     }
 
     /// Converts a rejected connection to an event, if the client may be this identity.
-    fn of_memory(&self, node: &str, refused: node::RefusedClient) -> Option<DescribedEvent> {
+    fn event_from_rejection(&self, node: &str, refused: node::RefusedClient) -> Option<DescribedEvent> {
         let client = refused.client?;
         let who = self.resemblance(&client)?;
         let login =
@@ -151,7 +151,7 @@ impl DiagnosedIdentity<'_> {
     }
 }
 
-fn of_log(node: &str, it: node::Happening) -> DescribedEvent {
+fn event_from_log(node: &str, it: node::Happening) -> DescribedEvent {
     let happening = Happening {
         at: moment(it.at),
         event: ConnectionEvent::parse(&it.code),

@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_sort_as_people_count() {
+    fn names_sort_in_natural_order() {
         let names = ["", "7", "meter", "meter-0", "Meter-2", "meter-003", "meter-10", "meter-10a", "pump-1"];
         assert!(names.is_sorted_by(|one, other| natural(one) < natural(other)));
     }

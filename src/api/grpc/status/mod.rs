@@ -117,8 +117,8 @@ impl StatusService for StatusApi {
             answer::Answer::Backlogs(found) => Some(found.sessions),
             _ => None,
         });
-        let ClusterAnswers { told, silent_nodes } = answers.await;
-        let mut found: Vec<_> = told.into_iter().flat_map(|(_, sessions)| sessions).collect();
+        let ClusterAnswers { responses, silent_nodes } = answers.await;
+        let mut found: Vec<_> = responses.into_iter().flat_map(|(_, sessions)| sessions).collect();
         found.sort_by_key(|backlog| Reverse(backlog.queues.map_or(0, |queues| queues.bytes)));
         let (catalog, overview) = (self.backend.catalog.view(), self.backend.operators.overview());
         let backlogs = found.into_iter().filter_map(|backlog| {
@@ -141,14 +141,14 @@ impl StatusService for StatusApi {
             answer::Answer::RefusedClients(found) => Some(found.clients),
             _ => None,
         });
-        let ClusterAnswers { told, silent_nodes } = answers.await;
+        let ClusterAnswers { responses, silent_nodes } = answers.await;
         let catalog = self.backend.catalog.view();
         let mut clients = Vec::new();
-        for (node, refused) in told {
+        for (node, refused) in responses {
             let of_node = refused.into_iter().filter_map(|refused| {
                 let mut client =
                     pb::RefusedClient { node: node.clone(), code: refused.code.clone(), ..refused.client? };
-                if let Some((problem, remedy)) = said(&refused.code, language) {
+                if let Some((problem, remedy)) = problem_and_remedy(&refused.code, language) {
                     (client.problem, client.remedy) = (problem.to_owned(), remedy.to_owned());
                 }
                 if client.entity_id.is_empty() {
@@ -207,7 +207,7 @@ fn owner_since(client: &pb::RefusedClient, catalog: &Catalog) -> Option<String> 
 
 /// Returns the localized problem and remedy for a rejection code. `None` keeps the node's English text, which is more
 /// specific for codes that cover several errors.
-fn said(code: &str, language: Language) -> Option<(&'static str, &'static str)> {
+fn problem_and_remedy(code: &str, language: Language) -> Option<(&'static str, &'static str)> {
     match ConnectionEvent::parse(code) {
         Some(ConnectionEvent::Refused(Refusal::BadWebSocket)) if language == Language::English => None,
         Some(ConnectionEvent::Refused(refusal)) => language::refusal(refusal, language),

@@ -35,17 +35,17 @@ const COUNTED_MAX: usize = 1000;
 /// Values and errors are truncated to this many characters, which bounds the memory for `count_by`.
 const TEXT_CHARACTERS_MAX: usize = 256;
 /// The variables that expose payloads, which viewers may not read.
-const OF_TWINS: [&str; 3] = ["config", "state", "in_sync"];
+const TWIN_VARIABLES: [&str; 3] = ["config", "state", "in_sync"];
 
 /// Waits for a permit, then runs the scan on a new thread.
 pub async fn on_own_thread<T: Send + 'static>(
-    turns: &Arc<Semaphore>,
+    permits: &Arc<Semaphore>,
     scan: impl FnOnce() -> Result<T, Status> + Send + 'static,
 ) -> Result<T, Status> {
-    let (turn, (sender, result)) = (Arc::clone(turns).acquire_owned().await, oneshot::channel());
+    let (permit, (sender, result)) = (Arc::clone(permits).acquire_owned().await, oneshot::channel());
     let thread = std::thread::Builder::new().name("search".to_owned()).stack_size(STACK_BYTES);
     let started = thread.spawn(move || {
-        let _turn = turn;
+        let _permit = permit;
         drop(sender.send(scan()));
     });
     started.map_err(|error| {
@@ -108,7 +108,7 @@ impl<'a> Scan<'a> {
     /// Reading twins requires the editor role for every searched registry. Silently skipping the other registries would
     /// produce partial counts that look complete.
     pub fn check(&self, token: &ApiToken, registry_id: &str) -> Result<(), ApiError> {
-        if !OF_TWINS.into_iter().any(|it| self.reads(it)) && self.expressions().all(|it| it.parts.is_empty())
+        if !TWIN_VARIABLES.into_iter().any(|it| self.reads(it)) && self.expressions().all(|it| it.parts.is_empty())
         {
             return Ok(());
         }

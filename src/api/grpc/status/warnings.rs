@@ -5,7 +5,7 @@ use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_proto::rookery::node::v1::{AskWarnings, answer, question};
 use tonic::Status;
 
-use crate::api::grpc::call::{Backend, aside};
+use crate::api::grpc::call::{Backend, run_blocking};
 use crate::api::operators::{ClusterAnswers, ask_all};
 use crate::api::queue_reports::QueueReports;
 use crate::api::usage::ask_nodes;
@@ -34,18 +34,18 @@ pub async fn list(
     });
     let catalog = backend.catalog.view();
     let queues = QueueReports::troubled(&backend.queues, &catalog, QUEUES_MAX);
-    let (ClusterAnswers { told, silent_nodes }, reports, queues) =
+    let (ClusterAnswers { responses, silent_nodes }, reports, queues) =
         tokio::join!(nodes, ask_nodes(&*backend.operators), queues);
-    aside(move || {
+    run_blocking(move || {
         let mut warnings = WarningSet::new(&catalog, &query);
         clients::add_mailboxes(&mut warnings, &catalog);
         for (owner, report) in &queues.found {
             clients::add_queue(&mut warnings, *owner, report);
         }
-        for (node, found) in told {
+        for (node, found) in responses {
             warnings.merge(&node, found);
         }
-        usage::collect(&catalog, &reports.told, &mut warnings);
+        usage::collect(&catalog, &reports.responses, &mut warnings);
         let warnings = warnings.finish(language);
         pb::ListWarningsResponse { warnings, silent_nodes, silent_partitions: queues.silent_partitions }
     })
