@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_are_no_topic() {
+    fn invalid_topics_are_rejected() {
         let cases = [
             ("$device/d1/events", AddressError::UnknownFamily { level: "$device".to_owned() }),
             ("", AddressError::UnknownFamily { level: String::new() }),

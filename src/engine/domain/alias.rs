@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn conflict_examples_of_section_6() {
+    fn aliases_conflict_if_one_is_a_prefix_of_the_other() {
         let given = "my/alias/";
         for (alias, refused) in [
             ("my/", true),
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn case_134_138_placeholder_is_replaced_by_the_own_id() {
+    fn placeholder_is_replaced_by_the_own_id() {
         let own = DeviceId::new("d2");
         for (target, resolved) in [
             ("$devices/{id}/", "$devices/d2/"),
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn case_139_140_141_a34_targets_outside_the_own_device() {
+    fn targets_outside_the_device_are_rejected() {
         let own = DeviceId::new("d1");
         for target in [
             "$devices/d2/events",
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn targets_of_no_kind_or_with_wildcards() {
+    fn targets_with_an_invalid_kind_or_wildcards_are_rejected() {
         let own = DeviceId::new("d1");
         for target in ["$devices/d1/telemetry", "$devices/d1/eventsX", "$devices/d1//events"] {
             assert!(matches!(resolve_target(target, &own), Err(AliasError::BadKind { .. })), "{target}");

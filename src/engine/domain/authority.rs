@@ -65,14 +65,14 @@ impl Authority {
     }
 
     /// The value of [`Self::rested_at`] after provisioning another device; `None` if the rate limit is reached.
-    pub fn after_one_more(&self, now: Timestamp) -> Option<Timestamp> {
-        rested_after_one_more(self.rested_at, self.per_minute, now)
+    pub fn charge_rate_limit(&self, now: Timestamp) -> Option<Timestamp> {
+        charge_provisioning_rate(self.rested_at, self.per_minute, now)
     }
 }
 
 /// Charges one device to a provisioning rate limit. Returns when the full allowance is available again, or `None` if
 /// the limit is reached.
-pub fn rested_after_one_more(rested_at: Timestamp, per_minute: u32, now: Timestamp) -> Option<Timestamp> {
+pub fn charge_provisioning_rate(rested_at: Timestamp, per_minute: u32, now: Timestamp) -> Option<Timestamp> {
     let share_ns = MINUTE_NS / u64::from(per_minute.max(1));
     let rested_ns = rested_at.max(now).nanoseconds.saturating_add(share_ns);
     (rested_ns - now.nanoseconds <= MINUTE_NS).then_some(Timestamp::from_nanoseconds(rested_ns))

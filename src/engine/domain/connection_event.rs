@@ -298,7 +298,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_event_is_read_back_from_its_own_word() {
+    fn every_event_round_trips_through_its_code() {
         let ends = End::ALL.iter().map(|end| ConnectionEvent::Ended(*end));
         let refusals = Refusal::ALL.iter().map(|refusal| ConnectionEvent::Refused(*refusal));
         for event in ends.chain(refusals).chain([ConnectionEvent::Connected]) {

@@ -82,7 +82,7 @@ const EVENTS: [(&str, &str); 4] = [
 ];
 
 #[test]
-fn cases_86_to_93_one_topic_or_subtopic() {
+fn filters_match_one_topic_or_its_subtopics() {
     assert!(received(("r", "$registries/r/events"), &[("d1", "$devices/d1/events")]).is_empty(), "case 86");
     assert!(received(("r", "$devices/d1/events"), &[("d1", "$registries/r/events")]).is_empty(), "case 87");
     let commands = [
@@ -110,7 +110,7 @@ fn cases_86_to_93_one_topic_or_subtopic() {
 }
 
 #[test]
-fn cases_94_to_102_wildcards_over_ids_and_kinds() {
+fn wildcards_over_ids_and_kinds() {
     let publishes = [
         ("d1", "$devices/d1/events"),
         ("d1", "$devices/d1/events/x"),
@@ -141,7 +141,7 @@ fn cases_94_to_102_wildcards_over_ids_and_kinds() {
 }
 
 #[test]
-fn cases_103_to_109_delivery_under_the_name_that_matched() {
+fn delivery_under_the_name_that_matched() {
     let events = [("d1", "$devices/d1/events/temp"), ("d1", "$devices/d1/events")];
     let names = ["my/alias/events/temp", "temp", "my/alias/events"];
     assert_eq!(received(("r", "#"), &events), names, "case 103");
@@ -163,18 +163,18 @@ fn cases_103_to_109_delivery_under_the_name_that_matched() {
 }
 
 #[test]
-fn case_110_all_devices_hear_the_registry() {
+fn all_devices_receive_registry_messages() {
     let mut service = Service::new(Fixture::new());
     service.subscribe(1, "d1", "$registries/r/commands", QoS::AtLeastOnce);
     service.subscribe(2, "d2", "$me/registry/commands", QoS::AtMostOnce);
     service.subscribe(3, "d3", "$registries/r2/commands", QoS::AtMostOnce);
-    let heard = service.publish("r", "$registries/r/commands");
+    let deliveries = service.publish("r", "$registries/r/commands");
     let expected = [(1, "$registries/r/commands".to_owned()), (2, "$me/registry/commands".to_owned())];
-    assert_eq!(heard, expected);
+    assert_eq!(deliveries, expected);
 }
 
 #[test]
-fn cases_111_112_148_monitoring() {
+fn monitoring_messages_reach_their_subscribers() {
     let mut service = Service::new(Fixture::new());
     let of_d1 = service.subscribe(1, "d2", "$monitoring/d1/json", QoS::AtMostOnce);
     let own = service.subscribe(2, "d1", "$me/monitoring/json", QoS::AtMostOnce);
@@ -203,7 +203,7 @@ fn case_113_brokers_are_isolated() {
 }
 
 #[test]
-fn case_114_115_new_devices_are_heard_and_foreign_registries_are_not() {
+fn wildcards_match_new_devices_but_not_other_registries() {
     let mut service = Service::new(Fixture::new());
     service.subscribe(1, "r", "$devices/+/events", QoS::AtMostOnce);
     service.names.add_device("r", "d4");
@@ -213,7 +213,7 @@ fn case_114_115_new_devices_are_heard_and_foreign_registries_are_not() {
 }
 
 #[test]
-fn u_t6_a34_alias_subscriptions_follow_the_alias_map() {
+fn alias_subscriptions_follow_the_alias_map() {
     let mut service = Service::new(Fixture::new());
     service.subscribe(1, "r", "temp", QoS::AtMostOnce);
     service.subscribe(2, "r", "new/#", QoS::AtMostOnce);
@@ -226,13 +226,13 @@ fn u_t6_a34_alias_subscriptions_follow_the_alias_map() {
     service.names.add_alias("r", "d2", "temp", "$devices/d2/events");
     service.names.add_alias("r", "d2", "cfg", "$devices/d2/config");
     service.names.add_alias("r", "d2", "new/", "$devices/d2/");
-    let heard = service.publish("d2", "$devices/d2/events");
-    assert_eq!(heard, [(1, "temp".to_owned()), (2, "new/events".to_owned())]);
+    let deliveries = service.publish("d2", "$devices/d2/events");
+    assert_eq!(deliveries, [(1, "temp".to_owned()), (2, "new/events".to_owned())]);
     assert!(service.publish("r", "$devices/d2/config").is_empty());
 }
 
 #[test]
-fn u_t7_overlapping_filters_give_one_copy_per_name_at_the_highest_qos() {
+fn overlapping_filters_give_one_copy_per_name_at_the_highest_qos() {
     let mut service = Service::new(Fixture::new());
     let wide = service.subscribe(1, "r", "$devices/#", QoS::AtMostOnce);
     let narrow = service.subscribe(1, "r", "$devices/+/events/#", QoS::AtLeastOnce);
@@ -271,7 +271,7 @@ fn stored(as_whom: &str, filter: &str, topics: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn cases_116_to_126_149_stored_messages() {
+fn new_subscriptions_select_stored_messages() {
     let state = "$devices/d1/state";
     let config = "$devices/d1/config";
     assert_eq!(stored("r", state, &[state]), [state], "case 116");

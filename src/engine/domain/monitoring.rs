@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn prints_the_sample_of_section_8() {
+    fn json_matches_the_documented_sample() {
         let mut record = MonitoringRecord::default();
         record.note(Access::Connect(address("::ffff:192.0.2.45")), AUTH);
         record.note(Access::Publish, PUBLISH);
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disconnect_is_no_sign_of_life() {
+    fn a_disconnect_does_not_update_the_last_online_time() {
         let mut record = MonitoringRecord::default();
         record.note(Access::Ping, AUTH);
         record.note(Access::Disconnect, PUBLISH);

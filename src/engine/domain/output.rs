@@ -73,7 +73,7 @@ impl Intake {
 }
 
 /// Whether clients, rather than the server, publish to this topic.
-pub fn is_of_clients(topic: &CanonicalTopic) -> bool {
+pub fn is_client_topic(topic: &CanonicalTopic) -> bool {
     !matches!(topic.class(), TopicClass::Monitoring { .. } | TopicClass::Lifecycle)
 }
 
@@ -82,7 +82,7 @@ pub fn is_of_clients(topic: &CanonicalTopic) -> bool {
 /// Unlike a subscription, an output receives messages both to and from devices. A bare `#` also matches the built-in
 /// topics that clients publish to, because users expect it to mean all messages.
 pub fn selects(filter: &str, topic: &CanonicalTopic, aliases: &[(&str, &str)]) -> bool {
-    if !is_of_clients(topic) {
+    if !is_client_topic(topic) {
         return *topic.class() == TopicClass::Lifecycle && topic::matches(filter, topic.as_str());
     }
     let by_other_name = || match filter.split('/').next() {

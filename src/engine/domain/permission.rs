@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn matrix_of_section_2() {
+    fn permissions_match_the_matrix() {
         let registry = RegistryId::new("r");
         let device =
             |id: &str| Principal::Device { device: DeviceId::new(id), registry: RegistryId::new("r") };

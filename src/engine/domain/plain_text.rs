@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_commands_a_terminal_turns_a_line_or_hides() {
+    fn control_direction_and_invisible_characters_are_escaped() {
         let hidden = "\0\u{7}\t\r\u{1b}\u{7f}\u{85}\u{9b}\u{200b}\u{200e}\u{200f}\u{2028}\u{2029}\u{202a}\u{202e}\u{2066}\
                       \u{2069}\u{61c}\u{feff}\u{ad}\u{2060}\u{3164}\u{fe0f}\u{e0041}";
         for character in hidden.chars() {
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_of_all_languages_stay() {
+    fn text_in_any_language_is_unchanged() {
         for text in ["Test_Device_Client", "день", "温度 21.5 °C", "a\\n", "שלום", "😀", "и\u{306}"]
         {
             assert!(matches!(one_line(text), Cow::Borrowed(_)), "{text}");

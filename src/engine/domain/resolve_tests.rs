@@ -25,7 +25,7 @@ fn subscribe(as_whom: &str, text: &str) -> Result<Interest, SubscribeRefusal> {
 
 /// `=` stands for the topic itself.
 #[test]
-fn cases_1_to_50_publish() {
+fn publish_topics_are_resolved_and_authorized() {
     let cases = [
         (1, "d1", "$devices/d1/events", "="),
         (2, "d1", "$devices/d1/state", "="),
@@ -88,7 +88,7 @@ fn cases_1_to_50_publish() {
 }
 
 #[test]
-fn cases_146_150_to_154_publish_of_the_api_and_me_of_a_registry() {
+fn api_publishes_and_me_topics_of_a_registry_are_resolved() {
     let cases = [
         (146, "r", "$me/registry/commands", "$registries/r/commands"),
         (147, "r", "$me/device/commands", "CLOSE"),
@@ -105,7 +105,7 @@ fn cases_146_150_to_154_publish_of_the_api_and_me_of_a_registry() {
 }
 
 #[test]
-fn further_names_of_a_publish() {
+fn alternative_topic_forms_are_resolved() {
     let cases = [
         ("d1", "$me/monitoring/json", "CLOSE"),
         ("d1", "$me/device", "CLOSE"),
@@ -133,7 +133,7 @@ fn further_names_of_a_publish() {
 }
 
 #[test]
-fn u_t24_an_alias_comes_first_but_hides_only_what_it_can_mean() {
+fn an_alias_takes_precedence_only_if_it_yields_a_valid_topic() {
     let mut names = Fixture::new();
     let topic = |names: &Fixture, text| publish(&principal("r"), text, names).map(|topic| topic.to_string());
     names.add_alias("r", "d2", "dev", "$devices/d2/commands");
@@ -150,7 +150,7 @@ fn u_t24_an_alias_comes_first_but_hides_only_what_it_can_mean() {
 }
 
 #[test]
-fn u_p6_malformed_topics_are_told_apart_from_forbidden_ones() {
+fn malformed_topics_are_told_apart_from_forbidden_ones() {
     let refusal = |as_whom: &str, topic: &str| {
         publish(&principal(as_whom), topic, &Fixture::new()).unwrap_err().is_malformed()
     };
@@ -169,7 +169,7 @@ fn u_p6_malformed_topics_are_told_apart_from_forbidden_ones() {
 }
 
 #[test]
-fn cases_51_to_85_subscribe() {
+fn filters_are_granted_or_rejected() {
     let granted = [
         (51, "r", "$devices/d1/events"),
         (52, "r", "$devices/d1/state"),
@@ -266,7 +266,7 @@ fn names_keep_their_meaning_when_rules_come() {
 
 /// Each row has a filter and the patterns that it narrows to. An empty list means SUBACK 0x80.
 #[test]
-fn wildcards_of_section_4_narrow_to_what_the_identity_may_read() {
+fn wildcards_narrow_to_readable_topics() {
     let rows: [(&str, &[&str], &[&str]); 15] = [
         ("$devices/#", &["$devices/+/events/#", "$devices/+/state/#"], DEVICE_ALL),
         ("$devices/d1/#", &["$devices/d1/events/#", "$devices/d1/state/#"], DEVICE_ALL),
@@ -319,7 +319,7 @@ fn alias_wildcards_are_granted_and_narrow_to_no_canonical_topic() {
 }
 
 #[test]
-fn u_t8_the_switch_leaves_the_permanent_kind_out_of_kind_wildcards() {
+fn the_switch_leaves_the_permanent_kind_out_of_kind_wildcards() {
     let options = TopicOptions { kind_wildcard_covers_permanent: false };
     let narrowed = |as_whom: &str, text: &str| -> Vec<String> {
         let interest = filter(&principal(as_whom), text, &Fixture::new(), options).unwrap();
@@ -331,7 +331,7 @@ fn u_t8_the_switch_leaves_the_permanent_kind_out_of_kind_wildcards() {
 }
 
 #[test]
-fn u_t10_monitoring_wildcards() {
+fn monitoring_wildcards() {
     for (filter, expected) in [
         ("$monitoring/+/json", "$monitoring/+/json"),
         ("$monitoring/#", "$monitoring/+/json"),
@@ -379,7 +379,7 @@ fn me_wildcards() {
 }
 
 #[test]
-fn a14_a15_system_and_shared_filters_are_refused_for_all() {
+fn system_and_shared_filters_are_refused_for_all() {
     for filter in [
         "$SYS/#",
         "$share/g/#",
@@ -405,7 +405,7 @@ fn a14_a15_system_and_shared_filters_are_refused_for_all() {
 }
 
 #[test]
-fn a27_u_t3_long_filters_are_refused() {
+fn long_filters_are_refused() {
     for as_whom in ["r", "d1", "b"] {
         let deep = subscribe(as_whom, &"/+".repeat(30_000));
         assert!(matches!(deep, Err(SubscribeRefusal::Malformed(_))));

@@ -9,7 +9,7 @@ use std::ops::Bound;
 
 use smol_str::SmolStr;
 
-use super::rule::{Rule, Traits, expand, literal_beginning};
+use super::rule::{Rule, Traits, expand, literal_prefix};
 use crate::mqtt::topic::{levels, levels_match};
 
 /// The validated rules of one registry, in their original order.
@@ -22,7 +22,7 @@ pub struct Rules {
     by_name: BTreeMap<SmolStr, Vec<usize>>,
     general: Vec<usize>,
     /// Maps each literal prefix of a pattern to one pattern with that prefix.
-    beginnings: BTreeMap<SmolStr, SmolStr>,
+    prefixes: BTreeMap<SmolStr, SmolStr>,
 }
 
 impl Rules {
@@ -30,14 +30,14 @@ impl Rules {
     pub fn new(list: Vec<Rule>) -> Self {
         let mut rules = Self::default();
         for (position, rule) in list.iter().enumerate() {
-            let positions = match rule.asked_for() {
+            let positions = match rule.selected_id_and_name() {
                 (Some(id), _) => rules.by_id.entry(id.clone()).or_default(),
                 (None, Some(name)) => rules.by_name.entry(name.clone()).or_default(),
                 (None, None) => &mut rules.general,
             };
             positions.push(position);
             for pattern in rule.publish.iter().chain(&rule.subscribe) {
-                rules.beginnings.insert(SmolStr::new(literal_beginning(pattern)), pattern.clone());
+                rules.prefixes.insert(SmolStr::new(literal_prefix(pattern)), pattern.clone());
             }
         }
         rules.list = list;
@@ -54,25 +54,25 @@ impl Rules {
     }
 
     /// The rules that apply to a device, in order, with their positions.
-    fn concerning(&self, device: &Traits<'_>) -> impl Iterator<Item = (usize, &Rule)> {
+    fn applying_to(&self, device: &Traits<'_>) -> impl Iterator<Item = (usize, &Rule)> {
         let named = [self.by_id.get(device.id), self.by_name.get(device.name)];
         let mut positions: Vec<usize> =
             named.into_iter().flatten().chain([&self.general]).flatten().copied().collect();
         positions.sort_unstable();
         let rules = positions.into_iter().map(|position| (position, &self.list[position]));
-        rules.filter(|(_, rule)| rule.concerns(device))
+        rules.filter(|(_, rule)| rule.applies_to(device))
     }
 
     /// A pattern that `alias` would shadow completely, because every topic with that prefix resolves to the alias's
     /// device. `plant/` counts as shadowing `plant/#`, although it does not shadow the topic `plant`.
     pub fn hidden_by(&self, alias: &str) -> Option<&SmolStr> {
-        let mut behind = self.beginnings.range::<str, _>((Bound::Included(alias), Bound::Unbounded));
+        let mut behind = self.prefixes.range::<str, _>((Bound::Included(alias), Bound::Unbounded));
         behind.next().filter(|(beginning, _)| beginning.starts_with(alias)).map(|(_, pattern)| pattern)
     }
 
     /// The literal prefixes of all patterns, each with one pattern that has the prefix.
-    pub fn beginnings(&self) -> impl Iterator<Item = (&str, &SmolStr)> {
-        self.beginnings.iter().map(|(beginning, pattern)| (beginning.as_str(), pattern))
+    pub fn prefixes(&self) -> impl Iterator<Item = (&str, &SmolStr)> {
+        self.prefixes.iter().map(|(beginning, pattern)| (beginning.as_str(), pattern))
     }
 }
 
@@ -124,7 +124,7 @@ impl Rights<'_> {
 impl<'a> DeviceRights<'a> {
     /// The unexpanded patterns of all rules that apply to the device, in rule order.
     fn patterns(&self, action: Action) -> impl Iterator<Item = (usize, &'a SmolStr)> {
-        let rules = self.rules.concerning(&self.device);
+        let rules = self.rules.applying_to(&self.device);
         rules.flat_map(move |(position, rule)| {
             let patterns = if action == Action::Publish { &rule.publish } else { &rule.subscribe };
             patterns.iter().map(move |pattern| (position, pattern))
@@ -140,7 +140,7 @@ impl<'a> DeviceRights<'a> {
     fn allow(&self, action: Action, topic: &str) -> bool {
         self.patterns(action).any(|(_, pattern)| {
             // The prefix check rules out most patterns cheaply. The slash is trimmed because `dt/#` matches `dt`.
-            topic.starts_with(literal_beginning(pattern).trim_end_matches('/'))
+            topic.starts_with(literal_prefix(pattern).trim_end_matches('/'))
                 && expand(pattern, &self.device).is_some_and(|pattern| levels_match(&pattern, topic))
         })
     }

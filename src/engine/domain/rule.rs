@@ -90,12 +90,12 @@ impl<'a> Traits<'a> {
 
 impl Rule {
     /// Whether the rule applies to this device.
-    pub fn concerns(&self, device: &Traits<'_>) -> bool {
+    pub fn applies_to(&self, device: &Traits<'_>) -> bool {
         self.devices.iter().all(|(key, value)| device.value(key) == Some(value))
     }
 
     /// The device ID and the device name in the rule's selector.
-    pub(super) fn asked_for(&self) -> (Option<&SmolStr>, Option<&SmolStr>) {
+    pub(super) fn selected_id_and_name(&self) -> (Option<&SmolStr>, Option<&SmolStr>) {
         (self.devices.get(ID), self.devices.get(NAME))
     }
 
@@ -133,7 +133,7 @@ fn is_plain(value: &str) -> bool {
 }
 
 /// The literal prefix of a pattern, before any placeholder or wildcard. Ignores that `dt/#` also matches `dt`.
-pub(super) fn literal_beginning(pattern: &str) -> &str {
+pub(super) fn literal_prefix(pattern: &str) -> &str {
     pattern.split(['{', '+', '#']).next().unwrap_or_default()
 }
 
@@ -202,24 +202,24 @@ pub enum RuleError {
 
 /// A validation error in a list of rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RuleMistake {
+pub struct RuleViolation {
     /// The path of the invalid field, such as `rules[2].publish[0]`.
     pub position: String,
     pub error: RuleError,
 }
 
 /// Validates the rules of one registry, and returns all errors.
-pub fn check_rules(rules: &[Rule]) -> Vec<RuleMistake> {
-    let mut mistakes = Vec::new();
-    let mut add = |position: String, error| mistakes.push(RuleMistake { position, error });
+pub fn check_rules(rules: &[Rule]) -> Vec<RuleViolation> {
+    let mut violations = Vec::new();
+    let mut add = |position: String, error| violations.push(RuleViolation { position, error });
     if rules.len() > RULES_MAX {
         // Report only the count, rather than errors for thousands of rules.
-        return vec![RuleMistake {
+        return vec![RuleViolation {
             position: "rules".to_owned(),
             error: RuleError::TooMany { rules: rules.len() },
         }];
     }
-    let general = rules.iter().filter(|rule| rule.asked_for() == (None, None)).count();
+    let general = rules.iter().filter(|rule| rule.selected_id_and_name() == (None, None)).count();
     if general > GENERAL_RULES_MAX {
         add("rules".to_owned(), RuleError::TooManyGeneral { rules: general });
     }
@@ -250,7 +250,7 @@ pub fn check_rules(rules: &[Rule]) -> Vec<RuleMistake> {
             add(format!("rules[{number}].note"), error.into());
         }
     }
-    mistakes
+    violations
 }
 
 fn check_selector(key: &str, value: &str) -> Result<(), RuleError> {
@@ -308,12 +308,12 @@ mod tests {
         Rule { publish: vec![pattern.into()], ..Rule::default() }
     }
 
-    fn mistakes(rules: &[Rule]) -> Vec<String> {
-        check_rules(rules).iter().map(|mistake| format!("{}: {}", mistake.position, mistake.error)).collect()
+    fn violations(rules: &[Rule]) -> Vec<String> {
+        check_rules(rules).iter().map(|violation| format!("{}: {}", violation.position, violation.error)).collect()
     }
 
     #[test]
-    fn patterns_that_are_rules() {
+    fn valid_patterns_are_accepted() {
         for pattern in [
             "dt/{name}/#",
             "#",
@@ -326,12 +326,12 @@ mod tests {
             "registriesx/a",
             "ж/#",
         ] {
-            assert_eq!(mistakes(&[publish(pattern)]), [""; 0], "{pattern}");
+            assert_eq!(violations(&[publish(pattern)]), [""; 0], "{pattern}");
         }
     }
 
     #[test]
-    fn mistakes_name_their_place_and_the_rule() {
+    fn errors_name_the_field_and_the_violated_rule() {
         for (pattern, rule) in [
             ("", "topic filter is empty"),
             ("dt/{name", "{…} in a pattern must be {id}, {name} or {label.KEY} (got \"{name\")"),
@@ -348,11 +348,11 @@ mod tests {
                 "devices/{id}/events names built-in topics, for which there are no rules",
             ),
         ] {
-            assert_eq!(mistakes(&[publish("a"), publish(pattern)]), [format!("rules[1].publish[0]: {rule}")]);
+            assert_eq!(violations(&[publish("a"), publish(pattern)]), [format!("rules[1].publish[0]: {rule}")]);
         }
         let devices = [("id", ""), ("label.", "x"), ("serial", "7")];
         let devices = devices.map(|(key, value)| (key.into(), value.into())).into();
-        assert_eq!(mistakes(&[Rule { devices, ..Rule::default() }]).len(), 4, "all at once");
+        assert_eq!(violations(&[Rule { devices, ..Rule::default() }]).len(), 4, "all at once");
     }
 
     #[test]
@@ -361,23 +361,23 @@ mod tests {
             let devices = |number: usize| [("name".into(), format!("n{number}").into())].into();
             (0..count).map(|number| Rule { devices: devices(number), ..publish("a") }).collect::<Vec<_>>()
         };
-        assert!(mistakes(&named(RULES_MAX)).is_empty());
+        assert!(violations(&named(RULES_MAX)).is_empty());
         assert_eq!(
-            mistakes(&named(RULES_MAX + 1)),
+            violations(&named(RULES_MAX + 1)),
             ["rules: a registry must have at most 1000 rules (got 1001)"]
         );
-        assert!(mistakes(&vec![publish("a"); GENERAL_RULES_MAX]).is_empty());
-        assert_eq!(mistakes(&vec![publish("a"); GENERAL_RULES_MAX + 1]).len(), 1);
+        assert!(violations(&vec![publish("a"); GENERAL_RULES_MAX]).is_empty());
+        assert_eq!(violations(&vec![publish("a"); GENERAL_RULES_MAX + 1]).len(), 1);
         let many = Rule { subscribe: vec!["a".into(); PATTERNS_PER_RULE_MAX], ..Rule::default() };
-        assert!(mistakes(std::slice::from_ref(&many)).is_empty());
-        assert_eq!(mistakes(&[Rule { publish: vec!["a".into()], ..many }]).len(), 1);
+        assert!(violations(std::slice::from_ref(&many)).is_empty());
+        assert_eq!(violations(&[Rule { publish: vec!["a".into()], ..many }]).len(), 1);
         let long = Rule { publish: vec!["x".repeat(PATTERN_CHARACTERS_MAX).into(); 4], ..Rule::default() };
-        assert!(mistakes(&vec![long.clone(); 64]).is_empty());
-        assert_eq!(mistakes(&vec![long; 65]).len(), 1);
+        assert!(violations(&vec![long.clone(); 64]).is_empty());
+        assert_eq!(violations(&vec![long; 65]).len(), 1);
     }
 
     #[test]
-    fn a13_values_that_are_more_than_a_part_of_a_level_grant_nothing() {
+    fn values_with_wildcards_or_separators_grant_nothing() {
         let labels = Labels::from_checked([("site".into(), "riga".into()), ("empty".into(), "".into())]);
         let expanded = |pattern, name| {
             let device = Traits { id: "d1", name, labels: &labels };

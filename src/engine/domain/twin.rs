@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_object_or_too_deep_is_refused() {
+    fn non_objects_and_deep_nesting_are_rejected() {
         let deep = format!("{{\"a\":{}{}}}", "[".repeat(50_000), "]".repeat(50_000));
         assert!(matches!(TwinDocument::parse(deep.as_bytes()), Err(TwinError::TooDeep)));
         assert!(matches!(TwinDocument::parse(b" [1]"), Err(TwinError::NoObject)));

@@ -24,7 +24,7 @@ use crate::domain::subscription::SubscriptionOptions;
 use crate::mqtt::qos::QoS;
 
 /// Maximum number of topics examined per page.
-const LOOKS_MAX: usize = 1024;
+const SCANNED_TOPICS_MAX: usize = 1024;
 
 /// The node settings that affect the delivery of stored messages.
 #[derive(Debug, Clone, Copy, Default)]
@@ -89,7 +89,7 @@ impl Catalog {
                 bytes += message.bytes();
                 messages.push(message);
             }
-            let is_full = messages.len() >= count || bytes >= bytes_max || looks == LOOKS_MAX;
+            let is_full = messages.len() >= count || bytes >= bytes_max || looks == SCANNED_TOPICS_MAX;
             if is_full && cursors.iter().any(|cursor| cursor.next.is_some()) {
                 return (messages, Some(SmolStr::new(&*stored.topic)));
             }

@@ -121,12 +121,12 @@ impl Catalog {
                 events,
             );
         }
-        self.reach_changed(&before, &device, events);
+        self.device_access_changed(&before, &device, events);
         Ok((OperationMetadata::UpdateDevice { id: input.id }, OperationResponse::Device(device)))
     }
 
     /// Disconnects a disabled device. Otherwise, if its aliases changed, retries the assignment of waiting commands.
-    pub(super) fn reach_changed(&mut self, before: &Device, device: &Device, events: &mut Vec<Event>) {
+    pub(super) fn device_access_changed(&mut self, before: &Device, device: &Device, events: &mut Vec<Event>) {
         if device.is_disabled {
             self.retire_certificates(device);
             let principal =

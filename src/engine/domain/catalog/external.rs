@@ -11,7 +11,7 @@ use super::new_credentials::NewCredentials;
 use super::registries::check_count;
 use super::rejection::{Limit, NotAdmitted, Rejection};
 use super::state::Catalog;
-use crate::domain::authority::{NotOnboarded, rested_after_one_more};
+use crate::domain::authority::{NotOnboarded, charge_provisioning_rate};
 use crate::domain::credential::CredentialReference;
 use crate::domain::external_credential::{ExternalCredential, IdentitySource};
 use crate::domain::external_identity::{ExternalApplicant, authenticator_credential, binding_credential};
@@ -217,7 +217,7 @@ impl Catalog {
         check_count(self.devices.len(), self.limits.devices_max, Limit::Devices)?;
         let known = self.onboarding.get(&admission.registry);
         let rested_at = known.and_then(|known| known.external.rested_at.get(&applicant.credential.source));
-        rested_after_one_more(rested_at.copied().unwrap_or_default(), admission.per_minute, applicant.at)
+        charge_provisioning_rate(rested_at.copied().unwrap_or_default(), admission.per_minute, applicant.at)
             .ok_or_else(|| NotOnboarded::TooFast.into())
     }
 

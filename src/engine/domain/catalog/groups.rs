@@ -27,7 +27,7 @@ pub const GROUP_MEMBERS_MAX: usize = 1000;
 const NOTED_WITHIN: usize = 256;
 
 /// Derives a pseudorandom ID with SplitMix64. Stamps are unique, and every node computes the same ID.
-fn drawn_id(Stamp { term, index, serial }: Stamp) -> QueueId {
+fn id_from_stamp(Stamp { term, index, serial }: Stamp) -> QueueId {
     let mix = |number: u64| {
         let number = (number ^ number >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let number = (number ^ number >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -94,7 +94,7 @@ impl Catalog {
         let Some((_, topic_filter)) = split_shared(filter) else { return };
         let known = self.groups.find(&member.principal, filter).map(|group| SubscriberGroup::clone(group));
         let mut group = known.unwrap_or_else(|| {
-            let (id, subscriptions) = (drawn_id(self.draw_stamp()).group(), Subscriptions::default());
+            let (id, subscriptions) = (id_from_stamp(self.next_stamp()).group(), Subscriptions::default());
             let session = Session {
                 id,
                 epoch: 0,
@@ -109,7 +109,7 @@ impl Catalog {
             group.members.push(member.id);
         }
         if member.id.node == 0 && group.queued_since.is_none() {
-            group.queued_since = Some(self.draw_stamp());
+            group.queued_since = Some(self.next_stamp());
         }
         // Retain As Published is applied per member, so the queues must preserve the RETAIN flag.
         let qos = if group.queued_since.is_some() { QoS::AtLeastOnce } else { QoS::AtMostOnce };

@@ -12,7 +12,7 @@ use crate::domain::timestamp::Timestamp;
 
 /// Maximum number of records that one mutation removes, per table and reason. A mutation adds only one record, so any
 /// excess shrinks over time.
-const FORGOTTEN_PER_MUTATION_MAX: usize = 64;
+const REMOVED_PER_MUTATION_MAX: usize = 64;
 
 const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
 
@@ -101,7 +101,7 @@ impl Catalog {
 
     /// Removes a bounded number of expired operations and idempotency keys.
     fn forget_expired(&mut self, now: Timestamp) {
-        for _ in 0..FORGOTTEN_PER_MUTATION_MAX {
+        for _ in 0..REMOVED_PER_MUTATION_MAX {
             match self.oldest_operation() {
                 Some((at, id)) if is_expired(at, self.limits.operation_retention_s, now) => {
                     self.remove_operation(&id);
@@ -109,7 +109,7 @@ impl Catalog {
                 _ => break,
             }
         }
-        for _ in 0..FORGOTTEN_PER_MUTATION_MAX {
+        for _ in 0..REMOVED_PER_MUTATION_MAX {
             match self.index.idempotency_by_time.get_min().cloned() {
                 Some((at, subject, key)) if is_expired(at, self.limits.idempotency_retention_s, now) => {
                     self.remove_key(&subject, &key);
@@ -126,11 +126,11 @@ impl Catalog {
         let held = || self.index.operations_by_entity.of(entity);
         let kept = self.limits.operations_per_resource_max.max(1) - 1;
         let surplus = usize::try_from((held().count() as u64).saturating_sub(kept)).unwrap_or(usize::MAX);
-        let oldest = held().take(surplus.min(FORGOTTEN_PER_MUTATION_MAX)).map(|(_, id)| OperationId::new(id));
+        let oldest = held().take(surplus.min(REMOVED_PER_MUTATION_MAX)).map(|(_, id)| OperationId::new(id));
         for oldest in oldest.collect::<Vec<_>>() {
             self.remove_operation(&oldest);
         }
-        for _ in 0..FORGOTTEN_PER_MUTATION_MAX {
+        for _ in 0..REMOVED_PER_MUTATION_MAX {
             if (self.operations.len() as u64) < self.limits.operations_max.max(1) {
                 break;
             }
@@ -141,7 +141,7 @@ impl Catalog {
 
     /// Evicts before the new key is added, like [`Self::make_room_for_operation`].
     fn make_room_for_key(&mut self) {
-        for _ in 0..FORGOTTEN_PER_MUTATION_MAX {
+        for _ in 0..REMOVED_PER_MUTATION_MAX {
             if (self.idempotency.len() as u64) < self.limits.idempotency_keys_max.max(1) {
                 break;
             }

@@ -18,7 +18,7 @@ use crate::domain::timestamp::Timestamp;
 
 /// The connection or command that an event refers to.
 #[derive(Clone, Copy)]
-pub(super) enum Occasion<'a> {
+pub(super) enum LifecycleSource<'a> {
     Connection(&'a Session),
     Command(&'a Arc<MailboxCommand>),
 }
@@ -35,7 +35,7 @@ impl Catalog {
         if let Principal::Device { device, registry } = &session.principal
             && !session.is_view()
         {
-            self.note_lifecycle((registry, device), kind, at, Some(Occasion::Connection(session)), events);
+            self.note_lifecycle((registry, device), kind, at, Some(LifecycleSource::Connection(session)), events);
         }
     }
 
@@ -56,7 +56,7 @@ impl Catalog {
             (&registry, device),
             LifecycleKind::Command,
             at,
-            Some(Occasion::Command(command)),
+            Some(LifecycleSource::Command(command)),
             events,
         );
     }
@@ -67,7 +67,7 @@ impl Catalog {
         (registry, device): (&RegistryId, &DeviceId),
         kind: LifecycleKind,
         at: Option<Timestamp>,
-        occasion: Option<Occasion<'_>>,
+        source: Option<LifecycleSource<'_>>,
         events: &mut Vec<Event>,
     ) {
         let space = SpaceId::Registry(registry.clone());
@@ -90,13 +90,13 @@ impl Catalog {
             device: device.clone(),
             name: self.name_of(&principal).into(),
             at,
-            sequence: LifecycleEvent::sequence_of(self.draw_stamp()),
+            sequence: LifecycleEvent::sequence_of(self.next_stamp()),
             is_online,
-            client: match occasion {
-                Some(Occasion::Connection(it)) => Some((it.client_id.clone(), it.peer)),
+            client: match source {
+                Some(LifecycleSource::Connection(it)) => Some((it.client_id.clone(), it.peer)),
                 _ => None,
             },
-            command: if let Some(Occasion::Command(it)) = occasion { Some(Arc::clone(it)) } else { None },
+            command: if let Some(LifecycleSource::Command(it)) = source { Some(Arc::clone(it)) } else { None },
         });
         let item = SpoolItem::Lifecycle(Arc::clone(&event));
         // Like a last will, an event cannot be retried, so it gets twice the usual spool limit.

@@ -36,7 +36,7 @@ impl Catalog {
             let partition = change.partition;
             let loss = DataLoss {
                 partition,
-                stamp: self.draw_stamp(),
+                stamp: self.next_stamp(),
                 at,
                 is_total: change.kind == PlacementKind::Restart,
                 sessions: self.sessions_of_partition(partition).count() as u64,

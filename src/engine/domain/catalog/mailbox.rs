@@ -91,7 +91,7 @@ impl Catalog {
                 canceled.map(Outcome::Command).ok_or(Rejection::NotWaiting { id, status })
             }
             report => {
-                self.change_command(&device, id, |command| take_report(command, report, at), events);
+                self.change_command(&device, id, |command| apply_report(command, report, at), events);
                 Ok(Outcome::Done)
             }
         }
@@ -125,7 +125,7 @@ impl Catalog {
         }
         self.show_command(&owner, command, events);
         self.put_command(device, command);
-        self.forget_beyond_quota();
+        self.evict_finished_commands();
         self.hand_over(device, Some(at), events);
         self.require_command(device, id).cloned()
     }
@@ -216,12 +216,12 @@ impl Catalog {
             {
                 self.remove_command(device, oldest);
             }
-            self.forget_beyond_quota();
+            self.evict_finished_commands();
         }
         Some(command)
     }
 
-    fn forget_beyond_quota(&mut self) {
+    fn evict_finished_commands(&mut self) {
         while self.command_totals().1 > self.limits.command_bytes_max
             && let Some((device, id)) = self.command_to_evict()
         {
@@ -288,7 +288,7 @@ impl Catalog {
     }
 }
 
-fn take_report(command: &mut MailboxCommand, report: MailboxStep, at: Timestamp) {
+fn apply_report(command: &mut MailboxCommand, report: MailboxStep, at: Timestamp) {
     let carrier = command.carrier.map(|carrier| carrier.connection);
     match report {
         MailboxStep::Written(by) if carrier == Some(by) => command.leave_carrier(Some(at)),

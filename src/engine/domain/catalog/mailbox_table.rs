@@ -10,28 +10,28 @@ use crate::domain::timestamp::Timestamp;
 
 /// A time-ordered index of commands, with their count and quota bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Agenda {
+pub(super) struct CommandSchedule {
     /// Only the earliest command of each device is indexed. Indexing all would add a third to each command's memory.
     earliest: OrdSet<(Timestamp, DeviceId, CommandId)>,
     pub(super) count: u64,
     pub(super) bytes: u64,
 }
 
-/// One device's contribution to an [`Agenda`].
+/// One device's contribution to a [`CommandSchedule`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-struct AgendaShare {
+struct ScheduleShare {
     earliest: Option<(Timestamp, CommandId)>,
     count: u64,
     bytes: u64,
 }
 
-impl Agenda {
+impl CommandSchedule {
     /// The earliest command of any device.
     pub(super) fn first(&self) -> Option<&(Timestamp, DeviceId, CommandId)> {
         self.earliest.get_min()
     }
 
-    fn replace(&mut self, device: &DeviceId, before: &AgendaShare, after: &AgendaShare) {
+    fn replace(&mut self, device: &DeviceId, before: &ScheduleShare, after: &ScheduleShare) {
         self.count = self.count - before.count + after.count;
         self.bytes = self.bytes - before.bytes + after.bytes;
         if before.earliest != after.earliest {
@@ -43,7 +43,7 @@ impl Agenda {
     }
 }
 
-impl AgendaShare {
+impl ScheduleShare {
     fn add(&mut self, command: &MailboxCommand) {
         let entry = (command.done_at.unwrap_or(command.expires_at), command.id);
         self.earliest = Some(self.earliest.map_or(entry, |known| known.min(entry)));
@@ -59,7 +59,7 @@ struct DeviceMailbox {
     commands: Vec<Arc<MailboxCommand>>,
     /// How many finished commands precede the first pending one.
     finished_prefix: usize,
-    finished: AgendaShare,
+    finished: ScheduleShare,
 }
 
 impl DeviceMailbox {
@@ -67,8 +67,8 @@ impl DeviceMailbox {
         self.commands[self.finished_prefix..].iter().filter(|command| !command.is_done())
     }
 
-    fn pending_share(&self) -> AgendaShare {
-        let mut share = AgendaShare::default();
+    fn pending_share(&self) -> ScheduleShare {
+        let mut share = ScheduleShare::default();
         self.pending().for_each(|command| share.add(command));
         share
     }
@@ -103,9 +103,9 @@ impl DeviceMailbox {
 pub(super) struct Mailboxes {
     by_device: OrdMap<DeviceId, Arc<DeviceMailbox>>,
     /// Pending commands, by deadline.
-    pub(super) open: Agenda,
+    pub(super) open: CommandSchedule,
     /// Finished commands, by finish time.
-    pub(super) done: Agenda,
+    pub(super) done: CommandSchedule,
 }
 
 impl Mailboxes {

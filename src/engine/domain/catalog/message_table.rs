@@ -292,7 +292,7 @@ fn compare(topic: &str, levels: &[String]) -> Step {
     match rest {
         None => Step::Match,
         // The topic has more levels than the filter, so skip its subtree.
-        Some(_) => Step::Continue(behind_subtree(&topic[..start])),
+        Some(_) => Step::Continue(after_subtree(&topic[..start])),
     }
 }
 
@@ -306,11 +306,11 @@ fn seek(topic: &str, parent: &str, level: &str) -> Step {
     if topic < subtree.as_str() {
         return Step::Continue(Bound::Included(subtree));
     }
-    if parent.is_empty() { Step::End } else { Step::Continue(behind_subtree(parent)) }
+    if parent.is_empty() { Step::End } else { Step::Continue(after_subtree(parent)) }
 }
 
 /// The lowest string above all strings with `prefix`. The prefix ends with a slash, and `0` follows `/` in ASCII.
-fn behind_subtree(prefix: &str) -> Bound<String> {
+fn after_subtree(prefix: &str) -> Bound<String> {
     Bound::Included(format!("{}0", &prefix[..prefix.len() - 1]))
 }
 
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn case_122_and_123_wildcards_find_stored_topics() {
+    fn wildcards_find_stored_topics() {
         let topics = space_of([
             "$devices/d1/state",
             "$devices/d1/state/a",

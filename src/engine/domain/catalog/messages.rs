@@ -88,7 +88,7 @@ impl Catalog {
 
     /// The stored messages after the topic `after` that a valid filter over canonical topics matches, in string order;
     /// all if the filter is empty.
-    pub(super) fn stored_behind<'a>(
+    pub(super) fn stored_messages_after<'a>(
         &'a self,
         space: &SpaceId,
         filter: &'a str,

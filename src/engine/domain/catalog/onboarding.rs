@@ -115,7 +115,7 @@ impl Catalog {
         let (kept, max) =
             (held.len() - usize::from(replaced.is_some()), self.limits.certificates_per_entity_max);
         check_count(kept, Some(max), Limit::CertificatesPerEntity)?;
-        let rested_at = all[authority].after_one_more(applicant.certificate.created_at);
+        let rested_at = all[authority].charge_rate_limit(applicant.certificate.created_at);
         Ok(Some(Admission {
             onboarded: Onboarded {
                 device: id.clone(),
@@ -155,7 +155,7 @@ impl Catalog {
             return is_renewal.then(|| self.devices.get(&onboarded.device)).ok_or(NotOnboarded::NameTaken);
         }
         let listed = self.device_by_name(registry, &applicant.name);
-        if listed.is_some_and(|it| known.stripped.contains(&it.id) || self.shows_a_credential(&it.id)) {
+        if listed.is_some_and(|it| known.stripped.contains(&it.id) || self.has_or_had_credential(&it.id)) {
             return Err(NotOnboarded::NameTaken);
         }
         let mut records = holders().filter_map(|holder| holder.names.get(&applicant.name));
@@ -167,7 +167,7 @@ impl Catalog {
     }
 
     /// Whether a device has a credential, or its history shows that it had one before the registry had a CA.
-    fn shows_a_credential(&self, device: &DeviceId) -> bool {
+    fn has_or_had_credential(&self, device: &DeviceId) -> bool {
         let owner = Owner::Device(device.clone());
         let is_removal = |metadata: &OperationMetadata| {
             matches!(

@@ -17,7 +17,7 @@ use crate::domain::address::CanonicalTopic;
 use crate::domain::fairness::SharedResource;
 use crate::domain::kind::Kind;
 use crate::domain::names::Names as _;
-use crate::domain::output::{Intake, Output, is_of_clients, selects};
+use crate::domain::output::{Intake, Output, is_client_topic, selects};
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::{QueueId, QueueLimits};
 
@@ -79,7 +79,7 @@ impl Catalog {
     pub fn takes(&self, space: &SpaceId, intake: &Intake, topic: &CanonicalTopic) -> bool {
         let aliases = topic.device().map(|device| self.aliases_of(device)).unwrap_or_default();
         match intake {
-            Intake::Everything => is_of_clients(topic),
+            Intake::Everything => is_client_topic(topic),
             Intake::Topics(filters) => filters.iter().any(|filter| selects(filter, topic, &aliases)),
             // Exports include only `events` and `commands` (U-I6).
             Intake::Stream(stream) => {

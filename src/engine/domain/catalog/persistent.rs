@@ -140,7 +140,7 @@ impl Catalog {
             session.subscriptions = before.subscriptions.clone();
             subscribed = state.subscribed.clone();
         }
-        let (session, attached) = (Arc::new(session), self.draw_stamp());
+        let (session, attached) = (Arc::new(session), self.next_stamp());
         let state =
             Persistence { expiry_s, connection: Some(connection.id), attached, left_at: None, subscribed };
         self.persistent.insert(Arc::clone(&session), Arc::new(state));
@@ -172,7 +172,7 @@ impl Catalog {
         }
         self.seen.remove(&id);
         self.leave_groups(&session, events);
-        self.hasten_wills(&session);
+        self.cancel_will_delays(&session);
         events.push(Event::PersistentSessionEnded { session });
     }
 

@@ -20,7 +20,7 @@ pub(super) struct PersistentSessions {
     /// Offline sessions, by expiry time. A session without a disconnect time is due at once, so that a tick sets one.
     due: OrdSet<(Timestamp, SessionId)>,
     /// Offline sessions, by username and disconnect time.
-    away: OrdSet<(SmolStr, Timestamp, SessionId)>,
+    offline: OrdSet<(SmolStr, Timestamp, SessionId)>,
     /// Session counts by registry or broker username. A device has so few sessions that they are counted on demand.
     counts: OrdMap<SmolStr, u64>,
 }
@@ -51,7 +51,7 @@ impl PersistentSessions {
         }
     }
 
-    pub(super) fn away_count(&self) -> usize {
+    pub(super) fn offline_count(&self) -> usize {
         self.due.len()
     }
 
@@ -62,7 +62,7 @@ impl PersistentSessions {
         from: Option<(Timestamp, SessionId)>,
     ) -> impl Iterator<Item = (Timestamp, SessionId)> {
         let (since, id) = from.unwrap_or((Timestamp::default(), SessionId::first_of(0)));
-        let later = self.away.range((SmolStr::new(principal.id()), since, id)..);
+        let later = self.offline.range((SmolStr::new(principal.id()), since, id)..);
         later.take_while(move |(login, ..)| login == principal.id()).map(|(_, since, id)| (*since, *id))
     }
 
@@ -108,7 +108,7 @@ impl PersistentSessions {
             self.by_connection.insert(connection, session.id);
         } else {
             self.due.insert((state.expires_at().unwrap_or_default(), session.id));
-            self.away.insert(away_key(session, state));
+            self.offline.insert(offline_key(session, state));
         }
     }
 
@@ -117,13 +117,13 @@ impl PersistentSessions {
             self.by_connection.remove(&connection);
         } else {
             self.due.remove(&(state.expires_at().unwrap_or_default(), session.id));
-            self.away.remove(&away_key(session, state));
+            self.offline.remove(&offline_key(session, state));
         }
     }
 }
 
 /// A session without a disconnect time has only just gone offline, so it sorts last.
-fn away_key(session: &Session, state: &Persistence) -> (SmolStr, Timestamp, SessionId) {
+fn offline_key(session: &Session, state: &Persistence) -> (SmolStr, Timestamp, SessionId) {
     let since = state.left_at.unwrap_or(Timestamp::from_nanoseconds(u64::MAX));
     (session.principal.id().into(), since, session.id)
 }

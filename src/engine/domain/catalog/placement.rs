@@ -74,7 +74,7 @@ impl Catalog {
                 it.version == change.replaces && !(kind == PlacementKind::Found && it.is_founded())
             };
             let Some(before) = self.placements.get(number).filter(is_current).cloned() else { continue };
-            let after = before.changed(change, self.draw_stamp());
+            let after = before.changed(change, self.next_stamp());
             Arc::make_mut(&mut self.placements)[number] = after;
             if let PlacementKind::Restart | PlacementKind::Continue(_) = kind {
                 self.interrupt_partition(partition, kind == PlacementKind::Restart, events);

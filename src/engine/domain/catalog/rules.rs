@@ -49,7 +49,7 @@ impl Catalog {
 
     /// Rejects rules with a pattern that an existing alias shadows.
     pub(super) fn check_not_hidden(&self, registry: &RegistryId, rules: &Rules) -> Result<(), Rejection> {
-        let hidden = rules.beginnings().find_map(|(beginning, pattern)| {
+        let hidden = rules.prefixes().find_map(|(beginning, pattern)| {
             let found = self.alias_of_topic(registry, beginning)?;
             let (alias, device) = (found.alias.into(), found.device.clone());
             Some(Rejection::RuleHidden { pattern: pattern.clone(), alias, device })

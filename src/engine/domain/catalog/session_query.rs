@@ -75,7 +75,7 @@ impl Catalog {
 
     /// How many persistent sessions have no connection.
     pub fn offline_session_count(&self) -> usize {
-        self.persistent.away_count()
+        self.persistent.offline_count()
     }
 
     /// The number of persistent sessions in a topic space.

@@ -76,12 +76,12 @@ impl Catalog {
             return Err(Rejection::IdTaken { resource: Resource::Session, id: input.id.to_string().into() });
         }
         self.end_session(input.id, CloseCause::Closed, Some(input.at), events);
-        let Opening { persistent, ended, displaced, rivals } = self.plan_opening(&mut input)?;
-        self.check_clients(&input.principal, rivals.len())?;
+        let Opening { persistent, ended, displaced, taken_over } = self.plan_opening(&mut input)?;
+        self.check_clients(&input.principal, taken_over.len())?;
         let space = input.principal.space();
         let replaces_session = ended.is_some() || displaced.is_some();
         let adds_session = !replaces_session && persistent.is_some_and(|id| self.persistence(id).is_none());
-        self.check_share(&space, SharedResource::Connections, rivals.is_empty().into())?;
+        self.check_share(&space, SharedResource::Connections, taken_over.is_empty().into())?;
         self.check_share(&space, SharedResource::PersistentSessions, adds_session.into())?;
 
         if let (true, CredentialReference::Certificate(digest)) = (input.notes_use, &input.credential) {
@@ -91,8 +91,8 @@ impl Catalog {
             id, epoch, principal, client_id, credential, peer, at, version, request, will, ..
         } = input;
         self.withdraw_will((id, epoch), events);
-        for rival in &rivals {
-            self.end_session(*rival, CloseCause::TakenOver { by: id }, Some(at), events);
+        for previous in &taken_over {
+            self.end_session(*previous, CloseCause::TakenOver { by: id }, Some(at), events);
         }
         if let Some(ended) = ended {
             self.end_persistent(ended, CloseCause::TakenOver { by: id }, events);
@@ -131,7 +131,7 @@ impl Catalog {
         if let Some(device) = resumed {
             self.hand_over(&device, Some(at), events);
         }
-        Ok(Outcome::SessionOpened { index: position.index, replaced: rivals.first().copied() })
+        Ok(Outcome::SessionOpened { index: position.index, replaced: taken_over.first().copied() })
     }
 
     /// Decides which persistent session a new connection gets, and which sessions it ends. Assigns a client ID if a new
@@ -140,7 +140,7 @@ impl Catalog {
         // A live view must not affect the persistent session of a client with the same client ID.
         let is_client = !matches!(input.credential, CredentialReference::Token(_));
         let known = self.persistent.of_client(&input.principal, &input.client_id).filter(|_| is_client);
-        let mut opening = Opening { persistent: None, ended: known, displaced: None, rivals: Vec::new() };
+        let mut opening = Opening { persistent: None, ended: known, displaced: None, taken_over: Vec::new() };
         if let Some(request) = input.request.filter(|_| is_client) {
             if known.is_some_and(|known| self.resumes(known, &request, input.at)) {
                 opening.persistent = opening.ended.take();
@@ -156,11 +156,11 @@ impl Catalog {
         }
         let (principal, client_id) = (&input.principal, &input.client_id);
         if opening.persistent.is_some() {
-            opening.rivals.extend(self.sessions.with_client_id(principal, client_id));
-            opening.rivals.sort_unstable();
+            opening.taken_over.extend(self.sessions.with_client_id(principal, client_id));
+            opening.taken_over.sort_unstable();
         } else {
             let attached = known.and_then(|known| self.persistence(known)?.connection);
-            opening.rivals.extend(self.sessions.of_client(principal, client_id).or(attached));
+            opening.taken_over.extend(self.sessions.of_client(principal, client_id).or(attached));
         }
         Ok(opening)
     }
@@ -269,7 +269,7 @@ impl Catalog {
     /// Updates the start stamps of a persistent session's subscriptions. `are_kept` has a flag for each old
     /// subscription, followed by one for each new subscription.
     fn restamp(&mut self, id: SessionId, are_kept: impl Iterator<Item = bool>) {
-        let now: Stamp = self.draw_stamp();
+        let now: Stamp = self.next_stamp();
         self.persistent.change(id, |state| {
             let stamps = state.subscribed.iter().copied().chain(std::iter::repeat(now));
             state.subscribed =
@@ -388,7 +388,7 @@ struct Opening {
     /// The persistent session that is evicted to stay within the quota.
     displaced: Option<SessionId>,
     /// The connections that are taken over.
-    rivals: Vec<SessionId>,
+    taken_over: Vec<SessionId>,
 }
 
 /// The subscriptions of one session while a command changes them.

@@ -76,7 +76,7 @@ impl Catalog {
         will_of: Option<ClientName>,
         events: &mut Vec<Event>,
     ) -> Stamp {
-        let stamp = self.draw_stamp();
+        let stamp = self.next_stamp();
         self.spool.insert(stamp, SpoolEntry { item: Arc::new(item), will_of: will_of.map(Arc::new) });
         events.push(Event::Spooled);
         stamp

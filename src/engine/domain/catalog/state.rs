@@ -163,7 +163,7 @@ impl Catalog {
         self.has_format_4 = true;
     }
 
-    pub(super) fn draw_stamp(&mut self) -> Stamp {
+    pub(super) fn next_stamp(&mut self) -> Stamp {
         self.stamp.serial += 1;
         self.stamp
     }

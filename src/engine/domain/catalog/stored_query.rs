@@ -49,7 +49,7 @@ impl Catalog {
     pub fn stored_page(&self, filter: &StoredQuery, after: &str, size: usize, bytes_max: u64) -> StoredPage {
         let mut page = StoredPage::default();
         let mut bytes = 0;
-        let found = self.stored_behind(&filter.space, &filter.topics, after);
+        let found = self.stored_messages_after(&filter.space, &filter.topics, after);
         for message in found {
             if !filter.holder.is_empty() && message.holder(&filter.space) != filter.holder {
                 continue;

@@ -71,7 +71,7 @@ impl Catalog {
     ) -> Result<Arc<ApiToken>, Rejection> {
         let token = self.tokens.get(id).cloned();
         let token = token.ok_or_else(|| not_found(Resource::Token, id.as_str()))?;
-        if is_lasting_administrator(&token) && self.administrators().nth(1).is_none() {
+        if is_non_expiring_admin(&token) && self.administrators().nth(1).is_none() {
             return Err(Rejection::LastAdministrator { id: SmolStr::new(id.as_str()) });
         }
         self.remove_token(id, events);
@@ -123,7 +123,7 @@ impl Catalog {
     }
 
     fn administrators(&self) -> impl Iterator<Item = &Arc<ApiToken>> {
-        self.tokens.values().filter(|token| is_lasting_administrator(token))
+        self.tokens.values().filter(|token| is_non_expiring_admin(token))
     }
 
     pub(super) fn note_token_use(&mut self, id: &TokenId, at: Timestamp) {
@@ -134,6 +134,6 @@ impl Catalog {
 }
 
 /// An expiring token does not count, because no caller could create another admin token after it expires.
-fn is_lasting_administrator(token: &ApiToken) -> bool {
+fn is_non_expiring_admin(token: &ApiToken) -> bool {
     token.role == Some(Role::Administrator) && token.expires_at.is_none()
 }

@@ -88,7 +88,7 @@ impl Catalog {
     }
 
     /// Cancels the will delays of a persistent session that has ended (MQTT5-3.1.2-8).
-    pub(super) fn hasten_wills(&mut self, session: &Session) {
+    pub(super) fn cancel_will_delays(&mut self, session: &Session) {
         for will in self.wills.of_client(&ClientName::new(&session.principal, &session.client_id)) {
             if matches!(will.stage, WillStage::Delayed(_)) {
                 self.wills.set_stage(&will, WillStage::Ended);

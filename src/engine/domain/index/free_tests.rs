@@ -117,7 +117,7 @@ proptest! {
 
 /// Both filters narrow to the same pattern.
 #[test]
-fn of_two_filters_that_overlap_one_may_end() {
+fn removing_one_of_two_overlapping_filters_keeps_the_other() {
     let names = Fixture::with_rules(&["all"], &["do/{name}/#"]);
     let mut index = SubscriptionIndex::new();
     let mut found = Matches::new();

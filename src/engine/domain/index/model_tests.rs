@@ -276,7 +276,7 @@ fn form_and_pattern_determine_the_filter() {
 
 /// Repeated subscriptions add no entries, and one filter can have a hundred thousand subscribers.
 #[test]
-fn a29_repetition_and_crowds() {
+fn repeated_subscriptions_and_many_subscribers_are_indexed_once() {
     let names = names();
     let all = granted(&names, &principal("d1"), "$registries/r/commands").unwrap();
     let mut index = SubscriptionIndex::new();

@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a27_the_deepest_filter_goes_in_and_out() {
+    fn the_deepest_filter_can_be_inserted_and_removed() {
         let filter = ["+/a"; 100].join("/");
         let mut trie = Trie::default();
         assert!(trie.insert(&filter, subscriber(1), QoS::AtMostOnce.into()));

@@ -56,7 +56,7 @@ pub fn plan(
     }
     // Balancing the load may make a better zone available, so repeat both steps.
     while layout.move_replica() || (0..before.len()).any(|partition| layout.improve(partition)) {}
-    while layout.move_first_place() {}
+    while layout.move_preferred_leader() {}
 
     let mut changes = Vec::new();
     for ((partition, places), before) in (0..).zip(&layout.places).zip(before) {
@@ -108,7 +108,7 @@ impl<'a> Layout<'a> {
         self.places.iter().filter(|places| places.contains(&host)).count()
     }
 
-    fn first_places(&self, host: usize) -> usize {
+    fn leader_count(&self, host: usize) -> usize {
         self.places.iter().filter(|places| places.first() == Some(&host)).count()
     }
 
@@ -133,7 +133,7 @@ impl<'a> Layout<'a> {
     fn resize(&mut self, partition: usize, before: &Placement, count: usize) {
         let cost = |layout: &Self, host: usize| {
             let ReplicaHost { node, presence, .. } = layout.hosts[host];
-            let load = (layout.replicas(host), layout.first_places(host));
+            let load = (layout.replicas(host), layout.leader_count(host));
             let is_new = !before.has_voter_on(*node);
             (*presence == HostPresence::Overdue, is_new, layout.neighbours(partition, host, host), load)
         };
@@ -190,16 +190,16 @@ impl<'a> Layout<'a> {
 
     /// Moves one preferred leadership from a node with many to a node with few, through intermediate nodes if the two
     /// share no partition. Returns whether a move was found.
-    fn move_first_place(&mut self) -> bool {
-        let steps = self.serving().find_map(|from| self.way_to_fewer(from));
+    fn move_preferred_leader(&mut self) -> bool {
+        let steps = self.serving().find_map(|from| self.leader_transfer_path(from));
         steps.iter().flatten().for_each(|(partition, position)| self.places[*partition].swap(0, *position));
         steps.is_some()
     }
 
     /// Finds the shortest chain of leader changes that ends at a node with at least two fewer preferred leaderships
     /// than `from`. Each step is a partition and the position of its new preferred leader.
-    fn way_to_fewer(&self, from: usize) -> Option<Vec<(usize, usize)>> {
-        let (many, mut reached, mut next) = (self.first_places(from), vec![(from, Vec::new())], 0);
+    fn leader_transfer_path(&self, from: usize) -> Option<Vec<(usize, usize)>> {
+        let (many, mut reached, mut next) = (self.leader_count(from), vec![(from, Vec::new())], 0);
         while let Some((holder, way)) = reached.get(next).cloned() {
             next += 1;
             let led = self.places.iter().enumerate().filter(|(_, places)| places.first() == Some(&holder));
@@ -210,7 +210,7 @@ impl<'a> Layout<'a> {
                         continue;
                     }
                     let way = [way.as_slice(), &[(partition, position)]].concat();
-                    if self.first_places(host) + 1 < many {
+                    if self.leader_count(host) + 1 < many {
                         return Some(way);
                     }
                     reached.push((host, way));

@@ -90,9 +90,9 @@ impl Cluster {
             let counts = nodes.iter().map(|node| count(*node));
             counts.clone().max().unwrap() - counts.min().unwrap()
         };
-        let first_places = |node| self.placements.iter().filter(|it| node_of(it.wanted[0]) == node).count();
+        let leader_count = |node| self.placements.iter().filter(|it| node_of(it.wanted[0]) == node).count();
         assert!(
-            spread(&|node| self.replicas(node)) <= 1 && spread(&first_places) <= 1,
+            spread(&|node| self.replicas(node)) <= 1 && spread(&leader_count) <= 1,
             "{:?}",
             self.placements
         );
@@ -104,7 +104,7 @@ impl Cluster {
 }
 
 #[test]
-fn homes_are_fixed_and_even() {
+fn home_partitions_are_stable_and_balanced() {
     let broker = Principal::Broker(BrokerId::new("b"));
     let device = |id: &str| Principal::Device { device: DeviceId::new(id), registry: RegistryId::new("r") };
     // Stored sessions and nodes of other releases depend on these values.
@@ -147,7 +147,7 @@ fn a_cluster_shrinks_to_one_node_by_evacuation() {
 
 /// An evacuation must not leave two replicas, because the partition would stop if either lost its volume.
 #[test]
-fn an_evacuation_waits_for_a_node_that_is_away_if_no_other_is_free() {
+fn an_evacuation_waits_for_an_offline_node_if_no_other_is_free() {
     let (mut cluster, mut members) = (Cluster::settled(4), hosts(1..=4, &[3]));
     members[3].is_candidate = false;
     cluster.follow(&members);
@@ -269,7 +269,7 @@ proptest! {
     }
 
     #[test]
-    fn whatever_happens_nothing_is_lost_and_all_is_even_in_the_end(
+    fn random_changes_lose_no_partition_and_end_balanced(
         steps in proptest::collection::vec((1_u8..32, any::<u8>(), any::<bool>()), 1..8),
     ) {
         let mut cluster = Cluster::settled(3);

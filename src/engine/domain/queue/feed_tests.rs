@@ -103,7 +103,7 @@ fn an_identifier_is_not_used_twice_when_the_queue_has_dropped_messages() {
 }
 
 #[test]
-fn what_was_acknowledged_out_of_order_does_not_come_again() {
+fn messages_acknowledged_out_of_order_are_not_redelivered() {
     let mut queue = queue_of(4, QoS::AtLeastOnce);
     let mut feed = resume(&mut queue);
     assert_eq!(send(&mut feed, 9), "+1+2+3+4");

@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_given_back_or_was_on_a_lost_node_goes_to_another_and_the_head_follows() {
+    fn returned_messages_and_those_of_a_failed_node_are_reassigned() {
         let mut leader = Leader::new();
         let mut first = feed(1);
         let mut second = feed(2);

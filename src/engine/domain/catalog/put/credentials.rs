@@ -53,7 +53,7 @@ impl Catalog {
         }
         self.plan_certificates(held, &wanted.certificates, &mut plan)?;
         self.plan_passwords(held, &wanted.passwords, &mut plan)?;
-        plan.tell(found);
+        plan.report_differences(found);
         Ok(plan)
     }
 
@@ -137,7 +137,7 @@ impl Catalog {
 }
 
 impl CredentialsPlan {
-    fn tell(&self, found: &mut Vec<Difference>) {
+    fn report_differences(&self, found: &mut Vec<Difference>) {
         let certificate = |fingerprint: &Fingerprint, is_added| {
             let fingerprint = fingerprint.clone();
             Difference::Certificate { fingerprint, is_added }

@@ -359,7 +359,7 @@ impl Catalog {
         }
         if let Some(before) = before {
             self.traits_changed(before, &device, events);
-            self.reach_changed(before, &device, events);
+            self.device_access_changed(before, &device, events);
         }
         if before != Some(&device) {
             let kind = if before.is_some() { LifecycleKind::Updated } else { LifecycleKind::Created };

@@ -13,7 +13,7 @@ fn conflict(alias: &str, with: &str, device: &str) -> Rejection {
 }
 
 #[test]
-fn case_131_to_133_an_alias_that_is_a_prefix_or_has_one_is_refused_with_the_other_named() {
+fn an_alias_that_is_a_prefix_or_has_one_is_refused_with_the_other_named() {
     let mut fixture = Fixture::new();
     for alias in ["my/", "my/alias/2/", "my/ali", "my/alias/"] {
         let result = fixture.add_alias("d2", alias, "$devices/d2/");
@@ -22,7 +22,7 @@ fn case_131_to_133_an_alias_that_is_a_prefix_or_has_one_is_refused_with_the_othe
 }
 
 #[test]
-fn case_134_and_135_neighbours_are_allowed_and_the_id_is_substituted() {
+fn neighbours_are_allowed_and_the_id_is_substituted() {
     let mut fixture = Fixture::new();
     let stored = fixture.add_alias("d2", "my/alias1/", "$devices/{id}/").expect("allowed");
     assert_eq!(stored.get("my/alias1/").map(AsRef::as_ref), Some("$devices/d2/"));
@@ -30,7 +30,7 @@ fn case_134_and_135_neighbours_are_allowed_and_the_id_is_substituted() {
 }
 
 #[test]
-fn case_136_own_aliases_conflict_too() {
+fn own_aliases_conflict_too() {
     let mut fixture = Fixture::new();
     let result = fixture.add_alias("d1", "my/ali", "$devices/d1/");
     // If two new aliases conflict, the error may name either one.
@@ -38,12 +38,12 @@ fn case_136_own_aliases_conflict_too() {
 }
 
 #[test]
-fn case_137_registries_do_not_share_aliases() {
+fn registries_do_not_share_aliases() {
     assert!(Fixture::new().add_alias("d3", "my/alias/", "$devices/d3/").is_ok());
 }
 
 #[test]
-fn case_138_the_placeholder_is_replaced_on_create() {
+fn the_placeholder_is_replaced_on_create() {
     let mut fixture = Fixture::new();
     let topic_aliases = aliases(&[("some-alias1/subtopic", "$devices/{id}/events/somesubtopic")]);
     fixture.done(Change::CreateDevice(CreateDevice { topic_aliases, ..device("d4", "r") }));
@@ -52,7 +52,7 @@ fn case_138_the_placeholder_is_replaced_on_create() {
 }
 
 #[test]
-fn case_139_to_141_targets_outside_the_own_device_are_invalid() {
+fn targets_outside_the_own_device_are_invalid() {
     let mut fixture = Fixture::new();
     for target in ["$devices/d2/events", "$registries/r/events", "$monitoring/d1/json"] {
         let result = fixture.add_alias("d1", "new", target);
@@ -61,7 +61,7 @@ fn case_139_to_141_targets_outside_the_own_device_are_invalid() {
 }
 
 #[test]
-fn case_142_six_aliases_are_invalid() {
+fn six_aliases_are_invalid() {
     let mut fixture = Fixture::new();
     assert!(fixture.add_alias("d1", "fifth", "$devices/d1/").is_ok());
     assert_eq!(
@@ -71,7 +71,7 @@ fn case_142_six_aliases_are_invalid() {
 }
 
 #[test]
-fn case_143_an_update_replaces_the_whole_map() {
+fn an_update_replaces_the_whole_map() {
     let mut fixture = Fixture::new();
     let only = [("events", "$devices/d1/events")];
     assert_eq!(fixture.set_aliases("d1", &only), Ok(aliases(&only)));
@@ -82,7 +82,7 @@ fn case_143_an_update_replaces_the_whole_map() {
 }
 
 #[test]
-fn case_144_an_update_of_the_name_leaves_the_aliases() {
+fn an_update_of_the_name_leaves_the_aliases() {
     let mut fixture = Fixture::new();
     let attributes = AttributesPatch { name: Some("new_name".into()), ..AttributesPatch::default() };
     let id = DeviceId::new("d1");
@@ -143,7 +143,7 @@ fn alias_pages_continue_within_a_device() {
 
 /// A filter such as `sensors/#` is granted even if it can never match, so that must be detectable.
 #[test]
-fn subscriptions_that_nothing_can_reach_are_known() {
+fn subscriptions_that_cannot_match_are_detected() {
     let mut fixture = Fixture::new();
     let cannot_match = |fixture: &Fixture, id: &str, filter: &str| {
         let reader = fixture.catalog.principal(id).expect("it exists");

@@ -311,7 +311,7 @@ fn prepared() -> Vec<Step> {
 }
 
 /// Reconstructs the sessions from events alone.
-fn heard(events: &[Event]) -> BTreeMap<SessionId, Arc<Session>> {
+fn sessions_from_events(events: &[Event]) -> BTreeMap<SessionId, Arc<Session>> {
     let mut known = BTreeMap::new();
     for event in events {
         match event {
@@ -427,7 +427,7 @@ proptest! {
         prop_assert_eq!(&fixture.events, &again.events);
         let sessions = fixture.catalog.all_sessions().chain(fixture.catalog.all_persistent_sessions()).chain(fixture.catalog.groups().map(|group| &group.session));
         let sessions = sessions.map(|session| (session.id, Arc::clone(session)));
-        prop_assert_eq!(heard(&fixture.events), sessions.collect());
+        prop_assert_eq!(sessions_from_events(&fixture.events), sessions.collect());
         // Tables and every index, rebuilt from the records alone.
         let rebuilt = Catalog::from_records(fixture.catalog.stamp(), fixture.catalog.records());
         prop_assert_eq!(rebuilt.as_ref(), Ok(&fixture.catalog));

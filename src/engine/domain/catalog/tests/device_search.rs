@@ -80,7 +80,7 @@ fn pages_follow_each_other_while_devices_come_and_go() {
 }
 
 #[test]
-fn what_was_gathered_is_good_until_a_device_changes() {
+fn the_search_index_is_valid_until_a_device_changes() {
     let mut fixture = fleet();
     let directory = DeviceDirectory::new(&fixture.catalog);
     fixture.done(create_broker("b", ""));

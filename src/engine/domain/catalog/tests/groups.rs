@@ -58,7 +58,7 @@ fn a_group_has_queues_from_its_first_persistent_member_until_its_last_member_lea
 }
 
 #[test]
-fn each_login_has_groups_of_its_own_and_a_lost_node_takes_its_members_along() {
+fn shared_subscriptions_are_per_identity_and_lose_the_members_of_a_failed_node() {
     let mut fixture = keeping();
     for (index, login) in [(1, "r"), (2, "r"), (3, "d1")] {
         fixture.open(id(2, index), login, "");

@@ -62,7 +62,7 @@ fn a_registry_stays_while_it_has_an_output() {
 }
 
 #[test]
-fn quotas_refuse_new_outputs_and_no_changes() {
+fn quotas_reject_new_outputs_but_allow_updates() {
     let limits = [
         (CatalogLimits { outputs_per_space_max: 1, ..CatalogLimits::default() }, Limit::OutputsPerSpace),
         (CatalogLimits { outputs_max: 1, ..CatalogLimits::default() }, Limit::Outputs),

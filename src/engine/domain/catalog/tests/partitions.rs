@@ -198,7 +198,7 @@ fn the_sessions_of_a_partition_end_if_it_is_lost_but_not_if_it_was_never_founded
 }
 
 #[test]
-fn a_partition_that_goes_on_from_a_survivor_keeps_its_sessions_and_ends_their_connections() {
+fn recovery_from_a_survivor_keeps_sessions_and_closes_their_connections() {
     let mut fixture = keeping();
     let session = fixture.resume(id(1, 1), "d1", "c", 0);
     fixture.place(&[0, 1], &[1, 2, 3], PlacementKind::Found);

@@ -133,7 +133,7 @@ fn a_subscription_keeps_its_stamp_until_it_is_removed() {
 }
 
 #[test]
-fn the_index_hears_of_all_subscriptions_when_a_client_returns_with_another_version() {
+fn subscriptions_are_reindexed_when_the_mqtt_version_changes() {
     let mut fixture = keeping();
     fixture.resume(id(1, 1), "b", "c", 0);
     fixture.change(id(1, 1), &[("a", QoS::AtLeastOnce)], &[], 9).unwrap();
@@ -155,7 +155,7 @@ fn a_space_without_expiry_keeps_no_session_and_needs_no_partitions() {
 }
 
 #[test]
-fn a_persistent_login_takes_over_all_namesakes_and_a_clean_start_ends_it() {
+fn a_persistent_session_takes_over_its_client_id_and_a_clean_start_ends_it() {
     for entity in ["r", "b"] {
         let mut fixture = keeping();
         fixture.open(id(1, 1), entity, "c");
@@ -244,7 +244,7 @@ fn lower_settings_apply_to_the_sessions_that_exist() {
 }
 
 #[test]
-fn losing_the_node_or_the_access_ends_the_connection_and_the_next_tick_says_when() {
+fn the_next_tick_sets_the_disconnect_time_after_node_failure_or_revocation() {
     let ends: [fn(&mut Fixture); 3] = [
         |it| it.register(1, None),
         |it| drop(it.done(Change::DeletePassword { owner: owner("d1"), id: PasswordId::new("p") })),
@@ -279,7 +279,7 @@ fn deleting_a_session_or_its_entity_ends_it_with_its_connection() {
 }
 
 #[test]
-fn at_the_quota_the_session_that_is_away_longest_ends_and_a_connected_one_never() {
+fn the_quota_evicts_the_longest_offline_session_but_no_connected_one() {
     for (entity, limit) in [("d1", Limit::SessionsPerDevice), ("b", Limit::SessionsPerLogin)] {
         let mut fixture = keeping();
         let limits = CatalogLimits {

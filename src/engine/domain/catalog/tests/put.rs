@@ -130,7 +130,7 @@ fn devices_may_name_a_registry_that_has_just_been_made() {
 }
 
 #[test]
-fn credentials_go_only_if_all_were_named() {
+fn credentials_are_removed_only_if_the_list_is_complete() {
     let mut fixture = Fixture::new();
     let with = |certificates: &[u8], passwords: &[&str], is_all| {
         let certificates = certificates.iter().map(|number| certificate(*number)).collect();
@@ -153,7 +153,7 @@ fn credentials_go_only_if_all_were_named() {
 }
 
 #[test]
-fn a_registry_is_closed_and_keeps_what_belongs_to_it() {
+fn disabling_a_registry_keeps_its_resources() {
     let mut fixture = Fixture::empty();
     fixture.done(create_registry("r", "plant"));
     fixture.put(device("x")).expect("it is created");

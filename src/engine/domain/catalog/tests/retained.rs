@@ -117,7 +117,7 @@ fn a_broker_keeps_the_last_message_of_each_topic_until_an_empty_one() {
 }
 
 #[test]
-fn a_broker_that_is_told_to_ignore_the_flag_forgets_what_it_has_kept() {
+fn disabling_retained_messages_deletes_them() {
     let mut fixture = Fixture::new();
     fixture.retain(&broker(), "a", "x").expect("allowed");
     fixture.events.clear();
@@ -133,7 +133,7 @@ fn a_broker_that_is_told_to_ignore_the_flag_forgets_what_it_has_kept() {
 }
 
 #[test]
-fn what_was_kept_can_be_removed_when_the_rules_are_gone() {
+fn retained_messages_can_be_cleared_after_the_rules_are_removed() {
     let mut fixture = Fixture::new();
     fixture.set_rules(vec![rule("{id}/#", "d1/#")]);
     fixture.retain(&own("d1"), "d1/x", "1").expect("allowed");
@@ -145,7 +145,7 @@ fn what_was_kept_can_be_removed_when_the_rules_are_gone() {
 }
 
 #[test]
-fn a18_rights_of_reader_and_publisher_count_when_it_is_read() {
+fn subscriber_and_publisher_permissions_are_checked_at_read_time() {
     let mut fixture = Fixture::new();
     let refused = Rejection::NotPermanent { topic: "d1/x".into() };
     assert_eq!(fixture.retain(&own("d1"), "d1/x", "1"), Err(refused), "there are no free topics");
@@ -170,7 +170,7 @@ fn a18_rights_of_reader_and_publisher_count_when_it_is_read() {
 }
 
 #[test]
-fn a_deleted_device_takes_with_it_what_nobody_has_replaced() {
+fn deleting_a_device_removes_its_retained_messages_unless_replaced() {
     let mut fixture = Fixture::new();
     fixture.set_rules(vec![rule("#", "#")]);
     for (publisher, topic) in [("d1", "a"), ("d1", "b"), ("d2", "b"), ("d2", "c"), ("d1", "c"), ("d2", "d")] {
@@ -251,7 +251,7 @@ fn an_overtaken_message_is_skipped_but_not_for_later_subscriptions() {
 }
 
 #[test]
-fn a_snapshot_holds_them_and_whose_they_are() {
+fn a_snapshot_keeps_retained_messages_and_their_publishers() {
     let mut fixture = Fixture::new();
     fixture.set_rules(vec![rule("#", "#")]);
     fixture.retain(&own("d1"), "a", "1").expect("allowed");

@@ -270,7 +270,7 @@ fn operations_are_forgotten_after_thirty_days_and_above_the_limits() {
 }
 
 #[test]
-fn a44_an_operation_outlives_its_own_making_when_the_clock_went_back() {
+fn a_new_operation_is_not_evicted_after_the_clock_steps_back() {
     // At the limit, the oldest record is evicted. After the clock steps back, the new record is the oldest, but must
     // stay. Otherwise the Python SDK, which always rereads the operation, gets NOT_FOUND for a successful change, and a
     // retry with the same key applies the change twice.

@@ -145,7 +145,7 @@ fn a_session_is_opened_in_the_epoch_of_its_node_only() {
 }
 
 #[test]
-fn what_was_revoked_meanwhile_gets_no_session() {
+fn a_revoked_credential_cannot_open_a_session() {
     let mut fixture = fixture();
     let (device, stranger) = (open(&fixture, id(1, 1), "d1", ""), open(&fixture, id(1, 2), "d2", ""));
     let principal = stranger.principal.clone();
@@ -199,7 +199,7 @@ fn a_device_has_one_session_per_client_identifier_and_others_have_many() {
 }
 
 #[test]
-fn a_place_that_is_used_again_ends_the_session_before() {
+fn reusing_a_slot_ends_the_previous_session() {
     let mut fixture = fixture();
     fixture.open(id(1, 1), "d1", "c");
     fixture.events.clear();

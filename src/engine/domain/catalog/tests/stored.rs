@@ -20,7 +20,7 @@ fn payload(fixture: &Fixture, topic: &str) -> Option<String> {
 }
 
 #[test]
-fn case_117_the_last_message_is_kept_and_delivered_with_its_index() {
+fn the_last_message_is_kept_and_delivered_with_its_index() {
     let mut fixture = Fixture::new();
     for payload in ["1", "2"] {
         assert_eq!(fixture.set_permanent("$devices/d1/state", payload), Ok(Outcome::Done));
@@ -35,7 +35,7 @@ fn case_117_the_last_message_is_kept_and_delivered_with_its_index() {
 }
 
 #[test]
-fn case_128_an_empty_payload_clears_and_is_still_delivered() {
+fn an_empty_payload_clears_and_is_still_delivered() {
     let mut fixture = Fixture::new();
     fixture.set_permanent("$devices/d1/state", "s").expect("allowed");
     fixture.set_permanent("$devices/d1/state", "").expect("allowed");
@@ -46,7 +46,7 @@ fn case_128_an_empty_payload_clears_and_is_still_delivered() {
 }
 
 #[test]
-fn case_130_a_deleted_device_leaves_nothing_stored() {
+fn a_deleted_device_leaves_nothing_stored() {
     let mut fixture = Fixture::new();
     for topic in ["$devices/d1/state", "$devices/d1/config/a", "$devices/d2/state", "$registries/r/state"] {
         fixture.set_permanent(topic, "s").expect("allowed");
@@ -136,7 +136,7 @@ fn a_selection_says_when_it_is_cut_off() {
 }
 
 #[test]
-fn stored_messages_are_listed_in_pages_by_topic_and_by_whom_they_count_for() {
+fn stored_messages_are_listed_in_pages_by_topic_and_holder() {
     let mut fixture = Fixture::new();
     let topics = ["$devices/d1/config", "$devices/d1/state", "$devices/d2/state", "$registries/r/state"];
     for topic in topics {
@@ -161,7 +161,7 @@ fn stored_messages_are_listed_in_pages_by_topic_and_by_whom_they_count_for() {
 }
 
 #[test]
-fn what_an_older_release_has_stored_is_sent_without_what_clients_hang_up_at() {
+fn unsendable_characters_stored_by_older_releases_are_not_sent() {
     use crate::domain::catalog::StoredMessage;
     use crate::domain::timestamp::Timestamp;
 

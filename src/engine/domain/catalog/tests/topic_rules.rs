@@ -22,25 +22,25 @@ fn revision(fixture: &Fixture, registry: &str) -> u64 {
     fixture.catalog.rules(&RegistryId::new(registry)).map_or(0, |known| known.revision)
 }
 
-fn told(fixture: &mut Fixture) -> Vec<Option<String>> {
+fn permission_events(fixture: &mut Fixture) -> Vec<Option<String>> {
     let events = std::mem::take(&mut fixture.events).into_iter();
-    let told = events.filter_map(|event| match event {
+    let permission_events = events.filter_map(|event| match event {
         Event::RightsChanged { device, .. } => Some(device.map(|id| id.to_string())),
         _ => None,
     });
-    told.collect()
+    permission_events.collect()
 }
 
 #[test]
 fn of_two_changes_at_once_the_second_is_refused() {
     let mut fixture = Fixture::new();
     fixture.done(set("r", 0, &["plant/#"]));
-    assert_eq!((revision(&fixture, "r"), told(&mut fixture)), (1, vec![None]));
+    assert_eq!((revision(&fixture, "r"), permission_events(&mut fixture)), (1, vec![None]));
     let refused = fixture.mutate(set("r", 0, &["other/#"]));
     let current = Rejection::OldRevision { registry: RegistryId::new("r"), given: 0, current: 1 };
     assert_eq!(refused, Err(current));
     fixture.done(set("r", 1, &["plant/#"]));
-    assert_eq!((revision(&fixture, "r"), told(&mut fixture)), (2, vec![]), "nobody's rights have changed");
+    assert_eq!((revision(&fixture, "r"), permission_events(&mut fixture)), (2, vec![]), "nobody's rights have changed");
     fixture.done(set("r", 2, &[]));
     assert!(
         fixture.catalog.rules_of(&RegistryId::new("r")).is_none(),
@@ -51,7 +51,7 @@ fn of_two_changes_at_once_the_second_is_refused() {
 }
 
 #[test]
-fn a34_rules_and_aliases_that_hide_each_other_are_refused_and_name_the_other() {
+fn rules_and_aliases_that_hide_each_other_are_refused_and_name_the_other() {
     let mut fixture = Fixture::new();
     for hidden in ["temp", "temp/#", "temperature/{id}", "my/alias/x", "my/alias/#"] {
         let refused = fixture.mutate(set("r", 0, &["plant/#", hidden])).map(|_| ()).unwrap_err();
@@ -70,7 +70,7 @@ fn a34_rules_and_aliases_that_hide_each_other_are_refused_and_name_the_other() {
 }
 
 #[test]
-fn sessions_are_cut_anew_when_rules_may_see_another_device() {
+fn changing_device_attributes_narrows_subscriptions_again() {
     let mut fixture = Fixture::new();
     let renamed = |name: &str, site: &str| {
         let labels = Some(Labels::parse([("site", site)]).unwrap());
@@ -83,14 +83,14 @@ fn sessions_are_cut_anew_when_rules_may_see_another_device() {
         })
     };
     fixture.done(renamed("pump", "riga"));
-    assert_eq!(told(&mut fixture), [], "nobody looks at it");
+    assert_eq!(permission_events(&mut fixture), [], "nobody looks at it");
     fixture.done(set("r", 0, &["{name}/#"]));
-    told(&mut fixture);
+    permission_events(&mut fixture);
     fixture.done(renamed("pump", "riga"));
-    assert_eq!(told(&mut fixture), []);
+    assert_eq!(permission_events(&mut fixture), []);
     fixture.done(renamed("pump", "oslo"));
     fixture.done(renamed("valve", "oslo"));
-    assert_eq!(told(&mut fixture), [Some("d1".to_owned()), Some("d1".to_owned())]);
+    assert_eq!(permission_events(&mut fixture), [Some("d1".to_owned()), Some("d1".to_owned())]);
 }
 
 #[test]

@@ -47,7 +47,7 @@ fn client() -> ClientName {
 }
 
 #[test]
-fn a_will_is_published_once_unless_its_client_says_goodbye() {
+fn a_will_is_published_once_unless_the_client_disconnects_normally() {
     for (publishes, fate) in [(true, "published"), (false, "withdrawn")] {
         let mut fixture = keeping();
         // The delay counts for persistent sessions only.
@@ -141,7 +141,7 @@ fn a_client_that_returns_before_the_tick_publishes_the_will_of_its_lost_node() {
 }
 
 #[test]
-fn a_newer_namesake_withdraws_the_will_of_one_that_lives_on() {
+fn a_new_connection_withdraws_the_will_of_an_open_one_with_its_client_id() {
     let mut fixture = keeping();
     fixture.clean_with_will(id(1, 1), "b", will("status", 0));
     fixture.clean_with_will(id(2, 1), "b", will("status", 0));
@@ -152,7 +152,7 @@ fn a_newer_namesake_withdraws_the_will_of_one_that_lives_on() {
 }
 
 #[test]
-fn rights_count_as_they_are_when_a_will_is_due() {
+fn permissions_are_checked_when_a_will_is_due() {
     let mut fixture = keeping();
     fixture.clean_with_will(id(1, 1), "d2", will(EVENTS, 0));
     fixture.leave(id(1, 1), 0, true);
