@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn voters_that_have_forgotten_nothing_wait_for_nobody() {
+    fn a_verified_quorum_does_not_wait_for_other_voters() {
         assert_eq!(results(&[(1, 7, true)]).candidacy(WAIT_MAX * 9), Candidacy::None, "no quorum");
         assert_eq!(results(&[(1, 7, true), (2, 7, true)]).candidacy(SOON), Candidacy::Ordinary);
         assert_eq!(results(&[(2, 7, true), (1, 7, true)]).candidacy(SOON), Candidacy::First);
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn who_may_have_forgotten_something_waits_for_all() {
+    fn unverified_voters_wait_for_all_voters() {
         let two = results(&[(2, 7, false), (1, 7, false)]);
         assert_eq!(two.candidacy(SOON), Candidacy::None);
         assert_eq!(
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn of_equal_logs_one_stands() {
+    fn only_one_voter_campaigns_when_logs_are_equal() {
         let all = [(1, 7, false), (2, 7, false), (3, 7, false)];
         let mut seen_by = all;
         let stand = (0..3).map(|_| {
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn who_may_have_forgotten_something_votes_for_the_longest_log_of_all() {
+    fn an_unverified_voter_votes_only_for_the_longest_log() {
         let last = |index| Some(LogId::new(CommittedLeaderId::new(1, 1), index));
         let all = results(&[(1, 7, false), (2, 8, false), (3, 9, false)]);
         assert!(all.supports(last(9)) && all.supports(last(10)));

@@ -42,7 +42,7 @@ const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(1000);
 /// Switches the elections of one Raft core on and off.
 pub(crate) struct ElectionGuard {
     pub(crate) voters: Voters,
-    pub(crate) heard: Arc<LeaderContact>,
+    pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) leader_health: Box<dyn Fn() -> LeaderHealth + Send + Sync>,
 }
 
@@ -62,16 +62,16 @@ impl ElectionGuard {
             rounds.tick().await;
             let is_late = Duration::from_nanos(now_ns().saturating_sub(checked_at)) > LATE;
             let slack = election_slack(self.voters.history.sync_latency().current());
-            self.heard.note_health((self.leader_health)(), slack);
+            self.leader_contact.note_health((self.leader_health)(), slack);
             let previous_vote = std::mem::replace(&mut vote, raft.metrics().borrow().vote);
             if vote != previous_vote {
                 voted_at = Instant::now();
             }
-            let misses_leader = self.misses_leader(round).await;
-            if !misses_leader {
+            let needs_leader = self.needs_leader(round).await;
+            if !needs_leader {
                 campaigned = None;
             }
-            let candidacy = if misses_leader { self.candidacy().await } else { Candidacy::None };
+            let candidacy = if needs_leader { self.candidacy().await } else { Candidacy::None };
             // On slow disks, the election that changed the vote may still be in progress.
             found = if candidacy == Candidacy::None || is_late || voted_at.elapsed() < slack {
                 0
@@ -108,20 +108,21 @@ impl ElectionGuard {
     }
 
     /// Whether this node has lost its leader. On the leader, this also triggers heartbeats.
-    async fn misses_leader(&self, round: u32) -> bool {
+    async fn needs_leader(&self, round: u32) -> bool {
         let leads = self.leads();
         if leads {
-            self.heard.note();
+            self.leader_contact.note();
             if round.is_multiple_of(BEAT_ROUNDS) {
                 let _stopped = self.voters.raft.trigger().heartbeat().await;
             }
         }
-        let misses_leader =
-            !leads && self.heard.misses_leader(&self.voters.raft) && !self.voters.applied.is_removed();
-        if !misses_leader {
+        let needs_leader = !leads
+            && self.leader_contact.needs_leader(&self.voters.raft)
+            && !self.voters.applied.is_removed();
+        if !needs_leader {
             self.voters.history.note_leaderless(false);
         }
-        misses_leader
+        needs_leader
     }
 
     /// Runs a pre-vote round, and deposes an unfit leader if a quorum agrees.
@@ -130,8 +131,8 @@ impl ElectionGuard {
         let vote = self.voters.raft.metrics().borrow().vote;
         let leader = vote.leader_id;
         if vote.is_committed()
-            && self.heard.unfit_leader() == Some(leader.node_id)
-            && self.heard.silence() < LEADER_TIMEOUT
+            && self.leader_contact.unfit_leader() == Some(leader.node_id)
+            && self.leader_contact.silence() < LEADER_TIMEOUT
         {
             if results.is_certain() {
                 tracing::warn!(

@@ -60,7 +60,7 @@ impl LeaderContact {
     }
 
     /// Whether this node would agree to an election: its leader is silent or unfit, or it leads without a quorum.
-    pub(crate) fn misses_leader(&self, raft: &Raft) -> bool {
+    pub(crate) fn needs_leader(&self, raft: &Raft) -> bool {
         let slack = *self.slack.lock();
         let metrics = raft.metrics();
         let metrics = metrics.borrow();

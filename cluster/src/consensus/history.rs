@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_proven_by_everything_that_was_committed() {
+    fn a_log_is_verified_once_it_has_all_committed_entries() {
         let request = |previous, entries: &[LogId], committed| AppendEntriesRequest::<TypeConfig> {
             vote: Vote::new_committed(2, 1),
             prev_log_id: Some(previous),

@@ -38,7 +38,7 @@ pub(crate) struct ElectionContext {
     pub(crate) history: Arc<History>,
     pub(crate) vote_recovery: Arc<VoteRecovery>,
     /// The last contact with a leader.
-    pub(crate) heard: Arc<LeaderContact>,
+    pub(crate) leader_contact: Arc<LeaderContact>,
 }
 
 impl ElectionContext {

@@ -33,7 +33,7 @@ pub(crate) struct Receiver {
     pub(crate) raft: Raft,
     pub(crate) snapshots: Arc<SnapshotStore>,
     pub(crate) guard: Arc<DiskGuard>,
-    pub(crate) heard: Arc<LeaderContact>,
+    pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) applied: Arc<Applied>,
     /// Held from the first byte until the snapshot is installed.
     pub(crate) slot: Arc<Semaphore>,
@@ -53,7 +53,7 @@ pub(crate) struct SnapshotIntake {
 /// Otherwise a node that receives a large snapshot would ask for votes as soon as it is done, and depose a healthy
 /// leader.
 struct Beat {
-    heard: Arc<LeaderContact>,
+    leader_contact: Arc<LeaderContact>,
     /// False if the sender is the leader of an earlier term.
     is_of_leader: bool,
 }
@@ -61,7 +61,7 @@ struct Beat {
 impl Beat {
     fn note(&self) {
         if self.is_of_leader {
-            self.heard.note();
+            self.leader_contact.note();
         }
     }
 
@@ -98,9 +98,9 @@ impl SnapshotIntake {
     /// than the sender's if the sender is a stale leader.
     pub(crate) async fn run(self) -> Result<Vote, Status> {
         let SnapshotIntake { receiver, mut chunks, first, head, vote } = self;
-        let Receiver { raft, snapshots, guard, heard, applied, slot } = receiver;
+        let Receiver { raft, snapshots, guard, leader_contact, applied, slot } = receiver;
         let is_of_leader = vote.is_committed() && vote >= raft.metrics().borrow().vote;
-        let beat = Beat { heard, is_of_leader };
+        let beat = Beat { leader_contact, is_of_leader };
         // The previous snapshot may still be installing, although the call that brought it has ended.
         let slot = beat.during(slot.acquire_owned()).await.map_err(unavailable)?;
         let last_log_id = head.last_log_id.map(convert::log_id);

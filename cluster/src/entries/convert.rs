@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_come_back() {
+    fn append_requests_round_trip() {
         let request = AppendEntriesRequest::<TypeConfig> {
             vote: Vote::new_committed(7, 2),
             prev_log_id: Some(id(4)),
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn every_answer_comes_back() {
+    fn responses_and_votes_round_trip() {
         let answers = [
             AppendEntriesResponse::Success,
             AppendEntriesResponse::PartialSuccess(None),

@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn the_epoch_of_the_process_before_is_not_this_ones() {
+    fn a_new_incarnation_does_not_inherit_the_epoch() {
         let mut nodes = Nodes::default();
         nodes.apply(5, &register(1, 1, 0));
         nodes.apply(6, &register(2, 1, 0));
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_format_is_never_taken_back() {
+    fn the_format_never_decreases() {
         let mut nodes = Nodes::default();
         assert_eq!(nodes.format(), 0);
         let set = |format| command(SystemChange::SetFormat(SetFormat { format, lease: None }));
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shorter_lease_counts_for_those_who_wait_when_it_is_settled() {
+    fn evictions_use_a_shorter_lease_only_once_it_is_settled() {
         let mut nodes = Nodes::default();
         let seconds = |nodes: &Nodes| {
             let LeaseTime { current, longest, changed_index } = nodes.lease(Duration::from_secs(7));

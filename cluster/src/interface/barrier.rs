@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_evicted_holds_nobody_up() {
+    fn an_evicted_node_does_not_block_the_barrier() {
         let barrier = Barrier::default();
         barrier.set_registered(1, BTreeSet::from([1, 2]), true);
         barrier.report(1, 10);
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_evicted_itself_lets_everybody_go() {
+    fn evicting_this_node_releases_all_waiters() {
         let barrier = Barrier::default();
         barrier.set_registered(1, BTreeSet::from([1, 2, 3]), true);
         let done = counted(&barrier, 10);
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_called_back_may_wait_again() {
+    fn a_callback_may_wait_again() {
         let barrier = Barrier::default();
         barrier.set_registered(1, BTreeSet::from([1]), true);
         let (again, seen) = (barrier.clone(), Arc::new(AtomicUsize::new(0)));

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn the_listener_hears_of_every_growth_at_once() {
+    fn the_listener_is_called_whenever_the_index_advances() {
         let effects = Effects::new();
         effects.applied(3);
         let heard = Arc::new(Mutex::new(Vec::new()));

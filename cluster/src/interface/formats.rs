@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_goes_on_when_the_last_member_can() {
+    fn the_format_advances_when_all_members_support_it() {
         let (old, both, new) = (Formats::new(1, 1), Formats::new(1, 2), Formats::new(2, 3));
         let next = |recorded, members: [Option<Formats>; 3]| next(recorded, &(1..).zip(members).collect());
         assert_eq!(next(0, [Some(old), Some(both), Some(both)]), Some(1), "none is on record yet");
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_other_nodes_announce_is_checked() {
+    fn announced_format_ranges_are_validated() {
         assert_eq!(Formats::announced(0, 0), Some(Formats::new(1, 1)), "a release from before the number");
         assert_eq!(Formats::announced(1, 2), Some(Formats::new(1, 2)));
         assert_eq!(Formats::announced(2, 1), None);

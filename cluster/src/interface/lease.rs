@@ -176,7 +176,7 @@ impl Lease {
     }
 
     /// Fences the node until the process restarts. Grants that arrive later are ignored.
-    pub(crate) fn end_for_good(&self, reason: &str) {
+    pub(crate) fn end_permanently(&self, reason: &str) {
         let _unchanged = self.inner.epoch.lock();
         self.inner.is_over.store(true, Ordering::Relaxed);
         self.fence(reason);
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_for_a_lease_hears_of_it_whether_or_not_the_end_of_the_last_was_noted() {
+    async fn a_renewal_wakes_waiters_even_if_the_expiry_was_not_published() {
         for is_noted in [true, false] {
             let lease = Lease::default();
             lease.set_epoch(Some(7), "registered");
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn time_ends_a_lease_before_anybody_notes_it() {
+    fn a_lease_is_invalid_before_its_expiry_is_published() {
         let lease = Lease::default();
         lease.set_epoch(Some(7), "registered");
         lease.extend(7, now_ns());
@@ -299,7 +299,7 @@ mod tests {
         lease.extend(7, now_ns() + 60_000_000_000);
         lease.expire(|| "not yet".to_owned());
         assert!(lease.is_valid());
-        lease.end_for_good("the reason");
+        lease.end_permanently("the reason");
         lease.explain("something else");
         assert_eq!(reason(&lease).as_deref(), Some("the reason"));
     }

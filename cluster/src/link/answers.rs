@@ -10,33 +10,33 @@ use tonic::Status;
 use super::HEARTBEAT;
 
 /// The response stream of one connection. The connection polls it directly, so updates between polls are coalesced.
-pub(crate) struct LinkAnswers {
+pub(crate) struct LinkResponses {
     /// The last accepted sequence; `None` until it is known.
     accepted: watch::Receiver<Option<u64>>,
     /// The sender's effective index. The sender may be waiting for this node to reach it.
     asked: watch::Receiver<u64>,
     effective: watch::Receiver<u64>,
     /// The last effective index that was sent.
-    told: u64,
+    sent_index: u64,
     /// The task that delivers incoming chunks and returns the final status. `None` once that status is sent.
     delivering: Option<JoinHandle<Status>>,
     heartbeat: Instant,
 }
 
-impl LinkAnswers {
+impl LinkResponses {
     /// The `delivering` task must update `accepted`, and drop that channel's sender when it ends.
     pub(crate) fn new(
         accepted: watch::Receiver<Option<u64>>,
         asked: watch::Receiver<u64>,
         mut effective: watch::Receiver<u64>,
         delivering: JoinHandle<Status>,
-    ) -> LinkAnswers {
+    ) -> LinkResponses {
         effective.mark_changed();
-        LinkAnswers {
+        LinkResponses {
             accepted,
             asked,
             effective,
-            told: 0,
+            sent_index: 0,
             delivering: Some(delivering),
             heartbeat: Instant::now(),
         }
@@ -55,8 +55,8 @@ impl LinkAnswers {
         let mut has_accepted = false;
         // Most entries have no waiters, so their index is piggybacked on the next acknowledgement or heartbeat.
         let has_news_that_is_asked_for = async {
-            drop(self.asked.wait_for(|asked| *asked > self.told).await?);
-            self.effective.wait_for(|effective| *effective > self.told).await.map(drop)
+            drop(self.asked.wait_for(|asked| *asked > self.sent_index).await?);
+            self.effective.wait_for(|effective| *effective > self.sent_index).await.map(drop)
         };
         tokio::select! {
             biased;
@@ -72,7 +72,7 @@ impl LinkAnswers {
         let accepted_sequence = if has_accepted { *self.accepted.borrow_and_update() } else { None };
         let has_advanced = self.effective.has_changed().unwrap_or(false);
         let effective_index = if has_advanced { *self.effective.borrow_and_update() } else { 0 };
-        self.told = self.told.max(effective_index);
+        self.sent_index = self.sent_index.max(effective_index);
         Some(Ok(DeliverResponse { accepted_sequence, effective_index }))
     }
 
@@ -94,7 +94,7 @@ mod tests {
             (watch::Sender::new(None), watch::Sender::new(0), watch::Sender::new(3));
         let delivering = tokio::spawn(std::future::pending());
         let mut answers =
-            LinkAnswers::new(accepted.subscribe(), asked.subscribe(), effective.subscribe(), delivering);
+            LinkResponses::new(accepted.subscribe(), asked.subscribe(), effective.subscribe(), delivering);
         let index =
             |answer: Option<Result<DeliverResponse, Status>>| answer.unwrap().unwrap().effective_index;
         assert_eq!(index(answers.next().await), 3);

@@ -91,7 +91,7 @@ mod tests {
     const EPOCHS: EpochPair = EpochPair { sender: 5, receiver: 6 };
 
     #[test]
-    fn a_second_connection_goes_on_where_the_first_ended() {
+    fn a_second_connection_resumes_where_the_first_ended() {
         let mut intake = LinkIntake::default();
         assert_eq!(intake.open(EPOCHS, 10), Ok(9));
         assert_eq!(intake.admit(10), Ok(ChunkVerdict::Next));
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_epoch_of_either_node_begins_from_nothing() {
+    fn a_new_epoch_of_either_node_resets_the_position() {
         let mut intake = LinkIntake::default();
         assert_eq!(intake.open(EPOCHS, 1), Ok(0));
         intake.accepted();

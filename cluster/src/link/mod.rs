@@ -205,8 +205,8 @@ impl Links {
     }
 
     /// Starts the sender tasks on the current runtime. Call once, when the node has its identity.
-    pub(crate) fn start(&self, equipment: LinkDependencies) {
-        let LinkDependencies { own_id, release, format, channels, effects, barrier, service } = equipment;
+    pub(crate) fn start(&self, dependencies: LinkDependencies) {
+        let LinkDependencies { own_id, release, format, channels, effects, barrier, service } = dependencies;
         let runtime = Handle::current();
         let context = LinkContext { own_id, release, format, channels, effects, barrier, service, runtime };
         let mut changing = self.inner.changing.lock();

@@ -26,9 +26,9 @@ pub(crate) struct LinkPeer {
     backlog_bytes: AtomicUsize,
     is_connected: AtomicBool,
     /// When the peer last responded, or was added or registered, on the [`crate::interface::lease::now_ns`] clock.
-    heard_ns: AtomicU64,
+    last_response_ns: AtomicU64,
     /// Whether the peer has ever responded to this process.
-    was_heard: AtomicBool,
+    has_responded: AtomicBool,
     pub(crate) counters: Counters,
 }
 
@@ -81,7 +81,7 @@ pub(crate) enum SenderStep {
 
 /// The effects of an acknowledgement from the receiver.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Answered {
+pub(crate) struct AckOutcome {
     /// This was the first acknowledgement on the connection, which opens the link.
     pub(crate) opened: bool,
     /// The last accepted sequence number, if it has advanced.
@@ -118,8 +118,8 @@ impl LinkPeer {
             newest_stream: watch::channel(0).0,
             backlog_bytes: AtomicUsize::new(0),
             is_connected: AtomicBool::new(false),
-            heard_ns: AtomicU64::new(0),
-            was_heard: AtomicBool::new(false),
+            last_response_ns: AtomicU64::new(0),
+            has_responded: AtomicBool::new(false),
             counters: Counters::default(),
         }
     }
@@ -149,7 +149,7 @@ impl LinkPeer {
         self.target.send_if_modified(|known| {
             let (before, after) = (known.map(|known| known.receiver), target.map(|target| target.receiver));
             if before.is_none() || before != after && after != Some(0) {
-                self.heard_ns.fetch_max(now_ns, Ordering::Relaxed);
+                self.last_response_ns.fetch_max(now_ns, Ordering::Relaxed);
             }
             self.state.lock().target = target;
             let is_new = *known != target;
@@ -194,17 +194,17 @@ impl LinkPeer {
     }
 
     /// Records a response from the peer.
-    pub(crate) fn heard(&self, now_ns: u64) {
-        self.heard_ns.fetch_max(now_ns, Ordering::Relaxed);
-        self.was_heard.store(true, Ordering::Relaxed);
+    pub(crate) fn record_response(&self, now_ns: u64) {
+        self.last_response_ns.fetch_max(now_ns, Ordering::Relaxed);
+        self.has_responded.store(true, Ordering::Relaxed);
     }
 
     /// Whether the peer should have a link, but is disconnected and has not responded within `timeout_ns`.
     pub(crate) fn is_unreachable(&self, now_ns: u64, timeout_ns: u64) -> bool {
-        let silent_ns = now_ns.saturating_sub(self.heard_ns.load(Ordering::Relaxed));
+        let silent_ns = now_ns.saturating_sub(self.last_response_ns.load(Ordering::Relaxed));
         let is_connected = self.is_connected.load(Ordering::Relaxed);
         // While this node has no epoch there is no grace period: it may register only if the link is known to work.
-        let is_unproven = !self.was_heard.load(Ordering::Relaxed);
+        let is_unproven = !self.has_responded.load(Ordering::Relaxed);
         let is_overdue = |target: EpochPair| silent_ns > timeout_ns || target.sender == 0 && is_unproven;
         !is_connected && self.target.borrow().is_some_and(is_overdue)
     }
@@ -264,10 +264,10 @@ impl LinkPeer {
 
     /// Handles a cumulative acknowledgement. The first one of an attempt opens the link. Acknowledgements for older
     /// attempts are ignored.
-    pub(crate) fn answered(&self, attempt: u64, accepted: u64) -> Result<Answered, AcknowledgementError> {
+    pub(crate) fn answered(&self, attempt: u64, accepted: u64) -> Result<AckOutcome, AcknowledgementError> {
         let mut state = self.state.lock();
         if state.attempt != attempt {
-            return Ok(Answered::default());
+            return Ok(AckOutcome::default());
         }
         let opened = !state.is_open;
         let settles =
@@ -282,7 +282,7 @@ impl LinkPeer {
         state.was_over_limit &= !relieved;
         self.backlog_bytes.store(state.queue.bytes(), Ordering::Relaxed);
         state.wake_if_ready();
-        Ok(Answered { opened, acknowledged: settles.then_some(accepted), relieved })
+        Ok(AckOutcome { opened, acknowledged: settles.then_some(accepted), relieved })
     }
 }
 
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waited_for_an_epoch_ends_with_it() {
+    fn queued_chunks_are_dropped_when_an_epoch_ends() {
         let peer = LinkPeer::new(2);
         peer.begin(Some(TARGET), 1);
         let attempt = open(&peer, 0);
@@ -338,7 +338,7 @@ mod tests {
         assert_eq!(ended, Some(EndedPair { could_send: true, changed_load: true }));
         assert_eq!(peer.send(Bytes::from_static(b"b")), None, "between the epochs");
         assert!(matches!(peer.next(attempt), SenderStep::End));
-        assert_eq!(peer.answered(attempt, 1), Ok(Answered::default()), "too late");
+        assert_eq!(peer.answered(attempt, 1), Ok(AckOutcome::default()), "too late");
         assert!(peer.attempt(TARGET).is_none());
         peer.begin(Some(EpochPair { receiver: 9, ..TARGET }), 1);
         assert_eq!(peer.send(Bytes::from_static(b"c")), Some(2), "sequences go on");
@@ -382,13 +382,13 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_evicted_stays_unreachable_until_it_is_heard_of() {
+    fn an_evicted_node_stays_unreachable_until_it_responds() {
         let peer = LinkPeer::new(2);
         peer.begin(Some(TARGET), 50);
         peer.end_unless(Some(EpochPair::default()));
         peer.begin(Some(EpochPair::default()), 100);
         assert!(peer.is_unreachable(100, 10));
-        peer.heard(100);
+        peer.record_response(100);
         assert!(!peer.is_unreachable(100, 10));
     }
 
@@ -401,7 +401,7 @@ mod tests {
         assert!(peer.is_unreachable(61, 10));
         let attempt = open(&peer, 0);
         assert!(!peer.is_unreachable(1000, 10));
-        peer.heard(1000);
+        peer.record_response(1000);
         peer.broken(attempt);
         assert!(!peer.is_unreachable(1010, 10));
         assert!(peer.is_unreachable(1011, 10));

@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_connection_goes_on_after_what_was_accepted() {
+    fn a_new_connection_resumes_after_the_last_accepted_chunk() {
         let mut queue = filled(5, 10);
         assert_eq!(queue.take().map(|batch| batch.chunks.len()), Some(5));
         queue.push(chunk(10));
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_claims_are_refused() {
+    fn impossible_acknowledgements_are_rejected() {
         let mut queue = filled(5, 10);
         assert_eq!(queue.resume(1), Err(AcknowledgementError::Ahead { accepted: 1, sent: 0 }));
         assert_eq!(queue.resume(0), Ok(false));
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn sequences_go_on_after_an_end() {
+    fn sequence_numbers_continue_across_epochs() {
         let mut queue = filled(3, 10);
         queue.take();
         assert_eq!(queue.end().len(), 3);

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::answers::LinkAnswers;
+use super::answers::LinkResponses;
 use super::intake::{ChunkVerdict, EpochPair, IntakeError, LinkIntake};
 use super::peer::LinkPeer;
 use super::table::{EpochTable, EpochVerdict};
@@ -76,7 +76,7 @@ impl Link for LinkService {
         let delivery = ChunkDelivery { context: Arc::clone(context), peer, stop, accepted, asked };
         let delivering = tokio::spawn(delivery.run(request.into_inner()));
         let answers =
-            LinkAnswers::new(accepted_receiver, asked_receiver, context.effects.watch(), delivering);
+            LinkResponses::new(accepted_receiver, asked_receiver, context.effects.watch(), delivering);
         Ok(Response::new(Box::pin(answers.into_stream())))
     }
 

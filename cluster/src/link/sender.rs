@@ -105,13 +105,13 @@ async fn connection(
     target: EpochPair,
     attempt: LinkAttempt,
 ) -> LinkError {
-    match converse(context, peer, target, attempt).await {
+    match run_stream(context, peer, target, attempt).await {
         Ok(()) => LinkError::Ended,
         Err(error) => error,
     }
 }
 
-async fn converse(
+async fn run_stream(
     context: &LinkContext,
     peer: &Arc<LinkPeer>,
     target: EpochPair,
@@ -133,7 +133,7 @@ async fn converse(
     loop {
         let answer = timeout(SILENCE_MAX, answers.message()).await.map_err(|_| LinkError::Silent)??;
         let Some(answer) = answer else { return Ok(()) };
-        peer.heard(now_ns());
+        peer.record_response(now_ns());
         take_answer(context, peer, number, &answer)?;
     }
 }

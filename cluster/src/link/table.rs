@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn epochs_end_for_good_and_begin_when_the_log_says_so() {
+    fn link_epochs_are_validated_against_the_applied_log() {
         let mut table = EpochTable::default();
         table.set_epochs(&BTreeMap::from([(1, 5), (2, 6)]));
         let judge = |table: &EpochTable, sender, receiver| table.judge(2, 1, EpochPair { sender, receiver });

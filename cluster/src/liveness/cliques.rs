@@ -65,25 +65,25 @@ mod tests {
     }
 
     #[test]
-    fn of_a_pair_the_higher_goes_but_never_the_leader() {
+    fn the_higher_id_of_a_pair_is_evicted_but_never_the_leader() {
         assert_eq!(victims(1, &[(1, &[]), (2, &[3]), (3, &[2])]), [3]);
         assert_eq!(victims(3, &[(1, &[]), (2, &[3]), (3, &[2])]), [2]);
         assert_eq!(victims(3, &[(1, &[2]), (2, &[]), (3, &[])]), [2], "one direction is enough");
     }
 
     #[test]
-    fn whoever_reaches_nobody_goes_alone() {
+    fn the_node_with_the_most_broken_links_is_evicted_first() {
         assert_eq!(victims(1, &[(1, &[]), (2, &[3, 4]), (3, &[]), (4, &[])]), [2]);
         assert_eq!(victims(1, &[(1, &[]), (2, &[3]), (3, &[]), (4, &[5]), (5, &[])]), [3, 5]);
     }
 
     #[test]
-    fn who_is_not_heard_is_nobody_s_fault() {
+    fn links_to_a_node_without_leader_contact_are_ignored() {
         assert!(victims(1, &[(1, &[3]), (2, &[3])]).is_empty());
     }
 
     #[test]
-    fn a_pair_that_talks_again_starts_anew() {
+    fn a_reconnect_resets_the_timeout_of_a_pair() {
         let (one, none) = (BTreeSet::from([3]), BTreeSet::new());
         let mut cliques = Cliques::default();
         cliques.note(&BTreeMap::from([(2, &one), (3, &none)]), 0);

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_certain_does_not_count() {
+    fn restarts_and_membership_changes_keep_the_later_bound() {
         let voters = [BTreeSet::from([1, 2, 3])];
         let mut again = FormerLeaders::new(1_000, false);
         let mut changed = elected();

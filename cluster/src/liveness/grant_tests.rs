@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::grants::{
-    AppliedState, Eviction, GrantSettings, Grants, LeadershipStart, LeaseAnswer, LeaseRefusal, LeaseRequest,
+    AppliedState, Eviction, GrantSettings, Grants, LeadershipStart, LeaseRefusal, LeaseRequest, LeaseResponse,
 };
 use crate::entries::command::{
     EvictionReason, RegisterNode, SetFormat, SetLease, SystemChange, SystemCommand,
@@ -39,17 +39,17 @@ impl Leader {
 
     fn refresh(&mut self, applied_index: u64, is_own_entry: bool, now: u64) {
         let voters = [BTreeSet::from([1, 2, 3])];
-        let ground = AppliedState {
+        let applied_state = AppliedState {
             applied_index,
             is_own_entry,
             nodes: &self.nodes,
             voters: &voters,
             voters_since: 0,
         };
-        self.grants.refresh(&ground, now);
+        self.grants.refresh(&applied_state, now);
     }
 
-    fn ask(&mut self, node_id: u64, epoch: u64, now: u64) -> LeaseAnswer {
+    fn ask(&mut self, node_id: u64, epoch: u64, now: u64) -> LeaseResponse {
         let echo = self.echoes[node_id as usize];
         let request = LeaseRequest { node_id, term: 7, incarnation: 1, epoch, echo, ..any_request() };
         let answer = self.grants.renew(request, now);
@@ -98,9 +98,9 @@ fn a_lease_counts_from_the_last_sign_of_a_quorum() {
 }
 
 /// Runs with node 2 reporting node 3 as unreachable. Returns node 3's eviction and its delay after the first rejected
-/// renewal. With `takes_leave`, node 3 releases its lease. In both cases a delayed older request arrives that resembles
+/// renewal. With `releases_lease`, node 3 releases its lease. In both cases a delayed older request arrives that resembles
 /// a release.
-fn until_evicted(takes_leave: bool) -> (Eviction, u64) {
+fn until_evicted(releases_lease: bool) -> (Eviction, u64) {
     let mut leader = Leader::new(3);
     let mut refused_at = None;
     for now in (START..).step_by(SECOND as usize / 4) {
@@ -124,7 +124,7 @@ fn until_evicted(takes_leave: bool) -> (Eviction, u64) {
             refused_at = Some(now);
             let late = LeaseRequest { node_id: 3, term: 7, incarnation: 1, echo: before, ..any_request() };
             leader.grants.renew(late, now);
-            if takes_leave {
+            if releases_lease {
                 leader.ask(3, 0, now);
             }
         }
@@ -136,7 +136,7 @@ fn until_evicted(takes_leave: bool) -> (Eviction, u64) {
 }
 
 #[test]
-fn whoever_takes_its_leave_is_not_waited_for() {
+fn a_node_that_releases_its_lease_is_evicted_sooner() {
     let expected = Eviction { node_id: 3, epoch: 3, reason: EvictionReason::Unreachable };
     let (evicted, after) = until_evicted(false);
     assert_eq!(evicted, expected);
@@ -187,7 +187,7 @@ fn a_release_that_cannot_write_the_format_of_the_cluster_gets_no_lease() {
             ..LeaseRequest::default()
         };
         leader.refresh(4, true, now);
-        let LeaseAnswer { granted, may_register, .. } = leader.grants.renew(asked, now);
+        let LeaseResponse { granted, may_register, .. } = leader.grants.renew(asked, now);
         (granted.map(drop).map_err(|refusal| refusal.to_string()), may_register)
     };
     let (old, both) = (Formats::announced(1, 1), Formats::announced(1, 2));

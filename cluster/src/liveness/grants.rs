@@ -107,7 +107,7 @@ pub(crate) struct LeaseRequest {
 
 /// The response to a [`LeaseRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct LeaseAnswer {
+pub(crate) struct LeaseResponse {
     /// The lease duration, counted from when the request was sent, or the reason for the rejection.
     pub(crate) granted: Result<u64, LeaseRefusal>,
     /// The timestamp to return as the next `echo`; 0 if this node is not the leader of the request's term.
@@ -166,7 +166,7 @@ struct Leadership {
     former: FormerLeaders,
     /// The end of the grace period in which silent nodes are not evicted, because they may not have found this leader
     /// yet.
-    patient_until: u64,
+    grace_until: u64,
     /// Whether this leader has ever been able to grant leases.
     has_served: bool,
     terms: LeaseTerms,
@@ -217,7 +217,7 @@ impl Grants {
             beginning,
             elected_at: now,
             former: FormerLeaders::new(now, beginning.is_elected && !has_led),
-            patient_until: now,
+            grace_until: now,
             has_served: false,
             terms: LeaseTerms::of(
                 LeaseTime::unrecorded(self.settings.lease),
@@ -248,16 +248,17 @@ impl Grants {
     }
 
     /// Updates the applied state. Must be called before each query, with the same `now`.
-    pub(crate) fn refresh(&mut self, ground: &AppliedState<'_>, now: u64) {
+    pub(crate) fn refresh(&mut self, applied_state: &AppliedState<'_>, now: u64) {
         let own_id = self.settings.own_id;
         let Some(leadership) = &mut self.leadership else { return };
         self.led = Some((leadership.beginning.term, now));
-        leadership.applied_index = ground.applied_index;
-        leadership.is_ready |= ground.is_own_entry && ground.applied_index >= leadership.beginning.log_end;
-        leadership.voters = ground.voters.to_vec();
-        leadership.former.refresh(ground.voters, ground.voters_since);
-        leadership.format = ground.nodes.format();
-        let lease = ground.nodes.lease(self.settings.lease);
+        leadership.applied_index = applied_state.applied_index;
+        leadership.is_ready |=
+            applied_state.is_own_entry && applied_state.applied_index >= leadership.beginning.log_end;
+        leadership.voters = applied_state.voters.to_vec();
+        leadership.former.refresh(applied_state.voters, applied_state.voters_since);
+        leadership.format = applied_state.nodes.format();
+        let lease = applied_state.nodes.lease(self.settings.lease);
         let terms = LeaseTerms::of(lease, self.settings.margin_ns, Some(leadership.terms), now);
         leadership.terms = terms;
         // A node registered before this leadership may hold a lease of an earlier leader, but none of this one yet.
@@ -265,28 +266,28 @@ impl Grants {
         let lease_until = |epoch: u64| if epoch > log_end { now.saturating_add(terms.longest) } else { 0 };
         let is_of_interest = |node_id: &u64| {
             *node_id == own_id
-                || ground.nodes.epoch(*node_id).is_some()
-                || ground.nodes.get(*node_id).is_some_and(|node| !node.removed)
-                || ground.voters.iter().any(|set| set.contains(node_id))
+                || applied_state.nodes.epoch(*node_id).is_some()
+                || applied_state.nodes.get(*node_id).is_some_and(|node| !node.removed)
+                || applied_state.voters.iter().any(|set| set.contains(node_id))
         };
         leadership.nodes.retain(|node_id, _| is_of_interest(node_id));
-        for node_id in ground.nodes.registered() {
+        for node_id in applied_state.nodes.registered() {
             let known = leadership.nodes.entry(node_id).or_insert_with(|| KnownNode::new(now));
             let (epoch, incarnation) =
-                ground.nodes.get(node_id).map_or((0, 0), |node| (node.epoch, node.incarnation));
-            known.begin(epoch, incarnation, ground.applied_index, (lease_until(epoch), now));
+                applied_state.nodes.get(node_id).map_or((0, 0), |node| (node.epoch, node.incarnation));
+            known.begin(epoch, incarnation, applied_state.applied_index, (lease_until(epoch), now));
         }
         for (node_id, known) in &mut leadership.nodes {
-            if ground.nodes.epoch(*node_id).is_none() {
-                known.begin(0, 0, ground.applied_index, (0, now));
+            if applied_state.nodes.epoch(*node_id).is_none() {
+                known.begin(0, 0, applied_state.applied_index, (0, now));
             }
         }
     }
 
     /// Handles a lease request. [`Self::refresh`] must have been called with the same `now`.
-    pub(crate) fn renew(&mut self, request: LeaseRequest, now: u64) -> LeaseAnswer {
+    pub(crate) fn renew(&mut self, request: LeaseRequest, now: u64) -> LeaseResponse {
         let Some(leadership) = &mut self.leadership else {
-            return LeaseAnswer {
+            return LeaseResponse {
                 granted: Err(LeaseRefusal::NotLeader),
                 clock: 0,
                 may_register: false,
@@ -296,13 +297,13 @@ impl Grants {
         let (applied_index, clock) = (leadership.applied_index, leadership.clock(now));
         if request.term != leadership.beginning.term {
             let granted = Err(LeaseRefusal::OtherTerm);
-            return LeaseAnswer { granted, clock: 0, may_register: false, applied_index };
+            return LeaseResponse { granted, clock: 0, may_register: false, applied_index };
         }
         let (node_id, epoch, incarnation) = (request.node_id, request.epoch, request.incarnation);
-        leadership.hear(request, now);
+        leadership.record_request(request, now);
         let granted = leadership.grant(&self.settings, node_id, (epoch, incarnation), now);
         let may_register = leadership.may_register(&self.settings, node_id, now);
-        LeaseAnswer { granted, clock, may_register, applied_index }
+        LeaseResponse { granted, clock, may_register, applied_index }
     }
 
     /// The latest time at which a quorum certainly followed this leader. `None` if this node is not the leader or has
@@ -320,18 +321,18 @@ impl Grants {
         let silence = leadership.terms.silence();
         if !leadership.has_served {
             // Right after an election the other nodes still have to find this leader.
-            leadership.patient_until = now.saturating_add(silence / 3);
+            leadership.grace_until = now.saturating_add(silence / 3);
         } else if !can_serve {
             // The other nodes may only appear silent because this process was suspended.
-            leadership.patient_until = now.saturating_add(silence);
+            leadership.grace_until = now.saturating_add(silence);
         }
         leadership.has_served |= can_serve;
         if !can_serve {
             return Vec::new();
         }
-        leadership.condemn_stalled(&settings, now);
-        leadership.condemn_slow_disks(now);
-        leadership.condemn_unreachable(&settings, now);
+        leadership.mark_stalled(&settings, now);
+        leadership.mark_slow_disks(now);
+        leadership.mark_unreachable(&settings, now);
         leadership.evict(&settings, now)
     }
 
@@ -376,18 +377,18 @@ impl Leadership {
         self.elected_at.checked_add(since_election).filter(|moment| *moment <= now)
     }
 
-    fn hear(&mut self, request: LeaseRequest, now: u64) {
+    fn record_request(&mut self, request: LeaseRequest, now: u64) {
         if let Some(ago) = request.proved_ago {
             self.former.note(request.node_id, now.saturating_sub(ago));
         }
         let moment = if request.echo == 0 { None } else { self.moment(request.echo, now) };
         let applied_index = self.applied_index;
         let known = self.nodes.entry(request.node_id).or_insert_with(|| KnownNode::new(now));
-        known.heard_at = now;
+        known.last_request_at = now;
         known.acknowledged_at = known.acknowledged_at.max(moment);
         if request.epoch == 0
-            && let (Some(condemned), Some(moment)) = (known.condemned, moment)
-            && moment > condemned.at
+            && let (Some(pending_eviction), Some(moment)) = (known.pending_eviction, moment)
+            && moment > pending_eviction.at
         {
             // The echo shows that the request was sent after the eviction decision, so the node has released its lease.
             known.relinquished_at.get_or_insert(now);
@@ -417,8 +418,8 @@ impl Leadership {
         }
         let left = self.lease_left(settings, now);
         let known = self.nodes.get_mut(&node_id).ok_or(LeaseRefusal::OtherEpoch)?;
-        if let Some(condemned) = known.condemned {
-            return Err(LeaseRefusal::Evicting(condemned.reason));
+        if let Some(pending_eviction) = known.pending_eviction {
+            return Err(LeaseRefusal::Evicting(pending_eviction.reason));
         }
         let formats = known.formats.ok_or(LeaseRefusal::NoFormats)?;
         formats.check(self.format).map_err(LeaseRefusal::OtherFormat)?;
@@ -457,15 +458,13 @@ impl Leadership {
 
     fn may_register(&self, settings: &GrantSettings, node_id: u64, now: u64) -> bool {
         let is_reported = self.live(now).any(|(_, known)| known.unreachable.contains(&node_id));
-        let is_condemned =
-            self.nodes.get(&node_id).is_some_and(|known| known.condemned.is_some() || known.is_quarantined);
+        let is_blocked = self
+            .nodes
+            .get(&node_id)
+            .is_some_and(|known| known.pending_eviction.is_some() || known.is_quarantined);
         let formats = self.nodes.get(&node_id).and_then(|known| known.formats);
         let can_write = formats.is_some_and(|formats| formats.check(self.format).is_ok());
-        self.is_ready
-            && self.lease_left(settings, now).is_some()
-            && !is_reported
-            && !is_condemned
-            && can_write
+        self.is_ready && self.lease_left(settings, now).is_some() && !is_reported && !is_blocked && can_write
     }
 
     /// The serving nodes whose last request is recent enough for their reports to be trusted.
@@ -473,14 +472,14 @@ impl Leadership {
         let half = self.terms.current / 2;
         let is_live = move |known: &KnownNode| {
             known.epoch != 0
-                && known.condemned.is_none()
-                && known.heard_at > 0
-                && now.saturating_sub(known.heard_at) <= half
+                && known.pending_eviction.is_none()
+                && known.last_request_at > 0
+                && now.saturating_sub(known.last_request_at) <= half
         };
         self.nodes.iter().filter(move |(_, known)| is_live(known)).map(|(node_id, known)| (*node_id, known))
     }
 
-    fn condemn_stalled(&mut self, settings: &GrantSettings, now: u64) {
+    fn mark_stalled(&mut self, settings: &GrantSettings, now: u64) {
         let wait_max = STALLED_TIMES * self.terms.current.max(UNREACHABLE_MIN_NS);
         let stalled: Vec<u64> = self
             .live(now)
@@ -491,23 +490,24 @@ impl Leadership {
             })
             .map(|(node_id, _)| node_id)
             .collect();
-        stalled.into_iter().for_each(|node_id| self.condemn(node_id, EvictionReason::Stalled, now));
+        stalled.into_iter().for_each(|node_id| self.mark_for_eviction(node_id, EvictionReason::Stalled, now));
     }
 
     /// Clients of all nodes wait until every serving node has applied their changes. A node whose disk cannot keep up
     /// must therefore be evicted even if it makes some progress. The leader is never an outlier compared with itself.
-    fn condemn_slow_disks(&mut self, now: u64) {
+    fn mark_slow_disks(&mut self, now: u64) {
         let lag_max = self.terms.current.max(UNREACHABLE_MIN_NS);
         for known in self.nodes.values_mut().filter(|known| known.epoch != 0 && known.has_slow_disk) {
-            if known.disk_lag.is_some_and(|(_, since)| known.heard_at.saturating_sub(since) >= lag_max) {
+            if known.disk_lag.is_some_and(|(_, since)| known.last_request_at.saturating_sub(since) >= lag_max)
+            {
                 let reason = EvictionReason::Stalled;
-                known.condemned.get_or_insert(EvictionDecision { reason, at: now, proposed_at: None });
+                known.pending_eviction.get_or_insert(EvictionDecision { reason, at: now, proposed_at: None });
                 known.is_quarantined = true;
             }
         }
     }
 
-    fn condemn_unreachable(&mut self, settings: &GrantSettings, now: u64) {
+    fn mark_unreachable(&mut self, settings: &GrantSettings, now: u64) {
         let live: BTreeMap<u64, &BTreeSet<u64>> =
             self.live(now).map(|(node_id, known)| (node_id, &known.unreachable)).collect();
         // Cloned because `live` borrows `self`.
@@ -517,15 +517,15 @@ impl Leadership {
         let victims = cliques.victims(settings.own_id, wait_max, now);
         self.cliques = cliques;
         for node_id in victims {
-            self.condemn(node_id, EvictionReason::Unreachable, now);
+            self.mark_for_eviction(node_id, EvictionReason::Unreachable, now);
         }
     }
 
-    fn condemn(&mut self, node_id: u64, reason: EvictionReason, now: u64) {
+    fn mark_for_eviction(&mut self, node_id: u64, reason: EvictionReason, now: u64) {
         if let Some(known) = self.nodes.get_mut(&node_id)
             && known.epoch != 0
         {
-            known.condemned.get_or_insert(EvictionDecision { reason, at: now, proposed_at: None });
+            known.pending_eviction.get_or_insert(EvictionDecision { reason, at: now, proposed_at: None });
         }
     }
 
@@ -538,16 +538,21 @@ impl Leadership {
             }
             let run_out = known.lease_until.max(former_over);
             let over_at = known.relinquished_at.map_or(run_out, |relinquished| relinquished.min(run_out));
-            let is_expected = known.condemned.is_none() && now < self.patient_until;
+            let is_expected = known.pending_eviction.is_none() && now < self.grace_until;
             if is_expected || now < over_at.saturating_add(self.terms.margin) {
                 continue;
             }
             let silent = EvictionDecision { reason: EvictionReason::Silent, at: now, proposed_at: None };
-            let condemned = known.condemned.get_or_insert(silent);
-            let is_due = condemned.proposed_at.is_none_or(|at| now.saturating_sub(at) >= PROPOSE_AGAIN_NS);
+            let pending_eviction = known.pending_eviction.get_or_insert(silent);
+            let is_due =
+                pending_eviction.proposed_at.is_none_or(|at| now.saturating_sub(at) >= PROPOSE_AGAIN_NS);
             if is_due {
-                condemned.proposed_at = Some(now);
-                evicted.push(Eviction { node_id: *node_id, epoch: known.epoch, reason: condemned.reason });
+                pending_eviction.proposed_at = Some(now);
+                evicted.push(Eviction {
+                    node_id: *node_id,
+                    epoch: known.epoch,
+                    reason: pending_eviction.reason,
+                });
             }
         }
         evicted

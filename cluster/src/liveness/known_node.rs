@@ -17,7 +17,7 @@ pub(crate) struct EvictionDecision {
 #[derive(Debug, Clone)]
 pub(crate) struct KnownNode {
     /// The time of the node's last lease request to this leader, or 0.
-    pub(crate) heard_at: u64,
+    pub(crate) last_request_at: u64,
     /// The latest time on the leader's clock at which the node certainly followed this leader.
     pub(super) acknowledged_at: Option<u64>,
     /// The node's epoch in the applied node table, or 0.
@@ -28,7 +28,7 @@ pub(crate) struct KnownNode {
     pub(super) lease_until: u64,
     /// When the node confirmed that it has released its lease early.
     pub(super) relinquished_at: Option<u64>,
-    pub(crate) condemned: Option<EvictionDecision>,
+    pub(crate) pending_eviction: Option<EvictionDecision>,
     pub(crate) applied_index: u64,
     pub(crate) effective_index: u64,
     /// The effective index that the node must reach. `progress_at` is when it last made progress.
@@ -50,13 +50,13 @@ pub(crate) struct KnownNode {
 impl KnownNode {
     pub(super) fn new(now: u64) -> KnownNode {
         KnownNode {
-            heard_at: 0,
+            last_request_at: 0,
             acknowledged_at: None,
             epoch: 0,
             incarnation: 0,
             lease_until: 0,
             relinquished_at: None,
-            condemned: None,
+            pending_eviction: None,
             applied_index: 0,
             effective_index: 0,
             target_index: 0,
@@ -85,7 +85,7 @@ impl KnownNode {
         (self.epoch, self.incarnation) = (epoch, incarnation);
         self.lease_until = lease_until;
         self.relinquished_at = None;
-        self.condemned = None;
+        self.pending_eviction = None;
         self.target_index = applied_index;
         self.progress_at = now;
         self.disk_lag = None;

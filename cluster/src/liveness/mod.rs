@@ -55,7 +55,9 @@ use crate::interface::peer::BoxFuture;
 use crate::machine::applied::Applied;
 use crate::storage::log_store::LogStore;
 use crate::transport::Channels;
-use grants::{AppliedState, GrantSettings, Grants, LeadershipStart, LeaseAnswer, LeaseRefusal, LeaseRequest};
+use grants::{
+    AppliedState, GrantSettings, Grants, LeadershipStart, LeaseRefusal, LeaseRequest, LeaseResponse,
+};
 use leader_monitor::LeaderMonitor;
 use registration::FlapDamping;
 use renewal::RenewalState;
@@ -91,7 +93,7 @@ struct Inner {
     /// The log ID of the current membership, and when this process first saw it.
     membership: Mutex<Option<(Option<LogId>, u64)>>,
     grants: Mutex<Grants>,
-    heard: watch::Sender<RenewalState>,
+    renewal_state: watch::Sender<RenewalState>,
     /// The members to which this node has no working link.
     unreachable: watch::Sender<BTreeSet<u64>>,
     core: Mutex<LivenessCore>,
@@ -138,7 +140,7 @@ impl LivenessControl {
             started_at: now_ns(),
             membership: Mutex::default(),
             grants: Mutex::new(Grants::new(GrantSettings::new(0, lease))),
-            heard: watch::channel(RenewalState::default()).0,
+            renewal_state: watch::channel(RenewalState::default()).0,
             unreachable: watch::channel(BTreeSet::new()).0,
             core: Mutex::new(LivenessCore::Down { reason, serves_alone: false }),
             cores: AtomicU64::new(0),
@@ -147,7 +149,7 @@ impl LivenessControl {
             is_retired: AtomicBool::new(false),
             was_serving: AtomicBool::new(false),
         });
-        tokio::spawn(task::essential("lease expiry", look(Arc::downgrade(&inner), state)).boxed());
+        tokio::spawn(task::essential("lease expiry", check_expiry(Arc::downgrade(&inner), state)).boxed());
         LivenessControl { inner }
     }
 
@@ -202,9 +204,9 @@ impl LivenessControl {
         let inner = &self.inner;
         inner.stop(reason, is_fault);
         if is_fault {
-            inner.applied.lease.end_for_good(reason);
+            inner.applied.lease.end_permanently(reason);
         }
-        inner.look();
+        inner.check_expiry();
     }
 
     /// Handles a lease renewal request.
@@ -270,7 +272,7 @@ impl LivenessControl {
     pub(crate) async fn retire(&self) {
         let inner = &self.inner;
         inner.is_retired.store(true, Ordering::Release);
-        inner.applied.lease.end_for_good("the node is shutting down");
+        inner.applied.lease.end_permanently("the node is shutting down");
         let nodes = inner.applied.nodes();
         let (Some(epoch), Some(running)) = (inner.applied.own_epoch(), inner.running()) else { return };
         if nodes.registered().len() < 2 {
@@ -329,7 +331,7 @@ impl Inner {
     }
 
     /// Handles a lease request from a peer or from this node.
-    fn answer(&self, request: LeaseRequest) -> LeaseAnswer {
+    fn answer(&self, request: LeaseRequest) -> LeaseResponse {
         // Get the core under the lock, so that an old core's state cannot overwrite its successor's.
         let mut grants = self.grants.lock();
         let running = self.running();
@@ -358,14 +360,14 @@ impl Inner {
         // Read the applied position first, so that the node table is at least as new.
         let last = self.applied.last();
         let nodes = self.applied.nodes();
-        let ground = AppliedState {
+        let applied_state = AppliedState {
             applied_index: last.map_or(0, |id| id.index),
             is_own_entry: last.is_some_and(|id| (id.leader_id.term, id.leader_id.node_id) == (term, own_id)),
             nodes: &nodes,
             voters: membership.membership().get_joint_config(),
             voters_since,
         };
-        grants.refresh(&ground, now);
+        grants.refresh(&applied_state, now);
         now
     }
 
@@ -386,7 +388,7 @@ impl Inner {
 
     /// Detects lease expiry and records fencing events. Also renews the lease of a sole voter whose Raft core is down:
     /// nothing can be committed meanwhile, so its applied state is current.
-    fn look(&self) {
+    fn check_expiry(&self) {
         let serves_alone = match &*self.core.lock() {
             LivenessCore::Down { serves_alone, .. } => *serves_alone && !self.is_retired(),
             LivenessCore::Running(_) => false,
@@ -396,7 +398,7 @@ impl Inner {
             let lease_ns = u64::try_from(self.lease_time().current.as_nanos()).unwrap_or(u64::MAX);
             lease.extend(epoch, now_ns().saturating_add(lease_ns));
         }
-        lease.expire(|| self.why_over());
+        lease.expire(|| self.expiry_reason());
         let state = lease.state().borrow().clone();
         let is_serving = matches!(state, LeaseState::Serving { .. });
         if self.was_serving.swap(is_serving, Ordering::AcqRel) == is_serving {
@@ -416,11 +418,11 @@ impl Inner {
     }
 
     /// Why the lease was not renewed, for operators.
-    fn why_over(&self) -> String {
+    fn expiry_reason(&self) -> String {
         if let LivenessCore::Down { reason, .. } = &*self.core.lock() {
             return format!("replication stopped: {reason}");
         }
-        self.heard.borrow().why_over(self.own_id())
+        self.renewal_state.borrow().expiry_reason(self.own_id())
     }
 }
 
@@ -445,11 +447,11 @@ impl Running {
 }
 
 /// Checks for lease expiry until the node is dropped.
-async fn look(node: Weak<Inner>, mut state: watch::Receiver<LeaseState>) {
+async fn check_expiry(node: Weak<Inner>, mut state: watch::Receiver<LeaseState>) {
     loop {
         let Some(inner) = node.upgrade() else { return };
         state.mark_unchanged();
-        inner.look();
+        inner.check_expiry();
         let wait = inner.applied.lease.remaining().map_or(POLL_INTERVAL, |left| left.min(POLL_INTERVAL));
         drop(inner);
         tokio::select! {

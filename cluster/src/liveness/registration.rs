@@ -15,7 +15,7 @@ use crate::interface::lease::now_ns;
 use crate::interface::node_names::node_labels;
 
 /// Registration requires a response from the leader that is at most this old.
-const HEARD_MAX_NS: u64 = 2_000_000_000;
+const RESPONSE_AGE_MAX_NS: u64 = 2_000_000_000;
 /// How long to wait for a proposed change to be applied here before checking again.
 const APPLIED_MAX: Duration = Duration::from_secs(2);
 /// While waiting, the conditions are checked again after this time.
@@ -78,11 +78,11 @@ enum Next {
 /// Registers this process whenever it has no epoch, as long as the Raft core runs.
 pub(super) async fn run(inner: Arc<Inner>, propose: Propose) {
     let mut nodes = inner.applied.watch_nodes();
-    let mut heard = inner.heard.subscribe();
+    let mut renewal_state = inner.renewal_state.subscribe();
     let mut reported_removed = inner.applied.watch_reported_removed();
     loop {
         nodes.mark_unchanged();
-        heard.mark_unchanged();
+        renewal_state.mark_unchanged();
         match inner.next() {
             // The senders live in `inner`.
             Next::Nothing => tokio::select! {
@@ -101,7 +101,7 @@ pub(super) async fn run(inner: Arc<Inner>, propose: Propose) {
                 inner.applied.lease.explain(&reason);
                 tokio::select! {
                     _ = nodes.changed() => {}
-                    _ = heard.changed() => {}
+                    _ = renewal_state.changed() => {}
                     () = sleep(POLL_INTERVAL) => {}
                 }
             }
@@ -155,8 +155,8 @@ impl Inner {
             false => "starting".to_owned(),
         };
         let wait = |reason: &str| Next::Wait(format!("{prefix}: {reason}"));
-        let heard = self.heard.borrow();
-        if now.saturating_sub(heard.at_ns) > HEARD_MAX_NS {
+        let renewal_state = self.renewal_state.borrow();
+        if now.saturating_sub(renewal_state.at_ns) > RESPONSE_AGE_MAX_NS {
             return wait("no leader is known");
         }
         if origin.incarnation == 0 {
@@ -173,7 +173,7 @@ impl Inner {
                 ..EvictNode::default()
             });
         }
-        if !heard.has_caught_up {
+        if !renewal_state.has_caught_up {
             return wait("catching up with the leader");
         }
         if self.applied.effects.effective() < after_epoch {
@@ -184,7 +184,7 @@ impl Inner {
         if !unreachable.is_empty() {
             return wait(&format!("cannot reach {}", node_labels(&unreachable)));
         }
-        if !heard.may_register {
+        if !renewal_state.may_register {
             return wait(
                 "the leader cannot admit it yet: a quorum is missing, or a node cannot reach this one",
             );
@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_evicted_again_and_again_waits_longer() {
+    fn repeated_evictions_increase_the_backoff() {
         let mut damping = FlapDamping::default();
         let mut now = 1;
         assert!(damping.is_over(now), "a process that starts does not wait");

@@ -24,7 +24,7 @@ const INTERVAL_MAX: Duration = Duration::from_millis(500);
 /// it.
 const INTERVAL_REFUSED: Duration = INTERVAL_MIN;
 /// The timeout of a renewal request.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state of this node's lease exchange with the leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub(super) struct RenewalState {
 impl RenewalState {
     /// The fencing reason for an expired lease. It contains no elapsed time, because it is shown until the node
     /// recovers.
-    pub(super) fn why_over(&self, own_id: u64) -> String {
+    pub(super) fn expiry_reason(&self, own_id: u64) -> String {
         match (&self.leader, &self.refusal) {
             (Some((leader, _)), _) if *leader == own_id => {
                 "this node leads but hears from no quorum of voters".to_owned()
@@ -173,10 +173,10 @@ async fn renew(inner: &Arc<Inner>, running: &Running, channels: &Channels) -> Du
     let sent_ns = now_ns();
     let vote = running.leader();
     let named = vote.map(|vote| (vote.leader_id.node_id, vote.leader_id.term));
-    inner.heard.send_if_modified(|heard| {
-        let before = heard.clone();
-        heard.follow(named);
-        *heard != before
+    inner.renewal_state.send_if_modified(|renewal_state| {
+        let before = renewal_state.clone();
+        renewal_state.follow(named);
+        *renewal_state != before
     });
     let (Some(vote), Some(epoch)) = (vote, inner.asked_epoch()) else { return INTERVAL_REFUSED };
     let leader = vote.leader_id.node_id;
@@ -214,7 +214,7 @@ async fn ask(
 ) -> Result<RenewLeaseResponse, String> {
     let channel = channels.channel(leader, Purpose::Raft).map_err(|error| error.to_string())?;
     let mut client = RaftClient::new(channel);
-    let answered = timeout(ANSWER_MAX, client.renew_lease(request)).await;
+    let answered = timeout(RESPONSE_TIMEOUT, client.renew_lease(request)).await;
     let response = answered.map_err(|_elapsed| "no answer in time".to_owned())?;
     let response = response.map_err(|status| status.to_string())?.into_inner();
     channels.origins().learn(&response.origins);
@@ -250,15 +250,16 @@ impl Inner {
             proved_ago_ms: None,
             sync_ms: running.log.sync_latency().current().as_millis() as u64,
         };
-        self.heard.send_if_modified(|heard| {
-            request.proved_ago_ms = Some(now_ns().saturating_sub(heard.proved_at.max(led_until)) / 1_000_000);
-            request.echo_ns = heard.clock;
-            heard.proved_at = heard.proved_at.max(heard.clock_at);
-            if heard.relinquished == Some((leader, term, epoch)) {
+        self.renewal_state.send_if_modified(|renewal_state| {
+            request.proved_ago_ms =
+                Some(now_ns().saturating_sub(renewal_state.proved_at.max(led_until)) / 1_000_000);
+            request.echo_ns = renewal_state.clock;
+            renewal_state.proved_at = renewal_state.proved_at.max(renewal_state.clock_at);
+            if renewal_state.relinquished == Some((leader, term, epoch)) {
                 request.epoch = 0;
             }
-            let is_first = heard.clock == 0 && leader != self.own_id();
-            heard.has_caught_up = !is_first && applied_index >= heard.leader_applied;
+            let is_first = renewal_state.clock == 0 && leader != self.own_id();
+            renewal_state.has_caught_up = !is_first && applied_index >= renewal_state.leader_applied;
             false
         });
         request
@@ -282,19 +283,20 @@ impl Inner {
         }
         let mut is_first = false;
         let mut has_left = false;
-        self.heard.send_modify(|heard| {
-            is_first = heard.clock == 0;
-            has_left = is_leaving && heard.relinquished != Some((leader, term, epoch));
+        self.renewal_state.send_modify(|renewal_state| {
+            is_first = renewal_state.clock == 0;
+            has_left = is_leaving && renewal_state.relinquished != Some((leader, term, epoch));
             if is_of_leader {
-                heard.at_ns = now_ns();
-                (heard.clock, heard.clock_at) = (response.leader_clock_ns, heard.at_ns);
-                heard.leader_applied = response.applied_index;
-                heard.may_register = response.may_register;
+                renewal_state.at_ns = now_ns();
+                (renewal_state.clock, renewal_state.clock_at) =
+                    (response.leader_clock_ns, renewal_state.at_ns);
+                renewal_state.leader_applied = response.applied_index;
+                renewal_state.may_register = response.may_register;
             }
             if is_leaving {
-                heard.relinquished = Some((leader, term, epoch));
+                renewal_state.relinquished = Some((leader, term, epoch));
             }
-            heard.refusal = (!response.granted).then(|| response.reason.clone());
+            renewal_state.refusal = (!response.granted).then(|| response.reason.clone());
         });
         match () {
             // Renew immediately: the leader needs the first echo to confirm its quorum, or needs to learn that this
@@ -320,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn each_change_of_a_member_is_told_once() {
+    fn each_membership_change_produces_one_event() {
         // Regression test: each change produces one event that names the member, not one event per log entry.
         let entries = [
             membership(&[&[1]], &[1]),

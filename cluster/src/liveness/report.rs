@@ -78,7 +78,7 @@ impl LivenessControl {
             epoch: inner.applied.own_epoch(),
             lease: inner.lease_time().current,
             remaining: lease.remaining(),
-            leader_heard: since(inner.heard.borrow().at_ns),
+            leader_heard: since(inner.renewal_state.borrow().at_ns),
             unreachable: inner.unreachable.borrow().clone(),
             down,
             quorum_heard,
@@ -97,8 +97,8 @@ impl LivenessControl {
         let Some((applied_index, nodes)) = grants.known() else { return (Vec::new(), quorum_heard) };
         let half_lease = inner.lease_time().current / 2;
         let row = |(node_id, known): (&u64, &super::known_node::KnownNode)| {
-            let last_contact =
-                (known.heard_at > 0).then(|| Duration::from_nanos(now.saturating_sub(known.heard_at)));
+            let last_contact = (known.last_request_at > 0)
+                .then(|| Duration::from_nanos(now.saturating_sub(known.last_request_at)));
             NodeLiveness {
                 node_id: *node_id,
                 epoch: Some(known.epoch).filter(|epoch| *epoch != 0),
@@ -111,7 +111,7 @@ impl LivenessControl {
                 unreachable: known.unreachable.clone(),
                 version: known.version.clone(),
                 formats: known.formats,
-                evicting: known.condemned.map(|condemned| condemned.reason.to_string()),
+                evicting: known.pending_eviction.map(|pending_eviction| pending_eviction.reason.to_string()),
             }
         };
         (nodes.iter().map(row).collect(), quorum_heard)

@@ -119,7 +119,7 @@ impl Applied {
 
     /// Records that a peer has reported this node's removal, and fences the node permanently.
     pub(crate) fn report_removed(&self) {
-        self.lease.end_for_good(REMOVED);
+        self.lease.end_permanently(REMOVED);
         self.reported_removed.send_if_modified(|known| !std::mem::replace(known, true));
     }
 

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_process_is_not_heard() {
+    fn commands_of_an_older_incarnation_are_dropped() {
         let mut table = DedupTable::default();
         assert_eq!(admit(&mut table, 1, 3, 1, 2), 0);
         assert_eq!(admit(&mut table, 1, 4, 1, 2), 0, "a new process starts again at 1");
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_skipped_over() {
+    fn a_group_with_a_missing_predecessor_is_dropped() {
         let mut table = DedupTable::default();
         let position = |after_sequence, first_sequence| GroupPosition {
             node_id: 1,

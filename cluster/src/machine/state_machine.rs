@@ -126,7 +126,7 @@ impl Machine {
     }
 
     /// Marks the replica as failed, so that no further entries are applied.
-    pub(crate) fn distrust(&self, reason: &str) {
+    pub(crate) fn mark_failed(&self, reason: &str) {
         self.state.lock().fault.get_or_insert_with(|| reason.to_owned());
     }
 

@@ -32,7 +32,7 @@ const ASKED_MAX: usize = 64;
 /// The search task of one Raft core.
 pub(crate) struct AddressDiscovery {
     pub(crate) raft: Raft,
-    pub(crate) heard: Arc<LeaderContact>,
+    pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) applied: Arc<Applied>,
     pub(crate) channels: Channels,
     /// This node's identity.
@@ -49,14 +49,15 @@ impl AddressDiscovery {
         let mut reported = Instant::now();
         loop {
             rounds.tick().await;
-            if !self.heard.misses_leader(&self.raft) || self.applied.is_removed() {
+            if !self.leader_contact.needs_leader(&self.raft) || self.applied.is_removed() {
                 reported = Instant::now();
                 continue;
             }
             let missing = self.search().await;
             let membership = Arc::clone(&self.raft.metrics().borrow().membership_config);
             // A search takes seconds, so a leader may have been elected meanwhile.
-            if !self.heard.misses_leader(&self.raft) || has_majority(membership.voter_ids(), &missing) {
+            if !self.leader_contact.needs_leader(&self.raft) || has_majority(membership.voter_ids(), &missing)
+            {
                 reported = Instant::now();
             } else if reported.elapsed() >= REPORT {
                 reported = Instant::now();

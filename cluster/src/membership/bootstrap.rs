@@ -49,7 +49,7 @@ pub(crate) struct OwnSettings {
 
 /// The hello response of a candidate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Sighting {
+pub(crate) struct CandidateInfo {
     pub(crate) label: Label,
     pub(crate) instance: Vec<u8>,
     /// 0 if not configured.
@@ -60,9 +60,9 @@ pub(crate) struct Sighting {
 
 /// A response to a hello request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum HelloAnswer {
+pub(crate) enum HelloOutcome {
     /// A node without a cluster, perhaps this one.
-    Candidate(Sighting),
+    Candidate(CandidateInfo),
     /// A member of a cluster.
     Member {
         cluster_id: String,
@@ -83,20 +83,20 @@ pub(crate) enum FoundingDecision {
 }
 
 /// The candidates and clusters discovered so far.
-pub(crate) struct Sightings {
+pub(crate) struct DiscoveryState {
     me: OwnSettings,
     addresses: BTreeSet<String>,
     /// Each candidate's last response and its time, by advertised address.
-    seen: BTreeMap<String, (Sighting, Instant)>,
+    seen: BTreeMap<String, (CandidateInfo, Instant)>,
     clusters: BTreeMap<String, BTreeSet<String>>,
     /// The `join` addresses that have responded.
     answered: BTreeSet<String>,
 }
 
-impl Sightings {
-    pub(crate) fn new(me: OwnSettings) -> Sightings {
+impl DiscoveryState {
+    pub(crate) fn new(me: OwnSettings) -> DiscoveryState {
         let addresses = me.join.iter().take(ADDRESSES_MAX).cloned().collect();
-        Sightings {
+        DiscoveryState {
             me,
             addresses,
             seen: BTreeMap::new(),
@@ -112,7 +112,7 @@ impl Sightings {
 
     /// The nodes without a cluster that this node has seen, itself included.
     pub(crate) fn sees(&self) -> BTreeSet<Label> {
-        let others = self.seen.values().map(|(sighting, _)| sighting.label.clone());
+        let others = self.seen.values().map(|(info, _)| info.label.clone());
         others.chain([self.me.label.clone()]).collect()
     }
 
@@ -125,14 +125,14 @@ impl Sightings {
     }
 
     /// Records a response from the address `asked`. The caller must have verified its proof of the join secret.
-    pub(crate) fn note(&mut self, asked: &str, answer: HelloAnswer, now: Instant) {
+    pub(crate) fn note(&mut self, asked: &str, answer: HelloOutcome, now: Instant) {
         if self.me.join.iter().any(|address| address == asked) {
             self.answered.insert(asked.to_owned());
         }
         match answer {
-            HelloAnswer::Candidate(sighting) if sighting.instance == self.me.instance => {}
-            HelloAnswer::Candidate(sighting) => self.note_candidate(sighting, now),
-            HelloAnswer::Member { cluster_id, addresses } => {
+            HelloOutcome::Candidate(info) if info.instance == self.me.instance => {}
+            HelloOutcome::Candidate(info) => self.note_candidate(info, now),
+            HelloOutcome::Member { cluster_id, addresses } => {
                 let known = self.clusters.entry(cluster_id).or_default();
                 for address in std::iter::once(asked.to_owned()).chain(addresses) {
                     if known.len() < ADDRESSES_MAX {
@@ -143,29 +143,29 @@ impl Sightings {
         }
     }
 
-    fn note_candidate(&mut self, sighting: Sighting, now: Instant) {
-        for label in &sighting.sees {
+    fn note_candidate(&mut self, info: CandidateInfo, now: Instant) {
+        for label in &info.sees {
             self.mention(&label.address);
         }
-        self.mention(&sighting.label.address);
+        self.mention(&info.label.address);
         // The same name at a new address is the same node, unless the old address still responds.
-        let label = sighting.label.clone();
+        let label = info.label.clone();
         self.seen.retain(|address, (old, at)| {
             let moved = old.label.name == label.name && *address != label.address && !is_fresh(*at, now);
             !moved
         });
         if self.seen.contains_key(&label.address) || self.seen.len() < CANDIDATES_MAX {
-            self.seen.insert(label.address, (sighting, now));
+            self.seen.insert(label.address, (info, now));
         }
     }
 
     /// Removes the responding node's addresses from clusters that it has left, for example because its data directory
     /// was wiped. A cluster without addresses is dropped. `asked` must resolve to a single node.
-    pub(crate) fn outdate(&mut self, asked: &str, answer: &HelloAnswer) {
+    pub(crate) fn outdate(&mut self, asked: &str, answer: &HelloOutcome) {
         let (current, own) = match answer {
-            HelloAnswer::Candidate(sighting) => (None, Some(&sighting.label.address)),
+            HelloOutcome::Candidate(info) => (None, Some(&info.label.address)),
             // The last address belongs to the responding node.
-            HelloAnswer::Member { cluster_id, addresses } => (Some(cluster_id), addresses.last()),
+            HelloOutcome::Member { cluster_id, addresses } => (Some(cluster_id), addresses.last()),
         };
         for (_, known) in self.clusters.iter_mut().filter(|(cluster_id, _)| Some(*cluster_id) != current) {
             known.retain(|address| address != asked && Some(address) != own);
@@ -255,8 +255,8 @@ impl Sightings {
 
     fn ambiguous_name(&self) -> Option<String> {
         let mut names = BTreeMap::from([(&self.me.label.name, &self.me.label.address)]);
-        for (sighting, _) in self.seen.values() {
-            let Label { name, address } = &sighting.label;
+        for (info, _) in self.seen.values() {
+            let Label { name, address } = &info.label;
             if address == &self.me.label.address {
                 return Some(format!("another node, {name}, advertises the address {address} of this node"));
             }
@@ -270,7 +270,7 @@ impl Sightings {
     }
 
     fn other_expectation(&self, expected: usize) -> Option<String> {
-        let differs = |sighting: &&(Sighting, Instant)| sighting.0.expect_voters as usize != expected;
+        let differs = |info: &&(CandidateInfo, Instant)| info.0.expect_voters as usize != expected;
         self.seen.values().find(differs).map(|(other, _)| {
             let theirs = match other.expect_voters {
                 0 => "no number of".to_owned(),
@@ -300,8 +300,8 @@ mod tests {
         Label { name: name.to_owned(), address: format!("{name}:8550") }
     }
 
-    fn board(name: &str, expect_voters: Option<u8>, join: &[&str]) -> Sightings {
-        Sightings::new(OwnSettings {
+    fn discovery(name: &str, expect_voters: Option<u8>, join: &[&str]) -> DiscoveryState {
+        DiscoveryState::new(OwnSettings {
             label: label(name),
             instance: name.as_bytes().to_vec(),
             expect_voters,
@@ -310,8 +310,8 @@ mod tests {
         })
     }
 
-    fn candidate(name: &str, expect_voters: u32, sees: &[&str]) -> HelloAnswer {
-        HelloAnswer::Candidate(Sighting {
+    fn candidate(name: &str, expect_voters: u32, sees: &[&str]) -> HelloOutcome {
+        HelloOutcome::Candidate(CandidateInfo {
             label: label(name),
             instance: name.as_bytes().to_vec(),
             expect_voters,
@@ -319,12 +319,12 @@ mod tests {
         })
     }
 
-    fn member(cluster_id: &str) -> HelloAnswer {
-        HelloAnswer::Member { cluster_id: cluster_id.to_owned(), addresses: vec!["m:8550".to_owned()] }
+    fn member(cluster_id: &str) -> HelloOutcome {
+        HelloOutcome::Member { cluster_id: cluster_id.to_owned(), addresses: vec!["m:8550".to_owned()] }
     }
 
-    fn waits_for(board: &Sightings, now: Instant, part: &str) {
-        match board.decide(now) {
+    fn waits_for(discovery: &DiscoveryState, now: Instant, part: &str) {
+        match discovery.decide(now) {
             FoundingDecision::Wait(reason) => assert!(reason.contains(part), "{reason}"),
             other => panic!("{other:?}"),
         }
@@ -333,24 +333,24 @@ mod tests {
     #[test]
     fn a_node_alone_founds_at_once() {
         let now = Instant::now();
-        assert_eq!(board("a", None, &[]).decide(now), FoundingDecision::Found);
-        assert_eq!(board("a", Some(1), &[]).decide(now), FoundingDecision::Found);
+        assert_eq!(discovery("a", None, &[]).decide(now), FoundingDecision::Found);
+        assert_eq!(discovery("a", Some(1), &[]).decide(now), FoundingDecision::Found);
     }
 
     #[test]
     fn a_node_that_never_votes_founds_nothing() {
-        let mut board = board("a", None, &[]);
-        board.me.never_votes = true;
-        waits_for(&board, Instant::now(), "only joins");
+        let mut discovery = discovery("a", None, &[]);
+        discovery.me.never_votes = true;
+        waits_for(&discovery, Instant::now(), "only joins");
     }
 
     /// Regression test: when two of three single-node clusters were wiped to join the third, each waited forever
     /// because it remembered the other's former cluster.
     #[test]
-    fn a_cluster_whose_only_node_has_begun_anew_is_forgotten() {
+    fn a_cluster_whose_only_node_was_wiped_is_forgotten() {
         let now = Instant::now();
-        let mut joiner = board("a", Some(3), &["b", "c"]);
-        let of = |cluster_id: &str, address: &str| HelloAnswer::Member {
+        let mut joiner = discovery("a", Some(3), &["b", "c"]);
+        let of = |cluster_id: &str, address: &str| HelloOutcome::Member {
             cluster_id: cluster_id.to_owned(),
             addresses: vec![address.to_owned()],
         };
@@ -362,7 +362,7 @@ mod tests {
         joiner.note("c:8550", anew, now);
         assert!(matches!(joiner.decide(now), FoundingDecision::Join { cluster_id, .. } if cluster_id == "x"));
         // A cluster with other known members is kept.
-        let two = HelloAnswer::Member {
+        let two = HelloOutcome::Member {
             cluster_id: "x".to_owned(),
             addresses: vec!["d:8550".to_owned(), "b:8550".to_owned()],
         };
@@ -374,7 +374,7 @@ mod tests {
     #[test]
     fn without_expected_voters_a_node_only_joins() {
         let now = Instant::now();
-        let mut joiner = board("a", None, &["b", "c"]);
+        let mut joiner = discovery("a", None, &["b", "c"]);
         waits_for(&joiner, now, "no member of a cluster answers at b:8550, c:8550");
         joiner.note("b:8550", candidate("b", 0, &["a", "b"]), now);
         waits_for(&joiner, now, "no member");
@@ -387,7 +387,7 @@ mod tests {
     fn the_lowest_of_the_expected_nodes_founds_when_all_see_the_same() {
         let now = Instant::now();
         let all = ["a", "b", "c"];
-        let mut lowest = board("a", Some(3), &all);
+        let mut lowest = discovery("a", Some(3), &all);
         waits_for(&lowest, now, "1 of 3 expected nodes found: a at a:8550; no answer from a:8550, b:8550");
         lowest.note("a:8550", candidate("a", 3, &["a"]), now);
         lowest.note("b:8550", candidate("b", 3, &["a", "b"]), now);
@@ -403,7 +403,7 @@ mod tests {
         assert!(lowest.addresses().contains(&"d:8550".to_owned()), "it is asked now");
         lowest.note("b:8550", candidate("b", 3, &all), now);
         assert_eq!(lowest.decide(now), FoundingDecision::Found);
-        let mut other = board("b", Some(3), &all);
+        let mut other = discovery("b", Some(3), &all);
         other.note("a:8550", candidate("a", 3, &all), now);
         other.note("c:8550", candidate("c", 3, &all), now);
         waits_for(&other, now, "a at a:8550 has the lowest name");
@@ -413,14 +413,14 @@ mod tests {
     fn an_answer_that_is_old_does_not_count_but_is_not_forgotten() {
         let now = Instant::now();
         let all = ["a", "b", "c"];
-        let mut lowest = board("a", Some(3), &all);
+        let mut lowest = discovery("a", Some(3), &all);
         lowest.note("b:8550", candidate("b", 3, &all), now);
         lowest.note("c:8550", candidate("c", 3, &all), now);
         let later = now + FRESH * 2;
         waits_for(&lowest, later, "lost contact with b at b:8550, c at c:8550");
         assert_eq!(lowest.sees().len(), 3);
         // The lowest node has bootstrapped and is down. The others must wait for it, even though they see each other.
-        let mut other = board("b", Some(3), &all);
+        let mut other = discovery("b", Some(3), &all);
         other.note("a:8550", candidate("a", 3, &all), now);
         other.note("c:8550", candidate("c", 3, &all), later);
         waits_for(&other, later, "lost contact with a at a:8550");
@@ -431,7 +431,7 @@ mod tests {
     #[test]
     fn a_cluster_is_joined_whatever_is_expected() {
         let now = Instant::now();
-        let mut lowest = board("a", Some(3), &["a", "b", "c"]);
+        let mut lowest = discovery("a", Some(3), &["a", "b", "c"]);
         lowest.note("b:8550", candidate("b", 3, &["a", "b", "c"]), now);
         lowest.note("c:8550", candidate("c", 3, &["a", "b", "c"]), now);
         lowest.note("c:8550", member("x"), now);
@@ -443,20 +443,20 @@ mod tests {
     #[test]
     fn equal_names_and_different_expectations_are_refused() {
         let now = Instant::now();
-        let mut lowest = board("a", Some(3), &["b"]);
-        let mut twin = Sighting {
+        let mut lowest = discovery("a", Some(3), &["b"]);
+        let mut twin = CandidateInfo {
             label: Label { name: "a".to_owned(), address: "z:8550".to_owned() },
             instance: b"other".to_vec(),
             expect_voters: 3,
             sees: BTreeSet::new(),
         };
-        lowest.note("z:8550", HelloAnswer::Candidate(twin.clone()), now);
+        lowest.note("z:8550", HelloOutcome::Candidate(twin.clone()), now);
         waits_for(&lowest, now, "two nodes are called a, at a:8550 and z:8550");
         twin.label = Label { name: "b".to_owned(), address: "a:8550".to_owned() };
-        let mut lowest = board("a", Some(3), &["b"]);
-        lowest.note("z:8550", HelloAnswer::Candidate(twin), now);
+        let mut lowest = discovery("a", Some(3), &["b"]);
+        lowest.note("z:8550", HelloOutcome::Candidate(twin), now);
         waits_for(&lowest, now, "another node, b, advertises the address a:8550");
-        let mut lowest = board("a", Some(3), &["b"]);
+        let mut lowest = discovery("a", Some(3), &["b"]);
         lowest.note("b:8550", candidate("b", 5, &["a", "b"]), now);
         waits_for(&lowest, now, "b at b:8550 expects 5 voters, this node 3");
     }
@@ -464,36 +464,36 @@ mod tests {
     #[test]
     fn a_node_that_moved_is_one_node() {
         let now = Instant::now();
-        let mut lowest = board("a", Some(3), &["b"]);
+        let mut lowest = discovery("a", Some(3), &["b"]);
         lowest.note("b:8550", candidate("b", 3, &["a", "b"]), now);
-        let moved = Sighting {
+        let moved = CandidateInfo {
             label: Label { name: "b".to_owned(), address: "b2:8550".to_owned() },
             instance: b"b again".to_vec(),
             expect_voters: 3,
             sees: BTreeSet::new(),
         };
-        lowest.note("b2:8550", HelloAnswer::Candidate(moved.clone()), now);
+        lowest.note("b2:8550", HelloOutcome::Candidate(moved.clone()), now);
         waits_for(&lowest, now, "two nodes are called b");
         let later = now + FRESH * 2;
-        lowest.note("b2:8550", HelloAnswer::Candidate(moved), later);
+        lowest.note("b2:8550", HelloOutcome::Candidate(moved), later);
         assert_eq!(lowest.sees().len(), 2);
     }
 
     #[test]
     fn one_expected_voter_founds_only_when_all_that_it_knows_of_have_answered() {
         let now = Instant::now();
-        let mut alone = board("a", Some(1), &["a", "b"]);
+        let mut alone = discovery("a", Some(1), &["a", "b"]);
         alone.note("a:8550", candidate("a", 1, &["a"]), now);
         waits_for(&alone, now, "no answer from b:8550");
-        let mut alone = board("a", Some(1), &["a"]);
+        let mut alone = discovery("a", Some(1), &["a"]);
         alone.note("a:8550", candidate("a", 1, &["a"]), now);
         assert_eq!(alone.decide(now), FoundingDecision::Found);
     }
 
     #[test]
-    fn what_others_mention_is_bounded() {
+    fn discovered_addresses_and_candidates_are_bounded() {
         let now = Instant::now();
-        let mut lowest = board("a", Some(3), &["b"]);
+        let mut lowest = discovery("a", Some(3), &["b"]);
         for number in 0..100 {
             let name = format!("n{number}");
             lowest.note("b:8550", candidate(&name, 3, &[&name]), now);

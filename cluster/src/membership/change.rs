@@ -1,7 +1,7 @@
 //! Performs membership changes on the leader, one at a time.
 //!
 //! A leader may fail at any point of a change. That can leave a joint configuration, or a member whose Raft ID is
-//! already retired, and the next leader completes either first ([`Changer::tidy`]). For this reason, a removal begins
+//! already retired, and the next leader completes either first ([`Changer::reconcile`]). For this reason, a removal begins
 //! by retiring the node's ID.
 
 use futures::future::join_all;
@@ -212,11 +212,11 @@ impl Changer {
     pub(crate) async fn set_format(
         &self,
         set: SetFormat,
-        of_these: &BTreeSet<u64>,
+        expected_members: &BTreeSet<u64>,
     ) -> Result<(), ChangeError> {
         self.change(async {
             let leading = self.leading().await?;
-            if !leading.peers.keys().eq(of_these) {
+            if !leading.peers.keys().eq(expected_members) {
                 return Err(ChangeError::Unavailable("the members have changed".to_owned()));
             }
             self.system(&leading.raft, SystemChange::SetFormat(set)).await
@@ -250,7 +250,7 @@ impl Changer {
     }
 
     /// Completes an interrupted change, or promotes one learner if there are fewer than `wanted` voters.
-    pub(crate) async fn tidy(&self, wanted: usize) -> Result<(), ChangeError> {
+    pub(crate) async fn reconcile(&self, wanted: usize) -> Result<(), ChangeError> {
         self.change(async {
             let leading = self.leading().await?;
             let removed = leading.peers.keys().copied().find(|id| leading.situation.removed.contains(id));
@@ -265,8 +265,8 @@ impl Changer {
         .await
     }
 
-    /// Whether [`Self::tidy`] would find anything to do.
-    pub(crate) fn is_untidy(&self, wanted: usize) -> bool {
+    /// Whether [`Self::reconcile`] would find anything to do.
+    pub(crate) fn needs_reconciling(&self, wanted: usize) -> bool {
         let Ok(raft) = self.raft() else { return false };
         let metrics = raft.metrics().borrow().clone();
         let situation = self.situation(&metrics);
@@ -288,7 +288,7 @@ impl Changer {
                 return Ok(JoinResponse { refused, request_used: true, ..JoinResponse::default() });
             }
             leading.refuse_taken(&request.name, &request.address, admitted)?;
-            let leading = self.replace_namesakes(leading, &request.name, admitted).await?;
+            let leading = self.remove_dead_members_named(leading, &request.name, admitted).await?;
             let admit = AdmitNode { request_id: request.request_id.clone(), name: request.name.clone() };
             self.system(&leading.raft, SystemChange::Admit(admit)).await?;
             let node_id = self.nodes().admitted(&request.request_id);
@@ -312,7 +312,7 @@ impl Changer {
 
     /// Removes dead members with the joining node's name, which occurs when a node rejoins with an empty data
     /// directory.
-    async fn replace_namesakes(
+    async fn remove_dead_members_named(
         &self,
         leading: Leading,
         name: &str,

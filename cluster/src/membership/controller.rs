@@ -32,8 +32,8 @@ pub(crate) async fn run(router: Router, mut me: RaftMember, keeps_name: bool, wa
         if changer.is_removed() {
             return;
         }
-        if changer.is_untidy(wanted)
-            && let Err(error) = changer.tidy(wanted).await
+        if changer.needs_reconciling(wanted)
+            && let Err(error) = changer.reconcile(wanted).await
         {
             problems.note("an automatic membership change failed", &error);
         }

@@ -35,7 +35,7 @@ pub type ForeignClusters = BTreeMap<String, String>;
 /// Runs the checks for one Raft core.
 pub(crate) struct ForeignClusterWatch {
     pub(crate) raft: Raft,
-    pub(crate) heard: Arc<LeaderContact>,
+    pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) channels: Channels,
     /// This node's identity.
     pub(crate) identity: PeerIdentity,
@@ -52,8 +52,11 @@ impl ForeignClusterWatch {
         }
         let mut intervals = POLL_INTERVALS;
         loop {
-            let foreign_clusters =
-                if self.may_be_in_wrong_cluster() { self.look().await } else { ForeignClusters::new() };
+            let foreign_clusters = if self.may_be_in_wrong_cluster() {
+                self.find_foreign_clusters().await
+            } else {
+                ForeignClusters::new()
+            };
             self.found.send_if_modified(|known| {
                 let is_new = **known != foreign_clusters;
                 *known = Arc::new(foreign_clusters);
@@ -66,15 +69,15 @@ impl ForeignClusterWatch {
     fn may_be_in_wrong_cluster(&self) -> bool {
         let metrics = self.raft.metrics().borrow().clone();
         metrics.membership_config.membership().nodes().nth(1).is_none()
-            || self.heard.misses_leader(&self.raft)
+            || self.leader_contact.needs_leader(&self.raft)
     }
 
-    async fn look(&self) -> ForeignClusters {
-        look(&self.identity, &self.join, &self.channels).await
+    async fn find_foreign_clusters(&self) -> ForeignClusters {
+        find_foreign_clusters(&self.identity, &self.join, &self.channels).await
     }
 }
 
-async fn look(own: &PeerIdentity, join: &[String], channels: &Channels) -> ForeignClusters {
+async fn find_foreign_clusters(own: &PeerIdentity, join: &[String], channels: &Channels) -> ForeignClusters {
     let asked = join.iter().map(async |address| {
         let found = who_is_at(address, channels).await;
         found.into_iter().map(|who| (address.clone(), who)).collect::<Vec<_>>()
@@ -106,7 +109,7 @@ pub fn foreign_clusters_of<'a>(
 ) -> BoxFuture<'a, Result<Option<(String, ForeignClusters)>, ClusterStartError>> {
     Box::pin(async move {
         let Some(own) = identity::membership_of(data_dir)? else { return Ok(None) };
-        let foreign_clusters = look(&own, join, &Channels::new(None)).await;
+        let foreign_clusters = find_foreign_clusters(&own, join, &Channels::new(None)).await;
         Ok(Some((own.cluster_id, foreign_clusters)))
     })
 }

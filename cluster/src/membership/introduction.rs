@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status};
 
-use super::bootstrap::{LABEL_BYTES_MAX, OwnSettings, Sightings};
+use super::bootstrap::{DiscoveryState, LABEL_BYTES_MAX, OwnSettings};
 use super::dial::MESSAGE_BYTES_MAX;
 use super::proof::{JoinSecret, SecretDiffers};
 use crate::interface::peer::BoxFuture;
@@ -57,7 +57,7 @@ pub(crate) struct Introducer {
 struct Inner {
     secret: JoinSecret,
     me: OwnSettings,
-    board: Mutex<Sightings>,
+    discovery: Mutex<DiscoveryState>,
     host: Mutex<Option<Arc<dyn Host>>>,
     joins: Semaphore,
     penalties: Semaphore,
@@ -72,7 +72,7 @@ impl Introducer {
         Introducer {
             inner: Arc::new(Inner {
                 secret,
-                board: Mutex::new(Sightings::new(me.clone())),
+                discovery: Mutex::new(DiscoveryState::new(me.clone())),
                 me,
                 host: Mutex::new(None),
                 joins: Semaphore::new(JOINS_MAX),
@@ -101,13 +101,13 @@ impl Introducer {
     }
 
     /// Gives locked access to the nodes and clusters discovered so far.
-    pub(crate) fn board<T>(&self, with: impl FnOnce(&mut Sightings) -> T) -> T {
-        with(&mut self.inner.board.lock())
+    pub(crate) fn discovery<T>(&self, with: impl FnOnce(&mut DiscoveryState) -> T) -> T {
+        with(&mut self.inner.discovery.lock())
     }
 
     /// The nodes without a cluster that this node knows.
     pub(crate) fn candidates(&self) -> Vec<Candidate> {
-        let seen = self.board(|board| board.sees());
+        let seen = self.discovery(|discovery| discovery.sees());
         seen.into_iter().map(|label| Candidate { name: label.name, address: label.address }).collect()
     }
 
@@ -145,9 +145,9 @@ impl Introducer {
                 response.member_addresses = host.member_addresses();
             }
             None => {
-                self.board(|board| {
-                    board.mention(&request.address);
-                    request.candidates.iter().for_each(|candidate| board.mention(&candidate.address));
+                self.discovery(|discovery| {
+                    discovery.mention(&request.address);
+                    request.candidates.iter().for_each(|candidate| discovery.mention(&candidate.address));
                 });
                 response.candidates = self.candidates();
             }

@@ -9,7 +9,7 @@ use rookery_proto::rookery::cluster::v1::{HelloRequest, HelloResponse, JoinReque
 use tokio::time::{Instant, sleep};
 use zeroize::Zeroizing;
 
-use super::bootstrap::{FoundingDecision, HelloAnswer, Label, Sighting};
+use super::bootstrap::{CandidateInfo, FoundingDecision, HelloOutcome, Label};
 use super::dial::{DialError, Dialer};
 use super::introduction::Introducer;
 use super::proof::nonce;
@@ -46,7 +46,7 @@ pub(crate) async fn obtain_credentials(
     let mut report = Report::default();
     loop {
         let vetoed = veto.and_then(|veto| veto.borrow().clone());
-        match (introducer.board(|board| board.decide(Instant::now())), vetoed) {
+        match (introducer.discovery(|discovery| discovery.decide(Instant::now())), vetoed) {
             (FoundingDecision::Found, None) => return found().map_err(no_credentials(data_dir)),
             (FoundingDecision::Found, Some(reason)) | (FoundingDecision::Wait(reason), None) => {
                 report.waiting(&reason);
@@ -81,7 +81,7 @@ fn no_credentials(data_dir: &Path) -> impl Fn(PeerPkiError) -> ClusterStartError
 
 /// Sends hello requests to all known addresses concurrently, and records the responses.
 async fn ask_all(introducer: &Introducer, dialer: &Dialer, report: &mut Report) {
-    let addresses = introducer.board(|board| board.addresses());
+    let addresses = introducer.discovery(|discovery| discovery.addresses());
     let me = introducer.me();
     let hello = HelloRequest {
         name: me.label.name.clone(),
@@ -102,12 +102,12 @@ async fn ask_all(introducer: &Introducer, dialer: &Dialer, report: &mut Report) 
             _ => report.answered(address),
         }
         let is_one_node = answers.len() == 1;
-        for answer in answers.into_iter().flatten().map(what) {
-            introducer.board(|board| {
+        for answer in answers.into_iter().flatten().map(hello_outcome) {
+            introducer.discovery(|discovery| {
                 if is_one_node {
-                    board.outdate(address, &answer);
+                    discovery.outdate(address, &answer);
                 }
-                board.note(address, answer, now);
+                discovery.note(address, answer, now);
             });
         }
     }
@@ -136,14 +136,14 @@ async fn ask(
     }
 }
 
-fn what(response: HelloResponse) -> HelloAnswer {
+fn hello_outcome(response: HelloResponse) -> HelloOutcome {
     if !response.cluster_id.is_empty() {
         let mut addresses = response.member_addresses;
         addresses.push(response.address);
-        return HelloAnswer::Member { cluster_id: response.cluster_id, addresses };
+        return HelloOutcome::Member { cluster_id: response.cluster_id, addresses };
     }
     let sees = response.candidates.into_iter();
-    HelloAnswer::Candidate(Sighting {
+    HelloOutcome::Candidate(CandidateInfo {
         label: Label { name: response.name, address: response.address },
         instance: response.instance.to_vec(),
         expect_voters: response.expect_voters,

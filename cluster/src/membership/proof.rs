@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_question_is_valid_with_its_secret_on_its_connection_only() {
+    fn a_request_is_bound_to_its_secret_and_connection() {
         let (ours, other) = (secret("0123456789abcdef"), secret("0123456789abcdeg"));
         let mut request = hello();
         ours.sign_hello_request(HERE, &mut request);
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_belongs_to_its_question() {
+    fn a_response_is_bound_to_its_request() {
         let ours = secret("0123456789abcdef");
         let (asked, other) = (nonce(), nonce());
         let mut response = HelloResponse { name: "a".to_owned(), ..HelloResponse::default() };

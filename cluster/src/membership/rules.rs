@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_names_what_it_cannot_do() {
+    fn a_rejected_removal_names_the_rule() {
         let mut cluster = situation(&[1, 2, 3], &[4], &[1, 2, 3]);
         cluster.removed.insert(7);
         assert_eq!(cluster.removal(9), Err(ChangeRefusal::Unknown(9)));
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn voters_are_made_until_there_are_enough() {
+    fn learners_are_promoted_up_to_the_voter_target() {
         assert_eq!(situation(&[1], &[2, 3], &[1, 2, 3]).next_promotion(3), Some(2));
         assert_eq!(situation(&[1], &[2, 3], &[1, 3]).next_promotion(3), Some(3), "2 is not there");
         assert_eq!(situation(&[1, 2, 3], &[4], &[1, 2, 3, 4]).next_promotion(3), None);
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn leadership_goes_to_a_voter_that_is_there() {
+    fn leadership_is_transferred_only_to_a_serving_voter() {
         let cluster = situation(&[1, 2, 3], &[4], &[1, 2, 4]);
         assert_eq!(cluster.transfer(2), Ok(true));
         assert_eq!(cluster.transfer(1), Ok(false));

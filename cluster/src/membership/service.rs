@@ -72,12 +72,12 @@ impl Router {
             return Err(Status::unavailable("the nodes do not agree on a leader at the moment"));
         }
         match leader {
-            Some(leader) => self.send_on(leader, request).await,
+            Some(leader) => self.forward(leader, request).await,
             None => Err(Status::unavailable("there is no leader at the moment")),
         }
     }
 
-    async fn send_on(&self, node_id: u64, request: ChangeRequest) -> Result<ChangeResponse, Status> {
+    async fn forward(&self, node_id: u64, request: ChangeRequest) -> Result<ChangeResponse, Status> {
         let channel = self.changer.channels.channel(node_id, Purpose::Raft);
         let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
         let request = ChangeRequest { hops: request.hops + 1, ..request };
@@ -119,7 +119,7 @@ impl Router {
             }
             if node_id != self.changer.node_id() {
                 let request = ChangeRequest { change: Some(change.clone()), hops: 0 };
-                answer = match self.send_on(node_id, request).await {
+                answer = match self.forward(node_id, request).await {
                     Ok(response) if response.refused.is_empty() => Ok(ChangeReport::default()),
                     Ok(response) => Err(MembershipError::Refused { reason: response.refused }),
                     Err(status) => Err(MembershipError::Unavailable { reason: status.message().to_owned() }),

@@ -161,7 +161,7 @@ async fn three_nodes_found_one_cluster_also_when_one_is_late() {
     let (c, b) = (start("c"), start("b"));
     let (joins_c, joins_b) = (c.obtain(), b.obtain());
     // Both see each other and wait for the third.
-    let sees = |peer: &Peer| peer.introducer.board(|board| board.sees().len());
+    let sees = |peer: &Peer| peer.introducer.discovery(|discovery| discovery.sees().len());
     until(|| sees(&b) == 2 && sees(&c) == 2).await;
     assert!(!joins_b.is_finished() && !joins_c.is_finished());
     let a = start("a");
@@ -177,7 +177,7 @@ async fn three_nodes_found_one_cluster_also_when_one_is_late() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_founds_while_the_founder_is_away() {
+async fn no_second_cluster_is_bootstrapped_while_the_founder_is_offline() {
     let (sockets, addresses): (Vec<_>, Vec<_>) = (0..3).map(|_| listener()).unzip();
     let mut sockets = sockets.into_iter();
     let mut start = |name: &str| Peer::start(name, SECRET, sockets.next().unwrap(), &addresses, Some(3));
@@ -189,7 +189,7 @@ async fn nobody_founds_while_the_founder_is_away() {
     let address = a.address;
     drop(a);
     let waits = |peer: &Peer| {
-        let decision = peer.introducer.board(|board| board.decide(tokio::time::Instant::now()));
+        let decision = peer.introducer.discovery(|discovery| discovery.decide(tokio::time::Instant::now()));
         matches!(decision, FoundingDecision::Wait(reason) if reason.contains("lost contact with a"))
     };
     until(|| waits(&b) && waits(&c)).await;
@@ -263,7 +263,7 @@ async fn a_node_with_another_secret_gets_nothing() {
 
 /// Uses the gRPC client directly, because [`Dialer`] would sign each request again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_recorded_on_one_connection_is_worthless_on_another() {
+async fn a_proof_cannot_be_replayed_on_another_connection() {
     let (one, host) = member("one");
     let ours = secret(SECRET);
     let address = one.address.to_string();

@@ -142,7 +142,7 @@ async fn begin(
         }
         until_serving(raft).await?;
         shared.elections.history.mark_verified(shared.machine.applied_index().unwrap_or_default());
-        shared.number_process()?;
+        shared.assign_incarnation()?;
         // Publish the route to the new leader now, because the tasks propose as soon as they start.
         shared.attach(raft, number);
     }

@@ -405,18 +405,18 @@ fn launch(
         let prepared = tokio::task::spawn_blocking(move || Prepared::open(options, replica, effects, peers));
         let prepared =
             prepared.await.map_err(|panic| ClusterStartError::Raft { reason: panic.to_string() })?;
-        let Prepared { shared, mut home, listener } = prepared?;
-        home.server = listener.map(|listener| serve_peers(&shared, listener)).transpose()?;
-        let peer_address = home.server.as_ref().map(PeerServer::address);
+        let Prepared { shared, mut resources, listener } = prepared?;
+        resources.server = listener.map(|listener| serve_peers(&shared, listener)).transpose()?;
+        let peer_address = resources.server.as_ref().map(PeerServer::address);
         let generation = match shared.local_member.get() {
-            Some(_) => Some(open(&shared, &mut home).await?),
+            Some(_) => Some(open(&shared, &mut resources).await?),
             None => None,
         };
         let mut status = shared.view.status.subscribe();
         let supervisor = tokio::spawn(
             task::essential(
                 "storage supervisor",
-                supervisor::run(Arc::clone(&shared), generation, requests, home),
+                supervisor::run(Arc::clone(&shared), generation, requests, resources),
             )
             .boxed(),
         );
@@ -429,7 +429,7 @@ fn launch(
 /// Opens the first generation of a node that belongs to a cluster.
 async fn open(
     shared: &Arc<SharedNode>,
-    home: &mut ProcessResources,
+    resources: &mut ProcessResources,
 ) -> Result<Generation, ClusterStartError> {
     let generation = Generation::open(shared).await?;
     if let Err(error) = supervisor::note_vote(shared, &generation) {
@@ -437,7 +437,7 @@ async fn open(
         generation.close().await;
         return Err(error);
     }
-    home.driver = Some(shared.commands.start(&shared.local_member, &shared.channels));
+    resources.driver = Some(shared.commands.start(&shared.local_member, &shared.channels));
     shared.commands.queue.set_gate(Gate::Open);
     Ok(generation)
 }

@@ -77,7 +77,7 @@ impl RaftService {
         let (of_leader, proof) = (request.vote.is_committed(), history::verified_index(&request));
         let answer = self.raft()?.append_entries(request).await.map_err(stopped)?;
         if of_leader && !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
-            self.elections.heard.note();
+            self.elections.leader_contact.note();
         }
         if let (Some(committed), AppendEntriesResponse::Success) = (proof, &answer) {
             self.elections.history.mark_verified(committed);
@@ -173,10 +173,10 @@ impl raft_server::Raft for RaftService {
         let raft = self.raft()?;
         // A pre-vote; see `ballot`.
         if request.vote.leader_id.term == 0 {
-            if !self.elections.heard.misses_leader(&raft) {
+            if !self.elections.leader_contact.needs_leader(&raft) {
                 return Err(Status::failed_precondition("this node has a leader"));
             }
-            if self.elections.heard.unfit_leader() == Some(from) {
+            if self.elections.leader_contact.unfit_leader() == Some(from) {
                 return Err(Status::failed_precondition("the caller was just deposed as an unfit leader"));
             }
         } else if !self.supports(&raft, request.last_log_id).await {
@@ -200,7 +200,7 @@ impl raft_server::Raft for RaftService {
             raft,
             snapshots: Arc::clone(&local_member.expect("only a cluster member replicates").snapshots),
             guard: Arc::clone(&self.guard),
-            heard: Arc::clone(&self.elections.heard),
+            leader_contact: Arc::clone(&self.elections.leader_contact),
             applied: Arc::clone(&self.elections.applied),
             slot: Arc::clone(&self.snapshot_slot),
         };

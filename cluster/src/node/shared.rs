@@ -78,7 +78,7 @@ impl SharedNode {
     }
 
     /// Assigns this process its incarnation number, once it has caught up far enough to know all earlier ones.
-    pub(crate) fn number_process(&self) -> Result<(), ClusterStartError> {
+    pub(crate) fn assign_incarnation(&self) -> Result<(), ClusterStartError> {
         let local_member = self.local_member();
         if local_member.origin().incarnation == 0
             && self.elections.history.covers(self.machine.applied_index())
@@ -104,7 +104,7 @@ impl SharedNode {
     /// Updates the published state from the Raft core's metrics.
     pub(crate) fn publish(&self, raft: &Raft, number: u64, metrics: &Metrics) {
         self.publish_reach(raft, number, metrics);
-        self.view.show_core(metrics, self.elections.heard.is_recent(), self.local_member());
+        self.view.show_core(metrics, self.elections.leader_contact.is_recent(), self.local_member());
     }
 
     /// Updates the list of members and the route to the leader.

@@ -49,7 +49,7 @@ pub(crate) fn serve_peers(
 /// A node whose files are open except for the log.
 pub(crate) struct Prepared {
     pub(crate) shared: Arc<SharedNode>,
-    pub(crate) home: ProcessResources,
+    pub(crate) resources: ProcessResources,
     pub(crate) listener: Option<std::net::TcpListener>,
 }
 
@@ -71,8 +71,8 @@ impl Prepared {
         if let Some(identity) = &own.identity {
             take(&shared, identity, own.credentials)?;
         }
-        let home = ProcessResources { data_dir, server: None, driver: None };
-        Ok(Prepared { shared: Arc::new(shared), home, listener })
+        let resources = ProcessResources { data_dir, server: None, driver: None };
+        Ok(Prepared { shared: Arc::new(shared), resources, listener })
     }
 }
 
@@ -128,7 +128,7 @@ fn assemble(
             applied: Arc::clone(&applied),
             history: Arc::default(),
             vote_recovery: Arc::default(),
-            heard: Arc::default(),
+            leader_contact: Arc::default(),
         },
         liveness: LivenessControl::new(applied, lease, options.release.clone()),
         view,

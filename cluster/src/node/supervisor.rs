@@ -45,18 +45,18 @@ pub(crate) async fn run(
     shared: Arc<SharedNode>,
     generation: Option<Generation>,
     mut requests: mpsc::Receiver<SupervisorRequest>,
-    mut home: ProcessResources,
+    mut resources: ProcessResources,
 ) {
     let mut present = match generation {
         Some(generation) => Some(generation),
-        None => join(&shared, &mut home, &mut requests).await,
+        None => join(&shared, &mut resources, &mut requests).await,
     };
     while let Some(generation) = present.take() {
         match watch_generation(&shared, &generation, &mut requests).await {
-            GenerationEnd::Shutdown => end(&shared, &mut home, generation).await,
+            GenerationEnd::Shutdown => end(&shared, &mut resources, generation).await,
             #[cfg(test)]
             GenerationEnd::Died => {
-                drop(home.server.take());
+                drop(resources.server.take());
                 shared.detach();
                 generation.close().await;
             }
@@ -77,7 +77,7 @@ pub(crate) async fn run(
     shared.commands.queue.set_gate(Gate::Closing);
     shared.commands.queue.fail_all(&ProposeError::Closing);
     shared.publish_down(NodeState::Closed, None);
-    if let Some(driver) = home.driver.take() {
+    if let Some(driver) = resources.driver.take() {
         driver.abort();
     }
     shared.links.close();
@@ -88,7 +88,7 @@ pub(crate) async fn run(
             tracing::error!(%error, "writing of snapshots did not stop cleanly");
         }
     }
-    drop(home);
+    drop(resources);
 }
 
 /// Fails all outstanding commands and publishes the failure. Returns the reason that callers were given.
@@ -111,7 +111,7 @@ fn fail(shared: &SharedNode, fault: Option<&str>, reason: String) -> Unavailable
 /// Joins or bootstraps a cluster and opens the first generation, retrying indefinitely. Returns `None` on shutdown.
 async fn join(
     shared: &Arc<SharedNode>,
-    home: &mut ProcessResources,
+    resources: &mut ProcessResources,
     requests: &mut mpsc::Receiver<SupervisorRequest>,
 ) -> Option<Generation> {
     shared.publish_down(NodeState::Joining, None);
@@ -119,7 +119,7 @@ async fn join(
     loop {
         let settled = async {
             let credentials = obtain_credentials(shared).await?;
-            become_member(shared, home, credentials).await
+            become_member(shared, resources, credentials).await
         };
         let settled = tokio::select! {
             settled = settled => settled,
@@ -146,7 +146,7 @@ async fn join(
             reopen(shared, requests).await?
         }
     };
-    home.driver = Some(shared.commands.start(&shared.local_member, &shared.channels));
+    resources.driver = Some(shared.commands.start(&shared.local_member, &shared.channels));
     shared.commands.queue.set_gate(Gate::Open);
     Some(generation)
 }
@@ -166,15 +166,15 @@ async fn obtain_credentials(shared: &SharedNode) -> Result<PeerCredentials, Clus
 /// Saves and activates the new identity.
 async fn become_member(
     shared: &Arc<SharedNode>,
-    home: &mut ProcessResources,
+    resources: &mut ProcessResources,
     credentials: PeerCredentials,
 ) -> Result<(), ClusterStartError> {
     let tls = pki::tls::member_server(&credentials).map_err(starting::unusable(shared))?;
-    let identity = starting::settle(&home.data_dir, &credentials)?;
+    let identity = starting::settle(&resources.data_dir, &credentials)?;
     let taking = Arc::clone(shared);
     let taken = tokio::task::spawn_blocking(move || starting::take(&taking, &identity, Some(credentials)));
     taken.await.unwrap_or_else(|panic| Err(ClusterStartError::Raft { reason: panic.to_string() }))?;
-    if let Some(server) = &home.server {
+    if let Some(server) = &resources.server {
         server.set_tls(tls);
     }
     Ok(())
@@ -212,7 +212,7 @@ async fn watch_generation(
             }
             shared.publish(&generation.raft, generation.number, &seen);
         }
-        if let Err(error) = note_vote(shared, generation).and_then(|()| shared.number_process()) {
+        if let Err(error) = note_vote(shared, generation).and_then(|()| shared.assign_incarnation()) {
             return GenerationEnd::Failed(error.to_string());
         }
         if snapshot_is_due(shared) && Instant::now() >= snapshot_not_before && shared.guard.check().is_ok() {
@@ -227,7 +227,7 @@ async fn watch_generation(
             // The sender lives in `shared`.
             _ = contradiction.changed() => {
                 let reason = contradiction.borrow_and_update().clone().unwrap_or_default();
-                shared.machine.distrust(&reason);
+                shared.machine.mark_failed(&reason);
                 return GenerationEnd::Failed(reason);
             }
             _ = log_failure.changed() => {
@@ -315,12 +315,12 @@ async fn until_shutdown(requests: &mut mpsc::Receiver<SupervisorRequest>) {
 }
 
 /// Commits the queued commands and closes the generation.
-async fn end(shared: &SharedNode, home: &mut ProcessResources, mut generation: Generation) {
+async fn end(shared: &SharedNode, resources: &mut ProcessResources, mut generation: Generation) {
     generation.end_tasks().await;
     shared.commands.queue.set_gate(Gate::Closing);
-    if let Some(driver) = &mut home.driver {
+    if let Some(driver) = &mut resources.driver {
         match tokio::time::timeout(DRAIN_MAX, driver).await {
-            Ok(Ok(())) => home.driver = None,
+            Ok(Ok(())) => resources.driver = None,
             Ok(Err(error)) => tracing::error!(%error, "the task that proposes commands failed"),
             Err(_elapsed) => tracing::warn!("timed out committing pending commands at shutdown"),
         }

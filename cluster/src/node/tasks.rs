@@ -74,7 +74,7 @@ pub(crate) async fn start(
 ) -> Result<NodeTasks, ClusterStartError> {
     let mut tasks = JoinSet::new();
     shared.read_index.begin(raft, log, shared.local_member().node_id);
-    let ElectionContext { applied, heard, channels, vote_recovery, .. } = &shared.elections;
+    let ElectionContext { applied, leader_contact, channels, vote_recovery, .. } = &shared.elections;
     tasks.spawn(
         task::essential("recall of votes", Arc::clone(vote_recovery).run(shared.elections.voters(raft)))
             .boxed(),
@@ -83,13 +83,13 @@ pub(crate) async fn start(
     let guard = ElectionGuard {
         leader_health: Box::new(move || liveness.leader_health()),
         voters: shared.elections.voters(raft),
-        heard: Arc::clone(heard),
+        leader_contact: Arc::clone(leader_contact),
     };
     tasks.spawn(task::essential("elections", guard.run()).boxed());
     if let (Some(settings), Some(credentials)) = (&shared.peer_settings, &shared.local_member().credentials) {
         let search = AddressDiscovery {
             raft: raft.clone(),
-            heard: Arc::clone(heard),
+            leader_contact: Arc::clone(leader_contact),
             applied: Arc::clone(applied),
             channels: channels.clone(),
             identity: credentials.identity().clone(),
@@ -98,7 +98,7 @@ pub(crate) async fn start(
         tasks.spawn(task::essential("search for members", search.run()).boxed());
         let lookout = ForeignClusterWatch {
             raft: raft.clone(),
-            heard: Arc::clone(heard),
+            leader_contact: Arc::clone(leader_contact),
             channels: channels.clone(),
             identity: credentials.identity().clone(),
             join: settings.join.clone(),

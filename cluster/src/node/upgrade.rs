@@ -25,8 +25,8 @@ pub(crate) async fn run(shared: Arc<SharedNode>) {
         let set = SetFormat { format, lease: first_lease(&shared, format) };
         let proposed = match &shared.membership {
             Some(membership) => {
-                let of_these = members.into_keys().collect();
-                let changed = membership.router().changer().set_format(set, &of_these).await;
+                let expected_members = members.into_keys().collect();
+                let changed = membership.router().changer().set_format(set, &expected_members).await;
                 changed.map_err(|error| error.to_string())
             }
             None => {

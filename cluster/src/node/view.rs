@@ -55,11 +55,11 @@ impl NodeView {
     }
 
     /// Publishes the state of a running Raft core.
-    pub(crate) fn show_core(&self, metrics: &Metrics, hears_leader: bool, local_member: &LocalMember) {
+    pub(crate) fn show_core(&self, metrics: &Metrics, has_leader_contact: bool, local_member: &LocalMember) {
         let is_full = self.guard.check().is_err();
         self.update(|status| {
             renew(status, metrics, is_full);
-            if status.leader_id != Some(metrics.id) && !hears_leader {
+            if status.leader_id != Some(metrics.id) && !has_leader_contact {
                 status.leader_id = None;
             }
             status.snapshot_index = local_member.snapshots.current_index();

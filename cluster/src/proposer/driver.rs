@@ -9,7 +9,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use super::leader_link::{LeaderLink, LeaderLinkEvent, LeaderRoute};
 use super::pending::PendingCommands;
-use super::queue::{CommandQueue, Taken};
+use super::queue::{CommandQueue, DequeuedBatch};
 use super::window::{AbandonedBatch, COMMAND_MAX, ProposalWindow};
 use crate::interface::error::{CommandOutcome, ProposeError, UnavailableReason};
 use crate::interface::system_clock::time_of_day_ms;
@@ -162,7 +162,7 @@ impl<T: Send + 'static> Driver<T> {
             } else if let Some(due) = self.queue.deferred_until(time_of_day_ms) {
                 return Some(due);
             } else {
-                let Taken { first_sequence, commands, waiters, since } = self.queue.take()?;
+                let DequeuedBatch { first_sequence, commands, waiters, since } = self.queue.take()?;
                 self.pending.register(first_sequence, waiters);
                 self.window.push(first_sequence, commands, since);
             }

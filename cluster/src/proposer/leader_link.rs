@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::window::Sending;
+use super::window::OutgoingBatch;
 use crate::entries::command::{CommandBatch, CommandGroup};
 use crate::entries::nodes::ProcessId;
 use crate::entries::raft::{LogPayload, Raft};
@@ -106,8 +106,8 @@ impl LeaderLink {
     }
 
     /// Sends a batch. Returns without waiting for the result.
-    pub(crate) async fn send(&mut self, batch: Sending) {
-        let Sending { after_sequence, first_sequence, commands } = batch;
+    pub(crate) async fn send(&mut self, batch: OutgoingBatch) {
+        let OutgoingBatch { after_sequence, first_sequence, commands } = batch;
         match self {
             LeaderLink::Local { raft, origin, proposals, writes } => {
                 let ProcessId { node_id, incarnation } = *origin;

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_ever() {
+    fn dropped_waiters_report_an_unknown_outcome() {
         let (pending, seen) = (PendingCommands::default(), Seen::default());
         pending.register(1, waiters(&seen, 1..4));
         pending.fail(2, 3, &ProposeError::Closing);

@@ -55,7 +55,7 @@ struct Queued<T> {
 }
 
 /// Commands for one log entry.
-pub(crate) struct Taken<T> {
+pub(crate) struct DequeuedBatch<T> {
     pub(crate) first_sequence: u64,
     pub(crate) commands: Vec<Bytes>,
     pub(crate) waiters: Vec<Waiter<T>>,
@@ -220,7 +220,7 @@ impl<T> CommandQueue<T> {
     }
 
     /// Dequeues the commands that fit into one log entry, and at least one unless the queue is empty.
-    pub(crate) fn take(&self) -> Option<Taken<T>> {
+    pub(crate) fn take(&self) -> Option<DequeuedBatch<T>> {
         let mut state = self.state.lock();
         let mut bytes = 0;
         let fitting = state.waiting.iter().take(BATCH_COMMANDS_MAX).take_while(|queued| {
@@ -234,7 +234,7 @@ impl<T> CommandQueue<T> {
         state.bytes -= commands.iter().map(Bytes::len).sum::<usize>();
         let first_sequence = state.next_sequence;
         state.next_sequence += count as u64;
-        Some(Taken { first_sequence, commands, waiters, since })
+        Some(DequeuedBatch { first_sequence, commands, waiters, since })
     }
 }
 
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shut_queue_says_why() {
+    fn rejected_commands_report_the_reason() {
         let seen = Seen::default();
         let queue = queue(|options| options.command_bytes_max = 10);
         submit(&queue, &seen, 11);
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_do_not_wait_for_ever() {
+    fn queued_commands_time_out() {
         let seen = Seen::default();
         let queue = queue(|options| options.queue_bytes_max = 10);
         submit(&queue, &seen, 10);

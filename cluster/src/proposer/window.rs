@@ -37,7 +37,7 @@ struct Outstanding {
 
 /// A batch as it is sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Sending {
+pub(crate) struct OutgoingBatch {
     /// The sequence number that must be applied before this batch.
     pub(crate) after_sequence: u64,
     pub(crate) first_sequence: u64,
@@ -118,7 +118,7 @@ impl ProposalWindow {
     }
 
     /// Returns the next unsent batch and marks it as sent.
-    pub(crate) fn next(&mut self) -> Option<Sending> {
+    pub(crate) fn next(&mut self) -> Option<OutgoingBatch> {
         let place = self.batches.iter().position(|batch| !batch.is_sent)?;
         let after_sequence = match place.checked_sub(1) {
             Some(before) => self.batches[before].end() - 1,
@@ -126,7 +126,7 @@ impl ProposalWindow {
         };
         let batch = &mut self.batches[place];
         batch.is_sent = true;
-        Some(Sending {
+        Some(OutgoingBatch {
             after_sequence,
             first_sequence: batch.first_sequence,
             commands: batch.commands.clone(),
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_abandoned_is_not_waited_for() {
+    fn an_abandoned_batch_is_not_named_as_a_predecessor() {
         let mut window = window(&[2, 3, 1]);
         let _first = window.next();
         window.forget(0, 2);
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_leader_refuses_is_not_in_the_log_unless_by_another_link() {
+    fn a_rejected_batch_may_be_in_the_log_only_if_it_was_sent_before() {
         let mut window = window(&[1, 1]);
         let _first = window.next();
         window.rewind();

@@ -34,7 +34,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The default timeout on a node that has been fenced for longer than [`WAIT_MAX`].
 const WAIT_MAX_WHEN_LOST: Duration = Duration::from_secs(1);
 /// The timeout of one request to the leader.
-const ANSWER_MAX: Duration = Duration::from_millis(1500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The delay after a failed request, unless another leader is known sooner.
 const RETRY: Duration = Duration::from_millis(50);
 /// If the index is not applied within this time, it is requested again, because a new leader's log may be shorter.
@@ -159,7 +159,7 @@ impl Leader {
             LeaderRoute::None => None,
             LeaderRoute::Local { .. } => self.own.get().await.ok(),
             LeaderRoute::Remote { leader_id, .. } => tokio::select! {
-                answer = timeout(ANSWER_MAX, self.ask_other(leader_id)) => answer.ok().flatten(),
+                answer = timeout(RESPONSE_TIMEOUT, self.ask_other(leader_id)) => answer.ok().flatten(),
                 _another = routes.changed() => None,
             },
         };

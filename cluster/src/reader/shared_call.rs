@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_comes_during_a_call_waits_for_the_next_which_serves_all() {
+    async fn callers_that_arrive_during_a_call_share_the_next_one() {
         let (calls, permits) = (Arc::new(AtomicUsize::new(0)), Arc::new(Semaphore::new(0)));
         let (calling, permitting) = (Arc::clone(&calls), Arc::clone(&permits));
         let shared_call = SharedCall::new(move || {

@@ -61,7 +61,7 @@ async fn a_stalled_network_is_noticed_and_survived() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_end_of_an_epoch_is_heard_of_while_the_network_is_down() {
+async fn the_end_of_an_epoch_is_reported_while_the_network_is_down() {
     let (one, two, proxy) = behind_proxy().await;
     proxy.set(Fault::Stall);
     one.send(2, "lost");

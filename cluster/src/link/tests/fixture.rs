@@ -24,12 +24,12 @@ use crate::transport::{Channels, PeerAdmission};
 const CLUSTER: &str = "links";
 
 /// The timeout of every wait.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(2);
 
 /// Waits until `condition` holds.
 pub(super) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
     let mut ticks = tokio::time::interval(POLL);
     while !condition() {
         assert!(tokio::time::Instant::now() < deadline, "{what}");

@@ -201,7 +201,7 @@ async fn an_opening_waits_until_its_epoch_is_applied() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_stream_goes_on_when_the_first_has_finished_its_delivery() {
+async fn a_second_stream_waits_for_the_first_to_finish_its_delivery() {
     let two = TestNode::start(2);
     two.stalls();
     two.applies(&[(1, 11), (2, 12)]);
@@ -249,7 +249,7 @@ async fn a_stream_ends_with_the_epoch_of_its_sender() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn questions_are_answered() {
+async fn peer_requests_reach_the_application() {
     let two = TestNode::start(2);
     let mut client = dial(&two, 7);
     let answer = client.ask(AskRequest { question: Bytes::from_static(b"why") }).await.unwrap();

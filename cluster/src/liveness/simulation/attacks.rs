@@ -3,9 +3,9 @@
 use proptest::prelude::{ProptestConfig, any};
 use proptest::{prop_assert, prop_assert_eq, proptest};
 
-use super::{LEASE, MS, STEP, Weather, World};
+use super::{FaultRates, LEASE, MS, STEP, World};
 
-const CALM: Weather = Weather {
+const NO_FAULTS: FaultRates = FaultRates {
     delay_max: 0,
     lost: 0,
     crashes: 0,
@@ -23,7 +23,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: ProptestConfig::default().cases / 4, ..ProptestConfig::default() })]
 
     #[test]
-    fn nobody_is_evicted_under_a_lease(
+    fn no_node_is_evicted_while_its_lease_is_valid(
         seed in any::<u64>(),
         is_large in any::<bool>(),
         delay_ms in 0_u64..1_500,
@@ -36,8 +36,8 @@ proptest! {
         commits in 3_u32..200,
     ) {
         let delay_max = delay_ms * MS;
-        let weather = Weather { delay_max, lost, crashes, pauses, elections, reports, leases, commits, registrations: 50 };
-        let mut world = World::new(seed, if is_large { 5 } else { 3 }, weather);
+        let faults = FaultRates { delay_max, lost, crashes, pauses, elections, reports, leases, commits, registrations: 50 };
+        let mut world = World::new(seed, if is_large { 5 } else { 3 }, faults);
         world.run(90_000 * MS);
         prop_assert!(world.fault.is_none(), "{}", world.fault.unwrap());
     }
@@ -45,7 +45,7 @@ proptest! {
     #[test]
     fn a_node_that_is_fine_keeps_its_lease(seed in any::<u64>(), delay_ms in 0_u64..400) {
         // A round trip takes up to 0.8 s, so three of them and the intervals between them fit into one lease.
-        let mut world = World::new(seed, 3, Weather { delay_max: delay_ms * MS, ..CALM });
+        let mut world = World::new(seed, 3, FaultRates { delay_max: delay_ms * MS, ..NO_FAULTS });
         world.run(15_000 * MS);
         prop_assert!((0..3).all(|index| world.has_lease(index)), "all have registered");
         while world.now < 40_000 * MS {
@@ -57,8 +57,8 @@ proptest! {
     }
 
     #[test]
-    fn a_dead_node_is_evicted_and_the_others_go_on(seed in any::<u64>(), victim in 0_usize..3) {
-        let mut world = World::new(seed, 3, Weather { delay_max: 20 * MS, ..CALM });
+    fn a_dead_node_is_evicted_and_the_others_keep_serving(seed in any::<u64>(), victim in 0_usize..3) {
+        let mut world = World::new(seed, 3, FaultRates { delay_max: 20 * MS, ..NO_FAULTS });
         world.run(15_000 * MS);
         world.processes[victim].crash();
         let killed_at = world.now;
@@ -70,9 +70,9 @@ proptest! {
     }
 
     #[test]
-    fn the_election_is_not_waited_for_besides_the_lease(seed in any::<u64>()) {
+    fn the_election_overlaps_the_wait_for_lease_expiry(seed in any::<u64>()) {
         // Commit immediately, because a random delay has no upper bound.
-        let mut world = World::new(seed, 3, Weather { delay_max: 20 * MS, commits: 1000, ..CALM });
+        let mut world = World::new(seed, 3, FaultRates { delay_max: 20 * MS, commits: 1000, ..NO_FAULTS });
         world.run(15_000 * MS);
         let leader = world.elections.last().unwrap().1.1;
         world.processes[leader as usize - 1].crash();
@@ -90,8 +90,8 @@ proptest! {
     }
 
     #[test]
-    fn of_two_that_cannot_talk_one_goes_and_the_rest_serves(seed in any::<u64>()) {
-        let mut world = World::new(seed, 3, Weather { delay_max: 20 * MS, ..CALM });
+    fn a_broken_link_evicts_exactly_one_node(seed in any::<u64>()) {
+        let mut world = World::new(seed, 3, FaultRates { delay_max: 20 * MS, ..NO_FAULTS });
         world.run(15_000 * MS);
         let leader = world.elections.last().unwrap().1.1;
         let others: Vec<u64> = (1..=3).filter(|node_id| *node_id != leader).collect();

@@ -15,7 +15,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::grants::{
-    AppliedState, GrantSettings, Grants, LeadershipStart, LeaseAnswer, LeaseRefusal, LeaseRequest,
+    AppliedState, GrantSettings, Grants, LeadershipStart, LeaseRefusal, LeaseRequest, LeaseResponse,
 };
 use crate::entries::command::{EvictNode, RegisterNode, SetLease, SettleLease, SystemChange, SystemCommand};
 use crate::entries::nodes::Nodes;
@@ -36,12 +36,12 @@ type Logged = (Ballot, Option<SystemCommand>);
 
 enum Message {
     Request { to: Ballot, number: u64, request: LeaseRequest },
-    Answer { to: u64, from: Ballot, number: u64, answer: LeaseAnswer },
+    Answer { to: u64, from: Ballot, number: u64, answer: LeaseResponse },
 }
 
 /// The fault rates and delays of a run.
 #[derive(Clone, Copy)]
-struct Weather {
+struct FaultRates {
     delay_max: u64,
     /// Lost messages per 1,000. The fields below are probabilities per 1,000 steps.
     lost: u32,
@@ -60,7 +60,7 @@ struct Weather {
 struct World {
     rng: StdRng,
     now: u64,
-    weather: Weather,
+    faults: FaultRates,
     committed: Vec<Logged>,
     processes: Vec<Process>,
     messages: Vec<(u64, Message)>,
@@ -72,14 +72,14 @@ struct World {
 }
 
 impl World {
-    fn new(seed: u64, count: u64, weather: Weather) -> World {
+    fn new(seed: u64, count: u64, faults: FaultRates) -> World {
         let mut rng = StdRng::seed_from_u64(seed);
         let processes =
             (1..=count).map(|node_id| Process::new(node_id, rng.random_range(0..1 << 50))).collect();
         World {
             rng,
             now: 1_000 * MS,
-            weather,
+            faults,
             committed: Vec::new(),
             processes,
             messages: Vec::new(),
@@ -118,7 +118,7 @@ impl World {
                 .elections
                 .last()
                 .is_some_and(|(_, (_, leader))| self.processes[*leader as usize - 1].is_running(self.now));
-            let per_thousand = self.weather.elections;
+            let per_thousand = self.faults.elections;
             if !is_led && self.chance(30) || self.chance(per_thousand) {
                 self.elect();
             }
@@ -127,7 +127,7 @@ impl World {
 
     fn disturb(&mut self) {
         for index in 0..self.processes.len() {
-            let Weather { crashes, pauses, reports, .. } = self.weather;
+            let FaultRates { crashes, pauses, reports, .. } = self.faults;
             if self.processes[index].is_up && self.chance(crashes) {
                 self.processes[index].crash();
             } else if !self.processes[index].is_up && crashes > 0 && self.chance(8) {
@@ -229,7 +229,7 @@ impl World {
         if self.refreshed(index).is_none() {
             return;
         }
-        let leases = self.weather.leases;
+        let leases = self.faults.leases;
         let changed = self.chance(leases).then(|| self.rng.random_range(1_500..=5_000));
         let local = self.processes[index].clock(self.now);
         let Some(leading) = &mut self.processes[index].leading else { return };
@@ -265,7 +265,7 @@ impl World {
         let leading = process.leading.as_ref().filter(|_| self.now >= process.notices_at)?;
         let nodes = self.nodes(leading.applied);
         let last = leading.applied.checked_sub(1).map(|place| self.committed[place].0);
-        let ground = AppliedState {
+        let applied_state = AppliedState {
             applied_index: leading.applied as u64,
             is_own_entry: last == Some(leading.ballot),
             nodes: &nodes,
@@ -280,7 +280,7 @@ impl World {
         let term = leading.ballot.0;
         let beginning = LeadershipStart { term, generation, log_end, clock_base: base, is_elected };
         leading.grants.lead(beginning, now);
-        leading.grants.refresh(&ground, now);
+        leading.grants.refresh(&applied_state, now);
         Some(())
     }
 
@@ -290,7 +290,7 @@ impl World {
             return;
         };
         for other in 0..self.processes.len() {
-            let lost = self.weather.lost;
+            let lost = self.faults.lost;
             if self.chance(100) && !self.chance(lost) {
                 let process = &mut self.processes[other];
                 if process.is_running(self.now) && process.ballot < ballot {
@@ -302,7 +302,7 @@ impl World {
     }
 
     fn commit(&mut self, index: usize) {
-        let commits = self.weather.commits;
+        let commits = self.faults.commits;
         if !self.chance(commits) {
             return;
         }
@@ -354,7 +354,7 @@ impl World {
     /// Proposes a registration and sends a lease request, if they are due.
     fn ask(&mut self, index: usize) {
         let nodes = self.nodes(self.processes[index].applied);
-        let wants = self.chance(self.weather.registrations);
+        let wants = self.chance(self.faults.registrations);
         let now = self.now;
         let process = &mut self.processes[index];
         let local = process.clock(now);
@@ -422,7 +422,7 @@ impl World {
     }
 
     fn send(&mut self, message: Message, is_own: bool) {
-        let Weather { lost, delay_max, .. } = self.weather;
+        let FaultRates { lost, delay_max, .. } = self.faults;
         if is_own {
             self.messages.push((self.now, message));
         } else if !self.chance(lost) {
@@ -455,7 +455,7 @@ impl World {
             match message {
                 Message::Request { to, number, request } => self.answer(to, number, request),
                 Message::Answer { from, number, answer, .. } => {
-                    self.hear(receiver as usize - 1, from, number, &answer);
+                    self.handle_response(receiver as usize - 1, from, number, &answer);
                 }
             }
         }
@@ -476,7 +476,7 @@ impl World {
         self.send(Message::Answer { to: sender, from: to, number, answer }, sender == to.1);
     }
 
-    fn hear(&mut self, index: usize, from: Ballot, number: u64, answer: &LeaseAnswer) {
+    fn handle_response(&mut self, index: usize, from: Ballot, number: u64, answer: &LeaseResponse) {
         let now = self.now;
         let process = &mut self.processes[index];
         let Some((_, sent)) = process.waiting.filter(|(waiting, _)| *waiting == number) else { return };

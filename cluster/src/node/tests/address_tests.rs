@@ -12,7 +12,7 @@ use crate::interface::options::PeerOptions;
 
 /// Regression test: after all addresses changed, nodes kept dialling the old ones and never elected a leader.
 #[tokio::test(flavor = "multi_thread")]
-async fn members_that_changed_places_find_each_other() {
+async fn members_that_swapped_addresses_find_each_other() {
     let mut machines = Machines::three().await;
     machines.write(1, 1).await;
     machines.agreed(1).await;
@@ -73,7 +73,7 @@ async fn until_all_serve_and_reach_each_other(peers: &[&Peer]) {
 
 /// Regression test: new and restarted pods waited 30 s, until stale DNS entries expired.
 #[tokio::test(flavor = "multi_thread")]
-async fn members_whose_names_lead_elsewhere_are_dialled_where_they_call_from() {
+async fn members_with_stale_dns_names_are_dialled_at_their_source_ip() {
     let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let (socket, address) = listener();
     let first = start_release("first", dirs[0].path(), settings(socket, &[], None), Formats::new(1, 1)).await;
@@ -90,7 +90,7 @@ async fn members_whose_names_lead_elsewhere_are_dialled_where_they_call_from() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_is_founded_with_a_node_whose_name_leads_elsewhere() {
+async fn a_cluster_bootstraps_despite_a_stale_dns_name() {
     let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let (name, (one, at_one), (two, at_two)) = (StaleName::new(), listener(), listener());
     let join = [at_one, at_two, name.address()];

@@ -4,7 +4,7 @@
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::testbed::{Journal, Machines, command, patiently, peers, until};
+use super::testbed::{Journal, Machines, command, peers, until, with_timeout};
 use super::*;
 use crate::entries::command::{EvictNode, RegisterNode, SystemChange};
 use crate::interface::error::{CommandOutcome, UnavailableReason};
@@ -57,10 +57,10 @@ fn check(applied: &Journal, name: u64, answers: &Answers) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_node_proposes_and_hears_the_result_of_its_own_replica() {
+async fn every_node_proposes_and_gets_the_result_from_its_own_replica() {
     let mut machines = Machines::three().await;
     for node_id in 1..=3 {
-        let place = patiently(machines.node(node_id).propose(command(node_id, 7, 16))).await.unwrap();
+        let place = with_timeout(machines.node(node_id).propose(command(node_id, 7, 16))).await.unwrap();
         assert_eq!(machines.journal(node_id).entries()[place], (node_id, 7));
     }
     assert_eq!(machines.agreed(3).await.len(), 3);
@@ -100,7 +100,7 @@ async fn acknowledged_commands_survive_the_death_of_leaders() {
         until("progress", || (machines.journal(next).entries().len() > progress).then_some(())).await;
         stop.send_replace(true);
         for (name, proposer) in proposers {
-            answered.push((name, patiently(proposer).await.unwrap()));
+            answered.push((name, with_timeout(proposer).await.unwrap()));
         }
         stop.send_replace(false);
         machines.start(leader).await;
@@ -128,7 +128,7 @@ async fn a_follower_loses_no_command_when_its_leader_dies() {
     let progress = machines.journal(follower).of(follower).len() + 300;
     until("progress", || (machines.journal(follower).of(follower).len() > progress).then_some(())).await;
     stop.send_replace(true);
-    let answers = patiently(proposer).await.unwrap();
+    let answers = with_timeout(proposer).await.unwrap();
     let failed: Vec<_> = answers.iter().filter(|(_, answer)| answer.is_err()).collect();
     assert!(failed.is_empty(), "an election is shorter than the patience of a command: {failed:?}");
     check(&machines.journal(follower), follower, &answers);
@@ -169,7 +169,7 @@ async fn a_node_that_lags_gets_a_snapshot() {
     until("the snapshot of another node", || machines.node(lagging).status().borrow().snapshot_index).await;
     let found = machines.raft(leader).metrics().borrow().clone();
     assert_eq!((found.current_term, found.current_leader), (term, Some(leader)), "nobody asked for votes");
-    patiently(machines.node(lagging).propose(command(lagging, 99, 16))).await.unwrap();
+    with_timeout(machines.node(lagging).propose(command(lagging, 99, 16))).await.unwrap();
     machines.shutdown().await;
 }
 
@@ -184,7 +184,7 @@ async fn a_node_starts_without_a_quorum_and_serves_what_it_knows() {
     machines.start(2).await;
     assert!(machines.journal(2).entries().len() >= 9, "what was known to be committed is applied");
     let term = machines.raft(2).metrics().borrow().current_term;
-    let error = patiently(machines.node(2).propose(command(2, 1, 16))).await.unwrap_err();
+    let error = with_timeout(machines.node(2).propose(command(2, 1, 16))).await.unwrap_err();
     // A former leader that resumes its term would accept the command and then time out without a quorum.
     let is_expected = matches!(
         error,
@@ -297,15 +297,15 @@ async fn a_node_that_ran_alone_gets_peers_later() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_hears_that_its_leaders_disk_is_full() {
+async fn a_follower_reports_that_its_leaders_disk_is_full() {
     let mut machines = Machines::three().await;
     let leader = machines.leader().await;
     let follower = leader % 3 + 1;
     machines.write(follower, 1).await;
     machines.set_free(leader, 0);
     let mut status = machines.node(leader).status();
-    patiently(status.wait_for(|status| status.state == NodeState::StorageFull)).await.unwrap();
-    let refused = patiently(machines.node(follower).propose(command(follower, 2, 16))).await;
+    with_timeout(status.wait_for(|status| status.state == NodeState::StorageFull)).await.unwrap();
+    let refused = with_timeout(machines.node(follower).propose(command(follower, 2, 16))).await;
     let (reason, outcome) = (UnavailableReason::DiskFull, CommandOutcome::NotApplied);
     assert_eq!(refused, Err(ProposeError::Unavailable { reason, outcome }));
     machines.set_free(leader, u64::MAX);

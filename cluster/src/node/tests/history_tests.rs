@@ -64,7 +64,7 @@ async fn of_copies_of_different_age_the_newest_wins() {
 /// Two nodes continue without the third, although one of them has lost an entry that it had acknowledged. The third
 /// must not mix its diverged log with theirs.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_with_changes_that_the_others_lack_serves_nobody() {
+async fn a_node_with_a_diverged_log_is_fenced() {
     let mut machines = Machines::three().await;
     let leader = machines.leader().await;
     let (forgetful, absent) = (leader % 3 + 1, (leader + 1) % 3 + 1);
@@ -106,7 +106,7 @@ async fn a_node_with_changes_that_the_others_lack_serves_nobody() {
 /// Regression test: a restored directory reused incarnation numbers, so the cluster dropped the node's commands as
 /// duplicates and its registration as stale.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_forgot_its_last_processes_is_heard() {
+async fn a_restored_node_does_not_reuse_incarnation_numbers() {
     let mut machines = Machines::three().await;
     let node_id = machines.leader().await % 3 + 1;
     let old = machines.copy(node_id);

@@ -7,7 +7,7 @@ use rookery_proto::rookery::cluster::v1::{AppendEntriesRequest, ProposeRequest, 
 use tonic::Code;
 use tonic::transport::Channel;
 
-use super::testbed::{CLUSTER, Machines, certify, patiently, until};
+use super::testbed::{CLUSTER, Machines, certify, until, with_timeout};
 use crate::entries::command::{RemoveNode, SystemChange, SystemCommand};
 use crate::entries::record;
 use crate::pki::{ClusterAuthority, NodeKey, PeerCredentials, PeerIdentity, tls};
@@ -30,14 +30,14 @@ fn channel_to(address: &str, credentials: &PeerCredentials, node_id: u64) -> Cha
 async fn vote(channel: Channel, node_id: u64) -> Result<(), Code> {
     let vote = Some(VoteId { term: 0, node_id, committed: false });
     let mut client = RaftClient::new(channel);
-    match patiently(client.vote(VoteRequest { vote, last_log_id: None })).await {
+    match with_timeout(client.vote(VoteRequest { vote, last_log_id: None })).await {
         Err(status) if status.code() != Code::FailedPrecondition => Err(status.code()),
         _ => Ok(()),
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_nodes_of_the_cluster_are_heard() {
+async fn only_cluster_members_are_accepted() {
     let mut machines = Machines::three().await;
     let member = certify(&machines.founder, CLUSTER, 2);
     assert_eq!(vote(channel(&machines, &member, 1), 2).await, Ok(()));
@@ -64,7 +64,7 @@ async fn only_nodes_of_the_cluster_are_heard() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_speaks_only_for_itself() {
+async fn a_node_cannot_act_for_another_node() {
     let mut machines = Machines::three().await;
     let leader = machines.leader().await;
     let member = certify(&machines.founder, CLUSTER, 2);
@@ -87,7 +87,7 @@ async fn a_node_speaks_only_for_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_answers_at_an_address_must_be_the_node_that_is_meant() {
+async fn the_server_certificate_must_match_the_dialled_node() {
     let mut machines = Machines::three().await;
     let member = certify(&machines.founder, CLUSTER, 2);
     let misdirected = channel_to(machines.address(1), &member, 3);
@@ -96,7 +96,7 @@ async fn whoever_answers_at_an_address_must_be_the_node_that_is_meant() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_removed_node_is_not_heard_again() {
+async fn a_removed_node_is_rejected() {
     let mut machines = Machines::three().await;
     let leader = machines.leader().await;
     let removed = certify(&machines.founder, CLUSTER, 9);

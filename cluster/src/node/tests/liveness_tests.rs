@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use super::proxies::{Proxies, home};
 use super::testbed::{
-    CLUSTER, Journal, PATIENCE, bind, certify, command, copy_files, patiently, peers, until,
+    CLUSTER, Journal, WAIT_TIMEOUT, bind, certify, command, copy_files, peers, until, with_timeout,
 };
 use super::*;
 use crate::entries::raft::RaftMember;
@@ -273,7 +273,7 @@ async fn a_follower_that_was_cut_off_does_not_depose_the_leader_when_it_returns(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_node_that_hears_the_leader_but_is_not_heard_is_fenced_too() {
+async fn a_node_that_cannot_send_to_the_leader_is_fenced() {
     let cluster = Cluster::three(SHORT).await;
     let epochs = cluster.all_serve().await;
     let leader = cluster.leader().await;
@@ -306,7 +306,7 @@ async fn a_leader_without_a_quorum_fences_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn of_two_that_cannot_reach_each_other_one_goes_until_they_can() {
+async fn a_broken_link_keeps_one_node_evicted_until_it_recovers() {
     let cluster = Cluster::three(SHORT).await;
     let epochs = cluster.all_serve().await;
     let leader = cluster.leader().await;
@@ -352,7 +352,7 @@ async fn a_node_that_makes_no_progress_is_evicted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_node_that_ends_in_order_keeps_nobody_waiting() {
+async fn a_clean_shutdown_ends_the_epoch_immediately() {
     // Far longer than the test could wait.
     let mut cluster = Cluster::three(Duration::from_secs(3600)).await;
     let epochs = cluster.all_serve().await;
@@ -367,7 +367,7 @@ async fn a_node_that_ends_in_order_keeps_nobody_waiting() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn nobody_waits_for_a_process_whose_successor_has_the_directory() {
+async fn a_restart_ends_the_previous_epoch_immediately() {
     // Far longer than the test could wait.
     let lease = Duration::from_secs(3600);
     let mut cluster = Cluster::three(lease).await;
@@ -392,7 +392,7 @@ async fn nobody_waits_for_a_process_whose_successor_has_the_directory() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_leader_that_is_cut_off_does_not_take_its_state_for_the_newest() {
+async fn an_isolated_leader_serves_no_stale_reads() {
     let cluster = Cluster::three(SHORT).await;
     let leader = cluster.leader().await;
     let other = leader % 3 + 1;
@@ -402,10 +402,10 @@ async fn a_leader_that_is_cut_off_does_not_take_its_state_for_the_newest() {
     assert_eq!(old.catch_up(Some(Duration::from_millis(100))).await, Err(crate::ReadError::NoLeader));
     while cluster.node(other).propose(command(1, 1, 16)).await.is_err() {}
     let written = cluster.node(other).shared.machine.applied_index();
-    cluster.node(other).reader().catch_up(Some(PATIENCE)).await.unwrap();
+    cluster.node(other).reader().catch_up(Some(WAIT_TIMEOUT)).await.unwrap();
     assert_eq!(old.catch_up(Some(Duration::from_millis(100))).await, Err(crate::ReadError::NoLeader));
     cluster.proxies.heal();
-    old.catch_up(Some(PATIENCE)).await.unwrap();
+    old.catch_up(Some(WAIT_TIMEOUT)).await.unwrap();
     assert!(cluster.node(leader).shared.machine.applied_index() >= written);
     cluster.shutdown().await;
 }
@@ -431,7 +431,7 @@ async fn an_old_volume_gives_no_quorum_to_a_leader_that_it_has_helped_to_replace
     let settings = PeerOptions { listener, advertise, lease: Some(SHORT), ..peers("127.0.0.1:0") };
     let back = start(&copies.path().join(forgetful.to_string()), settings, Effects::new()).await;
     cluster.running.insert(forgetful, back);
-    patiently(async {
+    with_timeout(async {
         loop {
             match cluster.node(replaced).shared.read_index.get().await {
                 Ok(index) => panic!("the replaced leader is confirmed at index {index}"),

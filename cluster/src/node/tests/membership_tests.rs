@@ -114,7 +114,7 @@ impl Peer {
     }
 
     /// Waits until the others have evicted the node.
-    async fn gives_up(&self, node_id: u64) {
+    async fn until_evicted(&self, node_id: u64) {
         let is_gone = || self.node.shared.machine.nodes().epoch(node_id).is_none();
         until(&format!("{node_id} is evicted"), is_gone).await;
     }
@@ -327,7 +327,7 @@ async fn leadership_moves_while_commands_flow_and_the_old_leader_can_be_removed(
     let place = peers.iter().position(|peer| peer.id() == other).unwrap();
     peers.remove(place).end().await;
     let by_id = |node_id: u64| peers.iter().find(|peer| peer.id() == node_id).unwrap();
-    by_id(heir).gives_up(other).await;
+    by_id(heir).until_evicted(other).await;
     // With one of three voters down, no live voter can be removed, and the dead one cannot become the leader.
     let refused = by_id(leader).node.remove(leader).await.unwrap_err();
     assert!(refused.to_string().contains("only 1 of 2 voters would be reachable"), "{refused}");
@@ -361,7 +361,7 @@ async fn an_empty_directory_under_an_old_name_is_a_new_node() {
     assert_eq!(new.id(), 0);
     peers[0].node.transfer_leader(peers[0].id()).await.unwrap();
     third.end().await;
-    peers[0].gives_up(old).await;
+    peers[0].until_evicted(old).await;
     new.is_member().await;
     assert_eq!(new.id(), 4);
     assert!(!dir.path().join("join.request").exists());

@@ -1,6 +1,6 @@
 //! Tests that a read on any node either sees all acknowledged writes or fails.
 
-use super::testbed::{Machines, PATIENCE, command};
+use super::testbed::{Machines, WAIT_TIMEOUT, command};
 use super::*;
 use crate::ReadError;
 use crate::interface::peer::NoPeers;
@@ -11,7 +11,7 @@ const MOMENT: Duration = Duration::from_millis(100);
 
 /// Waits until the node has caught up with its cluster, and returns the last number that `proposer` wrote.
 async fn last(machines: &Machines, node_id: u64, proposer: u64) -> Option<u64> {
-    machines.node(node_id).reader().catch_up(Some(PATIENCE)).await.unwrap();
+    machines.node(node_id).reader().catch_up(Some(WAIT_TIMEOUT)).await.unwrap();
     machines.journal(node_id).of(proposer).last().copied()
 }
 
@@ -70,7 +70,7 @@ async fn a_leader_of_an_older_release_is_asked_by_an_entry_that_changes_nothing(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_only_node_knows_everything_also_without_its_disk() {
+async fn a_single_node_serves_reads_while_its_storage_is_down() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = NodeOptions::new(dir.path());
     options.reserve_bytes = Some(0);

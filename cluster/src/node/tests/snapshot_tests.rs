@@ -78,14 +78,14 @@ async fn a_node_that_is_stopped_while_it_takes_in_a_snapshot_starts_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_is_taken_in_although_its_leader_dies() {
+async fn a_snapshot_is_installed_although_its_leader_dies() {
     let mut machines = Machines::three_that_keep(0).await;
     for (round, step) in STEPS.into_iter().enumerate() {
         let held = held_at(&mut machines, step).await;
         machines.kill(held.leader).await;
-        let (raft, heard) =
-            (machines.raft(held.node_id), &machines.node(held.node_id).shared.elections.heard);
-        until("the end of the leader's call", || heard.misses_leader(&raft).then_some(())).await;
+        let (raft, leader_contact) =
+            (machines.raft(held.node_id), &machines.node(held.node_id).shared.elections.leader_contact);
+        until("the end of the leader's call", || leader_contact.needs_leader(&raft).then_some(())).await;
         held.snapshots.steps.release();
         machines.write(held.node_id, 100).await;
         machines.start(held.leader).await;
@@ -95,7 +95,7 @@ async fn a_snapshot_is_taken_in_although_its_leader_dies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_is_taken_in_although_the_members_change() {
+async fn a_snapshot_is_installed_although_the_members_change() {
     let mut machines = Machines::three_that_keep(0).await;
     for (round, step) in STEPS.into_iter().enumerate() {
         let held = held_at(&mut machines, step).await;

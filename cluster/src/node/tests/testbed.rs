@@ -35,7 +35,7 @@ use std::sync::Arc;
 
 pub(super) const CLUSTER: &str = "0123456789abcdef0123456789abcdef";
 /// The timeout of every wait, generous enough for a busy machine.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A replica that records each command's proposer and number in log order.
 #[derive(Default)]
@@ -133,7 +133,7 @@ impl PeerService for Echo {
 
 /// Binds a listener, retrying while the previous node still holds the port.
 pub(super) fn bind(address: &str) -> TcpListener {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         match TcpListener::bind(address) {
             Err(error) if error.kind() == std::io::ErrorKind::AddrInUse && Instant::now() < deadline => {
@@ -183,9 +183,9 @@ fn copy(from: &Path, to: &Path) {
 
 /// A disk probe whose free space the test controls.
 #[derive(Clone)]
-struct Told(Arc<AtomicU64>);
+struct FakeDisk(Arc<AtomicU64>);
 
-impl DiskProbe for Told {
+impl DiskProbe for FakeDisk {
     fn measure(&self, _path: &Path) -> std::io::Result<DiskSpace> {
         Ok(DiskSpace { free_bytes: self.0.load(Ordering::SeqCst), total_bytes: u64::MAX })
     }
@@ -193,7 +193,7 @@ impl DiskProbe for Told {
 
 pub(super) struct Machines {
     dir: TempDir,
-    disks: BTreeMap<u64, Told>,
+    disks: BTreeMap<u64, FakeDisk>,
     pub(super) founder: PeerCredentials,
     addresses: BTreeMap<u64, String>,
     running: BTreeMap<u64, (ClusterNode<Journal>, Arc<Journal>)>,
@@ -243,7 +243,7 @@ impl Machines {
     pub(super) async fn start(&mut self, node_id: u64) {
         let mut options = NodeOptions::new(self.dir.path().join(node_id.to_string()));
         options.reserve_bytes = Some(1024);
-        let disk = self.disks.entry(node_id).or_insert_with(|| Told(Arc::new(AtomicU64::new(u64::MAX))));
+        let disk = self.disks.entry(node_id).or_insert_with(|| FakeDisk(Arc::new(AtomicU64::new(u64::MAX))));
         options.disk_probe = Arc::new(disk.clone());
         options.node_name = format!("n{node_id}");
         options.kept_entries = self.kept_entries;
@@ -380,7 +380,7 @@ pub(super) fn copy_files(from: &Path, to: &Path) {
 
 /// Polls for a condition.
 pub(super) async fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     let mut poll = interval(Duration::from_millis(20));
     loop {
         if let Some(met) = condition() {
@@ -391,7 +391,7 @@ pub(super) async fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T
     }
 }
 
-/// Awaits `future`, and panics after [`PATIENCE`].
-pub(super) async fn patiently<T>(future: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, future).await.expect("it comes in time")
+/// Awaits `future`, and panics after [`WAIT_TIMEOUT`].
+pub(super) async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
+    timeout(WAIT_TIMEOUT, future).await.expect("it comes in time")
 }
