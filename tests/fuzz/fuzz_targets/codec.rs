@@ -4,6 +4,15 @@
 
 #![cfg_attr(not(test), no_main)]
 
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
+
+use rookery_engine::actors::message::OutgoingMessage;
+use rookery_engine::actors::message::route::PacketOptions;
+use rookery_engine::actors::shard::DUP_FLAG;
+use rookery_engine::actors::shard::buffer::{BufferPool, OutputBuffer};
+use rookery_engine::actors::shard::frame::{encode_acknowledged, encode_plain};
+use rookery_engine::actors::shard::wheel::TICK_MS;
 use rookery_engine::mqtt::client_side::{
     ServerPacket, decode_server_packet, encode_acknowledgement, encode_connect, encode_disconnect,
     encode_pingreq, encode_subscribe, encode_unsubscribe,
@@ -14,15 +23,16 @@ use rookery_engine::mqtt::packet::burst::{Burst, BurstPattern};
 use rookery_engine::mqtt::packet::connect::{decode_first, encode_connack};
 use rookery_engine::mqtt::packet::control::{self, encode_pingresp};
 use rookery_engine::mqtt::packet::publish::{
-    PublishRef, SentProperties, append_publish_copy, encode_publish, encode_publish_template,
-    put_subscription_identifier,
+    PublishRef, SentProperties, encode_publish, encode_publish_template, put_subscription_identifier,
 };
 use rookery_engine::mqtt::packet::subscribe::encode_suback;
 use rookery_engine::mqtt::packet::{ClientPacket, decode_client_packet};
 use rookery_engine::mqtt::packet_type::PacketType;
 use rookery_engine::mqtt::properties::{Properties, SubscriptionIdentifiers};
+use rookery_engine::mqtt::qos::QoS;
 use rookery_engine::mqtt::topic::{TOPIC_LEVELS_MAX, level_count, validate_topic_name};
 use rookery_engine::mqtt::version::Version;
+use tokio::io::{AsyncRead, ReadBuf};
 
 const LIMITS: FrameLimits = FrameLimits { packet_bytes_max: 1 << 18 };
 
@@ -240,7 +250,7 @@ fn encode_server_packet(out: &mut Vec<u8>, version: Version, packet: &ServerPack
     }
 }
 
-/// Writes a message directly and as a copy of a template, which must be the same.
+/// Encodes a message, and checks that a shard's delivery path produces the same bytes.
 fn encode_message(out: &mut Vec<u8>, version: Version, message: &PublishRef<'_>) {
     encode_publish(out, version, message).expect("decoded fields fit");
     if message.topic_alias.is_some() {
@@ -248,16 +258,58 @@ fn encode_message(out: &mut Vec<u8>, version: Version, message: &PublishRef<'_>)
     }
     assert_eq!(validate_topic_name(message.topic), Ok(()));
     assert!(level_count(message.topic) <= TOPIC_LEVELS_MAX);
-    let (mut template, topic, payload) = (Vec::new(), message.topic, message.payload);
-    let sent = SentProperties { identifiers: &[], message: message.properties };
-    let sent = version.has_properties().then_some(sent);
-    let offsets = encode_publish_template(&mut template, topic, payload, message.qos, message.retain, sent)
-        .expect("decoded fields fit");
-    if let Some(identifier) = message.packet_identifier {
-        let mut copy = Vec::new();
-        append_publish_copy(&mut copy, &template, offsets, identifier, message.dup);
-        assert_eq!(&copy, out);
+    assert_eq!(delivered(version, message, 0), *out);
+    if let Some(expiry_s) = message.properties.expiry_s().filter(|_| message.qos != QoS::AtMostOnce) {
+        let (mut properties, mut expected) = (Vec::new(), Vec::new());
+        message.properties.write_with_expiry(expiry_s.saturating_sub(1), &mut properties);
+        let aged = PublishRef { properties: Properties::from_checked(&properties), ..*message };
+        encode_publish(&mut expected, version, &aged).expect("decoded fields fit");
+        assert_eq!(delivered(version, message, 1000), expected);
+    }
+}
+
+/// The bytes that a shard sends to a subscriber, after the message has been queued for `queued_ms`.
+fn delivered(version: Version, publish: &PublishRef<'_>, queued_ms: u64) -> Vec<u8> {
+    let message = OutgoingMessage::new(publish.payload, publish.properties, publish.qos);
+    let (options, mut scratch) = (PacketOptions::new(version, []), Vec::new());
+    let (mut buffer, mut pool) = (OutputBuffer::default(), BufferPool::default());
+    let shared_payload = if let Some(identifier) = publish.packet_identifier {
+        let tick = u32::try_from(queued_ms / TICK_MS).expect("the delay is short");
+        let frame =
+            encode_acknowledged(&mut scratch, publish.topic, &message, &options, publish.retain).at(tick);
+        let qos_flags = (QoS::AtLeastOnce.bits() ^ publish.qos.bits()) << 1;
+        let flags = if publish.dup { qos_flags | DUP_FLAG } else { qos_flags };
+        let at = frame.packet_identifier_at as usize;
+        buffer.push_patched(&mut pool, &frame.head, at, identifier.get(), flags);
+        frame.payload
     } else {
-        assert_eq!(&template, out);
+        let payload = encode_plain(&mut scratch, publish.topic, &message, &options, publish.retain);
+        buffer.push_copied(&mut pool, &scratch);
+        payload
+    };
+    if let Some(payload) = shared_payload {
+        buffer.push_shared(payload);
+    }
+    let mut bytes = vec![0_u8; buffer.pending_bytes()];
+    let (mut server, mut client) = tokio::io::duplex(bytes.len());
+    let mut task = Context::from_waker(Waker::noop());
+    assert!(matches!(buffer.write(&mut server, &mut pool, &mut task, &mut 0), Poll::Ready(Ok(()))));
+    assert!(Pin::new(&mut client).poll_read(&mut task, &mut ReadBuf::new(&mut bytes)).is_ready());
+    bytes
+}
+
+#[test]
+fn delivery_matches_the_encoder_for_every_qos_and_payload_size() {
+    use rookery_engine::mqtt::qos::PacketIdentifier;
+
+    let properties = Properties::from_checked(b"\x01\x01\x02\0\0\0\x09\x03\0\0");
+    let base = PublishRef { topic: "t", properties, ..PublishRef::default() };
+    for qos in [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce] {
+        let packet_identifier = PacketIdentifier::new(0xfffe).filter(|_| qos.has_packet_identifier());
+        for (payload, dup) in [(vec![7_u8; 2], false), (vec![7_u8; 5000], qos.has_packet_identifier())] {
+            let message = PublishRef { payload: &payload, qos, dup, packet_identifier, ..base };
+            encode_message(&mut Vec::new(), Version::V3_1_1, &message);
+            encode_message(&mut Vec::new(), Version::V5, &message);
+        }
     }
 }

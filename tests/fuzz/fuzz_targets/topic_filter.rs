@@ -5,8 +5,8 @@
 #![cfg_attr(not(test), no_main)]
 
 use rookery_engine::mqtt::topic::{
-    TOPIC_BYTES_MAX, TOPIC_LEVELS_MAX, TopicFilter, has_wildcard, hides_dollar_topic, level_count,
-    levels_match, matches, validate_topic_filter, validate_topic_name,
+    TOPIC_BYTES_MAX, TOPIC_LEVELS_MAX, has_wildcard, hides_dollar_topic, level_count, levels, levels_match,
+    matches, validate_topic_filter, validate_topic_name,
 };
 
 #[cfg(not(test))]
@@ -18,17 +18,16 @@ pub fn fuzz(input: &str) {
     assert_eq!(validate_topic_name(topic).is_ok(), is_name(topic), "{topic:?}");
     // Matching must not panic on any strings, but its result is checked only for valid ones.
     let found = levels_match(filter, topic);
-    let (Ok(filter), Ok(())) = (TopicFilter::parse(filter), validate_topic_name(topic)) else { return };
-    let filter_levels: Vec<&str> = filter.levels().collect();
+    let (Ok(()), Ok(())) = (validate_topic_filter(filter), validate_topic_name(topic)) else { return };
+    let filter_levels: Vec<&str> = levels(filter).collect();
     let topic_levels: Vec<&str> = topic.split('/').collect();
     assert_eq!(found, is_match(&filter_levels, &topic_levels), "{filter:?} and {topic:?}");
     let hidden = topic.starts_with('$') && matches!(filter_levels.first(), Some(&"+" | &"#"));
-    assert_eq!(hides_dollar_topic(filter.as_str(), topic), hidden);
-    assert_eq!(matches(filter.as_str(), topic), found && !hidden);
-    assert_eq!(filter.matches(topic), found && !hidden);
-    if !has_wildcard(filter.as_str()) {
-        assert_eq!(found, filter.as_str() == topic);
-        assert_eq!(validate_topic_name(filter.as_str()), Ok(()));
+    assert_eq!(hides_dollar_topic(filter, topic), hidden);
+    assert_eq!(matches(filter, topic), found && !hidden);
+    if !has_wildcard(filter) {
+        assert_eq!(found, filter == topic);
+        assert_eq!(validate_topic_name(filter), Ok(()));
     }
 }
 

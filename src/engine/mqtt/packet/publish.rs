@@ -264,8 +264,8 @@ pub struct TemplateOffsets {
     pub expiry_at: Option<usize>,
 }
 
-/// Appends a whole PUBLISH with DUP 0 and, above QoS 0, a blank packet identifier that every copy must get
-/// by [`append_publish_copy`] or [`patch_packet_identifier`] before it is sent. `properties` are `None` before MQTT 5.
+/// Appends a whole PUBLISH with DUP 0 and, above QoS 0, a blank packet identifier that the caller must fill in
+/// for each copy. `properties` are `None` before MQTT 5.
 ///
 /// # Errors
 /// [`EncodeError`]; `out` is left unchanged.
@@ -317,55 +317,6 @@ fn put_template_head(
     let expiry_at =
         properties.and_then(|sent| sent.message.expiry_at().map(|at| len - sent.message.len() + at));
     Ok(TemplateOffsets { len, packet_identifier_at, expiry_at })
-}
-
-/// Appends a copy of a template, patched for one delivery. `template` is what
-/// [`encode_publish_template`] or [`encode_publish_head_template`] appended. For a QoS 0 template the packet
-/// identifier and the DUP flag are left out.
-#[inline]
-pub fn append_publish_copy(
-    out: &mut Vec<u8>,
-    template: &[u8],
-    offsets: TemplateOffsets,
-    packet_identifier: PacketIdentifier,
-    dup: bool,
-) {
-    let start = out.len();
-    out.extend_from_slice(template);
-    if let (Some(at), Some(copy)) = (offsets.packet_identifier_at, out.get_mut(start..)) {
-        patch_packet_identifier(copy, at, packet_identifier);
-        if dup {
-            patch_dup(copy);
-        }
-    }
-}
-
-/// Writes the packet identifier of an encoded PUBLISH at the offset that its template gave.
-#[inline]
-pub fn patch_packet_identifier(packet: &mut [u8], at: usize, packet_identifier: PacketIdentifier) {
-    let slot = packet.get_mut(at..).and_then(|rest| rest.first_chunk_mut::<2>());
-    debug_assert!(slot.is_some(), "offset {at} is outside of the packet");
-    if let Some(slot) = slot {
-        *slot = packet_identifier.to_be_bytes();
-    }
-}
-
-/// Writes the seconds that a message has left at the offset that its template gave (MQTT 5, 3.3.2-6).
-#[inline]
-pub fn patch_expiry(packet: &mut [u8], at: usize, expiry_s: u32) {
-    let slot = packet.get_mut(at..).and_then(|rest| rest.first_chunk_mut::<4>());
-    debug_assert!(slot.is_some(), "offset {at} is outside of the packet");
-    if let Some(slot) = slot {
-        *slot = expiry_s.to_be_bytes();
-    }
-}
-
-/// Sets the DUP flag of an encoded PUBLISH above QoS 0, for a delivery that is repeated (MQTT-3.3.1-1).
-#[inline]
-pub fn patch_dup(packet: &mut [u8]) {
-    if let Some(first_byte) = packet.first_mut() {
-        *first_byte |= DUP;
-    }
 }
 
 #[inline]

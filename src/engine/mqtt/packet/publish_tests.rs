@@ -3,9 +3,8 @@
 use proptest::prelude::{Just, Strategy, any, prop, prop_assert_eq, prop_oneof, proptest};
 
 use super::{
-    PublishRef, SentProperties, TemplateOffsets, append_publish_copy, decode, decode_from_server,
-    encode_publish, encode_publish_head, encode_publish_head_template, encode_publish_template, patch_expiry,
-    patch_packet_identifier, put_subscription_identifier,
+    PublishRef, SentProperties, TemplateOffsets, decode, decode_from_server, encode_publish,
+    encode_publish_head, encode_publish_head_template, encode_publish_template, put_subscription_identifier,
 };
 use crate::mqtt::encode_error::EncodeError;
 use crate::mqtt::frame::{FrameLimits, next_frame};
@@ -112,24 +111,30 @@ fn what_cannot_be_written_is_an_error_and_leaves_the_buffer_alone() {
     assert_eq!(out, [1]);
 }
 
-#[test]
-fn copies_of_a_template_differ_in_packet_identifier_and_dup_only() {
-    let mut template = Vec::new();
-    let offsets = encode_publish_template(&mut template, "t", b"xy", QoS::AtLeastOnce, false, None).unwrap();
-    assert_eq!(offsets, TemplateOffsets { len: 9, packet_identifier_at: Some(5), expiry_at: None });
-    let mut out = vec![0xd0, 0];
-    append_publish_copy(&mut out, &template, offsets, identifier(0x0102), false);
-    append_publish_copy(&mut out, &template, offsets, identifier(0xfffe), true);
-    assert_eq!(out, b"\xd0\0\x32\x07\0\x01t\x01\x02xy\x3a\x07\0\x01t\xff\xfexy");
+/// The template that corresponds to an encoded packet: DUP is clear, and the packet identifier is zero.
+fn blanked(packet: &[u8], offsets: TemplateOffsets) -> Vec<u8> {
+    let mut template = packet.to_vec();
+    template[0] &= !super::DUP;
+    if let Some(at) = offsets.packet_identifier_at {
+        template[at..at + 2].fill(0);
+    }
+    template
 }
 
 #[test]
-fn template_of_qos_0_takes_neither_packet_identifier_nor_dup() {
+fn a_qos_1_template_has_a_blank_packet_identifier() {
+    let mut template = Vec::new();
+    let offsets = encode_publish_template(&mut template, "t", b"xy", QoS::AtLeastOnce, false, None).unwrap();
+    assert_eq!(offsets, TemplateOffsets { len: 9, packet_identifier_at: Some(5), expiry_at: None });
+    assert_eq!(template, b"\x32\x07\0\x01t\0\0xy");
+}
+
+#[test]
+fn a_qos_0_template_has_no_packet_identifier() {
     let mut template = Vec::new();
     let offsets = encode_publish_template(&mut template, "t", b"x", QoS::AtMostOnce, false, None).unwrap();
-    let mut out = Vec::new();
-    append_publish_copy(&mut out, &template, offsets, identifier(7), true);
-    assert_eq!(out, b"\x30\x04\0\x01tx");
+    assert_eq!(offsets.packet_identifier_at, None);
+    assert_eq!(template, b"\x30\x04\0\x01tx");
 }
 
 fn check_5(packet: &[u8]) -> Result<PublishRef<'_>, Violation> {
@@ -165,7 +170,7 @@ fn only_a_topic_alias_replaces_the_topic_name() {
 }
 
 #[test]
-fn copies_of_a_template_can_grow_old() {
+fn template_offsets_locate_the_expiry_and_the_packet_identifier() {
     let mut identifiers = Vec::new();
     put_subscription_identifier(&mut identifiers, 128);
     let message = Properties::check(b"\x01\x01\x02\0\0\0\x09\x03\0\0").unwrap();
@@ -174,9 +179,9 @@ fn copies_of_a_template_can_grow_old() {
         let mut packet = Vec::new();
         let offsets = encode_publish_template(&mut packet, "t", b"xy", qos, false, sent).unwrap();
         assert_eq!((offsets.packet_identifier_at, offsets.len), (at, packet.len()));
-        patch_expiry(&mut packet, offsets.expiry_at.unwrap(), 5);
+        packet[offsets.expiry_at.unwrap()..][..4].copy_from_slice(&5_u32.to_be_bytes());
         if let Some(at) = at {
-            patch_packet_identifier(&mut packet, at, identifier(3));
+            packet[at..at + 2].copy_from_slice(&identifier(3).to_be_bytes());
         }
         let frame = next_frame(&packet, LIMITS).unwrap().unwrap();
         let (copy, matched) = decode_from_server(&frame, Version::V5).unwrap();
@@ -227,11 +232,9 @@ proptest! {
         packet.clear();
         encode_publish(&mut packet, Version::V5, &unnamed).unwrap();
         let sent = Some(SentProperties { identifiers: &[], message: properties });
-        let (mut template, mut copy) = (Vec::new(), Vec::new());
+        let mut template = Vec::new();
         let offsets = encode_publish_template(&mut template, topic, payload, qos, retain, sent).unwrap();
-        let number = packet_identifier.unwrap_or(PacketIdentifier::FIRST);
-        append_publish_copy(&mut copy, &template, offsets, number, dup);
-        prop_assert_eq!(copy, packet);
+        prop_assert_eq!(template, blanked(&packet, offsets));
     }
 
     #[test]
@@ -254,10 +257,7 @@ proptest! {
         let mut template = Vec::new();
         let offsets = encode_publish_template(&mut template, &topic, &payload, qos, retain, None).unwrap();
         prop_assert_eq!(offsets.len, template.len());
-        let mut copy = Vec::new();
-        let number = packet_identifier.unwrap_or(PacketIdentifier::FIRST);
-        append_publish_copy(&mut copy, &template, offsets, number, dup);
-        prop_assert_eq!(&copy, &packet);
+        prop_assert_eq!(template.clone(), blanked(&packet, offsets));
 
         let mut head_template = Vec::new();
         let head_offsets =

@@ -40,40 +40,6 @@ pub enum TopicFilterError {
     },
 }
 
-/// A topic filter that is known to be valid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct TopicFilter<'a>(&'a str);
-
-impl<'a> TopicFilter<'a> {
-    /// Checks and wraps a filter.
-    ///
-    /// # Errors
-    /// As [`validate_topic_filter`].
-    pub fn parse(filter: &'a str) -> Result<Self, TopicFilterError> {
-        validate_topic_filter(filter).map(|()| Self(filter))
-    }
-
-    /// The filter as it was written.
-    pub const fn as_str(self) -> &'a str {
-        self.0
-    }
-
-    /// The levels from left to right.
-    pub fn levels(self) -> std::str::Split<'a, char> {
-        levels(self.0)
-    }
-
-    /// Whether it may match more than one topic name.
-    pub fn has_wildcard(self) -> bool {
-        has_wildcard(self.0)
-    }
-
-    /// Whether it matches a topic name, see [`matches()`].
-    pub fn matches(self, topic: &str) -> bool {
-        matches(self.0, topic)
-    }
-}
-
 /// The validator's state within the current topic level.
 #[derive(Clone, Copy)]
 enum Position {

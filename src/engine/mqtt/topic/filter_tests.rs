@@ -3,8 +3,7 @@
 use proptest::prelude::{Strategy, any, prop, prop_assert_eq, proptest};
 
 use super::{
-    TopicFilter, TopicFilterError, has_wildcard, hides_dollar_topic, levels_match, matches,
-    validate_topic_filter,
+    TopicFilterError, has_wildcard, hides_dollar_topic, levels_match, matches, validate_topic_filter,
 };
 use crate::mqtt::topic::{TOPIC_BYTES_MAX, TOPIC_LEVELS_MAX, validate_topic_name};
 
@@ -29,7 +28,6 @@ fn valid_filters_are_accepted() {
         "a/ /b",
     ] {
         assert_eq!(validate_topic_filter(filter), Ok(()), "{filter:?}");
-        assert_eq!(TopicFilter::parse(filter).map(TopicFilter::as_str), Ok(filter));
     }
 }
 

@@ -14,8 +14,7 @@ pub mod intersect;
 pub mod name;
 
 pub use filter::{
-    TopicFilter, TopicFilterError, has_wildcard, hides_dollar_topic, levels_match, matches,
-    validate_topic_filter,
+    TopicFilterError, has_wildcard, hides_dollar_topic, levels_match, matches, validate_topic_filter,
 };
 pub use intersect::intersect;
 pub use name::{TopicNameError, validate_topic_name};
