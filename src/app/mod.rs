@@ -190,7 +190,7 @@ pub async fn start(
     foundation.start_queues(&store, &subscriptions)?;
     let catalog = store.catalog();
     let token =
-        first_start::appoint_administrator(&store, foundation.own_node.clone(), config, &service).await?;
+        first_start::ensure_admin_token(&store, foundation.own_node.clone(), config, &service).await?;
 
     let audit_log = AuditLog::open(&data_dir.join("audit")).map_err(NodeStartError::system("audit log"))?;
     let (verifier, authenticator) = authentication(&store, &audit_log)?;

@@ -46,7 +46,7 @@ mod tests {
     const BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(50));
 
     #[test]
-    fn delays_double_up_to_the_limit_and_begin_anew_after_a_success() {
+    fn delays_double_up_to_the_limit_and_reset_after_a_success() {
         let mut backoff = BACKOFF;
         for _ in 0..100 {
             for expected in [8.0..=12.0, 16.0..=24.0, 32.0..=48.0, 40.0..=50.0, 40.0..=50.0] {
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_fail_together_wait_differently_also_at_the_limit() {
+    fn delays_have_jitter_even_at_the_limit() {
         let mut backoff = BACKOFF;
         let delays: BTreeSet<_> = (0..1000).map(|_| backoff.next_delay()).collect();
         assert!(delays.len() > 900, "{} different delays", delays.len());

@@ -7,7 +7,7 @@ use serde_json::Value;
 use toml::de::DeTable;
 
 use super::Problem;
-use super::value::{GivenValue, GivenValues, section_mistake};
+use super::value::{GivenValue, GivenValues, section_error};
 
 /// Maximum file size.
 const BYTES_MAX: u64 = 1024 * 1024;
@@ -53,7 +53,7 @@ pub fn parse(name: &str, text: &str, given: &mut GivenValues) -> Vec<Problem> {
     for (section, content) in positions.get_ref() {
         let (line, section) = (line_of(section.span().start), &**section.get_ref());
         let keys = content.get_ref().as_table();
-        if let Some(rule) = section_mistake(section, keys.is_some()) {
+        if let Some(rule) = section_error(section, keys.is_some()) {
             problems.push(Problem::at(section, format!("{name}:{line}"), rule));
             continue;
         }

@@ -20,7 +20,7 @@ fn the_defaults_are_valid_and_safe() {
 }
 
 #[test]
-fn all_mistakes_are_reported_together_with_key_value_and_rule() {
+fn all_errors_are_reported_together_with_key_value_and_rule() {
     let flags = Flags {
         mqtt: Some("nonsense".into()),
         node_name: Some("a b".into()),
@@ -69,7 +69,7 @@ fn variables_win_over_the_file_and_take_the_type_of_their_key() {
 
 /// These values must not be treated as an unset key.
 #[test]
-fn nan_and_inf_are_mistakes() {
+fn nan_and_inf_are_errors() {
     for line in ["lease_ms = nan", "voters = inf", "advertise_peer = -inf"] {
         let problems = with_file(&format!("[cluster]\n{line}\n")).expect_err(line);
         let [problem] = &problems.0[..] else { panic!("{problems}") };
@@ -78,7 +78,7 @@ fn nan_and_inf_are_mistakes() {
 }
 
 #[test]
-fn unknown_keys_and_wrong_types_are_mistakes() {
+fn unknown_keys_and_wrong_types_are_errors() {
     let unknown = with_file("[listen]\nmqttz = \"off\"\n").expect_err("unknown key");
     assert!(unknown.to_string().contains("mqttz"), "{unknown}");
     let wrong = with_file("[limits]\nsubscriptions_max = \"many\"\n").expect_err("wrong type");
@@ -115,7 +115,7 @@ fn values_may_be_written_as_the_manual_writes_them() {
 }
 
 #[test]
-fn what_cannot_be_read_is_named_with_its_line_and_never_guessed() {
+fn unparsable_values_are_reported_with_their_line() {
     for (text, told) in [
         // serde would map a list to the section's keys by position.
         ("node = [\"abc\"]", ":1: node: must be a section"),
@@ -144,7 +144,7 @@ fn what_cannot_be_read_is_named_with_its_line_and_never_guessed() {
 }
 
 #[test]
-fn no_damage_to_a_file_ends_the_program() {
+fn a_corrupt_file_never_causes_a_panic() {
     use rand::{RngExt as _, SeedableRng as _};
     const PIECES: [&str; 14] =
         ["\"", "'", "[", "]", "{", "=", ".", "\n", "\r", "\\", "ж", "\0", "1e999", "99999999999999999999"];
@@ -194,7 +194,7 @@ fn a_file_is_read_as_editors_save_it() {
 }
 
 #[test]
-fn what_was_probably_meant_otherwise_is_said_and_stops_nothing() {
+fn likely_typos_cause_warnings_but_no_errors() {
     let config = with_file("[log]\nfilter = \"inof,rookery::api=warning\"\n").expect("it has run until now");
     assert_eq!(config.log.filter, "info,rookery::api=warn");
     assert!(config.notes[0].contains("inof"), "{:?}", config.notes);

@@ -8,7 +8,7 @@ use rookery_engine::domain::placement::StorageSettings;
 use rookery_engine::domain::quota::CatalogLimits;
 use rookery_engine::input::file::expand;
 use rookery_engine::input::host::hosts;
-use rookery_engine::input::log_filter::{Understood, understand};
+use rookery_engine::input::log_filter::{NormalizedFilter, understand};
 use tracing_subscriber::EnvFilter;
 
 use super::settings::{Limits, Raw, RawCluster, RawQuotas};
@@ -263,7 +263,7 @@ impl ProblemList {
 
     /// A misspelled level is corrected with a warning, so that a node with an existing configuration still starts.
     fn log_filter(&mut self, value: &str) -> String {
-        let Understood { filter, misspelled } = understand(value);
+        let NormalizedFilter { filter, misspelled } = understand(value);
         if let Some((word, level)) = misspelled {
             self.notes.push(format!("log.filter: {word:?} is not a log level; using {level}"));
         }

@@ -48,7 +48,7 @@ impl GivenValue {
     /// The key is unknown, or the value has the wrong type. The error omits the value, which may be a misplaced secret.
     pub fn typed(&self, section: &str, key: &str) -> Result<Value, Problem> {
         let problem = |rule: String| Problem::at(&format!("{section}.{key}"), self.source.clone(), rule);
-        if let Some(rule) = section_mistake(section, true).or_else(|| key_mistake(section, key)) {
+        if let Some(rule) = section_error(section, true).or_else(|| key_error(section, key)) {
             return Err(problem(rule));
         }
         // TOML has no null, but `nan` and `inf` convert to it, and would look like an unset optional key.
@@ -85,7 +85,7 @@ impl GivenValue {
 }
 
 /// The error for a top-level name, unless it is a known section. `is_table`: the name has keys under it.
-pub fn section_mistake(name: &str, is_table: bool) -> Option<String> {
+pub fn section_error(name: &str, is_table: bool) -> Option<String> {
     match (DEFAULTS.get(name), section_of(name)) {
         (Some(_), _) if is_table => None,
         (Some(_), _) => Some(format!("must be a section: a line [{name}] with its keys below it")),
@@ -94,7 +94,7 @@ pub fn section_mistake(name: &str, is_table: bool) -> Option<String> {
     }
 }
 
-fn key_mistake(section: &str, key: &str) -> Option<String> {
+fn key_error(section: &str, key: &str) -> Option<String> {
     match (DEFAULTS[section].get(key), section_of(key)) {
         (Some(_), _) => None,
         (None, Some(other)) => Some(format!("unknown key; did you mean {other}.{key}?")),

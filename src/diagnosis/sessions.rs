@@ -74,7 +74,7 @@ mod tests {
     use crate::diagnosis::words::Words;
 
     #[test]
-    fn a_session_is_named_if_it_sleeps_has_lost_messages_or_cannot_be_reached() {
+    fn a_session_is_reported_if_offline_unreachable_or_dropping_messages() {
         let session =
             |is_offline, queue| KeptSession { client_id: "a".into(), is_offline, expires_at: None, queue };
         let said =

@@ -82,7 +82,7 @@ fn the_first_reason_that_holds_is_given() {
 }
 
 #[test]
-fn two_clients_that_end_each_other_are_told_from_one_that_comes_back() {
+fn a_takeover_loop_is_distinguished_from_a_reconnect() {
     let takeovers = |count: u64| {
         let happenings = (0..count).rev().map(|second| ended_by(3000 + second, End::TakenOver)).collect();
         DeviceFacts { online_since: Some(at(3100)), ..known(happenings) }

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_nobody_reads_are_lost_and_counted_and_it_is_told_afterwards() {
+    fn unread_lines_are_dropped_counted_and_reported_later() {
         static TOLD: AtomicU64 = AtomicU64::new(0);
         let (stream, read, go_on) = reader();
         let report_lost = |lines| {
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_once_waits_for_no_reader_for_ever() {
+    fn a_one_time_message_times_out_without_a_reader() {
         let (stream, read, go_on) = reader();
         let error = say(stream, "ready\n".to_owned(), Duration::ZERO).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);

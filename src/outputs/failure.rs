@@ -163,13 +163,13 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_loses_an_encoded_login() {
+    fn encoded_credentials_are_redacted_from_a_response() {
         let failure = SendFailure::not_ready("login", "401").saying("Basic aW90OnNlc2FtZQ== is wrong");
         assert_eq!(failure.without(["iot:sesame"].into_iter()).answer, "Basic [secret] is wrong");
     }
 
     #[test]
-    fn an_answer_loses_secrets_before_it_is_cut() {
+    fn secrets_are_redacted_before_truncation() {
         let answer = format!("{}token sesame-123 is wrong", "é".repeat(122));
         let failure =
             SendFailure::not_ready("login", "401").saying(answer).without(["Bearer sesame-123"].into_iter());

@@ -30,7 +30,7 @@ pub struct OutputHealth {
     pub dead: AtomicU64,
     /// Messages that a bridge has published here.
     pub received: AtomicU64,
-    /// The current failures by [`Trouble`] number, each with the number of messages that it blocks.
+    /// The current failures by [`OngoingFailure`] number, each with the number of messages that it blocks.
     failing: Mutex<BTreeMap<u64, (SendFailure, usize)>>,
     troubles: AtomicU64,
     /// Notified when an operator runs `output skip`.
@@ -62,12 +62,12 @@ impl OutputHealth {
 }
 
 /// A guard for an ongoing failure. Dropping it clears the failure.
-pub(crate) struct Trouble {
+pub(crate) struct OngoingFailure {
     health: Arc<OutputHealth>,
     number: u64,
 }
 
-impl Trouble {
+impl OngoingFailure {
     pub fn new(health: &Arc<OutputHealth>) -> Self {
         Self { health: Arc::clone(health), number: health.troubles.fetch_add(1, Ordering::Relaxed) }
     }
@@ -83,7 +83,7 @@ impl Trouble {
     }
 }
 
-impl Drop for Trouble {
+impl Drop for OngoingFailure {
     fn drop(&mut self) {
         let OutputHealth { space, name, failing, .. } = &*self.health;
         let mut failing = failing.lock();

@@ -19,7 +19,7 @@ const NEVER: [&str; 9] = [
 ];
 
 /// Private ranges from IANA's special-purpose registries, and the address of Azure's host agent.
-const INNER: [&str; 16] = [
+const PRIVATE: [&str; 16] = [
     "10.0.0.0/8",
     "100.64.0.0/10",
     "127.0.0.0/8",
@@ -39,7 +39,7 @@ const INNER: [&str; 16] = [
 ];
 
 static NEVER_NETWORKS: LazyLock<Vec<IpNet>> = LazyLock::new(|| networks(&NEVER));
-static INNER_NETWORKS: LazyLock<Vec<IpNet>> = LazyLock::new(|| networks(&INNER));
+static PRIVATE_NETWORKS: LazyLock<Vec<IpNet>> = LazyLock::new(|| networks(&PRIVATE));
 
 fn networks(texts: &[&str]) -> Vec<IpNet> {
     texts.iter().map(|text| text.parse().expect("the constants are networks")).collect()
@@ -74,7 +74,7 @@ impl Reach {
             Err(OutOfReach::Never)
         } else if self.is_trusted || is_in(&self.allowed) {
             Ok(true)
-        } else if is_in(&INNER_NETWORKS) || is_unassigned {
+        } else if is_in(&PRIVATE_NETWORKS) || is_unassigned {
             Err(OutOfReach::Inner)
         } else {
             Ok(false)

@@ -22,7 +22,7 @@ use crate::host::OutputHost;
 use crate::runner::{self, RunnerAssignment, RunnerOrders};
 
 /// How often partition leadership is polled while any output exists.
-const LOOK_AGAIN: Duration = Duration::from_millis(200);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The health of each output, by output ID.
 pub(crate) type HealthTable = Arc<Mutex<BTreeMap<QueueId, Arc<OutputHealth>>>>;
@@ -54,7 +54,7 @@ pub(crate) async fn supervise(
     supervisor.follow_catalog();
     loop {
         supervisor.assign();
-        let pause = if supervisor.outputs.is_empty() { Duration::MAX } else { LOOK_AGAIN };
+        let pause = if supervisor.outputs.is_empty() { Duration::MAX } else { LEADER_POLL_INTERVAL };
         tokio::select! {
             changed = timeout(pause, changes.changed()) => match changed {
                 Ok(Ok(())) => supervisor.follow_catalog(),

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_joins_shows_itself_by_the_ca_of_the_cluster() {
+    fn a_joining_node_presents_a_certificate_from_the_cluster_ca() {
         let (founder, joining) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         open(founder.path());
         mark_unsettled(joining.path()).unwrap();

@@ -45,7 +45,7 @@ pub async fn of_device(environment: &Environment, asked: pb::AskDevice) -> Resul
     let reading = tokio::task::spawn_blocking(move || log.read(&query)).await;
     let records = reading.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
     let refused = refused_clients::newest(REFUSED_MAX, |client| {
-        may_be(client, &asked) && folder.as_ref().is_none_or(|filter| is_visible(client, filter))
+        may_be_device(client, &asked) && folder.as_ref().is_none_or(|filter| is_visible(client, filter))
     });
     let refused = refused.into_iter().map(|client| converted(&client, false)).collect();
     Ok(pb::DeviceHistory { happenings: happenings(records), refused })
@@ -61,7 +61,7 @@ fn is_visible(client: &RefusedClient, filter: &FolderFilter) -> bool {
 }
 
 /// Whether a client presented the device's ID, name or address. The requesting node evaluates the match.
-fn may_be(client: &RefusedClient, device: &pb::AskDevice) -> bool {
+fn may_be_device(client: &RefusedClient, device: &pb::AskDevice) -> bool {
     let is_named =
         |text: &str| !text.is_empty() && [&device.id, &device.name].into_iter().any(|it| it == text);
     let is_unnamed = client.login.is_empty() && client.client_id.is_empty();

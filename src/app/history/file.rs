@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn full_rings_come_back_as_they_were_and_keep_within_their_size() {
+    fn full_rings_round_trip_within_the_size_limit() {
         let directory = tempfile::tempdir().unwrap();
         let (path, ledger) = (directory.path().join("history.bin"), ledger(1000));
         assert_eq!(read(&path).unwrap(), Ledger::default());

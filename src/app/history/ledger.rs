@@ -171,7 +171,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn spaces_beyond_the_limit_get_the_room_of_those_that_have_had_nothing_for_a_week() {
+    fn spaces_idle_for_a_week_make_room_for_new_ones() {
         let mut ledger = Ledger::default();
         let ids: Vec<String> = (0..SPACES_MAX + 3).map(|number| format!("{number:05}")).collect();
         let all: Vec<_> = ids.iter().map(|id| (id.as_str(), 1.0)).collect();

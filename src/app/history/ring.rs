@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn samples_count_by_their_duration_and_those_without_a_lease_say_nothing_of_who_is_online() {
+    fn samples_are_weighted_by_duration_and_online_counts_need_a_lease() {
         let mut chart = Chart::default();
         chart.add(7, 1000, true, 8.0);
         chart.add(7, 3000, true, 4.0);
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_at_rest_cost_one_point_and_nothing_costs_none() {
+    fn constant_values_need_one_point_and_zeros_need_none() {
         let mut chart = Chart::default();
         (0..300).for_each(|sample| chart.add(sample / 3, 3333, true, 50_001.0));
         assert_eq!(chart.1.0.len(), 1);

@@ -99,7 +99,7 @@ impl Drain {
         let _ = timeout(LEADERSHIP_MAX, give_up_leadership(&self.store)).await;
         tokio::select! {
             () = end_sessions(&self.environment, self.rate) => {}
-            () = no_other_node_serves(&self.environment) => {}
+            () = until_empty_or_fenced(&self.environment) => {}
         }
     }
 
@@ -114,7 +114,7 @@ impl Drain {
         let ids = sessions_to_move(&self.environment, usize::try_from(sessions).unwrap_or(usize::MAX));
         let (environment, count) = (Arc::clone(&self.environment), ids.len() as u64);
         let shedding = self.runtime.spawn(async move {
-            end_these(&environment, &ids, &mut Pace::of(rate), &CloseReason::Kicked).await;
+            end_paced(&environment, &ids, &mut Pace::of(rate), &CloseReason::Kicked).await;
             tracing::info!(target: LOG_TARGET, sessions = count, "sessions were ended to spread clients");
         });
         if let Some(meanwhile) = self.shedding.lock().replace(shedding) {
@@ -168,7 +168,7 @@ async fn give_up_leadership(store: &Store) {
 }
 
 /// Waits until no client is connected, or the node has lost its lease and cannot record disconnects in the log.
-async fn no_other_node_serves(environment: &Environment) {
+async fn until_empty_or_fenced(environment: &Environment) {
     let open = || environment.shards.iter().map(|shard| shard.counters.connections_open.get()).sum::<u64>();
     while open() > 0 && environment.lease.is_valid() {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -188,14 +188,14 @@ fn sessions_to_move(environment: &Environment, max: usize) -> Vec<SessionId> {
     let (catalog, node) = (environment.catalog.view(), own_node(environment));
     let here = catalog.all_sessions().filter(|session| session.id.node == node);
     let mut movable: Vec<_> =
-        here.filter_map(|it| Some((turn_to_move(it, &catalog)?, it.opened_at, it.id))).collect();
+        here.filter_map(|it| Some((rebalance_priority(it, &catalog)?, it.opened_at, it.id))).collect();
     movable.sort_unstable();
     movable.into_iter().take(max).map(|(_, _, id)| id).collect()
 }
 
 /// The priority for rebalancing; lower values move first. `None` for API sessions and registry backends: there are few
 /// of them, and a backend would miss messages from the whole fleet.
-fn turn_to_move(session: &Session, catalog: &Catalog) -> Option<u8> {
+fn rebalance_priority(session: &Session, catalog: &Catalog) -> Option<u8> {
     if matches!(session.credential, CredentialReference::Token(_)) {
         return None;
     }
@@ -248,7 +248,7 @@ fn step(rate: u32) -> (usize, Duration) {
 }
 
 /// Ends these sessions, some in each step. Sessions that have already ended do not count.
-async fn end_these(environment: &Environment, ids: &[SessionId], pace: &mut Pace, reason: &CloseReason) {
+async fn end_paced(environment: &Environment, ids: &[SessionId], pace: &mut Pace, reason: &CloseReason) {
     let mut ids = ids.iter();
     loop {
         pace.steps.tick().await;
@@ -269,7 +269,7 @@ async fn end_sessions(environment: &Environment, rate: u32) {
     while sessions_left(environment) > 0 {
         // Sessions that are still open from the previous round are asked to end again.
         let ids = sessions_here(environment, LISTED_MAX);
-        end_these(environment, &ids, &mut pace, &CloseReason::ShuttingDown).await;
+        end_paced(environment, &ids, &mut pace, &CloseReason::ShuttingDown).await;
     }
     tracing::info!(target: LOG_TARGET, "the node is drained");
 }

@@ -21,13 +21,13 @@ const SHARD_SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// Whether the process works: `/livez`.
 pub fn liveness(parts: &ListenerParts<'_>) -> Checks {
-    Checks(vec![shards_move(&parts.environment.shards), tasks_run()])
+    Checks(vec![shards_make_progress(&parts.environment.shards), tasks_run()])
 }
 
 /// Whether the node should get traffic: `/readyz`, and the health service of the API.
 pub fn readiness(parts: &ListenerParts<'_>, certificate: &Arc<CertificateState>) -> Checks {
     Checks(vec![
-        shards_move(&parts.environment.shards),
+        shards_make_progress(&parts.environment.shards),
         not_draining(&parts.environment.gate),
         has_joined(parts),
         is_trusted(certificate),
@@ -48,7 +48,7 @@ pub fn with_replicas(mut ready: Checks, parts: &ListenerParts<'_>) -> Checks {
 }
 
 /// Whether every connection thread advances its timer wheel. Never depends on the disk or on other nodes.
-fn shards_move(shards: &Shards) -> Check {
+fn shards_make_progress(shards: &Shards) -> Check {
     // Before a thread's first tick, measure from the start of the node rather than from system boot.
     let (shards, started) = (shards.clone(), clock::uptime_s());
     let run = move || {

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_disk_is_worth_one_line_and_its_end_another() {
+    fn a_full_disk_and_its_recovery_are_each_logged_once() {
         let (mut told, mib) = (DiskWarning::default(), 1 << 20);
         assert_eq!(told.next(100 * mib, 10 * mib), None);
         let begins = "the disk is full: 1.5 MiB free, 10.0 MiB must stay free; changes are refused";

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use zeroize::Zeroizing;
 
 use super::first_start;
-use super::secret_file::LOOK_INTERVAL;
+use super::secret_file::FILE_POLL_INTERVAL;
 use crate::config::Config;
 use crate::pki::{self, ServerIdentity, ServerNames, Validity, joint, validity};
 
@@ -154,7 +154,7 @@ impl CertificateWatch {
             |held| Some(held) != self.used && self.refused.is_none_or(|(refused, _)| refused != held);
         let validity = self.identity.key().cert.first().and_then(Validity::of).filter(|_| !self.has_reported);
         loop {
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(FILE_POLL_INTERVAL).await;
             let is_invalid = validity.is_some_and(|it| it.problem(clock::system_time()).is_some());
             if is_invalid || content(&files).is_some_and(is_new) {
                 return;
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_that_points_elsewhere_is_noticed_and_what_cannot_be_used_changes_nothing() {
+    fn a_changed_symlink_is_reloaded_and_unusable_files_are_ignored() {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
         make(&path("old"));
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_asks_is_told_at_once_what_cannot_be_used() {
+    fn a_requested_reload_reports_unusable_files_immediately() {
         let directory = tempfile::tempdir().unwrap();
         make(directory.path());
         let (certificate, key) = (directory.path().join("server.pem"), directory.path().join("server.key"));

@@ -13,7 +13,7 @@ use rookery_engine::store::{FoundingVeto, PeerOptions, STORAGE_DIRECTORY, Shared
 use zeroize::Zeroizing;
 
 use super::first_start::IDENTITY_FILE;
-use super::secret_file::{LOOK_INTERVAL, SecretFile, write_secret};
+use super::secret_file::{FILE_POLL_INTERVAL, SecretFile, write_secret};
 use super::threads::Threads;
 use crate::app::NodeStartError;
 use crate::config::Config;
@@ -79,7 +79,7 @@ fn secret_path(config: &Config) -> PathBuf {
 /// Reloads the secret whenever its file changes. Existing members use certificates, so they are not affected.
 async fn follow(mut file: SecretFile, secret: SharedSecret) {
     loop {
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(FILE_POLL_INTERVAL).await;
         match file.has_changed().then(|| read_secret(file.path()).map(|new| secret.replace(new))) {
             Some(Ok(true)) => tracing::info!(target: LOG_TARGET, "a new join secret is in use"),
             Some(Err(error)) => {
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_founder_makes_its_secret_once_and_for_itself() {
+    fn the_first_node_generates_a_private_join_secret_once() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let config = config(directory.path(), Flags::default());
         let secret = join_secret(&config).expect("it is made");
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn who_joins_brings_the_secret() {
+    fn a_joining_node_needs_the_join_secret() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let flags = Flags { join: Some(vec!["127.0.0.1:8550".to_owned()]), ..Flags::default() };
         let error = join_secret(&config(directory.path(), flags.clone())).expect_err("none is given");
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_address_may_be_taken_and_a_given_one_must_be_had() {
+    fn a_busy_peer_address_is_an_error_only_if_configured() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = taken.local_addr().expect("it has one");

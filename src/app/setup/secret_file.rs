@@ -14,7 +14,7 @@ use crate::app::NodeStartError;
 use crate::pki::files;
 
 /// The poll interval. CLI commands read the same file, and are rejected until the node has reloaded it.
-pub const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+pub const FILE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Only this many bytes are compared. Larger secret files are rejected anyway.
 const BYTES_MAX: u64 = 1024 * 1024;

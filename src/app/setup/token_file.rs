@@ -19,7 +19,7 @@ use rookery_engine::store::{ClusterMember, Store, StoreError};
 use rookery_proto::rookery::node::v1::{answer, question};
 use tokio::time::sleep;
 
-use super::secret_file::{LOOK_INTERVAL, SecretFile, write_secret};
+use super::secret_file::{FILE_POLL_INTERVAL, SecretFile, write_secret};
 use crate::api::access::hash_secret;
 use crate::app::NodeStartError;
 use crate::app::questions::ask_node;
@@ -93,7 +93,7 @@ impl TokenFile {
     ///
     /// # Errors
     /// The cluster could not store the token.
-    pub async fn put_in_force(&mut self) -> Result<(), StoreError> {
+    pub async fn activate(&mut self) -> Result<(), StoreError> {
         if self.is_new {
             let token = self.store.catalog().ensure_token_of_file(self.current).await?;
             tracing::info!(target: LOG_TARGET, token = %token.id, "the token of the token file is in force");
@@ -119,7 +119,7 @@ impl TokenFile {
             }
             // A node is ready as soon as it has a lease, so its token must not wait for the next poll.
             tokio::select! {
-                () = sleep(LOOK_INTERVAL) => {}
+                () = sleep(FILE_POLL_INTERVAL) => {}
                 () = lease.until_valid(), if !lease.is_valid() => {}
             }
         }
@@ -152,11 +152,11 @@ impl TokenFile {
 
     /// Activates the current token and revokes previous ones. The error says why that is not possible yet.
     async fn step(&mut self) -> Result<(), String> {
-        let stored = self.put_in_force().await;
+        let stored = self.activate().await;
         stored.map_err(|error| format!("the token of the token file is not in force yet: {error}"))?;
         let mut outcome = Ok(());
         // A previous token can reappear, through a restored backup or a node that starts with an old file.
-        for (hash, id) in self.earlier.iter().filter_map(|hash| Some((hash, self.made_by_a_node(hash)?))) {
+        for (hash, id) in self.earlier.iter().filter_map(|hash| Some((hash, self.node_created_token(hash)?))) {
             if let Err(reason) = self.revoke(hash, &id).await {
                 outcome =
                     Err(format!("the earlier token {id} of the token file stays valid for now: {reason}"));
@@ -166,7 +166,7 @@ impl TokenFile {
     }
 
     /// The ID of the token with this hash, unless a user created it. A user's tokens are never revoked automatically.
-    fn made_by_a_node(&self, hash: &TokenHash) -> Option<TokenId> {
+    fn node_created_token(&self, hash: &TokenHash) -> Option<TokenId> {
         let token = self.store.catalog().read(|catalog| catalog.token_by_hash(hash).cloned())?;
         token.created_by.is_empty().then(|| token.id.clone())
     }
@@ -186,7 +186,7 @@ impl TokenFile {
                 tracing::info!(target: LOG_TARGET, token = %id, "an earlier token of the token file was revoked")
             }
             // Another node revoked the token first.
-            Err(_) if self.made_by_a_node(hash).is_none() => {}
+            Err(_) if self.node_created_token(hash).is_none() => {}
             Err(error) => return Err(error.to_string()),
         }
         Ok(())

@@ -46,7 +46,7 @@ pub struct TrustSituation {
     /// Whether this node is in its own copy of the member list. Until then the list may be incomplete.
     pub is_listed: bool,
     /// Whether the node is still waiting for unresponsive members.
-    pub is_patient: bool,
+    pub waits_for_unresponsive: bool,
     /// The CAs in the node's `ca.pem`, as PEM.
     pub trusted: String,
     /// Whether devices may already trust those CAs.
@@ -57,7 +57,7 @@ impl TrustSituation {
     /// Decides from the other members' responses, which are ordered by node ID.
     pub fn decide(&self, replies: &[(u64, TrustReply)]) -> TrustDecision {
         let is_silent = |(_, reply): &(u64, TrustReply)| matches!(reply, TrustReply::Silent);
-        let waits_for_silent = self.is_patient && replies.iter().any(is_silent);
+        let waits_for_silent = self.waits_for_unresponsive && replies.iter().any(is_silent);
         let authorities = || {
             replies.iter().filter_map(|(_, reply)| match reply {
                 TrustReply::Trust(trust) if !trust.authority_key.is_empty() => Some(trust),
@@ -74,7 +74,7 @@ impl TrustSituation {
                 certificate: trust.authorities.clone(),
                 key: Zeroizing::new(trust.authority_key.clone()),
             }),
-            None if !self.is_listed || waits_for_silent || self.waits_for_its_turn(replies) => {
+            None if !self.is_listed || waits_for_silent || self.waits_for_lower_id(replies) => {
                 TrustDecision::Wait
             }
             None => TrustDecision::Keep,
@@ -82,7 +82,7 @@ impl TrustSituation {
     }
 
     /// If several nodes find no CA in the cluster, the node with the lowest ID keeps its own, and the others adopt it.
-    fn waits_for_its_turn(&self, replies: &[(u64, TrustReply)]) -> bool {
+    fn waits_for_lower_id(&self, replies: &[(u64, TrustReply)]) -> bool {
         let is_before = |(node_id, reply): &(u64, TrustReply)| {
             *node_id < self.own_id && matches!(reply, TrustReply::Trust(Trust { unsettled: true, .. }))
         };
@@ -114,7 +114,7 @@ mod tests {
 
     fn third() -> TrustSituation {
         let trusted = authority("own");
-        TrustSituation { own_id: 3, is_listed: true, is_patient: true, trusted, has_clients: false }
+        TrustSituation { own_id: 3, is_listed: true, waits_for_unresponsive: true, trusted, has_clients: false }
     }
 
     fn takes(situation: &TrustSituation, replies: &[(u64, TrustReply)]) -> String {
@@ -137,7 +137,7 @@ mod tests {
         let unknown = || TrustReply::new(Ok(Bytes::new()));
         assert_eq!(takes(&third(), &[(1, unknown()), (2, unknown())]), "keeps");
         assert_eq!(takes(&third(), &[(1, unknown()), (2, TrustReply::Silent)]), "waits");
-        let impatient = TrustSituation { is_patient: false, ..third() };
+        let impatient = TrustSituation { waits_for_unresponsive: false, ..third() };
         assert_eq!(takes(&impatient, &[(1, unknown()), (2, TrustReply::Silent)]), "keeps");
         let new = TrustSituation { is_listed: false, ..third() };
         assert_eq!(takes(&new, &[(1, unknown())]), "waits", "it has not read of the other members yet");

@@ -170,7 +170,7 @@ impl SharedTrust {
             let situation = TrustSituation {
                 own_id,
                 is_listed: members.iter().any(|member| member.node_id == own_id),
-                is_patient: clock::monotonic().duration_since(begun) < WAIT_MAX,
+                waits_for_unresponsive: clock::monotonic().duration_since(begun) < WAIT_MAX,
                 trusted: joint::trusted(directory),
                 has_clients: joint::has_clients(directory),
             };

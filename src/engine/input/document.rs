@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_named() {
+    fn binary_formats_are_named_in_the_error() {
         assert_eq!(decoded(b"name\r\na\r\ncaf\xe9\r\n", None), Err(NoDocument::NotUtf8 { line: 3 }));
         assert_eq!(decoded(b"a\x81", Some("shift_jis")), Err(NoDocument::Damaged { encoding: "Shift_JIS" }));
         assert_eq!(decoded(b"\xff\xfea\0b", None), Err(NoDocument::Damaged { encoding: "UTF-16LE" }));

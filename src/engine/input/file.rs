@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_is_the_one_that_is_meant() {
+    fn paths_expand_a_tilde_and_drop_carriage_returns() {
         let home = std::env::home_dir().expect("whoever runs tests has a home");
         assert_eq!(expand(Path::new("~/rookery")), home.join("rookery"));
         assert_eq!(expand(Path::new("~rookery")), Path::new("~rookery"), "another user's");

@@ -36,7 +36,7 @@ const LEVELS: [(&str, &str); 26] = [
 
 /// A normalized filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Understood {
+pub struct NormalizedFilter {
     /// The filter with `tracing` level names.
     pub filter: String,
     /// The first misspelled level, and the level that it was corrected to.
@@ -44,7 +44,7 @@ pub struct Understood {
 }
 
 /// Normalizes the level names in a filter such as `info` or `warning,rookery::api=verbose`.
-pub fn understand(filter: &str) -> Understood {
+pub fn understand(filter: &str) -> NormalizedFilter {
     let mut misspelled = None;
     let directives = filter.split(',').map(|directive| {
         let (target, word) = match directive.rsplit_once('=') {
@@ -69,7 +69,7 @@ pub fn understand(filter: &str) -> Understood {
         target.map_or_else(|| (*level).to_owned(), |target| format!("{target}={level}"))
     });
     let filter = directives.collect::<Vec<_>>().join(",");
-    Understood { filter, misspelled }
+    NormalizedFilter { filter, misspelled }
 }
 
 #[cfg(test)]
@@ -95,7 +95,7 @@ mod tests {
         ] {
             assert_eq!(
                 understand(given),
-                Understood { filter: expected.into(), misspelled: None },
+                NormalizedFilter { filter: expected.into(), misspelled: None },
                 "{given}"
             );
         }
@@ -109,7 +109,7 @@ mod tests {
             ("wraning", "warn", "wraning", "warn"),
         ] {
             let misspelled = Some((word.to_owned(), level));
-            assert_eq!(understand(given), Understood { filter: expected.into(), misspelled });
+            assert_eq!(understand(given), NormalizedFilter { filter: expected.into(), misspelled });
         }
     }
 }

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_of_a_key_stays_whatever_its_form() {
+    fn private_keys_are_stripped_in_every_form() {
         // A private key next to the certificate must not be stored, because viewers could read it.
         let ((first, der), (second, _), (key, lines)) = (certificate(), certificate(), key());
         let cut = &key[..key.len() - 20];
@@ -270,7 +270,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_stands_around_certificates_what_is_left_are_certificates(
+        fn any_text_around_certificates_is_stripped(
             parts in proptest::collection::vec(0_usize..12, 0..12),
         ) {
             static MADE: LazyLock<(String, String, String)> = LazyLock::new(|| {

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_refused() {
+    fn invalid_text_is_rejected() {
         assert_eq!(decode(b"caf\xe9"), Err(NotText::Encoding));
         assert_eq!(decode(b"\xff\xfea\0b"), Err(NotText::DamagedUtf16));
         assert_eq!(decode(b"\xff\xfe\0\xd8a\0"), Err(NotText::DamagedUtf16));

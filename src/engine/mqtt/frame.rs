@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a1_packet_over_the_limit_is_refused_from_its_header_alone() {
+    fn packet_over_the_limit_is_refused_from_its_header_alone() {
         let announced = REMAINING_LENGTH_MAX + 5;
         let limits = FrameLimits { packet_bytes_max: 4096 };
         let error = Violation::PacketTooLarge { announced, max: 4096 };
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a3_remaining_length_of_five_bytes_is_refused() {
+    fn remaining_length_of_five_bytes_is_refused() {
         for input in [&[PUBLISH, 0x80, 0x80, 0x80, 0x80][..], &[PUBLISH, 0xff, 0xff, 0xff, 0xff, 0x01]] {
             assert_eq!(next_frame(input, LIMITS), Err(Violation::RemainingLengthTooLong), "{input:x?}");
         }

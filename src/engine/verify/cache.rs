@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_end_when_idle_and_live_on_when_used() {
+    fn entries_expire_when_idle_and_are_renewed_by_use() {
         let (cache, start) = (cache(10), Instant::now());
         let after = |seconds| start + Duration::from_secs(seconds);
         cache.insert("are1", "$hash", b"secret", start);

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_point_is_refused() {
+    fn invalid_points_are_rejected() {
         let size = P256.prime.len() / 2;
         let with = |sign: u8, last: u8| [vec![sign], vec![0; size - 1], vec![last]].concat();
         // About half of all x values have no point on the curve.

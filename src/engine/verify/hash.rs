@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn stored_texts_that_are_no_hash_or_too_dear_match_nothing() {
+    fn invalid_or_too_expensive_hashes_match_nothing() {
         let bomb = "$argon2id$v=19$m=4194304,t=1,p=1$c29tZXNhbHQxMjM$RdescudvJCsgt3ub+b4dWRWJTmaaJObG";
         for stored in ["", "Passw0rdForDevice", "$argon2id$", "$2b$12$abcdefghijklmnopqrstuv", bomb] {
             assert!(!matches(b"Passw0rdForDevice", stored), "{stored}");

@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a25_a_full_queue_refuses_and_suspects_wait_for_the_others() {
+    async fn a_full_queue_refuses_and_suspects_wait_for_the_others() {
         let pool = HashPool::start(PoolSettings { threads: 1, queue_max: 1 }).unwrap();
         let (release, hold) = std::sync::mpsc::channel::<()>();
         let (begun, running) = tokio::sync::oneshot::channel();

@@ -49,7 +49,7 @@ pub enum StoredHashError {
         "is too expensive to verify: Argon2id must have at most {MEMORY_KIB_MAX} KiB, {PASSES_MAX} passes and \
          {LANES_MAX} lanes, PBKDF2 at most {ITERATIONS_MAX} iterations"
     )]
-    TooDear,
+    TooExpensive,
 }
 
 /// A hash that passwords can be verified against.
@@ -120,7 +120,7 @@ fn argon2id(cost: &str) -> Result<Function, StoredHashError> {
         return Err(StoredHashError::Damaged);
     }
     if memory_kib > MEMORY_KIB_MAX || passes > PASSES_MAX || lanes > LANES_MAX {
-        return Err(StoredHashError::TooDear);
+        return Err(StoredHashError::TooExpensive);
     }
     let params = Params::new(memory_kib, passes, lanes, None).map_err(|_| StoredHashError::Damaged)?;
     Ok(Function::Argon2id(params))
@@ -129,7 +129,7 @@ fn argon2id(cost: &str) -> Result<Function, StoredHashError> {
 fn pbkdf2(iterations: &str) -> Result<Function, StoredHashError> {
     match iterations.parse::<NonZeroU32>() {
         Ok(iterations) if iterations.get() <= ITERATIONS_MAX => Ok(Function::Pbkdf2(iterations)),
-        Ok(_) => Err(StoredHashError::TooDear),
+        Ok(_) => Err(StoredHashError::TooExpensive),
         Err(_) => Err(StoredHashError::Damaged),
     }
 }
@@ -179,7 +179,7 @@ mod tests {
         let dear = [("$101$", "$600001$"), ("m=47104", "m=4194304"), ("t=1", "t=17"), ("p=1", "p=5")];
         for (number, larger) in dear {
             let text = if number.starts_with('$') { MOSQUITTO_2_0 } else { MOSQUITTO_2_1 };
-            assert_eq!(refusal(&text.replace(number, larger)), Some(StoredHashError::TooDear), "{larger}");
+            assert_eq!(refusal(&text.replace(number, larger)), Some(StoredHashError::TooExpensive), "{larger}");
         }
     }
 }

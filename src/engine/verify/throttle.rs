@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a25_delays_grow_per_login_and_address_up_to_the_limit() {
+    fn delays_grow_per_login_and_address_up_to_the_limit() {
         let (throttle, now) = (throttle(), Instant::now());
         let delays: Vec<u128> = (0..12).map(|_| throttle.failed("are1", ADDRESS, now).as_millis()).collect();
         assert_eq!(delays, [0, 0, 0, 500, 1000, 2000, 4000, 8000, 16_000, 30_000, 30_000, 30_000]);
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a25_one_address_that_tries_many_logins_is_slowed() {
+    fn one_address_that_tries_many_logins_is_slowed() {
         let (throttle, now) = (throttle(), Instant::now());
         let delays = (0..60).map(|number| throttle.failed(&format!("are{number}"), ADDRESS, now));
         assert_eq!(delays.filter(|delay| !delay.is_zero()).count(), 10);
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn success_and_time_forgive() {
+    fn failures_are_cleared_by_success_or_expiry() {
         let (throttle, now) = (throttle(), Instant::now());
         for _ in 0..5 {
             throttle.failed("are1", ADDRESS, now);

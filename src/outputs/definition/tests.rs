@@ -122,7 +122,7 @@ fn invalid_keys_of_a_target_are_explained() {
 }
 
 #[test]
-fn secrets_leave_the_keys() {
+fn secrets_are_extracted_from_the_settings() {
     let headers =
         json!({ "Authorization": "a", "X-Key": { "value": "b" }, "X-Plain": "c", "X-Old": { "keep": true } });
     let mut keys = json!({ "http": { "headers": headers, "tls": { "key": "d" } } });

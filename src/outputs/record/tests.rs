@@ -132,7 +132,7 @@ fn growing_expressions_stay_within_the_memory_cap() {
 }
 
 #[test]
-fn u_i1_u_i2_u_i3_an_event_of_a_trigger_is_that_of_the_original() {
+fn u_i1_u_i2_u_i3_trigger_events_match_yandex_iot_core() {
     let event = record("trigger", b"Test data");
     assert_eq!(event["event_metadata"]["event_id"], "1849e505535fea2f00");
     assert_eq!(event["event_metadata"]["created_at"], "2025-06-17T17:35:41.246540335Z");

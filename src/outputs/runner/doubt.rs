@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::failure::SendFailure;
-use crate::health::{OutputHealth, Trouble};
+use crate::health::{OutputHealth, OngoingFailure};
 use crate::pace::now;
 
 /// The pauses between attempts.
@@ -34,7 +34,7 @@ const PROBE_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// Consecutive failures of the same records. The output is `retrying` until this is dropped.
 pub(super) struct SendRetries {
-    pub trouble: Trouble,
+    pub trouble: OngoingFailure,
     skips: watch::Receiver<()>,
     pub backoff: Backoff,
     pub failures: u32,
@@ -42,7 +42,7 @@ pub(super) struct SendRetries {
 
 impl SendRetries {
     pub fn new(health: &Arc<OutputHealth>, backoff: Backoff) -> Self {
-        Self { trouble: Trouble::new(health), skips: health.skips.subscribe(), backoff, failures: 0 }
+        Self { trouble: OngoingFailure::new(health), skips: health.skips.subscribe(), backoff, failures: 0 }
     }
 
     /// Whether an operator has run `output skip` since the first failure.

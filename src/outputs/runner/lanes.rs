@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_read_before_a_partition_moved_or_began_anew_is_never_acknowledged() {
+    fn reads_from_before_a_partition_moved_or_restarted_are_never_acknowledged() {
         for begins_anew in [false, true] {
             let (mut lanes, now) = (Lanes::default(), Instant::now());
             lanes.set_partitions(1);

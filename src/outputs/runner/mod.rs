@@ -34,7 +34,7 @@ use self::lanes::{Gathered, LaneId, Lanes, MESSAGE_OVERHEAD_BYTES};
 use self::memory::RecordMemory;
 use self::shared::RunnerState;
 use crate::failure::SendFailure;
-use crate::health::{OutputHealth, Trouble};
+use crate::health::{OutputHealth, OngoingFailure};
 use crate::host::OutputHost;
 use crate::pace::now;
 use crate::record::Renderer;
@@ -95,7 +95,7 @@ async fn restart_after_panics<F: Future<Output = Result<(), JoinError>>>(
 ) {
     let mut backoff = RETRY;
     while !matches!(AssertUnwindSafe(start()).catch_unwind().await, Ok(Ok(()))) {
-        let trouble = Trouble::new(health);
+        let trouble = OngoingFailure::new(health);
         let problem = "the output is restarting after an internal error; see the node's log";
         trouble.note(SendFailure::not_ready("node", problem), 0);
         if timeout(backoff.next_delay(), until_stopped(&mut orders)).await.is_ok() {
@@ -169,7 +169,7 @@ async fn run_once(assignment: RunnerAssignment) -> Result<(), JoinError> {
 
 /// Opens the target, and retries until that succeeds: the key for its secrets may be missing.
 async fn prepare(RunnerAssignment { host, output, epoch, health, .. }: RunnerAssignment) -> RunnerState {
-    let (trouble, mut backoff) = (Trouble::new(&health), RETRY);
+    let (trouble, mut backoff) = (OngoingFailure::new(&health), RETRY);
     loop {
         match targets::open(&host, &output, &health).await {
             Ok((definition, target, secrets)) => {

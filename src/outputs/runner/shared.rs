@@ -11,7 +11,7 @@ use super::doubt::TargetEvidence;
 use super::lanes::Lanes;
 use super::memory::RecordMemory;
 use crate::failure::SendFailure;
-use crate::health::{OutputHealth, Trouble};
+use crate::health::{OutputHealth, OngoingFailure};
 use crate::host::OutputHost;
 use crate::pace::{Pace, now};
 use crate::record::Renderer;
@@ -61,7 +61,7 @@ impl RunnerState {
     pub async fn until_allowed_to_send(&self) -> Result<(), RunnerStopped> {
         let lease = &self.host.environment.lease;
         if *self.is_stopping.borrow() || !lease.is_valid() || now() < self.pace.paused_until() {
-            let trouble = Trouble::new(&self.health);
+            let trouble = OngoingFailure::new(&self.health);
             if now() + UNREPORTED_PAUSE_MAX < self.pace.paused_until() {
                 trouble.note(SendFailure::not_ready("send", "the target has asked for a pause"), 0);
             }

@@ -74,7 +74,7 @@ fn make_old_authority(directory: &Path, name: &str, from_year: i32) -> Vec<u8> {
 
 #[test]
 #[cfg_attr(not(feature = "openssl-tests"), ignore = "needs the openssl command; ./tests/run runs it")]
-fn an_old_ca_that_dates_make_useless_is_mended_without_breaking_who_trusts_it() {
+fn an_old_ca_with_invalid_dates_is_reissued_with_the_same_key() {
     for (from_year, is_mended) in [(1970, true), (2008, true), (2030, true), (2025, false)] {
         let directory = tempfile::tempdir().unwrap();
         let old = make_old_authority(directory.path(), "Rookery private CA 12345678", from_year);
@@ -94,7 +94,7 @@ fn an_old_ca_that_dates_make_useless_is_mended_without_breaking_who_trusts_it() 
 }
 
 #[test]
-fn a_ca_of_somebody_else_is_left_alone() {
+fn a_foreign_ca_is_not_reissued() {
     let directory = tempfile::tempdir().unwrap();
     let old = make_old_authority(directory.path(), "Plant CA", 1990);
     open_or_create(directory.path(), &names(&[]), at(0)).unwrap();

@@ -93,7 +93,7 @@ mod tests {
     const FULL: &[u8] = b"\x30\x06\0\x01axyz";
 
     #[test]
-    fn it_ends_before_whatever_differs_in_more_than_its_payload() {
+    fn a_burst_ends_before_a_packet_that_differs_beyond_its_payload() {
         let others: [(&str, &[u8]); 10] = [
             ("RETAIN", b"\x31\x03\0\x01a"),
             ("QoS 1", b"\x32\x05\0\x01a\0\x01"),
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn in_version_5_it_ends_before_properties() {
+    fn a_burst_ends_before_a_packet_with_properties() {
         let pattern = BurstPattern { version: Version::V5, ..PATTERN };
         let plain: &[u8] = b"\x30\x07\0\x01a\0xyz";
         for other in [b"\x30\x06\0\x01a\x02\x01\x01", EMPTY] {
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn its_size_is_bounded() {
+    fn burst_size_is_bounded() {
         assert_eq!(Burst::read(&FULL.repeat(FULL_BYTES), &PATTERN).unwrap().bytes.len(), FULL_BYTES);
     }
 }

@@ -312,7 +312,7 @@ fn read_will<'a>(
 ) -> Result<WillRef<'a>, Violation> {
     let (properties, delay_s) = if version.has_properties() {
         let read = read_message_properties(reader, PropertyOwner::WILL)?;
-        (read.travelling, read.staying.unwrap_or(0))
+        (read.forwarded, read.alias_or_delay.unwrap_or(0))
     } else {
         (Properties::EMPTY, 0)
     };

@@ -85,7 +85,7 @@ fn protocol_3_1_is_read_as_its_own_standard_has_it() {
 }
 
 #[test]
-fn a11_unknown_levels_answer_return_code_1() {
+fn unknown_levels_answer_return_code_1() {
     for level in (0..=u8::MAX).filter(|level| !matches!(level, 4 | 5 | 0x84)) {
         // The bytes after the level may be laid out differently, or not be there at all.
         for rest in [&b""[..], b"\x02", b"\x02\0\x3c\x05\x11\0\0\0\x0a\0\0", b"\xff\xff\xff\xff"] {
@@ -96,7 +96,7 @@ fn a11_unknown_levels_answer_return_code_1() {
 }
 
 #[test]
-fn a11_level_of_one_name_under_the_other_answers_return_code_1() {
+fn level_of_one_name_under_the_other_answers_return_code_1() {
     assert_eq!(check(b"\0\x04MQTT\x03\x02"), Err(ConnectError::UnacceptableProtocolLevel(3)));
     for level in [0, 4, 5, 0x84] {
         let packet = [&b"\0\x06MQIsdp"[..], &[level, 2]].concat();
@@ -105,7 +105,7 @@ fn a11_level_of_one_name_under_the_other_answers_return_code_1() {
 }
 
 #[test]
-fn a11_unknown_protocol_name_closes() {
+fn unknown_protocol_name_closes() {
     for name in [&b""[..], b"M", b"mqtt", b"MQTT\0", b"MQIsdq", b"mqisdp", b"HTTP", b"\xff\xff\xff\xff"] {
         let length = u16::try_from(name.len()).unwrap().to_be_bytes();
         let packet = [&length[..], name, b"\x04\x02\0\0\0\0"].concat();
@@ -114,14 +114,14 @@ fn a11_unknown_protocol_name_closes() {
 }
 
 #[test]
-fn a11_reserved_connect_flag_closes() {
+fn reserved_connect_flag_closes() {
     for flags in (0..=u8::MAX).filter(|flags| flags & 1 == 1) {
         assert_eq!(violation(&body(flags, b"\0\x02id")), Violation::ReservedConnectFlag, "{flags:#010b}");
     }
 }
 
 #[test]
-fn a9_a11_every_combination_of_connect_flags_is_decided_by_its_clause() {
+fn every_combination_of_connect_flags_is_decided_by_its_clause() {
     // All fields that any flags can ask for, so that only the flags decide.
     for flags in (0..=u8::MAX).filter(|flags| flags & 1 == 0) {
         let bit = |number: u32| flags >> number & 1 == 1;
@@ -145,7 +145,7 @@ fn a9_a11_every_combination_of_connect_flags_is_decided_by_its_clause() {
 }
 
 #[test]
-fn a7_every_truncation_of_a_full_connect_closes() {
+fn every_truncation_of_a_full_connect_closes() {
     let full = body(0b1100_0110, b"\0\x02id\0\x01w\0\x02ab\0\x01u\0\x01p");
     assert!(check(&full).is_ok());
     for end in 0..full.len() {
@@ -155,7 +155,7 @@ fn a7_every_truncation_of_a_full_connect_closes() {
 }
 
 #[test]
-fn a7_bytes_after_the_last_field_close() {
+fn bytes_after_the_last_field_close() {
     for rest in [&b"\0\x02id\0"[..], b"\0\x02id\0\0", b"\0\x02id\0\x01u"] {
         let bytes = rest.len() - 4;
         let packet_type = PacketType::Connect;
@@ -164,7 +164,7 @@ fn a7_bytes_after_the_last_field_close() {
 }
 
 #[test]
-fn a7_lengths_that_lie_close() {
+fn lengths_that_lie_close() {
     for (flags, rest, field) in [
         (0x02, &b"\xff\xffid"[..], "client identifier"),
         (0x06, b"\0\x02id\xff\xffw", "will topic"),
@@ -178,7 +178,7 @@ fn a7_lengths_that_lie_close() {
 }
 
 #[test]
-fn a10_ill_formed_strings_close() {
+fn ill_formed_strings_close() {
     let ill_formed: [&[u8]; 7] = [
         b"\xff",
         b"\x80",
@@ -202,7 +202,7 @@ fn a10_ill_formed_strings_close() {
 }
 
 #[test]
-fn a10_nul_in_a_string_closes() {
+fn nul_in_a_string_closes() {
     for (flags, rest, field) in [
         (0x02, &b"\0\x01\0"[..], "client identifier"),
         (0x06, b"\0\x02id\0\x02w\0\0\0", "will topic"),
@@ -213,7 +213,7 @@ fn a10_nul_in_a_string_closes() {
 }
 
 #[test]
-fn a10_unusual_characters_are_kept_as_they_are() {
+fn unusual_characters_are_kept_as_they_are() {
     // Byte order mark, non-character, control characters, and two forms of one letter that stay two identifiers.
     for client_id in ["\u{feff}id", "\u{fffe}", "\r\n\u{1}\u{7f}", "e\u{301}", "\u{e9}", "a/+/#", "%c", "../"]
     {
@@ -224,7 +224,7 @@ fn a10_unusual_characters_are_kept_as_they_are() {
 }
 
 #[test]
-fn a10_fields_of_65535_bytes_are_read_and_left_to_the_limits_of_the_session() {
+fn fields_of_65535_bytes_are_read_and_left_to_the_limits_of_the_session() {
     let long = "x".repeat(65_535);
     let connect = ConnectRef { username: Some(&long), password: Some(long.as_bytes()), ..plain(&long) };
     let mut packet = Vec::new();
@@ -234,7 +234,7 @@ fn a10_fields_of_65535_bytes_are_read_and_left_to_the_limits_of_the_session() {
 }
 
 #[test]
-fn a2_first_packet_other_than_connect_closes() {
+fn first_packet_other_than_connect_closes() {
     for packet in [&b"\x30\x03\0\x01t"[..], b"\xc0\0", b"\xe0\0", b"\x82\x06\0\x01\0\x01#\0", b"\x20\x02\0\0"]
     {
         let frame = next_frame(packet, LIMITS).unwrap().unwrap();
@@ -245,7 +245,7 @@ fn a2_first_packet_other_than_connect_closes() {
 }
 
 #[test]
-fn a11_connect_with_flags_in_the_fixed_header_closes() {
+fn connect_with_flags_in_the_fixed_header_closes() {
     for flags in 1..16 {
         let error = next_frame(&[0x10 | flags, 0], LIMITS).unwrap_err();
         assert_eq!(error, Violation::ReservedFlags { packet_type: PacketType::Connect, flags });
@@ -253,7 +253,7 @@ fn a11_connect_with_flags_in_the_fixed_header_closes() {
 }
 
 #[test]
-fn a10_client_identifier_rule() {
+fn client_identifier_rule() {
     let long = "x".repeat(CLIENT_IDENTIFIER_BYTES_MAX + 1);
     let unclean = |client_id| ConnectRef { clean_session: false, ..plain(client_id) };
     let empty = ClientIdentifierError::EmptyWithoutCleanSession;

@@ -105,12 +105,12 @@ mod tests {
     }
 
     #[test]
-    fn a2_second_connect_is_a_violation_whatever_it_holds() {
+    fn second_connect_is_a_violation_whatever_it_holds() {
         assert_eq!(decode(&[0x10, 0]), Err(Violation::SecondConnect));
     }
 
     #[test]
-    fn a8_packets_of_a_server_are_violations() {
+    fn packets_of_a_server_are_violations() {
         for (byte, packet_type) in
             [(0x20, PacketType::Connack), (0x90, PacketType::Suback), (0xb0, PacketType::Unsuback)]
         {

@@ -138,12 +138,12 @@ impl<'a> Start<'a> {
         let packet_identifier = self.read_packet_identifier()?;
         let properties =
             read_message_properties(&mut self.reader, PropertyOwner::packet(PacketType::Publish))?;
-        let topic_alias = properties.staying.map(|alias| alias as u16);
+        let topic_alias = properties.alias_or_delay.map(|alias| alias as u16);
         if !self.is_checked && (topic_alias.is_none() || !self.topic.is_empty()) {
             validate_topic_name(self.topic)?;
             check_name(self.topic, "topic name", Version::V5)?;
         }
-        let publish = self.finish(packet_identifier, properties.travelling, topic_alias);
+        let publish = self.finish(packet_identifier, properties.forwarded, topic_alias);
         Ok((publish, properties.subscription_identifiers))
     }
 

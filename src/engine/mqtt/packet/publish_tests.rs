@@ -48,13 +48,13 @@ fn message_of_qos_1_and_2_has_a_packet_identifier() {
 }
 
 #[test]
-fn a32_empty_payload_is_a_message() {
+fn empty_payload_is_a_message() {
     assert_eq!(check(b"\x30\x03\0\x01t").unwrap().payload, b"");
     assert_eq!(check(b"\x32\x05\0\x01t\0\x01").unwrap().payload, b"");
 }
 
 #[test]
-fn a32_malformed_publishes_are_violations() {
+fn malformed_publishes_are_violations() {
     let packet_type = PacketType::Publish;
     let truncated = |field| Violation::Truncated { field };
     for (packet, error) in [
@@ -82,7 +82,7 @@ fn a32_malformed_publishes_are_violations() {
 }
 
 #[test]
-fn a27_topic_of_65400_slashes_is_refused() {
+fn topic_of_65400_slashes_is_refused() {
     let topic = "/".repeat(65_400);
     let message = PublishRef { topic: &topic, payload: b"", qos: QoS::AtMostOnce, ..PublishRef::default() };
     let mut out = Vec::new();
@@ -143,7 +143,7 @@ fn check_5(packet: &[u8]) -> Result<PublishRef<'_>, Violation> {
 
 #[test]
 fn topic_alias_does_not_travel_with_the_message() {
-    for (packet, travelling) in [
+    for (packet, forwarded) in [
         (&b"\x30\x07\0\x01t\x03\x23\0\x07"[..], &b""[..]),
         (b"\x30\x09\0\x01t\x05\x23\0\x07\x01\x01", b"\x01\x01"),
         (b"\x30\x09\0\x01t\x05\x01\x01\x23\0\x07", b"\x01\x01"),
@@ -151,7 +151,7 @@ fn topic_alias_does_not_travel_with_the_message() {
     ] {
         let message = check_5(packet).unwrap();
         assert_eq!((message.topic, message.topic_alias), ("t", Some(7)));
-        assert_eq!(message.properties.to_vec(), travelling);
+        assert_eq!(message.properties.to_vec(), forwarded);
     }
 }
 

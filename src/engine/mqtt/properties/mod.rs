@@ -273,9 +273,9 @@ fn has_plain_texts(properties: &[u8]) -> bool {
 pub(in crate::mqtt) struct MessageProperties<'a> {
     /// The forwarded properties. If a server scatters Subscription Identifiers among them, some remain in the bytes,
     /// and [`Properties::iter`] skips them.
-    pub(in crate::mqtt) travelling: Properties<'a>,
+    pub(in crate::mqtt) forwarded: Properties<'a>,
     /// The Topic Alias of a PUBLISH, or the Will Delay Interval of a will.
-    pub(in crate::mqtt) staying: Option<u32>,
+    pub(in crate::mqtt) alias_or_delay: Option<u32>,
     /// Always empty in a will.
     pub(in crate::mqtt) subscription_identifiers: SubscriptionIdentifiers<'a>,
 }
@@ -287,7 +287,7 @@ pub(in crate::mqtt) fn read_message_properties<'a>(
 ) -> Result<MessageProperties<'a>, Violation> {
     let mut properties = PropertyReader::open(reader, place)?;
     let all = properties.rest();
-    let (mut staying, mut subscription_identifiers) = (None, SubscriptionIdentifiers::default());
+    let (mut alias_or_delay, mut subscription_identifiers) = (None, SubscriptionIdentifiers::default());
     // The byte range to exclude from the forwarded properties.
     let mut cut = 0..0;
     let mut start = 0;
@@ -304,14 +304,14 @@ pub(in crate::mqtt) fn read_message_properties<'a>(
                 _ if property == PropertyIdentifier::SubscriptionIdentifier => {
                     subscription_identifiers.properties = all;
                 }
-                PropertyValue::Number(value) => staying = Some(value),
+                PropertyValue::Number(value) => alias_or_delay = Some(value),
                 _ => {}
             }
         }
         start = end;
     }
-    let travelling = Properties::of_parts(&all[..cut.start], &all[cut.end..]);
-    Ok(MessageProperties { travelling, staying, subscription_identifiers })
+    let forwarded = Properties::of_parts(&all[..cut.start], &all[cut.end..]);
+    Ok(MessageProperties { forwarded, alias_or_delay, subscription_identifiers })
 }
 
 #[cfg(test)]

@@ -187,7 +187,7 @@ fn a_property_length_is_written_in_its_shortest_form() {
 }
 
 #[test]
-fn what_is_cut_differently_is_equal() {
+fn equality_ignores_where_properties_are_split() {
     let whole = Properties::check(b"\x01\x01\x03\0\x01t").unwrap();
     let cut = Properties::of_parts(b"\x01\x01", b"\x03\0\x01t");
     assert_eq!(whole, cut);
@@ -197,7 +197,7 @@ fn what_is_cut_differently_is_equal() {
 }
 
 #[test]
-fn what_does_not_travel_is_refused_from_elsewhere() {
+fn check_rejects_properties_that_are_not_forwarded() {
     for (bytes, identifier) in [(&b"\x23\0\x01"[..], 35), (b"\x0b\x01", 11), (b"\x18\0\0\0\x01", 24)] {
         let property = PropertyIdentifier::from_byte(identifier).unwrap();
         let place = PropertyOwner::packet(PacketType::Publish);

@@ -61,7 +61,7 @@ fn malformed_filters_name_the_broken_rule() {
 }
 
 #[test]
-fn a27_filter_levels_and_length_are_capped() {
+fn filter_levels_and_length_are_capped() {
     assert_eq!(validate_topic_filter(&"/".repeat(TOPIC_LEVELS_MAX - 1)), Ok(()));
     for slashes in [TOPIC_LEVELS_MAX, 65_400] {
         let error = TopicFilterError::TooManyLevels { levels: slashes + 1, max: TOPIC_LEVELS_MAX };
@@ -127,7 +127,7 @@ fn events_hash_matches_the_parent_and_the_empty_subtopic() {
 }
 
 #[test]
-fn a27_matching_many_levels_does_not_recurse() {
+fn matching_many_levels_does_not_recurse() {
     let topic = "/".repeat(65_400);
     assert!(matches("#", &topic));
     assert!(matches("+/#", &topic));

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a13_a32_wildcards_nul_and_empty_names_are_refused() {
+    fn wildcards_nul_and_empty_names_are_refused() {
         assert_eq!(validate_topic_name(""), Err(TopicNameError::Empty));
         assert_eq!(validate_topic_name("a\0b"), Err(TopicNameError::Nul));
         for (name, wildcard) in
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a27_levels_are_capped() {
+    fn levels_are_capped() {
         let with_slashes = |slashes| "/".repeat(slashes);
         assert_eq!(validate_topic_name(&with_slashes(TOPIC_LEVELS_MAX - 1)), Ok(()));
         for slashes in [TOPIC_LEVELS_MAX, 65_400] {

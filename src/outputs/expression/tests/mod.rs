@@ -152,7 +152,7 @@ proptest::proptest! {
 }
 
 #[test]
-fn what_is_unknown_or_could_take_long_is_refused_with_its_place() {
+fn unknown_or_unbounded_constructs_are_rejected_with_their_position() {
     for (source, start) in [
         ("json.t >\n  limit", "line 2, column 3: unknown variable limit"),
         ("json.t > ", "line 1, column 10: Syntax error"),
