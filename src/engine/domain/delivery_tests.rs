@@ -195,7 +195,7 @@ fn monitoring_messages_reach_their_subscribers() {
 }
 
 #[test]
-fn case_113_brokers_are_isolated() {
+fn brokers_are_isolated() {
     let mut service = Service::new(Fixture::new());
     service.subscribe(1, "b", "/my/#", QoS::AtMostOnce);
     assert_eq!(service.publish("b", "/my/custom/topic"), [(1, "/my/custom/topic".to_owned())]);

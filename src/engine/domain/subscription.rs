@@ -121,7 +121,7 @@ impl fmt::Debug for Grant {
 /// allocation, because every node stores one list per connection in the cluster.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Subscriptions {
-    /// Each entry is a QoS digit, the filter, and [`END`]. An entry with more options starts with [`PARTICULAR`], and
+    /// Each entry is a QoS digit, the filter, and [`END`]. An entry with more options starts with [`OPTIONS_MARKER`], and
     /// has its flags and subscription identifier as fixed-width hex after the QoS digit.
     packed: Box<str>,
 }
@@ -130,7 +130,7 @@ pub struct Subscriptions {
 const END: char = '\0';
 
 /// Marks a packed entry that has options other than the QoS.
-const PARTICULAR: char = '*';
+const OPTIONS_MARKER: char = '*';
 
 /// The number of hex digits for the flags and the subscription identifier.
 const OPTION_DIGITS: usize = 9;
@@ -159,7 +159,7 @@ impl Subscriptions {
                 packed.push(digit);
             } else {
                 let (flags, identifier) = (options.flags(), options.identifier.unwrap_or(0));
-                write!(packed, "{PARTICULAR}{digit}{flags:x}{identifier:08x}").expect("a string takes all");
+                write!(packed, "{OPTIONS_MARKER}{digit}{flags:x}{identifier:08x}").expect("a string takes all");
             }
             packed.push_str(filter);
             packed.push(END);
@@ -188,7 +188,7 @@ impl Subscriptions {
 }
 
 fn read(entry: &str) -> Option<(&str, SubscriptionOptions)> {
-    let particular = entry.strip_prefix(PARTICULAR);
+    let particular = entry.strip_prefix(OPTIONS_MARKER);
     let (digit, rest) = particular.unwrap_or(entry).split_at_checked(1)?;
     let qos = QoS::from_bits(digit.as_bytes()[0].wrapping_sub(b'0'))?;
     if particular.is_none() {

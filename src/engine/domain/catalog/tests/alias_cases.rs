@@ -92,7 +92,7 @@ fn an_update_of_the_name_leaves_the_aliases() {
 }
 
 #[test]
-fn case_145_deleting_a_device_frees_its_aliases() {
+fn deleting_a_device_frees_its_aliases() {
     let mut fixture = Fixture::new();
     fixture.done(Change::DeleteDevice { id: DeviceId::new("d1") });
     assert!(fixture.add_alias("d2", "my/", "$devices/d2/").is_ok());
