@@ -99,7 +99,7 @@ pub struct Applicant {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NotOnboarded {
     /// The CA was removed meanwhile.
-    #[error("no authority has signed the certificate")]
+    #[error("no trusted CA has signed the certificate")]
     NoAuthority,
     /// The device does not exist, and the CA admits only listed devices.
     #[error("no device has the name in the certificate")]
@@ -117,7 +117,7 @@ pub enum NotOnboarded {
     #[error("the certificate was removed")]
     Removed,
     /// The rate limit [`Authority::per_minute`] is reached.
-    #[error("the authority onboards too many devices at once")]
+    #[error("the provisioning rate limit of the CA is reached")]
     TooFast,
 }
 

@@ -51,7 +51,7 @@ pub enum SubscribeRefusal {
     Malformed(#[from] TopicFilterError),
     /// The filter or its subtopic part is too long (U-T3).
     #[error(
-        "topic filter must have at most {limit} characters behind the kind or in a broker (got {characters})"
+        "topic filter must have at most {limit} characters, excluding any built-in prefix (got {characters})"
     )]
     TooLong {
         characters: usize,
@@ -64,7 +64,7 @@ pub enum SubscribeRefusal {
     #[error("topic filter names a device that the registry does not have")]
     UnknownDevice,
     /// A filter without wildcards is neither a readable alias nor a readable custom topic (U-T18).
-    #[error("no alias and no topic rule lets this identity read such a topic")]
+    #[error("no alias or topic rule lets this identity read this topic")]
     UnreadableAlias,
 }
 

@@ -38,7 +38,7 @@ pub enum PublishRefusal {
     #[error("topic is not known: {0}")]
     Unresolvable(AddressError),
     /// The topic matches no built-in prefix or alias, and cannot be a custom topic.
-    #[error("topic matches no alias and no topic family")]
+    #[error("topic matches no alias or built-in topic")]
     UnknownName,
     /// The addressed device does not exist in the registry.
     #[error("topic addresses a device that the registry does not have")]

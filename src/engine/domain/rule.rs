@@ -163,7 +163,7 @@ pub enum RuleError {
         patterns: usize,
     },
     /// The rule allows nothing.
-    #[error("a rule must allow to publish or to subscribe to something")]
+    #[error("a rule must have at least one publish or subscribe pattern")]
     AllowsNothing,
     /// The device selector has an unknown key.
     #[error("devices are selected by id, name or label.KEY (got {key:?})")]

@@ -159,7 +159,7 @@ impl Subscriptions {
                 packed.push(digit);
             } else {
                 let (flags, identifier) = (options.flags(), options.identifier.unwrap_or(0));
-                write!(packed, "{OPTIONS_MARKER}{digit}{flags:x}{identifier:08x}").expect("a string takes all");
+                write!(packed, "{OPTIONS_MARKER}{digit}{flags:x}{identifier:08x}").expect("writing to a String cannot fail");
             }
             packed.push_str(filter);
             packed.push(END);
@@ -169,7 +169,7 @@ impl Subscriptions {
 
     /// Iterates in subscription order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, SubscriptionOptions)> {
-        self.packed.split_terminator(END).map(|entry| read(entry).expect("only what can be read is written"))
+        self.packed.split_terminator(END).map(|entry| read(entry).expect("packed entries are valid"))
     }
 
     /// The number of subscriptions. Like all lookups here, this scans the packed string.

@@ -48,7 +48,7 @@ pub enum Refused {
     RegistryDisabled,
     #[error("device is disabled")]
     DeviceDisabled,
-    #[error("entity does not exist any more")]
+    #[error("entity no longer exists")]
     Deleted,
 }
 

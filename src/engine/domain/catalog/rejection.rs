@@ -191,7 +191,7 @@ pub enum Rejection {
         topic: Arc<str>,
     },
     /// The session's node epoch has ended, because the node was evicted in the meantime.
-    #[error("the epoch of node {node} is over")]
+    #[error("the epoch of node {node} has ended")]
     EpochOver {
         node: u32,
     },
@@ -202,7 +202,7 @@ pub enum Rejection {
     #[error("a part of the message did not reach the log")]
     PartMissing,
     /// The spool is full, probably because a partition has no quorum. The caller can retry later.
-    #[error("too many stored messages wait for the queues of persistent sessions")]
+    #[error("too many stored messages are waiting for the queues of persistent sessions")]
     SpoolFull,
     /// The session has ended.
     #[error("session {id} has ended")]
@@ -299,13 +299,13 @@ impl std::fmt::Display for Limit {
             Self::Logins => "number of single sign-on logins",
             Self::ClientsPerBroker => "number of clients of the broker",
             Self::SessionsPerDevice => "number of persistent sessions of the device",
-            Self::SessionsPerLogin => "number of persistent sessions of the login",
+            Self::SessionsPerLogin => "number of persistent sessions of the identity",
             Self::OutputsPerSpace => "number of outputs of the registry or broker",
             Self::Outputs => "number of outputs",
             Self::Issuers => "number of issuers",
             Self::Authenticators => "number of authenticators",
-            Self::CommandsPerDevice => "number of open commands of the device",
-            Self::CommandBytes => "bytes of all open commands",
+            Self::CommandsPerDevice => "number of pending commands of the device",
+            Self::CommandBytes => "bytes of all pending commands",
             Self::Authorities => "number of CAs of the registry",
         })
     }

@@ -120,7 +120,7 @@ impl Catalog {
         plan: CredentialsPlan,
         events: &mut Vec<Event>,
     ) {
-        const FOUND: &str = "the plan found it a moment ago";
+        const FOUND: &str = "the plan lists only existing credentials";
         for fingerprint in plan.removed_certificates {
             self.delete_certificate(owner.clone(), fingerprint, events).expect(FOUND);
         }

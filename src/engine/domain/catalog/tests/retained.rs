@@ -294,7 +294,7 @@ fn a_message_that_expires_counts_down_and_then_makes_room() {
         Properties::from_checked(&due.properties).expiry_s()
     };
     assert_eq!([100, 107, 109].map(|now| left(&fixture, now)), [Some(10), Some(3), Some(1)]);
-    assert_eq!(left(&fixture, 110), None, "nobody gets it any more");
+    assert_eq!(left(&fixture, 110), None, "the message has expired");
     assert_eq!(fixture.catalog.stored_message_totals().0, 2, "time alone changes nothing that is stored");
     fixture.apply(message("b", 110, Vec::new())).expect("allowed");
     assert_eq!(fixture.catalog.stored_message_totals().0, 1);

@@ -40,7 +40,7 @@ fn of_two_changes_at_once_the_second_is_refused() {
     let current = Rejection::OldRevision { registry: RegistryId::new("r"), given: 0, current: 1 };
     assert_eq!(refused, Err(current));
     fixture.done(set("r", 1, &["plant/#"]));
-    assert_eq!((revision(&fixture, "r"), permission_events(&mut fixture)), (2, vec![]), "nobody's rights have changed");
+    assert_eq!((revision(&fixture, "r"), permission_events(&mut fixture)), (2, vec![]), "no permissions have changed");
     fixture.done(set("r", 2, &[]));
     assert!(
         fixture.catalog.rules_of(&RegistryId::new("r")).is_none(),
@@ -83,7 +83,7 @@ fn changing_device_attributes_narrows_subscriptions_again() {
         })
     };
     fixture.done(renamed("pump", "riga"));
-    assert_eq!(permission_events(&mut fixture), [], "nobody looks at it");
+    assert_eq!(permission_events(&mut fixture), [], "no rule depends on this change");
     fixture.done(set("r", 0, &["{name}/#"]));
     permission_events(&mut fixture);
     fixture.done(renamed("pump", "riga"));
