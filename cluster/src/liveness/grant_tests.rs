@@ -98,8 +98,8 @@ fn a_lease_counts_from_the_last_sign_of_a_quorum() {
 }
 
 /// Runs with node 2 reporting node 3 as unreachable. Returns node 3's eviction and its delay after the first rejected
-/// renewal. With `releases_lease`, node 3 releases its lease. In both cases a delayed older request arrives that resembles
-/// a release.
+/// renewal. With `releases_lease`, node 3 releases its lease. In both cases a delayed older request arrives that
+/// resembles a release.
 fn until_evicted(releases_lease: bool) -> (Eviction, u64) {
     let mut leader = Leader::new(3);
     let mut refused_at = None;

@@ -1,8 +1,8 @@
 //! Performs membership changes on the leader, one at a time.
 //!
 //! A leader may fail at any point of a change. That can leave a joint configuration, or a member whose Raft ID is
-//! already retired, and the next leader completes either first ([`Changer::reconcile`]). For this reason, a removal begins
-//! by retiring the node's ID.
+//! already retired, and the next leader completes either first ([`Changer::reconcile`]). For this reason, a removal
+//! begins by retiring the node's ID.
 
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
