@@ -31,7 +31,7 @@ impl<'a> FoundingGuard<'a> {
     /// `None` if the configuration names no record.
     pub fn new(cluster: &'a Cluster) -> Option<Self> {
         let (config_map, key) = cluster.kubernetes_record.as_ref()?;
-        let veto = watch::channel(Some("it asks Kubernetes whether a cluster exists".to_owned())).0;
+        let veto = watch::channel(Some("it is asking Kubernetes whether a cluster exists".to_owned())).0;
         Some(Self {
             record: ClusterRecord { config_map, key },
             may_found: cluster.expect_voters.is_some(),
@@ -72,7 +72,7 @@ impl<'a> FoundingGuard<'a> {
                 Ok(None) => None,
                 Ok(Some(cluster_id)) => Some(format!(
                     "the ConfigMap {config_map} says that cluster {cluster_id} exists. Start its nodes or restore a \
-                     backup; to begin anew, remove the key {key}"
+                     backup; to create a new cluster, remove the key {key}"
                 )),
                 Err(error) => Some(error.to_string()),
             };

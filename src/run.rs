@@ -176,7 +176,7 @@ async fn announce(node: &app::RunningNode) -> anyhow::Result<()> {
     lines.push_str("ready\n");
     match tokio::task::spawn_blocking(|| say(io::stdout(), lines, WAIT_MAX)).await? {
         Err(error) if error.kind() == io::ErrorKind::TimedOut => {
-            tracing::warn!("nobody reads standard output: the listeners are announced when somebody does");
+            tracing::warn!("standard output is blocked; the listeners will be printed when it is read");
             Ok(())
         }
         said => Ok(said?),

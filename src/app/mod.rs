@@ -114,7 +114,7 @@ pub enum NodeStartError {
         formats: Formats,
     },
     /// The node is marked to rejoin its cluster, but has no address to join and would found a new one.
-    #[error("this node is to join its cluster again (rookery node rejoin), so it needs --join")]
+    #[error("this node is marked to rejoin its cluster (rookery node rejoin), so it needs --join")]
     RejoinNowhere,
     /// A file operation failed, or a thread cannot be started.
     #[error("{what}: {error}")]

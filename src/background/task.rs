@@ -98,7 +98,7 @@ fn panic_message(panic: &(dyn Any + Send)) -> String {
 fn record(failure: TaskFailure) {
     let consequence = match failure.policy {
         FailurePolicy::Essential => "the node must be restarted",
-        FailurePolicy::Optional => "the node serves on without it",
+        FailurePolicy::Optional => "the node keeps serving without it",
     };
     tracing::error!(target: LOG_TARGET, task = failure.name, cause = failure.cause,
         "a background task has failed; {consequence}");

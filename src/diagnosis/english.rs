@@ -361,7 +361,7 @@ pub(super) fn refusal(refusal: Refusal) -> Option<(&'static str, &'static str)> 
         Refusal::UnknownLogin => ("unknown username", "Use the ID as the username, not the name."),
         Refusal::UnknownCertificate => (
             "the certificate is not registered",
-            "Register this certificate, or configure the client with a registered one. For onboarding, add the \
+            "Register this certificate, or configure the client with a registered one. For provisioning, add the \
              CA that directly issued the certificate: an intermediate CA, not its root.",
         ),
         Refusal::NothingShown => (
@@ -453,7 +453,7 @@ fn refused_onboarding(refusal: Refusal) -> Option<(&'static str, &'static str)> 
              at most 50 letters, digits and . _ : @ -",
         ),
         Refusal::CertificateSignature => (
-            "the certificate's signature algorithm is not supported for onboarding",
+            "the certificate's signature algorithm is not supported for provisioning",
             "Register the certificate manually, or sign it with SHA-256 or SHA-384. ECDSA with SHA-512, and \
              RSA-PSS with a salt length other than the hash length, cannot be verified.",
         ),
@@ -463,7 +463,7 @@ fn refused_onboarding(refusal: Refusal) -> Option<(&'static str, &'static str)> 
              this certificate to the device.",
         ),
         Refusal::OnboardingLimit => (
-            "the CA's onboarding rate limit or a quota was reached",
+            "the CA's provisioning rate limit or a quota was reached",
             "The device should retry automatically. Otherwise raise the CA's per_minute, or the quota.",
         ),
         _ => return None,

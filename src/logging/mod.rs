@@ -64,7 +64,7 @@ pub enum FilterError {
     Invalid(#[from] ParseError),
     /// A level is misspelled. `tracing` would treat it as a module name, and log nothing else.
     #[error(
-        "log filter: {word:?} is no level: off, error, warn, info, debug and trace are (did you mean {meant}?)"
+        "log filter: {word:?} is not a log level; use off, error, warn, info, debug or trace (did you mean {meant}?)"
     )]
     NoLevel {
         /// The misspelled level.
@@ -99,7 +99,7 @@ pub fn start(json: bool, filter: &str, has_collector: bool) -> Result<FlushGuard
         tracing::warn!(
             target: LOG_TARGET,
             lines,
-            "lines of the log were lost: they were not read in time, or could not be written"
+            "log lines were dropped: they were not read in time, or could not be written"
         );
     })?;
     let is_line = filter_fn(|metadata| !matches!(metadata.target(), SPANS | SERVER_NAMES))
@@ -120,7 +120,7 @@ pub fn start(json: bool, filter: &str, has_collector: bool) -> Result<FlushGuard
     }
     #[cfg(not(feature = "otlp"))]
     if has_collector {
-        tracing::warn!(target: LOG_TARGET, "a collector of traces is named, but this program was built without the feature otlp");
+        tracing::warn!(target: LOG_TARGET, "a trace collector is configured, but this program was built without the feature otlp");
     }
     Ok(FlushGuard(()))
 }

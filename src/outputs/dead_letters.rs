@@ -92,7 +92,7 @@ pub(crate) async fn publish(
     if message.payload.len() > settings.payload_bytes_max
         || message.properties.len() > settings.properties_bytes_max
     {
-        return Err(NotPublished::Refused("the message is larger than this server takes".to_owned()));
+        return Err(NotPublished::Refused("the message is larger than this server's limit".to_owned()));
     }
     let QueuedMessage { topic, payload, properties, retain, .. } = message.clone();
     let topic = String::from_utf8_lossy(&topic);

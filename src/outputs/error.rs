@@ -60,7 +60,7 @@ pub enum OutputError {
     #[error(transparent)]
     Keys(#[from] KeyRingError),
     /// The node has no lease, or is stopping.
-    #[error("this node does not serve now")]
+    #[error("this node is not serving")]
     NotServing,
 }
 

@@ -88,7 +88,7 @@ impl Drop for OngoingFailure {
         let OutputHealth { space, name, failing, .. } = &*self.health;
         let mut failing = failing.lock();
         if failing.remove(&self.number).is_some() && failing.is_empty() {
-            tracing::info!(target: LOG_TARGET, space, output = name, "an output is not retrying any more");
+            tracing::info!(target: LOG_TARGET, space, output = name, "an output has stopped retrying");
         }
     }
 }

@@ -48,9 +48,9 @@ fn networks(texts: &[&str]) -> Vec<IpNet> {
 /// Why an address is not dialled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum OutOfReach {
-    #[error("is a link-local, multicast, unspecified or metadata address, where no target may be")]
+    #[error("is a link-local, multicast, unspecified or metadata address, which is never allowed as a target")]
     Never,
-    #[error("is an inner address: only a global admin may name one that is not in outputs.allow_networks")]
+    #[error("is a private address: only a global admin may name one that is not in outputs.allow_networks")]
     Inner,
 }
 

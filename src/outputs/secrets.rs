@@ -44,7 +44,7 @@ pub enum KeyRingError {
     #[error("a secret cannot be decrypted: apply it again")]
     Damaged,
     /// Too few nodes have the key, so losing a node could make the secret unreadable.
-    #[error("too few nodes have taken the key for secrets")]
+    #[error("too few nodes have received the encryption key for secrets")]
     NotShared,
 }
 
@@ -96,7 +96,7 @@ impl KeyRing {
         let text = Zeroizing::new(text);
         let saved = text.split_whitespace().map(|line| key_of(&Zeroizing::new(STANDARD.decode(line).ok()?)));
         let saved: Vec<Key> =
-            saved.collect::<Option<_>>().ok_or_else(|| failed(io::Error::other("a line is no key")))?;
+            saved.collect::<Option<_>>().ok_or_else(|| failed(io::Error::other("a line is not a valid key")))?;
         let mut all = saved.clone();
         for key in known.iter().cloned().chain(others.iter().take(KEYS_MAX).filter_map(|it| key_of(it))) {
             if !all.contains(&key) {

@@ -119,18 +119,18 @@ fn repair_authority(paths: &Paths, now: SystemTime) {
         return;
     };
     let file = paths.authority_certificate.display();
-    let problem = validity.problem(now).unwrap_or_else(|| "ends soon".to_owned());
+    let problem = validity.problem(now).unwrap_or_else(|| "expires soon".to_owned());
     match renew_authority(paths, &old) {
         Ok(()) => tracing::warn!(
             target: LOG_TARGET,
-            "the certificate of the private CA {problem}: {file} was made anew with the same key and without an end; give \
+            "the certificate of the private CA {problem}: {file} was reissued with the same key and no expiry; give \
              it to the clients that look at dates"
         ),
         Err(error) => tracing::error!(
             target: LOG_TARGET,
             error,
-            "the certificate of the private CA {problem}, so clients that look at dates refuse the server; {file} could not \
-             be made anew"
+            "the certificate of the private CA {problem}, so clients that check dates reject the server; {file} could not \
+             be reissued"
         ),
     }
 }

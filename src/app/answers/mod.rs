@@ -126,7 +126,7 @@ impl NodeAnswers {
     /// The request cannot be decoded.
     pub async fn answer(&self, question: Bytes) -> Result<Bytes, String> {
         let question =
-            Question::decode(question).map_err(|error| format!("the question cannot be read: {error}"))?;
+            Question::decode(question).map_err(|error| format!("cannot decode the request: {error}"))?;
         let answer = match question.question {
             Some(question) => match self.decide(question).await {
                 Ok(answer) => Answer { answer: Some(answer), ..Answer::default() },
@@ -144,7 +144,7 @@ fn unavailable(reason: impl std::fmt::Display) -> Status {
 }
 
 fn busy() -> Status {
-    unavailable("the thread of the connection is busy")
+    unavailable("the connection's thread is busy")
 }
 
 fn queues(inspection: Inspection) -> SessionQueues {

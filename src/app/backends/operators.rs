@@ -141,7 +141,7 @@ impl Operators for ClusterOperators {
         Box::pin(async move {
             let question = Question { question: Some(question) }.encode_to_vec();
             let answer = self.store.ask(node_id, question.into()).await.map_err(|error| error.to_string())?;
-            Answer::decode(answer).map_err(|error| format!("the answer cannot be read: {error}"))
+            Answer::decode(answer).map_err(|error| format!("cannot decode the response: {error}"))
         })
     }
 

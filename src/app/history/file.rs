@@ -28,7 +28,7 @@ pub enum HistoryFileError {
     #[error(transparent)]
     System(#[from] io::Error),
     /// The checksum or the format is wrong.
-    #[error("the file is damaged, or of a newer release")]
+    #[error("the file is damaged, or was written by a newer release")]
     Damaged,
 }
 

@@ -71,7 +71,7 @@ impl HistoryRecorder {
     pub fn open(data_dir: &Path, environment: Arc<Environment>, store: &Store) -> Self {
         let path = data_dir.join(FILE_NAME);
         let ledger = file::read(&path).unwrap_or_else(|error| {
-            tracing::warn!(path = %path.display(), %error, "the history cannot be read; charts begin anew");
+            tracing::warn!(path = %path.display(), %error, "the history cannot be read; the charts start empty");
             Ledger::default()
         });
         Self {

@@ -27,7 +27,7 @@ impl HangUps {
             self.0.recv().await;
             tracing::info!(
                 target: LOG_TARGET,
-                "SIGHUP: reading the certificates again, and opening the connection log and the audit log anew"
+                "SIGHUP: reloading the certificates, and reopening the connection log and the audit log"
             );
             node.listeners.reload_certificates();
             node.environment.event_log.records.reopen();

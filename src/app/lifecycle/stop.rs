@@ -54,7 +54,7 @@ impl Signals {
     pub fn end_at_once(mut self) {
         actix_rt::spawn(async move {
             self.wait().await;
-            tracing::warn!(target: LOG_TARGET, "told twice to stop: ending at once");
+            tracing::warn!(target: LOG_TARGET, "received a second stop signal; exiting immediately");
             logging::finish();
             std::process::exit(EXIT_INTERRUPTED);
         });

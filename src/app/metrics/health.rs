@@ -56,7 +56,7 @@ fn shards_make_progress(shards: &Shards) -> Check {
         for (number, shard) in shards.iter().enumerate() {
             let silent = now.saturating_sub(shard.counters.heartbeat_s.get().max(started));
             if silent > SHARD_SILENCE_MAX.as_secs() {
-                return Err(format!("connection thread {number} has not moved for {silent} s"));
+                return Err(format!("connection thread {number} has been stalled for {silent} s"));
             }
         }
         Ok(None)
@@ -100,7 +100,7 @@ fn is_trusted(certificate: &Arc<CertificateState>) -> Check {
     let certificate = Arc::clone(certificate);
     let run = move || match certificate.is_unsettled() {
         false => Ok(None),
-        true => Err("the node has still to get the CA of its cluster".to_owned()),
+        true => Err("the node has not received its cluster's CA yet".to_owned()),
     };
     Check { name: "certificate", run: Arc::new(run) }
 }

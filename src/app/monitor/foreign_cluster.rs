@@ -24,7 +24,7 @@ pub async fn log_changes(store: Arc<Store>, config: Config, origin: NodeOrigin) 
     if wants_others && cluster.expect_voters != Some(1) && store.members().borrow().len() == 1 {
         tracing::warn!(
             target: LOG_TARGET,
-            "this data directory has a cluster of its own since an earlier start, so --join and --expect-voters lead it to no \
+            "this data directory has a cluster of its own from an earlier start, so --join and --expect-voters cannot move it to any \
              other one; nodes with empty directories can join it"
         );
     }

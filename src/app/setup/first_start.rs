@@ -49,7 +49,7 @@ pub fn rejoin(data_dir: &Path, cluster: &Cluster) -> Result<(), NodeStartError> 
         tracing::warn!(
             target: LOG_TARGET,
             aside = %aside.display(),
-            "this node joins its cluster again as a new one; what it stored is kept aside and can be removed"
+            "this node is rejoining its cluster as a new node; its old data was moved aside and can be deleted"
         );
     }
     Ok(())
@@ -210,7 +210,7 @@ impl Administrator {
     async fn ensure_later(self) {
         let attempt = || self.ensure();
         if let Err(error) = self.catalog.until_stored("the administrator's token", attempt).await {
-            tracing::warn!(target: LOG_TARGET, %error, "the administrator's token is not in force");
+            tracing::warn!(target: LOG_TARGET, %error, "cannot activate the admin token");
         }
     }
 }

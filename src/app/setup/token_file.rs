@@ -96,7 +96,7 @@ impl TokenFile {
     pub async fn activate(&mut self) -> Result<(), StoreError> {
         if self.is_new {
             let token = self.store.catalog().ensure_token_of_file(self.current).await?;
-            tracing::info!(target: LOG_TARGET, token = %token.id, "the token of the token file is in force");
+            tracing::info!(target: LOG_TARGET, token = %token.id, "the token in the token file is active");
             self.is_new = false;
         }
         Ok(())
@@ -153,7 +153,7 @@ impl TokenFile {
     /// Activates the current token and revokes previous ones. The error says why that is not possible yet.
     async fn step(&mut self) -> Result<(), String> {
         let stored = self.activate().await;
-        stored.map_err(|error| format!("the token of the token file is not in force yet: {error}"))?;
+        stored.map_err(|error| format!("the token in the token file is not active yet: {error}"))?;
         let mut outcome = Ok(());
         // A previous token can reappear, through a restored backup or a node that starts with an old file.
         for (hash, id) in self.earlier.iter().filter_map(|hash| Some((hash, self.node_created_token(hash)?))) {

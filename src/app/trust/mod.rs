@@ -103,7 +103,7 @@ impl SharedTrust {
         }
         if let Some(directory) = self.authority.as_ref().filter(|_| !self.is_settled()) {
             while let Err(error) = self.settle(directory).await {
-                tracing::error!(%error, "this node cannot take over the CA of its cluster yet, and does not serve");
+                tracing::error!(%error, "this node cannot adopt its cluster's CA yet, and is not serving");
                 sleep(RETRY).await;
             }
             renewed.notify_one();
@@ -236,7 +236,7 @@ impl SharedTrust {
             return;
         }
         if let Err(error) = write_secret(&path, token) {
-            tracing::warn!(%error, "the administrator's token cannot be kept here");
+            tracing::warn!(%error, "cannot save the admin token");
         }
     }
 }

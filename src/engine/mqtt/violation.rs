@@ -98,7 +98,7 @@ pub enum Violation {
     #[error("shared subscription has no name, or no topic filter")]
     SharedName,
     /// MQTT 4.3: a message with QoS 1 is answered with PUBACK, one with QoS 2 with PUBREC and then PUBCOMP.
-    #[error("the answer to message {packet_identifier} is not that of its QoS")]
+    #[error("the answer to message {packet_identifier} does not match its QoS")]
     UnexpectedAcknowledgement {
         packet_identifier: u16,
     },

@@ -297,7 +297,7 @@ fn intake(keys: &Keys, target: &TargetKeys, space: &SpaceId) -> Result<Intake, I
             Err(InvalidKey::new("stream", "replaces `topics`: give only one of them"))
         }
         Some(_) if matches!(space, SpaceId::Broker(_)) => Err(InvalidKey::new("stream", "is for registries")),
-        Some(_) if !receive.is_empty() => Err(InvalidKey::new("stream", "cannot stand beside `receive`")),
+        Some(_) if !receive.is_empty() => Err(InvalidKey::new("stream", "cannot be combined with `receive`")),
         Some(stream) => Ok(Intake::Stream(stream.into())),
         None if keys.topics.is_empty() && receive.is_empty() => Ok(Intake::Everything),
         None => Ok(Intake::Topics(keys.topics.iter().map(Into::into).collect())),
@@ -343,7 +343,7 @@ fn cannot_select(filter: &str, space: &SpaceId) -> Option<String> {
             )
         }
         ME if filter.starts_with("$me/device") => {
-            return Some("an output is no device: write $devices/+/…".to_owned());
+            return Some("an output is not a device: write $devices/+/…".to_owned());
         }
         ME => format!("{ME}/registry"),
         LIFECYCLE => {

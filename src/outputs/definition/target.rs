@@ -316,7 +316,7 @@ pub(crate) fn check_url(
         "url",
         format_args!("must begin with {secure}:// or {plain}://"),
     )?;
-    require(url.user.is_none(), "url", "must have no user: the target has keys for the login")?;
+    require(url.user.is_none(), "url", "must have no user: use the target's credential settings")?;
     let agrees = tls.is_wanted.is_none_or(|is_wanted| is_wanted == (url.scheme() == secure));
     require(agrees, "tls", format_args!("contradicts the URL, which begins with {}://", url.scheme()))
 }
@@ -349,7 +349,7 @@ pub(crate) fn check_headers(headers: &BTreeMap<String, Json>) -> Result<(), Inva
     headers.iter().try_for_each(|(name, value)| {
         let key = format!("headers.{}", name.escape_default());
         let name =
-            HeaderName::try_from(name).map_err(|_invalid| InvalidKey::new(&key, "is no name of a header"))?;
+            HeaderName::try_from(name).map_err(|_invalid| InvalidKey::new(&key, "is not a valid header name"))?;
         require(!OWN_HEADERS.contains(&name.as_str()), &key, "is written by the node")?;
         require(
             value.as_str().is_none_or(|text| HeaderValue::try_from(text).is_ok()),
@@ -469,7 +469,7 @@ impl KafkaKeys {
         require(cfg!(feature = "kafka"), "brokers", "this program was built without the feature `kafka`")?;
         let are_fit =
             (1..=ENTRIES_MAX).contains(&self.brokers.len()) && self.addresses().all(|it| it.is_some());
-        require(are_fit, "brokers", format_args!("must be a list of 1 to {ENTRIES_MAX} times HOST:PORT"))?;
+        require(are_fit, "brokers", format_args!("must be a list of 1 to {ENTRIES_MAX} HOST:PORT addresses"))?;
         self.sasl.iter().try_for_each(|sasl| check_name("sasl.username", &sasl.username))?;
         check_name("topic", &self.topic)
     }

@@ -116,7 +116,7 @@ impl<'a> Variables<'a> {
     fn object(&mut self, term: &Term) -> Evaluated {
         match self.term(term)? {
             map @ Datum::Map(_) => Ok(map),
-            _ => Err(NoValue::MissingKey(SmolStr::new_static("any, because the value is no object"))),
+            _ => Err(NoValue::MissingKey(SmolStr::new_static("any, because the value is not an object"))),
         }
     }
 

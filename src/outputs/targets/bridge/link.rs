@@ -151,7 +151,7 @@ impl BridgeLink {
                 Err(refused)
             };
         } else if properties.qos_maximum == Some(0) {
-            return Err(link.failure("login", "takes no message with QoS 1"));
+            return Err(link.failure("login", "does not support QoS 1"));
         }
         // MQTT 3.1.1 has no Receive Maximum, and its servers drop messages beyond their own limit.
         let usual_maximum = if version.has_properties() { 1000 } else { 20 };

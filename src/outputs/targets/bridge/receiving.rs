@@ -65,7 +65,7 @@ impl LocalSide {
     pub async fn publish(&self, message: QueuedMessage) -> Result<(), SendFailure> {
         let Self { host, output, health, .. } = self;
         let not_now = |why: &str| {
-            SendFailure::not_ready("send", format_args!("what it receives cannot be published now: {why}"))
+            SendFailure::not_ready("send", format_args!("received messages cannot be published now: {why}"))
         };
         let error = match dead_letters::publish(host, &output.space, &message).await {
             Ok(()) => {

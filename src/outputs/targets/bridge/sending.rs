@@ -84,7 +84,7 @@ impl BridgeBatch {
                 return self.fail(
                     it.index,
                     Blame::Content,
-                    link.failure("send", "takes no message of this size"),
+                    link.failure("send", "does not accept a message of this size"),
                 );
             }
             self.unanswered.push_back((self.next_identifier, it));
