@@ -16,7 +16,7 @@ use crate::pki::files;
 /// The poll interval. CLI commands read the same file, and are rejected until the node has reloaded it.
 pub const FILE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Only this many bytes are compared. Larger secret files are rejected anyway.
+/// Only this many bytes at the start of the file are compared.
 const BYTES_MAX: u64 = 1024 * 1024;
 
 /// A file that the node has read, and reads again when it changes.
