@@ -81,17 +81,13 @@ pub enum AddressError {
     },
     /// The topic belongs to another registry.
     #[error("topic must address the own registry (got {registry:?})")]
-    ForeignRegistry {
-        registry: String,
-    },
+    ForeignRegistry { registry: String },
     /// The third level is not a kind, or not `json` in a monitoring topic, or has levels below `json`.
     #[error("third topic level must be events, state, commands or config, or exactly json for monitoring")]
     BadKind,
     /// The subtopic is too long (U-T3).
     #[error("subtopic must have at most {SUBTOPIC_CHARACTERS_MAX} characters (got {characters})")]
-    SubtopicTooLong {
-        characters: usize,
-    },
+    SubtopicTooLong { characters: usize },
 }
 
 impl CanonicalTopic {

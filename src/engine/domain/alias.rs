@@ -26,24 +26,16 @@ pub enum AliasError {
     Empty,
     /// The alias is longer than [`ALIAS_CHARACTERS_MAX`].
     #[error("topic alias must have at most {ALIAS_CHARACTERS_MAX} characters (got {characters})")]
-    TooLong {
-        characters: usize,
-    },
+    TooLong { characters: usize },
     /// The alias has more levels than a topic may have.
     #[error("topic alias must have at most {TOPIC_LEVELS_MAX} levels (got {levels})")]
-    TooManyLevels {
-        levels: usize,
-    },
+    TooManyLevels { levels: usize },
     /// The alias starts with `$`, which is reserved for built-in topics.
     #[error("topic alias must not start with $ (got {alias:?})")]
-    Reserved {
-        alias: String,
-    },
+    Reserved { alias: String },
     /// The alias contains a wildcard or U+0000.
     #[error("topic alias must not contain '+', '#' or U+0000 (got {character:?})")]
-    BadCharacter {
-        character: char,
-    },
+    BadCharacter { character: char },
     /// The target is not a topic of the device itself.
     #[error("alias target must be $devices/{device} or start with $devices/{device}/ (got {target:?})")]
     ForeignTarget {
@@ -60,17 +52,13 @@ pub enum AliasError {
     },
     /// The target contains a wildcard or U+0000.
     #[error("alias target must not contain '+', '#' or U+0000 (got {character:?})")]
-    BadTargetCharacter {
-        character: char,
-    },
+    BadTargetCharacter { character: char },
     /// The target's subtopic exceeds the length limit.
     #[error("alias target must have a subtopic of at most {SUBTOPIC_CHARACTERS_MAX} characters")]
     TargetTooLong,
     /// The target has more levels than a topic may have.
     #[error("alias target must have at most {TOPIC_LEVELS_MAX} levels (got {levels})")]
-    TargetTooManyLevels {
-        levels: usize,
-    },
+    TargetTooManyLevels { levels: usize },
 }
 
 /// Validates the syntax of an alias (U-T13). A leading `/` is allowed.

@@ -123,14 +123,10 @@ pub enum CredentialReference {
 pub enum PasswordError {
     /// Shorter than [`PASSWORD_CHARACTERS_MIN`] characters.
     #[error("must have at least {PASSWORD_CHARACTERS_MIN} characters (got {characters})")]
-    TooShort {
-        characters: usize,
-    },
+    TooShort { characters: usize },
     /// Longer than [`PASSWORD_BYTES_MAX`] bytes.
     #[error("must have at most {PASSWORD_BYTES_MAX} bytes (got {bytes})")]
-    TooLong {
-        bytes: usize,
-    },
+    TooLong { bytes: usize },
     /// Too few of the groups: lower-case Latin, upper-case Latin, digits, special characters.
     #[error(
         "must have characters of at least {PASSWORD_GROUPS_MIN} of the groups \

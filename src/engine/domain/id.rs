@@ -27,14 +27,10 @@ pub enum IdError {
     Empty,
     /// The text is longer than [`ID_CHARACTERS_MAX`].
     #[error("must have at most {ID_CHARACTERS_MAX} characters (got {characters})")]
-    TooLong {
-        characters: usize,
-    },
+    TooLong { characters: usize },
     /// The text has a character outside of the alphabet, or does not begin with a letter or digit.
     #[error("must match [A-Za-z0-9][A-Za-z0-9._:@-]* (got {character:?})")]
-    BadCharacter {
-        character: char,
-    },
+    BadCharacter { character: char },
 }
 
 /// Generates an ID from 17 random bytes (U-D1).

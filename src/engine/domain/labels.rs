@@ -21,9 +21,7 @@ pub struct Labels(BTreeMap<SmolStr, SmolStr>);
 pub enum LabelError {
     /// More than [`LABELS_MAX`] pairs.
     #[error("must have at most {LABELS_MAX} entries (got {entries})")]
-    TooMany {
-        entries: usize,
-    },
+    TooMany { entries: usize },
     /// A key is not `[a-z][-_0-9a-z]{0,62}`.
     #[error("key {key:?} must match [a-z][-_0-9a-z]* and have 1 to {LABEL_CHARACTERS_MAX} characters")]
     BadKey {

@@ -65,9 +65,7 @@ pub enum LogOptionsError {
     },
     /// The level has a number that the API does not define.
     #[error("min_level must be 0 to 6 (got {number})")]
-    BadLevel {
-        number: i32,
-    },
+    BadLevel { number: i32 },
 }
 
 impl LogOptions {

@@ -14,15 +14,10 @@ pub const DESCRIPTION_CHARACTERS_MAX: usize = 256;
 pub enum NameError {
     /// The text is longer than allowed.
     #[error("must have at most {characters_max} characters (got {characters})")]
-    TooLong {
-        characters: usize,
-        characters_max: usize,
-    },
+    TooLong { characters: usize, characters_max: usize },
     /// A name has a character outside `[A-Za-z0-9._:@-]`.
     #[error("must match [A-Za-z0-9._:@-]* (got {character:?})")]
-    BadCharacter {
-        character: char,
-    },
+    BadCharacter { character: char },
 }
 
 /// Checks the name of a registry, device, broker, export or token: `[A-Za-z0-9._:@-]{0,50}`.

@@ -53,10 +53,7 @@ pub enum SubscribeRefusal {
     #[error(
         "topic filter must have at most {limit} characters, excluding any built-in prefix (got {characters})"
     )]
-    TooLong {
-        characters: usize,
-        limit: usize,
-    },
+    TooLong { characters: usize, limit: usize },
     /// The filter can select nothing that this identity may read (U-T9).
     #[error("topic filter selects nothing that this identity may read")]
     NothingReadable,

@@ -8,10 +8,7 @@ pub enum Principal {
     /// A registry's backend application.
     Registry(RegistryId),
     /// A device of a registry.
-    Device {
-        device: DeviceId,
-        registry: RegistryId,
-    },
+    Device { device: DeviceId, registry: RegistryId },
     /// A client of a broker. All clients of a broker share one identity.
     Broker(BrokerId),
 }

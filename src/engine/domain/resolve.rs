@@ -30,10 +30,7 @@ pub enum PublishRefusal {
     Unsendable,
     /// The topic or its subtopic is too long (U-T3).
     #[error("topic must have at most {limit} characters, excluding any built-in prefix (got {characters})")]
-    TooLong {
-        characters: usize,
-        limit: usize,
-    },
+    TooLong { characters: usize, limit: usize },
     /// The topic starts like a built-in topic or an alias, but does not resolve to a valid topic.
     #[error("topic is not known: {0}")]
     Unresolvable(AddressError),

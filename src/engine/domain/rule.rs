@@ -142,39 +142,27 @@ pub(super) fn literal_prefix(pattern: &str) -> &str {
 pub enum RuleError {
     /// More than [`RULES_MAX`].
     #[error("a registry must have at most {RULES_MAX} rules (got {rules})")]
-    TooMany {
-        rules: usize,
-    },
+    TooMany { rules: usize },
     /// More than [`GENERAL_RULES_MAX`].
     #[error(
         "at most {GENERAL_RULES_MAX} rules may name neither the id nor the name of a device (got {rules})"
     )]
-    TooManyGeneral {
-        rules: usize,
-    },
+    TooManyGeneral { rules: usize },
     /// More than [`RULES_BYTES_MAX`].
     #[error("the rules of a registry must have at most {RULES_BYTES_MAX} bytes of text (got {bytes})")]
-    TooLong {
-        bytes: usize,
-    },
+    TooLong { bytes: usize },
     /// More than [`PATTERNS_PER_RULE_MAX`].
     #[error("a rule must have at most {PATTERNS_PER_RULE_MAX} patterns (got {patterns})")]
-    TooManyPatterns {
-        patterns: usize,
-    },
+    TooManyPatterns { patterns: usize },
     /// The rule allows nothing.
     #[error("a rule must have at least one publish or subscribe pattern")]
     AllowsNothing,
     /// The device selector has an unknown key.
     #[error("devices are selected by id, name or label.KEY (got {key:?})")]
-    UnknownKey {
-        key: String,
-    },
+    UnknownKey { key: String },
     /// The selector has an empty ID or name. Unnamed devices cannot be selected by name.
     #[error("{key} must not be empty")]
-    EmptyValue {
-        key: String,
-    },
+    EmptyValue { key: String },
     /// The pattern has an unknown placeholder.
     #[error("{{…}} in a pattern must be {{id}}, {{name}} or {{label.KEY}} (got {found:?})")]
     UnknownPlaceholder {
@@ -186,9 +174,7 @@ pub enum RuleError {
     NoFilter(#[from] TopicFilterError),
     /// The pattern is longer than any topic.
     #[error("a pattern must have at most {PATTERN_CHARACTERS_MAX} characters (got {characters})")]
-    PatternTooLong {
-        characters: usize,
-    },
+    PatternTooLong { characters: usize },
     /// The pattern matches built-in topics.
     #[error("{beginning} names built-in topics, for which there are no rules")]
     BuiltIn {
@@ -309,7 +295,10 @@ mod tests {
     }
 
     fn violations(rules: &[Rule]) -> Vec<String> {
-        check_rules(rules).iter().map(|violation| format!("{}: {}", violation.position, violation.error)).collect()
+        check_rules(rules)
+            .iter()
+            .map(|violation| format!("{}: {}", violation.position, violation.error))
+            .collect()
     }
 
     #[test]
@@ -348,7 +337,10 @@ mod tests {
                 "devices/{id}/events names built-in topics, for which there are no rules",
             ),
         ] {
-            assert_eq!(violations(&[publish("a"), publish(pattern)]), [format!("rules[1].publish[0]: {rule}")]);
+            assert_eq!(
+                violations(&[publish("a"), publish(pattern)]),
+                [format!("rules[1].publish[0]: {rule}")]
+            );
         }
         let devices = [("id", ""), ("label.", "x"), ("serial", "7")];
         let devices = devices.map(|(key, value)| (key.into(), value.into())).into();

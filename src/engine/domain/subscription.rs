@@ -159,7 +159,8 @@ impl Subscriptions {
                 packed.push(digit);
             } else {
                 let (flags, identifier) = (options.flags(), options.identifier.unwrap_or(0));
-                write!(packed, "{OPTIONS_MARKER}{digit}{flags:x}{identifier:08x}").expect("writing to a String cannot fail");
+                write!(packed, "{OPTIONS_MARKER}{digit}{flags:x}{identifier:08x}")
+                    .expect("writing to a String cannot fail");
             }
             packed.push_str(filter);
             packed.push(END);

@@ -52,9 +52,7 @@ pub enum Command {
     /// Creates an API token.
     CreateToken(NewToken),
     /// Revokes an API token.
-    RevokeToken {
-        id: TokenId,
-    },
+    RevokeToken { id: TokenId },
     /// Stores or clears the message of a permanent topic or, from format 2 on, of a custom topic.
     SetPermanent(SetPermanent),
     /// Records when devices were last seen. Unknown devices are skipped.
@@ -76,9 +74,7 @@ pub enum Command {
     /// A piece of a command that is too large for one entry. From format 3 on.
     Part(CommandPart),
     /// Ends a persistent session and its connection. This and all following commands need at least format 3.
-    DeleteSession {
-        id: SessionId,
-    },
+    DeleteSession { id: SessionId },
     /// Changes an output.
     ChangeOutput(OutputChange),
     /// Changes an issuer or authenticator.
@@ -90,10 +86,7 @@ pub enum Command {
     /// Compare-and-swap: stores a message only if the topic's current message has this log index. 0 means no message.
     ReplaceStored(SetPermanent, u64),
     /// Records that a token was used. Ignored if the token is unknown.
-    TokenUsed {
-        id: TokenId,
-        at: Timestamp,
-    },
+    TokenUsed { id: TokenId, at: Timestamp },
     /// Runs time-based work, such as expiring sessions and publishing delayed last wills.
     Tick {
         /// The time of the catalog's leader.
@@ -147,60 +140,35 @@ pub enum Change {
     /// Changes fields of a registry.
     UpdateRegistry(UpdateRegistry),
     /// Deletes an empty registry with its credentials, export and stored messages.
-    DeleteRegistry {
-        id: RegistryId,
-    },
+    DeleteRegistry { id: RegistryId },
     /// Stops the registry and its devices from connecting (U-D3). No change if it is disabled already.
-    DisableRegistry {
-        id: RegistryId,
-    },
+    DisableRegistry { id: RegistryId },
     /// Undoes `DisableRegistry`. No change if it is active already.
-    EnableRegistry {
-        id: RegistryId,
-    },
+    EnableRegistry { id: RegistryId },
     /// Creates a device.
     CreateDevice(CreateDevice),
     /// Changes fields of a device.
     UpdateDevice(UpdateDevice),
     /// Deletes a device with its credentials, aliases, stored messages and monitoring data.
-    DeleteDevice {
-        id: DeviceId,
-    },
+    DeleteDevice { id: DeviceId },
     /// Creates a broker.
     CreateBroker(CreateBroker),
     /// Changes fields of a broker.
     UpdateBroker(UpdateBroker),
     /// Deletes a broker with its credentials.
-    DeleteBroker {
-        id: BrokerId,
-    },
+    DeleteBroker { id: BrokerId },
     /// Adds a certificate to an entity.
-    AddCertificate {
-        owner: Owner,
-        certificate: NewCertificate,
-    },
+    AddCertificate { owner: Owner, certificate: NewCertificate },
     /// Removes a certificate from an entity.
-    DeleteCertificate {
-        owner: Owner,
-        fingerprint: Fingerprint,
-    },
+    DeleteCertificate { owner: Owner, fingerprint: Fingerprint },
     /// Adds a password to an entity.
-    AddPassword {
-        owner: Owner,
-        password: NewPassword,
-    },
+    AddPassword { owner: Owner, password: NewPassword },
     /// Removes a password from an entity.
-    DeletePassword {
-        owner: Owner,
-        id: PasswordId,
-    },
+    DeletePassword { owner: Owner, id: PasswordId },
     /// Adds the data stream export of a registry.
     AddExport(NewExport),
     /// Removes the data stream export of a registry.
-    DeleteExport {
-        registry_id: RegistryId,
-        id: ExportId,
-    },
+    DeleteExport { registry_id: RegistryId, id: ExportId },
     /// Replaces the topic rules of a registry. From format 2 on.
     SetRules(SetRules),
 }

@@ -126,7 +126,12 @@ impl Catalog {
     }
 
     /// Disconnects a disabled device. Otherwise, if its aliases changed, retries the assignment of waiting commands.
-    pub(super) fn device_access_changed(&mut self, before: &Device, device: &Device, events: &mut Vec<Event>) {
+    pub(super) fn device_access_changed(
+        &mut self,
+        before: &Device,
+        device: &Device,
+        events: &mut Vec<Event>,
+    ) {
         if device.is_disabled {
             self.retire_certificates(device);
             let principal =

@@ -65,13 +65,9 @@ pub enum Outcome {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// A registry or broker was created, so its topic space exists.
-    SpaceCreated {
-        space: SpaceId,
-    },
+    SpaceCreated { space: SpaceId },
     /// Topic resolution in a registry changed: a device was created or deleted, or an alias changed.
-    NamesChanged {
-        registry: RegistryId,
-    },
+    NamesChanged { registry: RegistryId },
     /// Permissions on custom topics may have changed, because the topic rules or a device's name or labels changed. The
     /// affected subscriptions must be narrowed again.
     RightsChanged {
@@ -80,22 +76,13 @@ pub enum Event {
         device: Option<DeviceId>,
     },
     /// A certificate or password was removed from an existing entity; sessions that used it must end (U-A11).
-    CredentialRemoved {
-        owner: Owner,
-        credential: CredentialReference,
-    },
+    CredentialRemoved { owner: Owner, credential: CredentialReference },
     /// A registry, device or broker is gone; all its sessions must end (U-A11).
-    EntityDeleted {
-        principal: Principal,
-    },
+    EntityDeleted { principal: Principal },
     /// All sessions of a registry and its devices must end (U-D3).
-    RegistryDisabled {
-        id: RegistryId,
-    },
+    RegistryDisabled { id: RegistryId },
     /// A broker's retained messages were enabled or disabled.
-    RetainedChanged {
-        broker: BrokerId,
-    },
+    RetainedChanged { broker: BrokerId },
     /// A message was published and stored. An empty payload clears the topic instead.
     PermanentSet {
         space: SpaceId,
@@ -127,10 +114,7 @@ pub enum Event {
         removed: Vec<(SmolStr, SubscriptionOptions)>,
     },
     /// A session ended, on any node, with the subscriptions that it had.
-    SessionClosed {
-        session: Arc<Session>,
-        cause: CloseCause,
-    },
+    SessionClosed { session: Arc<Session>, cause: CloseCause },
     /// The client of a persistent session connected or disconnected.
     AttachmentChanged {
         /// The persistent session.
@@ -142,9 +126,7 @@ pub enum Event {
         session: Arc<Session>,
     },
     /// A persistent session or a shared subscription ended, with the subscriptions that it had.
-    PersistentSessionEnded {
-        session: Arc<Session>,
-    },
+    PersistentSessionEnded { session: Arc<Session> },
     /// A persistent session that has just ended was deleted to make room.
     SessionDisplaced {
         /// The deleted session.
@@ -155,14 +137,9 @@ pub enum Event {
         cause: DisplacementCause,
     },
     /// The expiry of sessions or the limits of queues changed.
-    SessionSettingsChanged {
-        space: SpaceId,
-    },
+    SessionSettingsChanged { space: SpaceId },
     /// A last will was published, withdrawn or rejected.
-    WillEnded {
-        will: Arc<PendingWill>,
-        fate: WillFate,
-    },
+    WillEnded { will: Arc<PendingWill>, fate: WillFate },
     /// An output, or the data stream export that it serves, was created, changed or deleted.
     OutputChanged {
         /// The new version of the output, or the last version if it was deleted.
@@ -177,9 +154,7 @@ pub enum Event {
     /// A device command was assigned to a connection, which may be on any node.
     CommandSent(Arc<Handover>),
     /// The status of a command is final.
-    CommandDone {
-        command: Arc<MailboxCommand>,
-    },
+    CommandDone { command: Arc<MailboxCommand> },
     /// The spool has a new item.
     Spooled,
     /// Partitions have consumed more of the spool, or items were discarded.

@@ -35,7 +35,13 @@ impl Catalog {
         if let Principal::Device { device, registry } = &session.principal
             && !session.is_view()
         {
-            self.note_lifecycle((registry, device), kind, at, Some(LifecycleSource::Connection(session)), events);
+            self.note_lifecycle(
+                (registry, device),
+                kind,
+                at,
+                Some(LifecycleSource::Connection(session)),
+                events,
+            );
         }
     }
 
@@ -96,7 +102,11 @@ impl Catalog {
                 Some(LifecycleSource::Connection(it)) => Some((it.client_id.clone(), it.peer)),
                 _ => None,
             },
-            command: if let Some(LifecycleSource::Command(it)) = source { Some(Arc::clone(it)) } else { None },
+            command: if let Some(LifecycleSource::Command(it)) = source {
+                Some(Arc::clone(it))
+            } else {
+                None
+            },
         });
         let item = SpoolItem::Lifecycle(Arc::clone(&event));
         // Like a last will, an event cannot be retried, so it gets twice the usual spool limit.

@@ -52,10 +52,7 @@ pub struct PageToken {
 pub enum PageError {
     /// The size is negative or above the limit of the listing.
     #[error("page_size must be 0 to {size_max} (got {size})")]
-    BadSize {
-        size: i64,
-        size_max: usize,
-    },
+    BadSize { size: i64, size_max: usize },
     /// The token was not made by this server.
     #[error("page_token is not a token of this listing")]
     BadToken,

@@ -57,11 +57,7 @@ pub enum PutChange {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Difference {
     /// A field with a single value.
-    Value {
-        field: &'static str,
-        before: SmolStr,
-        after: SmolStr,
-    },
+    Value { field: &'static str, before: SmolStr, after: SmolStr },
     /// An entry of a map.
     Entry {
         /// The kind of entry: `label`, `alias`, `rule` or `authority`.

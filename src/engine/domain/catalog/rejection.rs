@@ -41,9 +41,7 @@ pub enum Rejection {
     },
     /// The certificate already belongs to this or another entity (U-A3).
     #[error("certificate {fingerprint} is already added to a registry, device or broker")]
-    CertificateTaken {
-        fingerprint: Fingerprint,
-    },
+    CertificateTaken { fingerprint: Fingerprint },
     /// An alias is a prefix of another in the registry, or the other way round (U-T17).
     #[error("topic alias {alias:?} conflicts with alias {with:?} of device {device}")]
     AliasConflict {
@@ -84,9 +82,7 @@ pub enum Rejection {
     InvalidAlias(#[from] AliasError),
     /// More aliases than a device may have (U-T17).
     #[error("topic_aliases: must have at most {ALIASES_PER_DEVICE_MAX} entries (got {entries})")]
-    TooManyAliases {
-        entries: usize,
-    },
+    TooManyAliases { entries: usize },
     /// The change would exceed the maximum number of labels.
     #[error("labels: {0}")]
     InvalidLabels(#[from] LabelError),
@@ -99,10 +95,7 @@ pub enum Rejection {
     },
     /// A registry with devices cannot be deleted.
     #[error("registry {id} is not empty: it has {devices} devices")]
-    RegistryNotEmpty {
-        id: RegistryId,
-        devices: u64,
-    },
+    RegistryNotEmpty { id: RegistryId, devices: u64 },
     /// A registry or broker with an output cannot be deleted.
     #[error("{id} has the output {output:?}: delete the output first")]
     HasOutput {
@@ -113,10 +106,7 @@ pub enum Rejection {
     },
     /// The change was planned for an earlier revision of an output, issuer or authenticator.
     #[error("{resource} {name:?} was changed concurrently")]
-    ChangedConcurrently {
-        resource: Resource,
-        name: SmolStr,
-    },
+    ChangedConcurrently { resource: Resource, name: SmolStr },
     /// A registry or broker cannot be deleted while an issuer or authenticator refers to it.
     #[error("{id} is used by {resource} {name:?}: a global admin must change or delete the {resource} first")]
     UsedByIdentitySource {
@@ -146,15 +136,10 @@ pub enum Rejection {
     },
     /// Only a pending command that the device has not acknowledged can be canceled.
     #[error("command {id} cannot be canceled: its status is {}", status.as_str())]
-    NotWaiting {
-        id: CommandId,
-        status: CommandStatus,
-    },
+    NotWaiting { id: CommandId, status: CommandStatus },
     /// The registry has a CA of this name.
     #[error("the registry already has a CA named {name:?}")]
-    AuthorityNameTaken {
-        name: SmolStr,
-    },
+    AuthorityNameTaken { name: SmolStr },
     /// A CA belongs to one registry.
     #[error("the key of CA {name:?} is already used by a CA of registry {registry}")]
     AuthorityTaken {
@@ -165,36 +150,26 @@ pub enum Rejection {
     },
     /// Only a global administrator may add or change a CA. Otherwise one folder could capture another's devices.
     #[error("adding or changing CA {name:?} needs the role administrator for all folders")]
-    AuthorityDenied {
-        name: SmolStr,
-    },
+    AuthorityDenied { name: SmolStr },
     /// A client cannot be provisioned.
     #[error(transparent)]
     NotOnboarded(#[from] NotOnboarded),
     /// The registry has an export already.
     #[error("registry {registry} already has a data stream export")]
-    ExportExists {
-        registry: RegistryId,
-    },
+    ExportExists { registry: RegistryId },
     /// A token has this secret already.
     #[error("a token with this secret already exists")]
     TokenTaken,
     /// The last non-expiring global admin token cannot be revoked, because no caller could create another.
     #[error("token {id:?} is the last non-expiring global admin token and cannot be revoked")]
-    LastAdministrator {
-        id: SmolStr,
-    },
+    LastAdministrator { id: SmolStr },
     /// The topic cannot store a message. Only `state` and `config` topics can, and custom topics in a space that stores
     /// retained messages.
     #[error("topic {topic:?} is not a permanent topic of this topic space")]
-    NotPermanent {
-        topic: Arc<str>,
-    },
+    NotPermanent { topic: Arc<str> },
     /// The session's node epoch has ended, because the node was evicted in the meantime.
     #[error("the epoch of node {node} has ended")]
-    EpochOver {
-        node: u32,
-    },
+    EpochOver { node: u32 },
     /// The identity must not have a session.
     #[error(transparent)]
     NotAdmitted(#[from] NotAdmitted),
@@ -206,9 +181,7 @@ pub enum Rejection {
     SpoolFull,
     /// The session has ended.
     #[error("session {id} has ended")]
-    SessionOver {
-        id: SessionId,
-    },
+    SessionOver { id: SessionId },
 }
 
 /// A limit of [`crate::domain::quota::CatalogLimits`].

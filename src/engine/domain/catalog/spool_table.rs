@@ -62,9 +62,7 @@ pub enum SpoolItem {
         position: LogPosition,
     },
     /// A node's epoch has ended. No message from that epoch may be queued after the last wills of the node's clients.
-    Fence {
-        node: u32,
-    },
+    Fence { node: u32 },
 }
 
 impl SpoolItem {

@@ -40,7 +40,11 @@ fn of_two_changes_at_once_the_second_is_refused() {
     let current = Rejection::OldRevision { registry: RegistryId::new("r"), given: 0, current: 1 };
     assert_eq!(refused, Err(current));
     fixture.done(set("r", 1, &["plant/#"]));
-    assert_eq!((revision(&fixture, "r"), permission_events(&mut fixture)), (2, vec![]), "no permissions have changed");
+    assert_eq!(
+        (revision(&fixture, "r"), permission_events(&mut fixture)),
+        (2, vec![]),
+        "no permissions have changed"
+    );
     fixture.done(set("r", 2, &[]));
     assert!(
         fixture.catalog.rules_of(&RegistryId::new("r")).is_none(),
