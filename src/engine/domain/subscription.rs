@@ -121,8 +121,8 @@ impl fmt::Debug for Grant {
 /// allocation, because every node stores one list per connection in the cluster.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Subscriptions {
-    /// Each entry is a QoS digit, the filter, and [`END`]. An entry with more options starts with [`OPTIONS_MARKER`], and
-    /// has its flags and subscription identifier as fixed-width hex after the QoS digit.
+    /// Each entry is a QoS digit, the filter, and [`END`]. An entry with more options starts with [`OPTIONS_MARKER`],
+    /// and has its flags and subscription identifier as fixed-width hex after the QoS digit.
     packed: Box<str>,
 }
 
