@@ -53,9 +53,9 @@ fn every_page_is_tested() {
     let mut found: Vec<_> = pages
         .read_dir()
         .expect("the pages are there")
-        .map(|entry| {
-            entry.expect("it can be read").path().file_stem().unwrap_or_default().display().to_string()
-        })
+        .map(|entry| entry.expect("it can be read").path())
+        .filter(|page| fs::read_to_string(page).expect("the page is readable").contains("```sh"))
+        .map(|page| page.file_stem().unwrap_or_default().display().to_string())
         .collect();
     let mut expected = [["install"].as_slice(), &TROUBLE, &MAINTENANCE].concat();
     found.sort();

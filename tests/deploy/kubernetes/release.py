@@ -11,7 +11,9 @@ import time
 
 from lab import REPOSITORY, wait
 
-BLOCKS = re.findall(r"^```\w*\n(.*?)^```$", (REPOSITORY / "docs/operations/kubernetes.md").read_text(), re.MULTILINE | re.DOTALL)
+BLOCKS = re.findall(
+    r"^```\w*\n(.*?)^```$", (REPOSITORY / "docs/operations/kubernetes.md").read_text(), re.MULTILINE | re.DOTALL
+)
 
 BEGUN = time.monotonic()
 
