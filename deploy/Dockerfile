@@ -1,5 +1,5 @@
 # syntax=docker/dockerfile:1
-# Built from the repository's root: docker build -f deploy/Dockerfile -t rookery:0.4.0 .
+# Built from the repository's root: docker build -f deploy/Dockerfile -t rookery:0.5.0 .
 
 FROM rust:1.95-trixie AS build
 WORKDIR /source

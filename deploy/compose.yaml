@@ -6,7 +6,7 @@
 # clusters that were started without one.
 
 x-node: &node
-  image: rookery:0.4.0
+  image: rookery:0.5.0
   pull_policy: never
   restart: unless-stopped
   read_only: true

@@ -1,6 +1,6 @@
-//! The queues that release 0.3.0 stored deliver everything, once and in order.
+//! The queues that releases stored deliver everything, once and in order.
 //!
-//! In `0.3.0/`, what is named `early` is only in the snapshot and the checkpoint, and what is named `late` only in the
+//! Resources named `early` are only in the snapshot and the checkpoint, and resources named `late` are only in the
 //! logs. The nodes run with the clock of the day on which the files were written, so that nothing has expired.
 
 use std::fs;
@@ -9,6 +9,7 @@ use std::process::Command;
 use std::time::UNIX_EPOCH;
 
 use rookery_harness::{
+    api::Api,
     client::Client,
     cluster::holds_within,
     janitor,
@@ -24,11 +25,10 @@ use serde::Deserialize;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use super::{file, is_within, unpack};
+use super::{Answer, file, is_within, unpack};
 
-const RELEASE: &str = "0.3.0";
-/// An hour after the files were written, in seconds since 1970.
-const OPENED_AT_S: i64 = 1_798_409_546;
+/// Each release, with the Unix time an hour after its files were written.
+const RELEASES: [(&str, i64); 2] = [("0.3.0", 1_798_409_546), ("0.4.0", 1_798_629_089)];
 /// The addresses that are stored in the files.
 const PEERS: [&str; 3] = ["127.56.12.1:28550", "127.56.12.2:28550", "127.56.12.3:28550"];
 const WEBHOOK: &str = "127.56.12.9:28551";
@@ -40,6 +40,9 @@ const LONG_PAYLOAD_BYTES: usize = 1000;
 struct Backlog {
     token: String,
     join_secret: String,
+    /// API responses about issuers, authenticators, CAs and settings.
+    #[serde(default)]
+    answers: Vec<Answer>,
     sessions: Vec<Receiver>,
     commands: Vec<Receiver>,
     half_sent: Vec<OpenExchange>,
@@ -89,26 +92,29 @@ struct Output {
     dead: Vec<Value>,
 }
 
-/// One test, because the cluster and its backup send to the same address.
+/// One test, because all clusters and backups use the same addresses.
 #[test]
 fn a_cluster_and_its_backup_deliver_their_backlog() {
-    let stored = Stored::new();
-    stored.expect_backlog(&stored.start_cluster());
-    stored.expect_backlog(&[stored.restore_backup()]);
+    for (release, opened_at_s) in RELEASES {
+        let stored = Stored::new(release, opened_at_s);
+        stored.expect_backlog(&stored.start_cluster());
+        stored.expect_backlog(&[stored.restore_backup()]);
+    }
 }
 
 struct Stored {
+    release: &'static str,
     backlog: Backlog,
     machine: Machine,
 }
 
 impl Stored {
-    fn new() -> Self {
-        let text = fs::read_to_string(file(RELEASE, "backlog.json")).expect("the file exists");
+    fn new(release: &'static str, opened_at_s: i64) -> Self {
+        let text = fs::read_to_string(file(release, "backlog.json")).expect("the file exists");
         let machine = Machine::healthy();
         let now_s = UNIX_EPOCH.elapsed().expect("1970 has passed").as_secs().cast_signed();
-        machine.set_clock_offset(OPENED_AT_S - now_s);
-        Self { backlog: serde_json::from_str(&text).expect("the file has these fields"), machine }
+        machine.set_clock_offset(opened_at_s - now_s);
+        Self { release, backlog: serde_json::from_str(&text).expect("the file has these fields"), machine }
     }
 
     fn start(&self, directory: &Path, arguments: &[&str]) -> Node {
@@ -126,7 +132,7 @@ impl Stored {
             let name = format!("n{number}");
             let arguments =
                 ["--node-name", &name, "--peer", peer, "--join", &peers, "--join-secret-file", secret];
-            self.start(&unpack(RELEASE, &format!("{name}.tar.gz")), &arguments)
+            self.start(&unpack(self.release, &format!("{name}.tar.gz")), &arguments)
         };
         (1..).zip(PEERS).map(start).collect()
     }
@@ -134,12 +140,17 @@ impl Stored {
     fn restore_backup(&self) -> Node {
         let directory = janitor::new_directory("restored-").join("data");
         let mut restore = self.command();
-        restore.args(["backup", "restore"]).arg(file(RELEASE, "sealed.backup")).arg("--to").arg(&directory);
-        script::finish(restore.arg("--key-file").arg(file(RELEASE, "sealed.passphrase")), "");
+        restore
+            .args(["backup", "restore"])
+            .arg(file(self.release, "sealed.backup"))
+            .arg("--to")
+            .arg(&directory);
+        script::finish(restore.arg("--key-file").arg(file(self.release, "sealed.passphrase")), "");
         // A backup does not contain the key of the outputs' secrets.
         let key = "pki/secrets.key";
         fs::create_dir_all(directory.join("pki")).expect("the directory is writable");
-        fs::copy(unpack(RELEASE, "n1.tar.gz").join(key), directory.join(key)).expect("the node has the key");
+        fs::copy(unpack(self.release, "n1.tar.gz").join(key), directory.join(key))
+            .expect("the node has the key");
         self.start(&directory, &[])
     }
 
@@ -166,6 +177,10 @@ impl Stored {
         nodes.iter().for_each(Node::wait_until_listening);
         self.run_at(&nodes[0], &["cluster", "status"]);
         run(async {
+            let api = Api::with_token(&nodes[0], Some(&self.backlog.token));
+            for answer in &self.backlog.answers {
+                answer.expect_from(&api).await;
+            }
             for exchange in &self.backlog.half_sent {
                 let mut publisher = exchange.login.resume(&nodes[0]).await;
                 let message = Message::new(&exchange.topic, exchange.payload.as_bytes(), 2);

@@ -149,6 +149,15 @@ struct Answer {
     answer: Value,
 }
 
+impl Answer {
+    async fn expect_from(&self, api: &Api) {
+        let Self { method, request, answer } = self;
+        let found = call(api, method, request).await;
+        let found = found.unwrap_or_else(|status| panic!("{method} {request}: {status}"));
+        assert!(is_within(answer, &found), "{method} {request}\nbefore: {answer}\nnow:    {found}");
+    }
+}
+
 /// The status code of a call with a token: what is deleted stays so, and roles hold.
 #[derive(Deserialize)]
 struct Verdict {
@@ -222,10 +231,8 @@ impl Content {
 
     async fn expect_answers(&self, node: &Node) {
         let api = Api::with_token(node, Some(&self.tokens["administrator"]));
-        for Answer { method, request, answer } in &self.answers {
-            let found = call(&api, method, request).await;
-            let found = found.unwrap_or_else(|status| panic!("{method} {request}: {status}"));
-            assert!(is_within(answer, &found), "{method} {request}\nbefore: {answer}\nnow:    {found}");
+        for answer in &self.answers {
+            answer.expect_from(&api).await;
         }
     }
 

@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -39,7 +39,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
 spec:
   maxUnavailable: 1
   selector:
@@ -56,7 +56,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
 spec:
   maxUnavailable: 1
   selector:
@@ -73,7 +73,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
 ---
 # The nodes note here that their cluster exists. From then on a pod with an empty volume only joins, and founds no second one.
 apiVersion: v1
@@ -85,7 +85,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
   annotations:
     helm.sh/resource-policy: keep
     rookery/key: cluster-1
@@ -99,7 +99,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -119,7 +119,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -139,7 +139,7 @@ metadata:
     app.kubernetes.io/component: peers
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -160,7 +160,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -179,7 +179,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
 spec:
   type: ClusterIP
   selector:
@@ -198,7 +198,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
 spec:
   type: ClusterIP
   selector:
@@ -218,7 +218,7 @@ metadata:
     app.kubernetes.io/component: voter
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
   annotations:
     rookery/replicas-by-values: "3"
 spec:
@@ -277,7 +277,7 @@ spec:
               app.kubernetes.io/component: voter
       containers:
         - name: rookery
-          image: "rookery:0.4.0"
+          image: "rookery:0.5.0"
           imagePullPolicy: IfNotPresent
           command: [rookery]
           args:
@@ -380,7 +380,7 @@ metadata:
     app.kubernetes.io/component: edge
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
   annotations:
     rookery/replicas-by-values: "0"
 spec:
@@ -439,7 +439,7 @@ spec:
               app.kubernetes.io/component: edge
       containers:
         - name: rookery
-          image: "rookery:0.4.0"
+          image: "rookery:0.5.0"
           imagePullPolicy: IfNotPresent
           command: [rookery]
           args:

@@ -22,7 +22,7 @@ use crate::{binary, workload::Workload};
 const SESSIONS_FORMAT: u64 = 3;
 
 /// The newest format that the server under test writes.
-pub(super) const NEWEST_FORMAT: u64 = 4;
+pub(super) const NEWEST_FORMAT: u64 = 5;
 
 /// A release, as clusters tell it from others.
 pub(super) struct Release {
@@ -166,6 +166,6 @@ fn a_held_format_keeps_the_way_back_open() {
     let mut unknown = Node::command(Path::new(binary()), &directory);
     let output = unknown.env("ROOKERY_CLUSTER__HOLD_FORMAT", "9").output().expect("the program runs");
     let text = String::from_utf8_lossy(&output.stderr);
-    assert!(text.contains("cluster.hold_format must be 1 to 4 (is 9)"), "{text}");
+    assert!(text.contains("cluster.hold_format must be 1 to 5 (is 9)"), "{text}");
     assert!(!output.status.success());
 }

@@ -1,4 +1,4 @@
-"""Outputs in a cluster that still writes format 3, and on the way from release 0.3.0."""
+"""Outputs in a cluster that still writes format 3, and on the way from the previous release."""
 
 import json
 import os
@@ -13,13 +13,13 @@ from traffic import Traffic
 HOLD_FORMAT = "ROOKERY_CLUSTER__HOLD_FORMAT"
 
 
-def until_format_4(node):
-    def writes_format_4():
+def until_newest_format(node):
+    def writes_newest_format():
         # The command fails briefly while partition leadership moves back to a restarted node.
         ended = node.attempt("cluster", "status", "--format", "json")
-        return ended.returncode == 0 and json.loads(ended.stdout)["format"] == 4
+        return ended.returncode == 0 and json.loads(ended.stdout)["format"] == 5
 
-    until(writes_format_4, "the cluster is healthy and writes format 4")
+    until(writes_newest_format, "the cluster is healthy and writes format 5")
 
 
 def held_format(stage, database):
@@ -44,7 +44,7 @@ def held_format(stage, database):
     del plant.node.environment[HOLD_FORMAT]
     plant.node.up()
     plant.until_status(dead=3)
-    until_format_4(plant.node)
+    until_newest_format(plant.node)
     plant.node.run("apply", "-f", with_new_key)
     plant.node.run("output", "dead", "retry", "out")
     check_arrivals(database, {"d1": list(range(13))})
@@ -84,7 +84,7 @@ def from_previous_release(stage, database):
     replace(nodes[0], previous)
     for node in nodes:
         replace(node, current)
-    until_format_4(nodes[0])
+    until_newest_format(nodes[0])
     until_written()
     traffic.stop()
     plant.until_status(state="ok", waiting=0, dead=0, dropped=0)
