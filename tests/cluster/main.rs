@@ -3,7 +3,7 @@
 //!
 //! [`history`] takes down what happens, [`checker`] judges it, [`workload`] makes things happen, [`nemesis`] breaks
 //! nodes, [`scenarios`] are the tests. Variables: `ROOKERY_CLUSTER_NETWORK` (`netns` or `proxy`),
-//! `ROOKERY_CLUSTER_POOL` (clusters at once), and of the random run
+//! and of the random run
 //! `ROOKERY_CLUSTER_SEED`, `ROOKERY_CLUSTER_SECONDS`, `ROOKERY_CLUSTER_NODES`; of the subscribe-then-publish loop
 //! `ROOKERY_CLUSTER_ITERATIONS`.
 //!

@@ -4,7 +4,7 @@ import shutil
 import time
 
 from receiver import Receiver
-from stage import same, until
+from stage import IS_STRICT, same, until
 from teams import Bystander, Team
 
 EVENTS = "$devices/red-0/events"
@@ -57,7 +57,8 @@ def exhaust_each_resource(node, stalled_subscribers):
     check("buffers", red.fill(lambda number: f"files/live/{number % stalled_subscribers}", 60 * stalled_subscribers))
     until(lambda: red.usage()["used"]["connections"] < stalled_subscribers, "stalled subscribers are closed")
     # On a slow machine, the kernel closes them before memory runs low.
-    assert node.metric("sessions_closed_slow_total") > 0 or time.monotonic() - stalled_at > TCP_USER_TIMEOUT_S
+    if IS_STRICT or time.monotonic() - stalled_at <= TCP_USER_TIMEOUT_S:
+        assert node.metric("sessions_closed_slow_total") > 0
 
 
 def fill_queue_disk(red):

@@ -1,50 +1,73 @@
-"""The cheap checks: formatting, house rules, and the linters of Python and JavaScript."""
+"""The checks outside the suites: formatters, linters, and builds of other packages."""
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
-from . import machine
-from .jobs import ROOT, TARGET, Job
-from .report import Report
-from .suites import LOAD, WORKSPACE
+from .cargo import WORKSPACE
+from .jobs import ROOT, TARGET, Command, Job
+from .machine import PYTHON
 
 LINT = ROOT / "tests/lint"
+LOAD = ["--manifest-path", "tests/load/Cargo.toml"]
 
-# Folders that hold nothing of the repository.
-FOREIGN = {".cache", ".git", ".venv", "node_modules", "target"}
+# The tutorials save their files in the root of the clone, so only these directories are linted.
+PROJECT_DIRECTORIES = (".ci", ".github", "cluster", "deploy", "docs", "proto", "src", "tests")
+GENERATED_DIRECTORIES = {".cache", ".venv", "node_modules", "target"}
 
-# Python below tests/ that is no test, and so has types.
+# Python code under tests/ that is a tool rather than a test, and so needs type annotations.
 TOOLS = ("tests/load/", "tests/runner/")
 
 
-def jobs(report: Report) -> Iterator[Job]:
-    yield Job("tidy", [["cargo", "test", *WORKSPACE, "--test", "tidy"]])
-    if machine.has_component(report, "fmt", "rustfmt"):
-        yield Job("rustfmt", [["cargo", "fmt", "--all", "--check"], ["cargo", "fmt", *LOAD, "--check"]])
+@dataclass(frozen=True)
+class Check:
+    job: Job
+    needs: Sequence[str] = ()
+    tier: str = "full"
+    # Checks that compile run one at a time beside the suites. The others run before the build.
+    compiles: bool = False
+
+
+def linters() -> Iterator[Check]:
+    yield Check(Job("rustfmt", [["cargo", "fmt", "--all", "--check"], ["cargo", "fmt", *LOAD, "--check"]]), ["rustfmt"])
     files = linted(ROOT)
     python = [name for name in files if is_python(ROOT / name)]
-    yield Job("ruff", [[machine.PYTHON, "-m", "ruff", "check", "--isolated", "--no-cache", *python]])
+    yield Check(Job("ruff", [[PYTHON, "-m", "ruff", "check", "--isolated", "--no-cache", *python]]), ["python-linters"])
     mypy = ["-m", "mypy", f"--config-file={LINT / 'mypy.ini'}", f"--cache-dir={TARGET / 'mypy'}"]
-    yield Job("mypy", [[machine.PYTHON, *mypy, *filter(has_types, python)]])
-    yield Job("runner", [[machine.PYTHON, "-B", "-m", "unittest", "runner.test_runner"]], ROOT / "tests")
-    eslint = LINT / "node_modules/.bin/eslint"
-    if not eslint.exists():
-        report.skip("eslint and tsc", "npm is not installed")
-        return
+    yield Check(Job("mypy", [[PYTHON, *mypy, *filter(has_types, python)]]), ["python-linters", "python"])
+    yield Check(Job("runner", [["python3", "-B", "-m", "unittest", "runner.test_runner"]], ROOT / "tests"))
     scripts = [name for name in files if name.endswith((".js", ".mjs"))]
-    yield Job("eslint", [[eslint, "--max-warnings=0", "--config", LINT / "eslint.config.mjs", *scripts]])
-    if console := [name for name in scripts if name.startswith("src/console/")]:
-        yield Job("tsc", [["node", LINT / "check-types.mjs", *console]])
+    eslint: Command = [LINT / "node_modules/.bin/eslint", "--max-warnings=0", "--config", LINT / "eslint.config.mjs"]
+    yield Check(Job("eslint", [[*eslint, *scripts]]), ["javascript-linters"])
+    console = [name for name in scripts if name.startswith("src/console/")]
+    yield Check(Job("tsc", [["node", LINT / "check-types.mjs", *console]]), ["javascript-linters"])
+
+
+def compiling() -> Iterator[Check]:
+    def check(name: str, *commands: Command, needs: Sequence[str] = (), tier: str = "all") -> Check:
+        # A low priority keeps the compiler from starving nodes that must renew their leases.
+        return Check(Job(name, commands, niceness=5), needs, tier, compiles=True)
+
+    target, strictly = f"--target-dir={TARGET}", ["--all-targets", "--", "-D", "warnings"]
+    yield check("clippy", ["cargo", "clippy", *WORKSPACE, *strictly], needs=["clippy"], tier="full")
+    # Advisories are omitted, because their database needs network access.
+    deny = ["cargo", "deny", "--offline", "check", "bans", "licenses", "sources"]
+    yield check("cargo deny", ["cargo", "fetch", "--locked"], deny, needs=["cargo-deny"])
+    yield check("doc tests", ["cargo", "test", *WORKSPACE, "--doc"])
+    yield check("load generator", ["cargo", "test", *LOAD, target], needs=["mosquitto"])
+    yield check("clippy of the load generator", ["cargo", "clippy", *LOAD, target, *strictly], needs=["clippy"])
+    yield check("libFuzzer targets", ["cargo", "check", "--manifest-path=tests/fuzz/Cargo.toml", target], needs=["c++"])
 
 
 def linted(root: Path) -> list[str]:
-    """The files of the repository that are not exempt. Git is not asked: an export has none."""
+    """The project's files that are not exempt. Does not use git, so that a source archive works too."""
     exempt = (root / "tests/lint/exempt.txt").read_text().splitlines()
     found = []
-    for folder, folders, names in os.walk(root):
-        folders[:] = [name for name in folders if name not in FOREIGN]
-        found += [str(Path(folder, name).relative_to(root)) for name in names]
+    for directory in PROJECT_DIRECTORIES:
+        for folder, folders, names in os.walk(root / directory):
+            folders[:] = [name for name in folders if name not in GENERATED_DIRECTORIES]
+            found += [str(Path(folder, name).relative_to(root)) for name in names]
     return sorted(set(found) - set(exempt))
 
 

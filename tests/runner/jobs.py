@@ -1,4 +1,4 @@
-"""Commands that run side by side, each with a log of its own."""
+"""Runs commands, each with a log file and a timeout."""
 
 import contextlib
 import os
@@ -8,89 +8,85 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 
-# Bounds a hang; it is no assertion.
-TIMEOUT_S = 2 * 3600
+POLL_INTERVAL_S = 0.05
+# The time between SIGTERM and SIGKILL.
+TERMINATION_GRACE_S = 20
 
-# The last line of a suite, and the line of tests/harness/src/skip.rs.
-COUNTS = re.compile(r"^test result: \w+\. (\d+) passed; (\d+) failed", re.MULTILINE)
-SKIP = re.compile(r"^not checked: (.*)$", re.MULTILINE)
+Command = Sequence[str | Path]
 
 
 @dataclass(frozen=True)
 class Job:
-    """Commands that run one after the other, until one fails."""
+    """Commands that run in order until one fails."""
 
     name: str
-    commands: Sequence[Sequence[str | Path]]
+    commands: Sequence[Command]
     directory: Path = ROOT
     environment: Mapping[str, str] = field(default_factory=dict)
     niceness: int = 0
-    # A step that only prepares others is no test: it is counted when it fails.
+    # Setup steps and builds are counted only if they fail.
     is_test: bool = True
+    timeout_s: float = 3600
 
 
 @dataclass(frozen=True)
 class Result:
-    job: Job
+    """The outcome of a job or of a single test."""
+
+    name: str
     log: Path
+    output: str
+    has_passed: bool
     seconds: float
-    passed: int
-    failed: int
-    skipped: Sequence[str]
-    # Of the commands, and of all processes that they waited for.
+    # Includes only child processes that were waited for.
     cpu_seconds: float = 0
 
 
-def judge(job: Job, log: Path, seconds: float, succeeded: bool) -> Result:
-    """A suite counts as its tests and any other job as one. A suite that crashes has failed, whatever it has printed."""
-    text = log.read_text(errors="replace")
-    counts = [(int(passed), int(failed)) for passed, failed in COUNTS.findall(text)]
-    passed = sum(it for it, _ in counts) if counts else int(succeeded and job.is_test)
-    failed = max(sum(it for _, it in counts), int(not succeeded))
-    return Result(job, log, seconds, passed, failed, list(dict.fromkeys(SKIP.findall(text))))
-
-
 class Executor:
-    """Runs jobs for any number of threads, and tells `done` of each that has ended by itself."""
+    """Starts the processes of all threads, so that an interrupt can stop them."""
 
-    def __init__(self, logs: Path, done: Callable[[Result], None], timeout_s: float = TIMEOUT_S) -> None:
-        self._logs, self._done, self._timeout_s = logs, done, timeout_s
-        # Reentrant, because `stop` is called by the handlers of signals.
+    def __init__(self, logs: Path) -> None:
+        self._logs = logs
+        # Reentrant, because signal handlers call `stop`.
         self._lock = threading.RLock()
-        self._running: set[subprocess.Popen[bytes]] = set()
-        self._is_stopped = False
+        self._running: set[int] = set()
+        self.is_stopped = False
 
-    def run(self, job: Job) -> Result:
-        log = self._logs / (re.sub(r"\W+", "-", job.name) + ".log")
+    def run(self, job: Job, has_progressed: Callable[[str], bool] = lambda _: False) -> Result:
+        """`has_progressed` receives the output as it appears. The timeout restarts whenever it returns true."""
+        log = self._logs / (re.sub(r"\W+", "-", job.name)[:200] + ".log")
         log.write_text("")
-        begun = time.monotonic()
-        cpu_seconds: list[float] = []
-        succeeded = all(self._execute(job, command, log, cpu_seconds) for command in job.commands)
-        result = replace(judge(job, log, time.monotonic() - begun, succeeded), cpu_seconds=sum(cpu_seconds))
-        with self._lock:
-            if not self._is_stopped:
-                self._done(result)
-        return result
+        started, cpu_seconds, has_passed = time.monotonic(), 0.0, True
+        for command in job.commands:
+            has_passed, used = self._execute(job, command, log, has_progressed)
+            cpu_seconds += used
+            if not has_passed:
+                break
+        output = log.read_text(errors="replace")
+        return Result(job.name, log, output, has_passed, time.monotonic() - started, cpu_seconds)
 
     def stop(self) -> None:
-        """Ends what runs, and starts nothing more."""
+        """Terminates the running commands, and starts no new ones."""
         with self._lock:
-            self._is_stopped = True
-            for process in self._running:
-                end(process)
+            self.is_stopped = True
+            for pid in self._running:
+                terminate(pid)
 
-    def _execute(self, job: Job, command: Sequence[str | Path], log: Path, cpu_seconds: list[float]) -> bool:
-        with log.open("a", buffering=1) as output:
+    def _execute(
+        self, job: Job, command: Command, log: Path, has_progressed: Callable[[str], bool]
+    ) -> tuple[bool, float]:
+        """Returns whether the command succeeded, and its CPU time."""
+        with log.open("a", buffering=1) as output, log.open(errors="replace") as reader:
             with self._lock:
-                if self._is_stopped:
-                    return False
-                # A group, to be ended as a whole. Not a session: Linux shares the cores among sessions whatever their niceness.
+                if self.is_stopped:
+                    return False, 0
+                # A process group rather than a session: Linux divides the CPU among sessions regardless of niceness.
                 process = subprocess.Popen(
                     ["nice", "-n", str(job.niceness), *command],
                     cwd=job.directory,
@@ -100,28 +96,36 @@ class Executor:
                     stderr=output,
                     process_group=0,
                 )
-                self._running.add(process)
-
-            def time_out() -> None:
-                output.write(f"\nno end after {self._timeout_s} s\n")
-                end(process)
-
-            timer = threading.Timer(self._timeout_s, time_out)
-            timer.daemon = True
-            timer.start()
-            _, status, usage = os.wait4(process.pid, 0)
-            timer.cancel()
-            code = os.waitstatus_to_exitcode(status)
-            process.returncode = code
-            cpu_seconds.append(usage.ru_utime + usage.ru_stime)
+                self._running.add(process.pid)
+            deadline, has_timed_out = time.monotonic() + job.timeout_s, False
+            while not (ended := os.wait4(process.pid, os.WNOHANG))[0]:
+                if has_progressed(reader.read()) and not has_timed_out:
+                    deadline = time.monotonic() + job.timeout_s
+                if time.monotonic() > deadline + TERMINATION_GRACE_S:
+                    os.kill(process.pid, signal.SIGKILL)
+                elif time.monotonic() > deadline and not has_timed_out:
+                    has_timed_out = True
+                    output.write(f"\ntimed out after {job.timeout_s} s\n")
+                    terminate(process.pid)
+                time.sleep(POLL_INTERVAL_S)
+            _, status, usage = ended
+            code = process.returncode = os.waitstatus_to_exitcode(status)
             with self._lock:
-                self._running.remove(process)
+                self._running.remove(process.pid)
             if code < 0:
-                output.write(f"\nended by signal {-code}\n")
-            return code == 0
+                output.write(f"\nterminated by signal {-code}\n")
+            has_progressed(reader.read())
+            return code == 0 and not has_timed_out, usage.ru_utime + usage.ru_stime
 
 
-def end(process: subprocess.Popen[bytes]) -> None:
-    """Not by SIGKILL: the janitor of a suite outlives SIGTERM, and removes its nodes, mounts and namespaces."""
+def terminate(process_group: int) -> None:
+    """Uses SIGTERM, which a suite's janitor survives in order to remove the nodes, mounts and namespaces."""
     with contextlib.suppress(ProcessLookupError):
-        os.killpg(process.pid, signal.SIGTERM)
+        os.killpg(process_group, signal.SIGTERM)
+
+
+def succeeds(*command: str | Path) -> bool:
+    try:
+        return subprocess.run(command, capture_output=True, stdin=subprocess.DEVNULL, check=False).returncode == 0
+    except OSError:
+        return False

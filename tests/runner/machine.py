@@ -1,4 +1,4 @@
-"""Sets a machine up that has Rust, git and python3: Debian packages, packages of Python and npm, and Go."""
+"""Installs the tools that the selected tests need, on a machine that has Rust, git and python3."""
 
 import json
 import os
@@ -7,172 +7,204 @@ import resource
 import shutil
 import subprocess
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
 from pathlib import Path
 
-from .jobs import ROOT, Executor, Job
-from .report import Report
+from .jobs import ROOT, Command, Job, Result, succeeds
 
 TESTS = ROOT / "tests"
 PYTHON = TESTS / ".venv/bin/python"
 
-# Debian packages, each with a command or a file that shows it.
-PACKAGES = {
-    "bsdutils": "script",
-    "ca-certificates": "/etc/ssl/certs/ca-certificates.crt",
-    "chromium": "chromium",
-    "chromium-driver": "chromedriver",
-    "chromium-headless-shell": "chromium-headless-shell",
-    "curl": "curl",
-    "gcc": "cc",
-    "haproxy": "haproxy",
-    "iproute2": "ip",
-    "libc6-dev": "/usr/include/stdio.h",
-    "libnginx-mod-stream": "/usr/lib/nginx/modules/ngx_stream_module.so",
-    "mosquitto": "mosquitto",
-    "mosquitto-clients": "mosquitto_pub",
-    "mount": "mount",
-    "nginx": "nginx",
-    "nodejs": "node",
-    "npm": "npm",
-    "openssl": "openssl",
-    "paho.mqtt.c-examples": "paho_c_pub",
-    "postgresql": "pg_ctlcluster",
-    "procps": "ps",
-    "tinyproxy-bin": "tinyproxy",
-    "util-linux": "setpriv",
-    "valgrind": "valgrind",
-}
-PACKAGES_OF_ALL = {
-    "busybox-static": "/usr/share/doc/busybox-static",
-    "e2fsprogs": "mkfs.ext4",
-    "clickhouse-server": "clickhouse-server",
-    "conntrack": "conntrack",
-    "default-jdk-headless": "javac",
-    "docker-registry": "docker-registry",
-    "docker.io": "dockerd",
-    "g++": "c++",
-    "golang-go": "go",
-    "influxdb": "influxd",
-    "iptables": "iptables",
-    "maven": "mvn",
-    "prometheus": "promtool",
-}
-
-# The Go of Debian 12 is too old for today's modules, but it can fetch this one, which is published as a module.
+# Debian 12's Go is too old for current modules, but it can download this version, which is published as a module.
 GO_VERSION = (1, 26, 8)
 CARGO_DENY_VERSION = "0.19.0"
 
 
-def prepare(executor: Executor, report: Report, *, is_all: bool) -> None:
-    """What cannot be installed is noted in the report; the tests that need it fail by themselves."""
-    # Debian keeps servers and `ip` out of the path of ordinary users.
-    os.environ["PATH"] += f":{Path.home() / '.cargo/bin'}:/usr/sbin:/sbin"
+@dataclass(frozen=True)
+class Tool:
+    # Debian packages, each with a command or file that proves that the package, or an equivalent, is installed.
+    debian: Mapping[str, str] = field(default_factory=dict)
+    # Directories under tests/ with a requirements.txt or a package.json.
+    pip: str = ""
+    npm: str = ""
+
+
+NODE = {"nodejs": "node", "npm": "npm"}
+TOOLS = {
+    "cc": Tool({"gcc": "cc", "libc6-dev": "/usr/include/stdio.h"}),
+    # Commands that the harness runs for every node.
+    "server": Tool({"openssl": "openssl", "procps": "kill", "util-linux": "setpriv"}),
+    "balancers": Tool(
+        {"haproxy": "haproxy", "nginx": "nginx", "libnginx-mod-stream": "/usr/lib/nginx/modules/ngx_stream_module.so"}
+    ),
+    "browser": Tool({"chromium": "chromium", "chromium-driver": "chromedriver"}),
+    "c++": Tool({"g++": "c++"}),
+    "cargo-deny": Tool(),
+    "clickhouse": Tool({"clickhouse-server": "clickhouse-server"}),
+    "clippy": Tool(),
+    "containers": Tool(
+        {
+            "busybox-static": "/usr/share/doc/busybox-static",
+            "conntrack": "conntrack",
+            "docker-registry": "docker-registry",
+            "docker.io": "dockerd",
+        }
+    ),
+    "curl": Tool({"curl": "curl"}),
+    "ext4": Tool({"e2fsprogs": "mkfs.ext4"}),
+    "go": Tool({"golang-go": "go"}),
+    "influxdb": Tool({"influxdb": "influxd"}),
+    "iptables": Tool({"iptables": "iptables"}),
+    "java": Tool({"default-jdk-headless": "javac", "maven": "mvn"}),
+    "javascript-linters": Tool(NODE, npm="lint"),
+    "mosquitto": Tool({"mosquitto": "mosquitto", "mosquitto-clients": "mosquitto_pub"}),
+    "mqttjs": Tool(NODE, npm="clients"),
+    "namespaces": Tool({"iproute2": "ip", "mount": "mount"}),
+    "openid-provider": Tool(NODE, pip="identity", npm="identity"),
+    "openssl": Tool({"openssl": "openssl"}),
+    "paho-c": Tool({"paho.mqtt.c-examples": "paho_c_pub"}),
+    "postgresql": Tool({"postgresql": "pg_ctlcluster"}),
+    "prometheus": Tool({"prometheus": "promtool"}),
+    "python": Tool(pip="clients"),
+    "python-linters": Tool(pip="lint"),
+    "rustfmt": Tool(),
+    "terminal": Tool({"bsdutils": "script"}),
+    "tinyproxy": Tool({"tinyproxy-bin": "tinyproxy"}),
+    "valgrind": Tool({"valgrind": "valgrind"}),
+    # The runner builds these.
+    "instruction-guard": Tool(),
+    "other-release": Tool(),
+    "previous-release": Tool(),
+    "tracing-server": Tool(),
+}
+# Installed with a tool where possible. The tests also run without these packages.
+RECOMMENDED = {
+    "browser": {"chromium-headless-shell": "chromium-headless-shell"},
+    "cc": {"ca-certificates": "/etc/ssl/certs/ca-certificates.crt"},
+}
+
+
+def set_environment() -> None:
+    # Debian keeps servers and `ip` out of an ordinary user's path.
+    os.environ["PATH"] += f":{Path.home() / '.cargo/bin'}:/usr/sbin:/sbin:{TESTS / '.cache/cargo-deny/bin'}"
     os.environ["ROOKERY_TEST_PYTHON"] = str(PYTHON)
-    # The tests of hostile input hold hundreds of sockets at once.
+    if os.environ.get("CI"):
+        # CI compiles only once.
+        os.environ.setdefault("CARGO_INCREMENTAL", "0")
+    # Some tests hold hundreds of sockets at once.
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     if not shutil.which("cargo"):
         sys.exit("tests/run: cargo is missing: install Rust from https://rustup.rs")
-    install_debian_packages(executor, report, PACKAGES | (PACKAGES_OF_ALL if is_all else {}))
-    with ThreadPoolExecutor() as pool:
-        steps = [pool.submit(install_python_packages, executor)]
-        if shutil.which("npm"):
-            steps += [pool.submit(install_npm_packages, executor, it) for it in TESTS.glob("*/package.json")]
-        if is_all and shutil.which("go"):
-            steps.append(pool.submit(install_go, executor))
-        for step in steps:
-            step.result()
 
 
-def has_component(report: Report, subcommand: str, component: str) -> bool:
-    """Whether a subcommand of cargo works, after rustup was asked for it."""
-    asking = ["cargo", subcommand, "--version"]
-    if succeeds(*asking) or (succeeds("rustup", "component", "add", component) and succeeds(*asking)):
-        return True
-    report.skip(f"cargo {subcommand}", f"it is not installed (rustup component add {component})")
-    return False
+class Installer:
+    """A failed installation affects only the tests that need the tool."""
 
+    def __init__(self, run: Callable[[Job], Result]) -> None:
+        self._run = run
+        # For each requested tool, the packages that are still missing.
+        self._missing: dict[str, list[str]] = {}
 
-def succeeds(*command: str | Path) -> bool:
-    try:
-        return subprocess.run(command, capture_output=True, stdin=subprocess.DEVNULL, check=False).returncode == 0
-    except OSError:
-        return False
+    def install(self, tools: Collection[str]) -> None:
+        names = sorted(set(tools) - self._missing.keys())
+        self._install_debian_packages(names)
+        self._missing |= {name: missing_packages(TOOLS[name]) for name in names}
+        names = [name for name in names if not self._missing[name]]
+        with ThreadPoolExecutor() as pool:
+            # Only one pip may change the environment at a time.
+            python = pool.submit(self._install_python_packages, [name for name in names if TOOLS[name].pip])
+            list(pool.map(self._install_other_packages, names))
+            python.result()
 
+    def missing(self, tools: Collection[str]) -> list[str]:
+        """The packages that the user must install for these tools."""
+        return sorted({package for name in tools for package in self._missing[name]})
 
-def missing(packages: Mapping[str, str]) -> list[str]:
-    found = [name for name, sign in packages.items() if not (Path(sign).exists() if "/" in sign else shutil.which(sign))]
-    return found if succeeds(sys.executable, "-c", "import ensurepip") else [*found, "python3-venv"]
+    def _execute(self, name: str, *commands: Command, directory: Path = ROOT) -> Result:
+        print(f"installing {name}", flush=True)
+        result = self._run(Job(name, commands, directory))
+        if not result.has_passed:
+            print(f"could not install {name}; from {result.log}:", *result.output.splitlines()[-10:], sep="\n  ")
+        return result
 
+    def _install_debian_packages(self, names: Sequence[str]) -> None:
+        tools = [TOOLS[name] for name in names] + [Tool(RECOMMENDED.get(name, {})) for name in names]
+        packages = sorted({package for tool in tools for package in missing_packages(tool)})
+        as_root = [] if os.geteuid() == 0 else ["sudo", "-n"]
+        if packages and shutil.which("apt-get") and succeeds(*as_root, "true"):
+            self._execute(" ".join(packages), [*as_root, Path(__file__).with_name("install-packages"), *packages])
 
-def install_debian_packages(executor: Executor, report: Report, packages: Mapping[str, str]) -> None:
-    wanted = missing(packages)
-    if not wanted:
-        return
-    as_root = [] if os.geteuid() == 0 else ["sudo", "-n"]
-    if not shutil.which("apt-get") or not succeeds(*as_root, "true"):
-        report.skip(f"the installation of {' '.join(wanted)}", "it needs apt-get, and root or sudo without a password")
-        return
-    print(f"installing {' '.join(wanted)}", flush=True)
-    script = Path(__file__).with_name("install-packages")
-    executor.run(Job("Debian packages", [[*as_root, script, *wanted]], is_test=False))
+    def _install_python_packages(self, names: Sequence[str]) -> None:
+        venv = PYTHON.parents[1]
+        if names and not succeeds(PYTHON, "-c", "import pip"):
+            self._execute("a Python environment", [sys.executable, "-m", "venv", "--clear", venv])
+        for name in names:
+            manifest = TESTS / TOOLS[name].pip / "requirements.txt"
+            command: Command = [PYTHON, "-m", "pip", "install", f"--requirement={manifest}"]
+            self._install_once(name, manifest, command, stamp=venv / f"installed-{name}.txt")
 
+    def _install_other_packages(self, name: str) -> None:
+        if TOOLS[name].npm:
+            folder = TESTS / TOOLS[name].npm
+            command = ["npm", "install", "--no-package-lock", "--no-audit", "--no-fund"]
+            self._install_once(name, folder / "package.json", command, stamp=folder / "node_modules/.installed")
+        elif name in ("clippy", "rustfmt") and not install_component(name):
+            self._missing[name].append(f"the rustup component {name}")
+        elif (name == "cargo-deny" and not self._install_cargo_deny()) or (name == "go" and not self._install_go()):
+            self._missing[name].append(name)
 
-def install_python_packages(executor: Executor) -> None:
-    lists = sorted(TESTS.glob("*/requirements.txt"))
-    venv = PYTHON.parents[1]
-    commands: list[list[str | Path]] = [[PYTHON, "-m", "pip", "install", *(f"--requirement={it}" for it in lists)]]
-    stamp = venv / "installed.txt"
-    if not stamp.exists() or not succeeds(PYTHON, "-c", ""):
-        stamp.unlink(missing_ok=True)
-        commands.insert(0, [sys.executable, "-m", "venv", "--clear", venv])
-    install_once(executor, Job("Python packages", commands, is_test=False), stamp, "".join(map(Path.read_text, lists)))
-
-
-def install_npm_packages(executor: Executor, manifest: Path) -> None:
-    command = ["npm", "install", "--no-package-lock", "--no-audit", "--no-fund"]
-    job = Job(f"npm packages of {manifest.parent.name}", [command], manifest.parent, is_test=False)
-    install_once(executor, job, manifest.parent / "node_modules/.installed", manifest.read_text())
-
-
-def install_once(executor: Executor, job: Job, stamp: Path, wanted: str) -> None:
-    """Runs the job unless `stamp` says that it has installed what is wanted."""
-    is_installed = stamp.exists() and stamp.read_text() == wanted
-    if not is_installed and not executor.run(job).failed:
-        stamp.write_text(wanted)
-
-
-def install_cargo_deny(executor: Executor) -> None:
-    """Prefers the binary from conda-forge: compiling takes several minutes."""
-    home = TESTS / ".cache/cargo-deny"
-    os.environ["PATH"] += f":{home / 'bin'}"
-    if shutil.which("cargo-deny"):
-        return
-    command = ["cargo", "install", "--locked", "--debug", f"--root={home}", f"cargo-deny@{CARGO_DENY_VERSION}"]
-    if shutil.which("micromamba"):
-        channel = ["--override-channels", "--channel=conda-forge"]
-        command = ["micromamba", "create", "--yes", f"--prefix={home}", *channel, f"cargo-deny={CARGO_DENY_VERSION}"]
-    executor.run(Job("installation of cargo-deny", [command], is_test=False))
-
-
-def install_go(executor: Executor) -> None:
-    told = subprocess.check_output(["go", "env", "GOVERSION", "GOOS", "GOARCH"], text=True, cwd="/")
-    version, system, architecture = told.splitlines()
-    if tuple(map(int, re.findall(r"\d+", version)[:2])) >= GO_VERSION[:2]:
-        return
-    name = f"go{'.'.join(map(str, GO_VERSION))}.{system}-{architecture}"
-    home = TESTS / ".cache" / name
-    if not home.exists():
-        command = ["go", "mod", "download", "-json", f"golang.org/toolchain@v0.0.1-{name}"]
-        result = executor.run(Job("Go", [command], TESTS, is_test=False))
-        if result.failed:
+    def _install_once(self, name: str, manifest: Path, command: Command, stamp: Path) -> None:
+        """`stamp` holds a copy of the manifest that was last installed."""
+        if stamp.exists() and stamp.read_text() == manifest.read_text():
             return
-        printed = result.log.read_text()
-        unpack_go(Path(json.loads(printed[printed.index("{") :])["Dir"]), home)
-    os.environ["PATH"] = f"{home / 'bin'}:{os.environ['PATH']}"
-    os.environ.pop("GOROOT", None)
+        packages = f"the packages in {manifest.relative_to(ROOT)}"
+        if self._execute(packages, command, directory=manifest.parent).has_passed:
+            stamp.write_text(manifest.read_text())
+        else:
+            self._missing[name].append(packages)
+
+    def _install_cargo_deny(self) -> bool:
+        """Prefers the binary from conda-forge, because compiling takes several minutes."""
+        if shutil.which("cargo-deny"):
+            return True
+        home = TESTS / ".cache/cargo-deny"
+        command = ["cargo", "install", "--locked", "--debug", f"--root={home}", f"cargo-deny@{CARGO_DENY_VERSION}"]
+        if shutil.which("micromamba"):
+            package = ["--override-channels", "--channel=conda-forge", f"cargo-deny={CARGO_DENY_VERSION}"]
+            command = ["micromamba", "create", "--yes", f"--prefix={home}", *package]
+        return self._execute("cargo-deny", command).has_passed
+
+    def _install_go(self) -> bool:
+        settings = subprocess.check_output(["go", "env", "GOVERSION", "GOOS", "GOARCH"], text=True, cwd="/")
+        version, system, architecture = settings.splitlines()
+        if tuple(map(int, re.findall(r"\d+", version)[:2])) >= GO_VERSION[:2]:
+            return True
+        name = f"go{'.'.join(map(str, GO_VERSION))}.{system}-{architecture}"
+        home = TESTS / ".cache" / name
+        if not home.exists():
+            command = ["go", "mod", "download", "-json", f"golang.org/toolchain@v0.0.1-{name}"]
+            result = self._execute("Go", command, directory=TESTS)
+            if not result.has_passed:
+                return False
+            unpack_go(Path(json.loads(result.output[result.output.index("{") :])["Dir"]), home)
+        os.environ["PATH"] = f"{home / 'bin'}:{os.environ['PATH']}"
+        os.environ.pop("GOROOT", None)
+        return True
+
+
+def missing_packages(tool: Tool) -> list[str]:
+    missing = [name for name, it in tool.debian.items() if not (Path(it).exists() if "/" in it else shutil.which(it))]
+    if tool.pip and not succeeds(sys.executable, "-c", "import ensurepip"):
+        missing.append("python3-venv")
+    return missing
+
+
+def install_component(name: str) -> bool:
+    probe = ["cargo", name.removeprefix("rust"), "--version"]
+    return succeeds(*probe) or (succeeds("rustup", "component", "add", name) and succeeds(*probe))
 
 
 def unpack_go(module: Path, home: Path) -> None:

@@ -2,16 +2,17 @@
 
 import subprocess
 import tempfile
+from collections.abc import Callable
 from pathlib import Path
 
-from .jobs import ROOT, Executor, Job
+from .jobs import ROOT, Job, Result
 
-VERSION = "0.3.0"
-COMMIT = "651495b"
+VERSION = "0.4.0"
+COMMIT = "275e280"
 BINARY = ROOT / "tests/.cache" / f"rookery-{VERSION}"
 
 
-def build_once(executor: Executor) -> Path:
+def build_once(run: Callable[[Job], Result]) -> Path:
     """Returns the cached binary. A failed build is reported as a failed job, and the tests that need the binary fail."""
     if BINARY.exists():
         return BINARY
@@ -26,5 +27,5 @@ def build_once(executor: Executor) -> Path:
             ["cargo", "build", "--locked", "--target-dir=target"],
             ["mv", "target/debug/rookery", BINARY],
         ]
-        executor.run(Job(f"build of release {VERSION}", commands, Path(folder), is_test=False))
+        run(Job(f"build of release {VERSION}", commands, Path(folder), is_test=False))
     return BINARY

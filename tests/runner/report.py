@@ -1,62 +1,96 @@
-"""What a run prints: a line for each job when it ends, and at last what has failed or did not run."""
+"""Prints a line for each finished job and suite, and then the failed, slowest and skipped tests."""
 
 import os
+import re
+import threading
 import time
+from collections import Counter, defaultdict
 
 from .jobs import Result
 
-# Of the log of a failed job.
-LINES_SHOWN = 100
+FAILURE_LINES_SHOWN = 60
+SLOWEST_SHOWN = 10
+# Printed by tests/harness/src/skip.rs.
+SKIP = re.compile(r"^not checked: .*?, because (.*)$", re.MULTILINE)
 
 
 class Report:
-    def __init__(self, *, shows_logs: bool = False) -> None:
-        self._shows_logs = shows_logs
-        self._begun = time.monotonic()
-        self._results: list[Result] = []
-        self._skipped: list[str] = []
+    def __init__(self, *, shows_output: bool = False) -> None:
+        self._shows_output = shows_output
+        self._started = time.monotonic()
+        self._lock = threading.Lock()
+        self._expected: Counter[str] = Counter()
+        self._suites: defaultdict[str, list[Result]] = defaultdict(list)
+        self._passed = 0
+        self._failed: list[Result] = []
+        self._skipped: Counter[tuple[str, str]] = Counter()
 
     def heading(self, text: str) -> None:
-        print(f"\n== {text} (at {self._clock()})", flush=True)
+        minutes, seconds = divmod(int(time.monotonic() - self._started), 60)
+        print(f"\n== {text} (at {minutes}:{seconds:02})", flush=True)
 
-    def add(self, result: Result) -> None:
-        self._results.append(result)
-        self._skipped += [f"{result.job.name}: {line}" for line in result.skipped]
-        if self._shows_logs and result.job.is_test and not result.failed:
-            print(result.log.read_text(errors="replace"))
-        counts = f"{result.passed} of {result.passed + result.failed}" if result.job.is_test else ""
-        times = f"{result.seconds:6.1f} s {result.cpu_seconds:6.1f} s CPU"
-        line = f"{'FAILED' if result.failed else 'ok':6} {times}  {result.job.name:28} {counts}"
-        print(f"{line}  {result.log}" if result.failed else line.rstrip(), flush=True)
+    def expect(self, suite: str, tests: int) -> None:
+        """Announces tests, so that the suite's line can be printed after its last test."""
+        self._expected[suite] += tests
 
-    def skip(self, what: str, reason: str) -> None:
-        """Notes something that should have run and cannot."""
-        self._skipped.append(f"{what}, because {reason}")
+    def add_job(self, result: Result, *, is_counted: bool) -> None:
+        with self._lock:
+            if result.has_passed:
+                self._passed += is_counted
+                print_total(result.name, [result])
+            else:
+                self._fail(result)
 
-    @property
-    def has_failed(self) -> bool:
-        return any(result.failed for result in self._results)
+    def add_test(self, suite: str, result: Result) -> None:
+        with self._lock:
+            if self._shows_output:
+                print(f"-- {result.name}\n{result.output}")
+            if not result.has_passed:
+                self._fail(result)
+            elif reasons := SKIP.findall(result.output):
+                self.skip(result.name, "; ".join(dict.fromkeys(reasons)))
+            else:
+                self._passed += 1
+            results = self._suites[suite]
+            results.append(result)
+            if len(results) == self._expected[suite]:
+                print_total(f"{suite:28} {sum(it.has_passed for it in results)} of {len(results)}", results)
 
-    def close(self, left_out: str) -> int:
-        """Prints the end and returns the exit code. `left_out` says what was not asked for."""
-        for result in (it for it in self._results if it.failed):
-            print(f"\n== {result.job.name} has failed; the end of {result.log}:")
-            lines = result.log.read_text(errors="replace").splitlines()
-            print("\n".join([line for line in lines if not line.startswith('{"reason"')][-LINES_SHOWN:]))
-        passed, failed = sum(it.passed for it in self._results), sum(it.failed for it in self._results)
-        self.heading("end")
-        if left_out:
-            print(left_out)
-        if self._skipped:
-            print("Could not run here:", *self._skipped, sep="\n  ")
+    def skip(self, subject: str, reason: str, count: int = 1) -> None:
+        """Records selected tests that cannot run on this machine."""
+        self._skipped[subject, reason] += count
+
+    def close(self, hint: str = "") -> int:
+        """Prints the summary and returns the exit code."""
+        for result in self._failed:
+            lines = [line for line in result.output.splitlines() if not line.startswith('{"reason"')]
+            print(f"\n== {result.name} failed; from {result.log}:", *lines[-FAILURE_LINES_SHOWN:], sep="\n")
+        self.heading("summary")
+        if tests := sorted((it for results in self._suites.values() for it in results), key=lambda it: -it.seconds):
+            print("Slowest tests:", *(f"{it.seconds:8.1f} s  {it.name}" for it in tests[:SLOWEST_SHOWN]), sep="\n")
+        if hint:
+            print(hint)
+        failed, skipped = len(self._failed), self._skipped.total()
+        if failed:
+            print("Failed (rerun with ./tests/run --failed):", *(it.name for it in self._failed), sep="\n  ")
+        if skipped:
+            print("Skipped:")
+            for (subject, reason), count in self._skipped.items():
+                print(f"  {subject}{f' ({count} tests)' if count > 1 else ''}, because {reason}")
             if os.environ.get("CI"):
-                print("CI is set, so that fails the run.")
-                failed = max(failed, len(self._skipped))
-        if not passed and not failed:
-            print("No test has run.")
-        print(f"{passed} passed, {failed} failed", flush=True)
-        return 0 if passed and not failed else 1
+                print("CI is set, so skipped tests count as failed.")
+                failed, skipped = failed + skipped, 0
+        if not self._passed and not failed:
+            print("No test ran.")
+        print(f"{self._passed} passed, {failed} failed{f', {skipped} skipped' if skipped else ''}", flush=True)
+        return 0 if self._passed and not failed else 1
 
-    def _clock(self) -> str:
-        minutes, seconds = divmod(int(time.monotonic() - self._begun), 60)
-        return f"{minutes}:{seconds:02}"
+    def _fail(self, result: Result) -> None:
+        self._failed.append(result)
+        print(f"FAILED {result.seconds:6.1f} s  {result.name}  {result.log}", flush=True)
+
+
+def print_total(title: str, results: list[Result]) -> None:
+    verdict = "ok" if all(it.has_passed for it in results) else "FAILED"
+    seconds, cpu_seconds = sum(it.seconds for it in results), sum(it.cpu_seconds for it in results)
+    print(f"{verdict:6} {seconds:6.1f} s {cpu_seconds:6.1f} s CPU  {title}", flush=True)

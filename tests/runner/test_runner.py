@@ -1,86 +1,179 @@
-"""A run is green only if it should be."""
+"""Tests of the runner itself. Above all, a run must pass only if its tests did."""
 
 import contextlib
 import io
 import json
 import os
+import sys
 import tempfile
+import threading
+import time
 import unittest
+from functools import partial
 from pathlib import Path
 from unittest import mock
 
-from . import checks, suites
+from . import budget, cargo, checks, machine, options, suites
+from .history import History
 from .jobs import Executor, Job
 from .report import Report
+from .run import Run
 
-GREEN = "echo 'test result: ok. 3 passed; 0 failed; 0 ignored'"
-RED = "echo 'test result: FAILED. 1 passed; 2 failed; 0 ignored'; exit 101"
-EMPTY = "echo 'test result: ok. 0 passed; 0 failed; 0 ignored'"
-SKIPPING = f"echo 'not checked: a_full_disk, because only root may mount' >&2; {GREEN}"
+# Imitates a libtest executable. Each test does what its name says.
+LIBTEST = """
+import os, sys, time
+if "--list" in sys.argv:
+    print(*(f"{name}: test" for name in NAMES), sep="\\n")
+    sys.exit()
+names, failed = sys.argv[sys.argv.index("--exact") + 1:], []
+for name in names:
+    print(f"test {name} ... ", end="", flush=True)
+    if "crashes" in name:
+        os.kill(os.getpid(), 9)
+    if "exits" in name:
+        sys.exit()
+    time.sleep(600 if "hangs" in name else 0)
+    if "skips" in name:
+        print(f"\\nnot checked: {name}, because only root may mount")
+    failed += [name] * ("fails" in name)
+    print("the cause\\nFAILED" if name in failed else "ok")
+if failed:
+    print("\\nfailures:\\n\\nfailures:", *failed, sep="\\n    ")
+print(f"\\ntest result: ok. {len(names) - len(failed)} passed; {len(failed)} failed", flush=True)
+sys.exit(bool(failed) or "dirty_end" in names)
+"""
 
 
-def run(*scripts, ci="", timeout_s=600):
-    """The exit code and the printed lines of a run whose jobs are these scripts of the shell."""
+def run(names, *arguments, settings="", ci="", history=None, builds=True):
+    """Runs the suite `demo` on a machine without apt. Returns the exit code and the printed lines."""
     printed = io.StringIO()
-    with tempfile.TemporaryDirectory() as logs, contextlib.redirect_stdout(printed), mock.patch.dict(os.environ, CI=ci):
+    with contextlib.ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        (folder / "demo").write_text(f"#!{sys.executable}\nNAMES = {names.split()}\n{LIBTEST}")
+        (folder / "demo").chmod(0o755)
+        (folder / "suites.toml").write_text(f'[demo]\ntier = "default"\nbatch = 10\n{settings}')
+        build = ["echo", artifact("demo", "test", folder)] if builds else ["false"]
+        for context in (
+            contextlib.redirect_stdout(printed),
+            mock.patch.dict(os.environ, CI=ci),
+            mock.patch.dict(machine.TOOLS, cc=machine.Tool()),
+            mock.patch.object(machine.shutil, "which", return_value=None),
+            mock.patch.object(suites, "SETTINGS", folder / "suites.toml"),
+            mock.patch.multiple(cargo, suite_names=lambda: ["demo"], build=lambda *_: Job("build", [build], is_test=False)),
+            mock.patch.multiple(checks, linters=list, compiling=list),
+        ):
+            stack.enter_context(context)
         report = Report()
-        executor = Executor(Path(logs), report.add, timeout_s)
-        for number, script in enumerate(scripts):
-            executor.run(Job(f"job {number}", [["sh", "-c", script]]))
-        code = report.close("")
-    return code, printed.getvalue().splitlines()
+        Run(options.parse(list(arguments)), history or History(), Executor(folder), report).execute()
+        return report.close(), printed.getvalue().splitlines()
 
 
-def verdict(*scripts, **options):
-    code, lines = run(*scripts, **options)
+def artifact(name, kind, folder=Path("package"), is_test=True):
+    paths = {"executable": str(folder / name), "manifest_path": str(folder / "Cargo.toml")}
+    target = {"target": {"name": name, "kind": [kind]}, "profile": {"test": is_test}}
+    return json.dumps({"reason": "compiler-artifact"} | paths | target)
+
+
+def verdict(*arguments, **keywords):
+    code, lines = run(*arguments, **keywords)
     return code, lines[-1]
 
 
 class Verdicts(unittest.TestCase):
-    def test_suites_count_as_their_tests_and_checks_as_one(self):
-        self.assertEqual(verdict(GREEN, "true"), (0, "4 passed, 0 failed"))
-        self.assertEqual(verdict(GREEN, RED, "false"), (1, "4 passed, 3 failed"))
+    def test_each_test_counts_once(self):
+        self.assertEqual(verdict("a b c"), (0, "3 passed, 0 failed"))
+        self.assertEqual(verdict("a_fails b c_fails"), (1, "1 passed, 2 failed"))
 
-    def test_a_suite_that_crashes_or_hangs_has_failed(self):
-        self.assertEqual(verdict(f"{GREEN}; kill -KILL $$"), (1, "3 passed, 1 failed"))
-        self.assertEqual(verdict("no-such-program"), (1, "0 passed, 1 failed"))
-        self.assertEqual(verdict("tail -f /dev/null", timeout_s=0.1), (1, "0 passed, 1 failed"))
+    def test_a_crash_or_hang_fails_one_test_and_the_others_still_run(self):
+        self.assertEqual(verdict("a b_fails c_crashes d e_exits f"), (1, "3 passed, 3 failed"))
+        self.assertEqual(verdict("a b_hangs c", "--timeout=5"), (1, "2 passed, 1 failed"))
+        self.assertEqual(verdict("a dirty_end"), (1, "1 passed, 1 failed"))
 
-    def test_a_run_without_tests_has_failed(self):
-        self.assertEqual(verdict(EMPTY), (1, "0 passed, 0 failed"))
+    def test_a_run_without_tests_fails(self):
+        self.assertEqual(verdict("a", "no_such_test"), (1, "0 passed, 0 failed"))
+        self.assertEqual(verdict("a", builds=False), (1, "0 passed, 1 failed"))
 
-    def test_what_could_not_run_comes_last_and_fails_in_ci(self):
-        code, lines = run(SKIPPING, GREEN)
+    def test_skips_are_listed_last_and_fail_in_ci(self):
+        code, lines = run("a b_skips")
         self.assertEqual(code, 0)
-        self.assertEqual(lines[-2:], ["  job 0: a_full_disk, because only root may mount", "6 passed, 0 failed"])
-        self.assertEqual(verdict(SKIPPING, ci="true"), (1, "3 passed, 1 failed"))
+        self.assertEqual(lines[-2:], ["  demo b_skips, because only root may mount", "1 passed, 0 failed, 1 skipped"])
+        self.assertEqual(verdict("a b_skips", ci="true"), (1, "1 passed, 1 failed"))
 
-    def test_the_log_of_a_failure_is_shown(self):
-        self.assertIn("the cause", run("echo the cause; false")[1])
+    def test_a_missing_tool_is_named_first_and_skips_only_its_tests(self):
+        settings = '[[demo.tests]]\nmatch = ["b*"]\nneeds = ["valgrind"]'
+        code, lines = run("a b1 b2", settings=settings)
+        self.assertEqual((code, lines[0]), (0, "Cannot run all of demo: install valgrind"))
+        self.assertEqual(lines[-2], "  demo (2 tests), because this machine lacks valgrind")
+        self.assertEqual(verdict("a b1 b2", settings=settings, ci="true"), (1, "1 passed, 2 failed"))
+
+    def test_the_output_of_a_failure_is_shown(self):
+        self.assertIn("the cause", run("a_fails")[1])
+
+
+class Selection(unittest.TestCase):
+    def test_tiers_include_each_other_and_only_variants_repeat_a_test(self):
+        settings = """tests = [
+            { match = ["b"], tier = "full" },
+            { match = ["c"], tier = "all" },
+            { match = ["a"], tier = "all", variant = "strict", alone = true },
+        ]"""
+        counts = {"": 1, "--full": 2, "--all": 4, "--test demo": 2, "c": 1, "--variant strict": 1, "--all a": 2}
+        for arguments, count in counts.items():
+            self.assertEqual(verdict("a b c", *arguments.split(), settings=settings), (0, f"{count} passed, 0 failed"))
+
+    def test_failed_repeats_only_failures_and_forgets_deleted_tests(self):
+        history = History()
+        run("a b_fails c_fails", history=history)
+        run("a b_fails c_fails", "--exact", "a", history=history)
+        self.assertEqual(verdict("a b_fails", "--failed", history=history), (1, "0 passed, 1 failed"))
+        self.assertEqual(history.pending, {"demo b_fails": "demo"})
+
+    def test_a_stale_pattern_is_an_error(self):
+        with self.assertRaisesRegex(suites.SettingsError, "no test matches renamed"):
+            run("a", settings='tests = [{ match = ["renamed"] }]')
+
+    def test_the_real_settings_name_only_known_suites_and_tools(self):
+        parsed = suites.parse(suites.SETTINGS.read_text(), cargo.suite_names())
+        needs = {tool for groups in parsed.values() for group in groups for tool in group.needs}
+        self.assertEqual(needs - machine.TOOLS.keys(), set())
+
+
+class Budget(unittest.TestCase):
+    def test_tasks_run_in_parallel_within_the_budget(self):
+        running, snapshots, pair = [], [], threading.Barrier(2, timeout=60)
+
+        def occupy(weight):
+            running.append(weight)
+            snapshots.append(list(running))
+            time.sleep(0.01)
+            running.remove(weight)
+
+        tasks = [budget.Task(partial(occupy, weight), weight) for weight in [1, 2, 1, 1, 3, 9] * 5]
+        budget.run_all([budget.Task(pair.wait)] * 2 + tasks, 3)
+        self.assertEqual(len(snapshots), 30)
+        self.assertEqual([it for it in snapshots if sum(it) > 3 and it != [9]], [])
 
 
 class Discovery(unittest.TestCase):
-    def test_every_test_program_is_a_suite_and_long_ones_come_first(self):
-        def artifact(name, kind, is_test=True):
-            message = {"reason": "compiler-artifact", "executable": name, "manifest_path": "package/Cargo.toml"}
-            return json.dumps(message | {"target": {"name": name, "kind": [kind]}, "profile": {"test": is_test}})
+    def test_every_test_executable_is_a_suite(self):
+        lines = [artifact("brand_new", "test"), "   Compiling rookery", artifact("rookery", "bin", is_test=False)]
+        lines += [artifact("rookery", "lib"), artifact("rookery_engine", "lib"), '{"reason":"build-finished"}']
+        found = cargo.executables("\n".join(lines))
+        self.assertEqual(list(found), ["brand_new", "server-lib", "engine-lib"])
+        self.assertEqual(found["brand_new"].package, Path("package"))
+        self.assertEqual(suites.parse("", ["brand_new"])["brand_new"][0].tier, "full")
 
-        lines = [artifact("brand_new", "test"), "   Compiling rookery", artifact("rookery", "bin", False)]
-        lines += [artifact("rookery", "lib"), artifact("cluster", "test"), '{"reason":"build-finished"}']
-        found = suites.built("\n".join(lines), ["case_103"])
-        self.assertEqual([suite.name for suite in found], ["cluster", "brand_new", "rookery-lib"])
-        self.assertEqual((found[1].commands, found[1].directory), ([["brand_new", "case_103"]], Path("package")))
-
-    def test_files_are_linted_unless_they_are_exempt(self):
-        files = {"tests/lint/exempt.txt": "old.py\n", "old.py": "", "new.py": "", "tests/.venv/foreign.py": ""}
-        files |= {"script": "#!/usr/bin/env python3\n", "other": "#!/bin/sh\n"}
+    def test_only_project_files_that_are_not_exempt_are_linted(self):
+        files = {"tests/lint/exempt.txt": "src/old.py\n", "src/old.py": "", "src/new.py": "", "tests/.venv/other.py": ""}
+        files |= {"src/script": "#!/usr/bin/env python3\n", "src/other": "#!/bin/sh\n", "device.py": "", "env/a.py": ""}
         with tempfile.TemporaryDirectory() as folder:
             root = Path(folder)
             for name, text in files.items():
                 (root / name).parent.mkdir(parents=True, exist_ok=True)
                 (root / name).write_text(text)
                 (root / name).chmod(0o755)
-            self.assertEqual([it for it in checks.linted(root) if checks.is_python(root / it)], ["new.py", "script"])
+            python = [it for it in checks.linted(root) if checks.is_python(root / it)]
+            self.assertEqual(python, ["src/new.py", "src/script"])
 
     def test_only_tests_may_lack_types(self):
         names = ["deploy/new.py", "tests/load/new.py", "tests/api/new.py", "tests/runner/test_runner.py"]

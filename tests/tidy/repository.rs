@@ -10,6 +10,27 @@ use crate::tokens::{self, Token};
 /// Folders that hold nothing written by people.
 const SKIPPED: [&str; 6] = ["target", ".git", ".venv", ".cache", "node_modules", "generated"];
 
+/// The project's files and folders in the root. The tutorials save their own files there too.
+const TOP_LEVEL: [&str; 17] = [
+    ".cargo",
+    ".ci",
+    ".github",
+    "ARCHITECTURE.md",
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
+    "Cargo.toml",
+    "README.md",
+    "SECURITY.md",
+    "clippy.toml",
+    "cluster",
+    "deny.toml",
+    "deploy",
+    "docs",
+    "proto",
+    "src",
+    "tests",
+];
+
 /// A broken rule.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Finding {
@@ -82,6 +103,9 @@ fn collect(folder: &Path, prefix: &str, extensions: &[&str], files: &mut Vec<Fil
     for entry in fs::read_dir(folder).expect("a folder of the repository can be listed") {
         let entry = entry.expect("a folder of the repository can be listed");
         let name = entry.file_name().to_string_lossy().into_owned();
+        if prefix.is_empty() && !TOP_LEVEL.contains(&name.as_str()) {
+            continue;
+        }
         let path = format!("{prefix}{name}");
         let kind = entry.file_type().expect("an entry has a type");
         if kind.is_dir() && !SKIPPED.contains(&name.as_str()) {

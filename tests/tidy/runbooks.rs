@@ -45,8 +45,10 @@ const WARNING: &str = "> **Warning.**";
 
 #[test]
 fn runbooks_are_safe_to_paste() {
-    let pages: Vec<_> =
-        files(&[".md"]).into_iter().filter(|it| it.path.starts_with("docs/operations/") && it.text.contains("```sh")).collect();
+    let pages: Vec<_> = files(&[".md"])
+        .into_iter()
+        .filter(|it| it.path.starts_with("docs/operations/") && it.text.contains("```sh"))
+        .collect();
     assert!(!pages.is_empty(), "the runbooks have moved");
     let mut findings = Vec::new();
     for page in pages {

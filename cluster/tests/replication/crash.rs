@@ -4,7 +4,8 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use rand::RngExt;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::register::{command, options, start};
 
@@ -46,7 +47,8 @@ fn kill_9_loses_nothing_acknowledged() {
     }
     let dir = tempfile::tempdir().unwrap();
     let mut acknowledged = Vec::new();
-    let mut rng = rand::rng();
+    let seed = std::env::var("ROOKERY_TEST_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let mut rng = StdRng::seed_from_u64(seed);
     for round in 0..ROUNDS {
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "crash::kill_9_loses_nothing_acknowledged", "--nocapture"])

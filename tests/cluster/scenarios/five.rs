@@ -8,7 +8,7 @@ use rookery_harness::{
 };
 
 use super::{
-    alone_on_own_nodes,
+    on_own_nodes,
     propagation::subscribe_then_publish,
     random::{faults, seed},
     site::{Site, others},
@@ -22,7 +22,7 @@ const FAULTS: Duration = Duration::from_secs(20);
 #[test]
 fn five_nodes_keep_the_promises() {
     // Beside other clusters on two cores, a node can take most of the timeout to rejoin after a fault.
-    alone_on_own_nodes(Options { learners: 2, ..Options::three(Way::of_nature()) }, |cluster| {
+    on_own_nodes(Options { learners: 2, ..Options::three(Way::of_nature()) }, |cluster| {
         let status = cluster.status(4).expect("the fifth node answers");
         let roles: Vec<_> =
             (0..5).map(|node| status.node(&name(node)).map(|row| row.role.as_str())).collect();

@@ -1,4 +1,4 @@
-//! The tests. A few run at once, each in a place of the [`pool`]. Those that leave a cluster as it was pass it on.
+//! The scenarios. `tests/suites.toml` sets how many run at once. Scenarios that leave a cluster unchanged share it.
 
 mod backlog;
 mod balancers;
@@ -16,7 +16,6 @@ mod membership;
 mod minority;
 mod moves;
 mod pause;
-mod pool;
 mod propagation;
 mod queues;
 mod quick_start;
@@ -43,7 +42,7 @@ mod wills;
 use std::{
     env, process,
     sync::{
-        Arc, LazyLock,
+        Arc, Mutex,
         atomic::{AtomicU32, Ordering},
     },
     thread,
@@ -51,29 +50,16 @@ use std::{
 
 use rookery_harness::cluster::{Cluster, Options, network::Way};
 
-use self::pool::{Pool, Turn};
 use crate::binary;
 
-/// One place more than there are cores: a cluster spends much of a test waiting for leases to end.
-static POOL: LazyLock<Pool<Arc<Cluster>>> = LazyLock::new(|| {
-    let cores = thread::available_parallelism().map_or(1, usize::from);
-    let places = variable("ROOKERY_CLUSTER_POOL", cores as u64 + 1);
-    Pool::new(usize::try_from(places).expect("a small number"))
-});
+/// Healthy clusters that earlier tests of this process have left.
+static IDLE_CLUSTERS: Mutex<Vec<Arc<Cluster>>> = Mutex::new(Vec::new());
 
 /// Runs a test on a shared cluster of three nodes, and heals it afterwards. A cluster on which a test has failed is not
 /// used again.
 fn on_three_nodes(test: impl FnOnce(&Arc<Cluster>)) {
-    on_shared_nodes(POOL.take_one(), test);
-}
-
-/// As [`on_three_nodes`], while no other test runs: this one needs the cores.
-fn alone_on_three_nodes(test: impl FnOnce(&Arc<Cluster>)) {
-    on_shared_nodes(POOL.take_all(), test);
-}
-
-fn on_shared_nodes(mut turn: Turn<'_, Arc<Cluster>>, test: impl FnOnce(&Arc<Cluster>)) {
-    let cluster = turn.kept().take().unwrap_or_else(|| {
+    let idle = IDLE_CLUSTERS.lock().expect("no test panics while holding the lock").pop();
+    let cluster = idle.unwrap_or_else(|| {
         // Tests wait for the moment at which a fenced node drops its clients; the default is half a minute.
         let environment = vec![("ROOKERY_CLUSTER__FENCED_DROP_S".to_owned(), "8".to_owned())];
         start(Options { environment, ..Options::three(Way::of_choice()) })
@@ -84,7 +70,7 @@ fn on_shared_nodes(mut turn: Turn<'_, Arc<Cluster>>, test: impl FnOnce(&Arc<Clus
     test(&cluster);
     cluster.heal();
     digests::expect_equal_replicas(&cluster);
-    *turn.kept() = Some(cluster);
+    IDLE_CLUSTERS.lock().expect("no test panics while holding the lock").push(cluster);
 }
 
 /// Runs a test on a cluster of its own.
@@ -94,15 +80,6 @@ fn on_own_nodes(options: Options, test: impl FnOnce(&Arc<Cluster>)) {
 
 /// Runs a test on a cluster of its own, whose nodes are another program.
 fn on_nodes_of(program: &str, options: Options, test: impl FnOnce(&Arc<Cluster>)) {
-    in_turn(|| start_and_test(program, options, test));
-}
-
-/// As [`on_own_nodes`], while no other test runs: this one needs the cores.
-fn alone_on_own_nodes(options: Options, test: impl FnOnce(&Arc<Cluster>)) {
-    exclusively(|| start_and_test(binary(), options, test));
-}
-
-fn start_and_test(program: &str, options: Options, test: impl FnOnce(&Arc<Cluster>)) {
     let cluster = Arc::new(Cluster::start(program, options));
     let _logs = KeptLogs(Arc::clone(&cluster));
     test(&cluster);
@@ -111,17 +88,6 @@ fn start_and_test(program: &str, options: Options, test: impl FnOnce(&Arc<Cluste
 
 fn start(options: Options) -> Arc<Cluster> {
     Arc::new(Cluster::start(binary(), options))
-}
-
-fn in_turn(test: impl FnOnce()) {
-    let _turn = POOL.take_one();
-    test();
-}
-
-/// Like [`in_turn`], but no other test of this suite runs meanwhile.
-fn exclusively(test: impl FnOnce()) {
-    let _turn = POOL.take_all();
-    test();
 }
 
 /// Keeps the nodes' logs when the test fails, and says where.

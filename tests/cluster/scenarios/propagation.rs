@@ -20,7 +20,7 @@ use rookery_harness::{
 use tokio::{task::JoinSet, time::timeout};
 
 use super::{
-    alone_on_three_nodes,
+    on_three_nodes,
     site::{Site, connect},
     variable,
 };
@@ -58,7 +58,7 @@ impl Drop for Pressure {
 
 #[test]
 fn p1_subscribe_then_publish_on_another_node_misses_nothing() {
-    alone_on_three_nodes(|cluster| {
+    on_three_nodes(|cluster| {
         let iterations = variable("ROOKERY_CLUSTER_ITERATIONS", ITERATIONS);
         if !cluster.network().delay(DELAY) {
             skip::because("only the proxy can delay links");

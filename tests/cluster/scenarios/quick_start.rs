@@ -19,7 +19,6 @@ use rookery_harness::{
 };
 use serde_json::Value;
 
-use super::{exclusively, in_turn};
 use crate::binary;
 
 const PASSWORD: &str = "Correct-Horse-9";
@@ -140,127 +139,118 @@ fn devices_and_commands_find_one_cluster_on_every_node() {
     // Trace logging is expensive enough to cost a node its lease beside other clusters. HTTP/2 flow control writes most
     // of the lines; the modules that decode headers and frames stay at trace level.
     let environment = [("ROOKERY_LOG__FILTER", "trace,h2::proto=debug")];
-    exclusively(|| {
-        let machines = Machines::new();
-        let mut nodes: Vec<Node> = (0..3).rev().map(|number| machines.start(number, &environment)).collect();
-        until_all_vote(&nodes);
-        for file in ["pki/ca.pem", "pki/ca.key", "admin.token"] {
-            assert!(nodes.iter().all(|node| read(node, file) == read(&nodes[0], file)), "{file}");
+    let machines = Machines::new();
+    let mut nodes: Vec<Node> = (0..3).rev().map(|number| machines.start(number, &environment)).collect();
+    until_all_vote(&nodes);
+    for file in ["pki/ca.pem", "pki/ca.key", "admin.token"] {
+        assert!(nodes.iter().all(|node| read(node, file) == read(&nodes[0], file)), "{file}");
+    }
+    let key_line = read(&nodes[0], "pki/ca.key").lines().nth(1).expect("a key has several lines").to_owned();
+    let token = nodes[0].admin_token();
+    let secrets = [key_line.as_str(), token.rsplit('.').next().expect("a text has a last part")];
+    succeed(&nodes[0], &["node", "snapshot"]);
+    for node in &nodes {
+        assert!(node.log().all().iter().any(|line| line.contains("TRACE")), "the log tells everything");
+        let mode =
+            fs::metadata(node.data_directory().join("admin.token")).expect("it is there").permissions();
+        assert_eq!(mode.mode() & 0o777, 0o600);
+        for secret in secrets {
+            assert_eq!(files_with(&node.data_directory().join("raft"), secret), "", "it is in the log");
+            assert_ne!(files_with(node.data_directory(), secret), "", "it is looked for rightly");
+            assert!(!node.log().all().iter().any(|line| line.contains(secret)), "a secret was logged");
         }
-        let key_line =
-            read(&nodes[0], "pki/ca.key").lines().nth(1).expect("a key has several lines").to_owned();
-        let token = nodes[0].admin_token();
-        let secrets = [key_line.as_str(), token.rsplit('.').next().expect("a text has a last part")];
-        succeed(&nodes[0], &["node", "snapshot"]);
-        for node in &nodes {
-            assert!(node.log().all().iter().any(|line| line.contains("TRACE")), "the log tells everything");
-            let mode =
-                fs::metadata(node.data_directory().join("admin.token")).expect("it is there").permissions();
-            assert_eq!(mode.mode() & 0o777, 0o600);
-            for secret in secrets {
-                assert_eq!(files_with(&node.data_directory().join("raft"), secret), "", "it is in the log");
-                assert_ne!(files_with(node.data_directory(), secret), "", "it is looked for rightly");
-                assert!(!node.log().all().iter().any(|line| line.contains(secret)), "a secret was logged");
-            }
-        }
-        let registry = created(&nodes[0], &["registry", "create", "plant-7"]);
-        let device = created(&nodes[1], &["device", "create", "pump-1", "--registry-id", &registry]);
-        let authority = machines.directory.join("ca.pem");
-        fs::copy(nodes[0].ca_path(), &authority).expect("the directory is writable");
-        // Trace logging on a busy machine can make a CONNECT time out, and a device would then retry.
-        for node in &nodes {
-            assert!(holds_within(WAIT, || publishes(&device, &authority, node)), "{}", node.log().tail(20));
-        }
-        nodes.remove(0).kill();
-        assert!(holds_within(WAIT, || publishes(&device, &authority, &nodes[1])), "it fails over");
-    });
+    }
+    let registry = created(&nodes[0], &["registry", "create", "plant-7"]);
+    let device = created(&nodes[1], &["device", "create", "pump-1", "--registry-id", &registry]);
+    let authority = machines.directory.join("ca.pem");
+    fs::copy(nodes[0].ca_path(), &authority).expect("the directory is writable");
+    // Trace logging on a busy machine can make a CONNECT time out, and a device would then retry.
+    for node in &nodes {
+        assert!(holds_within(WAIT, || publishes(&device, &authority, node)), "{}", node.log().tail(20));
+    }
+    nodes.remove(0).kill();
+    assert!(holds_within(WAIT, || publishes(&device, &authority, &nodes[1])), "it fails over");
 }
 
 /// `--join` was ignored without a word: three clusters of one, each of them ready.
 #[test]
 fn nodes_that_were_tried_alone_say_that_they_are_no_cluster_and_how_they_become_one() {
-    in_turn(|| {
-        let machines = Machines::new();
-        for number in 0..3 {
-            let node = machines.alone(number);
-            succeed(&node, &["registry", "create", &name(number)]);
-            node.terminate();
-            node.wait();
-        }
-        let mut nodes: Vec<Node> = (0..3).map(|number| machines.start(number, &[])).collect();
-        for (number, node) in nodes.iter().enumerate() {
-            let way_out = format!("rookery node rejoin --data-dir {}", machines.data(number).display());
-            let said = node.wait_for_log(|line| line.contains(&way_out), &way_out);
-            assert!(said.contains("WARN"), "{said}");
-            let status = command(node, &["cluster", "status"]);
-            assert_eq!(status.status.code(), Some(1));
-            assert!(String::from_utf8_lossy(&status.stdout).contains(&way_out), "{status:?}");
-            let flags = machines.flags(number);
-            let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-            let looked = command(node, &[&["doctor"], &flags[..]].concat());
-            assert!(String::from_utf8_lossy(&looked.stdout).contains(&way_out), "{looked:?}");
-        }
-        for (number, node) in nodes.iter().enumerate().skip(1) {
-            let data = machines.data(number).display().to_string();
-            succeed(node, &["node", "rejoin", "--data-dir", &data]);
-            node.terminate();
-            node.wait();
-        }
-        nodes.truncate(1);
-        nodes.extend((1..3).map(|number| machines.start(number, &[])));
-        until_ready(&nodes);
-        let registries = succeed(&nodes[2], &["registry", "list"]);
-        assert!(registries.contains(" n1 ") && !registries.contains(" n3 "), "{registries}");
-        assert_eq!(read(&nodes[2], "pki/ca.pem"), read(&nodes[0], "pki/ca.pem"));
-        assert!(machines.data(2).join("pki/ca.aside-1.key").exists(), "devices may have trusted it");
-        let is_healthy = || command(&nodes[0], &["cluster", "status"]).status.success();
-        assert!(holds_within(WAIT, is_healthy), "{:?}", command(&nodes[0], &["cluster", "status"]));
-    });
+    let machines = Machines::new();
+    for number in 0..3 {
+        let node = machines.alone(number);
+        succeed(&node, &["registry", "create", &name(number)]);
+        node.terminate();
+        node.wait();
+    }
+    let mut nodes: Vec<Node> = (0..3).map(|number| machines.start(number, &[])).collect();
+    for (number, node) in nodes.iter().enumerate() {
+        let way_out = format!("rookery node rejoin --data-dir {}", machines.data(number).display());
+        let said = node.wait_for_log(|line| line.contains(&way_out), &way_out);
+        assert!(said.contains("WARN"), "{said}");
+        let status = command(node, &["cluster", "status"]);
+        assert_eq!(status.status.code(), Some(1));
+        assert!(String::from_utf8_lossy(&status.stdout).contains(&way_out), "{status:?}");
+        let flags = machines.flags(number);
+        let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+        let looked = command(node, &[&["doctor"], &flags[..]].concat());
+        assert!(String::from_utf8_lossy(&looked.stdout).contains(&way_out), "{looked:?}");
+    }
+    for (number, node) in nodes.iter().enumerate().skip(1) {
+        let data = machines.data(number).display().to_string();
+        succeed(node, &["node", "rejoin", "--data-dir", &data]);
+        node.terminate();
+        node.wait();
+    }
+    nodes.truncate(1);
+    nodes.extend((1..3).map(|number| machines.start(number, &[])));
+    until_ready(&nodes);
+    let registries = succeed(&nodes[2], &["registry", "list"]);
+    assert!(registries.contains(" n1 ") && !registries.contains(" n3 "), "{registries}");
+    assert_eq!(read(&nodes[2], "pki/ca.pem"), read(&nodes[0], "pki/ca.pem"));
+    assert!(machines.data(2).join("pki/ca.aside-1.key").exists(), "devices may have trusted it");
+    let is_healthy = || command(&nodes[0], &["cluster", "status"]).status.success();
+    assert!(holds_within(WAIT, is_healthy), "{:?}", command(&nodes[0], &["cluster", "status"]));
 }
 
 /// Compose, Helm and systemd give a node the flags of its first start for ever.
 #[test]
 fn a_member_that_is_started_again_with_the_same_flags_is_quiet() {
-    in_turn(|| {
-        let machines = Machines::new();
-        let mut nodes = machines.start_all();
-        nodes.pop().expect("there are three").kill();
-        let node = nodes.pop().expect("there are two more");
-        node.terminate();
-        let node = node.restart();
-        until_ready(std::slice::from_ref(&node));
-        let said = node.log().all();
-        assert!(!said.iter().any(|line| line.contains("--join")), "{}", said.join("\n"));
-        assert!(succeed(&node, &["cluster", "members"]).contains("n3"));
-    });
+    let machines = Machines::new();
+    let mut nodes = machines.start_all();
+    nodes.pop().expect("there are three").kill();
+    let node = nodes.pop().expect("there are two more");
+    node.terminate();
+    let node = node.restart();
+    until_ready(std::slice::from_ref(&node));
+    let said = node.log().all();
+    assert!(!said.iter().any(|line| line.contains("--join")), "{}", said.join("\n"));
+    assert!(succeed(&node, &["cluster", "members"]).contains("n3"));
 }
 
 /// Clusters of earlier releases have a CA for each node, and devices that trust them.
 #[test]
 fn a_node_keeps_the_ca_that_devices_trust_and_new_devices_trust_both() {
-    in_turn(|| {
-        let machines = Machines::new();
-        let mut nodes = machines.start_all();
-        let registry = created(&nodes[0], &["registry", "create", "plant-7"]);
-        let device = created(&nodes[0], &["device", "create", "pump-1", "--registry-id", &registry]);
-        let other = Node::start(binary());
-        let old = machines.directory.join("old.pem");
-        fs::copy(other.ca_path(), &old).expect("the directory is writable");
-        let last = nodes.pop().expect("there are three");
-        last.terminate();
-        last.wait();
-        for file in ["ca.pem", "ca.key", "server.pem", "server.key"] {
-            let from = other.data_directory().join("pki").join(file);
-            fs::copy(from, last.data_directory().join("pki").join(file)).expect("the directory is writable");
-        }
-        fs::remove_file(last.data_directory().join("admin.token")).expect("it had one");
-        nodes.push(last.restart());
-        until_ready(&nodes);
-        assert!(publishes(&device, &old, &nodes[2]), "{}", nodes[2].log().tail(20));
-        let knows_both = || nodes.iter().all(|node| publishes(&device, &nodes[0].ca_path(), node));
-        assert!(holds_within(WAIT, knows_both), "{}", read(&nodes[0], "pki/ca.pem"));
-        let has_token = || nodes[2].data_directory().join("admin.token").exists();
-        assert!(holds_within(WAIT, has_token), "{}", nodes[2].log().tail(20));
-        succeed(&nodes[2], &["cluster", "members"]);
-    });
+    let machines = Machines::new();
+    let mut nodes = machines.start_all();
+    let registry = created(&nodes[0], &["registry", "create", "plant-7"]);
+    let device = created(&nodes[0], &["device", "create", "pump-1", "--registry-id", &registry]);
+    let other = Node::start(binary());
+    let old = machines.directory.join("old.pem");
+    fs::copy(other.ca_path(), &old).expect("the directory is writable");
+    let last = nodes.pop().expect("there are three");
+    last.terminate();
+    last.wait();
+    for file in ["ca.pem", "ca.key", "server.pem", "server.key"] {
+        let from = other.data_directory().join("pki").join(file);
+        fs::copy(from, last.data_directory().join("pki").join(file)).expect("the directory is writable");
+    }
+    fs::remove_file(last.data_directory().join("admin.token")).expect("it had one");
+    nodes.push(last.restart());
+    until_ready(&nodes);
+    assert!(publishes(&device, &old, &nodes[2]), "{}", nodes[2].log().tail(20));
+    let knows_both = || nodes.iter().all(|node| publishes(&device, &nodes[0].ca_path(), node));
+    assert!(holds_within(WAIT, knows_both), "{}", read(&nodes[0], "pki/ca.pem"));
+    let has_token = || nodes[2].data_directory().join("admin.token").exists();
+    assert!(holds_within(WAIT, has_token), "{}", nodes[2].log().tail(20));
+    succeed(&nodes[2], &["cluster", "members"]);
 }

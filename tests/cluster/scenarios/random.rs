@@ -39,7 +39,7 @@ fn random_faults_break_no_promise() {
 
 /// The seed of this run, printed so that it can be given again.
 pub(super) fn seed() -> u64 {
-    let seed = variable("ROOKERY_CLUSTER_SEED", u64::from(rand::random::<u32>()));
+    let seed = variable("ROOKERY_CLUSTER_SEED", variable("ROOKERY_TEST_SEED", 1));
     eprintln!("ROOKERY_CLUSTER_SEED={seed}");
     seed
 }

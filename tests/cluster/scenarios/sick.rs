@@ -3,7 +3,7 @@
 //! While the fault lasts, clients of the other nodes must be served, and `cluster status` must name the node and claim
 //! no redundancy that is gone. The next fault starts as soon as `cluster wait` allows, so a premature answer shows as a
 //! stall or a loss. `ROOKERY_CLUSTER_SECONDS` adds faults in the order of `ROOKERY_CLUSTER_SEED`.
-//! `ROOKERY_CLUSTER_STALL_S=15` enforces the documented recovery time, on a machine that is not overloaded.
+//! `ROOKERY_CLUSTER_STALL_S=15` enforces the documented recovery time, which `--all` does with nothing else running.
 
 use std::{
     sync::Arc,

@@ -11,7 +11,7 @@ use rookery_harness::{
 use tokio::task::JoinSet;
 
 use super::{
-    alone_on_three_nodes,
+    on_three_nodes,
     site::{Site, connect, others},
 };
 
@@ -20,7 +20,7 @@ const CLIENTS: usize = 300;
 
 #[test]
 fn a36_all_clients_of_a_dead_node_come_back_at_once() {
-    alone_on_three_nodes(|cluster| {
+    on_three_nodes(|cluster| {
         run(async {
             let leader = cluster.leader(0);
             let victim = others(cluster, leader)[0];

@@ -173,7 +173,7 @@ class Sleeper:
 
 
 def no_promise_is_broken(stage):
-    seed = int(os.environ.get("ROOKERY_DEVICES_SEED", random.randrange(10**9)))
+    seed = int(os.environ.get("ROOKERY_DEVICES_SEED", os.environ.get("ROOKERY_TEST_SEED", "1")))
     print(f"ROOKERY_DEVICES_SEED={seed}", flush=True)
     seconds = int(os.environ.get("ROOKERY_DEVICES_SECONDS", "20"))
     signal.alarm(signal.alarm(0) + seconds)

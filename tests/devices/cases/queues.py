@@ -9,7 +9,7 @@ from peers import VERSIONS
 from plant import REGISTRY
 from queue_calls import EVENTS, QueueFleet, id_in
 from rest import INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED
-from stage import same, until
+from stage import IS_STRICT, same, until
 
 SHARED = f"$share/workers/{EVENTS}"
 STATE = "$devices/d1/state"
@@ -111,8 +111,11 @@ def a_short_burst_is_not_dropped(stage):
         fleet.until_queue(path, messages=0)
         return fleet.queue(path)["dropped"] == before
 
-    # On a starved machine, the client really is too slow at times.
-    until(burst_passes, "a burst passes without a drop")
+    if IS_STRICT:
+        same([burst_passes() for _ in range(5)], [True] * 5)
+    else:
+        # On a starved machine, the client really is too slow at times.
+        until(burst_passes, "a burst passes without a drop")
 
 
 def dropped_stored_values_come_again(stage):

@@ -17,6 +17,8 @@ HOST = "127.0.0.1"
 # Longer than the longest pause between two attempts of an output.
 PATIENCE_S = 120
 CASE_S = 900
+# Set while a case has the machine to itself, and must make no allowance for starvation.
+IS_STRICT = bool(os.environ.get("ROOKERY_TEST_STRICT"))
 # Below the ports that the system hands out, and reserved as tests/harness/src/cluster/proxy.rs does it.
 PORTS = range(10_000, 30_000)
 

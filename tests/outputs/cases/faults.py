@@ -30,7 +30,7 @@ def all_targets_at_once(stage):
     """Each target is stopped, paused and cut off, while a node is. A node that is cut off still reaches the targets."""
     kafka.libraries()
     isolation = Isolation(stage)
-    seed = int(os.environ.get("ROOKERY_OUTPUTS_SEED", random.randrange(1 << 32)))
+    seed = int(os.environ.get("ROOKERY_OUTPUTS_SEED", os.environ.get("ROOKERY_TEST_SEED", "1")))
     print(f"ROOKERY_OUTPUTS_SEED={seed}")
     chance = random.Random(seed)
     targets = {it.__name__.split(".")[1]: it.Target(stage) for it in (web, postgres, mosquitto, influx, clickhouse)}

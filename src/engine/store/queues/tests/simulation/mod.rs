@@ -7,7 +7,7 @@
 //! [`checker`] verifies what they received. Each run ends with one long fault of a single node, during which
 //! [`liveness`] requires progress.
 //!
-//! `ROOKERY_SIMULATION_SEEDS=FIRST..END` runs other seeds.
+//! `ROOKERY_SIMULATION_RUNS` sets the number of seeds, and `ROOKERY_TEST_SEED` the first one.
 
 mod checker;
 mod clients;
@@ -97,8 +97,10 @@ fn run(seed: u64, without: Option<Safeguard>) -> (Vec<Violation>, u64) {
 
 #[test]
 fn nothing_acknowledged_is_lost_or_out_of_order_and_everything_drains() {
-    let seeds = std::env::var("ROOKERY_SIMULATION_SEEDS").unwrap_or("1..4".to_owned());
-    let (first, end) = seeds.split_once("..").expect("ROOKERY_SIMULATION_SEEDS is FIRST..END");
+    let variable =
+        |name, default: u64| std::env::var(name).map_or(default, |value| value.parse().expect(name));
+    let first = variable("ROOKERY_TEST_SEED", 1);
+    let seeds = first..first + variable("ROOKERY_SIMULATION_RUNS", 3);
     let fails = |seed: &u64| {
         let checked = std::panic::catch_unwind(|| {
             let violations = run(*seed, None).0;
@@ -106,7 +108,7 @@ fn nothing_acknowledged_is_lost_or_out_of_order_and_everything_drains() {
         });
         checked.inspect_err(|_| eprintln!("seed {seed} failed")).is_err()
     };
-    let failed: Vec<u64> = (first.parse().unwrap()..end.parse().unwrap()).filter(fails).collect();
+    let failed: Vec<u64> = seeds.filter(fails).collect();
     assert!(failed.is_empty(), "failed seeds: {failed:?}");
 }
 
