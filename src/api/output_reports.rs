@@ -46,7 +46,8 @@ impl OutputStatuses {
     /// Queries partitions and nodes concurrently, so that their timeouts overlap.
     pub async fn of(outputs: &Outputs, operators: &dyn Operators, selected: &[Arc<Output>]) -> Self {
         let question = question::Question::Outputs(AskOutputs {});
-        let (backlogs, parts) = tokio::join!(outputs.backlogs(selected), NodeOutputReports::ask(operators, &question));
+        let (backlogs, parts) =
+            tokio::join!(outputs.backlogs(selected), NodeOutputReports::ask(operators, &question));
         Self { backlogs, parts }
     }
 

@@ -79,19 +79,13 @@ pub enum PublishError {
     },
     /// The registry is disabled (U-D3).
     #[error("registry {registry_id} is disabled")]
-    RegistryDisabled {
-        registry_id: String,
-    },
+    RegistryDisabled { registry_id: String },
     /// The device that would publish is disabled.
     #[error("device {id} is disabled")]
-    DeviceDisabled {
-        id: String,
-    },
+    DeviceDisabled { id: String },
     /// The principal was deleted after the lookup.
     #[error("{id} does not exist")]
-    NotFound {
-        id: String,
-    },
+    NotFound { id: String },
     /// Storing the message would exceed a limit.
     #[error("permanent messages: {limit}")]
     StorageFull {

@@ -48,7 +48,9 @@ fn networks(texts: &[&str]) -> Vec<IpNet> {
 /// Why an address is not dialled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum OutOfReach {
-    #[error("is a link-local, multicast, unspecified or metadata address, which is never allowed as a target")]
+    #[error(
+        "is a link-local, multicast, unspecified or metadata address, which is never allowed as a target"
+    )]
     Never,
     #[error("is a private address: only a global admin may name one that is not in outputs.allow_networks")]
     Inner,

@@ -31,10 +31,7 @@ type Key = Zeroizing<[u8; 32]>;
 pub enum KeyRingError {
     /// The key file cannot be read or written.
     #[error("cannot use {}: {error}", path.display())]
-    File {
-        path: PathBuf,
-        error: io::Error,
-    },
+    File { path: PathBuf, error: io::Error },
     /// No node has the key.
     #[error(
         "its secrets need the file pki/secrets.key of the cluster that they were made in: put it on one node, or apply them again"
@@ -95,8 +92,9 @@ impl KeyRing {
         };
         let text = Zeroizing::new(text);
         let saved = text.split_whitespace().map(|line| key_of(&Zeroizing::new(STANDARD.decode(line).ok()?)));
-        let saved: Vec<Key> =
-            saved.collect::<Option<_>>().ok_or_else(|| failed(io::Error::other("a line is not a valid key")))?;
+        let saved: Vec<Key> = saved
+            .collect::<Option<_>>()
+            .ok_or_else(|| failed(io::Error::other("a line is not a valid key")))?;
         let mut all = saved.clone();
         for key in known.iter().cloned().chain(others.iter().take(KEYS_MAX).filter_map(|it| key_of(it))) {
             if !all.contains(&key) {

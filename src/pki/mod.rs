@@ -55,10 +55,7 @@ pub enum ServerPkiError {
     NoKey(PathBuf),
     /// A PEM section that cannot be decoded.
     #[error("{}: PEM cannot be decoded: {reason}", path.display())]
-    Pem {
-        path: PathBuf,
-        reason: String,
-    },
+    Pem { path: PathBuf, reason: String },
     /// A certificate that is not X.509.
     #[error("{}: certificate is not valid X.509 DER", .0.display())]
     NotX509(PathBuf),
@@ -83,10 +80,7 @@ pub enum ServerPkiError {
         present.display(),
         missing.display()
     )]
-    HalfAuthority {
-        present: PathBuf,
-        missing: PathBuf,
-    },
+    HalfAuthority { present: PathBuf, missing: PathBuf },
     /// A configured server name that is not allowed in a certificate.
     #[error("server name {0:?} must be a DNS name or an IP address")]
     ServerName(String),

@@ -181,7 +181,8 @@ impl Leadership {
     }
 
     pub(super) fn hears_quorum(core: &ReplicaCore, peers: &PartitionPeers) -> bool {
-        let heard = |set: &BTreeSet<u64>| set.iter().filter(|voter| peers.is_reachable(node_of(**voter))).count();
+        let heard =
+            |set: &BTreeSet<u64>| set.iter().filter(|voter| peers.is_reachable(node_of(**voter))).count();
         core.voters().iter().all(|set| heard(set) > set.len() / 2)
     }
 

@@ -130,18 +130,22 @@ pub fn restore(
     let replaced = read(backup, (&verified, attachment.as_ref()), content)?;
     let unfinished = storage.with_extension("restoring");
     remove(&unfinished)?;
-    let made =
-        create_member_directory(&unfinished, backup, &verified, replaced.as_deref().unwrap_or(&Copied(&verified)))
-            .and_then(|()| {
-                let unpacked = attachment.map_or(Ok(()), |it| unpack(&unfinished, &mut it.read()?));
-                Ok(unpacked.map_err(io_error("write the queues to", &unfinished))?)
-            })
-            .and_then(|()| Ok(unsafe_new_cluster(&unfinished, owner)?))
-            .and_then(|recovered| {
-                put_in_place(&unfinished, storage, aside.as_deref())
-                    .map_err(io_error("put in place", &unfinished))?;
-                Ok(recovered)
-            });
+    let made = create_member_directory(
+        &unfinished,
+        backup,
+        &verified,
+        replaced.as_deref().unwrap_or(&Copied(&verified)),
+    )
+    .and_then(|()| {
+        let unpacked = attachment.map_or(Ok(()), |it| unpack(&unfinished, &mut it.read()?));
+        Ok(unpacked.map_err(io_error("write the queues to", &unfinished))?)
+    })
+    .and_then(|()| Ok(unsafe_new_cluster(&unfinished, owner)?))
+    .and_then(|recovered| {
+        put_in_place(&unfinished, storage, aside.as_deref())
+            .map_err(io_error("put in place", &unfinished))?;
+        Ok(recovered)
+    });
     if made.is_err() {
         // Removes the partial result, so that a full disk is no fuller than before.
         let _next_attempt_does_it = remove(&unfinished);

@@ -22,7 +22,7 @@ use tokio::sync::Semaphore;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, run_blocking, not_found};
+use super::call::{Backend, accept, not_found, run_blocking};
 use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::follow::{StoredTimes, ViewSender, Viewer};

@@ -241,7 +241,8 @@ impl OutputService for OutputApi {
         let (_, pb::OutputName { space_id, name }) = accept(request)?;
         let output = self.find(&space_id, &name)?;
         let parts =
-            NodeOutputReports::ask(&*self.backend.operators, &question::Question::SkipOutput(output.id.0)).await;
+            NodeOutputReports::ask(&*self.backend.operators, &question::Question::SkipOutput(output.id.0))
+                .await;
         let messages = parts.of(&output).map(|it| it.failing).sum();
         Ok(Response::new(pb::MessageCount { messages, more: false }))
     }

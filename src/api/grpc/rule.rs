@@ -66,7 +66,8 @@ impl RuleService for RuleApi {
         let (_, request) = accept(request)?;
         let catalog = self.backend.catalog.view();
         let device = catalog.require_device(&request.device_id).map_err(ApiError::from)?;
-        let question = PermissionCheck { catalog: &catalog, device, topics: self.backend.operators.topic_options() };
+        let question =
+            PermissionCheck { catalog: &catalog, device, topics: self.backend.operators.topic_options() };
         let answer = match request.question {
             None => {
                 let list = |action| question.rights(action).iter().map(|it| question.right(it)).collect();
@@ -122,7 +123,8 @@ impl<'a> PermissionCheck<'a> {
                 Ok(pb::Answer { allowed: false, topics: Vec::new(), right })
             }
             Ok(found) => {
-                let by_rule = || self.deciding_rule(Action::Publish, topic, |right| levels_match(right, topic));
+                let by_rule =
+                    || self.deciding_rule(Action::Publish, topic, |right| levels_match(right, topic));
                 let right = if found.is_free() { by_rule() } else { None };
                 Ok(pb::Answer { allowed: true, topics: vec![found.to_string()], right })
             }
@@ -143,7 +145,8 @@ impl<'a> PermissionCheck<'a> {
         };
         let subscription = std::iter::once((filter, QoS::AtMostOnce));
         let free = resolve::free_selection(&principal, subscription, self.catalog).unwrap_or_default();
-        let by_rule = || self.deciding_rule(Action::Subscribe, filter, |right| intersect(filter, right).is_some());
+        let by_rule =
+            || self.deciding_rule(Action::Subscribe, filter, |right| intersect(filter, right).is_some());
         let right = if free.is_empty() { None } else { by_rule() };
         let free = free.iter().map(|(pattern, _)| pattern.to_string());
         let topics = interest.canonical_filters().chain(interest.alias_target()).chain(free).collect();

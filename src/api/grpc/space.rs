@@ -103,7 +103,12 @@ impl SpaceService for SpaceApi {
     ) -> Result<Response<pb::GetRoutesResponse>, Status> {
         let (_, request) = accept(request)?;
         let catalog = self.backend.catalog.view();
-        let unknown = || Status::not_found(format!("entity_id: there is no registry, device or broker {:?}", request.entity_id));
+        let unknown = || {
+            Status::not_found(format!(
+                "entity_id: there is no registry, device or broker {:?}",
+                request.entity_id
+            ))
+        };
         let publisher = catalog.principal(&request.entity_id).ok_or_else(unknown)?;
         let topic =
             resolve::publish(&publisher, &request.topic, &catalog).map_err(|refusal| refused(&refusal))?;

@@ -128,7 +128,11 @@ impl TwinReading {
 
 impl TwinApi {
     pub fn new(backend: Backend) -> Self {
-        Self { backend, locks: (0..LOCK_STRIPES).map(|_| Mutex::default()).collect(), hasher: RandomState::new() }
+        Self {
+            backend,
+            locks: (0..LOCK_STRIPES).map(|_| Mutex::default()).collect(),
+            hasher: RandomState::new(),
+        }
     }
 
     /// Retries on version conflicts. Each conflict means that another update succeeded, so the system as a whole makes

@@ -39,7 +39,8 @@ impl JsonStyle {
     /// Yandex-compatible responses omit default values, and encode 64-bit integers as strings. Rookery's own responses
     /// use numbers and include every field, so that callers need not know the defaults.
     fn json(&self, message: &[u8]) -> Result<String, Status> {
-        let unreadable = |error: &dyn std::fmt::Display| Status::internal(format!("cannot encode the response: {error}"));
+        let unreadable =
+            |error: &dyn std::fmt::Display| Status::internal(format!("cannot encode the response: {error}"));
         let message =
             DynamicMessage::decode(self.descriptor.clone(), message).map_err(|it| unreadable(&it))?;
         let options = SerializeOptions::new()

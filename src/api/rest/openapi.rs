@@ -346,9 +346,7 @@ mod tests {
         assert_eq!(*get("/paths/~1endpoints/get/security"), json!([]));
         let follow = get("/paths/~1rookery~1v1~1messages:follow/get");
         assert!(follow["responses"]["200"]["content"]["application/x-ndjson"].is_object());
-        assert!(
-            follow["description"].as_str().is_some_and(|text| text.starts_with("Opens a live view"))
-        );
+        assert!(follow["description"].as_str().is_some_and(|text| text.starts_with("Opens a live view")));
 
         let mut found = Vec::new();
         references(&document, &mut found);

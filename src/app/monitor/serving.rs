@@ -24,6 +24,7 @@ pub fn fenced_since(lease: &Lease) -> Option<Timestamp> {
 
 /// Why the node has not joined a cluster yet; `None` once it has.
 pub fn waits_for_cluster(status: &NodeStatus) -> Option<String> {
-    let reason = || status.failure.clone().unwrap_or_else(|| "it is contacting the nodes listed in --join".to_owned());
+    let reason =
+        || status.failure.clone().unwrap_or_else(|| "it is contacting the nodes listed in --join".to_owned());
     (status.state == NodeState::Joining).then(reason)
 }

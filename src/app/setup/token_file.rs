@@ -156,7 +156,8 @@ impl TokenFile {
         stored.map_err(|error| format!("the token in the token file is not active yet: {error}"))?;
         let mut outcome = Ok(());
         // A previous token can reappear, through a restored backup or a node that starts with an old file.
-        for (hash, id) in self.earlier.iter().filter_map(|hash| Some((hash, self.node_created_token(hash)?))) {
+        for (hash, id) in self.earlier.iter().filter_map(|hash| Some((hash, self.node_created_token(hash)?)))
+        {
             if let Err(reason) = self.revoke(hash, &id).await {
                 outcome =
                     Err(format!("the earlier token {id} of the token file stays valid for now: {reason}"));

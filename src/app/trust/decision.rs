@@ -114,7 +114,13 @@ mod tests {
 
     fn third() -> TrustSituation {
         let trusted = authority("own");
-        TrustSituation { own_id: 3, is_listed: true, waits_for_unresponsive: true, trusted, has_clients: false }
+        TrustSituation {
+            own_id: 3,
+            is_listed: true,
+            waits_for_unresponsive: true,
+            trusted,
+            has_clients: false,
+        }
     }
 
     fn takes(situation: &TrustSituation, replies: &[(u64, TrustReply)]) -> String {

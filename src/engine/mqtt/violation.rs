@@ -74,19 +74,13 @@ pub enum Violation {
     },
     /// MQTT-1.5.3-1: a string is not well-formed UTF-8 (surrogates and overlong forms included).
     #[error("{field} is not well-formed UTF-8")]
-    IllFormedUtf8 {
-        field: &'static str,
-    },
+    IllFormedUtf8 { field: &'static str },
     /// MQTT-1.5.3-2: a string contains U+0000.
     #[error("{field} contains U+0000")]
-    NulCharacter {
-        field: &'static str,
-    },
+    NulCharacter { field: &'static str },
     /// MQTT 5, 1.5.4: a name should have no control character, and a receiver may refuse it then.
     #[error("{field} contains a control character")]
-    ControlCharacter {
-        field: &'static str,
-    },
+    ControlCharacter { field: &'static str },
     /// MQTT 5, 4.7.3-1: a topic filter has at least one character. Earlier versions answer it like any other malformed
     /// one.
     #[error("topic filter is empty")]
@@ -99,9 +93,7 @@ pub enum Violation {
     SharedName,
     /// MQTT 4.3: a message with QoS 1 is answered with PUBACK, one with QoS 2 with PUBREC and then PUBCOMP.
     #[error("the answer to message {packet_identifier} does not match its QoS")]
-    UnexpectedAcknowledgement {
-        packet_identifier: u16,
-    },
+    UnexpectedAcknowledgement { packet_identifier: u16 },
     /// MQTT 5, 3.14.2.2.2: DISCONNECT cannot set a non-zero Session Expiry Interval if it was 0 in CONNECT.
     #[error("DISCONNECT has a session expiry, and CONNECT had none")]
     SessionExpiryRaised,
@@ -163,14 +155,10 @@ pub enum Violation {
     UnsubscribeEmpty,
     /// MQTT 5, 1.5.5: a variable byte integer has at most four bytes.
     #[error("{field} has more than four bytes")]
-    VariableIntegerTooLong {
-        field: &'static str,
-    },
+    VariableIntegerTooLong { field: &'static str },
     /// MQTT 5, 1.5.5-1: a variable byte integer is written in its shortest form.
     #[error("{field} is not written in its shortest form")]
-    VariableIntegerNotMinimal {
-        field: &'static str,
-    },
+    VariableIntegerNotMinimal { field: &'static str },
     /// MQTT 5, 2.2.2.2: the property identifier is not defined.
     #[error("property {identifier:#04x} does not exist")]
     PropertyUnknown {
@@ -186,9 +174,7 @@ pub enum Violation {
     },
     /// MQTT 5, 2.2.2.2: of all properties only User Property may be repeated.
     #[error("{property} occurs twice")]
-    PropertyRepeated {
-        property: PropertyIdentifier,
-    },
+    PropertyRepeated { property: PropertyIdentifier },
     /// MQTT 5, 2.2.2.1: the length of the properties ends inside one of them.
     #[error("properties end inside the {property}")]
     PropertyTruncated {
@@ -197,10 +183,7 @@ pub enum Violation {
     },
     /// MQTT 5, 2.2.2.2: a property has a value that is reserved or must not be 0.
     #[error("{property} is {value}")]
-    PropertyValue {
-        property: PropertyIdentifier,
-        value: u32,
-    },
+    PropertyValue { property: PropertyIdentifier, value: u32 },
     /// MQTT 5, 3.3.2-14: a Response Topic is a topic name.
     #[error("response topic is empty or contains a wildcard")]
     ResponseTopic,
@@ -209,14 +192,10 @@ pub enum Violation {
     PublishWithSubscriptionIdentifier,
     /// MQTT 5, 3.3.2-8 and -9: a Topic Alias is between 1 and what the receiver has announced.
     #[error("topic alias is {alias}")]
-    TopicAliasInvalid {
-        alias: u16,
-    },
+    TopicAliasInvalid { alias: u16 },
     /// MQTT 5, 3.3.2.3.4: a Topic Alias must be defined before it replaces a topic name. Detected by the session.
     #[error("topic alias {alias} was never set")]
-    TopicAliasUnknown {
-        alias: u16,
-    },
+    TopicAliasUnknown { alias: u16 },
     /// MQTT 5, 3.3.4-7: the client exceeded the server's Receive Maximum. Detected by the session.
     #[error("more than {max} messages are unacknowledged")]
     ReceiveMaximumExceeded {

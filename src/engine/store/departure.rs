@@ -23,8 +23,9 @@ fn path(data_dir: &Path) -> PathBuf {
 /// # Errors
 /// If the marker cannot be written.
 pub fn mark(data_dir: &Path, node: &str) -> io::Result<()> {
-    let text =
-        format!("node {node} left its cluster; its next start empties {STORAGE_DIRECTORY}/ and joins as a new node\n");
+    let text = format!(
+        "node {node} left its cluster; its next start empties {STORAGE_DIRECTORY}/ and joins as a new node\n"
+    );
     write(data_dir, text.as_bytes())
 }
 

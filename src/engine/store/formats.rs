@@ -99,9 +99,7 @@ fn of_third_format(command: &Command, catalog: &Catalog) -> Option<&'static str>
         Command::Put(put) => of_choice(put.attributes.refused_publish)
             .or(of_sessions(&put.attributes.sessions))
             .or_else(|| match &put.entity {
-                PutEntity::Registry { authorities: Some(it), .. } if !it.list.is_empty() => {
-                    Some("CAs")
-                }
+                PutEntity::Registry { authorities: Some(it), .. } if !it.list.is_empty() => Some("CAs"),
                 PutEntity::Registry { rules, .. } => of_rules(rules.as_deref()?),
                 PutEntity::Device { disabled, .. } => of_device(*disabled),
                 PutEntity::Broker { .. } => None,

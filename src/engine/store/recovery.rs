@@ -80,7 +80,8 @@ pub(super) fn of_lost(
     let is_offline =
         |replica: &u64| is_member(node_of(*replica)) && catalog.epoch_of_node(node_of(*replica)).is_none();
     let lost: Vec<_> = (0..).zip(catalog.placements()).filter(|(_, it)| it.is_lost(is_member)).collect();
-    let ready = lost.iter().filter(|(_, it)| is_searched(catalog, status) && !it.voters.iter().any(is_offline));
+    let ready =
+        lost.iter().filter(|(_, it)| is_searched(catalog, status) && !it.voters.iter().any(is_offline));
     (ready.filter_map(|it| change(*it, hosts, status)).collect(), !lost.is_empty())
 }
 

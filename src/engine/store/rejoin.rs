@@ -21,10 +21,7 @@ pub fn mark(data_dir: &Path) -> io::Result<()> {
         return Err(io::Error::new(io::ErrorKind::NotFound, reason));
     }
     let file = data_dir.join(FILE);
-    fs::write(
-        &file,
-        format!("the next start keeps {STORAGE_DIRECTORY}/ aside and joins as a new node\n"),
-    )?;
+    fs::write(&file, format!("the next start keeps {STORAGE_DIRECTORY}/ aside and joins as a new node\n"))?;
     fs::File::open(&file)?.sync_all()?;
     fs::File::open(data_dir)?.sync_all()
 }

@@ -116,7 +116,8 @@ impl<Key: Ord + Copy, Value: Clone + Send + 'static> Callbacks<Key, Value> {
     /// Registers a waiter immediately, and returns its future. Dropping the future unregisters the waiter.
     pub(super) fn wait(self: &Arc<Self>, key: Key) -> impl Future<Output = Option<Value>> + use<Key, Value> {
         let (done, called) = oneshot::channel();
-        let entered = WaiterGuard(Arc::clone(self), self.add(key, Box::new(move |value| drop(done.send(value)))));
+        let entered =
+            WaiterGuard(Arc::clone(self), self.add(key, Box::new(move |value| drop(done.send(value)))));
         async move {
             let value = called.await.ok();
             drop(entered);

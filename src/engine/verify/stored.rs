@@ -179,7 +179,11 @@ mod tests {
         let dear = [("$101$", "$600001$"), ("m=47104", "m=4194304"), ("t=1", "t=17"), ("p=1", "p=5")];
         for (number, larger) in dear {
             let text = if number.starts_with('$') { MOSQUITTO_2_0 } else { MOSQUITTO_2_1 };
-            assert_eq!(refusal(&text.replace(number, larger)), Some(StoredHashError::TooExpensive), "{larger}");
+            assert_eq!(
+                refusal(&text.replace(number, larger)),
+                Some(StoredHashError::TooExpensive),
+                "{larger}"
+            );
         }
     }
 }

@@ -348,8 +348,8 @@ pub(crate) fn check_headers(headers: &BTreeMap<String, Json>) -> Result<(), Inva
     )?;
     headers.iter().try_for_each(|(name, value)| {
         let key = format!("headers.{}", name.escape_default());
-        let name =
-            HeaderName::try_from(name).map_err(|_invalid| InvalidKey::new(&key, "is not a valid header name"))?;
+        let name = HeaderName::try_from(name)
+            .map_err(|_invalid| InvalidKey::new(&key, "is not a valid header name"))?;
         require(!OWN_HEADERS.contains(&name.as_str()), &key, "is written by the node")?;
         require(
             value.as_str().is_none_or(|text| HeaderValue::try_from(text).is_ok()),
@@ -469,7 +469,11 @@ impl KafkaKeys {
         require(cfg!(feature = "kafka"), "brokers", "this program was built without the feature `kafka`")?;
         let are_fit =
             (1..=ENTRIES_MAX).contains(&self.brokers.len()) && self.addresses().all(|it| it.is_some());
-        require(are_fit, "brokers", format_args!("must be a list of 1 to {ENTRIES_MAX} HOST:PORT addresses"))?;
+        require(
+            are_fit,
+            "brokers",
+            format_args!("must be a list of 1 to {ENTRIES_MAX} HOST:PORT addresses"),
+        )?;
         self.sasl.iter().try_for_each(|sasl| check_name("sasl.username", &sasl.username))?;
         check_name("topic", &self.topic)
     }

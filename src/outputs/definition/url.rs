@@ -42,8 +42,7 @@ impl TryFrom<String> for TargetUrl {
         if text.len() > URL_BYTES_MAX {
             return Err(format!("must have at most {URL_BYTES_MAX} bytes"));
         }
-        let form =
-            "must be a URL such as SCHEME://HOST:PORT/PATH, with spaces and special characters percent-encoded";
+        let form = "must be a URL such as SCHEME://HOST:PORT/PATH, with spaces and special characters percent-encoded";
         let uri: Uri = text.trim().parse().map_err(|_invalid| form)?;
         let (scheme, authority) = uri.scheme_str().zip(uri.authority()).ok_or(form)?;
         let (user, host_port) = authority.as_str().rsplit_once('@').unzip();

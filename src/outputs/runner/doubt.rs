@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::failure::SendFailure;
-use crate::health::{OutputHealth, OngoingFailure};
+use crate::health::{OngoingFailure, OutputHealth};
 use crate::pace::now;
 
 /// The pauses between attempts.

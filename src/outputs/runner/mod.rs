@@ -34,7 +34,7 @@ use self::lanes::{Gathered, LaneId, Lanes, MESSAGE_OVERHEAD_BYTES};
 use self::memory::RecordMemory;
 use self::shared::RunnerState;
 use crate::failure::SendFailure;
-use crate::health::{OutputHealth, OngoingFailure};
+use crate::health::{OngoingFailure, OutputHealth};
 use crate::host::OutputHost;
 use crate::pace::now;
 use crate::record::Renderer;

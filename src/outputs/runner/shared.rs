@@ -11,7 +11,7 @@ use super::doubt::TargetEvidence;
 use super::lanes::Lanes;
 use super::memory::RecordMemory;
 use crate::failure::SendFailure;
-use crate::health::{OutputHealth, OngoingFailure};
+use crate::health::{OngoingFailure, OutputHealth};
 use crate::host::OutputHost;
 use crate::pace::{Pace, now};
 use crate::record::Renderer;

@@ -87,7 +87,8 @@ impl Comparison {
                     is_waiting |= report.is_running && peers.now - self.computing_at < FINISH_WAIT
                 }
                 None => {
-                    is_waiting |= peers.is_reachable(node_of(voter)) && peers.now - self.started_at < START_WAIT
+                    is_waiting |=
+                        peers.is_reachable(node_of(voter)) && peers.now - self.started_at < START_WAIT
                 }
             }
         }

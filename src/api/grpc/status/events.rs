@@ -52,7 +52,10 @@ impl DiagnosedIdentity<'_> {
     }
 
     /// The events of all nodes, newest first, and the newest ones as evidence.
-    pub fn merge(&self, histories: Vec<(String, node::DeviceHistory)>) -> (Vec<Happening>, Vec<pb::Evidence>) {
+    pub fn merge(
+        &self,
+        histories: Vec<(String, node::DeviceHistory)>,
+    ) -> (Vec<Happening>, Vec<pb::Evidence>) {
         let mut events: Vec<DescribedEvent> =
             histories.into_iter().flat_map(|(node, history)| self.events_of_node(&node, history)).collect();
         events.sort_by_key(|it| Reverse(it.happening.at));

@@ -108,7 +108,8 @@ impl<'a> Scan<'a> {
     /// Reading twins requires the editor role for every searched registry. Silently skipping the other registries would
     /// produce partial counts that look complete.
     pub fn check(&self, token: &ApiToken, registry_id: &str) -> Result<(), ApiError> {
-        if !TWIN_VARIABLES.into_iter().any(|it| self.reads(it)) && self.expressions().all(|it| it.parts.is_empty())
+        if !TWIN_VARIABLES.into_iter().any(|it| self.reads(it))
+            && self.expressions().all(|it| it.parts.is_empty())
         {
             return Ok(());
         }

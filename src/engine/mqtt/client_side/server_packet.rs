@@ -45,10 +45,7 @@ pub enum ServerPacket<'a> {
     /// Answers PINGREQ.
     Pingresp,
     /// The server closes the connection. Exists in version 5 only.
-    Disconnect {
-        reason: Reason,
-        reason_string: Option<&'a str>,
-    },
+    Disconnect { reason: Reason, reason_string: Option<&'a str> },
     /// A step of an enhanced authentication. Exists in version 5 only.
     Auth,
 }

@@ -31,7 +31,7 @@ use super::contract::{BatchEntry, OutputTarget, SendFuture, SendReceipts};
 use crate::definition::target::MqttKeys;
 use crate::dial::TargetDialer;
 use crate::failure::SendFailure;
-use crate::health::{OutputHealth, OngoingFailure};
+use crate::health::{OngoingFailure, OutputHealth};
 use crate::host::OutputHost;
 use crate::secrets::Secrets;
 
@@ -100,7 +100,9 @@ impl BridgeTarget {
             };
             let failure = failure.without(self.login.password.iter().map(|it| it.as_str()));
             if receives {
-                trouble.get_or_insert_with(|| OngoingFailure::new(&self.local.health)).note(failure.clone(), 0);
+                trouble
+                    .get_or_insert_with(|| OngoingFailure::new(&self.local.health))
+                    .note(failure.clone(), 0);
             }
             batch.into_iter().for_each(|batch| batch.finish(Some(failure.clone())));
             pause = backoff.next_delay();
