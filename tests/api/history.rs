@@ -1,4 +1,4 @@
-//! The history behind the console's charts, the same figures as metrics, and what a node says of its machine.
+//! The time series behind the console's charts, the matching metrics, and a node's host information.
 
 use std::fs;
 

@@ -1,5 +1,4 @@
-//! No answer is confidently wrong: what is found, what can be changed, and what is said when something is not done or
-//! not known.
+//! Commands give no misleading results: lookups, updates, and messages for failed or unknown outcomes.
 
 use std::fs;
 use std::io::Write as _;

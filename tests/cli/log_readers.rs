@@ -1,4 +1,4 @@
-//! What those see who read a node's log: the runtime of a container, the journal of systemd, a person at a first start.
+//! A node's log output in a container, under systemd and on first start.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;

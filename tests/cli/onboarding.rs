@@ -1,4 +1,4 @@
-//! Authorities, and looking after certificates and tokens.
+//! Commands for provisioning CAs and for maintaining certificates and tokens.
 
 use std::path::Path;
 

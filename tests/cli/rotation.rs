@@ -1,4 +1,4 @@
-//! Secrets and certificates are replaced in their files, and the old ones end.
+//! Rotating secrets and certificates in their files invalidates the old ones.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! What `serve` makes of a directory and of flags: the name of the node, and its certificate.
+//! How `serve` derives the node's name and certificate from its directory and flags.
 
 use std::net::TcpListener;
 use std::path::Path;

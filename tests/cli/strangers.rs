@@ -1,4 +1,4 @@
-//! What devices choose, as an operator sees it: nothing of it commands a terminal, turns a line round, or hides.
+//! Device-supplied text is printed safely: no terminal escapes, bidi overrides or invisible characters.
 
 use rookery_harness::fixture::{Fixture, Role};
 use rookery_harness::node::Node;

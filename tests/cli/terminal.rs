@@ -1,4 +1,4 @@
-//! What a person at a terminal sees, and a script does not: the program runs under `script`, which gives it a terminal.
+//! Interactive output. The program runs under `script`, which provides a pseudo-terminal.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;

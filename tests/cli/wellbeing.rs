@@ -1,4 +1,4 @@
-//! `rookery status`, and what it and others say about a node that is not well.
+//! How `rookery status` and other commands report an unhealthy node.
 
 use rookery_harness::cluster::{disk::SmallDisk, holds_within};
 use rookery_harness::node::Node;

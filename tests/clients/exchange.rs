@@ -1,4 +1,4 @@
-//! The plan of an exchange between a device and its registry, carried out by a foreign client.
+//! A scripted exchange between a device and its registry, run by a third-party client.
 
 use std::path::{Path, PathBuf};
 

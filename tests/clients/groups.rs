@@ -1,4 +1,4 @@
-//! Clients that we did not write share subscriptions.
+//! Shared subscriptions with third-party clients.
 
 use rookery_harness::{fixture::Role, runtime::run};
 

@@ -1,6 +1,5 @@
-//! Clients that we did not write, over TLS, by certificate and by password: mosquitto's command line, libraries for
-//! Python and JavaScript; the SDK of the original service; the demo; and the behaviours of the original service's
-//! samples.
+//! Third-party clients over TLS, with certificates and passwords: the Mosquitto tools, Python and JavaScript libraries,
+//! and the Yandex IoT Core SDK and samples. Also tests the demo.
 
 mod demo;
 mod exchange;

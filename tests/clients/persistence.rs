@@ -1,4 +1,4 @@
-//! Clients that we did not write, and our own, sleep and get what they have missed.
+//! Third-party clients and our own receive the messages queued while they were offline.
 
 use std::{path::Path, process::Command};
 

@@ -1,4 +1,4 @@
-//! Paho and gmqtt, two independent MQTT implementations for Python, and the SDK of the original service.
+//! Python clients: Paho, gmqtt and the Yandex IoT Core SDK.
 
 use rookery_harness::runtime::run;
 use serde_json::json;

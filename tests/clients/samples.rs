@@ -1,4 +1,4 @@
-//! What the samples of the original service do: they must work unchanged apart from host and authority.
+//! The Yandex IoT Core samples must work with only the host and CA changed.
 
 use rookery_harness::runtime::run;
 

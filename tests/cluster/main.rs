@@ -1,10 +1,7 @@
-//! Several nodes under attack: real processes, faults between them, and a history of all that clients saw, which is
-//! checked against the promises.
-//!
-//! [`history`] takes down what happens, [`checker`] judges it, [`workload`] makes things happen, [`nemesis`] breaks
-//! nodes, [`scenarios`] are the tests. Variables: `ROOKERY_CLUSTER_NETWORK` (`netns` or `proxy`),
-//! and of the random run
-//! `ROOKERY_CLUSTER_SEED`, `ROOKERY_CLUSTER_SECONDS`, `ROOKERY_CLUSTER_NODES`; of the subscribe-then-publish loop
+//! Fault injection tests on clusters of real processes. [`workload`] drives clients, [`nemesis`] injects faults,
+//! [`history`] records client events, [`checker`] verifies the guarantees, and [`scenarios`] holds the tests.
+//! `ROOKERY_CLUSTER_NETWORK` is `netns` or `proxy`. The random run reads `ROOKERY_CLUSTER_SEED`,
+//! `ROOKERY_CLUSTER_SECONDS` and `ROOKERY_CLUSTER_NODES`; the subscribe-then-publish loop reads
 //! `ROOKERY_CLUSTER_ITERATIONS`.
 //!
 //! # Which test attacks which promise

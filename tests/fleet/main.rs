@@ -1,4 +1,4 @@
-//! Fleets on running nodes: what users write into the fleet file and what becomes of it, and who is online.
+//! Fleet files and device presence, tested on running nodes.
 
 mod files;
 mod gateways;

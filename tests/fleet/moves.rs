@@ -1,4 +1,4 @@
-//! Files that move a whole fleet: exported, interrupted, by two at once.
+//! Migrating a fleet with files: export, interrupted apply and concurrent apply.
 
 use std::fs;
 use std::process::{Command, Stdio};

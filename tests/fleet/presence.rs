@@ -1,5 +1,4 @@
-//! Who is online, and why not: an offline device for each reason, by real clients, with the sentence that its owner
-//! reads.
+//! Device presence: real clients go offline for each possible reason, and the explanation is checked.
 
 mod cluster;
 mod lists;

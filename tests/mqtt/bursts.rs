@@ -1,4 +1,4 @@
-//! Packets with QoS 0 that come in a row are passed on in one piece. No client can tell.
+//! Batching of consecutive QoS 0 packets is invisible to clients.
 
 use std::fs;
 

@@ -1,5 +1,4 @@
-//! What public client programs rely on, one test for each of the fourteen field notes, named `note_NN_…`. REST, the
-//! third way in of note 12, does not exist yet.
+//! Behavior that publicly available client programs rely on.
 
 use std::process::Command;
 

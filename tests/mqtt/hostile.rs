@@ -1,6 +1,4 @@
-//! Malformed and malicious bytes; each test bears the number of its entry in the catalogue of attacks.
-//!
-//! Every attack must meet a clear refusal and cost nobody else anything, which the bystander checks.
+//! Malformed and malicious bytes must be rejected without affecting other clients (the bystander).
 
 use rookery_harness::{
     client::{Client, Outcome},

@@ -1,7 +1,5 @@
-//! Malformed and malicious packets of MQTT 5; each test bears the numbers of its entries in the catalogue of attacks.
-//!
-//! Which bytes are refused is for the unit tests of the codec. Here it shows that a refusal costs nobody else anything,
-//! that memory stays bounded and that the log names the cause.
+//! Malformed and malicious MQTT 5 packets. The codec's unit tests cover which bytes are rejected. These tests check
+//! that other clients are unaffected, memory stays bounded and the log names the cause.
 
 use rookery_harness::{
     client::Outcome,

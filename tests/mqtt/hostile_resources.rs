@@ -1,4 +1,4 @@
-//! Attacks on rights and resources by authenticated clients, and on time by silent ones.
+//! ACL bypass and resource exhaustion attempts by authenticated clients, and stalled connections.
 
 use rookery_harness::{
     client::{Client, Outcome, new_source},

@@ -1,4 +1,4 @@
-//! A metric is declared once, in the code; the manual repeats what a node says of it.
+//! The manual's metric descriptions match those that a node exports.
 
 use std::collections::BTreeSet;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! One client's mistake costs nobody else, and that client no more than its message.
+//! A client's error affects no other client and loses only the offending message.
 
 use rookery_harness::{
     client::{Client, Outcome},

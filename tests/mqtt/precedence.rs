@@ -1,4 +1,4 @@
-//! Certificate and password together, in the five combinations that the original service documents.
+//! Certificate and password together, in the five combinations that Yandex IoT Core documents.
 
 use rookery_harness::{
     certificates::{self, Certificate},

@@ -1,4 +1,4 @@
-//! Load balancers that say for whom they connect (PROXY protocol), and several addresses for one listener.
+//! The PROXY protocol, and listeners with several addresses.
 
 use std::net::Ipv4Addr;
 

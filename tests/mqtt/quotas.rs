@@ -1,5 +1,4 @@
-//! Limits of the original that are off unless they are configured: how often devices and brokers publish, and how many
-//! clients a broker has (U-M11).
+//! Optional Yandex IoT Core quotas: publish rates of devices and brokers, and clients per broker (U-M11).
 
 use std::fs;
 

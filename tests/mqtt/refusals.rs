@@ -1,4 +1,4 @@
-//! What the log says about clients that never got in: the mistakes of a first try.
+//! Log messages for connections rejected because of common setup errors.
 
 use rookery_harness::{
     certificates,

@@ -1,4 +1,4 @@
-//! Retained messages of free topics, in brokers and in registries with topic rules (U-M4).
+//! Retained messages on custom topics, in brokers and in registries with topic rules (U-M4).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Rights on free topics, by topic rules of a registry (A13, A14, A17, A19, A24, A34).
+//! Permissions on custom topics, granted by a registry's topic rules.
 
 use rookery_harness::{
     client::{Client, Outcome},

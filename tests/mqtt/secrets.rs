@@ -1,4 +1,4 @@
-//! No secret is in the log, even where it tells the most.
+//! No secret is logged, even at the most verbose level.
 
 use std::{fs, process::Command};
 

@@ -1,4 +1,4 @@
-//! MQTT over WebSocket on the ports of plain MQTT, and what clients do wrong with it (A5).
+//! MQTT over WebSocket on the regular MQTT ports, including invalid requests and frames.
 
 use rookery_harness::{
     fixture::{Fixture, PASSWORD, Role, unique_client_id},

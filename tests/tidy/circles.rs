@@ -1,4 +1,4 @@
-//! Modules that import each other in a circle cannot be read one after the other.
+//! Forbids import cycles between modules.
 //!
 //! Each module of a package, and each file or folder in it, is taken as a whole: what is below one may import what is
 //! below another, but not both ways, nor around through a third. Files further down share one job, and may share a

@@ -1,4 +1,4 @@
-//! The documents: links lead somewhere, and the manual speaks of today.
+//! Checks that documentation links resolve and that the manual describes only current behavior.
 
 use std::path::{Component, Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! Who may import whom, and which words a module must not know.
+//! Allowed imports and forbidden identifiers for each module.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The files of the repository and what is found in them.
+//! Reads the repository's files and collects findings.
 
 use std::fmt;
 use std::fs;

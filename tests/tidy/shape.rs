@@ -1,4 +1,4 @@
-//! Sizes, names and words that no file may have.
+//! Size limits, naming rules and forbidden words.
 
 use std::collections::BTreeMap;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Section 11.5: rules for aliases, through the management API.
+//! Alias validation in the management API.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Section 11.6: further choices, and publishing over gRPC.
+//! Further implementation choices, and publishing over gRPC.
 
 use rookery_harness::{api::Entity, fixture::Role, runtime::run};
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Section 11.3: what a subscriber receives, and under which name.
+//! Which messages a subscriber receives, and under which topic name.
 
 use std::{collections::HashMap, net::IpAddr};
 

@@ -1,4 +1,4 @@
-//! Section 11.4: the last message of `state` and `config` topics.
+//! The last message of `state` and `config` topics.
 
 use rookery_harness::{
     api::Entity,

@@ -1,4 +1,4 @@
-//! Section 11.1: which publishes are accepted, under which canonical topic, and which close the connection.
+//! Which publishes are accepted, under which canonical topic, and which close the connection.
 
 use rookery_harness::{fixture::Role, runtime::run};
 

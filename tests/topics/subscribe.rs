@@ -1,4 +1,4 @@
-//! Section 11.2: which filters are granted and which are refused with 0x80.
+//! Which filters are granted and which are rejected with 0x80.
 
 use rookery_harness::{fixture::Role, runtime::run};
 

@@ -1,7 +1,7 @@
-//! What was acknowledged is readable: at once, through any node, and in the end.
+//! Checks that acknowledged catalog writes are readable on every node, immediately and after the run.
 //!
-//! Each key has one writer, which writes one value after the other. A write without an answer may take effect at any
-//! later time; a write with an answer ends all before it, except those without an answer.
+//! Each key has one sequential writer. An unanswered write may take effect at any later time. An acknowledged write
+//! supersedes all earlier writes except the unanswered ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Equal state at equal index, and each client once.
+//! Checks that nodes have equal state at equal log index, and that no client is listed twice.
 
 use std::collections::{BTreeMap, HashMap};
 

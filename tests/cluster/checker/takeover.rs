@@ -1,4 +1,4 @@
-//! Of one client, one session lives.
+//! Checks that each client has at most one live session.
 //!
 //! A session lives after a moment if something that it sent after that moment was answered.
 

@@ -1,4 +1,4 @@
-//! A history by sessions and messages.
+//! Indexes a history by session and by message.
 
 use std::{
     collections::{HashMap, HashSet},

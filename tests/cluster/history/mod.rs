@@ -1,7 +1,7 @@
-//! What the clients of a cluster did and saw, in the order of one monotonic clock.
+//! Client events, ordered by one monotonic clock.
 //!
-//! What a client *does* is noted before it is sent, what it *sees* after it was read. So if one event is later than
-//! another here, it was later in truth wherever the rules need it.
+//! Requests are recorded before sending and responses after reading, so the recorded order matches the real order
+//! wherever the checker relies on it.
 
 mod recorder;
 

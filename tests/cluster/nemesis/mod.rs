@@ -1,4 +1,4 @@
-//! Breaks nodes, by a schedule that a seed decides.
+//! Injects faults on a seeded schedule.
 
 mod runner;
 mod schedule;

@@ -1,4 +1,4 @@
-//! What is broken, when and for how long. Pure.
+//! Generates the fault schedule: kinds, start times and durations. No I/O.
 
 use std::{fmt, time::Duration};
 

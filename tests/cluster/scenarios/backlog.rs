@@ -1,4 +1,4 @@
-//! Sleeping clients in most partitions, with numbered messages that wait for all of them.
+//! Fixture: offline clients in most partitions, each with a backlog of numbered messages.
 
 use rookery_harness::{
     api::Entity,

@@ -1,4 +1,4 @@
-//! What travels between nodes arrives as it was sent.
+//! Messages forwarded between nodes arrive unchanged.
 
 use rookery_harness::{client::Client, fixture::unique_client_id, packet::Message, runtime::run};
 

@@ -1,4 +1,4 @@
-//! Who must not get in.
+//! Unauthorized nodes cannot join the cluster.
 
 use std::{
     fs,

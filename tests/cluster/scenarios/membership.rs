@@ -1,4 +1,4 @@
-//! Nodes come and go by command.
+//! Adding and removing nodes with the CLI.
 
 use rookery_harness::{
     cluster::{Cluster, Options, name, network::Way},

@@ -1,4 +1,4 @@
-//! Who does not hear from a quorum serves nobody.
+//! A node that cannot reach a quorum stops serving clients.
 
 use rookery_harness::{
     client::{Client, Outcome},

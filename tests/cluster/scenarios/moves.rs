@@ -1,4 +1,4 @@
-//! Replicas spread over the nodes that store, and leave those that go, without losing what waits.
+//! Replicas spread over storage nodes and move off departing nodes without losing queued messages.
 
 use rookery_harness::{
     cluster::{Options, name, network::Way},

@@ -1,4 +1,4 @@
-//! A process that sleeps and wakes up: everything it knows may be old.
+//! A paused process resumes with stale state.
 
 use std::time::{Duration, Instant};
 

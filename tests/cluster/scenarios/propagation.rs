@@ -1,4 +1,4 @@
-//! SUBACK is a barrier: what is published on any node after it arrives.
+//! SUBACK is a barrier: a message published on any node after the SUBACK is delivered.
 
 use std::{
     hint,

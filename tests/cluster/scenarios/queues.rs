@@ -1,4 +1,4 @@
-//! What waits for sleeping clients outlives nodes, and follows the cluster as it grows and shrinks.
+//! Queued messages survive node failures and cluster resizing.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Clusters as a person makes them who follows README.md: own directories, no token and no certificate given.
+//! Clusters set up as in README.md: separate directories, no token or certificate supplied.
 
 use std::{
     fs,

@@ -1,4 +1,4 @@
-//! Random faults under a fleet that is watched: the promises hold whatever breaks.
+//! The guarantees hold for a recorded workload under random faults.
 
 use std::{env, process, sync::Arc, thread, time::Duration};
 

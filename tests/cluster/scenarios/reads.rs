@@ -1,4 +1,4 @@
-//! Answers about the catalog are new through every node, or there are none.
+//! Catalog reads on any node return current data or fail.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Topic rules count on every node at once.
+//! Topic rule changes take effect on every node immediately.
 
 use rookery_harness::{
     api::Entity,

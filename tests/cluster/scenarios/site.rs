@@ -1,4 +1,4 @@
-//! Entities of one test, and clients of them at any node.
+//! Creates one test's entities and connects their clients to any node.
 
 use rookery_harness::{
     api::Entity,

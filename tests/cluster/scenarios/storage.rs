@@ -1,4 +1,4 @@
-//! Permanent topics and monitoring are of the cluster, not of a node.
+//! Permanent topics and monitoring data are available on every node.
 
 use rookery_harness::{
     client::Outcome,

@@ -1,4 +1,4 @@
-//! All clients of a dead node come at once.
+//! All clients of a failed node reconnect at once.
 
 use rookery_harness::{
     client::Client,

@@ -1,4 +1,4 @@
-//! Volumes that come back from older copies.
+//! Data volumes restored from older snapshots.
 
 use std::thread;
 

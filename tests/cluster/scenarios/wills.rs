@@ -1,4 +1,4 @@
-//! A device that comes back is heard behind its own will, whoever listens where; one whose node dies is heard of.
+//! On every node, a last will precedes the reconnected device's messages. Node failure triggers last wills.
 
 use rookery_harness::{
     client::Client,

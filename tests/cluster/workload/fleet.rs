@@ -1,4 +1,4 @@
-//! Who is in the fleet.
+//! The set of clients in the workload.
 
 use std::{ops::Range, sync::Arc, time::Duration};
 

@@ -1,4 +1,4 @@
-//! What one client is and does.
+//! The identity and behavior of one workload client.
 
 use std::{collections::HashMap, ops::Range, sync::Arc, time::Duration};
 

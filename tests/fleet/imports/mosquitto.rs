@@ -1,4 +1,4 @@
-//! The same files in a running Mosquitto and, imported, here.
+//! Compares a running Mosquitto with Rookery after importing the same files.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};

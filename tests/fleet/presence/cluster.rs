@@ -1,4 +1,4 @@
-//! Any node knows what happened on all others.
+//! Every node reports presence events from all other nodes.
 
 use rookery_harness::client::Client;
 use rookery_harness::cluster::network::Way;

@@ -1,4 +1,4 @@
-//! The management API over gRPC with TLS and a bearer token, in the words of the tests.
+//! Test client for the management API, over gRPC with TLS and a bearer token.
 //!
 //! Every function returns the server's `Status` unchanged, so that a test can look at its code.
 

@@ -1,4 +1,4 @@
-//! The lines a node has written, and waiting for one.
+//! Captures a node's log and waits for matching lines.
 
 use std::{
     io::{BufRead, BufReader, Read},

@@ -1,4 +1,4 @@
-//! Topic rules, in the words of the tests.
+//! Test helpers for topic rules.
 
 use rookery_proto::rookery::fleet::v1::{self as pb, rule_service_client::RuleServiceClient};
 use tonic::Status;

@@ -1,4 +1,4 @@
-//! Scripts of other languages that use a node as a foreign program does.
+//! Runs scripts in other languages as external clients of a node.
 
 use std::{
     env,

@@ -1,4 +1,4 @@
-//! Persistent sessions and their settings as operators see them, in the words of the tests.
+//! Test helpers for the management API of persistent sessions.
 
 use rookery_proto::rookery::{
     admin::v1::{

@@ -1,4 +1,4 @@
-//! What a machine cannot check: without root, say, nobody mounts a file system or makes a network namespace.
+//! Skips tests that this machine cannot run, such as those needing root for mounts or namespaces.
 //!
 //! Such a test says so through [`because`] and returns. A script prints a line that begins with [`SCRIPT_PREFIX`],
 //! which [`script`](crate::script) passes on. `tests/run` finds the lines in the logs and lists them last. A missing

@@ -1,4 +1,4 @@
-//! One connection of a test client: bytes out, packets in. It knows no deadlines; its users have them.
+//! A test client's connection: writes bytes and reads packets. Callers apply the timeouts.
 
 use std::{
     io,

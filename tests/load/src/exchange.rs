@@ -1,7 +1,6 @@
-//! What driver processes tell each other: how far the messages of a publisher have arrived at the subscribers of
-//! another driver, so that its closed loop can go on.
+//! Drivers exchange delivery progress, so that a closed-loop publisher can have subscribers in another driver process.
 //!
-//! Datagrams over local sockets. What they carry is cumulative: what does not fit in now is told with the next.
+//! Progress is sent in local datagrams and is cumulative, so the next update covers one that did not fit.
 
 use std::collections::BTreeMap;
 use std::io;

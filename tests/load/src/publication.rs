@@ -1,4 +1,4 @@
-//! The whole report in a directory: tables, pictures and raw figures, for people who were not there.
+//! Writes the full report to a directory: tables, charts and raw data.
 
 use std::fmt::Write as _;
 use std::fs;

@@ -1,4 +1,4 @@
-//! The floor: what a machine can do with no broker at all.
+//! A minimal relay, as the performance baseline for brokers.
 //!
 //! One thread that finds packet borders, looks up the topic once for each run of adjacent packets and copies the
 //! run to the subscribers' sockets. It has no sessions, no packet identifiers of its own, no retries, no checks of

@@ -1,4 +1,4 @@
-//! What a queue sends: in which order, with which flags, and within which wishes of the connection.
+//! Delivery from queues: order, flags and per-connection limits.
 
 use rookery_harness::{
     client::Client,

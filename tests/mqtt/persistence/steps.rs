@@ -1,4 +1,4 @@
-//! The steps of a client that sleeps, and of those who write to it.
+//! Helpers for offline subscribers and their publishers.
 //!
 //! A queue sends at its own pace, so no PINGRESP proves that it is empty. A test publishes a last message instead, and
 //! expects everything up to it.

@@ -1,4 +1,4 @@
-//! Wills, which the cluster publishes: once, after their delay, and to those who sleep, too (U-M9).
+//! Last wills are published once, after their delay, and reach offline sessions too (U-M9).
 
 use rookery_harness::{
     fixture::{Fixture, Role, unique_client_id},

@@ -1,4 +1,4 @@
-//! QoS 2 as a client of the fleet does it: what it remembers between connections, and where it breaks them off.
+//! A workload client's QoS 2 state across connections, and the steps at which it disconnects.
 
 use std::sync::atomic::Ordering;
 

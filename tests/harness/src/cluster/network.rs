@@ -1,4 +1,4 @@
-//! Faults between nodes, whichever way they are made.
+//! A common interface for network faults, backed by namespaces or a proxy.
 
 use std::{env, net::IpAddr, sync::OnceLock, time::Duration};
 

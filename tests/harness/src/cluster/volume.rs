@@ -1,4 +1,4 @@
-//! Copies of a node's data directory, as snapshots of its volume, and their return.
+//! Snapshots and restores a node's data directory.
 
 use std::{
     fs,

@@ -1,4 +1,4 @@
-//! Many messages wait: what they cost, whether they survive, and what others feel when they are fetched.
+//! Measures a large backlog: cost, durability, and the effect of draining it on other clients.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;

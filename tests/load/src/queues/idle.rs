@@ -1,4 +1,4 @@
-//! What nodes cost that have nothing to do. All of them run side by side, so the same seconds are measured.
+//! Measures the resource use of idle nodes. All run concurrently, over the same interval.
 
 use std::thread;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Clients that go about their business while the broker does heavy work, and what they feel of it.
+//! Background clients that measure the impact of heavy broker work.
 
 use std::thread;
 

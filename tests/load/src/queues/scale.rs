@@ -1,4 +1,4 @@
-//! Whether more nodes carry more.
+//! Measures how throughput scales with the number of nodes.
 //!
 //! All nodes share the cores of one machine, so their rate together says nothing about that. What the busiest node pays
 //! for a message does, and so does the rate when each node has a limit of its own: a slow disk.

@@ -1,4 +1,4 @@
-//! Figures beside their goals.
+//! The table of results and targets.
 
 use std::fmt;
 

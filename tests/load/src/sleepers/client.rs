@@ -1,4 +1,4 @@
-//! A small client of MQTT 3.1.1 that comes, does one thing and leaves.
+//! A minimal MQTT 3.1.1 client for short-lived connections.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
