@@ -145,7 +145,7 @@ fn the_history_outlives_a_restart_and_a_damaged_file_stops_no_node() {
 }
 
 #[test]
-fn a_node_says_what_it_takes_of_its_machine() {
+fn a_node_reports_its_resource_usage() {
     run(async {
         let (channel, bearer) = Api::connect(node()).parts();
         let request = admin::GetNodeStatusRequest::default();

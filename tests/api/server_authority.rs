@@ -30,7 +30,7 @@ fn any_token_gets_the_certificate_of_the_authority() {
 }
 
 #[test]
-fn a_key_that_was_put_into_the_file_stays_there() {
+fn a_private_key_in_the_ca_file_is_not_served() {
     let node = Node::start(binary());
     run(async {
         let (api, certificate) = (Api::connect(&node), node.ca_pem());
@@ -41,7 +41,7 @@ fn a_key_that_was_put_into_the_file_stays_there() {
 }
 
 #[test]
-fn there_is_none_if_the_operator_brings_the_certificate() {
+fn no_ca_is_offered_with_an_operator_supplied_certificate() {
     let directory = janitor::new_directory("authority-");
     // Where the node would keep its own, and where the test's client looks for what to trust.
     certificates::issue_for_server(&directory.join("pki"));

@@ -84,7 +84,7 @@ fn commands_take_the_names_and_labels_of_a_fleet_file() {
 
 /// A retained command for a sleeping device was dropped without a word.
 #[test]
-fn what_is_not_delivered_or_not_retained_is_said() {
+fn undelivered_and_unretained_messages_are_reported() {
     runtime::run(async {
         let fixture = Fixture::create(node()).await;
         let (registry, device) = (fixture.id(Role::R), fixture.id(Role::D1));

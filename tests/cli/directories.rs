@@ -98,7 +98,7 @@ fn a_running_node_keeps_its_directory() {
 }
 
 #[test]
-fn what_root_writes_for_a_service_is_the_services() {
+fn files_written_by_root_belong_to_the_service_user() {
     let directory = janitor::new_directory("service-");
     let (data, backups) = (directory.join("data"), directory.join("backups"));
     fs::create_dir(&backups).expect("it can be made");

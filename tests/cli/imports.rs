@@ -85,7 +85,7 @@ fn the_same_export_gives_the_same_files_however_often() {
 }
 
 #[test]
-fn what_somebody_has_edited_stays_unless_it_may_go() {
+fn edited_files_are_overwritten_only_on_request() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("d.csv"), "name;Serial\npump-1;7\n").unwrap();
     let command = ["csv", "d.csv", "--map", "label.serial=Serial", "--registry-name", "plant-7"];

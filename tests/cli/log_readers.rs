@@ -42,7 +42,7 @@ fn a_node_can_write_nothing_but_json() {
 
 /// `journalctl -p warning` showed none of a node's errors.
 #[test]
-fn the_journal_and_no_other_reader_is_told_how_grave_a_line_is() {
+fn only_the_journal_gets_log_priorities() {
     let token = file_with("short");
     let logged = |is_journal: bool| {
         let directory = janitor::new_directory("journal-");

@@ -381,7 +381,7 @@ fn the_doctor_looks_at_the_machine_and_finds_what_is_wrong() {
 }
 
 #[test]
-fn who_watches_the_cluster_sees_a_node_go_and_is_told() {
+fn watching_the_cluster_reports_a_lost_node() {
     let node = Node::start(binary());
     let mut command = bare(&["top", "--format", "json", "--count", "2", "--interval", "1", "--retry", "1"]);
     command

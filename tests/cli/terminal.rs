@@ -126,7 +126,7 @@ fn the_first_start_says_how_to_go_on() {
 }
 
 #[test]
-fn what_cannot_be_undone_is_asked_for_at_a_terminal_only() {
+fn irreversible_commands_prompt_only_at_a_terminal() {
     let node = Node::start(binary());
     let name = field(&json(&node, &["cluster", "status"])["nodes"][0], "name");
     for answer in ["n\n", "\n"] {

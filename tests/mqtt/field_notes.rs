@@ -22,7 +22,7 @@ async fn by_password(fixture: &Fixture<'_>, role: Role, password: &str, client_i
 }
 
 #[test]
-fn note_01_a_client_identifier_is_not_an_identity() {
+fn a_client_identifier_is_not_an_identity() {
     run(async {
         let fixture = fixture().await;
         let connect = Connect::new("Test_Client_device");
@@ -39,7 +39,7 @@ fn note_01_a_client_identifier_is_not_an_identity() {
 }
 
 #[test]
-fn note_02_the_fourth_level_of_me_commands_is_the_command() {
+fn the_fourth_level_of_me_commands_is_the_command() {
     run(async {
         let fixture = fixture().await;
         let mut device = fixture.subscriber(Role::D1, "$me/device/commands/+").await;
@@ -49,7 +49,7 @@ fn note_02_the_fourth_level_of_me_commands_is_the_command() {
 }
 
 #[test]
-fn note_03_slashes_at_both_ends_and_subtopics() {
+fn slashes_at_both_ends_and_subtopics() {
     run(async {
         let fixture = fixture().await;
         let mut backend = fixture.subscriber(Role::R, "$devices/{D1}/events/#").await;
@@ -66,7 +66,7 @@ fn note_03_slashes_at_both_ends_and_subtopics() {
 }
 
 #[test]
-fn note_04_overlapping_wildcards_and_a_useless_filter_in_one_subscribe() {
+fn overlapping_wildcards_and_a_useless_filter_in_one_subscribe() {
     run(async {
         let fixture = fixture().await;
         let mut backend = fixture.connect(Role::R).await;
@@ -89,7 +89,7 @@ fn note_04_overlapping_wildcards_and_a_useless_filter_in_one_subscribe() {
 }
 
 #[test]
-fn note_05_state_is_read_back_with_and_without_retain_and_cleared_by_an_empty_payload() {
+fn state_is_read_back_with_and_without_retain_and_cleared_by_an_empty_payload() {
     run(async {
         let fixture = fixture().await;
         let topic = fixture.expand("$devices/{D1}/state");
@@ -106,7 +106,7 @@ fn note_05_state_is_read_back_with_and_without_retain_and_cleared_by_an_empty_pa
 }
 
 #[test]
-fn note_06_nobody_publishes_qos_2_and_subscribing_with_it_grants_it() {
+fn nobody_publishes_qos_2_and_subscribing_with_it_grants_it() {
     run(async {
         let fixture = fixture().await;
         let topic = fixture.expand("$devices/{D1}/events");
@@ -118,7 +118,7 @@ fn note_06_nobody_publishes_qos_2_and_subscribing_with_it_grants_it() {
 }
 
 #[test]
-fn note_07_tls_12_without_a_server_name_by_certificate_or_by_login_on_one_port() {
+fn tls_12_without_a_server_name_by_certificate_or_by_login_on_one_port() {
     run(async {
         let fixture = fixture().await;
         let old = TlsOptions { only_tls12: true, without_server_name: true, ..TlsOptions::default() };
@@ -135,7 +135,7 @@ fn note_07_tls_12_without_a_server_name_by_certificate_or_by_login_on_one_port()
 }
 
 #[test]
-fn note_08_keep_alives_client_identifiers_and_passwords_of_the_field() {
+fn keep_alives_client_identifiers_and_passwords_of_the_field() {
     run(async {
         let fixture = fixture().await;
         let client_id = format!("Test_Device-Client#1{}", "x".repeat(31));
@@ -152,7 +152,7 @@ fn note_08_keep_alives_client_identifiers_and_passwords_of_the_field() {
 }
 
 #[test]
-fn note_09_connect_subscribe_and_publish_in_one_segment_and_gone() {
+fn connect_subscribe_and_publish_in_one_segment_and_gone() {
     run(async {
         let fixture = fixture().await;
         let (topic, filter) =
@@ -170,7 +170,7 @@ fn note_09_connect_subscribe_and_publish_in_one_segment_and_gone() {
 }
 
 #[test]
-fn note_10_clean_session_0_is_accepted_and_starts_anew() {
+fn clean_session_0_is_accepted_and_starts_anew() {
     run(async {
         let fixture = fixture().await;
         // As `import yandex` sets it.
@@ -191,7 +191,7 @@ fn note_10_clean_session_0_is_accepted_and_starts_anew() {
 }
 
 #[test]
-fn note_11_wills_with_qos_1_and_retain_to_any_topic() {
+fn wills_with_qos_1_and_retain_to_any_topic() {
     run(async {
         let fixture = fixture().await;
         let topic = fixture.expand("$devices/{D1}/events/lwt");
@@ -222,7 +222,7 @@ fn command_line(arguments: &[&str]) {
 }
 
 #[test]
-fn note_12_command_line_grpc_and_mqtt_side_by_side() {
+fn command_line_grpc_and_mqtt_side_by_side() {
     run(async {
         let fixture = fixture().await;
         command_line(&[
@@ -252,7 +252,7 @@ fn note_12_command_line_grpc_and_mqtt_side_by_side() {
 }
 
 #[test]
-fn note_13_monitoring_under_both_names() {
+fn monitoring_under_both_names() {
     run(async {
         let fixture = fixture().await;
         for filter in ["$monitoring/{D1}/json", "$me/monitoring/json"] {
@@ -266,7 +266,7 @@ fn note_13_monitoring_under_both_names() {
 
 /// A board whose buffer is too small for a message breaks the connection and comes again, for ever.
 #[test]
-fn note_14_a_client_that_breaks_off_and_returns_is_always_let_in() {
+fn a_client_that_breaks_off_and_returns_is_always_let_in() {
     run(async {
         let fixture = fixture().await;
         let topic = fixture.expand("$devices/{D1}/config");

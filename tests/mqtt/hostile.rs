@@ -24,7 +24,7 @@ async fn refused_in_session(fixture: &Fixture<'_>, what: &str, bytes: &[u8]) {
 }
 
 #[test]
-fn a1_connect_announcing_256_mb_is_refused_at_its_header() {
+fn connect_announcing_256_mb_is_refused_at_its_header() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -46,7 +46,7 @@ fn a1_connect_announcing_256_mb_is_refused_at_its_header() {
 }
 
 #[test]
-fn a2_first_packet_is_connect_and_comes_once() {
+fn first_packet_is_connect_and_comes_once() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -70,7 +70,7 @@ fn a2_first_packet_is_connect_and_comes_once() {
 }
 
 #[test]
-fn a3_remaining_length_of_five_bytes_is_refused() {
+fn remaining_length_of_five_bytes_is_refused() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -88,7 +88,7 @@ fn a3_remaining_length_of_five_bytes_is_refused() {
 }
 
 #[test]
-fn a7_malformed_connects_end_the_connection_only() {
+fn malformed_connects_end_the_connection_only() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -134,7 +134,7 @@ fn random_bytes(count: usize, length: usize) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn a8_packets_of_a_server_are_refused() {
+fn packets_of_a_server_are_refused() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -158,7 +158,7 @@ fn a8_packets_of_a_server_are_refused() {
 }
 
 #[test]
-fn a9_contradictory_will_flags_are_refused() {
+fn contradictory_will_flags_are_refused() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -180,7 +180,7 @@ fn a9_contradictory_will_flags_are_refused() {
 }
 
 #[test]
-fn a10_text_that_is_not_utf_8_is_refused_everywhere() {
+fn text_that_is_not_utf_8_is_refused_everywhere() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -203,7 +203,7 @@ fn a10_text_that_is_not_utf_8_is_refused_everywhere() {
 }
 
 #[test]
-fn a10_unusual_utf_8_is_kept_as_it_is() {
+fn unusual_utf_8_is_kept_as_it_is() {
     run(async {
         let fixture = fixture().await;
         let mut client = fixture.connect(Role::B).await;
@@ -222,7 +222,7 @@ fn a10_unusual_utf_8_is_kept_as_it_is() {
 }
 
 #[test]
-fn a10_fields_of_65535_bytes_are_refused() {
+fn fields_of_65535_bytes_are_refused() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -246,7 +246,7 @@ fn a10_fields_of_65535_bytes_are_refused() {
 }
 
 #[test]
-fn a11_protocol_names_and_levels() {
+fn protocol_names_and_levels() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -274,7 +274,7 @@ fn a11_protocol_names_and_levels() {
 }
 
 #[test]
-fn a32_odd_publishes() {
+fn odd_publishes() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -299,7 +299,7 @@ fn a32_odd_publishes() {
 
 /// U-M11: there is no limit to the rate.
 #[test]
-fn a32_flood_is_acknowledged_in_full() {
+fn flood_is_acknowledged_in_full() {
     run(async {
         const FLOOD: u16 = 5000;
         let fixture = fixture().await;

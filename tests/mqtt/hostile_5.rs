@@ -46,7 +46,7 @@ fn grown(node: &Node, before: u64) -> u64 {
 }
 
 #[test]
-fn a7_a9_connects_that_are_cut_or_have_properties_that_they_must_not_have() {
+fn connects_that_are_cut_or_have_properties_that_they_must_not_have() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -83,7 +83,7 @@ fn a7_a9_connects_that_are_cut_or_have_properties_that_they_must_not_have() {
 }
 
 #[test]
-fn a7_properties_that_end_a_session_end_no_other() {
+fn properties_that_end_a_session_end_no_other() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -108,7 +108,7 @@ fn a7_properties_that_end_a_session_end_no_other() {
 }
 
 #[test]
-fn a27_slashes_in_every_topic_of_a_packet() {
+fn slashes_in_every_topic_of_a_packet() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -134,7 +134,7 @@ fn a27_slashes_in_every_topic_of_a_packet() {
 }
 
 #[test]
-fn a29_one_filter_with_ever_new_identifiers_is_one_subscription() {
+fn one_filter_with_ever_new_identifiers_is_one_subscription() {
     run(async {
         let fixture = fixture().await;
         let stage = Stage::new(&fixture, Role::B, 5).await;
@@ -150,7 +150,7 @@ fn a29_one_filter_with_ever_new_identifiers_is_one_subscription() {
 }
 
 #[test]
-fn a30_messages_that_are_never_released_are_as_many_as_was_announced() {
+fn unreleased_messages_are_limited_to_the_receive_maximum() {
     const RECEIVE_MAXIMUM: u16 = 1000;
     run(async {
         let fixture = fixture().await;
@@ -181,7 +181,7 @@ fn a30_messages_that_are_never_released_are_as_many_as_was_announced() {
 }
 
 #[test]
-fn a31_a_client_that_takes_one_message_and_no_more_ends_itself_only() {
+fn a_client_that_takes_one_message_and_no_more_ends_itself_only() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -207,7 +207,7 @@ fn a31_a_client_that_takes_one_message_and_no_more_ends_itself_only() {
 }
 
 #[test]
-fn a31_clients_that_take_small_packets_get_those_that_fit() {
+fn clients_that_take_small_packets_get_those_that_fit() {
     run(async {
         let fixture = fixture().await;
         let stage = Stage::new(&fixture, Role::B, 5).await;
@@ -245,7 +245,7 @@ fn a31_clients_that_take_small_packets_get_those_that_fit() {
 
 /// Odd identifiers, topics and aliases are among the scripts of `standard`.
 #[test]
-fn a32_a_flood_and_payloads_at_their_limits() {
+fn a_flood_and_payloads_at_their_limits() {
     run(async {
         let mut fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;

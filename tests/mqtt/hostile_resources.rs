@@ -13,7 +13,7 @@ use crate::{bystander::Bystander, fixture, node};
 const SUGGESTIVE_NAMES: [&str; 9] = ["#", "+", "a/+", "%c", "%u", "$", "../", "$devices/#", "*"];
 
 #[test]
-fn a4_slow_and_silent_connections_end_at_a_deadline() {
+fn slow_and_silent_connections_end_at_a_deadline() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -52,7 +52,7 @@ fn a4_slow_and_silent_connections_end_at_a_deadline() {
 }
 
 #[test]
-fn a13_names_that_look_like_patterns_grant_nothing() {
+fn names_that_look_like_patterns_grant_nothing() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -70,7 +70,7 @@ fn a13_names_that_look_like_patterns_grant_nothing() {
 }
 
 #[test]
-fn a14_broad_filters_select_nothing_that_may_not_be_read() {
+fn broad_filters_select_nothing_that_may_not_be_read() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -125,7 +125,7 @@ fn a14_broad_filters_select_nothing_that_may_not_be_read() {
 }
 
 #[test]
-fn a15_malformed_shared_filters_are_refused_and_harmless() {
+fn malformed_shared_filters_are_refused_and_harmless() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -144,7 +144,7 @@ fn a15_malformed_shared_filters_are_refused_and_harmless() {
 }
 
 #[test]
-fn a17_wills_reach_no_topic_that_a_publish_may_not() {
+fn wills_reach_no_topic_that_a_publish_may_not() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -194,7 +194,7 @@ fn a17_wills_reach_no_topic_that_a_publish_may_not() {
 }
 
 #[test]
-fn a20_client_identifier_of_another_device_has_no_effect() {
+fn client_identifier_of_another_device_has_no_effect() {
     run(async {
         let fixture = fixture().await;
         let connect = Connect::new(&unique_client_id());
@@ -209,7 +209,7 @@ fn a20_client_identifier_of_another_device_has_no_effect() {
 }
 
 #[test]
-fn a24_no_way_of_publishing_goes_around_the_check() {
+fn no_way_of_publishing_goes_around_the_check() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -249,7 +249,7 @@ fn a24_no_way_of_publishing_goes_around_the_check() {
 }
 
 #[test]
-fn a25_password_guessing_costs_nobody_else_anything() {
+fn password_guessing_costs_nobody_else_anything() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -276,7 +276,7 @@ fn a25_password_guessing_costs_nobody_else_anything() {
 }
 
 #[test]
-fn a27_topic_with_65400_slashes() {
+fn topic_with_65400_slashes() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -304,7 +304,7 @@ async fn refuses_filter(fixture: &Fixture<'_>, role: Role, filter: &str) {
 }
 
 #[test]
-fn a29_subscriptions_of_one_session_are_bounded() {
+fn subscriptions_of_one_session_are_bounded() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -322,7 +322,7 @@ fn a29_subscriptions_of_one_session_are_bounded() {
 }
 
 #[test]
-fn a29_same_filter_subscribed_for_ever_takes_one_place() {
+fn same_filter_subscribed_for_ever_takes_one_place() {
     run(async {
         let fixture = fixture().await;
         let mut client = fixture.connect(Role::B).await;
@@ -339,7 +339,7 @@ fn a29_same_filter_subscribed_for_ever_takes_one_place() {
 }
 
 #[test]
-fn a33_endless_keep_alives_hold_no_place_of_others() {
+fn endless_keep_alives_hold_no_place_of_others() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -358,7 +358,7 @@ fn a33_endless_keep_alives_hold_no_place_of_others() {
 }
 
 #[test]
-fn a40_client_identifiers_that_collide_as_file_names_are_separate_sessions() {
+fn client_identifiers_that_collide_as_file_names_are_separate_sessions() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -384,7 +384,7 @@ fn a40_client_identifiers_that_collide_as_file_names_are_separate_sessions() {
 }
 
 #[test]
-fn a40_unread_bytes_of_one_session_do_not_reach_another() {
+fn unread_bytes_of_one_session_do_not_reach_another() {
     run(async {
         let fixture = fixture().await;
         let topic = fixture.expand("$devices/{D1}/commands");

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use crate::node;
 
 #[test]
-fn the_first_group_of_the_client_is_taken() {
+fn the_clients_first_key_exchange_group_is_selected() {
     let address = node().address("mqtts").to_string();
     for (groups, key) in [("X25519:P-256:P-384", "X25519"), ("P-256:X25519:P-384", "prime256v1")] {
         for version in ["-tls1_3", "-tls1_2"] {

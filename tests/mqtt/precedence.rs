@@ -14,7 +14,7 @@ use crate::fixture;
 const WRONG: &str = "Wr0ngPasswordForDevice";
 
 #[test]
-fn row_1_wrong_certificate_and_wrong_password_are_refused() {
+fn wrong_certificate_and_wrong_password_are_refused() {
     run(async {
         let fixture = fixture().await;
         prepare(&fixture).await;
@@ -23,7 +23,7 @@ fn row_1_wrong_certificate_and_wrong_password_are_refused() {
 }
 
 #[test]
-fn row_2_wrong_certificate_and_right_password_are_accepted() {
+fn wrong_certificate_and_right_password_are_accepted() {
     run(async {
         let fixture = fixture().await;
         prepare(&fixture).await;
@@ -33,7 +33,7 @@ fn row_2_wrong_certificate_and_right_password_are_accepted() {
 }
 
 #[test]
-fn row_3_right_certificate_and_wrong_password_are_refused() {
+fn right_certificate_and_wrong_password_are_refused() {
     run(async {
         let fixture = fixture().await;
         prepare(&fixture).await;
@@ -43,7 +43,7 @@ fn row_3_right_certificate_and_wrong_password_are_refused() {
 }
 
 #[test]
-fn row_4_right_certificate_and_right_password_are_accepted() {
+fn right_certificate_and_right_password_are_accepted() {
     run(async {
         let fixture = fixture().await;
         prepare(&fixture).await;
@@ -53,7 +53,7 @@ fn row_4_right_certificate_and_right_password_are_accepted() {
 }
 
 #[test]
-fn row_5_certificate_of_another_device_and_right_password_are_accepted_as_the_login() {
+fn certificate_of_another_device_and_right_password_are_accepted_as_the_login() {
     run(async {
         let fixture = fixture().await;
         prepare(&fixture).await;

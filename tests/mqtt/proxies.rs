@@ -67,7 +67,7 @@ fn the_address_of_the_client_is_the_one_in_the_header() {
 }
 
 #[test]
-fn a12_headers_that_are_wrong_missing_or_of_strangers_end_the_connection() {
+fn invalid_missing_or_untrusted_proxy_headers_close_the_connection() {
     let node = node_behind_a_balancer();
     run(async {
         let fixture = Fixture::create(&node).await;

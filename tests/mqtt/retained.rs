@@ -85,7 +85,7 @@ fn messages_of_one_client_stay_in_order_though_some_are_retained() {
 }
 
 #[test]
-fn a18_a24_only_who_may_read_gets_it_and_only_while_its_publisher_may_send_it() {
+fn retained_delivery_requires_subscriber_and_publisher_permissions() {
     run(async {
         let fixture = fixture().await;
         let registry = fixture.entity(Role::R).clone();
@@ -164,12 +164,12 @@ fn retained_messages_survive_the_end_of_the_process() {
 }
 
 #[test]
-fn a28_a_slow_subscriber_gets_all_of_many_topics_while_they_change() {
+fn a_slow_subscriber_gets_all_of_many_topics_while_they_change() {
     read_slowly_while_all_change(false);
 }
 
 #[test]
-fn a28_so_does_one_of_version_5() {
+fn a_slow_mqtt_5_subscriber_gets_all_of_many_topics_while_they_change() {
     read_slowly_while_all_change(true);
 }
 

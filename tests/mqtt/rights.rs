@@ -62,7 +62,7 @@ fn devices_use_what_the_rules_give_them_and_the_registry_uses_all() {
 }
 
 #[test]
-fn a14_a24_a_device_reaches_nothing_of_another_by_any_name() {
+fn a_device_reaches_nothing_of_another_by_any_name() {
     run(async {
         let fixture = pumps(&[own_names()]).await;
         let mut second = fixture.subscriber(Role::D2, "do/pump-2/#").await;
@@ -103,7 +103,7 @@ fn a14_a24_a_device_reaches_nothing_of_another_by_any_name() {
 }
 
 #[test]
-fn a17_a_will_is_held_to_the_rules_of_the_moment_in_which_it_fires() {
+fn a_will_is_held_to_the_rules_of_the_moment_in_which_it_fires() {
     run(async {
         let fixture = pumps(&[own_names()]).await;
         let mut registry = fixture.subscriber(Role::R, "#").await;
@@ -129,7 +129,7 @@ fn a17_a_will_is_held_to_the_rules_of_the_moment_in_which_it_fires() {
 }
 
 #[test]
-fn a13_values_that_would_be_wildcards_are_refused_and_an_absent_name_grants_nothing() {
+fn values_that_would_be_wildcards_are_refused_and_an_absent_name_grants_nothing() {
     run(async {
         let fixture = fixture().await;
         set(&fixture, &[Rule::new(&["{name}/#"], &["{name}/#"])]).await;
@@ -147,7 +147,7 @@ fn a13_values_that_would_be_wildcards_are_refused_and_an_absent_name_grants_noth
 }
 
 #[test]
-fn a19_a_right_that_goes_and_comes_back_counts_for_connected_clients() {
+fn a_right_that_goes_and_comes_back_counts_for_connected_clients() {
     run(async {
         let rules = [own_names(), Rule::new(&["other"], &[])];
         let fixture = pumps(&rules).await;
@@ -203,7 +203,7 @@ fn of_two_filters_that_overlap_one_ends_and_the_other_goes_on() {
 }
 
 #[test]
-fn a34_aliases_and_rules_that_hide_each_other_are_refused() {
+fn aliases_and_rules_that_hide_each_other_are_refused() {
     run(async {
         let fixture = pumps(&[own_names()]).await;
         let (device, registry) = (fixture.entity(Role::D2), fixture.entity(Role::R));
@@ -220,7 +220,7 @@ fn a34_aliases_and_rules_that_hide_each_other_are_refused() {
 
 /// This many sessions follow new rules in the background.
 #[test]
-fn a19_in_a_large_registry_a_right_goes_at_once_and_others_are_not_interrupted() {
+fn in_a_large_registry_a_right_goes_at_once_and_others_are_not_interrupted() {
     run(async {
         let rules = [Rule::new(&[], &["lasts"]), Rule::new(&[], &["goes"])];
         let fixture = pumps(&rules).await;

@@ -46,7 +46,7 @@ async fn connected_at_last(fixture: &Fixture<'_>, connect: &Connect) -> Client {
 
 /// Each end of a session let all who waited for it begin again: the square of their number in steps.
 #[test]
-fn a21_of_many_connections_with_one_identifier_one_stays() {
+fn of_many_connections_with_one_identifier_one_stays() {
     run(async {
         let fixture = fixture().await;
         let connect = Connect::new(&unique_client_id());
@@ -70,7 +70,7 @@ fn a21_of_many_connections_with_one_identifier_one_stays() {
 
 /// Two clients with one identifier that throw each other out for ever kept the log busy.
 #[test]
-fn a21_a_takeover_war_is_slowed_down_and_the_session_that_there_is_lives_on() {
+fn repeated_takeovers_are_throttled_and_the_current_session_survives() {
     run(async {
         let fixture = fixture().await;
         let connect = Connect::new(&unique_client_id());

@@ -36,7 +36,7 @@ async fn connack(socket: &mut WebSocket) -> u8 {
 }
 
 #[test]
-fn borders_of_frames_mean_nothing() {
+fn packets_are_independent_of_frame_boundaries() {
     run(async {
         let fixture = fixture().await;
         let topic = fixture.expand("$devices/{D1}/events");
@@ -91,7 +91,7 @@ fn large_messages_pass_both_ways() {
 }
 
 #[test]
-fn a5_frames_that_mqtt_does_not_use_end_the_connection() {
+fn frames_that_mqtt_does_not_use_end_the_connection() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -126,7 +126,7 @@ fn a5_frames_that_mqtt_does_not_use_end_the_connection() {
 }
 
 #[test]
-fn a5_requests_that_open_nothing_are_told_what_is_missing() {
+fn failed_upgrade_requests_get_an_explanation() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -179,7 +179,7 @@ fn any_path_large_cookies_and_the_short_key_of_paho_for_android_open_a_websocket
 }
 
 #[test]
-fn a5_pings_and_messages_that_nobody_reads_cost_bounded_memory() {
+fn pings_and_messages_that_nobody_reads_cost_bounded_memory() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
@@ -224,7 +224,7 @@ fn a5_pings_and_messages_that_nobody_reads_cost_bounded_memory() {
 
 /// Any web page can have a browser open a WebSocket, and the browser shows its user's certificate.
 #[test]
-fn a5_a_certificate_counts_only_for_pages_that_are_trusted() {
+fn a_certificate_counts_only_for_pages_that_are_trusted() {
     let mut launch = Launch::new(binary().as_ref(), &janitor::new_directory("origins-"));
     let origins = "https://console.example.com:443,http://localhost:3000";
     launch.environment.push(("ROOKERY_LISTEN__WEBSOCKET_ORIGINS".to_owned(), origins.to_owned()));

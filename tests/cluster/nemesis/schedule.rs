@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_decides_everything() {
+    fn the_schedule_is_determined_by_its_seed() {
         let of = |seed| schedule(seed, limits(600), Part::Nodes);
         assert_eq!(of(7), of(7));
         assert_ne!(of(7), of(8));

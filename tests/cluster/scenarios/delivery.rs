@@ -37,7 +37,7 @@ fn order_is_kept_between_nodes_and_nothing_comes_twice() {
 
 /// Protocols between nodes that are made of lines can be spoken to by a topic with a line break.
 #[test]
-fn a38_control_characters_in_topics_reach_no_other_node() {
+fn control_characters_in_topics_reach_no_other_node() {
     on_three_nodes(|cluster| {
         run(async {
             let site = Site::create(cluster).await;

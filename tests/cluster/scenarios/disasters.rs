@@ -64,7 +64,7 @@ fn a_cluster_that_is_recovered_from_a_node_without_replicas_ends_the_sessions() 
 }
 
 #[test]
-fn partitions_without_a_majority_go_on_from_their_survivors_at_the_operators_word() {
+fn an_operator_recovers_partitions_without_a_majority_from_surviving_replicas() {
     on_own_nodes(Options { learners: 2, ..Options::three(Way::of_choice()) }, |cluster| {
         run(async {
             let mut backlog = Backlog::of_new_broker(cluster).await;

@@ -15,7 +15,7 @@ use super::{
 use crate::workload::Workload;
 
 #[test]
-fn a44_a_full_disk_on_one_node_stops_nothing_and_loses_nothing() {
+fn a_full_disk_on_one_node_stops_nothing_and_loses_nothing() {
     if SmallDisk::mount(1).is_none() {
         return;
     }

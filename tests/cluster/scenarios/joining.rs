@@ -15,7 +15,7 @@ use rookery_harness::{
 use super::{on_own_nodes, site::Site};
 
 #[test]
-fn a39_strangers_do_not_get_into_the_cluster() {
+fn unauthorized_nodes_cannot_join_the_cluster() {
     on_own_nodes(Options::three(Way::of_choice()), |cluster| {
         wrong_secret(cluster);
         garbage(cluster);

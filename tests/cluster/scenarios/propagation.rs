@@ -57,7 +57,7 @@ impl Drop for Pressure {
 }
 
 #[test]
-fn p1_subscribe_then_publish_on_another_node_misses_nothing() {
+fn subscribe_then_publish_on_another_node_misses_nothing() {
     on_three_nodes(|cluster| {
         let iterations = variable("ROOKERY_CLUSTER_ITERATIONS", ITERATIONS);
         if !cluster.network().delay(DELAY) {

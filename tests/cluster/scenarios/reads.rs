@@ -53,7 +53,7 @@ fn what_one_node_has_acknowledged_every_node_knows_at_once() {
 }
 
 #[test]
-fn a_login_that_another_node_has_just_made_is_good() {
+fn credentials_just_created_on_another_node_are_accepted() {
     on_three_nodes(|cluster| {
         run(async {
             for writer in 0..cluster.size() {
@@ -80,7 +80,7 @@ fn a_login_that_another_node_has_just_made_is_good() {
 }
 
 #[test]
-fn without_a_quorum_only_old_answers_are_left() {
+fn without_a_quorum_only_stale_reads_succeed() {
     on_three_nodes(|cluster| {
         run(async {
             let alone = others(cluster, cluster.leader(0))[0];

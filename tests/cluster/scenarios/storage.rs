@@ -58,7 +58,7 @@ async fn reads(site: &Site<'_>, node: usize, state: &str, monitoring: &str) {
 
 /// What was stored through any node is what a subscriber on another gets right after: a barrier as well.
 #[test]
-fn p1_a_stored_message_is_seen_by_the_next_subscriber_on_another_node() {
+fn a_stored_message_is_seen_by_the_next_subscriber_on_another_node() {
     on_three_nodes(|cluster| {
         run(async {
             let site = Site::create(cluster).await;
@@ -76,7 +76,7 @@ fn p1_a_stored_message_is_seen_by_the_next_subscriber_on_another_node() {
 
 /// The same with RETAIN on free topics, and the last value stays the last one wherever it is read.
 #[test]
-fn p1_a_retained_message_is_seen_by_the_next_subscriber_on_another_node() {
+fn a_retained_message_is_seen_by_the_next_subscriber_on_another_node() {
     on_three_nodes(|cluster| {
         run(async {
             let site = Site::create(cluster).await;

@@ -19,7 +19,7 @@ use super::{
 const CLIENTS: usize = 300;
 
 #[test]
-fn a36_all_clients_of_a_dead_node_come_back_at_once() {
+fn all_clients_of_a_dead_node_come_back_at_once() {
     on_three_nodes(|cluster| {
         run(async {
             let leader = cluster.leader(0);

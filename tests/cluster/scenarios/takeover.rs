@@ -48,7 +48,7 @@ fn a_newer_session_ends_the_older_one_on_another_node() {
 }
 
 #[test]
-fn a21_takeover_war_over_two_nodes_ends_with_one_session() {
+fn takeover_war_over_two_nodes_ends_with_one_session() {
     on_three_nodes(|cluster| {
         run(async {
             let site = Site::create(cluster).await;

@@ -19,7 +19,7 @@ const RETURNS: usize = 180;
 
 /// Messages of two nodes came to a third one over two links, and the older one could be the last.
 #[test]
-fn a_will_is_out_before_its_client_says_anything_new() {
+fn a_will_precedes_messages_from_the_reconnected_client() {
     // Watchers lose their sessions where a busy machine stops a node for longer than its lease.
     let environment = vec![("ROOKERY_CLUSTER__LEASE_MS".to_owned(), "10000".to_owned())];
     on_own_nodes(Options { environment, ..Options::three(Way::of_choice()) }, |cluster| {

@@ -151,7 +151,7 @@ fn two_live_sessions_of_a_client_are_caught() {
 }
 
 #[test]
-fn of_two_that_were_begun_together_either_may_live_but_not_both() {
+fn only_one_of_two_concurrent_sessions_may_survive() {
     let begun = |session| (session, Deed::Connecting { client: 10, node: 0 });
     let (first, second) = (begun(1), begun(2));
     let both = Story::default().deed(first.0, first.1).deed(second.0, second.1);
