@@ -61,7 +61,7 @@ impl ::prost::Name for AppendEntriesRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendEntriesResponse {
-    /// `partial_success` up to nothing.
+    /// A partial success in which no entry matched.
     #[prost(bool, tag = "5")]
     pub partial_success_none: bool,
     #[prost(oneof = "append_entries_response::Result", tags = "1, 2, 3, 4")]
@@ -128,7 +128,8 @@ pub struct VoteResponse {
     pub granted: bool,
     #[prost(message, optional, tag = "3")]
     pub last_log_id: ::core::option::Option<LogId>,
-    /// The node has not followed a leader since it started: its directory may be older than what it has confirmed.
+    /// The node has not followed a leader since it started, so its data directory may lack entries that it once
+    /// acknowledged.
     #[prost(bool, tag = "4")]
     pub unproven: bool,
 }
@@ -204,12 +205,13 @@ pub struct ProposeRequest {
     pub first_sequence: u64,
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub commands: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
-    /// The batch takes effect only if the sender's command of this sequence did; 0 if it is the first. So a batch that was
-    /// overtaken by a later one, on streams to two leaders for example, is not skipped over: the later one waits to be sent again.
+    /// The batch takes effect only if the sender's command with this sequence number did; 0 for the first batch. If a
+    /// batch overtakes an earlier one, for example on streams to two leaders, it has no effect and is resent, so the
+    /// earlier batch is not skipped.
     #[prost(uint64, tag = "4")]
     pub after_sequence: u64,
-    /// A change of the cluster's own table of nodes, encoded as in the log on disk, instead of commands. A node that does not
-    /// lead may only change what concerns itself.
+    /// A change to the cluster's node table instead of `commands`, encoded as in the log on disk. A non-leader may change
+    /// only its own record.
     #[prost(bytes = "bytes", tag = "5")]
     pub system: ::prost::bytes::Bytes,
 }
@@ -234,13 +236,13 @@ pub struct ProposeResponse {
 pub mod propose_response {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Result {
-        /// The batch is committed at this index; its results come with its local apply.
+        /// The batch was committed at this index. The sender gets the results when it applies the entry.
         #[prost(uint64, tag = "2")]
         CommittedIndex(u64),
-        /// Send it again, to the leader named here if any. It may be in the log.
+        /// The sender must retry, with the given leader if there is one. The batch may already be in the log.
         #[prost(message, tag = "3")]
         NotLeader(super::NotLeader),
-        /// Refused for good; it has no effect.
+        /// The batch was permanently rejected for this reason, and has no effect.
         #[prost(string, tag = "4")]
         Refused(::prost::alloc::string::String),
     }
@@ -272,7 +274,7 @@ impl ::prost::Name for NotLeader {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RenewLeaseRequest {
-    /// Of the term in which the asked node is the leader.
+    /// The term in which the receiver is the leader.
     #[prost(uint64, tag = "1")]
     pub term: u64,
     #[prost(uint64, tag = "2")]
@@ -284,8 +286,8 @@ pub struct RenewLeaseRequest {
     pub applied_index: u64,
     #[prost(uint64, tag = "5")]
     pub log_index: u64,
-    /// The leader's clock as it came with the last answer, in nanoseconds of a clock that only the leader understands; 0 at
-    /// first. Proves how recently the sender has heard from the leader.
+    /// Echoes `leader_clock_ns` from the last response; initially 0. Only the leader can interpret the value, which proves
+    /// how recently the sender received a response.
     #[prost(uint64, tag = "6")]
     pub echo_ns: u64,
     /// Raft identifiers that the sender cannot reach.
@@ -296,13 +298,13 @@ pub struct RenewLeaseRequest {
     /// Everything up to this index is in effect on the sender.
     #[prost(uint64, tag = "9")]
     pub effective_index: u64,
-    /// The formats that the sender can write, both included; 0 and 0 stand for 1 and 1.
+    /// The inclusive range of data formats that the sender can write. Two zeros mean format 1 only.
     #[prost(uint32, tag = "10")]
     pub oldest_format: u32,
     #[prost(uint32, tag = "11")]
     pub newest_format: u32,
-    /// How long ago the sender last proved to another leader that it was with it, at most: it sent no clock back that came later
-    /// than that, and did not lead itself. Absent if unknown.
+    /// The time since the sender last supported another leader: it has echoed no clock value that it received later, and
+    /// has not been the leader since. Absent if unknown.
     #[prost(uint64, optional, tag = "12")]
     pub proved_ago_ms: ::core::option::Option<u64>,
     /// The current fsync latency of the caller's log, including an fsync that has not returned. 0 before release 0.4.
@@ -323,26 +325,26 @@ impl ::prost::Name for RenewLeaseRequest {
 pub struct RenewLeaseResponse {
     #[prost(bool, tag = "1")]
     pub granted: bool,
-    /// From the moment at which the request was sent.
+    /// The lease duration, counted from when the request was sent.
     #[prost(uint64, tag = "2")]
     pub valid_ms: u64,
     #[prost(uint64, tag = "3")]
     pub leader_clock_ns: u64,
-    /// Why not.
+    /// Why the lease was denied.
     #[prost(string, tag = "4")]
     pub reason: ::prost::alloc::string::String,
     #[prost(uint64, tag = "5")]
     pub term: u64,
-    /// How far the leader's state is.
+    /// The leader's applied index.
     #[prost(uint64, tag = "6")]
     pub applied_index: u64,
-    /// Whether the sender may begin an epoch now.
+    /// Whether the caller may start an epoch now.
     #[prost(bool, tag = "7")]
     pub may_register: bool,
-    /// The sender's epoch is about to be ended: it gets no further lease in it.
+    /// The caller is about to be evicted, and gets no more leases in its current epoch.
     #[prost(bool, tag = "8")]
     pub giving_up: bool,
-    /// From where the members have called the leader: hints for those whose names lead nowhere yet.
+    /// The IP addresses that members have called the leader from, as hints for host names that do not resolve yet.
     #[prost(message, repeated, tag = "9")]
     pub origins: ::prost::alloc::vec::Vec<MemberOrigin>,
     /// The current fsync latency of the leader's log, as in the request.
@@ -406,17 +408,17 @@ impl ::prost::Name for ReadIndexResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeliverRequest {
-    /// In the first message of a stream only; that one carries no chunks.
+    /// Set only in the first message of a stream, which carries no chunks.
     #[prost(message, optional, tag = "1")]
     pub opening: ::core::option::Option<LinkOpening>,
-    /// Of the first chunk; the others follow without gaps. In the opening: of the first chunk that was queued in the two
-    /// epochs, whether accepted or not. Where a receiver begins that has not heard of them before.
+    /// The sequence number of the first chunk; the rest are consecutive. In the opening message, the number of the first
+    /// chunk queued for this pair of epochs, accepted or not. A receiver with no state for these epochs starts there.
     #[prost(uint64, tag = "2")]
     pub first_sequence: u64,
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub chunks: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
-    /// The highest log index whose effects are in place on the sender; 0 if unchanged. The receiver reports its own
-    /// without delay until that is as high.
+    /// The highest log index that is in effect on the sender; 0 if unchanged. Until the receiver reaches this index, it
+    /// reports its own progress immediately.
     #[prost(uint64, tag = "4")]
     pub effective_index: u64,
 }
@@ -432,13 +434,13 @@ impl ::prost::Name for DeliverRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LinkOpening {
-    /// 0: one of the two nodes is not registered. The sender sends no chunks and only finds out whether the receiver is there.
+    /// 0 if either node is not registered. The stream then carries no chunks, and only checks reachability.
     #[prost(uint64, tag = "1")]
     pub sender_epoch: u64,
-    /// 0 if the receiver is not registered. The stream is refused unless both epochs, as far as they are given, are current.
+    /// 0 if the receiver is not registered. The stream is rejected unless all nonzero epochs are current.
     #[prost(uint64, tag = "2")]
     pub receiver_epoch: u64,
-    /// What the sender writes.
+    /// The data format that the sender writes.
     #[prost(uint32, tag = "3")]
     pub format: u32,
     #[prost(string, tag = "4")]
@@ -454,12 +456,12 @@ impl ::prost::Name for LinkOpening {
         "type.googleapis.com/rookery.cluster.v1.LinkOpening".into()
     }
 }
-/// Both sides send a message at least every 500 ms, if need be an empty one. A side that hears nothing for 1.5 s ends the
+/// Both sides send a message at least every 500 ms, even an empty one. A side that receives nothing for 1.5 s closes the
 /// stream.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeliverResponse {
-    /// Everything up to this chunk was accepted; absent if unchanged. The first one of a stream says where to go on, and
-    /// nothing is sent before.
+    /// A cumulative acknowledgement; absent if unchanged. The sender waits for a stream's first acknowledgement, which
+    /// tells it where to resume.
     #[prost(uint64, optional, tag = "1")]
     pub accepted_sequence: ::core::option::Option<u64>,
     /// The highest log index whose effects are in place on the receiver; 0 if unchanged.
@@ -508,8 +510,8 @@ impl ::prost::Name for AskResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeRequest {
-    /// How often the request was sent on already; bounded, so that two nodes that take each other for the leader do not
-    /// send it to and fro.
+    /// How often the request has been forwarded. A limit prevents a loop between two nodes that each consider the other
+    /// the leader.
     #[prost(uint32, tag = "5")]
     pub hops: u32,
     #[prost(oneof = "change_request::Change", tags = "1, 2, 3, 4, 6")]
@@ -550,7 +552,7 @@ pub struct SetAddress {
     pub name: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub address: ::prost::alloc::string::String,
-    /// The node is to stay a learner.
+    /// The node must remain a learner.
     #[prost(bool, tag = "4")]
     pub never_votes: bool,
 }
@@ -566,10 +568,10 @@ impl ::prost::Name for SetAddress {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeResponse {
-    /// Empty if the change was made; otherwise why not.
+    /// The reason for a rejection; empty on success.
     #[prost(string, tag = "1")]
     pub refused: ::prost::alloc::string::String,
-    /// What the operator should know although the change was made.
+    /// A warning for the operator about a successful change.
     #[prost(string, tag = "2")]
     pub warning: ::prost::alloc::string::String,
 }
@@ -585,10 +587,10 @@ impl ::prost::Name for ChangeResponse {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TakeOverRequest {
-    /// Of the leader that asks.
+    /// The term of the requesting leader.
     #[prost(uint64, tag = "1")]
     pub term: u64,
-    /// The last entry of the leader's log, which the asked node must hold.
+    /// The leader's last log entry, which the receiver must have.
     #[prost(message, optional, tag = "2")]
     pub last_log_id: ::core::option::Option<LogId>,
 }
@@ -604,7 +606,7 @@ impl ::prost::Name for TakeOverRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TakeOverResponse {
-    /// Empty if an election has begun; otherwise why not.
+    /// The reason for a rejection; empty if an election has started.
     #[prost(string, tag = "1")]
     pub refused: ::prost::alloc::string::String,
 }
@@ -629,12 +631,12 @@ pub struct HelloRequest {
     /// HMAC-SHA-256 with the join secret, bound to the TLS connection.
     #[prost(bytes = "bytes", tag = "4")]
     pub proof: ::prost::bytes::Bytes,
-    /// Further nodes without a cluster that the sender knows.
+    /// Other nodes known to the sender that have no cluster yet.
     #[prost(message, repeated, tag = "5")]
     pub candidates: ::prost::alloc::vec::Vec<Candidate>,
     #[prost(uint32, tag = "6")]
     pub expect_voters: u32,
-    /// Random, the same as long as the sender's process runs: tells a node that meets itself from two nodes of one name.
+    /// A random ID of the sender's process. Distinguishes a node that has dialed itself from two nodes with the same name.
     #[prost(bytes = "bytes", tag = "7")]
     pub instance: ::prost::bytes::Bytes,
 }
@@ -654,7 +656,7 @@ pub struct HelloResponse {
     pub proof: ::prost::bytes::Bytes,
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
-    /// Empty while the asked node belongs to no cluster.
+    /// Empty while the responding node belongs to no cluster.
     #[prost(string, tag = "3")]
     pub cluster_id: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "4")]
@@ -662,7 +664,7 @@ pub struct HelloResponse {
     /// Where members of the cluster can be reached.
     #[prost(string, repeated, tag = "5")]
     pub member_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Where the asked node wants to be reached, which need not be where it was asked.
+    /// The responding node's advertised address, which may differ from the dialed address.
     #[prost(string, tag = "6")]
     pub address: ::prost::alloc::string::String,
     #[prost(bytes = "bytes", tag = "7")]
@@ -707,18 +709,18 @@ pub struct JoinRequest {
     pub nonce: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "4")]
     pub proof: ::prost::bytes::Bytes,
-    /// Random, the same when the request is repeated: a request gets one identifier.
+    /// A random idempotency key, so that retries are assigned the same Raft ID.
     #[prost(bytes = "bytes", tag = "5")]
     pub request_id: ::prost::bytes::Bytes,
-    /// PKCS #10, DER; its key becomes that of the node's certificate.
+    /// A PKCS #10 request in DER, with the public key for the node's certificate.
     #[prost(bytes = "bytes", tag = "6")]
     pub certificate_request: ::prost::bytes::Bytes,
     #[prost(string, tag = "7")]
     pub version: ::prost::alloc::string::String,
-    /// The node is to stay a learner.
+    /// The node must remain a learner.
     #[prost(bool, tag = "8")]
     pub never_votes: bool,
-    /// The formats that the node can write, both included; 0 and 0 stand for 1 and 1.
+    /// The inclusive range of data formats that the node can write. Two zeros mean format 1 only.
     #[prost(uint32, tag = "9")]
     pub oldest_format: u32,
     #[prost(uint32, tag = "10")]
@@ -748,16 +750,16 @@ pub struct JoinResponse {
     pub certificate: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
     pub ca_certificate: ::prost::alloc::string::String,
-    /// PEM; members certify further members.
+    /// The CA's private key in PEM, so that any member can issue certificates to new members.
     #[prost(string, tag = "6")]
     pub ca_key: ::prost::alloc::string::String,
-    /// Not empty: why not.
+    /// The reason for a rejection; empty on success.
     #[prost(string, tag = "7")]
     pub refused: ::prost::alloc::string::String,
-    /// The member to ask instead, if the asked one cannot decide.
+    /// Redirects the request to this member, if the responding node cannot decide.
     #[prost(string, tag = "8")]
     pub ask_address: ::prost::alloc::string::String,
-    /// Refused because the identifier of this request was used up; ask again with another `request_id`.
+    /// Rejected because the Raft ID assigned to this request can no longer be used. Retry with a new `request_id`.
     #[prost(bool, tag = "9")]
     pub request_used: bool,
 }
@@ -782,7 +784,7 @@ pub mod raft_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Replication. Its own connection, so that bulk traffic never delays a heartbeat.
+    /// Catalog replication. Uses a separate connection, so that bulk traffic never delays a heartbeat.
     #[derive(Debug, Clone)]
     pub struct RaftClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -887,8 +889,8 @@ pub mod raft_client {
                 .insert(GrpcMethod::new("rookery.cluster.v1.Raft", "AppendEntries"));
             self.inner.unary(req, path, codec).await
         }
-        /// `AppendEntries` again and again, each answered before the next is read. It ends with the first that fails. Releases
-        /// before format 3 do not have it.
+        /// Streaming `AppendEntries`. Each request is answered before the next is read, and the first failure ends the stream.
+        /// Releases before format 3 lack this method.
         pub async fn replicate(
             &mut self,
             request: impl tonic::IntoStreamingRequest<
@@ -915,7 +917,7 @@ pub mod raft_client {
                 .insert(GrpcMethod::new("rookery.cluster.v1.Raft", "Replicate"));
             self.inner.streaming(req, path, codec).await
         }
-        /// With term 0, which nobody grants, it asks whether an election would be welcome; a node that hears a leader answers
+        /// A request with term 0, which is never granted, is a pre-vote. A node in contact with a leader responds to it with
         /// FAILED_PRECONDITION.
         pub async fn vote(
             &mut self,
@@ -963,7 +965,7 @@ pub mod raft_client {
                 .insert(GrpcMethod::new("rookery.cluster.v1.Raft", "InstallSnapshot"));
             self.inner.client_streaming(req, path, codec).await
         }
-        /// Batches of commands from a follower, in its order; answers come in the same order.
+        /// Forwards a follower's command batches to the leader. Responses are in request order.
         pub async fn propose(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::ProposeRequest>,
@@ -988,7 +990,7 @@ pub mod raft_client {
                 .insert(GrpcMethod::new("rookery.cluster.v1.Raft", "Propose"));
             self.inner.streaming(req, path, codec).await
         }
-        /// Asks the leader for a lease, and tells it how far this node is.
+        /// Requests a lease from the leader, and reports the caller's replication progress.
         pub async fn renew_lease(
             &mut self,
             request: impl tonic::IntoRequest<super::RenewLeaseRequest>,
@@ -1013,8 +1015,8 @@ pub mod raft_client {
                 .insert(GrpcMethod::new("rookery.cluster.v1.Raft", "RenewLease"));
             self.inner.unary(req, path, codec).await
         }
-        /// Asks the leader up to where the log must be applied to hold everything that was acknowledged before this call. The leader
-        /// first makes sure that a quorum still follows it.
+        /// Returns the index that the caller must apply to see every write acknowledged before this call. The leader first
+        /// confirms its leadership with a quorum.
         pub async fn read_index(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadIndexRequest>,
@@ -1077,7 +1079,7 @@ pub mod raft_server {
     > {
         crate::server::UnaryCodec::new()
     }
-    /// Replication. Its own connection, so that bulk traffic never delays a heartbeat.
+    /// Catalog replication. Uses a separate connection, so that bulk traffic never delays a heartbeat.
     pub trait Raft: Send + Sync + 'static {
         fn append_entries(
             &self,
@@ -1090,15 +1092,15 @@ pub mod raft_server {
             >
             + Send
             + 'static;
-        /// `AppendEntries` again and again, each answered before the next is read. It ends with the first that fails. Releases
-        /// before format 3 do not have it.
+        /// Streaming `AppendEntries`. Each request is answered before the next is read, and the first failure ends the stream.
+        /// Releases before format 3 lack this method.
         fn replicate(
             &self,
             request: Request<tonic::Streaming<super::AppendEntriesRequest>>,
         ) -> impl Future<
             Output = Result<Response<Self::ReplicateStream>, Status>,
         > + Send;
-        /// With term 0, which nobody grants, it asks whether an election would be welcome; a node that hears a leader answers
+        /// A request with term 0, which is never granted, is a pre-vote. A node in contact with a leader responds to it with
         /// FAILED_PRECONDITION.
         fn vote(
             &self,
@@ -1116,20 +1118,20 @@ pub mod raft_server {
             >
             + Send
             + 'static;
-        /// Batches of commands from a follower, in its order; answers come in the same order.
+        /// Forwards a follower's command batches to the leader. Responses are in request order.
         fn propose(
             &self,
             request: Request<tonic::Streaming<super::ProposeRequest>>,
         ) -> impl Future<Output = Result<Response<Self::ProposeStream>, Status>> + Send;
-        /// Asks the leader for a lease, and tells it how far this node is.
+        /// Requests a lease from the leader, and reports the caller's replication progress.
         fn renew_lease(
             &self,
             request: Request<super::RenewLeaseRequest>,
         ) -> impl Future<
             Output = Result<Response<super::RenewLeaseResponse>, Status>,
         > + Send;
-        /// Asks the leader up to where the log must be applied to hold everything that was acknowledged before this call. The leader
-        /// first makes sure that a quorum still follows it.
+        /// Returns the index that the caller must apply to see every write acknowledged before this call. The leader first
+        /// confirms its leadership with a quorum.
         fn read_index(
             &self,
             request: Request<super::ReadIndexRequest>,
@@ -1239,7 +1241,7 @@ pub mod link_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Deliveries and reports between two nodes. Its own connection.
+    /// Message forwarding and requests between two nodes. Uses a separate connection.
     #[derive(Debug, Clone)]
     pub struct LinkClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1320,7 +1322,7 @@ pub mod link_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Chunks of deliveries one way, acknowledgements the other way; one stream per direction of a pair of nodes.
+        /// Sends chunks of messages and receives their acknowledgements. Each pair of nodes has one stream per direction.
         pub async fn deliver(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::DeliverRequest>,
@@ -1345,7 +1347,7 @@ pub mod link_client {
                 .insert(GrpcMethod::new("rookery.cluster.v1.Link", "Deliver"));
             self.inner.streaming(req, path, codec).await
         }
-        /// A question whose meaning this protocol does not know.
+        /// An application request, which is opaque to this protocol.
         pub async fn ask(
             &mut self,
             request: impl tonic::IntoRequest<super::AskRequest>,
@@ -1381,19 +1383,19 @@ pub mod link_server {
     fn ask_codec() -> crate::server::UnaryCodec<super::AskRequest, super::AskResponse> {
         crate::server::UnaryCodec::new()
     }
-    /// Deliveries and reports between two nodes. Its own connection.
+    /// Message forwarding and requests between two nodes. Uses a separate connection.
     pub trait Link: Send + Sync + 'static {
         type DeliverStream: tonic::codegen::tokio_stream::Stream<
                 Item = Result<super::DeliverResponse, Status>,
             >
             + Send
             + 'static;
-        /// Chunks of deliveries one way, acknowledgements the other way; one stream per direction of a pair of nodes.
+        /// Sends chunks of messages and receives their acknowledgements. Each pair of nodes has one stream per direction.
         fn deliver(
             &self,
             request: Request<tonic::Streaming<super::DeliverRequest>>,
         ) -> impl Future<Output = Result<Response<Self::DeliverStream>, Status>> + Send;
-        /// A question whose meaning this protocol does not know.
+        /// An application request, which is opaque to this protocol.
         fn ask(
             &self,
             request: Request<super::AskRequest>,
@@ -1473,7 +1475,7 @@ pub mod membership_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Membership.
+    /// Membership changes and leadership transfer.
     #[derive(Debug, Clone)]
     pub struct MembershipClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1554,7 +1556,7 @@ pub mod membership_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Changes that only the leader makes, sent on by the node that was asked.
+        /// Forwards a change to the leader, which alone can make it.
         pub async fn change(
             &mut self,
             request: impl tonic::IntoRequest<super::ChangeRequest>,
@@ -1625,9 +1627,9 @@ pub mod membership_server {
     > {
         crate::server::UnaryCodec::new()
     }
-    /// Membership.
+    /// Membership changes and leadership transfer.
     pub trait Membership: Send + Sync + 'static {
-        /// Changes that only the leader makes, sent on by the node that was asked.
+        /// Forwards a change to the leader, which alone can make it.
         fn change(
             &self,
             request: Request<super::ChangeRequest>,
@@ -1717,7 +1719,7 @@ pub mod introduction_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// For nodes that are not (yet) members: authenticated by the join secret instead of a certificate.
+    /// Discovery and joining for non-members, which authenticate with the join secret instead of a certificate.
     #[derive(Debug, Clone)]
     pub struct IntroductionClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1798,7 +1800,7 @@ pub mod introduction_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Who is there: before a cluster exists, and to find one.
+        /// Discovers peers, to bootstrap a cluster or find an existing one.
         pub async fn hello(
             &mut self,
             request: impl tonic::IntoRequest<super::HelloRequest>,
@@ -1866,9 +1868,9 @@ pub mod introduction_server {
     > {
         crate::server::UnaryCodec::new()
     }
-    /// For nodes that are not (yet) members: authenticated by the join secret instead of a certificate.
+    /// Discovery and joining for non-members, which authenticate with the join secret instead of a certificate.
     pub trait Introduction: Send + Sync + 'static {
-        /// Who is there: before a cluster exists, and to find one.
+        /// Discovers peers, to bootstrap a cluster or find an existing one.
         fn hello(
             &self,
             request: Request<super::HelloRequest>,
@@ -1945,7 +1947,7 @@ pub mod introduction_server {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PartitionFrame {
-    /// One more than that of the sender's frame before. A process begins at random.
+    /// Increases by one with each frame. Each process starts at a random value.
     #[prost(fixed64, tag = "1")]
     pub serial: u64,
     #[prost(message, repeated, tag = "2")]
@@ -1965,12 +1967,12 @@ impl ::prost::Name for PartitionFrame {
 pub struct FrameItem {
     #[prost(uint32, tag = "1")]
     pub partition: u32,
-    /// The Raft identifiers of replicas, if the item is between replicas.
+    /// The Raft IDs of the receiving and sending replicas, for items between replicas.
     #[prost(fixed64, tag = "2")]
     pub to: u64,
     #[prost(fixed64, tag = "3")]
     pub from: u64,
-    /// Pairs an answer with its call or request.
+    /// Correlates a response with its request.
     #[prost(uint64, tag = "4")]
     pub call: u64,
     #[prost(
@@ -1983,13 +1985,13 @@ pub struct FrameItem {
 pub mod frame_item {
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Body {
-        /// Between nodes.
+        /// Node-to-node items.
         #[prost(message, tag = "5")]
         Heartbeat(super::NodeHeartbeat),
-        /// Frames of the receiver were lost: it repeats what has had no answer.
+        /// Reports lost frames. The receiver of this item resends its unanswered requests.
         #[prost(message, tag = "6")]
         Missed(super::Empty),
-        /// From any node to a leader, and back.
+        /// Items between any node and a partition leader.
         #[prost(message, tag = "7")]
         Proposal(super::CommandRun),
         #[prost(message, tag = "8")]
@@ -1998,13 +2000,13 @@ pub mod frame_item {
         Request(::prost::bytes::Bytes),
         #[prost(bytes, tag = "10")]
         Answer(::prost::bytes::Bytes),
-        /// Its answer is a BackupPiece.
+        /// The response is a BackupPiece.
         #[prost(message, tag = "22")]
         Export(super::ExportRequest),
-        /// Its answer is a VerifyOutcome. From format 4 on.
+        /// The response is a VerifyOutcome. From format 4 on.
         #[prost(message, tag = "55")]
         Verify(super::VerifyRequest),
-        /// Between replicas.
+        /// Replica-to-replica items.
         #[prost(message, tag = "11")]
         Append(super::PartitionAppend),
         #[prost(message, tag = "12")]
@@ -2017,15 +2019,15 @@ pub mod frame_item {
         Piece(super::SnapshotPiece),
         #[prost(message, tag = "16")]
         PieceTaken(super::PieceTaken),
-        /// The call is not answered otherwise.
+        /// The request was rejected, and gets no other response.
         #[prost(message, tag = "17")]
         Refused(super::Empty),
-        /// Asks whether the receiver misses a leader too. Only one that does answers.
+        /// A pre-vote. The receiver responds only if it has also lost contact with the leader.
         #[prost(message, tag = "18")]
         Probe(super::Empty),
         #[prost(message, tag = "19")]
         Probed(super::VoteResponse),
-        /// The log of the sender lacks what a heartbeat has named.
+        /// The sender's log lacks the entry that a heartbeat reported as committed.
         #[prost(message, tag = "20")]
         Behind(super::Empty),
         /// The leader steps down: the vote names its successor and the next term.
@@ -2054,7 +2056,7 @@ pub struct NodeHeartbeat {
     /// All partitions that the sender leads.
     #[prost(message, repeated, tag = "2")]
     pub leads: ::prost::alloc::vec::Vec<Lead>,
-    /// All replicas of which the sender has entries, also those from before it became a new cluster.
+    /// All replicas for which the sender has entries, including replicas from before it formed a new cluster.
     #[prost(message, repeated, tag = "3")]
     pub held: ::prost::alloc::vec::Vec<HeldReplica>,
     /// Whether `held` is complete: the sender has read its files, or has none that can be read.
@@ -2145,14 +2147,14 @@ impl ::prost::Name for CatalogPoint {
 /// Consecutive commands of one epoch of a node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CommandRun {
-    /// 0 for the leader's own, which are not numbered.
+    /// 0 for the leader's own commands, which have no sequence numbers.
     #[prost(uint64, tag = "1")]
     pub node_id: u64,
     #[prost(message, optional, tag = "2")]
     pub epoch: ::core::option::Option<CatalogPoint>,
     #[prost(uint64, tag = "3")]
     pub first_sequence: u64,
-    /// The node knows that all up to this one were applied.
+    /// The sender knows that all its commands up to this sequence number were applied.
     #[prost(uint64, tag = "4")]
     pub known_applied: u64,
     #[prost(bytes = "bytes", repeated, tag = "5")]
@@ -2171,7 +2173,7 @@ impl ::prost::Name for CommandRun {
         "type.googleapis.com/rookery.cluster.v1.CommandRun".into()
     }
 }
-/// How far the commands of a node are applied.
+/// The sequence number of a node's last applied command.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OriginProgress {
     #[prost(uint64, tag = "1")]
@@ -2193,7 +2195,8 @@ impl ::prost::Name for OriginProgress {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EntryCommands {
-    /// The term in which the leader meant to write them. In another, its own commands are void.
+    /// The term in which the leader proposed the commands. If the entry has another term, the leader's own commands are
+    /// ignored.
     #[prost(uint64, tag = "1")]
     pub term: u64,
     #[prost(message, repeated, tag = "2")]
@@ -2232,7 +2235,7 @@ impl ::prost::Name for VoterSet {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PartitionMembers {
-    /// One set, or two while they change.
+    /// One set, or two during joint consensus.
     #[prost(message, repeated, tag = "1")]
     pub voters: ::prost::alloc::vec::Vec<VoterSet>,
     /// Voters and learners.
@@ -2249,7 +2252,7 @@ impl ::prost::Name for PartitionMembers {
         "type.googleapis.com/rookery.cluster.v1.PartitionMembers".into()
     }
 }
-/// Without commands and members, it is the first entry of a leader.
+/// A log entry. An entry with neither commands nor members is a new leader's blank entry.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PartitionEntry {
     #[prost(message, optional, tag = "1")]
@@ -2306,7 +2309,7 @@ pub mod segment_record {
         Entry(super::PartitionEntry),
         #[prost(message, tag = "3")]
         Vote(super::VoteId),
-        /// Entries from this index on are void.
+        /// Discards the entries from this index on.
         #[prost(uint64, tag = "4")]
         TruncateFrom(u64),
     }
@@ -2321,10 +2324,10 @@ impl ::prost::Name for SegmentRecord {
         "type.googleapis.com/rookery.cluster.v1.SegmentRecord".into()
     }
 }
-/// What a replica has applied, beside the records of its machine.
+/// A replica's applied state, stored alongside the records of its state machine.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReplicaRecord {
-    /// The keys of its machine begin with this number.
+    /// The key prefix of the state machine's records.
     #[prost(fixed64, tag = "1")]
     pub prefix: u64,
     #[prost(message, optional, tag = "2")]
@@ -2426,12 +2429,12 @@ impl ::prost::Name for ExportRequest {
         "type.googleapis.com/rookery.cluster.v1.ExportRequest".into()
     }
 }
-/// Consecutive records of a partition's machine, in a backup.
+/// Consecutive records of a partition's state machine, in a backup.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BackupPiece {
     #[prost(uint32, tag = "1")]
     pub partition: u32,
-    /// Piece 0 begins the partition, and replaces the pieces of it that came before.
+    /// Piece 0 starts the partition, and replaces any earlier pieces of that partition.
     #[prost(uint64, tag = "2")]
     pub number: u64,
     #[prost(message, repeated, tag = "3")]
@@ -2528,7 +2531,7 @@ pub mod frames_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// All that the partitions of one node say to those of another.
+    /// Carries all partition traffic between two nodes.
     #[derive(Debug, Clone)]
     pub struct FramesClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2609,7 +2612,8 @@ pub mod frames_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// One stream per direction of a pair of nodes. Nothing is answered: a receiver notices lost frames by their serials.
+        /// Each pair of nodes has one stream per direction. Frames are not acknowledged; the receiver detects loss from gaps
+        /// in `serial`.
         pub async fn carry(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::PartitionFrame>,
@@ -2641,9 +2645,10 @@ pub mod frames_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
-    /// All that the partitions of one node say to those of another.
+    /// Carries all partition traffic between two nodes.
     pub trait Frames: Send + Sync + 'static {
-        /// One stream per direction of a pair of nodes. Nothing is answered: a receiver notices lost frames by their serials.
+        /// Each pair of nodes has one stream per direction. Frames are not acknowledged; the receiver detects loss from gaps
+        /// in `serial`.
         fn carry(
             &self,
             request: Request<tonic::Streaming<super::PartitionFrame>>,

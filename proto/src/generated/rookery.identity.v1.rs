@@ -219,13 +219,13 @@ impl ::prost::Name for ListIssuersResponse {
         "type.googleapis.com/rookery.identity.v1.ListIssuersResponse".into()
     }
 }
-/// What to test.
+/// The issuer to test.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct TestIssuerRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Optional. It is neither stored nor logged.
+    /// An optional JWT to check. It is neither stored nor logged.
     #[prost(string, tag = "2")]
     pub jwt: ::prost::alloc::string::String,
 }
@@ -294,7 +294,7 @@ pub mod issuer_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Every method needs the role ADMIN for all folders. No method returns a secret.
+    /// Every method requires the global ADMIN role. No method returns a secret.
     #[derive(Debug, Clone)]
     pub struct IssuerServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -466,8 +466,8 @@ pub mod issuer_service_client {
                 .insert(GrpcMethod::new("rookery.identity.v1.IssuerService", "Delete"));
             self.inner.unary(req, path, codec).await
         }
-        /// Checks discovery and keys from the node that answers and, given a JWT, reports what a CONNECT with it would do.
-        /// It creates no device.
+        /// Checks discovery and keys from the responding node and, given a JWT, reports what a CONNECT with it would do. It
+        /// creates no device.
         pub async fn test(
             &mut self,
             request: impl tonic::IntoRequest<super::TestIssuerRequest>,
@@ -528,7 +528,7 @@ pub mod issuer_service_server {
     > {
         crate::server::UnaryCodec::new()
     }
-    /// Every method needs the role ADMIN for all folders. No method returns a secret.
+    /// Every method requires the global ADMIN role. No method returns a secret.
     pub trait IssuerService: Send + Sync + 'static {
         /// Creates an issuer, or replaces all its settings. It does not wait for the issuer's keys.
         fn put(
@@ -552,8 +552,8 @@ pub mod issuer_service_server {
             &self,
             request: Request<super::IssuerName>,
         ) -> impl Future<Output = Result<Response<()>, Status>> + Send;
-        /// Checks discovery and keys from the node that answers and, given a JWT, reports what a CONNECT with it would do.
-        /// It creates no device.
+        /// Checks discovery and keys from the responding node and, given a JWT, reports what a CONNECT with it would do. It
+        /// creates no device.
         fn test(
             &self,
             request: Request<super::TestIssuerRequest>,
@@ -740,7 +740,7 @@ impl ::prost::Name for ListAuthenticatorsResponse {
         "type.googleapis.com/rookery.identity.v1.ListAuthenticatorsResponse".into()
     }
 }
-/// What to test.
+/// The authenticator to test, and optional credentials.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct TestAuthenticatorRequest {
@@ -749,7 +749,7 @@ pub struct TestAuthenticatorRequest {
     /// Without a username, the test only checks that the service answers.
     #[prost(string, tag = "2")]
     pub username: ::prost::alloc::string::String,
-    /// It is neither stored nor logged.
+    /// The password is neither stored nor logged.
     #[prost(string, tag = "3")]
     pub password: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
@@ -777,7 +777,7 @@ pub mod authenticator_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Every method needs the role ADMIN for all folders. No method returns a secret.
+    /// Every method requires the global ADMIN role. No method returns a secret.
     #[derive(Debug, Clone)]
     pub struct AuthenticatorServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -957,8 +957,8 @@ pub mod authenticator_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Calls the service from the node that answers and, given credentials, reports what a CONNECT with them would do.
-        /// It creates no device.
+        /// Calls the service from the responding node and, given credentials, reports what a CONNECT with them would do. It
+        /// creates no device.
         pub async fn test(
             &mut self,
             request: impl tonic::IntoRequest<super::TestAuthenticatorRequest>,
@@ -1027,7 +1027,7 @@ pub mod authenticator_service_server {
     > {
         crate::server::UnaryCodec::new()
     }
-    /// Every method needs the role ADMIN for all folders. No method returns a secret.
+    /// Every method requires the global ADMIN role. No method returns a secret.
     pub trait AuthenticatorService: Send + Sync + 'static {
         /// Creates an authenticator, or replaces all its settings.
         fn put(
@@ -1051,8 +1051,8 @@ pub mod authenticator_service_server {
             &self,
             request: Request<super::AuthenticatorName>,
         ) -> impl Future<Output = Result<Response<()>, Status>> + Send;
-        /// Calls the service from the node that answers and, given credentials, reports what a CONNECT with them would do.
-        /// It creates no device.
+        /// Calls the service from the responding node and, given credentials, reports what a CONNECT with them would do. It
+        /// creates no device.
         fn test(
             &self,
             request: Request<super::TestAuthenticatorRequest>,

@@ -9,17 +9,18 @@ pub struct Message {
     /// 0 or 1.
     #[prost(uint32, tag = "3")]
     pub qos: u32,
-    /// To publish: whether the message is to be stored for its topic, if that is a free one. Received: whether it was.
+    /// In a request, whether to retain the message if its topic is a custom topic. In a response, whether the message was
+    /// stored.
     #[prost(bool, tag = "4")]
     pub retain: bool,
-    /// When it was stored or, if it is not, when it arrived in the view. Not for publishing.
+    /// When the message was stored, or else when it reached the live view. Output only.
     #[prost(message, optional, tag = "5")]
     pub at: ::core::option::Option<::prost_types::Timestamp>,
-    /// Of a stored message: the device or registry that the permanent topic belongs to, or who published to the free
-    /// topic. Not for publishing.
+    /// For a stored message, the device or registry that owns the permanent topic, or the publisher on a custom topic.
+    /// Output only.
     #[prost(string, tag = "6")]
     pub publisher_id: ::prost::alloc::string::String,
-    /// Properties of MQTT 5.
+    /// The MQTT 5 Content Type property.
     #[prost(string, tag = "7")]
     pub content_type: ::prost::alloc::string::String,
     #[prost(string, tag = "8")]
@@ -28,7 +29,7 @@ pub struct Message {
     pub correlation_data: ::prost::bytes::Bytes,
     #[prost(message, repeated, tag = "10")]
     pub user_properties: ::prost::alloc::vec::Vec<UserProperty>,
-    /// 0: it does not expire.
+    /// The message expiry interval; 0 means that the message never expires.
     #[prost(uint32, tag = "11")]
     pub expires_in_s: u32,
     /// Whether the payload is text in UTF-8.
@@ -45,7 +46,7 @@ impl ::prost::Name for Message {
         "type.googleapis.com/rookery.messages.v1.Message".into()
     }
 }
-/// A property that publisher and subscriber have agreed upon. Names may repeat.
+/// An MQTT 5 user property. Names may repeat.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UserProperty {
     #[prost(string, tag = "1")]
@@ -63,10 +64,10 @@ impl ::prost::Name for UserProperty {
         "type.googleapis.com/rookery.messages.v1.UserProperty".into()
     }
 }
-/// What to publish, and as whom.
+/// A message, and the identity to publish it as.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PublishRequest {
-    /// Id of the registry, device or broker.
+    /// The ID of the registry, device or broker.
     #[prost(string, tag = "1")]
     pub entity_id: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
@@ -85,11 +86,11 @@ impl ::prost::Name for PublishRequest {
 /// The message was accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PublishResponse {
-    /// Whether any session was subscribed to it. Absent in answers of releases before 0.3, as is `stored`.
+    /// Whether any session was subscribed to the topic. Releases before 0.3 omit this field and `stored`.
     #[prost(bool, optional, tag = "1")]
     pub delivered: ::core::option::Option<bool>,
-    /// Whether it was stored for later subscribers or, if it is empty, cleared what was stored. `retain` has no effect on
-    /// events and commands, and in a broker that keeps no retained messages.
+    /// Whether the message was stored for later subscribers or, with an empty payload, deleted the stored message.
+    /// `retain` has no effect on events and commands, or in a broker with retained messages disabled.
     #[prost(bool, optional, tag = "2")]
     pub stored: ::core::option::Option<bool>,
 }
@@ -103,16 +104,16 @@ impl ::prost::Name for PublishResponse {
         "type.googleapis.com/rookery.messages.v1.PublishResponse".into()
     }
 }
-/// What to follow.
+/// Selects the topics of a live view.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FollowRequest {
-    /// Id of the registry or broker.
+    /// The ID of the registry or broker.
     #[prost(string, tag = "1")]
     pub space_id: ::prost::alloc::string::String,
     /// Topic filter, as the registry or a client of the broker would subscribe to it.
     #[prost(string, tag = "2")]
     pub filter: ::prost::alloc::string::String,
-    /// Further filters of the same view.
+    /// Additional topic filters.
     #[prost(string, repeated, tag = "3")]
     pub more_filters: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// A device of the registry. The view then reads as that device, and so shows its `commands` and `config`. The device
@@ -130,13 +131,14 @@ impl ::prost::Name for FollowRequest {
         "type.googleapis.com/rookery.messages.v1.FollowRequest".into()
     }
 }
-/// A message, or a count, or both.
+/// A message, a count of omitted messages, or both.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FollowResponse {
-    /// Absent if there is only something to count.
+    /// Absent if the response only reports `left_out`.
     #[prost(message, optional, tag = "1")]
     pub message: ::core::option::Option<Message>,
-    /// Messages left out since the last answer: there were more than 500 in a second, or the caller reads too slowly.
+    /// The number of messages omitted since the previous response, because the rate exceeded 500 per second or the caller
+    /// reads too slowly.
     #[prost(uint64, tag = "2")]
     pub left_out: u64,
 }
@@ -153,19 +155,19 @@ impl ::prost::Name for FollowResponse {
 /// Which stored messages to read.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadStoredRequest {
-    /// Id of the registry or broker.
+    /// The ID of the registry or broker.
     #[prost(string, tag = "1")]
     pub space_id: ::prost::alloc::string::String,
-    /// Topic filter over the full names of topics; empty for all.
+    /// A filter that is matched against canonical topics; empty matches all.
     #[prost(string, tag = "2")]
     pub filter: ::prost::alloc::string::String,
-    /// Only those with this `publisher_id`.
+    /// Only messages with this `publisher_id`.
     #[prost(string, tag = "3")]
     pub publisher_id: ::prost::alloc::string::String,
-    /// Most entries of the answer; 0 stands for 100. It has fewer if they are large.
+    /// Entries per page; 0 means 100. A page of large messages has fewer.
     #[prost(int64, tag = "4")]
     pub page_size: i64,
-    /// `next_page_token` of the answer before.
+    /// `next_page_token` of the previous page; empty for the first.
     #[prost(string, tag = "5")]
     pub page_token: ::prost::alloc::string::String,
 }
@@ -201,10 +203,10 @@ impl ::prost::Name for ReadStoredResponse {
 /// Which stored messages to delete: by filter, by publisher, or both.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteStoredRequest {
-    /// Id of the registry or broker.
+    /// The ID of the registry or broker.
     #[prost(string, tag = "1")]
     pub space_id: ::prost::alloc::string::String,
-    /// As in `ReadStoredRequest`, but empty only with a publisher.
+    /// A filter that is matched against canonical topics. Required unless `publisher_id` is set.
     #[prost(string, tag = "2")]
     pub filter: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
@@ -220,12 +222,12 @@ impl ::prost::Name for DeleteStoredRequest {
         "type.googleapis.com/rookery.messages.v1.DeleteStoredRequest".into()
     }
 }
-/// How far it came.
+/// The number of deleted messages.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteStoredResponse {
     #[prost(int64, tag = "1")]
     pub deleted: i64,
-    /// Whether there are more: call again.
+    /// True if matching messages remain. Call again to delete them.
     #[prost(bool, tag = "2")]
     pub more: bool,
 }
@@ -251,7 +253,7 @@ pub mod message_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Messages of registries and brokers. All methods need the role EDITOR: contents are not for viewers.
+    /// Publishes and reads messages. Requires the EDITOR role, because viewers cannot read payloads.
     #[derive(Debug, Clone)]
     pub struct MessageServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -332,8 +334,8 @@ pub mod message_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Publishes on behalf of a registry, device or broker, by the rules of an MQTT publish. Answered when the sessions of
-        /// all subscribers have the message, and when it is on disk if it is stored.
+        /// Publishes on behalf of a registry, device or broker, with the same rules as an MQTT publish. Returns once every
+        /// subscriber's session has the message and, for a stored message, once it is on disk.
         pub async fn publish(
             &mut self,
             request: impl tonic::IntoRequest<super::PublishRequest>,
@@ -360,8 +362,8 @@ pub mod message_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Sends what is published from now on, from all nodes, and first what is stored. The view is a session of the
-        /// registry or broker, and in the list of sessions. At most 500 messages a second; the others are counted.
+        /// Opens a live view, which streams matching stored messages and then new messages from all nodes. The view is listed
+        /// as a session of the registry or broker. Messages beyond 500 per second are omitted and counted.
         pub async fn follow(
             &mut self,
             request: impl tonic::IntoRequest<super::FollowRequest>,
@@ -386,7 +388,7 @@ pub mod message_service_client {
                 .insert(GrpcMethod::new("rookery.messages.v1.MessageService", "Follow"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// The stored messages: the last one of each permanent topic, and the retained ones of free topics.
+        /// Lists stored messages: the last message of each permanent topic, and retained messages on custom topics.
         pub async fn read_stored(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadStoredRequest>,
@@ -471,10 +473,10 @@ pub mod message_service_server {
     > {
         crate::server::UnaryCodec::new()
     }
-    /// Messages of registries and brokers. All methods need the role EDITOR: contents are not for viewers.
+    /// Publishes and reads messages. Requires the EDITOR role, because viewers cannot read payloads.
     pub trait MessageService: Send + Sync + 'static {
-        /// Publishes on behalf of a registry, device or broker, by the rules of an MQTT publish. Answered when the sessions of
-        /// all subscribers have the message, and when it is on disk if it is stored.
+        /// Publishes on behalf of a registry, device or broker, with the same rules as an MQTT publish. Returns once every
+        /// subscriber's session has the message and, for a stored message, once it is on disk.
         fn publish(
             &self,
             request: Request<super::PublishRequest>,
@@ -486,13 +488,13 @@ pub mod message_service_server {
             >
             + Send
             + 'static;
-        /// Sends what is published from now on, from all nodes, and first what is stored. The view is a session of the
-        /// registry or broker, and in the list of sessions. At most 500 messages a second; the others are counted.
+        /// Opens a live view, which streams matching stored messages and then new messages from all nodes. The view is listed
+        /// as a session of the registry or broker. Messages beyond 500 per second are omitted and counted.
         fn follow(
             &self,
             request: Request<super::FollowRequest>,
         ) -> impl Future<Output = Result<Response<Self::FollowStream>, Status>> + Send;
-        /// The stored messages: the last one of each permanent topic, and the retained ones of free topics.
+        /// Lists stored messages: the last message of each permanent topic, and retained messages on custom topics.
         fn read_stored(
             &self,
             request: Request<super::ReadStoredRequest>,

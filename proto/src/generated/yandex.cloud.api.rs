@@ -2,10 +2,10 @@
 /// Type names of an operation's payloads, relative to the package of the method.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Operation {
-    /// Set from the first answer on; its type is named by the method's operation option.
+    /// The type of the operation's `metadata`.
     #[prost(string, tag = "1")]
     pub metadata: ::prost::alloc::string::String,
-    /// The changed resource, or google.protobuf.Empty after a deletion.
+    /// The type of the operation's `response`: the changed resource, or google.protobuf.Empty for a deletion.
     #[prost(string, tag = "2")]
     pub response: ::prost::alloc::string::String,
 }

@@ -2,7 +2,7 @@
 /// A service and its address.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ApiEndpoint {
-    /// What clients call the service.
+    /// The name by which clients look up the service.
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
     /// Host and port.
@@ -35,7 +35,7 @@ impl ::prost::Name for GetApiEndpointRequest {
         "type.googleapis.com/yandex.cloud.endpoint.GetApiEndpointRequest".into()
     }
 }
-/// Has no effect.
+/// The paging parameters are ignored.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListApiEndpointsRequest {
     #[deprecated]
@@ -86,7 +86,7 @@ pub mod api_endpoint_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Says where the services are. Needs no token.
+    /// Returns the addresses of the API services. Needs no token.
     #[derive(Debug, Clone)]
     pub struct ApiEndpointServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -242,7 +242,7 @@ pub mod api_endpoint_service_server {
     > {
         crate::server::UnaryCodec::new()
     }
-    /// Says where the services are. Needs no token.
+    /// Returns the addresses of the API services. Needs no token.
     pub trait ApiEndpointService: Send + Sync + 'static {
         /// Returns the address of one service.
         fn get(

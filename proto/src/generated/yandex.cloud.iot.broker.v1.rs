@@ -12,7 +12,7 @@ pub struct Broker {
     pub name: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
     pub description: ::prost::alloc::string::String,
-    /// The whole set; an update replaces it.
+    /// The complete set of labels. An update replaces the whole set.
     #[prost(map = "string, string", tag = "6")]
     pub labels: ::std::collections::HashMap<
         ::prost::alloc::string::String,
@@ -25,7 +25,7 @@ pub struct Broker {
 }
 /// Nested message and enum types in `Broker`.
 pub mod broker {
-    /// Life cycle of the resource.
+    /// The lifecycle state of the resource.
     #[derive(
         Clone,
         Copy,
@@ -87,7 +87,8 @@ pub struct BrokerCertificate {
     /// Lower-case hexadecimal SHA-1 of the certificate's DER form.
     #[prost(string, tag = "2")]
     pub fingerprint: ::prost::alloc::string::String,
-    /// PEM text; one of certificates alone is returned byte for byte, of any other the certificates are.
+    /// The certificate in PEM format. Text that contains only certificates is returned unchanged. Any other content, such
+    /// as a private key, is removed.
     #[prost(string, tag = "3")]
     pub certificate_data: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "4")]
@@ -123,10 +124,10 @@ impl ::prost::Name for BrokerPassword {
         "type.googleapis.com/yandex.cloud.iot.broker.v1.BrokerPassword".into()
     }
 }
-/// Where the logs of the resource go and from which severity on.
+/// The destination and minimum severity of the resource's logs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LogOptions {
-    /// No records at all.
+    /// Disables logging.
     #[prost(bool, tag = "1")]
     pub disabled: bool,
     /// Records below this severity are dropped.
@@ -288,7 +289,7 @@ pub mod broker_data_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Publishes with QoS 1 semantics: answered once the message is accepted.
+        /// Publishes with QoS 1 semantics, and returns once the message is accepted.
         pub async fn publish(
             &mut self,
             request: impl tonic::IntoRequest<super::PublishBrokerDataRequest>,
@@ -337,7 +338,7 @@ pub mod broker_data_service_server {
     }
     /// Messages to the clients of brokers.
     pub trait BrokerDataService: Send + Sync + 'static {
-        /// Publishes with QoS 1 semantics: answered once the message is accepted.
+        /// Publishes with QoS 1 semantics, and returns once the message is accepted.
         fn publish(
             &self,
             request: Request<super::PublishBrokerDataRequest>,
@@ -471,7 +472,7 @@ pub struct CreateBrokerRequest {
     pub name: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub description: ::prost::alloc::string::String,
-    /// The whole set; an update replaces it.
+    /// The complete set of labels. An update replaces the whole set.
     #[prost(map = "string, string", tag = "4")]
     pub labels: ::std::collections::HashMap<
         ::prost::alloc::string::String,
@@ -479,8 +480,8 @@ pub struct CreateBrokerRequest {
     >,
     #[prost(message, repeated, tag = "5")]
     pub certificates: ::prost::alloc::vec::Vec<create_broker_request::Certificate>,
-    /// Write-only. At least 14 characters out of three of the four groups lower case, upper case, digits,
-    /// special.
+    /// Write-only. At least 14 characters, from at least three of these classes: lowercase letters, uppercase letters,
+    /// digits and special characters.
     #[prost(string, tag = "6")]
     pub password: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "7")]
@@ -492,7 +493,8 @@ pub mod create_broker_request {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     #[prost(skip_debug)]
     pub struct Certificate {
-        /// PEM text; one of certificates alone is returned byte for byte, of any other the certificates are.
+        /// The certificate in PEM format. Text that contains only certificates is returned unchanged. Any other content,
+        /// such as a private key, is removed.
         #[prost(string, tag = "1")]
         pub certificate_data: ::prost::alloc::string::String,
     }
@@ -539,14 +541,14 @@ impl ::prost::Name for CreateBrokerMetadata {
 pub struct UpdateBrokerRequest {
     #[prost(string, tag = "1")]
     pub broker_id: ::prost::alloc::string::String,
-    /// Fields to change; without it all updatable fields are overwritten.
+    /// Fields to change. Without a mask, all updatable fields are overwritten.
     #[prost(message, optional, tag = "2")]
     pub update_mask: ::core::option::Option<::prost_types::FieldMask>,
     #[prost(string, tag = "3")]
     pub name: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
     pub description: ::prost::alloc::string::String,
-    /// The whole set; an update replaces it.
+    /// The complete set of labels. An update replaces the whole set.
     #[prost(map = "string, string", tag = "5")]
     pub labels: ::std::collections::HashMap<
         ::prost::alloc::string::String,
@@ -652,7 +654,8 @@ impl ::prost::Name for ListBrokerCertificatesResponse {
 pub struct AddBrokerCertificateRequest {
     #[prost(string, tag = "1")]
     pub broker_id: ::prost::alloc::string::String,
-    /// PEM text; one of certificates alone is returned byte for byte, of any other the certificates are.
+    /// The certificate in PEM format. Text that contains only certificates is returned unchanged. Any other content, such
+    /// as a private key, is removed.
     #[prost(string, tag = "3")]
     pub certificate_data: ::prost::alloc::string::String,
 }
@@ -767,8 +770,8 @@ impl ::prost::Name for ListBrokerPasswordsResponse {
 pub struct AddBrokerPasswordRequest {
     #[prost(string, tag = "1")]
     pub broker_id: ::prost::alloc::string::String,
-    /// Write-only. At least 14 characters out of three of the four groups lower case, upper case, digits,
-    /// special.
+    /// Write-only. At least 14 characters, from at least three of these classes: lowercase letters, uppercase letters,
+    /// digits and special characters.
     #[prost(string, tag = "2")]
     pub password: ::prost::alloc::string::String,
 }
@@ -1001,7 +1004,7 @@ pub mod broker_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Lists by creation time, then id.
+        /// Lists by creation time, then ID.
         pub async fn list(
             &mut self,
             request: impl tonic::IntoRequest<super::ListBrokersRequest>,
@@ -1139,7 +1142,7 @@ pub mod broker_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Registers a certificate; it must be new to the whole server.
+        /// Registers a certificate, which must not already be registered anywhere in the cluster.
         pub async fn add_certificate(
             &mut self,
             request: impl tonic::IntoRequest<super::AddBrokerCertificateRequest>,
@@ -1169,7 +1172,7 @@ pub mod broker_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Removes a certificate and ends the sessions it opened.
+        /// Removes a certificate and disconnects the clients that authenticated with it.
         pub async fn delete_certificate(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteBrokerCertificateRequest>,
@@ -1259,7 +1262,7 @@ pub mod broker_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Removes a password and ends the sessions it opened.
+        /// Removes a password and disconnects the clients that authenticated with it.
         pub async fn delete_password(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteBrokerPasswordRequest>,
@@ -1417,7 +1420,7 @@ pub mod broker_service_server {
             &self,
             request: Request<super::GetBrokerRequest>,
         ) -> impl Future<Output = Result<Response<super::Broker>, Status>> + Send;
-        /// Lists by creation time, then id.
+        /// Lists by creation time, then ID.
         fn list(
             &self,
             request: Request<super::ListBrokersRequest>,
@@ -1461,7 +1464,7 @@ pub mod broker_service_server {
         ) -> impl Future<
             Output = Result<Response<super::ListBrokerCertificatesResponse>, Status>,
         > + Send;
-        /// Registers a certificate; it must be new to the whole server.
+        /// Registers a certificate, which must not already be registered anywhere in the cluster.
         fn add_certificate(
             &self,
             request: Request<super::AddBrokerCertificateRequest>,
@@ -1471,7 +1474,7 @@ pub mod broker_service_server {
                 Status,
             >,
         > + Send;
-        /// Removes a certificate and ends the sessions it opened.
+        /// Removes a certificate and disconnects the clients that authenticated with it.
         fn delete_certificate(
             &self,
             request: Request<super::DeleteBrokerCertificateRequest>,
@@ -1498,7 +1501,7 @@ pub mod broker_service_server {
                 Status,
             >,
         > + Send;
-        /// Removes a password and ends the sessions it opened.
+        /// Removes a password and disconnects the clients that authenticated with it.
         fn delete_password(
             &self,
             request: Request<super::DeleteBrokerPasswordRequest>,

@@ -12,7 +12,7 @@ pub struct Device {
     pub name: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
     pub description: ::prost::alloc::string::String,
-    /// Alias to topic prefix, at most 5; `{id}` in a prefix stands for the device id.
+    /// Maps up to 5 aliases to topic prefixes. `{id}` in a prefix stands for the device ID.
     #[prost(map = "string, string", tag = "6")]
     pub topic_aliases: ::std::collections::HashMap<
         ::prost::alloc::string::String,
@@ -23,7 +23,7 @@ pub struct Device {
     /// Present in the FULL view only.
     #[prost(message, optional, tag = "8")]
     pub monitoring_data: ::core::option::Option<DeviceMonitoringData>,
-    /// The whole set; an update replaces it.
+    /// The complete set of labels. An update replaces the whole set.
     #[prost(map = "string, string", tag = "9")]
     pub labels: ::std::collections::HashMap<
         ::prost::alloc::string::String,
@@ -32,7 +32,7 @@ pub struct Device {
 }
 /// Nested message and enum types in `Device`.
 pub mod device {
-    /// Life cycle of the resource.
+    /// The lifecycle state of the resource.
     #[derive(
         Clone,
         Copy,
@@ -94,7 +94,8 @@ pub struct DeviceCertificate {
     /// Lower-case hexadecimal SHA-1 of the certificate's DER form.
     #[prost(string, tag = "2")]
     pub fingerprint: ::prost::alloc::string::String,
-    /// PEM text; one of certificates alone is returned byte for byte, of any other the certificates are.
+    /// The certificate in PEM format. Text that contains only certificates is returned unchanged. Any other content, such
+    /// as a private key, is removed.
     #[prost(string, tag = "3")]
     pub certificate_data: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "4")]
@@ -148,7 +149,7 @@ pub struct DeviceMonitoringData {
     /// Last activity of any kind.
     #[prost(message, optional, tag = "5")]
     pub last_online_time: ::core::option::Option<::prost_types::Timestamp>,
-    /// Last end of a connection.
+    /// Last disconnect.
     #[prost(message, optional, tag = "6")]
     pub last_disconnect_time: ::core::option::Option<::prost_types::Timestamp>,
 }
@@ -318,7 +319,7 @@ pub mod device_data_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Publishes with QoS 1 semantics: answered once the message is accepted.
+        /// Publishes with QoS 1 semantics, and returns once the message is accepted.
         pub async fn publish(
             &mut self,
             request: impl tonic::IntoRequest<super::PublishDeviceDataRequest>,
@@ -367,7 +368,7 @@ pub mod device_data_service_server {
     }
     /// Messages on behalf of devices.
     pub trait DeviceDataService: Send + Sync + 'static {
-        /// Publishes with QoS 1 semantics: answered once the message is accepted.
+        /// Publishes with QoS 1 semantics, and returns once the message is accepted.
         fn publish(
             &self,
             request: Request<super::PublishDeviceDataRequest>,
@@ -540,17 +541,17 @@ pub struct CreateDeviceRequest {
     pub description: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "4")]
     pub certificates: ::prost::alloc::vec::Vec<create_device_request::Certificate>,
-    /// Alias to topic prefix, at most 5; `{id}` in a prefix stands for the device id.
+    /// Maps up to 5 aliases to topic prefixes. `{id}` in a prefix stands for the device ID.
     #[prost(map = "string, string", tag = "5")]
     pub topic_aliases: ::std::collections::HashMap<
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// Write-only. At least 14 characters out of three of the four groups lower case, upper case, digits,
-    /// special.
+    /// Write-only. At least 14 characters, from at least three of these classes: lowercase letters, uppercase letters,
+    /// digits and special characters.
     #[prost(string, tag = "6")]
     pub password: ::prost::alloc::string::String,
-    /// The whole set; an update replaces it.
+    /// The complete set of labels. An update replaces the whole set.
     #[prost(map = "string, string", tag = "7")]
     pub labels: ::std::collections::HashMap<
         ::prost::alloc::string::String,
@@ -563,7 +564,8 @@ pub mod create_device_request {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     #[prost(skip_debug)]
     pub struct Certificate {
-        /// PEM text; one of certificates alone is returned byte for byte, of any other the certificates are.
+        /// The certificate in PEM format. Text that contains only certificates is returned unchanged. Any other content,
+        /// such as a private key, is removed.
         #[prost(string, tag = "1")]
         pub certificate_data: ::prost::alloc::string::String,
     }
@@ -610,20 +612,20 @@ impl ::prost::Name for CreateDeviceMetadata {
 pub struct UpdateDeviceRequest {
     #[prost(string, tag = "1")]
     pub device_id: ::prost::alloc::string::String,
-    /// Fields to change; without it all updatable fields are overwritten.
+    /// Fields to change. Without a mask, all updatable fields are overwritten.
     #[prost(message, optional, tag = "2")]
     pub update_mask: ::core::option::Option<::prost_types::FieldMask>,
     #[prost(string, tag = "3")]
     pub name: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
     pub description: ::prost::alloc::string::String,
-    /// Alias to topic prefix, at most 5; `{id}` in a prefix stands for the device id.
+    /// Maps up to 5 aliases to topic prefixes. `{id}` in a prefix stands for the device ID.
     #[prost(map = "string, string", tag = "5")]
     pub topic_aliases: ::std::collections::HashMap<
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// The whole set; an update replaces it.
+    /// The complete set of labels. An update replaces the whole set.
     #[prost(map = "string, string", tag = "6")]
     pub labels: ::std::collections::HashMap<
         ::prost::alloc::string::String,
@@ -727,7 +729,8 @@ impl ::prost::Name for ListDeviceCertificatesResponse {
 pub struct AddDeviceCertificateRequest {
     #[prost(string, tag = "1")]
     pub device_id: ::prost::alloc::string::String,
-    /// PEM text; one of certificates alone is returned byte for byte, of any other the certificates are.
+    /// The certificate in PEM format. Text that contains only certificates is returned unchanged. Any other content, such
+    /// as a private key, is removed.
     #[prost(string, tag = "3")]
     pub certificate_data: ::prost::alloc::string::String,
 }
@@ -842,8 +845,8 @@ impl ::prost::Name for ListDevicePasswordsResponse {
 pub struct AddDevicePasswordRequest {
     #[prost(string, tag = "1")]
     pub device_id: ::prost::alloc::string::String,
-    /// Write-only. At least 14 characters out of three of the four groups lower case, upper case, digits,
-    /// special.
+    /// Write-only. At least 14 characters, from at least three of these classes: lowercase letters, uppercase letters,
+    /// digits and special characters.
     #[prost(string, tag = "2")]
     pub password: ::prost::alloc::string::String,
 }
@@ -1104,7 +1107,7 @@ pub mod device_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Lists by creation time, then id.
+        /// Lists by creation time, then ID.
         pub async fn list(
             &mut self,
             request: impl tonic::IntoRequest<super::ListDevicesRequest>,
@@ -1251,7 +1254,7 @@ pub mod device_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Registers a certificate; it must be new to the whole server.
+        /// Registers a certificate, which must not already be registered anywhere in the cluster.
         pub async fn add_certificate(
             &mut self,
             request: impl tonic::IntoRequest<super::AddDeviceCertificateRequest>,
@@ -1281,7 +1284,7 @@ pub mod device_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Removes a certificate and ends the sessions it opened.
+        /// Removes a certificate and disconnects the clients that authenticated with it.
         pub async fn delete_certificate(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteDeviceCertificateRequest>,
@@ -1371,7 +1374,7 @@ pub mod device_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Removes a password and ends the sessions it opened.
+        /// Removes a password and disconnects the clients that authenticated with it.
         pub async fn delete_password(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteDevicePasswordRequest>,
@@ -1541,7 +1544,7 @@ pub mod device_service_server {
             &self,
             request: Request<super::GetByNameDeviceRequest>,
         ) -> impl Future<Output = Result<Response<super::Device>, Status>> + Send;
-        /// Lists by creation time, then id.
+        /// Lists by creation time, then ID.
         fn list(
             &self,
             request: Request<super::ListDevicesRequest>,
@@ -1585,7 +1588,7 @@ pub mod device_service_server {
         ) -> impl Future<
             Output = Result<Response<super::ListDeviceCertificatesResponse>, Status>,
         > + Send;
-        /// Registers a certificate; it must be new to the whole server.
+        /// Registers a certificate, which must not already be registered anywhere in the cluster.
         fn add_certificate(
             &self,
             request: Request<super::AddDeviceCertificateRequest>,
@@ -1595,7 +1598,7 @@ pub mod device_service_server {
                 Status,
             >,
         > + Send;
-        /// Removes a certificate and ends the sessions it opened.
+        /// Removes a certificate and disconnects the clients that authenticated with it.
         fn delete_certificate(
             &self,
             request: Request<super::DeleteDeviceCertificateRequest>,
@@ -1622,7 +1625,7 @@ pub mod device_service_server {
                 Status,
             >,
         > + Send;
-        /// Removes a password and ends the sessions it opened.
+        /// Removes a password and disconnects the clients that authenticated with it.
         fn delete_password(
             &self,
             request: Request<super::DeleteDevicePasswordRequest>,
@@ -1790,7 +1793,7 @@ impl ::prost::Name for DeviceAlias {
         "type.googleapis.com/yandex.cloud.iot.devices.v1.DeviceAlias".into()
     }
 }
-/// A registry: a set of devices and one more MQTT identity, the back end's.
+/// A registry: a group of devices, and the MQTT identity of their backend.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Registry {
     #[prost(string, tag = "1")]
@@ -1803,7 +1806,7 @@ pub struct Registry {
     pub name: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
     pub description: ::prost::alloc::string::String,
-    /// The whole set; an update replaces it.
+    /// The complete set of labels. An update replaces the whole set.
     #[prost(map = "string, string", tag = "6")]
     pub labels: ::std::collections::HashMap<
         ::prost::alloc::string::String,
@@ -1811,7 +1814,7 @@ pub struct Registry {
     >,
     #[prost(enumeration = "registry::Status", tag = "7")]
     pub status: i32,
-    /// Always empty: the older form of the log destination.
+    /// Always empty. Superseded by `log_options`.
     #[prost(string, tag = "8")]
     pub log_group_id: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "9")]
@@ -1819,7 +1822,7 @@ pub struct Registry {
 }
 /// Nested message and enum types in `Registry`.
 pub mod registry {
-    /// Life cycle of the resource.
+    /// The lifecycle state of the resource.
     #[derive(
         Clone,
         Copy,
@@ -1884,7 +1887,8 @@ pub struct RegistryCertificate {
     /// Lower-case hexadecimal SHA-1 of the certificate's DER form.
     #[prost(string, tag = "2")]
     pub fingerprint: ::prost::alloc::string::String,
-    /// PEM text; one of certificates alone is returned byte for byte, of any other the certificates are.
+    /// The certificate in PEM format. Text that contains only certificates is returned unchanged. Any other content, such
+    /// as a private key, is removed.
     #[prost(string, tag = "3")]
     pub certificate_data: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "4")]
@@ -1920,10 +1924,10 @@ impl ::prost::Name for RegistryPassword {
         "type.googleapis.com/yandex.cloud.iot.devices.v1.RegistryPassword".into()
     }
 }
-/// Where the logs of the resource go and from which severity on.
+/// The destination and minimum severity of the resource's logs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LogOptions {
-    /// No records at all.
+    /// Disables logging.
     #[prost(bool, tag = "1")]
     pub disabled: bool,
     /// Records below this severity are dropped.
@@ -1966,14 +1970,14 @@ pub struct DataStreamExport {
     pub name: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub registry_id: ::prost::alloc::string::String,
-    /// Empty: all topics of the registry and its devices.
+    /// The topics to export. Empty means all topics of the registry and its devices.
     #[prost(string, tag = "4")]
     pub mqtt_topic_filter: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
     pub database: ::prost::alloc::string::String,
     #[prost(string, tag = "6")]
     pub stream: ::prost::alloc::string::String,
-    /// On whose behalf the stream is written.
+    /// The service account on whose behalf the stream is written.
     #[prost(string, tag = "7")]
     pub service_account_id: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "8")]
@@ -2119,7 +2123,7 @@ pub mod registry_data_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Publishes with QoS 1 semantics: answered once the message is accepted.
+        /// Publishes with QoS 1 semantics, and returns once the message is accepted.
         pub async fn publish(
             &mut self,
             request: impl tonic::IntoRequest<super::PublishRegistryDataRequest>,
@@ -2168,7 +2172,7 @@ pub mod registry_data_service_server {
     }
     /// Messages on behalf of registries.
     pub trait RegistryDataService: Send + Sync + 'static {
-        /// Publishes with QoS 1 semantics: answered once the message is accepted.
+        /// Publishes with QoS 1 semantics, and returns once the message is accepted.
         fn publish(
             &self,
             request: Request<super::PublishRegistryDataRequest>,
@@ -2320,7 +2324,7 @@ pub struct CreateRegistryRequest {
     pub name: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub description: ::prost::alloc::string::String,
-    /// The whole set; an update replaces it.
+    /// The complete set of labels. An update replaces the whole set.
     #[prost(map = "string, string", tag = "4")]
     pub labels: ::std::collections::HashMap<
         ::prost::alloc::string::String,
@@ -2328,8 +2332,8 @@ pub struct CreateRegistryRequest {
     >,
     #[prost(message, repeated, tag = "5")]
     pub certificates: ::prost::alloc::vec::Vec<create_registry_request::Certificate>,
-    /// Write-only. At least 14 characters out of three of the four groups lower case, upper case, digits,
-    /// special.
+    /// Write-only. At least 14 characters, from at least three of these classes: lowercase letters, uppercase letters,
+    /// digits and special characters.
     #[prost(string, tag = "6")]
     pub password: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "7")]
@@ -2341,7 +2345,8 @@ pub mod create_registry_request {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     #[prost(skip_debug)]
     pub struct Certificate {
-        /// PEM text; one of certificates alone is returned byte for byte, of any other the certificates are.
+        /// The certificate in PEM format. Text that contains only certificates is returned unchanged. Any other content,
+        /// such as a private key, is removed.
         #[prost(string, tag = "1")]
         pub certificate_data: ::prost::alloc::string::String,
     }
@@ -2388,14 +2393,14 @@ impl ::prost::Name for CreateRegistryMetadata {
 pub struct UpdateRegistryRequest {
     #[prost(string, tag = "1")]
     pub registry_id: ::prost::alloc::string::String,
-    /// Fields to change; without it all updatable fields are overwritten.
+    /// Fields to change. Without a mask, all updatable fields are overwritten.
     #[prost(message, optional, tag = "2")]
     pub update_mask: ::core::option::Option<::prost_types::FieldMask>,
     #[prost(string, tag = "3")]
     pub name: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
     pub description: ::prost::alloc::string::String,
-    /// The whole set; an update replaces it.
+    /// The complete set of labels. An update replaces the whole set.
     #[prost(map = "string, string", tag = "5")]
     pub labels: ::std::collections::HashMap<
         ::prost::alloc::string::String,
@@ -2501,7 +2506,8 @@ impl ::prost::Name for ListRegistryCertificatesResponse {
 pub struct AddRegistryCertificateRequest {
     #[prost(string, tag = "1")]
     pub registry_id: ::prost::alloc::string::String,
-    /// PEM text; one of certificates alone is returned byte for byte, of any other the certificates are.
+    /// The certificate in PEM format. Text that contains only certificates is returned unchanged. Any other content, such
+    /// as a private key, is removed.
     #[prost(string, tag = "3")]
     pub certificate_data: ::prost::alloc::string::String,
 }
@@ -2616,8 +2622,8 @@ impl ::prost::Name for ListRegistryPasswordsResponse {
 pub struct AddRegistryPasswordRequest {
     #[prost(string, tag = "1")]
     pub registry_id: ::prost::alloc::string::String,
-    /// Write-only. At least 14 characters out of three of the four groups lower case, upper case, digits,
-    /// special.
+    /// Write-only. At least 14 characters, from at least three of these classes: lowercase letters, uppercase letters,
+    /// digits and special characters.
     #[prost(string, tag = "2")]
     pub password: ::prost::alloc::string::String,
 }
@@ -2785,14 +2791,14 @@ pub struct AddDataStreamExportRequest {
     pub name: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub registry_id: ::prost::alloc::string::String,
-    /// Empty: all topics of the registry and its devices.
+    /// The topics to export. Empty means all topics of the registry and its devices.
     #[prost(string, tag = "4")]
     pub mqtt_topic_filter: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
     pub database: ::prost::alloc::string::String,
     #[prost(string, tag = "6")]
     pub stream: ::prost::alloc::string::String,
-    /// On whose behalf the stream is written.
+    /// The service account on whose behalf the stream is written.
     #[prost(string, tag = "7")]
     pub service_account_id: ::prost::alloc::string::String,
 }
@@ -3106,7 +3112,7 @@ pub mod registry_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Lists by creation time, then id.
+        /// Lists by creation time, then ID.
         pub async fn list(
             &mut self,
             request: impl tonic::IntoRequest<super::ListRegistriesRequest>,
@@ -3256,7 +3262,7 @@ pub mod registry_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Registers a certificate; it must be new to the whole server.
+        /// Registers a certificate, which must not already be registered anywhere in the cluster.
         pub async fn add_certificate(
             &mut self,
             request: impl tonic::IntoRequest<super::AddRegistryCertificateRequest>,
@@ -3286,7 +3292,7 @@ pub mod registry_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Removes a certificate and ends the sessions it opened.
+        /// Removes a certificate and disconnects the clients that authenticated with it.
         pub async fn delete_certificate(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteRegistryCertificateRequest>,
@@ -3376,7 +3382,7 @@ pub mod registry_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Removes a password and ends the sessions it opened.
+        /// Removes a password and disconnects the clients that authenticated with it.
         pub async fn delete_password(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteRegistryPasswordRequest>,
@@ -3556,7 +3562,7 @@ pub mod registry_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Refuses new connections of the registry and its devices and ends the present ones.
+        /// Closes the connections of the registry and its devices, and rejects new ones.
         pub async fn disable(
             &mut self,
             request: impl tonic::IntoRequest<super::DisableRegistryRequest>,
@@ -3586,7 +3592,7 @@ pub mod registry_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Takes a disable back.
+        /// Allows a disabled registry and its devices to connect again.
         pub async fn enable(
             &mut self,
             request: impl tonic::IntoRequest<super::EnableRegistryRequest>,
@@ -3771,7 +3777,7 @@ pub mod registry_service_server {
             &self,
             request: Request<super::GetByNameRegistryRequest>,
         ) -> impl Future<Output = Result<Response<super::Registry>, Status>> + Send;
-        /// Lists by creation time, then id.
+        /// Lists by creation time, then ID.
         fn list(
             &self,
             request: Request<super::ListRegistriesRequest>,
@@ -3815,7 +3821,7 @@ pub mod registry_service_server {
         ) -> impl Future<
             Output = Result<Response<super::ListRegistryCertificatesResponse>, Status>,
         > + Send;
-        /// Registers a certificate; it must be new to the whole server.
+        /// Registers a certificate, which must not already be registered anywhere in the cluster.
         fn add_certificate(
             &self,
             request: Request<super::AddRegistryCertificateRequest>,
@@ -3825,7 +3831,7 @@ pub mod registry_service_server {
                 Status,
             >,
         > + Send;
-        /// Removes a certificate and ends the sessions it opened.
+        /// Removes a certificate and disconnects the clients that authenticated with it.
         fn delete_certificate(
             &self,
             request: Request<super::DeleteRegistryCertificateRequest>,
@@ -3852,7 +3858,7 @@ pub mod registry_service_server {
                 Status,
             >,
         > + Send;
-        /// Removes a password and ends the sessions it opened.
+        /// Removes a password and disconnects the clients that authenticated with it.
         fn delete_password(
             &self,
             request: Request<super::DeleteRegistryPasswordRequest>,
@@ -3903,7 +3909,7 @@ pub mod registry_service_server {
                 Status,
             >,
         > + Send;
-        /// Refuses new connections of the registry and its devices and ends the present ones.
+        /// Closes the connections of the registry and its devices, and rejects new ones.
         fn disable(
             &self,
             request: Request<super::DisableRegistryRequest>,
@@ -3913,7 +3919,7 @@ pub mod registry_service_server {
                 Status,
             >,
         > + Send;
-        /// Takes a disable back.
+        /// Allows a disabled registry and its devices to connect again.
         fn enable(
             &self,
             request: Request<super::EnableRegistryRequest>,

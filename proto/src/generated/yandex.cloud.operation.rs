@@ -9,14 +9,14 @@ pub struct Operation {
     pub description: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "3")]
     pub created_at: ::core::option::Option<::prost_types::Timestamp>,
-    /// Id of the subject whose token made the call.
+    /// The ID of the token that made the call.
     #[prost(string, tag = "4")]
     pub created_by: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "5")]
     pub modified_at: ::core::option::Option<::prost_types::Timestamp>,
     #[prost(bool, tag = "6")]
     pub done: bool,
-    /// Set from the first answer on; its type is named by the method's operation option.
+    /// Always set. The method's `operation` option names the type.
     #[prost(message, optional, tag = "7")]
     pub metadata: ::core::option::Option<::prost_types::Any>,
     #[prost(oneof = "operation::Result", tags = "8, 9")]
@@ -26,7 +26,7 @@ pub struct Operation {
 pub mod operation {
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Result {
-        /// Why the work failed.
+        /// Why the operation failed.
         #[prost(message, tag = "8")]
         Error(super::super::super::super::google::rpc::Status),
         /// The changed resource, or google.protobuf.Empty after a deletion.
@@ -193,7 +193,7 @@ pub mod operation_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Refused: an operation is finished before it is first shown.
+        /// Always fails, because every operation is already complete when it is first returned.
         pub async fn cancel(
             &mut self,
             request: impl tonic::IntoRequest<super::CancelOperationRequest>,
@@ -248,7 +248,7 @@ pub mod operation_service_server {
             &self,
             request: Request<super::GetOperationRequest>,
         ) -> impl Future<Output = Result<Response<super::Operation>, Status>> + Send;
-        /// Refused: an operation is finished before it is first shown.
+        /// Always fails, because every operation is already complete when it is first returned.
         fn cancel(
             &self,
             request: Request<super::CancelOperationRequest>,
