@@ -125,7 +125,7 @@ fn a_stored_message_has_its_own_time_in_a_live_view() {
     }
 }
 
-/// It said just "online" of a device that waited in vain for its commands.
+/// Regression: a device with a rejected command subscription was reported only as "online".
 #[test]
 fn why_names_a_refused_subscription() {
     runtime::run(async {

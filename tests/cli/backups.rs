@@ -15,7 +15,7 @@ use rookery_harness::runtime::run;
 
 use super::{bare, binary, failed};
 
-/// Of a stored message.
+/// Payload size of a stored message.
 const PAYLOAD_BYTES: usize = 200_000;
 /// Stored messages: the backup is some 4 MB.
 const MESSAGES: usize = 20;

@@ -15,7 +15,7 @@ use crate::{bare, binary, failed, field, text};
 /// The user and group of a service.
 const SERVICE: (u32, u32) = (10_001, 10_002);
 
-/// What a node has that is stopped in order and knows a registry of this name.
+/// Creates the files of a cleanly stopped node that has a registry of this name.
 fn stopped(directory: &Path, registry: &str, backup: &Path) {
     let node = Node::start_in(binary(), directory, &[]);
     run(&node, &["registry", "create", registry]);

@@ -14,7 +14,7 @@ use crate::{binary, failed, field, id, text};
 const PASSWORD: &str = "Passw0rdForDevice";
 const SHARED: &str = "$share/workers/$devices/+/events/#";
 
-/// So many that their events are in several partitions.
+/// Enough devices to spread their events over several partitions.
 const DEVICES: usize = 6;
 
 async fn member(node: &Node, registry: &str, connect: Connect, filter: &str) -> Client {

@@ -126,7 +126,7 @@ fn with_mistakes_nothing_is_written() {
     }
 }
 
-/// What the pages of the manual take for granted, in the place where their commands are typed.
+/// Creates the input files that the manual's commands expect in their working directory.
 fn exports(folder: &Path) {
     const HASH: &str = "$7$101$IgM73Ov+X2GyYJJm$D8/95J4Dq+4+IAT/EUCzufZAAJp3kcxqqUtHf+iiq+vlGEHHMqMp4ZLeiz4xQ8nzOn5k5hIFjUMa7dOszp/W0A==";
     let write = |name: &str, text: &str| fs::write(folder.join(name), text).expect("the folder is there");

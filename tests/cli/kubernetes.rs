@@ -189,7 +189,7 @@ fn a_node_founds_a_cluster_only_while_kubernetes_knows_none() {
     assert!(serves(&pod("127.0.0.23", "joining", Some(&first))), "joining needs no answer of Kubernetes");
 }
 
-/// It advised a mode that Kubernetes takes back at every start, and said that the node had no certificate yet.
+/// Regression: `doctor` advised a file mode that Kubernetes resets on start, and reported a missing certificate.
 #[test]
 fn the_doctor_in_a_pod_finds_no_fault_with_its_volume() {
     let directory = janitor::new_directory("pod-");

@@ -184,7 +184,7 @@ fn mosquitto_keeps_and_clears_a_retained_message() {
     assert!(!output.all().iter().any(|line| line.starts_with("home/lamp")), "{}", output.tail(20));
 }
 
-/// It stops at the first live message, and the echoes of its own removals overtook the retained ones.
+/// Regression: echoes of the removals overtook retained messages, and the client stops at the first live message.
 #[test]
 fn mosquitto_sees_all_retained_messages_while_it_removes_them() {
     const TOPICS: u16 = 1500;

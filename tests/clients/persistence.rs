@@ -18,7 +18,7 @@ use crate::{
 
 const FILTER: &str = "$devices/+/events";
 
-/// What a back end is sent while it is away.
+/// Publishes messages for an offline backend.
 fn publish(fixture: &Fixture<'_>, texts: &[&str]) {
     run(async {
         let mut device = fixture.connect(Role::D1).await;

@@ -101,7 +101,7 @@ impl Pump {
         within("the address of the device", async { while !is_known().await {} }).await;
     }
 
-    /// What is said when the device has this reason.
+    /// The explanation shown for a device that is offline for this reason.
     async fn said(&self, reason: Reason) -> String {
         timeless(&self.until(reason.as_str_name(), |status| status.reason() == reason).await.sentence)
     }

@@ -8,7 +8,7 @@ use rookery_harness::tls::TlsOptions;
 use crate::Site;
 use crate::gateways::apply;
 
-/// What goes from a login over a topic to another login with a filter.
+/// A message route: publisher, topic, subscriber and filter.
 type Way = (&'static str, &'static str, &'static str, &'static str);
 
 /// A guide with a fleet file.

@@ -126,7 +126,7 @@ fn a_private_key_beside_the_certificate_is_not_stored() {
 
 #[test]
 fn a_certificate_that_could_never_log_in_is_refused_with_the_reason() {
-    // It was added, and every handshake with it failed.
+    // Regression: such a certificate could be added, but every handshake with it failed.
     run(async {
         let fixture = fixture().await;
         let unusable = [

@@ -16,7 +16,7 @@ use tonic::Code;
 
 use crate::binary;
 
-/// The quotas of the original are 1, 50 and 50.
+/// The Yandex IoT Core quotas are 1, 50 and 50.
 const CONFIGURATION: &str = "[limits]\ndevice_messages_per_second_max = 5\nbroker_messages_per_second_max = 3\n\
                              [quotas]\nclients_per_broker_max = 2\n";
 

@@ -15,7 +15,7 @@ use rookery_harness::{
 
 use crate::binary;
 
-/// It was granted, and silent for ever, without a word anywhere.
+/// Regression: the subscription was granted and never matched, with no diagnostic.
 #[test]
 fn a_subscription_that_nothing_can_match_is_named_with_what_can() {
     let node = Node::start(binary());
@@ -42,7 +42,7 @@ fn expect_remedy(node: &Node, problem: &str, remedy: &str) {
     assert!(line.contains(remedy), "{line}");
 }
 
-/// They left no line in the log without a setting.
+/// Regression: these errors were not logged by default.
 #[test]
 fn each_mistake_of_a_first_client_is_named_with_its_remedy() {
     let node = Node::start(binary());

@@ -20,7 +20,7 @@ const LARGE_FOLDERS: [&str; 1] = ["src/engine/domain/catalog"];
 
 type Module = Vec<String>;
 
-/// Who imports whom among the neighbours in one folder, with a line that shows it.
+/// Imports between sibling modules, each with an example location.
 type Imports = BTreeMap<(String, String), (String, usize)>;
 
 #[test]

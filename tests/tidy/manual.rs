@@ -4,7 +4,7 @@ use std::path::{Component, Path, PathBuf};
 
 use crate::repository::{File, Finding, files, report, root};
 
-/// The end of the original service, and of the time in which its owner hands out backups.
+/// The Yandex IoT Core shutdown date, and the last day on which its backups are available.
 const DATES: [&str; 2] = ["2026-12-01", "2027-01-31"];
 
 const INDEX: &str = "docs/README.md";

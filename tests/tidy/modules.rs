@@ -23,7 +23,7 @@ const RANKS: [(usize, &[&str]); 10] = [
 /// Modules that are pure: values in, values out.
 const PURE: [&str; 3] = ["mqtt", "domain", "diagnosis"];
 
-/// What a pure module must not name, in test code neither.
+/// Names forbidden in pure modules, including their tests.
 const IMPURE: &[&str] = &[
     "actix",
     "actix_rt",

@@ -3,7 +3,7 @@
 
 use crate::repository::{Finding, files, report};
 
-/// What only a test has a reason to run, with that reason.
+/// Commands that only test setup needs, each with its purpose.
 const STAGING: [(&str, &str); 11] = [
     ("rm ", "erases data"),
     ("kill ", "makes a process fail"),
@@ -18,7 +18,7 @@ const STAGING: [(&str, &str); 11] = [
     ("exit ", "asserts, and would close the reader's shell"),
 ];
 
-/// What stops a node, disconnects clients, or removes or overwrites data.
+/// Commands that stop a node, disconnect clients, or remove or overwrite data.
 const DESTRUCTIVE: [&str; 19] = [
     "systemctl stop ",
     "systemctl restart ",

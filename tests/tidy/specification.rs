@@ -7,7 +7,7 @@ use crate::repository::{Finding, files, report, sources};
 /// Topic cases of the specification.
 const TOPIC_CASES: std::ops::RangeInclusive<u32> = 1..=158;
 
-/// Behaviours that nobody outside the original service knows, by subject: each is a choice of ours.
+/// Undocumented Yandex IoT Core behaviors, counted by subject. Rookery makes its own choice for each.
 const UNDOCUMENTED: [(char, u32); 6] = [('A', 12), ('D', 9), ('I', 9), ('M', 14), ('P', 10), ('T', 24)];
 
 /// Where the choices are listed.

@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Rule, Violation};
 use crate::history::{History, Key, What};
 
-/// What a node said about a key after the end; `None`: it has nothing.
+/// A key's value as read from one node after the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reading {
     /// Which node.
     pub node: usize,
     /// Which key.
     pub key: Key,
-    /// What it has.
+    /// `None` if the key is absent.
     pub value: Option<u64>,
 }
 
@@ -28,7 +28,7 @@ struct Register {
 }
 
 impl Register {
-    /// What is wrong with a reading of a moment in which nobody writes; `None` if it may be so.
+    /// Checks a read made while no write was in progress.
     fn violation(&self, Reading { node, key, value }: Reading) -> Option<Violation> {
         let is_open = value.is_some_and(|value| self.open.contains(&value));
         if value == self.acknowledged || is_open {

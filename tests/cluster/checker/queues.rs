@@ -18,7 +18,7 @@ type Stream = (SessionNumber, TopicNumber, u8);
 pub struct Demand {
     /// All connections of the receiver.
     pub connections: Vec<SessionNumber>,
-    /// What it had to get.
+    /// The expected message.
     pub message: MessageNumber,
 }
 
@@ -232,14 +232,14 @@ impl<'a> Sleeper<'a> {
         self.all_receipts().filter(move |(_, receipt)| receipt.topic == Some(topic))
     }
 
-    /// Who has heard of a stored topic is left with its value.
+    /// A client that received any value of a stored topic must end with the final value.
     fn last_value(&self, topic: TopicNumber, stored: MessageNumber) -> Option<Violation> {
         let (number, last) = self.receipts_of(topic).last().filter(|(_, last)| last.message != stored)?;
         let text = format!("it is left with message {}, and message {stored} is stored", last.message);
         Some(self.violation(Rule::Stale, &text, &[number], &[last.message, stored]))
     }
 
-    /// All get the values of a stored topic in one order, whoever has written them.
+    /// All clients must receive a stored topic's values in the same order, regardless of the writer.
     fn disagreement(&self, topic: TopicNumber, other: &Self) -> Option<Violation> {
         let firsts = self.receipts_of(topic).filter(|(_, receipt)| self.is_first(receipt));
         let common: Vec<_> = firsts

@@ -78,7 +78,7 @@ pub struct Session {
     pub has_disconnected: bool,
     /// It has asked for a persistent session.
     pub is_persistent: bool,
-    /// What the CONNACK said of that.
+    /// The CONNACK's Session Present flag.
     pub is_present: Option<bool>,
     /// Topics that it asked for, granted or not.
     pub asked: HashSet<TopicNumber>,
@@ -88,7 +88,7 @@ pub struct Session {
     pub receipts: Vec<Receipt>,
     /// When each PUBREL was read, with its packet identifier.
     pub releases: Vec<(Time, u16)>,
-    /// What it asks for and receives counts for the [`GroupView`], and not here.
+    /// Whether this session's subscriptions and receipts are tracked in [`GroupView`] instead.
     pub is_member: bool,
     /// When each thing was sent that was answered.
     pub answered: Vec<Time>,

@@ -32,7 +32,7 @@ pub type Key = u32;
 pub struct Event {
     /// When.
     pub at: Time,
-    /// What.
+    /// The event's kind and data.
     pub what: What,
 }
 
@@ -61,7 +61,7 @@ pub enum What {
         key: Key,
         /// Which node.
         node: usize,
-        /// What it had; `None`: nothing.
+        /// The value read; `None` if absent.
         value: Option<u64>,
     },
     /// A node told the hash of its state.
@@ -73,14 +73,14 @@ pub enum What {
         /// Its hash.
         hash: String,
     },
-    /// A topic is a stored one, and has this value now that nobody writes it any more.
+    /// The final value of a stored topic, after all writes have stopped.
     Stored {
         /// Which topic.
         topic: TopicNumber,
         /// Its value, if it has one.
         message: Option<MessageNumber>,
     },
-    /// From now on nobody publishes, and all wait for what is pending.
+    /// Publishing has stopped, and clients wait for pending messages.
     Quiet,
     /// The nemesis did something.
     Fault(String),
@@ -110,7 +110,7 @@ pub enum Deed {
     },
     /// CONNACK with code 0 came.
     Connected,
-    /// What that CONNACK said of the persistent session.
+    /// The CONNACK's Session Present flag.
     Resumed {
         /// The session present flag.
         is_present: bool,

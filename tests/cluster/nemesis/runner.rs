@@ -81,7 +81,7 @@ fn note_states(shared: &Shared, asked: usize) {
 
 struct Breaker<'a> {
     shared: &'a Shared,
-    /// Held by whoever breaks the network, or needs it whole.
+    /// Held during a network fault, and during steps that need a healthy network.
     network: &'a Mutex<()>,
 }
 
@@ -179,7 +179,7 @@ impl Breaker<'_> {
                 node
             }
             Fault::Leave(node) => {
-                // Else the node might not hear that it was removed.
+                // A network fault could keep the node from learning of its removal.
                 let _whole = self.hold_network();
                 cluster.wait_until_all_ready();
                 self.leave(*node);

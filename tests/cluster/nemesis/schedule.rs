@@ -10,7 +10,7 @@ use rand::{
 
 use super::sickness::Sickness;
 
-/// A node, or whoever leads when it happens.
+/// A fault's target: a fixed node, or the leader at that time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     /// The leader.
@@ -73,18 +73,18 @@ pub struct Step {
     pub lasts: Duration,
 }
 
-/// What breaks. A fault of the one kind may begin and end in the middle of a fault of the other.
+/// The category of a fault. Faults of different categories may overlap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     /// Processes and disks.
     Nodes,
-    /// What lies between them.
+    /// The network between nodes.
     Network,
     /// Where the queues are, if there are more nodes than replicas. So the other faults hit moves at any stage.
     Replicas,
 }
 
-/// What a schedule may hold.
+/// Constraints on a generated schedule.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// Nodes.
@@ -97,7 +97,7 @@ pub struct Limits {
     pub machines: bool,
 }
 
-/// Of each partition.
+/// Replicas per partition.
 pub const REPLICAS: usize = 3;
 /// Longest fault, the end of SIGSTOP's range.
 const FAULT_MAX_MS: u64 = 40_000;

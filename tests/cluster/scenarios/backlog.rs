@@ -28,7 +28,7 @@ pub struct Backlog<'a> {
 }
 
 impl<'a> Backlog<'a> {
-    /// Those of a new broker, with their first messages.
+    /// Creates a broker with offline clients and queues their first messages.
     pub async fn of_new_broker(cluster: &'a Cluster) -> Self {
         Self::new(cluster, &Site::create(cluster).await.broker, 0).await
     }

@@ -65,7 +65,7 @@ fn a_clean_group_on_three_nodes_gets_each_message_once() {
             }
             assert_eq!(texts.len(), 90);
 
-            // Every node hears of these from the catalog, and only one may pass each on.
+            // Every node receives these messages from the catalog, but only one may forward each.
             let mut publisher = site.connect(1, &site.broker).await;
             for text in ["first", "second", "third"] {
                 let retained = Message { retain: true, ..Message::new("jobs", text.as_bytes(), 1) };

@@ -59,7 +59,7 @@ fn garbage(cluster: &Cluster) {
     }
 }
 
-/// The old identifier died with the disk: the node comes back under its name as somebody new.
+/// The node ID was lost with the disk, so the node rejoins under its old name with a new ID.
 fn empty_disk_under_an_old_name(cluster: &Cluster) {
     let before = ids(cluster);
     cluster.stop(2);

@@ -54,7 +54,7 @@ fn others_go_on_when_the_leader_is_killed_and_writes_resume() {
     });
 }
 
-/// They were refused for as long as an election takes, and small devices pause for long after a refusal.
+/// Regression: clients were rejected during elections, and small devices back off for a long time after that.
 #[test]
 fn clients_wait_for_the_next_leader() {
     on_three_nodes(|cluster| {

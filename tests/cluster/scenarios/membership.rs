@@ -41,7 +41,7 @@ fn nodes_join_are_promoted_lead_and_are_removed() {
             cluster.wait_until_ready(node);
         }
 
-        // Of three with one dead, no living one can go.
+        // With one of three nodes down, neither live node can be removed.
         cluster.kill(2);
         let leader = cluster.leader(0);
         let follower = 1 - leader;

@@ -116,7 +116,7 @@ fn without_a_quorum_only_stale_reads_succeed() {
     });
 }
 
-/// What is asked when something is wrong is answered then.
+/// Diagnostic requests must still work on an isolated node.
 async fn answers_operators(cluster: &Cluster, alone: usize, device: &str) {
     cluster.wait_until("the node is not ready", || !cluster.is_ready(alone));
     assert_eq!(ops::get(&cluster.node(alone), "/readyz").0, 503);

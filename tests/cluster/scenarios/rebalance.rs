@@ -10,7 +10,7 @@ use super::{on_own_nodes, on_three_nodes, site::Site};
 
 const CLIENTS: usize = 30;
 
-/// It took a node's first sessions whatever their kind, and so ended all back ends at once.
+/// Regression: rebalancing picked a node's first sessions of any kind, disconnecting all backends at once.
 #[test]
 fn a_node_with_too_many_clients_gives_away_devices_and_keeps_back_ends() {
     on_three_nodes(|cluster| {

@@ -56,7 +56,7 @@ async fn reads(site: &Site<'_>, node: usize, state: &str, monitoring: &str) {
     assert_eq!(report["device_id"], site.device.id(), "at node {node}");
 }
 
-/// What was stored through any node is what a subscriber on another gets right after: a barrier as well.
+/// A message stored through one node is immediately visible to a new subscriber on another.
 #[test]
 fn a_stored_message_is_seen_by_the_next_subscriber_on_another_node() {
     on_three_nodes(|cluster| {
@@ -74,7 +74,7 @@ fn a_stored_message_is_seen_by_the_next_subscriber_on_another_node() {
     });
 }
 
-/// The same with RETAIN on free topics, and the last value stays the last one wherever it is read.
+/// Retained messages on custom topics are immediately visible too, with the same last value on every node.
 #[test]
 fn a_retained_message_is_seen_by_the_next_subscriber_on_another_node() {
     on_three_nodes(|cluster| {

@@ -41,7 +41,7 @@ fn all_clients_of_a_dead_node_come_back_at_once() {
             cluster.kill(victim);
             let numbered = names.iter().enumerate();
             let storm: JoinSet<_> = numbered.map(|(number, name)| come([a, b][number % 2], name)).collect();
-            // Who is there already is served meanwhile.
+            // Clients that are already connected are served meanwhile.
             let serving = async {
                 for number in 0..100 {
                     bystander.publish("storm/bystander", number.to_string().as_bytes()).await;

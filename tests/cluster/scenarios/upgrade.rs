@@ -50,7 +50,7 @@ pub(super) fn exchange(cluster: &Cluster, node: usize, program: &str) {
     cluster.wait_until_ready(node);
 }
 
-/// What the cluster writes, as each node says.
+/// The cluster's data format, as reported by each node.
 pub(super) fn formats(cluster: &Cluster) -> Vec<u64> {
     let status = |node| cluster.status(node).map_or(0, |status| status.format);
     (0..cluster.size()).map(status).collect()
@@ -96,7 +96,7 @@ pub(super) fn upgrade_under_load(old: &Release, new: &Release) {
             run(sessions_begin_with_their_setting(&site));
         }
 
-        // What is written now is out of reach for the release before; nothing is lost by trying.
+        // The previous release cannot read the new format, and trying to start it loses no data.
         let refusal = format!(
             "the cluster writes format {}, this release writes {} to {}",
             new.newest, old.oldest, old.newest
@@ -122,7 +122,7 @@ pub(super) fn upgrade_under_load(old: &Release, new: &Release) {
     });
 }
 
-/// A broker from before the upgrade forgets its clients as it did, until it is told otherwise.
+/// A broker created before the upgrade keeps no sessions until its setting is changed.
 async fn sessions_begin_with_their_setting(site: &Site<'_>) {
     let (cluster, broker) = (site.cluster, &site.broker);
     for node in 0..cluster.size() {

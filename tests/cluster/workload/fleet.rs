@@ -20,14 +20,14 @@ const METERS: usize = 2;
 
 const MODERATE: Duration = Duration::from_millis(40);
 const SLOW: Duration = Duration::from_millis(150);
-/// Of clients that find another node soon.
+/// Timeout for clients that fail over quickly.
 const IMPATIENT: Duration = Duration::from_secs(8);
-/// Of clients that are still there when a node wakes up.
+/// Timeout for clients that stay connected until a paused node resumes.
 const PATIENT: Duration = Duration::from_secs(60);
 const VISIT: Range<Duration> = Duration::from_millis(500)..Duration::from_secs(4);
 /// How long a client with a persistent session stays, and how long it is away.
 const NAP: Range<Duration> = Duration::from_millis(300)..Duration::from_secs(3);
-/// The same with QoS 2, where each end of a connection is a chance to go wrong.
+/// Connection lifetime of QoS 2 clients. Short, because each disconnect exercises recovery.
 const BLINK: Range<Duration> = Duration::from_millis(100)..Duration::from_millis(1200);
 
 /// What the fleet consists of in the catalog.
@@ -63,7 +63,7 @@ pub struct Fleet {
     pub scripts: Vec<Script>,
     /// Their topics.
     pub topics: Topics,
-    /// Those of the topics whose last message is stored, each with one who may read it.
+    /// Topics whose last message is stored, each with an identity that may read it.
     pub stored: Vec<(TopicNumber, Entity)>,
 }
 
@@ -126,7 +126,7 @@ impl Fleet {
         }
         self.add_sleeper(&devices[0], 1 % nodes, &[config]).subscribes_again = true;
         self.add_sleeper(registry, 0, &reports).subscribes_again = true;
-        // It is there while leaders change.
+        // This client stays connected through leader changes.
         self.add_sleeper(registry, 2 % nodes, &reports).stay = None;
         let filters = self.filters(&reports);
         let watcher = self.add(registry, "watcher-of-sleepers".to_owned(), 0);

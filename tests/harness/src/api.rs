@@ -92,7 +92,7 @@ impl Api {
         Self { channel: endpoint.connect_lazy(), bearer: Bearer(bearer) }
     }
 
-    /// What the clients of further services are made of.
+    /// The channel and token, for building clients of other services.
     pub fn parts(&self) -> (Channel, Bearer) {
         (self.channel.clone(), self.bearer.clone())
     }
@@ -112,8 +112,8 @@ impl Api {
         BrokerServiceClient::with_interceptor(self.channel.clone(), self.bearer.clone())
     }
 
-    /// Whether `grpc.health.v1` says that the node serves. The messages are written as what they are on the wire:
-    /// nothing, and one number in field 1.
+    /// Whether `grpc.health.v1` reports SERVING. Uses wire-compatible types: an empty request, and a response with a
+    /// number in field 1.
     pub async fn is_healthy(&self) -> Result<bool, Status> {
         const SERVING: i32 = 1;
         let mut client = tonic::client::Grpc::new(self.channel.clone());

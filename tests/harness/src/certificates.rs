@@ -70,7 +70,7 @@ pub fn elliptic(curve: &str) -> Certificate {
     request(&["-newkey", "ec", "-pkeyopt", &format!("ec_paramgen_curve:{curve}"), "-days", "365"])
 }
 
-/// The same with the public key in the short form that small chips write: one coordinate only.
+/// Like [`elliptic`], with the public key as a compressed point.
 pub fn compressed(curve: &str) -> Certificate {
     let directory = janitor::new_directory("certificate-");
     let curve = format!("ec_paramgen_curve:{curve}");
@@ -81,7 +81,7 @@ pub fn compressed(curve: &str) -> Certificate {
     Certificate::load(&directory)
 }
 
-/// A P-256 certificate that says what its curve is instead of how it is called.
+/// A P-256 certificate with explicit curve parameters instead of a named curve.
 pub fn described_curve() -> Certificate {
     request(&[
         "-newkey",

@@ -18,7 +18,7 @@ use crate::{
 
 pub use crate::wire::new_source;
 
-/// What became of a publish above QoS 0.
+/// The outcome of a QoS 1 or 2 publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The PUBACK came, or the PUBCOMP.
@@ -120,7 +120,7 @@ impl Client {
         code
     }
 
-    /// Waits for a CONNACK and returns its code; a session may be present only for who asked to resume one.
+    /// Waits for a CONNACK and returns its code. Session Present is allowed only if the client asked to resume.
     pub async fn connack(&mut self) -> u8 {
         match self.next().await {
             Some(Packet::ConnAck { session_present, code }) => {
@@ -173,7 +173,7 @@ impl Client {
         }
     }
 
-    /// The packet as this client's version has it.
+    /// Converts a packet to this client's MQTT version.
     fn versioned(&self, packet: Vec<u8>, properties: &[u8]) -> Vec<u8> {
         if self.speaks_5 { packet_5::with_properties(&packet, properties) } else { packet }
     }
@@ -283,7 +283,7 @@ impl Client {
         }
     }
 
-    /// Takes what has come behind the back of other waits.
+    /// Takes the messages that arrived while waiting for other packets.
     pub fn take_inbox(&mut self) -> Vec<Message> {
         self.inbox.drain(..).collect()
     }

@@ -22,7 +22,7 @@ pub struct Launch {
     pub binary: PathBuf,
     /// Where the node keeps its data.
     pub data_directory: PathBuf,
-    /// A command that the program is started through and that becomes it, such as `nsenter`; empty for none.
+    /// A wrapper command that execs the program, such as `nsenter`; empty for none.
     pub through: Vec<String>,
     /// Address of the listeners for clients, API and operators; ports are free ones.
     pub host: IpAddr,
@@ -58,7 +58,7 @@ impl Launch {
         for listener in LISTENERS.into_iter().filter(|listener| !is_given(&format!("--{listener}"))) {
             command.arg(format!("--{listener}")).arg(SocketAddr::new(self.host, 0).to_string());
         }
-        // The way between connection threads is tested on every machine, also where the default is one.
+        // Exercise cross-thread delivery even on machines where the default is one thread.
         command.env("ROOKERY_NODE__CONNECTION_THREADS", "2");
         command.args(&self.arguments).envs(self.environment.iter().map(|(name, value)| (name, value)));
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());

@@ -27,10 +27,10 @@ pub async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     }
 }
 
-/// Between two looks at a condition.
+/// Polling interval.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Looks at a condition until it is true; `false` after `patience`.
+/// Polls a condition until it is true. Returns `false` after `patience`.
 pub async fn holds_within(patience: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let looking = async {
         while !condition() {
@@ -45,7 +45,7 @@ pub async fn until(what: &str, condition: impl FnMut() -> bool) {
     assert!(holds_within(WAIT, condition).await, "waited {} s in vain until {what}", WAIT.as_secs());
 }
 
-/// As [`until`], for a look that has to wait for its answer; returns what it has found.
+/// Like [`until`] for an async check. Returns the value found.
 pub async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
     let looking = async {
         loop {

@@ -13,7 +13,7 @@ use std::{
 /// How a script begins the line with its reason.
 pub const SCRIPT_PREFIX: &str = "not checked, because ";
 
-/// Says that the current test leaves something out. Fails it where `CI` is set.
+/// Reports that the current test skips a check. Fails the test if `CI` is set.
 pub fn because(reason: &str) {
     let line = format!("\nnot checked: {}, because {reason}\n", thread::current().name().unwrap_or("a test"));
     // In one piece, and not by `eprint!`: what that prints is only shown for tests that fail.

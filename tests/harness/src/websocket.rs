@@ -88,7 +88,7 @@ impl WebSocket {
         let _ = within("the server to take our bytes", self.wire.send(bytes)).await;
     }
 
-    /// Reads on; `false` at the end.
+    /// Reads more bytes. Returns `false` at EOF.
     async fn read(&mut self) -> bool {
         let bytes = within("bytes or the end of the connection", self.wire.bytes()).await;
         self.received.extend_from_slice(&bytes);

@@ -107,7 +107,7 @@ impl Wire {
         }
     }
 
-    /// What comes next, as it comes; nothing at the end of the connection.
+    /// The next raw bytes; empty at EOF.
     pub async fn bytes(&mut self) -> Vec<u8> {
         if self.buffer.is_empty() {
             self.buffer.reserve(READ_BYTES);

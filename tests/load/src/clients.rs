@@ -28,7 +28,7 @@ const TAIL_BYTES_MAX: usize = 512 * 1024;
 const CHUNKS_PER_TURN: usize = 4;
 /// Pause before a client whose node is gone, or which was refused meanwhile, tries again.
 const RETRY_NS: u64 = clock::SECOND_NS / 10;
-/// Pause before another driver whose socket was full is told again.
+/// Delay before retrying a progress update to a driver whose socket was full.
 const TELL_NS: u64 = clock::SECOND_NS / 5000;
 /// Shortest wait for a worker: what several finish within it is acknowledged in one turn.
 const WORK_NS: u64 = clock::SECOND_NS / 1000;

@@ -23,7 +23,7 @@ const SUBSCRIBE_IDENTIFIER: u16 = 1;
 /// What all connections of a run have in common.
 #[derive(Debug, Clone, Copy)]
 pub struct Protocol {
-    /// What they speak.
+    /// The MQTT version.
     pub version: Version,
     /// QoS of all messages.
     pub qos: u8,
@@ -145,7 +145,7 @@ pub struct Connection {
     protocol: Protocol,
     /// Messages of QoS 2 that were received and whose PUBREL was not.
     unreleased: VecDeque<u16>,
-    /// Of a subscriber that needs time for its messages.
+    /// Set for a subscriber that simulates processing time.
     worker: Option<Box<Worker>>,
 }
 

@@ -20,7 +20,7 @@ pub enum Crew {
     Here(Box<Driver>),
     /// Several processes.
     Processes {
-        /// They.
+        /// The driver processes.
         workers: Vec<Worker>,
         /// Holds their sockets.
         _directory: TempDir,
@@ -59,7 +59,7 @@ impl Crew {
         for driver in 0..drivers {
             workers.push(Worker::start(&job(driver)).with_context(|| format!("driver {driver}"))?);
         }
-        // Nobody may be told anything before all have opened their sockets.
+        // Send no command until all drivers have opened their sockets.
         for worker in &mut workers {
             worker.answer()?;
         }

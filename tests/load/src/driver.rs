@@ -43,7 +43,7 @@ pub struct Job {
     pub directory: PathBuf,
 }
 
-/// What a driver can be told. Times are those of [`now_ns`], which all processes share.
+/// A command for a driver. Times come from [`now_ns`], which all processes share.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub enum Command {
     /// Open the share of a group and answer when all of it is open.
@@ -211,7 +211,7 @@ impl Driver {
         })
     }
 
-    /// Does what it is told.
+    /// Executes one command.
     pub fn execute(&mut self, command: Command) -> anyhow::Result<Answer> {
         let mut answer = Answer::default();
         match command {

@@ -23,7 +23,7 @@ pub struct Exchange {
     share: Share,
     socket: UnixDatagram,
     directory: PathBuf,
-    /// What waits to be told: for each publisher how far it has come.
+    /// Unsent progress updates, by publisher.
     waiting: BTreeMap<u32, u64>,
     buffer: Vec<u8>,
 }
@@ -37,7 +37,7 @@ impl Exchange {
         Ok(Self { share, socket, directory: directory.to_owned(), waiting: BTreeMap::new(), buffer })
     }
 
-    /// Tells the owners of the publishers what is new. `false`: somebody's socket is full, call again soon.
+    /// Sends progress to the publishers' drivers. Returns `false` if a socket is full; retry soon.
     pub fn tell(&mut self, traffic: &mut Traffic) -> io::Result<bool> {
         self.waiting.extend(traffic.take_progress());
         let owners: Vec<u32> = (0..self.share.drivers).filter(|owner| *owner != self.share.driver).collect();

@@ -23,7 +23,7 @@ use crate::suite::median;
 
 /// A scenario of three nodes with free topics.
 const SCENARIO: &str = "cluster-apart";
-/// Who waits so long in vain will not get in any more.
+/// Timeout after which a client gives up connecting.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// An attempt that takes less did not wait for the lost node.
 const ORDINARY: Duration = Duration::from_millis(150);
@@ -78,7 +78,7 @@ fn lose(program: &Path, signal: Signal, is_leader: bool) -> anyhow::Result<Durat
         let waited = waiting.into_iter().map(|client| client.join().expect("a client does not panic"));
         waited.collect::<anyhow::Result<Vec<_>>>()
     })?;
-    // A frozen process would not hear that it is to end.
+    // A stopped process would not handle SIGTERM.
     broker.signal(lost, Signal::KILL)?;
     waited.into_iter().max().context("there are others")
 }

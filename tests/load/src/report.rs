@@ -78,7 +78,7 @@ pub struct Measured {
     pub lateness: Option<LatencySummary>,
 }
 
-/// What the end of a node meant for its clients.
+/// The effect of a node failure on its clients.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Away {
     /// Times from losing the connection to being open at another node (subscribed, where there are filters).

@@ -7,14 +7,14 @@ use std::ops::Range;
 /// messages would be counted as duplicates.
 const GAPS_MAX: usize = 65_536;
 
-/// What one arrival means.
+/// The classification of a received message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Arrival {
     /// The next in order.
     InOrder,
     /// Later than the next: the given numbers were overtaken or lost.
     Gap(Range<u64>),
-    /// One that had been overtaken.
+    /// The message arrived after a later one.
     Late,
     /// Seen before.
     Duplicate,

@@ -20,7 +20,7 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// One that needs so long for each message.
+    /// Creates a worker that takes `task_ns` per message.
     pub fn new(task_ns: u64) -> Self {
         Self { task_ns, tasks: VecDeque::new() }
     }

@@ -60,7 +60,7 @@ fn a_revoked_credential_ends_the_connection_and_another_resumes_the_session() {
         client.expect_closed().await;
         fixture.connect(Role::R).await.publish(&topic, b"missed").await;
 
-        // Who is not let in changes nothing, not even with a clean start.
+        // A rejected CONNECT leaves the session unchanged, even with a clean start.
         let refused = connect.clone().clean_session(true).login(device.id(), PASSWORD);
         assert_eq!(Client::tcp(fixture.node.address("mqtt")).await.connect(&refused).await, 4);
         expect_texts(&mut resume(&fixture, Role::D1, &connect).await, ["missed"]).await;

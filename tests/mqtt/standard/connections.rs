@@ -111,7 +111,7 @@ fn clients_without_an_identifier_get_one_each() {
     });
 }
 
-/// `a` hears of the end of `b`.
+/// Client `a` receives the last will of `b`.
 const WILLS: &[Case] = &[
     (
         "3.1.2-7 3.1.2-8 3.1.2-14 3.1.3-10 3.1.3-1",

@@ -198,7 +198,7 @@ fn a_retained_message_grows_old_and_is_gone() {
     });
 }
 
-/// The same of MQTT 3.1.1.
+/// The corresponding cases for MQTT 3.1.1.
 const BEFORE: &[Case] = &[
     (
         "2.3.1-5 2.3.1-6 3.3.4-1 4.3.1-1 4.3.2-1 4.3.2-2 4.3.3-1 4.3.3-2",

@@ -89,7 +89,7 @@ fn sessions_of_version_5_are_kept() {
     run(play(5, Role::B, KEPT));
 }
 
-/// The same of MQTT 3.1.1.
+/// The corresponding cases for MQTT 3.1.1.
 const BEFORE: &[Case] = &[
     (
         "3.1.2-4 3.1.2-5 3.1.4-3 3.2.2-2 3.2.2-3 4.1.0-1",

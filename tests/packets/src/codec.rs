@@ -48,7 +48,7 @@ const RECEIVE_MAXIMUM: u8 = 0x21;
 /// Identifier of a user property.
 const USER_PROPERTY: u8 = 0x26;
 
-/// What the peer sent is not MQTT as this codec understands it.
+/// The peer sent bytes that this codec cannot decode.
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum Malformed {
     /// MQTT-2.2.3: a remaining length has four bytes at most.
@@ -123,7 +123,7 @@ pub struct Publish<'a> {
     pub packet_identifier: Option<u16>,
     /// The sender says that it may have sent this before.
     pub duplicate: bool,
-    /// What version 5 has in front of the payload.
+    /// The encoded MQTT 5 properties.
     pub properties: &'a [u8],
     /// The application message.
     pub payload: &'a [u8],

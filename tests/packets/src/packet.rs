@@ -46,7 +46,7 @@ pub struct Connect {
     pub has_properties: bool,
     /// Its properties as they are encoded, without their length.
     pub properties: Vec<u8>,
-    /// The same for its will.
+    /// The encoded will properties, without their length.
     pub will_properties: Vec<u8>,
 }
 

@@ -98,7 +98,7 @@ fn only_what_was_sent_after_the_suback_is_pending() {
     let story = story.deed(SUBSCRIBER, Deed::Subscribing(Arc::clone(&topics))).sends(1, 1);
     let story = story.deed(SUBSCRIBER, Deed::Subscribed(Arc::clone(&topics))).acknowledged(1);
     assert_eq!(story.rules(), []);
-    // What was acknowledged before UNSUBSCRIBE is pending, what was not is free.
+    // Only messages acknowledged before UNSUBSCRIBE must be delivered.
     let story = story.sends(2, 1).deed(SUBSCRIBER, Deed::Unsubscribing(Arc::clone(&topics))).acknowledged(2);
     assert_eq!(story.rules(), []);
     let story = story.deed(SUBSCRIBER, Deed::Subscribed(Arc::clone(&topics))).sends(3, 1).acknowledged(3);

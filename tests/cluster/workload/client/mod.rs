@@ -36,9 +36,9 @@ const WINDOW: usize = 16;
 const PING_PAUSE: Duration = Duration::from_millis(500);
 /// Pause before the next attempt, in milliseconds.
 const PAUSE_MS: std::ops::Range<u64> = 20..400;
-/// How long a client that is to vanish waits for its breakpoint.
+/// How long a client waits for its breakpoint before dropping the connection.
 const LINGER: Duration = Duration::from_millis(300);
-/// Of persistent sessions in MQTT 5: longer than any run.
+/// MQTT 5 session expiry, longer than any run.
 const SESSION_EXPIRY_S: u32 = 24 * 3600;
 
 /// One connection, as chance has decided it.
@@ -47,7 +47,7 @@ struct Visit {
     node: usize,
     /// How long, if the client leaves by itself.
     stay: Option<Duration>,
-    /// It leaves without DISCONNECT, there.
+    /// The step at which the client drops the connection without DISCONNECT.
     vanishes_at: Option<Breakpoint>,
 }
 
@@ -229,7 +229,7 @@ impl Session<'_> {
         if vanishes { Err(Deed::Left) } else { Ok(()) }
     }
 
-    /// What is done now and then.
+    /// Runs the client's periodic actions.
     async fn turn(&mut self) -> Result<(), Deed> {
         let (now, is_running) = (Instant::now(), self.shared.is_running());
         let vanishes = self.visit.vanishes_at.is_some();
@@ -336,10 +336,10 @@ impl Session<'_> {
         let (quality, duplicate, identifier) =
             (message.quality, message.duplicate, message.packet_identifier);
         let topic = self.shared.topics.number(&message.topic);
-        // What is no number was not sent by the fleet; number 0 is never given.
+        // A non-numeric payload is not from the workload. It maps to 0, which is never assigned.
         let number = message.text().parse().unwrap_or(0);
         let stays = self.pass(Breakpoint::PublishRead);
-        // What a member leaves unacknowledged, the group must get again.
+        // A message that a member leaves unacknowledged must be redelivered to the shared subscription.
         if stays.is_ok() || quality == 0 || !self.script.is_member() {
             self.note(Deed::Received { message: number, topic, quality, duplicate, identifier });
         }

@@ -9,14 +9,14 @@ use std::{
 
 use crate::{janitor, skip};
 
-/// Name of the file that takes the room.
+/// The file that fills the disk.
 const FILLER: &str = "filler";
 
 /// A memory file system of its own. Unmounted when dropped, or when the process ends.
 pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Mounts one of this many mebibytes; `None` where the tests may not mount, which [`skip`] is told.
+    /// Mounts a file system of this size. If mounting is not permitted, reports a [`skip`] and returns `None`.
     pub fn mount(mebibytes: u32) -> Option<Self> {
         let directory = janitor::new_directory("disk-");
         let status = Command::new("mount")
@@ -30,7 +30,7 @@ impl SmallDisk {
         Some(Self(directory))
     }
 
-    /// Where it is.
+    /// The mount point.
     pub fn path(&self) -> &Path {
         &self.0
     }
@@ -46,7 +46,7 @@ impl SmallDisk {
         file.set_len(bytes.saturating_sub(left)).expect("it can be made shorter");
     }
 
-    /// Gives the room back.
+    /// Deletes the filler file.
     pub fn free(&self) {
         // It is not there when nothing was filled.
         let _ = fs::remove_file(self.0.join(FILLER));

@@ -37,21 +37,21 @@ use crate::{
 /// Port of peers inside a namespace; the product's default.
 pub(crate) const PEER_PORT: u16 = 8550;
 
-/// Most nodes of a test cluster, joiners included.
+/// Maximum number of nodes, including those that join later.
 const PLACES: usize = 8;
 
 /// How long a command of the command line may take. A paused node answers nothing.
 const COMMAND_WAIT: &str = "20";
-/// The same for one that must succeed. It may wait for replicas to move.
+/// Timeout for a command that must succeed, which may wait for replicas to move.
 const RUN_WAIT: &str = "120";
 
 /// How long a health check may take.
 const CHECK_WAIT: Duration = Duration::from_secs(2);
 
-/// The longest pause between two looks at a condition.
+/// Maximum polling interval.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// What to start.
+/// Configuration of a test cluster.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Nodes that found the cluster together and vote.
@@ -79,11 +79,11 @@ pub struct Cluster {
     options: Options,
     directory: PathBuf,
     slots: Mutex<Vec<Arc<Slot>>>,
-    // Behind the nodes, so that it goes when they are gone.
+    // Declared after the nodes, so that it is dropped after them.
     network: Network,
 }
 
-/// Place of a node, with all its processes so far; the last may run.
+/// A node's processes so far. Only the last can still be running.
 struct Slot {
     launch: Launch,
     disk: Option<SmallDisk>,
@@ -118,7 +118,7 @@ impl Cluster {
             cluster.add(&["--join", &founders, "--expect-voters", &expected]);
         }
         cluster.wait_until_all_ready();
-        // They serve as learners first. A test that kills one of two voters would stop the cluster.
+        // Founders start as learners. Killing a node while only two vote would stop the cluster.
         cluster.wait_until("all founders vote", || {
             let votes = |status: Status| status.nodes.iter().filter(|node| node.role == "voter").count();
             (0..voters).all(|node| cluster.status(node).is_ok_and(|status| votes(status) == voters))
@@ -205,7 +205,7 @@ impl Cluster {
         self.take_up(node, self.launch_as(node, binary));
     }
 
-    /// Starts another program on the directory of a node that has ended. Nobody is told of it.
+    /// Starts another binary on a stopped node's directory, without registering the process in this `Cluster`.
     pub fn try_as(&self, node: usize, binary: &str) -> Node {
         Node::spawn(self.launch_as(node, binary))
     }
@@ -332,7 +332,7 @@ impl Cluster {
     /// The cluster as a node sees it; an error if the node does not answer.
     ///
     /// # Errors
-    /// What the command has complained about.
+    /// The command's error output.
     pub fn status(&self, node: usize) -> Result<Status, String> {
         let output = self.command(node, &["cluster", "status", "--format", "json"]);
         // The command may fail to say that the cluster is unhealthy; what it printed counts.

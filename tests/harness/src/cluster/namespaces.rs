@@ -27,7 +27,7 @@ const NETWORK_SIZE: u32 = 32;
 /// Last place of a network is the bridge; its broadcast address is behind it.
 const BRIDGE_PLACE: u32 = 30;
 
-/// The link address that nobody has.
+/// An unassigned MAC address.
 const NOBODY: &str = "02:00:00:00:00:01";
 
 /// Namespaces with their bridge; deleted when dropped, or when the process ends.
@@ -40,7 +40,7 @@ impl Namespaces {
     /// Makes them.
     ///
     /// # Errors
-    /// What the `ip` command complains about.
+    /// The error output of `ip`.
     pub fn new(places: usize) -> Result<Self, String> {
         static SERIAL: AtomicU32 = AtomicU32::new(0);
         assert!(places < BRIDGE_PLACE as usize, "a network has room for 29 nodes");

@@ -32,7 +32,7 @@ const HELD: Duration = Duration::from_secs(60);
 /// Ports of nodes: below those that the system gives to outgoing connections.
 const PORTS: std::ops::Range<u16> = 10_000..30_000;
 
-/// What happens between one ordered pair of nodes.
+/// The link state of one ordered pair of nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct PairFault {
     /// Bytes are held back, new connections hang.

@@ -219,7 +219,7 @@ impl Broker {
         Ok(broker)
     }
 
-    /// So many clients with persistent sessions, none of which has connected yet.
+    /// Prepares `count` clients with persistent sessions, not yet connected.
     pub fn sleepers(&self, count: u32) -> anyhow::Result<Sleepers> {
         let Addressing::Free(login) = &self.access.addressing else { bail!("sleepers need free topics") };
         Ok(Sleepers {

@@ -10,10 +10,10 @@ use crate::tls::authority::Authority;
 
 use super::node::{Listeners, Node, free_port};
 
-/// What one of them is started with.
+/// Startup settings for a third-party broker.
 #[derive(Clone, Copy)]
 pub(super) struct Place<'a> {
-    /// For its files.
+    /// The broker's working directory.
     pub(super) directory: &'a Path,
     /// Has signed its certificate.
     pub(super) authority: &'a Authority,

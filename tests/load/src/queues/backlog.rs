@@ -15,7 +15,7 @@ const CRASH_SLEEPERS: u32 = 1000;
 /// A node is at rest when it has used less than a twentieth of a core for so long. It gets that many chances.
 const REST: Duration = Duration::from_secs(3);
 const RESTS_MAX: usize = 20;
-/// Those who wake give way to the generator of the others, whose delays would count as the broker's.
+/// Reconnecting clients yield the CPU to the background load generator, whose delays would count as the broker's.
 const WAKING_NICENESS: i32 = 5;
 
 /// SIGKILL for all three nodes, right behind the last PUBACK.

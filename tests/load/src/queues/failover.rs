@@ -16,17 +16,17 @@ use crate::args::QueuesArguments;
 use crate::broker::{Broker, SETTLING};
 use crate::sleepers::{self, Sleepers};
 
-/// So many that each publisher has some in every partition.
+/// Enough offline clients for each publisher to reach every partition.
 const SLEEPERS: u32 = 480;
 /// Rounds before the loss.
 const ROUNDS_BEFORE: u64 = 10;
 /// A round that takes less did not wait for the lost node.
 const ORDINARY: Duration = Duration::from_millis(250);
-/// For so long all rounds must be ordinary: leaders that change once more would show.
+/// How long rounds must run without delay, so that a second leader change is detected.
 const CALM: Duration = Duration::from_secs(4);
 /// Between two rounds.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Who waits so long in vain will not be answered any more.
+/// Timeout after which a publisher gives up.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 pub(super) fn measure(arguments: &QueuesArguments, table: &mut Table) -> anyhow::Result<()> {

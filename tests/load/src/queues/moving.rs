@@ -24,7 +24,7 @@ const LONGER: f64 = 3.0;
 /// Nodes are at rest when they write less than this in [`REST`], all together.
 const REST_BYTES_MAX: u64 = 1 << 20;
 const REST: Duration = Duration::from_secs(3);
-/// So many times [`REST`] is waited at most.
+/// Maximum wait, in multiples of [`REST`].
 const RESTS_MAX: u32 = 40;
 
 pub(super) fn measure(arguments: &QueuesArguments, table: &mut Table) -> anyhow::Result<()> {

@@ -73,7 +73,7 @@ pub(super) fn qos_2(arguments: &QueuesArguments, table: &mut Table) -> anyhow::R
     Ok(())
 }
 
-/// What it costs that messages are dealt to members.
+/// Measures the cost of dispatching to shared subscription members.
 pub(super) fn groups(arguments: &QueuesArguments, table: &mut Table) -> anyhow::Result<()> {
     let scenarios = [("shared-persistent", "persistent group of eight"), ("persistent", "persistent pairs")];
     let [group, pairs] = compare(arguments, scenarios, table)?;

@@ -24,7 +24,7 @@ const IN_FLIGHT_PER_NODE: u32 = 5000;
 /// Nodes, and the parts of CPU and of written bytes that their busiest may need, against the busiest of three.
 const GOALS: [(u32, f64, f64); 2] = [(6, 0.60, 0.55), (9, 0.45, 0.38)];
 
-/// What a slow disk writes.
+/// Write throughput of a throttled disk.
 const SLOW_BYTES_PER_S: u64 = 2_000_000;
 /// A node that writes more than this many times its limit was not held by it. A window cuts through large writes.
 const LIMIT_TOLERANCE: f64 = 1.15;

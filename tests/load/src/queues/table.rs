@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// What a figure should be.
+/// The target for a measurement.
 #[derive(Debug, Clone, Copy)]
 pub enum Goal {
     /// This or less.

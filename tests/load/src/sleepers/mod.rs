@@ -33,7 +33,7 @@ const MAKING_MAX: u32 = 512;
 const PUBLISHERS: u32 = 16;
 /// Unacknowledged messages of each.
 const WINDOW: u64 = 500;
-/// When nobody has got any further for so long, nobody will.
+/// Give up when no client has made progress for this long.
 const STALL: Duration = Duration::from_secs(30);
 /// Between a failed connection and the next attempt.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -356,7 +356,7 @@ impl Traffic {
         }
         self.counts.delivered += 1;
         self.arrivals += 1;
-        // How long clients were away is told apart: the histograms are those of the ones that stayed.
+        // Downtime is reported separately. The histograms cover only clients that stayed connected.
         if !(subscriber.disturbed || publisher.disturbed)
             && let Some(recording) = self.recordings.at(stamp.due_ns)
         {
