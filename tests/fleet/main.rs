@@ -95,7 +95,7 @@ fn devices(count: usize) -> String {
 }
 
 #[test]
-fn a_file_is_made_so_and_then_nothing_changes() {
+fn applying_a_fleet_file_is_idempotent() {
     let site = Site::new();
     let certificate = certificates::p256();
     site.write("pump.pem", &certificate.pem);
@@ -198,7 +198,7 @@ fn topic_rules_are_made_equal_as_a_whole() {
 }
 
 #[test]
-fn what_only_the_server_knows_is_told_with_its_line() {
+fn server_side_errors_are_reported_with_line_numbers() {
     let site = Site::new();
     let file = site.write(
         "fleet.yaml",

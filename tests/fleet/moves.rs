@@ -73,7 +73,7 @@ fn an_interrupted_run_is_repeated() {
 }
 
 #[test]
-fn two_at_once_end_in_the_same_state() {
+fn concurrent_applies_end_in_the_same_state() {
     let site = Site::new();
     let file = site.write("fleet.yaml", "registries: [{name: a, devices_from: [devices.jsonl]}]\n");
     site.write("devices.jsonl", &devices(1000));

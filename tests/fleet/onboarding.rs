@@ -21,7 +21,7 @@ const FLEET: &str = "registries:
 ";
 
 #[test]
-fn they_are_applied_exported_where_they_are_set_and_taken_back() {
+fn provisioning_keys_are_applied_exported_and_reverted() {
     let site = Site::new();
     certificates::issue_for_server(&site.folder);
     let file = site.write("fleet.yaml", FLEET);
@@ -59,7 +59,7 @@ fn a_root_of_version_1_is_an_authority_as_it_is_for_the_server() {
 }
 
 #[test]
-fn all_their_mistakes_are_told_in_one_run_with_their_lines() {
+fn all_provisioning_errors_are_reported_in_one_run_with_line_numbers() {
     let site = Site::new();
     certificates::issue_for_server(&site.folder);
     let wrong = "registries:

@@ -135,7 +135,7 @@ async fn sessions_begin_with_their_setting(site: &Site<'_>) {
 }
 
 #[test]
-fn a_held_format_keeps_the_way_back_open() {
+fn a_held_format_allows_a_downgrade() {
     let old = simulated_release(1, SESSIONS_FORMAT - 1);
     let environment = vec![("ROOKERY_CLUSTER__HOLD_FORMAT".to_owned(), "1".to_owned())];
     let options = Options { voters: 1, environment, ..Options::three(Way::of_choice()) };
