@@ -60,14 +60,14 @@ pub use rookery_cluster::{
     AskError, Barrier, BoxFuture, ClusterEvent, ClusterMember, EffectGuard, Effects, FileOwner, Formats,
     FoundingVeto, Lease, LeaseState, LinkLoad, LinkSource, Links, MemberRole, MembershipError, NoPeers,
     NodeState, NodeStatus, PeerOptions, PeerService, ReadError, Recovered, Release, SharedSecret, Urgency,
-    now_ns,
+    node_name, now_ns,
 };
 pub use sessions::{ChangedSubscriptions, OpenedSession};
 
 /// The oldest and newest data format that this release supports in the log, in snapshots and between nodes. A release
 /// that adds a format raises the second number, but writes the new format only once the cluster has switched to it
 /// (`Proposer::format`). The following release may raise the first number. See docs/operations/upgrade.md.
-pub const FORMATS: Formats = Formats::new(1, 5);
+pub const FORMATS: Formats = Formats::new(1, wire::FORMAT_5);
 
 #[cfg(test)]
 mod tests;

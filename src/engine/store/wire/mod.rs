@@ -6,7 +6,7 @@
 //!
 //! Reading order: [`resource`] and [`rules`] encode values. [`command`] is the envelope for the commands in [`change`],
 //! [`put`], [`session`], [`persistent`], [`partitions`], [`outputs`], [`identity`], [`external`], [`mailbox`],
-//! [`onboarding`] and [`quotas`]. [`operation`] encodes the API's record of a change, and [`snapshot`] the whole
+//! [`provisioning`] and [`quotas`]. [`operation`] encodes the API's record of a change, and [`snapshot`] the whole
 //! catalog. [`queue`], [`queue_request`] and [`exchanges`] encode the data of partitions.
 
 mod change;
@@ -15,11 +15,11 @@ mod exchanges;
 mod external;
 mod identity;
 mod mailbox;
-mod onboarding;
 mod operation;
 mod outputs;
 mod partitions;
 mod persistent;
+mod provisioning;
 mod put;
 pub mod queue;
 pub(super) mod queue_request;
@@ -29,7 +29,6 @@ mod rules;
 mod session;
 mod snapshot;
 
-pub(crate) use command::decode_with_format;
 pub use command::{decode_command, encode_command};
 pub(super) use snapshot::encode_records;
 pub use snapshot::{SnapshotError, read_snapshot, read_snapshot_sharing, write_snapshot};
@@ -42,6 +41,9 @@ pub const SESSIONS_FORMAT: u32 = 3;
 
 /// The first format of release 0.4.0. Whatever a 0.3.0 node would skip or apply differently waits for this format.
 pub const FORMAT_4: u32 = 4;
+
+/// The first format of release 0.5.0. Whatever a 0.4.0 node would skip or apply differently waits for this format.
+pub const FORMAT_5: u32 = 5;
 
 /// Whether a release whose newest format is `newest` can read `format`. It reads all older formats too.
 fn is_known(format: u32, newest: u32) -> bool {
