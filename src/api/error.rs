@@ -153,7 +153,7 @@ fn code_of_rejection(rejection: &Rejection) -> Code {
         | Rejection::LastAdministrator { .. }
         | Rejection::NotAdmitted(_)
         | Rejection::NotWaiting { .. }
-        | Rejection::NotOnboarded(_)
+        | Rejection::ProvisioningError(_)
         | Rejection::SessionOver { .. } => Code::FailedPrecondition,
         Rejection::AuthorityDenied { .. } => Code::PermissionDenied,
         Rejection::OldRevision { .. }

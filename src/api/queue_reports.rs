@@ -23,7 +23,11 @@ pub struct QueueReports {
 
 /// The queue of a persistent session, or the queues of a shared subscription. Empty for a connection ID.
 pub fn addresses_of(catalog: &Catalog, owner: SessionId) -> Vec<QueueAddress> {
-    if owner.is_group() { catalog.group_queues(owner) } else { QueueAddress::of(owner).into_iter().collect() }
+    if owner.is_shared_subscription() {
+        catalog.shared_subscription_queues(owner)
+    } else {
+        QueueAddress::of(owner).into_iter().collect()
+    }
 }
 
 impl QueueReports {
@@ -46,7 +50,7 @@ impl QueueReports {
         let count = count.saturating_add(2 * catalog.outputs().count());
         let asked = (0..=u16::MAX).take(catalog.placements().len());
         let asked = asked.map(|partition| async move { (partition, queues.largest(partition, count).await) });
-        let groups: Vec<_> = catalog.groups().map(|group| group.session.id).collect();
+        let groups: Vec<_> = catalog.shared_subscriptions().map(|group| group.session.id).collect();
         let (answers, groups) = tokio::join!(join_all(asked), Self::of(queues, catalog, groups.into_iter()));
         let mut all = Self::gather(catalog, answers);
         all.found.extend(groups.found);

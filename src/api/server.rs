@@ -61,7 +61,6 @@ use super::grpc::device::DeviceApi;
 use super::grpc::device_data::DeviceDataApi;
 use super::grpc::endpoint::EndpointApi;
 use super::grpc::fleet::FleetApi;
-use super::grpc::group::GroupApi;
 use super::grpc::health::HealthApi;
 use super::grpc::history::HistoryApi;
 use super::grpc::iam_token::IamTokenApi;
@@ -79,6 +78,7 @@ use super::grpc::retained::RetainedApi;
 use super::grpc::rule::RuleApi;
 use super::grpc::session::SessionApi;
 use super::grpc::settings::SettingsApi;
+use super::grpc::shared_subscription::SharedSubscriptionApi;
 use super::grpc::space::SpaceApi;
 use super::grpc::status::StatusApi;
 use super::grpc::token::TokenApi;
@@ -241,7 +241,7 @@ fn services(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Resu
         .with(limited!(ClusterServiceServer, ClusterApi::new(backend.clone())))
         .with(limited!(NodeServiceServer, NodeApi::new(backend.clone())))
         .with(limited!(SessionServiceServer, SessionApi::new(backend.clone())))
-        .with(limited!(GroupServiceServer, GroupApi::new(backend.clone())))
+        .with(limited!(GroupServiceServer, SharedSubscriptionApi::new(backend.clone())))
         .with(limited!(UsageServiceServer, UsageApi::new(backend.clone())))
         .with(limited!(OutputServiceServer, OutputApi::new(backend.clone())))
         .with(limited!(IssuerServiceServer, IdentityApi::new(backend.clone())))

@@ -10,10 +10,6 @@
 //! * Serving: [`backends`] implements the API. [`questions`] sends requests to peers, and [`answers`] handles them.
 //! * Monitoring: [`monitor`], [`metrics`] and the [`history`] behind the console's charts.
 //! * Reloading, draining and shutdown: [`lifecycle`].
-//!   what was built, [`time_sync`] learns the cluster time, and [`listeners`] opens the ports;
-//! * it serves the API through [`backends`], and [`answers`] the [`questions`] of other nodes;
-//! * it watches itself: [`monitor`], [`metrics`] and the [`history`] behind the console's charts;
-//! * it reloads, drains and stops: [`lifecycle`].
 
 mod answers;
 mod backends;
@@ -336,7 +332,7 @@ fn answer_questions(
     };
     let answers = NodeAnswers::new(release.clone(), store, environment, &conditions);
     let answers = Arc::new(answers);
-    peers.answer_by(Box::new(move |question| {
+    peers.set_request_handler(Box::new(move |question| {
         let answers = Arc::clone(&answers);
         Box::pin(async move { answers.answer(question).await })
     }));

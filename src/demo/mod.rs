@@ -85,7 +85,7 @@ pub async fn run(arguments: &DemoArguments) -> Result<(), DemoError> {
         result = perform(arguments, &config, &node) => result,
         () = signals.wait() => Ok(()),
     };
-    signals.end_at_once();
+    signals.exit_on_next_signal();
     Box::pin(node.stop(config.node.grace_period)).await;
     result
 }

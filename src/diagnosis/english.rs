@@ -4,9 +4,9 @@ use rookery_engine::domain::connection_event::{End, MessageFault, Refusal, Subsc
 use rookery_engine::domain::timestamp::Timestamp;
 
 use super::message::RefusedMessage;
-use super::sessions::{CommandObstacle, KeptSession, WaitingCommands};
+use super::sessions::{CommandObstacle, PersistentSessionFacts, WaitingCommands};
 use super::words::{Words, minute, short};
-use super::{Finding, Permission, Resemblance, Rival, external};
+use super::{ClientMatch, Finding, Permission, Rival, external};
 
 fn time(at: Timestamp) -> String {
     let (date, time) = minute(at);
@@ -103,7 +103,7 @@ fn describe(finding: &Finding, noun: &str) -> Words {
     }
 }
 
-pub(super) fn kept_session(session: &KeptSession) -> Words {
+pub(super) fn kept_session(session: &PersistentSessionFacts) -> Words {
     let state = match (session.is_offline, session.expires_at) {
         (true, Some(end)) => format!("is kept until {}", time(end)),
         (true, None) => "is kept until the device reconnects".to_owned(),
@@ -230,15 +230,15 @@ fn online(noun: &str, since: &str, rival: Option<&Rival>) -> Words {
     }
 }
 
-fn refused(noun: &str, at: &str, why: Refusal, subject: &str, who: &Resemblance) -> Words {
+fn refused(noun: &str, at: &str, why: Refusal, subject: &str, who: &ClientMatch) -> Words {
     let (problem, remedy) = match refusal(why) {
         Some((problem, remedy)) => (problem.to_owned(), remedy),
         None => (short(subject), ""),
     };
     let client = match who {
-        Resemblance::Identity => format!("The {noun}"),
-        Resemblance::Name(name) => format!("A client identifying itself as {name}"),
-        Resemblance::Address => format!("A client at the device's last address, {subject},"),
+        ClientMatch::Identity => format!("The {noun}"),
+        ClientMatch::Name(name) => format!("A client identifying itself as {name}"),
+        ClientMatch::Address => format!("A client at the device's last address, {subject},"),
     };
     Words::new(format!("{client} tried to connect at {at} and was rejected: {problem}."), remedy)
 }
@@ -420,11 +420,11 @@ pub(super) fn refusal(refusal: Refusal) -> Option<(&'static str, &'static str)> 
             "the server and its load balancer disagree about the PROXY header",
             "Compare listen.proxies with the settings of the load balancer.",
         ),
-        _ => return refused_onboarding(refusal).or_else(|| external::in_english(refusal)),
+        _ => return refused_provisioning(refusal).or_else(|| external::in_english(refusal)),
     })
 }
 
-fn refused_onboarding(refusal: Refusal) -> Option<(&'static str, &'static str)> {
+fn refused_provisioning(refusal: Refusal) -> Option<(&'static str, &'static str)> {
     Some(match refusal {
         Refusal::DeviceDisabled => (
             "the device was disabled",

@@ -3,7 +3,7 @@
 use rookery_engine::domain::connection_event::{ConnectionEvent, Refusal};
 
 use super::message::RefusedMessage;
-use super::sessions::{KeptSession, WaitingCommands, notable};
+use super::sessions::{PersistentSessionFacts, WaitingCommands, notable};
 use super::words::Words;
 use super::{DeviceFacts, Finding, english, russian};
 
@@ -62,7 +62,7 @@ pub fn with_message(words: &Words, message: &RefusedMessage, language: Language)
 }
 
 /// Appends the queued and dropped message counts of a device's persistent sessions.
-pub fn with_sessions(mut words: Words, sessions: &[KeptSession], language: Language) -> Words {
+pub fn with_sessions(mut words: Words, sessions: &[PersistentSessionFacts], language: Language) -> Words {
     let (named, more) = notable(sessions);
     let named = named.into_iter().map(|session| match language {
         Language::English => english::kept_session(session),

@@ -27,7 +27,7 @@ const SAME_TIME_S: u64 = 1;
 
 /// Why a rejected client is attributed to a device.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Resemblance {
+pub enum ClientMatch {
     /// The client used the device's username or credential.
     Identity,
     /// The client used the device's name, given here, instead of its ID.
@@ -48,7 +48,7 @@ pub struct Happening {
     /// The node that logged the event.
     pub node: String,
     /// How the client was matched to the device.
-    pub who: Resemblance,
+    pub who: ClientMatch,
 }
 
 /// The inputs to a diagnosis.
@@ -63,7 +63,7 @@ pub struct DeviceFacts {
     /// Whether the device has a password or certificate, or may use an issuer or authenticator.
     pub has_credential: bool,
     /// Whether the registry trusts a CA, so the device may get a credential by provisioning.
-    pub may_be_onboarded: bool,
+    pub may_be_provisioned: bool,
     /// When the device connected; `None` if it is offline.
     pub online_since: Option<Timestamp>,
     /// The topic filters of the device's sessions.
@@ -119,7 +119,7 @@ pub enum Finding {
         /// The client's address, or the reason for [`Refusal::Unnamed`].
         subject: String,
         /// How the client was matched to the device.
-        who: Resemblance,
+        who: ClientMatch,
     },
     /// The device's last session has ended.
     Ended {
@@ -184,8 +184,8 @@ pub fn diagnose(known: &DeviceFacts) -> Finding {
         return Finding::DeviceDisabled;
     }
     // A device that awaits provisioning has no credential until its first connection, which may have been rejected.
-    let awaits_onboarding = known.may_be_onboarded && last_heard(&known.monitoring).is_none();
-    if !known.has_credential && !awaits_onboarding {
+    let awaits_provisioning = known.may_be_provisioned && last_heard(&known.monitoring).is_none();
+    if !known.has_credential && !awaits_provisioning {
         return Finding::NoCredential;
     }
     if let Some(since) = known.online_since {
@@ -231,7 +231,7 @@ fn refusal_since(known: &DeviceFacts, since: Option<Timestamp>) -> Option<Findin
         }
         _ => None,
     });
-    let of_device = refusals.clone().find(|(it, _)| it.who == Resemblance::Identity);
+    let of_device = refusals.clone().find(|(it, _)| it.who == ClientMatch::Identity);
     let (it, refusal) = of_device.or_else(|| refusals.clone().next())?;
     Some(Finding::Refused { at: it.at, refusal, subject: it.subject.clone(), who: it.who.clone() })
 }
@@ -274,7 +274,7 @@ fn rival(known: &DeviceFacts, since: Timestamp) -> Option<Rival> {
         return Some(Rival::TakesOver);
     }
     known.happenings.iter().find_map(|it| match it.event {
-        Some(ConnectionEvent::Refused(refusal)) if it.at > since && it.who == Resemblance::Identity => {
+        Some(ConnectionEvent::Refused(refusal)) if it.at > since && it.who == ClientMatch::Identity => {
             Some(Rival::Refused { refusal, address: it.subject.clone() })
         }
         _ => None,

@@ -4,9 +4,9 @@ use rookery_engine::domain::connection_event::{End, MessageFault, Refusal, Subsc
 use rookery_engine::domain::timestamp::Timestamp;
 
 use super::message::RefusedMessage;
-use super::sessions::{CommandObstacle, KeptSession, WaitingCommands};
+use super::sessions::{CommandObstacle, PersistentSessionFacts, WaitingCommands};
 use super::words::{Words, minute, short};
-use super::{Finding, Permission, Resemblance, Rival, external};
+use super::{ClientMatch, Finding, Permission, Rival, external};
 
 /// One timestamp in two grammatical forms: "at" and "since".
 struct Moment {
@@ -77,7 +77,7 @@ pub(super) fn say(finding: &Finding) -> Words {
     }
 }
 
-pub(super) fn kept_session(session: &KeptSession) -> Words {
+pub(super) fn kept_session(session: &PersistentSessionFacts) -> Words {
     let state = match (session.is_offline, session.expires_at) {
         (true, Some(end)) => format!("сохранена и истечёт {}", Moment::new(end).at),
         (true, None) => "сохранена до его возвращения".to_owned(),
@@ -196,22 +196,22 @@ fn online(moment: &Moment, rival: Option<&Rival>) -> Words {
     }
 }
 
-fn refused(moment: &Moment, why: Refusal, subject: &str, who: &Resemblance) -> Words {
+fn refused(moment: &Moment, why: Refusal, subject: &str, who: &ClientMatch) -> Words {
     let (problem, remedy) = match refusal(why) {
         Some((problem, remedy)) => (problem.to_owned(), remedy),
         None => (short(subject), ""),
     };
     let at = &moment.at;
     let sentence = match who {
-        Resemblance::Identity => {
+        ClientMatch::Identity => {
             format!("Устройство пыталось подключиться {at}, но получило отказ: {problem}.")
         }
-        Resemblance::Name(name) => {
+        ClientMatch::Name(name) => {
             format!(
                 "Клиент, который называет себя {name}, пытался подключиться {at}, но получил отказ: {problem}."
             )
         }
-        Resemblance::Address => format!(
+        ClientMatch::Address => format!(
             "Клиент с последнего адреса устройства ({subject}) пытался подключиться {at}, но получил отказ: {problem}."
         ),
     };
@@ -396,11 +396,11 @@ pub(super) fn refusal(refusal: Refusal) -> Option<(&'static str, &'static str)> 
             "сервер и балансировщик по-разному настроены на заголовок PROXY",
             "Сверьте listen.proxies с настройками балансировщика.",
         ),
-        _ => return refused_onboarding(refusal).or_else(|| external::in_russian(refusal)),
+        _ => return refused_provisioning(refusal).or_else(|| external::in_russian(refusal)),
     })
 }
 
-fn refused_onboarding(refusal: Refusal) -> Option<(&'static str, &'static str)> {
+fn refused_provisioning(refusal: Refusal) -> Option<(&'static str, &'static str)> {
     Some(match refusal {
         Refusal::DeviceDisabled => {
             ("устройство было отключено", "Включите его. Если оно уже включено, оно должно вернуться само.")

@@ -9,7 +9,7 @@ const NAMED_MAX: usize = 3;
 
 /// One persistent session.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeptSession {
+pub struct PersistentSessionFacts {
     pub client_id: String,
     pub is_offline: bool,
     /// When the session expires unless its client reconnects; `None` if it does not expire.
@@ -57,9 +57,9 @@ pub struct QueueFacts {
 
 /// The sessions to describe, largest backlog first, and the number of further ones. Connected sessions without drops
 /// are omitted.
-pub(super) fn notable(sessions: &[KeptSession]) -> (Vec<&KeptSession>, usize) {
+pub(super) fn notable(sessions: &[PersistentSessionFacts]) -> (Vec<&PersistentSessionFacts>, usize) {
     let is_notable =
-        |it: &&KeptSession| it.is_offline || it.queue.is_none_or(|queue| queue.dropped.is_some());
+        |it: &&PersistentSessionFacts| it.is_offline || it.queue.is_none_or(|queue| queue.dropped.is_some());
     let mut named: Vec<_> = sessions.iter().filter(is_notable).collect();
     named.sort_by_key(|it| Reverse(it.queue.map(|queue| queue.waiting)));
     let more = named.len().saturating_sub(NAMED_MAX);
@@ -75,10 +75,15 @@ mod tests {
 
     #[test]
     fn a_session_is_reported_if_offline_unreachable_or_dropping_messages() {
-        let session =
-            |is_offline, queue| KeptSession { client_id: "a".into(), is_offline, expires_at: None, queue };
-        let said =
-            |sessions: &[KeptSession], language| with_sessions(Words::new("So.", ""), sessions, language);
+        let session = |is_offline, queue| PersistentSessionFacts {
+            client_id: "a".into(),
+            is_offline,
+            expires_at: None,
+            queue,
+        };
+        let said = |sessions: &[PersistentSessionFacts], language| {
+            with_sessions(Words::new("So.", ""), sessions, language)
+        };
         let (calm, lossy) =
             (QueueFacts::default(), QueueFacts { waiting: 1, dropped: Some((2, Timestamp::default())) });
         for language in [Language::English, Language::Russian] {

@@ -17,7 +17,7 @@ fn happening(second: u64, event: ConnectionEvent) -> Happening {
         event: Some(event),
         subject: "192.0.2.7".to_owned(),
         node: "n2".to_owned(),
-        who: Resemblance::Identity,
+        who: ClientMatch::Identity,
     }
 }
 
@@ -107,7 +107,7 @@ fn a_session_without_an_end_was_lost_with_its_node() {
 #[test]
 fn a_client_that_may_be_the_device_counts_less_than_the_device() {
     let namesake =
-        Happening { who: Resemblance::Name("pump-1".to_owned()), ..refused_for(60, Refusal::UnknownLogin) };
+        Happening { who: ClientMatch::Name("pump-1".to_owned()), ..refused_for(60, Refusal::UnknownLogin) };
     let only = known(vec![namesake.clone()]);
     let words = say(&diagnose(&only), Language::English);
     assert_eq!(
@@ -139,7 +139,7 @@ fn every_finding_is_one_sentence_in_both_languages() {
         node: node.clone(),
         permission: Permission::ByRule,
     }));
-    for who in [Resemblance::Identity, Resemblance::Name("pump".to_owned()), Resemblance::Address] {
+    for who in [ClientMatch::Identity, ClientMatch::Name("pump".to_owned()), ClientMatch::Address] {
         findings.extend(Refusal::ALL.iter().map(|refusal| Finding::Refused {
             at: at(0),
             refusal: *refusal,

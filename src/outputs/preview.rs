@@ -10,7 +10,7 @@ use rookery_engine::domain::id::DeviceId;
 use rookery_engine::domain::kind::Kind;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::queue::QueuedMessage;
-use rookery_engine::domain::queue::envelope::{IdAuthor, IdMint};
+use rookery_engine::domain::queue::envelope::{MessageIdGenerator, MessageIdSource};
 use rookery_engine::domain::resolve;
 use rookery_engine::mqtt::qos::QoS;
 use rookery_engine::mqtt::topic::validate_topic_name;
@@ -31,7 +31,7 @@ const PAYLOAD_BYTES_MAX: usize = 4 << 20;
 const SOME_DEVICE: &str = "DEVICE";
 
 /// A sample message, and the output settings to apply to it.
-pub struct PreviewQuestion {
+pub struct PreviewInput {
     /// The registry or broker that owns the output. It need not exist.
     pub space: SpaceId,
     /// The output's settings.
@@ -47,8 +47,8 @@ pub struct PreviewQuestion {
     pub retained: bool,
 }
 
-pub(crate) fn preview(catalog: &Catalog, question: PreviewQuestion) -> Result<PreviewResponse, InvalidKey> {
-    let PreviewQuestion { space, mut keys, topic, properties, payload, client_id, retained } = question;
+pub(crate) fn preview(catalog: &Catalog, question: PreviewInput) -> Result<PreviewResponse, InvalidKey> {
+    let PreviewInput { space, mut keys, topic, properties, payload, client_id, retained } = question;
     if payload.len() > PAYLOAD_BYTES_MAX {
         return Err(InvalidKey::new("payload", format!("must have at most {PAYLOAD_BYTES_MAX} bytes")));
     }
@@ -61,7 +61,8 @@ pub(crate) fn preview(catalog: &Catalog, question: PreviewQuestion) -> Result<Pr
     }
     let name = Bytes::copy_from_slice(topic.as_str().as_bytes());
     let message = QueuedMessage::new(clock::now(), name, QoS::AtLeastOnce, properties, payload);
-    let message = message.enveloped(&IdMint::default(), IdAuthor::Node(1), device.as_ref());
+    let message =
+        message.enveloped(&MessageIdGenerator::default(), MessageIdSource::Node(1), device.as_ref());
     let message = QueuedMessage { retain: retained, ..message.with_client_id(&client_id) };
     Ok(match Renderer::new(Arc::new(definition), space, String::new()).render(&message, catalog) {
         Ok(made) => PreviewResponse {
@@ -97,7 +98,7 @@ fn canonical(
     let topic = match resolve::canonical(&space.owner(), &levels.join("/"), catalog) {
         Ok(topic) => topic,
         // Accept any custom topic: the rule that allows it may be in a fleet file that has not been applied yet.
-        Err(_) if !text.starts_with('$') => CanonicalTopic::free(&text),
+        Err(_) if !text.starts_with('$') => CanonicalTopic::custom(&text),
         Err(refusal) => return Err(InvalidKey::new("topic", refusal)),
     };
     let device = topic.device().filter(|_| topic.kind().is_some_and(Kind::is_from_device)).cloned();

@@ -32,7 +32,7 @@ use crate::host::{OutputHost, OutputSettings};
 use crate::identity::Identities;
 use crate::identity_settings::plan::{self as identity_plan, IdentityPlan, WantedIdentity};
 use crate::plan::{self, OutputPlan, WantedOutput};
-use crate::preview::{self, PreviewQuestion};
+use crate::preview::{self, PreviewInput};
 use crate::secrets::Secrets;
 use crate::supervisor::{HealthTable, supervise};
 use crate::targets;
@@ -214,7 +214,7 @@ impl Outputs {
     ///
     /// # Errors
     /// [`OutputError::Invalid`].
-    pub async fn preview(&self, question: PreviewQuestion) -> Result<PreviewResponse, OutputError> {
+    pub async fn preview(&self, question: PreviewInput) -> Result<PreviewResponse, OutputError> {
         let permit = Arc::clone(&self.previews).acquire_owned().await;
         let catalog = self.host.environment.catalog.view();
         let work = async move {

@@ -201,7 +201,7 @@ impl PreVoteResults {
         self.answers.values().any(|answer| answer.last > self.own().last)
     }
 
-    /// Whether this node is the best candidate among the voters that responseed. With equal logs the highest ID
+    /// Whether this node is the best candidate among the voters that responded. With equal logs the highest ID
     /// wins, so that the voters do not compete.
     fn is_first(&self) -> bool {
         let own = (self.own().last, self.own_id);

@@ -22,7 +22,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::assumptions::{NOBODY, bare_vote};
 use super::ballot::{Candidacy, Voters};
-use super::heard::{LEADER_TIMEOUT, LeaderContact};
+use super::leader_contact::{LEADER_TIMEOUT, LeaderContact};
 use crate::entries::raft::Vote;
 use crate::interface::health::{LeaderHealth, election_slack};
 use crate::interface::lease::now_ns;

@@ -1,18 +1,18 @@
 //! Leader election, and replication of the log from the leader to its followers.
 //!
 //! openraft implements the protocol. This module supplies its [`config`], its RPC client ([`raft_client`],
-//! [`append_calls`]) and incoming snapshots ([`snapshot_intake`]). It adds leader failure detection ([`heard`]),
-//! protection against rolled-back data directories ([`history`], [`vote_recovery`]), pre-votes ([`ballot`]) and the
-//! timing of campaigns ([`election`]). [`assumptions`] lists the undocumented behaviour of openraft that the catalog
-//! and the partitions rely on.
+//! [`append_calls`]) and incoming snapshots ([`snapshot_intake`]). It adds leader failure detection
+//! ([`leader_contact`]), protection against rolled-back data directories ([`history`], [`vote_recovery`]), pre-votes
+//! ([`ballot`]) and the timing of campaigns ([`election`]). [`assumptions`] lists the undocumented behaviour of
+//! openraft that the catalog and the partitions rely on.
 
 mod append_calls;
 pub(crate) mod assumptions;
 pub(crate) mod ballot;
 pub(crate) mod config;
 pub(crate) mod election;
-pub(crate) mod heard;
 pub(crate) mod history;
+pub(crate) mod leader_contact;
 pub(crate) mod raft_client;
 pub(crate) mod snapshot_intake;
 pub(crate) mod vote_recovery;
@@ -24,8 +24,8 @@ use crate::machine::applied::Applied;
 use crate::storage::local_member::LocalMember;
 use crate::transport::Channels;
 use ballot::Voters;
-use heard::LeaderContact;
 use history::History;
+use leader_contact::LeaderContact;
 use vote_recovery::VoteRecovery;
 
 /// A node's election state, which outlives its Raft cores. Clones share the state.

@@ -110,7 +110,7 @@ impl RaftPeer {
         request: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendEntriesResponse<u64>, CallFailure> {
         let answer = self.appends.call(self.client(Purpose::Raft)?, convert::append_message(request)).await?;
-        Ok(convert::append_answer(answer)?)
+        Ok(convert::append_response(answer)?)
     }
 
     /// Keeps a retry from growing beyond the append that timed out. A slow follower immediately confirms entries that
@@ -146,7 +146,7 @@ impl RaftPeer {
 
     async fn ask_vote(&self, request: &VoteRequest<u64>) -> Result<VoteResponse<u64>, CallFailure> {
         let answer = self.client(Purpose::Raft)?.vote(convert::vote_request_message(request)).await?;
-        Ok(convert::vote_answer(answer.into_inner())?)
+        Ok(convert::vote_response(answer.into_inner())?)
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
-use crate::consensus::heard::LeaderContact;
+use crate::consensus::leader_contact::LeaderContact;
 use crate::entries::convert;
 use crate::entries::raft::{LogId, Raft, Snapshot, SnapshotFile, SnapshotMeta, Vote};
 use crate::machine::applied::Applied;

@@ -102,7 +102,7 @@ async fn vote_of(voters: &Voters, voter: u64) -> Option<(u64, Vote)> {
     let mut client = RaftClient::new(voters.channels.channel(voter, Purpose::Raft).ok()?);
     let vote = Some(convert::vote_message(&Vote::new(0, voters.node_id)));
     let asked = client.append_entries(AppendEntriesRequest { vote, ..AppendEntriesRequest::default() });
-    match convert::append_answer(timeout(PRE_VOTE_TIMEOUT, asked).await.ok()?.ok()?.into_inner()).ok()? {
+    match convert::append_response(timeout(PRE_VOTE_TIMEOUT, asked).await.ok()?.ok()?.into_inner()).ok()? {
         AppendEntriesResponse::HigherVote(vote) => Some((voter, vote)),
         _ => Some((voter, Vote::default())),
     }

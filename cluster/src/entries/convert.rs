@@ -60,7 +60,7 @@ pub(crate) fn append_request(
     })
 }
 
-pub(crate) fn append_answer_message(answer: &AppendEntriesResponse<u64>) -> proto::AppendEntriesResponse {
+pub(crate) fn append_response_message(answer: &AppendEntriesResponse<u64>) -> proto::AppendEntriesResponse {
     let mut message = proto::AppendEntriesResponse::default();
     message.result = match answer {
         AppendEntriesResponse::Success => Some(Outcome::Success(proto::Empty {})),
@@ -77,7 +77,7 @@ pub(crate) fn append_answer_message(answer: &AppendEntriesResponse<u64>) -> prot
     message
 }
 
-pub(crate) fn append_answer(
+pub(crate) fn append_response(
     message: proto::AppendEntriesResponse,
 ) -> Result<AppendEntriesResponse<u64>, ConvertError> {
     match message.result {
@@ -103,7 +103,7 @@ pub(crate) fn vote_request(message: proto::VoteRequest) -> Result<VoteRequest<u6
     Ok(VoteRequest { vote: vote(message.vote)?, last_log_id: message.last_log_id.map(log_id) })
 }
 
-pub(crate) fn vote_answer_message(answer: &VoteResponse<u64>) -> proto::VoteResponse {
+pub(crate) fn vote_response_message(answer: &VoteResponse<u64>) -> proto::VoteResponse {
     proto::VoteResponse {
         vote: Some(vote_message(&answer.vote)),
         granted: answer.vote_granted,
@@ -112,7 +112,7 @@ pub(crate) fn vote_answer_message(answer: &VoteResponse<u64>) -> proto::VoteResp
     }
 }
 
-pub(crate) fn vote_answer(message: proto::VoteResponse) -> Result<VoteResponse<u64>, ConvertError> {
+pub(crate) fn vote_response(message: proto::VoteResponse) -> Result<VoteResponse<u64>, ConvertError> {
     Ok(VoteResponse {
         vote: vote(message.vote)?,
         vote_granted: message.granted,
@@ -170,11 +170,11 @@ mod tests {
             AppendEntriesResponse::HigherVote(Vote::new(8, 3)),
         ];
         for answer in answers {
-            assert_eq!(append_answer(append_answer_message(&answer)).unwrap(), answer);
+            assert_eq!(append_response(append_response_message(&answer)).unwrap(), answer);
         }
-        assert!(matches!(append_answer(proto::AppendEntriesResponse::default()), Err(ConvertError::Empty)));
+        assert!(matches!(append_response(proto::AppendEntriesResponse::default()), Err(ConvertError::Empty)));
         let vote = VoteResponse { vote: Vote::new(8, 3), vote_granted: true, last_log_id: Some(id(2)) };
-        assert_eq!(vote_answer(vote_answer_message(&vote)).unwrap(), vote);
+        assert_eq!(vote_response(vote_response_message(&vote)).unwrap(), vote);
         let request = VoteRequest { vote: Vote::new(8, 3), last_log_id: None };
         assert_eq!(vote_request(vote_request_message(&request)).unwrap(), request);
     }

@@ -7,19 +7,19 @@
 //! link is reset and its queued chunks are dropped.
 //!
 //! In reading order: [`queue`] and [`intake`] (pure), [`peer`] (one other node), [`table`] (epochs, and all nodes),
-//! [`sender`], [`receiver`], [`answers`], [`codec`].
+//! [`sender`], [`receiver`], [`responses`], [`codec`].
 //!
 //! # Bounds
 //! Callers of [`Links::send`] bound the backlog ([`LinkLoad::backlog_bytes`]): they stop reading from their clients
 //! above [`BACKLOG_LIMIT`]. At most 8 MiB or 256 chunks are in flight. A receiver processes one message of about 256
 //! KiB at a time, and transport flow control holds back the rest.
 
-mod answers;
 mod codec;
 mod intake;
 mod peer;
 mod queue;
 mod receiver;
+mod responses;
 mod sender;
 mod table;
 

@@ -17,9 +17,9 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::answers::LinkResponses;
 use super::intake::{ChunkVerdict, EpochPair, IntakeError, LinkIntake};
 use super::peer::LinkPeer;
+use super::responses::LinkResponses;
 use super::table::{EpochTable, EpochVerdict};
 use super::{LinkContext, Links, SILENCE_MAX};
 use crate::interface::formats::Formats;

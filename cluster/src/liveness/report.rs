@@ -18,7 +18,7 @@ pub struct Liveness {
     pub lease: Duration,
     /// How long this node's lease lasts unless it is renewed; `None` while it has none.
     pub remaining: Option<Duration>,
-    /// How long ago a leader last responseed this node; `None` if none ever has.
+    /// How long ago a leader last responded to this node; `None` if none ever has.
     pub leader_heard: Option<Duration>,
     /// Members that this node cannot reach.
     pub unreachable: BTreeSet<u64>,

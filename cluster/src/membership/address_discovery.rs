@@ -14,13 +14,13 @@ use futures::future::join_all;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::dial::Dialer;
-use crate::consensus::heard::LeaderContact;
+use crate::consensus::leader_contact::LeaderContact;
 use crate::entries::raft::Raft;
 use crate::interface::node_names::{node_labels, node_name};
 use crate::machine::applied::Applied;
 use crate::pki::PeerIdentity;
 use crate::transport::Channels;
-use crate::transport::dial::who_answers;
+use crate::transport::dial::unverified_identity_at;
 
 /// Time between two searches.
 const ROUND: Duration = Duration::from_secs(1);
@@ -103,7 +103,7 @@ impl AddressDiscovery {
         let resolved = join_all(places.into_iter().map(|place| Dialer::resolve(place))).await;
         let addresses: BTreeSet<_> = resolved.into_iter().flatten().flatten().take(ASKED_MAX).collect();
         let asked = addresses.into_iter().map(async |address| {
-            let found = who_answers(address, self.channels.source()).await.ok()?;
+            let found = unverified_identity_at(address, self.channels.source()).await.ok()?;
             Some((found, address.to_string()))
         });
         join_all(asked).await.into_iter().flatten().collect()

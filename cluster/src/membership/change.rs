@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 use super::MembershipContext;
 use super::rules::{ChangeRefusal, MembershipSituation, Warning};
-use crate::consensus::heard::lost_quorum;
+use crate::consensus::leader_contact::lost_quorum;
 use crate::entries::command::{
     AdmitNode, CommandBatch, RemoveNode, SetFormat, SetLease, SystemChange, SystemCommand, milliseconds,
 };

@@ -18,13 +18,13 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::dial::Dialer;
-use crate::consensus::heard::LeaderContact;
+use crate::consensus::leader_contact::LeaderContact;
 use crate::entries::raft::Raft;
 use crate::interface::error::ClusterStartError;
 use crate::pki::PeerIdentity;
 use crate::storage::identity;
 use crate::transport::Channels;
-use crate::transport::dial::who_answers;
+use crate::transport::dial::unverified_identity_at;
 
 /// The time between two checks.
 const POLL_INTERVALS: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
@@ -94,7 +94,7 @@ async fn find_foreign_clusters(own: &PeerIdentity, join: &[String], channels: &C
 /// Identifies the nodes at an address. A DNS name may resolve to several nodes.
 async fn who_is_at(address: &str, channels: &Channels) -> Vec<PeerIdentity> {
     let resolved = Dialer::resolve(address).await.unwrap_or_default();
-    let asked = resolved.into_iter().map(|address| who_answers(address, channels.source()));
+    let asked = resolved.into_iter().map(|address| unverified_identity_at(address, channels.source()));
     join_all(asked).await.into_iter().flatten().collect()
 }
 

@@ -82,7 +82,7 @@ impl RaftService {
         if let (Some(committed), AppendEntriesResponse::Success) = (proof, &answer) {
             self.elections.history.mark_verified(committed);
         }
-        Ok(convert::append_answer_message(&answer))
+        Ok(convert::append_response_message(&answer))
     }
 
     /// Rejects leaders until vote recovery is complete, because this node may have lost its vote for a newer leader.
@@ -186,7 +186,7 @@ impl raft_server::Raft for RaftService {
         }
         let answer = raft.vote(request).await.map_err(stopped)?;
         let unproven = !self.elections.history.is_log_verified();
-        Ok(Response::new(proto::VoteResponse { unproven, ..convert::vote_answer_message(&answer) }))
+        Ok(Response::new(proto::VoteResponse { unproven, ..convert::vote_response_message(&answer) }))
     }
 
     async fn install_snapshot(

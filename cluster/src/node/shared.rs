@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::consensus::ElectionContext;
-use crate::consensus::heard::lost_quorum;
+use crate::consensus::leader_contact::lost_quorum;
 use crate::entries::raft::{Metrics, Raft};
 use crate::interface::error::ClusterStartError;
 use crate::interface::options::{NodeOptions, PeerSettings};

@@ -176,7 +176,7 @@ impl RaftNetwork<ReplicaTypes> for ReplicaClient {
         let sent_last = sent.last;
         self.append = None;
         let answer = match answer {
-            Ok(Body::Appended(answer)) => convert::append_answer(answer).ok(),
+            Ok(Body::Appended(answer)) => convert::append_response(answer).ok(),
             _ => None,
         };
         match answer {
@@ -195,7 +195,7 @@ impl RaftNetwork<ReplicaTypes> for ReplicaClient {
         _option: RPCOption,
     ) -> Result<VoteResponse<u64>, CallError> {
         match self.call(Body::Vote(convert::vote_request_message(&request))).await {
-            Ok(Body::Voted(answer)) if let Ok(answer) = convert::vote_answer(answer) => Ok(answer),
+            Ok(Body::Voted(answer)) if let Ok(answer) = convert::vote_response(answer) => Ok(answer),
             // openraft logs every failed RPC as an error, and a rejection has the same effect on the election.
             _ => Ok(VoteResponse { vote: request.vote, vote_granted: false, last_log_id: None }),
         }
@@ -306,7 +306,7 @@ mod tests {
         tokio::spawn(async move {
             for response in [AppendEntriesResponse::Conflict, AppendEntriesResponse::Success] {
                 let Some((_, _, ReplicaEvent::Call(_, _, answer))) = calls.recv().await else { return };
-                answer.send(Body::Appended(convert::append_answer_message(&response))).unwrap();
+                answer.send(Body::Appended(convert::append_response_message(&response))).unwrap();
             }
         });
         let vote = Vote::new_committed(1, 1);

@@ -17,11 +17,12 @@ use super::owner::node_of;
 use super::peers::{KnownLeader, NO_CALL, PartitionPeers};
 use crate::consensus::assumptions::NOBODY;
 use crate::consensus::ballot::{Candidacy, PreVoteResponse, PreVoteResults, WAIT_MAX, unused_term};
-use crate::consensus::heard::LEADER_TIMEOUT;
+use crate::consensus::leader_contact::LEADER_TIMEOUT;
 use crate::consensus::vote_recovery::may_have_elected;
 use crate::entries::convert;
 use crate::entries::raft::{LogId, Vote};
 use crate::interface::health::election_slack;
+use crate::interface::node_names::node_name;
 
 /// How long a pre-vote response remains valid.
 const ANSWER_LIFETIME: Duration = Duration::from_millis(500);
@@ -246,6 +247,7 @@ impl ReplicaElection {
             tracing::info!(
                 partition = core.partition,
                 node_id = node_of(leader.replica),
+                node_name = node_name(node_of(leader.replica)),
                 "deposing a partition leader whose node is evicted or has a slow disk"
             );
             core.adopt(Vote::new(leader.term + 1, NOBODY));

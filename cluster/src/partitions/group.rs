@@ -212,7 +212,7 @@ impl Group {
                         let Ok(answer) = raft.vote(request).await else { return };
                         events.send(ReplicaEvent::Answer(
                             caller,
-                            Body::Voted(convert::vote_answer_message(&answer)),
+                            Body::Voted(convert::vote_response_message(&answer)),
                         ));
                     });
                 }
@@ -271,8 +271,10 @@ impl Group {
             if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
                 events.send(ReplicaEvent::Followed(vote.leader_id.node_id));
             }
-            events
-                .send(ReplicaEvent::Answer(caller, Body::Appended(convert::append_answer_message(&answer))));
+            events.send(ReplicaEvent::Answer(
+                caller,
+                Body::Appended(convert::append_response_message(&answer)),
+            ));
         });
     }
 

@@ -79,13 +79,13 @@ impl Fixture {
             let _timed_out = response.send(match body {
                 Body::Vote(request) => {
                     let vote = convert::vote(request.vote).unwrap();
-                    Body::Voted(convert::vote_answer_message(&VoteResponse {
+                    Body::Voted(convert::vote_response_message(&VoteResponse {
                         vote,
                         vote_granted: true,
                         last_log_id: None,
                     }))
                 }
-                _ => Body::Appended(convert::append_answer_message(&AppendEntriesResponse::Success)),
+                _ => Body::Appended(convert::append_response_message(&AppendEntriesResponse::Success)),
             });
             self.settle().await;
         }

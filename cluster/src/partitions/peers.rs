@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::environment::PartitionEnvironment;
 use super::owner::{PartitionLayout, node_of};
 use crate::consensus::assumptions::NOBODY;
-use crate::consensus::heard::LEADER_TIMEOUT;
+use crate::consensus::leader_contact::LEADER_TIMEOUT;
 use crate::interface::health::{OutlierDetector, SyncLatency};
 
 /// A frame is sent when it has this many bytes, or at the end of the turn.

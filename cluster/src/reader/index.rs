@@ -164,7 +164,7 @@ async fn confirm(channels: &Channels, voter: u64, vote: &Vote) -> bool {
     let heartbeat =
         AppendEntriesRequest { vote: Some(convert::vote_message(vote)), ..AppendEntriesRequest::default() };
     let answered = RaftClient::new(channel).append_entries(heartbeat).await;
-    let answer = answered.ok().and_then(|answer| convert::append_answer(answer.into_inner()).ok());
+    let answer = answered.ok().and_then(|answer| convert::append_response(answer.into_inner()).ok());
     answer.is_some_and(|answer| !matches!(answer, AppendEntriesResponse::HigherVote(_)))
 }
 

@@ -116,7 +116,10 @@ pub(crate) async fn introduction_channel(
 ///
 /// # Errors
 /// When there is no connection within a second, or no node of a cluster answers.
-pub(crate) async fn who_answers(address: SocketAddr, source: Option<IpAddr>) -> io::Result<PeerIdentity> {
+pub(crate) async fn unverified_identity_at(
+    address: SocketAddr,
+    source: Option<IpAddr>,
+) -> io::Result<PeerIdentity> {
     let tls = pki::tls::introduction_client().map_err(io::Error::other)?;
     let name = pki::name::server_name(0);
     let stream =

@@ -1,9 +1,9 @@
 //! Conversions between API types, which are written `pb::…`, and domain types.
 //!
 //! Reading order: [`attributes`] and [`credential`] convert shared fields. [`registry`], [`device`], [`broker`],
-//! [`settings`], [`rule`], [`authority`], [`token`], [`message`], [`session`] and [`group`] convert one resource each.
-//! [`operation`] wraps results, and [`fleet`] converts fleet file objects. [`output`] and [`identity`] convert their
-//! settings to JSON with [`keys`].
+//! [`settings`], [`rule`], [`authority`], [`token`], [`message`], [`session`] and [`shared_subscription`] convert one
+//! resource each. [`operation`] wraps results, and [`fleet`] converts fleet file objects. [`output`] and [`identity`]
+//! convert their settings to JSON with [`keys`].
 
 pub mod attributes;
 pub mod authority;
@@ -11,7 +11,6 @@ pub mod broker;
 pub mod credential;
 pub mod device;
 pub mod fleet;
-pub mod group;
 pub mod identity;
 mod keys;
 pub mod message;
@@ -21,6 +20,7 @@ pub mod registry;
 pub mod rule;
 pub mod session;
 pub mod settings;
+pub mod shared_subscription;
 pub mod token;
 
 use rookery_engine::domain::principal::Principal;

@@ -30,7 +30,7 @@ impl<'a> SessionParts<'a> {
     /// Looks up a session by the ID of either record. Excludes shared subscriptions, which the catalog also stores as
     /// sessions.
     pub fn find(catalog: &'a Catalog, id: SessionId) -> Option<Self> {
-        let named = catalog.session(id).filter(|_| !id.is_group())?;
+        let named = catalog.session(id).filter(|_| !id.is_shared_subscription())?;
         let (connection, persistent) = match catalog.persistence(id) {
             Some(persistence) => (persistence.connection.and_then(|id| catalog.session(id)), Some(named)),
             None => (Some(named), catalog.persistent_session_of(id).and_then(|id| catalog.session(id))),

@@ -1,7 +1,7 @@
 //! `rookery.devices.v1.AuthorityService`.
 
 use rookery_engine::clock;
-use rookery_engine::domain::catalog::{Command, OnboardingChange};
+use rookery_engine::domain::catalog::{Command, ProvisioningChange};
 use rookery_engine::domain::id::RegistryId;
 use rookery_proto::rookery::devices::v1::{self as pb, authority_service_server::AuthorityService};
 use rookery_proto::rookery::fleet::v1::authority_list::Entry;
@@ -24,7 +24,7 @@ impl AuthorityApi {
         &self,
         call: &Call,
         registry: &str,
-        change: OnboardingChange,
+        change: ProvisioningChange,
     ) -> Result<Response<()>, Status> {
         let command = Command::ChangeOnboarding(RegistryId::new(registry), change);
         self.backend.catalog_for(call).make(&command).await.map_err(ApiError::from)?;
@@ -50,7 +50,7 @@ impl AuthorityService for AuthorityApi {
         };
         let new = authority(&entry, clock::now()).map_err(ApiError::from)?;
         let answer = authority_to_pb(&RegistryId::new(&registry_id), &new);
-        self.change(&call, &registry_id, OnboardingChange::Add(Box::new(new))).await?;
+        self.change(&call, &registry_id, ProvisioningChange::Add(Box::new(new))).await?;
         Ok(Response::new(answer))
     }
 
@@ -67,11 +67,11 @@ impl AuthorityService for AuthorityApi {
 
     async fn remove(&self, request: Request<pb::RemoveAuthorityRequest>) -> Result<Response<()>, Status> {
         let (call, request) = accept(request)?;
-        self.change(&call, &request.registry_id, OnboardingChange::Remove(request.name.into())).await
+        self.change(&call, &request.registry_id, ProvisioningChange::Remove(request.name.into())).await
     }
 
     async fn unblock(&self, request: Request<pb::UnblockRequest>) -> Result<Response<()>, Status> {
         let (call, request) = accept(request)?;
-        self.change(&call, &request.registry_id, OnboardingChange::Unblock(request.name.into())).await
+        self.change(&call, &request.registry_id, ProvisioningChange::Unblock(request.name.into())).await
     }
 }

@@ -223,8 +223,8 @@ impl ClusterService for ClusterApi {
         for node_id in candidates {
             match self.change(MemberChange::TransferLeadership(node_id)).await {
                 Ok(()) => {
-                    tracing::info!(node_id, subject = %call.caller.token.id, "Transfer leadership");
                     let leader = member_name(&overview, node_id);
+                    tracing::info!(node_id, node_name = leader, subject = %call.caller.token.id, "Transfer leadership");
                     return Ok(Response::new(pb::TransferLeadershipResponse { leader }));
                 }
                 Err(status) => refusal = status,

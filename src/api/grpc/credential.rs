@@ -92,7 +92,7 @@ fn selected<'a>(
 }
 
 fn summary(catalog: &Catalog, owner: &Principal, certificate: &Certificate) -> pb::CertificateSummary {
-    let onboarded = owner.device().and_then(|device| catalog.onboarded(device));
+    let provisioned = owner.device().and_then(|device| catalog.provisioned(device));
     pb::CertificateSummary {
         fingerprint: certificate.fingerprint.to_string(),
         entity_id: owner.id().to_owned(),
@@ -102,7 +102,7 @@ fn summary(catalog: &Catalog, owner: &Principal, certificate: &Certificate) -> p
         details: CertificateFacts::of_pem(&certificate.certificate_data).map(details),
         created_time: Some(timestamp(certificate.created_at)),
         last_used_time: certificate.last_used_at.map(timestamp),
-        onboarded: onboarded.is_some_and(|it| it.certificate == certificate.digest),
+        onboarded: provisioned.is_some_and(|it| it.certificate == certificate.digest),
     }
 }
 

@@ -7,8 +7,8 @@
 //!   [`endpoint`] and [`iam_token`], which Yandex clients call first;
 //! * our additions for fleets: [`rule`], [`settings`], [`retained`], [`fleet`], [`message`], [`status`], [`output`],
 //!   [`history`]; for their devices: [`command`], [`twin`], [`authority`], [`credential`], [`identity`];
-//! * for operators: [`cluster`], [`node`], [`session`], [`group`], [`queue`], [`partition`], [`space`], [`usage`],
-//!   [`connection_log`], [`backup`], [`token`], [`login`], [`access`], [`audit`], [`health`].
+//! * for operators: [`cluster`], [`node`], [`session`], [`shared_subscription`], [`queue`], [`partition`], [`space`],
+//!   [`usage`], [`connection_log`], [`backup`], [`token`], [`login`], [`access`], [`audit`], [`health`].
 
 pub mod access;
 pub mod audit;
@@ -25,7 +25,6 @@ pub mod device;
 pub mod device_data;
 pub mod endpoint;
 pub mod fleet;
-pub mod group;
 pub mod health;
 pub mod history;
 pub mod iam_token;
@@ -45,6 +44,7 @@ pub mod retained;
 pub mod rule;
 pub mod session;
 pub mod settings;
+pub mod shared_subscription;
 pub mod space;
 pub mod status;
 pub mod token;

@@ -11,7 +11,7 @@ use rookery_engine::message_properties;
 use rookery_outputs::dead_letters::DeadLetterAction;
 use rookery_outputs::definition::SOME_REGISTRY;
 use rookery_outputs::plan::{OutputPlan, WantedOutput};
-use rookery_outputs::preview::PreviewQuestion;
+use rookery_outputs::preview::PreviewInput;
 use rookery_proto::rookery::messages::v1::Message;
 use rookery_proto::rookery::node::v1::{answer, question};
 use rookery_proto::rookery::outputs::v1::list_outputs_response::UnservedExport;
@@ -201,7 +201,7 @@ impl OutputService for OutputApi {
             message_properties::encode(&Message { user_properties, content_type, ..Message::default() })
                 .map_err(|error| ApiError::from(FieldViolation::new(error.field, error.rule)))?;
         let keys = keys_of(output).map_err(ApiError::from)?;
-        let question = PreviewQuestion { space, keys, topic, properties, payload, client_id, retained };
+        let question = PreviewInput { space, keys, topic, properties, payload, client_id, retained };
         Ok(Response::new(self.backend.outputs.preview(question).await.map_err(ApiError::from)?))
     }
 

@@ -14,9 +14,9 @@ use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept, limit, run_blocking};
 use super::session::{filter, queue_of};
-use crate::api::convert::group::summary;
 use crate::api::convert::message::queued;
 use crate::api::convert::session::SessionParts;
+use crate::api::convert::shared_subscription::summary;
 use crate::api::queue_reports::QueueReports;
 
 /// A peek response ends once it reaches this size, like each partition's response.
@@ -34,10 +34,10 @@ impl QueueApi {
     /// Returns the queue of a session, or the queues of a shared subscription. Never empty.
     fn find(&self, id: &str) -> Result<Vec<QueueAddress>, Status> {
         let catalog = self.backend.catalog.view();
-        let Some(group) = SessionId::parse(id).and_then(|id| catalog.group(id)) else {
+        let Some(group) = SessionId::parse(id).and_then(|id| catalog.shared_subscription(id)) else {
             return Ok(vec![queue_of(&catalog, id)?]);
         };
-        Some(catalog.group_queues(group.session.id)).filter(|queues| !queues.is_empty()).ok_or_else(|| {
+        Some(catalog.shared_subscription_queues(group.session.id)).filter(|queues| !queues.is_empty()).ok_or_else(|| {
             let text = format!(
                 "session_id: the shared subscription {id:?} has no queue: none of its members is persistent"
             );
@@ -53,7 +53,8 @@ fn unavailable(error: QueueError) -> Status {
 /// The persistent sessions and shared subscriptions that match the filter.
 fn owners(catalog: &Catalog, filter: &SessionFilter) -> Vec<SessionId> {
     let sessions = catalog.persistent_sessions(filter, &PageRequest::first(usize::MAX - 1)).items;
-    let groups = catalog.groups().map(|group| &group.session).filter(|it| filter.selects(it, catalog));
+    let groups =
+        catalog.shared_subscriptions().map(|group| &group.session).filter(|it| filter.selects(it, catalog));
     sessions.iter().chain(groups).map(|session| session.id).collect()
 }
 
@@ -104,7 +105,7 @@ impl QueueService for QueueApi {
         found.sort_unstable_by_key(|(owner, report)| (Reverse(report.bytes), **owner));
         let (overview, mut answer) = (self.backend.operators.overview(), pb::ListQueuesResponse::default());
         for (owner, report) in found.into_iter().take(limit) {
-            if let Some(group) = catalog.group(*owner) {
+            if let Some(group) = catalog.shared_subscription(*owner) {
                 answer.groups.push(summary(&catalog, group, Some(report), None));
             } else if let Some(session) = SessionParts::find(&catalog, *owner) {
                 answer.sessions.push(session.to_pb(&overview, Some(report)));

@@ -2,7 +2,7 @@
 
 use rookery_engine::domain::catalog::{Catalog, Change, Device, Rejection, SetRules};
 use rookery_engine::domain::id::RegistryId;
-use rookery_engine::domain::permission::{Action, free_rights};
+use rookery_engine::domain::permission::{Action, custom_rights};
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::domain::resolve::{self, TopicOptions};
 use rookery_engine::domain::rights::{Right, Rights, closest};
@@ -95,7 +95,7 @@ impl<'a> PermissionCheck<'a> {
 
     /// The device's permissions for `action`, in rule order.
     fn rights(&self, action: Action) -> Vec<Right<'a>> {
-        match free_rights(&self.principal(), self.catalog) {
+        match custom_rights(&self.principal(), self.catalog) {
             Rights::Device(rights) => rights.list(action).collect(),
             Rights::Nothing | Rights::Everything => Vec::new(),
         }
@@ -125,7 +125,7 @@ impl<'a> PermissionCheck<'a> {
             Ok(found) => {
                 let by_rule =
                     || self.deciding_rule(Action::Publish, topic, |right| levels_match(right, topic));
-                let right = if found.is_free() { by_rule() } else { None };
+                let right = if found.is_custom() { by_rule() } else { None };
                 Ok(pb::Answer { allowed: true, topics: vec![found.to_string()], right })
             }
         }
@@ -144,12 +144,12 @@ impl<'a> PermissionCheck<'a> {
             return Ok(pb::Answer { allowed: false, topics: Vec::new(), right });
         };
         let subscription = std::iter::once((filter, QoS::AtMostOnce));
-        let free = resolve::free_selection(&principal, subscription, self.catalog).unwrap_or_default();
+        let custom = resolve::custom_selection(&principal, subscription, self.catalog).unwrap_or_default();
         let by_rule =
             || self.deciding_rule(Action::Subscribe, filter, |right| intersect(filter, right).is_some());
-        let right = if free.is_empty() { None } else { by_rule() };
-        let free = free.iter().map(|(pattern, _)| pattern.to_string());
-        let topics = interest.canonical_filters().chain(interest.alias_target()).chain(free).collect();
+        let right = if custom.is_empty() { None } else { by_rule() };
+        let custom = custom.iter().map(|(pattern, _)| pattern.to_string());
+        let topics = interest.canonical_filters().chain(interest.alias_target()).chain(custom).collect();
         Ok(pb::Answer { allowed: true, topics, right })
     }
 }

@@ -40,7 +40,7 @@ impl SessionApi {
 fn find<'a>(catalog: &'a Catalog, id: &str) -> Result<SessionParts<'a>, Status> {
     let parsed = SessionId::parse(id);
     parsed.and_then(|id| SessionParts::find(catalog, id)).ok_or_else(|| {
-        let hint = if parsed.and_then(|id| catalog.group(id)).is_some() {
+        let hint = if parsed.and_then(|id| catalog.shared_subscription(id)).is_some() {
             ": this ID belongs to a shared subscription"
         } else {
             ""

@@ -8,8 +8,8 @@ use rookery_proto::rookery::admin::v1::{self as pb, space_service_server::SpaceS
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
-use crate::api::convert::group::highest_qos;
 use crate::api::convert::session::SessionParts;
+use crate::api::convert::shared_subscription::highest_qos;
 use crate::api::error::{ApiError, topic_not_allowed};
 
 /// Maximum number of spaces per page.
@@ -116,7 +116,7 @@ impl SpaceService for SpaceApi {
         let overview = self.backend.operators.overview();
         let targets = matches.iter().take(TARGETS_MAX).map(|found| {
             let parts = SessionParts::find(&catalog, found.session);
-            let group = catalog.group(found.session);
+            let group = catalog.shared_subscription(found.session);
             let session = parts.as_ref().map(SessionParts::listed).or(group.map(|group| &*group.session));
             pb::RouteTarget {
                 node: parts.as_ref().map(|it| it.node(&overview)).unwrap_or_default(),

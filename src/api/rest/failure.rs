@@ -8,7 +8,7 @@ use tonic::codegen::http::header::{ALLOW, WWW_AUTHENTICATE};
 use tonic::codegen::http::{HeaderValue, Method, Response, StatusCode};
 use tonic::{Code, Status};
 
-use super::answer::json_response;
+use super::response::json_response;
 use crate::api::validate;
 
 /// Maps a gRPC code to an HTTP status, as `google/rpc/code.proto` specifies.

@@ -2,16 +2,16 @@
 //! both protocols share authorization, validation, limits and tracing.
 //!
 //! Reading order: `routes` matches paths to methods, `request` builds the request message, and `mask` parses update
-//! masks. `answer` converts responses to JSON, `failure` converts errors, and `documents` handles embedded JSON fields.
-//! `openapi` generates the OpenAPI document, and `pages` serves the console.
+//! masks. `response` converts responses to JSON, `failure` converts errors, and `documents` handles embedded JSON
+//! fields. `openapi` generates the OpenAPI document, and `pages` serves the console.
 
-mod answer;
 mod documents;
 mod failure;
 mod mask;
 mod openapi;
 mod pages;
 mod request;
+mod response;
 mod routes;
 
 use std::convert::Infallible;
@@ -134,7 +134,7 @@ where
     parts.headers.insert(TE, HeaderValue::from_static("trailers"));
     let call = Request::from_parts(parts, Body::new(StreamBody::new(stream::once(message))));
     let Ok(answer) = inner.call(call).await;
-    answer::response(route, answer).await
+    response::response(route, answer).await
 }
 
 /// Replaces the path but keeps the host, which endpoint discovery returns.

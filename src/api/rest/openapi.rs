@@ -10,8 +10,8 @@ use serde_json::{Map, Value as Json, json};
 use tonic::body::Body;
 use tonic::codegen::http::{Response, StatusCode};
 
-use super::answer::json_response;
 use super::documents;
+use super::response::json_response;
 use super::routes::{ROUTES, RestRoute};
 use crate::api::access;
 use crate::api::validate::{self, FieldRules, Range};

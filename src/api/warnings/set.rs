@@ -100,7 +100,7 @@ impl<'a> WarningSet<'a> {
             Affected::Session(id) => {
                 let session = self.catalog.session(id)?;
                 let case = self.describe_entity(&session.principal)?;
-                let noun = if id.is_group() { "shared subscription" } else { "client" };
+                let noun = if id.is_shared_subscription() { "shared subscription" } else { "client" };
                 let subject = format!("{}, {noun} {:?}", case.subject, session.client_id.to_string());
                 Some(pb::WarningCase { subject, session_id: id.to_string(), ..case })
             }

@@ -77,7 +77,7 @@ fn refused(error: PublisherError, topic: &str) -> PublishError {
         PublisherError::QueuesFull | PublisherError::OverAllowance(_) => {
             PublishError::StorageFull { limit: error.to_string() }
         }
-        PublisherError::Fenced | PublisherError::NotTaken | PublisherError::Closing => {
+        PublisherError::Fenced | PublisherError::NotAcknowledged | PublisherError::Closing => {
             PublishError::Unavailable
         }
     }

@@ -51,7 +51,7 @@ impl Signals {
     }
 
     /// Makes the next signal terminate the process immediately.
-    pub fn end_at_once(mut self) {
+    pub fn exit_on_next_signal(mut self) {
         actix_rt::spawn(async move {
             self.wait().await;
             tracing::warn!(target: LOG_TARGET, "received a second stop signal; exiting immediately");

@@ -2,7 +2,6 @@
 //! [`name_samples`] maps IDs to names, and [`login_samples`] covers single sign-on.
 
 pub mod fleet_samples;
-pub mod group_samples;
 pub mod health;
 pub mod identity_samples;
 mod login_samples;
@@ -11,4 +10,5 @@ pub mod output_samples;
 pub mod problem_samples;
 pub mod queue_samples;
 pub mod samples;
+pub mod shared_subscription_samples;
 pub mod usage_samples;

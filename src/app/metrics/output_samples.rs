@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use rookery_engine::domain::queue::QueueId;
 use rookery_engine::observe::metrics::{Family, FamilySource, SampleValue};
-use rookery_engine::store::queues::{GroupBacklog, QueueMetrics};
+use rookery_engine::store::queues::{QueueBacklog, QueueMetrics};
 use rookery_outputs::Outputs;
 
 use crate::app::parts::ListenerParts;
@@ -17,7 +17,7 @@ pub fn source(parts: &ListenerParts<'_>) -> FamilySource {
         let all: Vec<_> = catalog.read(|it| it.outputs().cloned().collect());
         let backlogs = queues.metrics().outputs.lock().clone();
         let of_queue = |id| backlogs.get(&id).copied().unwrap_or_default();
-        let gauge = |name, help, read: fn(GroupBacklog, GroupBacklog) -> u64| {
+        let gauge = |name, help, read: fn(QueueBacklog, QueueBacklog) -> u64| {
             let values = all.iter().map(|output| {
                 let value = read(of_queue(output.id), of_queue(output.dead_letters()));
                 (vec![("output", output.id.to_string())], SampleValue::Gauge(value))

@@ -24,7 +24,7 @@ pub fn sources(store: &Store) -> (Source, FamilySource) {
                 "Offline persistent sessions in the cluster",
                 catalog.offline_session_count() as u64,
             ),
-            gauge("groups", "Groups of the whole cluster", catalog.group_count() as u64),
+            gauge("groups", "Groups of the whole cluster", catalog.shared_subscription_count() as u64),
             gauge(
                 "partitions",
                 "Partitions of the cluster; 0 before the first persistent session or output",

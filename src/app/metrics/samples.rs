@@ -17,8 +17,8 @@ use rookery_engine::store::NodeStatus;
 use rookery_engine::verify::password::PasswordVerifier;
 
 use super::{
-    fleet_samples, group_samples, health, identity_samples, login_samples, output_samples, problem_samples,
-    queue_samples, usage_samples,
+    fleet_samples, health, identity_samples, login_samples, output_samples, problem_samples, queue_samples,
+    shared_subscription_samples, usage_samples,
 };
 use crate::app::monitor::serving;
 use crate::app::parts::ListenerParts;
@@ -85,7 +85,7 @@ pub fn operations(
         login_samples::source(parts),
         usage_samples::resources(parts),
         problem_samples::source(Arc::clone(parts.monitor)),
-        group_samples::source(parts.store),
+        shared_subscription_samples::source(parts.store),
         output_samples::source(parts),
         identity_samples::source(parts),
         Arc::new(move || traffic(&for_traffic)),

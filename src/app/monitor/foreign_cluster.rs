@@ -28,13 +28,13 @@ pub async fn log_changes(store: Arc<Store>, config: Config, origin: NodeOrigin) 
              other one; nodes with empty directories can join it"
         );
     }
-    let mut strangers = store.strangers();
+    let mut foreign_clusters = store.foreign_clusters();
     loop {
-        strangers.borrow_and_update();
+        foreign_clusters.borrow_and_update();
         if let Some(reason) = store.foreign_cluster_warning(&config.node.data_dir) {
             tracing::warn!(target: LOG_TARGET, "this node is {reason}");
         }
-        if strangers.changed().await.is_err() {
+        if foreign_clusters.changed().await.is_err() {
             return;
         }
     }

@@ -1,8 +1,8 @@
 //! `rookery node leave`: drains a node and removes it from the cluster permanently.
 
 mod hold;
-mod patience;
 mod replicas;
+mod retry;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use rookery_engine::clock;
 use rookery_engine::store::departure;
 use serde_json::json;
 
-use self::patience::is_retryable;
+use self::retry::is_retryable;
 use super::{CLUSTER, CommandContext};
 use crate::arguments::cluster::Confirmed;
 use crate::error::CliError;

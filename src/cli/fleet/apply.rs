@@ -7,8 +7,8 @@ use pb::apply_response::Change;
 use pb::fleet_object::Object as Message;
 use rookery_proto::rookery::fleet::v1 as pb;
 
-use super::answers::{self, ApplyResults, ProgressLine, Supplement};
 use super::read::{self, FleetFile, Object};
+use super::results::{self, ApplyResults, ProgressLine, Supplement};
 use super::{imported, report, secrets};
 use crate::arguments::fleet::ApplyArguments;
 use crate::commands::CommandContext;
@@ -26,15 +26,15 @@ impl CommandContext {
     pub async fn apply(&mut self, arguments: &ApplyArguments) -> Result<ExitCode, CliError> {
         let fleet = read::read(&arguments.file, arguments.text.encoding);
         let mut fleet = fleet.map_err(CliError::reading(&arguments.file))?;
-        report::notes(&fleet.mistakes);
+        report::notes(&fleet.errors);
         // Skip the comparison with earlier imports: unreadable objects would appear to have been removed.
-        if fleet.mistakes.count() > 0 {
+        if fleet.errors.count() > 0 {
             fleet.sources.clear();
         }
-        if fleet.mistakes.count() == 0 && fleet.objects.iter().any(Object::has_certificate_rules) {
+        if fleet.errors.count() == 0 && fleet.objects.iter().any(Object::has_certificate_rules) {
             self.require_release_0_4("name_from, name_pattern and reject_expired_certificates").await?;
         }
-        if fleet.mistakes.count() == 0 && fleet.objects.iter().any(Object::needs_newer_server) {
+        if fleet.errors.count() == 0 && fleet.objects.iter().any(Object::needs_newer_server) {
             self.refuse_older_server("mailbox, authorities, and disabled of a device").await?;
         }
         if fleet.lists_issuers || fleet.lists_authenticators {
@@ -55,14 +55,14 @@ impl CommandContext {
         let ended = planned.ended.take();
         // A call that fails on `--deletions-max` has already returned the whole plan.
         if arguments.dry_run && (ended.is_none() || planned.count(Change::Delete) > 0) {
-            report::plan(self.format, &planned, &objects, &fleet.mistakes)?;
+            report::plan(self.format, &planned, &objects, &fleet.errors)?;
         }
         if let Some(ended) = ended {
             return Err(ended);
         }
         if planned.changes.is_empty() || arguments.dry_run {
             if !arguments.dry_run {
-                report::summary(self.format, &planned, planned.unchanged, &fleet.mistakes)?;
+                report::summary(self.format, &planned, planned.unchanged, &fleet.errors)?;
             }
             return Ok(if planned.changes.is_empty() {
                 ExitCode::SUCCESS
@@ -73,10 +73,10 @@ impl CommandContext {
         let supplement = prepare(arguments, &objects, &planned, &passwords)?;
         let order = changed(&objects, &planned, arguments.prune);
         let options = pb::ApplyOptions { dry_run: false, ..options };
-        let made = answers::call(&mut self.client, &mut fleet, &objects, order, options, supplement);
+        let made = results::call(&mut self.client, &mut fleet, &objects, order, options, supplement);
         let mut made = made.await?;
         secrets::note_unused(&mut fleet, &objects, &passwords, &made);
-        if made.ended.is_none() && fleet.mistakes.count() == 0 {
+        if made.ended.is_none() && fleet.errors.count() == 0 {
             replaced.remove(&mut self.client).await?;
             replaced.add_to(&mut made);
         }
@@ -91,53 +91,53 @@ impl CommandContext {
         objects: &Arc<Vec<Object>>,
         mut options: pb::ApplyOptions,
     ) -> Result<(ApplyResults, Vec<secrets::MissingPassword>), CliError> {
-        let has_mistakes = fleet.mistakes.count() > 0;
-        if objects.is_empty() || fleet.mistakes.is_full() {
-            self.stop_at_mistakes(fleet)?;
+        let has_errors = fleet.errors.count() > 0;
+        if objects.is_empty() || fleet.errors.is_full() {
+            self.stop_at_errors(fleet)?;
         }
-        if has_mistakes {
+        if has_errors {
             // Unreadable objects would count as deletions and could exceed the limit.
             options.deletions_max = u32::MAX;
         }
         let all = (0..objects.len()).collect();
         let planned =
-            answers::call(&mut self.client, fleet, objects, all, options, Supplement::default()).await;
+            results::call(&mut self.client, fleet, objects, all, options, Supplement::default()).await;
         // Only new passwords are read, so the sources of existing ones may be missing.
         let passwords = planned.as_ref().map(|planned| secrets::obtain(fleet, objects, planned));
         let passwords = passwords.unwrap_or_default();
         let failure = planned.as_ref().map_or_else(Some, |planned| planned.ended.as_ref());
-        if let Some(error) = failure.filter(|_| has_mistakes) {
+        if let Some(error) = failure.filter(|_| has_errors) {
             note(&format!("{error}; server-side checks were skipped"));
         }
-        self.stop_at_mistakes(fleet)?;
+        self.stop_at_errors(fleet)?;
         Ok((planned?, passwords))
     }
 
     fn finish(&self, fleet: &FleetFile, made: &mut ApplyResults, all: usize) -> Result<ExitCode, CliError> {
         let changed = made.count(Change::Create) + made.count(Change::Update);
-        let refused = fleet.mistakes.count();
+        let refused = fleet.errors.count();
         if let Some(ended) = made.ended.take() {
             note(&format!("{changed} of {all} objects were changed; apply the file again to continue"));
             return Err(ended);
         }
         if refused > 0 {
-            report::mistakes(self.format, made, &fleet.mistakes)?;
+            report::errors(self.format, made, &fleet.errors)?;
             let text =
                 format!("{refused} refused after passing the dry run: the fleet was changed concurrently");
             return Err(CliError::NotDone(text));
         }
-        report::summary(self.format, made, all - changed, &fleet.mistakes)?;
+        report::summary(self.format, made, all - changed, &fleet.errors)?;
         Ok(ExitCode::SUCCESS)
     }
 
-    fn stop_at_mistakes(&self, fleet: &FleetFile) -> Result<(), CliError> {
-        let count = fleet.mistakes.count();
+    fn stop_at_errors(&self, fleet: &FleetFile) -> Result<(), CliError> {
+        let count = fleet.errors.count();
         if count == 0 {
             return Ok(());
         }
-        report::mistakes(self.format, &ApplyResults::default(), &fleet.mistakes)?;
-        let mistakes = if count == 1 { "error" } else { "errors" };
-        Err(CliError::NotDone(format!("{count} {mistakes}; nothing was changed")))
+        report::errors(self.format, &ApplyResults::default(), &fleet.errors)?;
+        let noun = if count == 1 { "error" } else { "errors" };
+        Err(CliError::NotDone(format!("{count} {noun}; nothing was changed")))
     }
 }
 

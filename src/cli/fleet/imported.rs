@@ -12,12 +12,12 @@ use pb::apply_response::Change;
 use pb::certificate::Certificate;
 use pb::fleet_object::Object as Message;
 use rookery_engine::domain::labels::Labels;
-use rookery_engine::domain::rule::{Rule, Traits};
+use rookery_engine::domain::rule::{DeviceAttributes, Rule};
 use rookery_engine::verify::certificate::parse_pem;
 use rookery_proto::rookery::fleet::v1 as pb;
 
-use super::answers::{ApplyResults, ObjectResult};
-use super::read::{FleetFile, Mistakes, Object, Path};
+use super::read::{FileErrors, FleetFile, Object, Path};
+use super::results::{ApplyResults, ObjectResult};
 use crate::client::Client;
 use crate::error::CliError;
 use crate::output::{counted, note};
@@ -37,7 +37,7 @@ pub(super) struct ReplacedPasswords {
 struct SourceComparison<'a> {
     source: &'a ImportSource,
     is_prune: bool,
-    mistakes: &'a mut Mistakes,
+    errors: &'a mut FileErrors,
     replaced: &'a mut ReplacedPasswords,
 }
 
@@ -74,7 +74,7 @@ pub(super) async fn compare(
         let mut comparison = SourceComparison {
             source: &source,
             is_prune,
-            mistakes: &mut fleet.mistakes,
+            errors: &mut fleet.errors,
             replaced: &mut replaced,
         };
         let others = comparison.registry(&mut objects[..=count], position, registry, devices);
@@ -151,7 +151,7 @@ impl SourceComparison<'_> {
                 names.join(", "),
                 if gone.len() > NAMED_MAX { ", …" } else { "" },
             );
-            self.mistakes.add(registry.location, &Path::Key(&Path::Root, "source"), rule);
+            self.errors.add(registry.location, &Path::Key(&Path::Root, "source"), rule);
         }
         self.rules(registry, listed, held, &others);
         others
@@ -164,7 +164,7 @@ impl SourceComparison<'_> {
         if let Some(other) = source_of(held).filter(|other| has_all && **other != source.name) {
             let rule =
                 format!("{} was imported from {other:?}: a device can have only one source", word(held));
-            return self.mistakes.add(location, &Path::Root, rule);
+            return self.errors.add(location, &Path::Root, rule);
         }
         // Keep existing labels unless this source owns them. The labels that imported rules select by belong to the
         // source of the device list; all others belong to a source with complete labels.
@@ -190,7 +190,7 @@ impl SourceComparison<'_> {
                  source.complete",
                 word(held)
             );
-            self.mistakes.add(location, &Path::Key(&Path::Root, key), rule);
+            self.errors.add(location, &Path::Key(&Path::Root, key), rule);
         };
         let is_wanted = |held: &pb::Certificate| wanted.certificates.iter().any(|it| is_same(it, held));
         if source.has_all(SourcePart::Certificates) && !held.certificates.iter().all(is_wanted) {
@@ -239,9 +239,12 @@ impl SourceComparison<'_> {
             }
             let rule = selection(message);
             let first = |devices: &[(&pb::Device, Labels)]| {
-                let mut traits =
-                    devices.iter().map(|(it, labels)| Traits { id: &it.id, name: &it.name, labels });
-                traits.position(|device| rule.concerns(&device))
+                let mut traits = devices.iter().map(|(it, labels)| DeviceAttributes {
+                    id: &it.id,
+                    name: &it.name,
+                    labels,
+                });
+                traits.position(|device| rule.applies_to(&device))
             };
             match (first(&listed), first(&others)) {
                 (_, None) if message.note == RULE_NOTE => {}
@@ -255,7 +258,7 @@ impl SourceComparison<'_> {
                          the file, or remove it with `rookery registry rule remove {number}`",
                         word(listed[device].0)
                     );
-                    self.mistakes.add(registry.location, &Path::Key(&Path::Root, "rules"), rule);
+                    self.errors.add(registry.location, &Path::Key(&Path::Root, "rules"), rule);
                 }
             }
         }

@@ -2,14 +2,14 @@
 //!
 //! [`read`] parses files into objects. [`apply`] sends them twice. A dry run finds the differences and the errors that
 //! only the server can detect. The real run sends the changed objects, with the hashes of new passwords ([`secrets`]).
-//! [`answers`] collects the results and [`report`] prints them. Registries written by `rookery import` first pass
+//! [`results`] collects the results and [`report`] prints them. Registries written by `rookery import` first pass
 //! through [`imported`]. [`export`] writes fleet files, and [`preview`] tests an output without applying its file.
 
-mod answers;
 mod apply;
 mod export;
 mod imported;
 mod preview;
 mod read;
 mod report;
+mod results;
 mod secrets;

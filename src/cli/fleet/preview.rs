@@ -6,7 +6,7 @@ use pb::fleet_object::Object as Message;
 use rookery_proto::rookery::fleet::v1 as pb;
 use serde_json::json;
 
-use super::answers::ApplyResults;
+use super::results::ApplyResults;
 use super::{read, report};
 use crate::arguments::output::{OutputOwner, PreviewArguments};
 use crate::commands::CommandContext;
@@ -21,8 +21,8 @@ impl CommandContext {
     pub async fn preview_file(&mut self, arguments: &PreviewArguments, file: &Path) -> Result<(), CliError> {
         let fleet =
             read::read_without_secrets(file, arguments.text.encoding).map_err(CliError::reading(file))?;
-        if fleet.mistakes.count() > 0 {
-            report::mistakes(self.format, &ApplyResults::default(), &fleet.mistakes)?;
+        if fleet.errors.count() > 0 {
+            report::errors(self.format, &ApplyResults::default(), &fleet.errors)?;
             return Err(CliError::NotDone("the file has errors".to_owned()));
         }
         let (name, mut owner, mut found) = (&arguments.output.name, None, Vec::new());

@@ -4,8 +4,8 @@ use pb::apply_response::Change;
 use rookery_engine::domain::plain_text::one_line;
 use rookery_proto::rookery::fleet::v1 as pb;
 
-use super::answers::{ApplyResults, ObjectResult};
-use super::read::{Mistakes, Object};
+use super::read::{FileErrors, Object};
+use super::results::{ApplyResults, ObjectResult};
 use crate::arguments::Format;
 use crate::error::CliError;
 use crate::output::value::Value;
@@ -16,7 +16,7 @@ pub(super) fn plan(
     format: Format,
     answers: &ApplyResults,
     objects: &[Object],
-    mistakes: &Mistakes,
+    errors: &FileErrors,
 ) -> Result<(), CliError> {
     let title = |answer: &ObjectResult| match answer.object {
         Some(object) => objects[object].title.clone(),
@@ -45,7 +45,7 @@ pub(super) fn plan(
         ])
     });
     let changes = ("changes".to_owned(), Value::List(changes.collect()));
-    print_object(format, &numbers(answers, answers.unchanged, mistakes, Some(changes)))
+    print_object(format, &numbers(answers, answers.unchanged, errors, Some(changes)))
 }
 
 /// Prints how many resources were created, changed and removed.
@@ -53,25 +53,25 @@ pub(super) fn summary(
     format: Format,
     answers: &ApplyResults,
     unchanged: usize,
-    mistakes: &Mistakes,
+    errors: &FileErrors,
 ) -> Result<(), CliError> {
     if format != Format::Text {
-        return print_object(format, &numbers(answers, unchanged, mistakes, None));
+        return print_object(format, &numbers(answers, unchanged, errors, None));
     }
     let [created, changed, deleted] = counts(answers);
     write(&sentence(&[(created, "created"), (changed, "changed"), (deleted, "removed")], unchanged))
 }
 
 /// Prints the errors: to standard error in text format, and as part of the result in other formats.
-pub(super) fn mistakes(format: Format, answers: &ApplyResults, mistakes: &Mistakes) -> Result<(), CliError> {
+pub(super) fn errors(format: Format, answers: &ApplyResults, errors: &FileErrors) -> Result<(), CliError> {
     if format != Format::Text {
-        return print_object(format, &numbers(answers, 0, mistakes, None));
+        return print_object(format, &numbers(answers, 0, errors, None));
     }
-    let told = mistakes.sorted();
-    for mistake in &told {
-        note(&one_line(&format!("{}: {}", mistakes.show(mistake.location), mistake.message)));
+    let told = errors.sorted();
+    for error in &told {
+        note(&one_line(&format!("{}: {}", errors.show(error.location), error.message)));
     }
-    let omitted = mistakes.count() - told.len();
+    let omitted = errors.count() - told.len();
     if omitted > 0 {
         note(&format!("and {} more", grouped(omitted)));
     }
@@ -79,9 +79,9 @@ pub(super) fn mistakes(format: Format, answers: &ApplyResults, mistakes: &Mistak
 }
 
 /// Prints notes about ignored or ambiguous content.
-pub(super) fn notes(mistakes: &Mistakes) {
-    for remark in mistakes.notes() {
-        note(&one_line(&format!("{}: note: {}", mistakes.show(remark.location), remark.message)));
+pub(super) fn notes(errors: &FileErrors) {
+    for remark in errors.notes() {
+        note(&one_line(&format!("{}: note: {}", errors.show(remark.location), remark.message)));
     }
 }
 
@@ -103,19 +103,19 @@ fn sentence(parts: &[(usize, &str)], unchanged: usize) -> String {
 fn numbers(
     answers: &ApplyResults,
     unchanged: usize,
-    mistakes: &Mistakes,
+    errors: &FileErrors,
     more: Option<(String, Value)>,
 ) -> Value {
     let number = |count: usize| Value::Number((count as u64).into());
     let [created, changed, deleted] = counts(answers);
-    let told = mistakes.sorted().into_iter().map(|mistake| {
-        let mut fields = vec![("file".to_owned(), Value::Text(mistakes.file(mistake.location).to_owned()))];
-        for (name, at) in [("line", mistake.location.line), ("column", mistake.location.column)] {
+    let told = errors.sorted().into_iter().map(|error| {
+        let mut fields = vec![("file".to_owned(), Value::Text(errors.file(error.location).to_owned()))];
+        for (name, at) in [("line", error.location.line), ("column", error.location.column)] {
             if at > 0 {
                 fields.push((name.to_owned(), Value::Number(at.into())));
             }
         }
-        fields.push(("message".to_owned(), Value::Text(mistake.message.clone())));
+        fields.push(("message".to_owned(), Value::Text(error.message.clone())));
         Value::Object(fields)
     });
     let mut fields = vec![

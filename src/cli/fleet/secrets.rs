@@ -11,8 +11,8 @@ use rookery_engine::input::file;
 use rookery_engine::verify::hash::{HashCost, Hasher};
 use zeroize::Zeroizing;
 
-use super::answers::{ApplyResults, Hashes, ProgressLine};
 use super::read::{FleetFile, Object, PasswordLocation, PasswordReference, Path};
+use super::results::{ApplyResults, Hashes, ProgressLine};
 use crate::error::CliError;
 
 /// Bits of a file's mode that give access to group or others.
@@ -78,7 +78,7 @@ pub(super) fn note_unused(
 
 fn blame(fleet: &mut FleetFile, password: &PasswordReference, rule: impl std::fmt::Display) {
     let path = Path::Key(&Path::Root, "passwords");
-    fleet.mistakes.add(password.location, &Path::Key(&path, &password.id), rule);
+    fleet.errors.add(password.location, &Path::Key(&path, &password.id), rule);
 }
 
 /// Hashes the passwords on all cores. Each hash deliberately takes about 20 ms.

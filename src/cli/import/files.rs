@@ -8,8 +8,8 @@ use rookery_engine::input::document::{self, TextEncoding};
 use rookery_engine::input::file;
 use zeroize::Zeroizing;
 
+use super::errors::{FileLine, ImportErrors};
 use super::folder;
-use super::mistakes::{FileLine, ImportMistakes};
 use crate::error::CliError;
 use crate::tree::lenient;
 use crate::tree::node::Node;
@@ -42,11 +42,11 @@ pub enum SourceContent {
 /// Reads all files in the order of their names, so that the same export always gives the same result.
 ///
 /// # Errors
-/// [`CliError`] if a directory cannot be listed. Errors in files are added to `mistakes`.
+/// [`CliError`] if a directory cannot be listed. Errors in files are added to `errors`.
 pub fn read(
     root: &Path,
     encoding: Option<TextEncoding>,
-    mistakes: &mut ImportMistakes,
+    errors: &mut ImportErrors,
 ) -> Result<Vec<ExportFile>, CliError> {
     let root = file::expand(root);
     let mut paths = Vec::new();
@@ -59,7 +59,7 @@ pub fn read(
     for path in &paths {
         let location = FileLine { file: Arc::from(path.display().to_string()), line: 0 };
         let stem = path.strip_prefix(base).unwrap_or(path).with_extension("").display().to_string();
-        if let Some(content) = content(path, encoding, &location, mistakes) {
+        if let Some(content) = content(path, encoding, &location, errors) {
             sources.push(ExportFile { location, stem, content });
         }
     }
@@ -87,7 +87,7 @@ fn content(
     path: &Path,
     encoding: Option<TextEncoding>,
     location: &FileLine,
-    mistakes: &mut ImportMistakes,
+    errors: &mut ImportErrors,
 ) -> Option<SourceContent> {
     let extension = path.extension().map(|extension| extension.to_string_lossy().to_lowercase());
     let text = match extension.as_deref() {
@@ -98,20 +98,20 @@ fn content(
     let text = match text {
         Ok(text) => text,
         Err(error) => {
-            mistakes.add(location, error);
+            errors.add(location, error);
             return None;
         }
     };
     match extension.as_deref() {
         Some("pem" | "crt" | "cer") => Some(SourceContent::Pem(text)),
-        Some("jsonl" | "ndjson") => lines(&text, location, mistakes),
-        _ => values(&text, location, mistakes),
+        Some("jsonl" | "ndjson") => lines(&text, location, errors),
+        _ => values(&text, location, errors),
     }
 }
 
-fn values(text: &str, location: &FileLine, mistakes: &mut ImportMistakes) -> Option<SourceContent> {
+fn values(text: &str, location: &FileLine, errors: &mut ImportErrors) -> Option<SourceContent> {
     if text.trim().is_empty() {
-        mistakes.add(
+        errors.add(
             location,
             "is empty, so the export command probably failed; delete the file or repeat the command",
         );
@@ -122,22 +122,22 @@ fn values(text: &str, location: &FileLine, mistakes: &mut ImportMistakes) -> Opt
         Ok(nodes) if nodes.iter().any(|node| node.as_text().is_some()) => {
             let rule = "has plain text, such as a table or an error message, and no JSON or YAML: repeat the command \
                         with `--format json` (yc) or `--output json` (aws)";
-            mistakes.add(location, rule);
+            errors.add(location, rule);
             None
         }
         Ok(nodes) => Some(SourceContent::Values(nodes)),
         Err(error) => {
-            mistakes.add(&location.at(error.line), error.message);
+            errors.add(&location.at(error.line), error.message);
             None
         }
     }
 }
 
 /// Parses JSON Lines.
-fn lines(text: &str, location: &FileLine, mistakes: &mut ImportMistakes) -> Option<SourceContent> {
+fn lines(text: &str, location: &FileLine, errors: &mut ImportErrors) -> Option<SourceContent> {
     let found = lenient::parse_lines(text);
-    let found = found.map_err(|errors| {
-        errors.into_iter().for_each(|error| mistakes.add(&location.at(error.line), error.message));
+    let found = found.map_err(|syntax_errors| {
+        syntax_errors.into_iter().for_each(|error| errors.add(&location.at(error.line), error.message));
     });
     found.ok().map(SourceContent::Values)
 }
@@ -157,22 +157,22 @@ mod tests {
         fs::write(path("a.jsonl"), "{\"id\": \"1\"}\n\n{\"id\":\"2\", \"x\": [7]}\n").unwrap();
         fs::write(path("notes.txt"), "x").unwrap();
         fs::write(path(".hidden.json"), "x: [").unwrap();
-        let mut mistakes = ImportMistakes::default();
-        let sources = read(folder.path(), None, &mut mistakes).unwrap();
+        let mut errors = ImportErrors::default();
+        let sources = read(folder.path(), None, &mut errors).unwrap();
         let stems: Vec<_> = sources.iter().map(|source| source.stem.as_str()).collect();
         assert_eq!(stems, ["a", "b/x", "notes"]);
         let SourceContent::Values(lines) = &sources[0].content else { panic!("it is JSON") };
         assert_eq!((lines[1].line(), lines[1].list("x")[0].line()), (3, 3));
         let SourceContent::Values(values) = &sources[1].content else { panic!("it is JSON") };
         assert_eq!(values[0].items()[0].text("id"), "день");
-        mistakes.check().unwrap();
+        errors.check().unwrap();
 
         fs::write(path("c.json"), "").unwrap();
         fs::write(path("d.yaml"), "a: 1\nb: [\n").unwrap();
         fs::write(path("e.json"), b"caf\xe9").unwrap();
-        let mut mistakes = ImportMistakes::default();
-        read(folder.path(), None, &mut mistakes).unwrap();
-        let text = mistakes.check().unwrap_err().to_string();
+        let mut errors = ImportErrors::default();
+        read(folder.path(), None, &mut errors).unwrap();
+        let text = errors.check().unwrap_err().to_string();
         for part in ["3 errors", "c.json: is empty", "d.yaml:2: ", "e.json: must be UTF-8"] {
             assert!(text.contains(part), "{part}: {text}");
         }

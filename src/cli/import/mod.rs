@@ -1,7 +1,7 @@
 //! `rookery import`: converts exports of other products to a directory for `rookery apply`. Needs no server.
 //!
 //! An importer produces a [`fleet`] and a [`report`], and [`folder`] writes both. [`files`] reads JSON and YAML
-//! exports, and [`mistakes`] collects their errors. [`names`], [`labels`], [`rights`] and [`values`] convert names,
+//! exports, and [`errors`] collects their errors. [`names`], [`labels`], [`rights`] and [`values`] convert names,
 //! labels, permissions, timestamps and log levels to Rookery's formats.
 //!
 //! Exports are untrusted: their text is written to files only as data, and is escaped on the terminal.
@@ -9,11 +9,11 @@
 //! The importers are [`yandex`], [`mosquitto`], [`aws`] and [`table`] (CSV).
 
 mod aws;
+mod errors;
 mod files;
 mod fleet;
 mod folder;
 mod labels;
-mod mistakes;
 mod mosquitto;
 mod names;
 mod report;

@@ -124,7 +124,7 @@ pub(super) struct TableHeader {
     pub(super) line: usize,
     pub(super) delimiter: char,
     pub(super) columns: Vec<TableColumn>,
-    pub(super) mistakes: Vec<String>,
+    pub(super) errors: Vec<String>,
     /// The indices of the columns by their names in lower case.
     indices: HashMap<String, Vec<usize>>,
 }
@@ -192,7 +192,7 @@ impl TableHeader {
     /// Parses a line as the header. `None` unless it has all mapped columns and a name or ID column.
     fn of(line: usize, cells: &Cells<'_>, delimiter: char, options: &TableOptions<'_>) -> Option<Self> {
         let mut header =
-            Self { line, delimiter, columns: Vec::new(), mistakes: Vec::new(), indices: HashMap::new() };
+            Self { line, delimiter, columns: Vec::new(), errors: Vec::new(), indices: HashMap::new() };
         for (index, name) in cells.iter().map(|cell| cell.trim()).enumerate() {
             header.indices.entry(name.to_lowercase()).or_default().push(index);
             header.columns.push(TableColumn { name: name.to_owned(), fields: Vec::new(), first_line: None });
@@ -211,7 +211,7 @@ impl TableHeader {
                 column.fields.push(field);
             } else {
                 header
-                    .mistakes
+                    .errors
                     .push(format!("{}: appears twice, as columns {first} and {number}", column.name));
             }
         }
@@ -226,7 +226,7 @@ impl TableHeader {
             alike.iter().copied().filter(|index| self.columns[*index].name == name).collect();
         let found = if equal.is_empty() { alike } else { &equal };
         if let [first, second, ..] = found[..] {
-            self.mistakes.push(format!("{name}: appears twice, as columns {} and {}", first + 1, second + 1));
+            self.errors.push(format!("{name}: appears twice, as columns {} and {}", first + 1, second + 1));
         }
         self.columns[found[0]].fields.push(field.clone());
         Some(())

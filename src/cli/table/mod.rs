@@ -31,7 +31,7 @@ pub struct DeviceTable<'a> {
     /// The device rows, excluding lines with errors.
     pub rows: Vec<DeviceRow<'a>>,
     /// Errors.
-    pub mistakes: Vec<LineMessage>,
+    pub errors: Vec<LineMessage>,
     /// Warnings about skipped or suspicious lines.
     pub notes: Vec<LineMessage>,
 }
@@ -55,14 +55,14 @@ pub fn read<'a>(text: &'a str, options: &TableOptions<'_>) -> Result<DeviceTable
         header_line: header.line,
         columns: std::mem::take(&mut header.columns),
         rows: Vec::new(),
-        mistakes: header.mistakes.drain(..).map(|rule| (header.line, rule)).collect(),
+        errors: header.errors.drain(..).map(|rule| (header.line, rule)).collect(),
         notes: Vec::new(),
     };
     let mut records = records.peekable();
     while let Some((line, cells)) = records.next() {
         match cells {
             Ok(cells) => table.take(&header, line, cells, records.peek().is_none()),
-            Err(error) => table.mistakes.push((line, error.to_string())),
+            Err(error) => table.errors.push((line, error.to_string())),
         }
     }
     table.note_whole_numbers();
@@ -92,7 +92,7 @@ impl<'a> DeviceTable<'a> {
             }
             Repetition::Reordered => {
                 let rule = format!("repeats the header of line {} in a different order", header.line);
-                return self.mistakes.push((line, rule));
+                return self.errors.push((line, rule));
             }
             Repetition::None => {}
         }
@@ -105,7 +105,7 @@ impl<'a> DeviceTable<'a> {
                 "has {count} cells, but the header has {width}; a cell that contains {:?} needs quotation marks",
                 header.delimiter
             );
-            return self.mistakes.push((line, rule));
+            return self.errors.push((line, rule));
         }
         let is_like_row = |text: &str| width > 1 && text.split(header.delimiter).count() == width;
         if texts().any(|(_, cell)| cell.lines().skip(1).any(is_like_row)) {
@@ -126,7 +126,7 @@ impl<'a> DeviceTable<'a> {
         if damages.is_empty() {
             self.rows.push(row);
         }
-        self.mistakes.extend(damages);
+        self.errors.extend(damages);
     }
 
     /// Warns if the header appears to have been uppercased, because aliases are case-sensitive topics.

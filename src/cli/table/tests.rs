@@ -46,7 +46,7 @@ fn a_table_is_the_same_however_it_was_saved() {
     for text in tables {
         let table = read(&text, &ALL).unwrap();
         assert_eq!(devices(&table), expected, "{text}");
-        assert_eq!((table.mistakes, table.notes), (vec![], vec![]), "{text}");
+        assert_eq!((table.errors, table.notes), (vec![], vec![]), "{text}");
     }
 }
 
@@ -62,7 +62,7 @@ fn lines_are_counted_as_an_editor_shows_them() {
 }
 
 #[test]
-fn a_broken_quotation_is_a_mistake_of_its_line_and_swallows_nothing() {
+fn a_broken_quotation_is_an_error_of_its_line_and_swallows_nothing() {
     // Regression: the rows after an unclosed quote became one cell, and `--prune` deleted their devices.
     for (text, broken, rows) in [
         ("name,description\na,\"Hall 1\nb,x\nc,y\n", vec![2], 2),
@@ -72,7 +72,7 @@ fn a_broken_quotation_is_a_mistake_of_its_line_and_swallows_nothing() {
         ("name,description,id\na,\"Hall 1,\"2\"\n", vec![2], 0),
     ] {
         let table = read(text, &ALL).unwrap();
-        assert_eq!((lines(&table.mistakes), table.rows.len()), (broken, rows), "{text}");
+        assert_eq!((lines(&table.errors), table.rows.len()), (broken, rows), "{text}");
     }
     let table = read("name,description\na,\"Hall 1\nb,pipe of 5\"\n", &ALL).unwrap();
     assert_eq!(
@@ -91,15 +91,15 @@ fn totals_and_repeated_headers_are_skipped() {
     assert_eq!(table.rows.iter().map(|row| row.line).collect::<Vec<_>>(), [2, 4, 6, 7]);
     assert_eq!(lines(&table.notes), [3, 5, 8]);
     assert_eq!(lines(&read("name\na\nname\nb\nTotal: 2\n", &ALL).unwrap().notes), [3, 5]);
-    assert_eq!(lines(&read("name,id\na,1\nid,name\n2,b\n", &ALL).unwrap().mistakes), [3]);
+    assert_eq!(lines(&read("name,id\na,1\nid,name\n2,b\n", &ALL).unwrap().errors), [3]);
 }
 
 #[test]
 fn corrupted_cells_are_reported_without_quoting_passwords() {
     let text = "id;password;description\n4,9E+12;;\na;#N/A;\nb;1.23457E+15;\n7.0;;#N/A\n";
     let table = read(text, &ALL).unwrap();
-    assert_eq!(lines(&table.mistakes), [2, 3, 4]);
-    assert!(!table.mistakes[2].1.contains("23457"), "{:?}", table.mistakes);
+    assert_eq!(lines(&table.errors), [2, 3, 4]);
+    assert!(!table.errors[2].1.contains("23457"), "{:?}", table.errors);
     assert!(table.notes[0].1.contains("end in .0"), "{:?}", table.notes);
 }
 
@@ -114,7 +114,7 @@ fn an_exponent_is_written_out_only_if_no_digit_is_lost() {
         "Id=b|Label(\"n\")=1.25E+01",
     ];
     assert_eq!(devices(&table), expected);
-    assert_eq!(lines(&table.mistakes), [5]);
+    assert_eq!(lines(&table.errors), [5]);
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn a_table_may_be_wide_up_to_a_limit() {
     let table = read(&text, &ALL).unwrap();
     assert_eq!(table.cells(&table.rows[0]).count(), 50_001);
     let text = format!("name\np{}\nq\n", ",".repeat(100_000));
-    assert_eq!(read(&text, &ALL).unwrap().mistakes, [(2, "must have at most 100000 cells".to_owned())]);
+    assert_eq!(read(&text, &ALL).unwrap().errors, [(2, "must have at most 100000 cells".to_owned())]);
 }
 
 proptest! {
@@ -160,11 +160,11 @@ proptest! {
     ) {
         let text = format!("name,description\n{body}");
         let table = read(&text, &ALL).unwrap();
-        if table.mistakes.is_empty() && table.notes.is_empty() {
+        if table.errors.is_empty() && table.notes.is_empty() {
             prop_assert_eq!(devices(&table).concat().matches("pump").count(), body.matches("pump").count());
         }
         let last = text.split(['\r', '\n']).count();
-        let numbers = table.rows.iter().map(|row| row.line).chain(lines(&table.mistakes));
+        let numbers = table.rows.iter().map(|row| row.line).chain(lines(&table.errors));
         prop_assert!(numbers.into_iter().all(|line| (2..=last).contains(&line)));
     }
 }

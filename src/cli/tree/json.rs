@@ -2,30 +2,30 @@
 
 use serde::de::IgnoredAny;
 
-use super::location::{Location, Mistakes, Path};
+use super::location::{FileErrors, Location, Path};
 use super::node::{Content, DEPTH_MAX, Key, NO_BREAK_SPACE, Node, TooDeep};
 
 /// Parses one JSON value. Returns `None` after recording a syntax error.
-pub fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Option<Node> {
-    read_from(text, file, 1, mistakes)
+pub fn read(text: &str, file: u32, errors: &mut FileErrors) -> Option<Node> {
+    read_from(text, file, 1, errors)
 }
 
 /// Parses JSON Lines, reporting and skipping invalid lines.
-pub fn read_lines(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> {
+pub fn read_lines(text: &str, file: u32, errors: &mut FileErrors) -> Vec<Node> {
     // Concatenated files can have a byte-order mark at the start of any line.
     let lines = text.lines().map(|line| line.trim_start_matches('\u{feff}')).zip(1..);
     let lines = lines.filter(|(line, _)| !line.trim().is_empty());
-    lines.filter_map(|(text, line)| read_from(text, file, line, mistakes)).collect()
+    lines.filter_map(|(text, line)| read_from(text, file, line, errors)).collect()
 }
 
 /// Validates with `serde_json`, which reports positions only for errors, then finds value positions with a [`Cursor`].
-fn read_from(text: &str, file: u32, line: usize, mistakes: &mut Mistakes) -> Option<Node> {
+fn read_from(text: &str, file: u32, line: usize, errors: &mut FileErrors) -> Option<Node> {
     let mut cursor = Cursor { rest: text, file, line, column: 1 };
     let node = match serde_json::from_str::<IgnoredAny>(text) {
         Ok(_) => cursor.node(0),
         Err(error) => Err(cursor.blame(&error)),
     };
-    node.map_err(|rule| mistakes.add(cursor.location(), &Path::Root, rule)).ok()
+    node.map_err(|rule| errors.add(cursor.location(), &Path::Root, rule)).ok()
 }
 
 /// A position in the input. After a failure, it points at the error.
@@ -130,10 +130,10 @@ mod tests {
 
     #[test]
     fn keys_and_values_have_positions() {
-        let mut mistakes = Mistakes::default();
-        let file = mistakes.open("f.json".to_owned());
+        let mut errors = FileErrors::default();
+        let file = errors.open("f.json".to_owned());
         let node =
-            read("{\n  \"a\": [1, \"\\ud83d\\ude00\"],\n  \"b\\n\": null\n}\n", file, &mut mistakes).unwrap();
+            read("{\n  \"a\": [1, \"\\ud83d\\ude00\"],\n  \"b\\n\": null\n}\n", file, &mut errors).unwrap();
         let Content::Map(entries) = node.content else { panic!("a map") };
         let Content::List(values) = &entries[0].1.content else { panic!("a list") };
         assert_eq!(values[0].content, Content::Word("1".to_owned()));
@@ -150,35 +150,35 @@ mod tests {
 
     #[test]
     fn a_broken_line_is_named_and_the_others_are_read() {
-        let mut mistakes = Mistakes::default();
-        let file = mistakes.open("d.jsonl".to_owned());
-        let nodes = read_lines("{\"a\":1}\r\n\r\n{\"a\":}\n{\"a\":2}\n", file, &mut mistakes);
+        let mut errors = FileErrors::default();
+        let file = errors.open("d.jsonl".to_owned());
+        let nodes = read_lines("{\"a\":1}\r\n\r\n{\"a\":}\n{\"a\":2}\n", file, &mut errors);
         assert_eq!(nodes.iter().map(|node| node.location.line).collect::<Vec<_>>(), [1, 4]);
-        let mistake = mistakes.sorted()[0];
-        assert_eq!(mistakes.show(mistake.location), "d.jsonl:3:6");
-        assert_eq!(mistake.message, "is not valid JSON: expected value");
+        let error = errors.sorted()[0];
+        assert_eq!(errors.show(error.location), "d.jsonl:3:6");
+        assert_eq!(error.message, "is not valid JSON: expected value");
     }
 
-    fn mistake_of(text: &str) -> String {
-        let mut mistakes = Mistakes::default();
-        let file = mistakes.open("f".to_owned());
-        assert_eq!(read(text, file, &mut mistakes), None);
-        let mistake = mistakes.sorted()[0];
-        format!("{}: {}", mistakes.show(mistake.location), mistake.message)
+    fn error_of(text: &str) -> String {
+        let mut errors = FileErrors::default();
+        let file = errors.open("f".to_owned());
+        assert_eq!(read(text, file, &mut errors), None);
+        let error = errors.sorted()[0];
+        format!("{}: {}", errors.show(error.location), error.message)
     }
 
     #[test]
     fn nesting_is_limited() {
         // Regression: deeply nested brackets overflowed the stack.
         let nested = |depth: usize| "[".repeat(depth) + &"]".repeat(depth);
-        assert!(read(&nested(DEPTH_MAX), 0, &mut Mistakes::default()).is_some());
+        assert!(read(&nested(DEPTH_MAX), 0, &mut FileErrors::default()).is_some());
         for depth in [DEPTH_MAX + 1, 200_000] {
             assert_eq!(
-                mistake_of(&nested(depth)),
+                error_of(&nested(depth)),
                 "f:1:65: maps and lists are nested more than 64 levels deep"
             );
         }
-        assert!(mistake_of(&"[".repeat(200_000)).contains("is not valid JSON"));
+        assert!(error_of(&"[".repeat(200_000)).contains("is not valid JSON"));
     }
 
     #[test]
@@ -190,7 +190,7 @@ mod tests {
             ("[\n1,\n\"\\ud83d\"]", "f:3:", "is not valid JSON"),
             ("{\"a\": [\n\n", "f:1:", "EOF"),
         ] {
-            let said = mistake_of(text);
+            let said = error_of(text);
             assert!(said.starts_with(place) && said.contains(cause), "{text}: {said}");
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use super::location::{Mistakes, Path};
+use super::location::{FileErrors, Path};
 use super::node::{Content, Key, Node};
 use super::{json, yaml};
 
@@ -19,11 +19,11 @@ pub struct SyntaxError {
 /// # Errors
 /// The first [`SyntaxError`].
 pub fn parse(text: &str) -> Result<Vec<Node>, SyntaxError> {
-    let nodes = read(text, |text, file, mistakes| match text.trim_start().starts_with(['[', '{']) {
-        true => json::read(text, file, mistakes).into_iter().collect(),
-        false => yaml::read(text, file, mistakes),
+    let nodes = read(text, |text, file, errors| match text.trim_start().starts_with(['[', '{']) {
+        true => json::read(text, file, errors).into_iter().collect(),
+        false => yaml::read(text, file, errors),
     });
-    nodes.map_err(|mut mistakes| mistakes.swap_remove(0))
+    nodes.map_err(|mut errors| errors.swap_remove(0))
 }
 
 /// Reads a JSON value in each line.
@@ -36,28 +36,28 @@ pub fn parse_lines(text: &str) -> Result<Vec<Node>, Vec<SyntaxError>> {
 
 fn read(
     text: &str,
-    read: impl FnOnce(&str, u32, &mut Mistakes) -> Vec<Node>,
+    read: impl FnOnce(&str, u32, &mut FileErrors) -> Vec<Node>,
 ) -> Result<Vec<Node>, Vec<SyntaxError>> {
-    let mut mistakes = Mistakes::default();
-    let file = mistakes.open(String::new());
-    let nodes = read(text, file, &mut mistakes);
-    nodes.iter().for_each(|node| check_keys(node, &mut mistakes));
-    let found = mistakes.sorted().into_iter();
+    let mut errors = FileErrors::default();
+    let file = errors.open(String::new());
+    let nodes = read(text, file, &mut errors);
+    nodes.iter().for_each(|node| check_keys(node, &mut errors));
+    let found = errors.sorted().into_iter();
     let found: Vec<_> =
         found.map(|it| SyntaxError { line: it.location.line.into(), message: it.message.clone() }).collect();
     if found.is_empty() { Ok(nodes) } else { Err(found) }
 }
 
 /// Reports duplicate keys, because lookups would see only one of the values.
-fn check_keys(node: &Node, mistakes: &mut Mistakes) {
+fn check_keys(node: &Node, errors: &mut FileErrors) {
     let mut known = HashSet::new();
     for (key, value) in node.fields() {
         if !known.insert(key.text.as_str()) {
-            mistakes.add(key.location, &Path::Key(&Path::Root, &key.text), "appears twice in one object");
+            errors.add(key.location, &Path::Key(&Path::Root, &key.text), "appears twice in one object");
         }
-        check_keys(value, mistakes);
+        check_keys(value, errors);
     }
-    node.items().iter().for_each(|item| check_keys(item, mistakes));
+    node.items().iter().for_each(|item| check_keys(item, errors));
 }
 
 impl Node {

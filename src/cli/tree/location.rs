@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// Maximum number of errors to report. Further errors are only counted.
-const MISTAKES_MAX: usize = 100;
+const ERRORS_MAX: usize = 100;
 
 /// Maximum number of notes to keep.
 const NOTES_MAX: usize = 20;
@@ -54,13 +54,13 @@ impl fmt::Display for Path<'_> {
 
 /// An error or note about a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Mistake {
+pub struct FileError {
     pub location: Location,
     /// The message, prefixed with the key path.
     pub message: String,
 }
 
-impl Mistake {
+impl FileError {
     fn new(location: Location, path: &Path<'_>, rule: &dyn fmt::Display) -> Self {
         let (path, rule) = (shortened(path), shortened(rule));
         let path = if location.column == 0 { column_of(&path) } else { path };
@@ -78,14 +78,14 @@ fn shortened(part: &dyn fmt::Display) -> String {
 
 /// Collects errors and notes, and the names of the files that they refer to.
 #[derive(Debug, Default)]
-pub struct Mistakes {
+pub struct FileErrors {
     files: Vec<String>,
-    found: Vec<Mistake>,
+    found: Vec<FileError>,
     omitted: usize,
-    notes: Vec<Mistake>,
+    notes: Vec<FileError>,
 }
 
-impl Mistakes {
+impl FileErrors {
     /// Records an error and quotes the value, shortened, unless `rule` already does. Never pass a secret.
     pub fn add_value(&mut self, location: Location, path: &Path<'_>, rule: impl fmt::Display, value: &str) {
         const CHARACTERS_MAX: usize = 60;
@@ -108,25 +108,25 @@ impl Mistakes {
     pub fn add(&mut self, location: Location, path: &Path<'_>, rule: impl fmt::Display) {
         match self.is_full() {
             true => self.omitted += 1,
-            false => self.found.push(Mistake::new(location, path, &rule)),
+            false => self.found.push(FileError::new(location, path, &rule)),
         }
     }
 
     /// Records a note about input that is valid but may be unintended.
     pub fn note(&mut self, location: Location, path: &Path<'_>, remark: impl fmt::Display) {
         if self.notes.len() < NOTES_MAX {
-            self.notes.push(Mistake::new(location, path, &remark));
+            self.notes.push(FileError::new(location, path, &remark));
         }
     }
 
     /// The recorded notes, up to [`NOTES_MAX`].
-    pub fn notes(&self) -> &[Mistake] {
+    pub fn notes(&self) -> &[FileError] {
         &self.notes
     }
 
     /// Whether the error limit is reached, so that further errors are only counted.
     pub fn is_full(&self) -> bool {
-        self.found.len() >= MISTAKES_MAX
+        self.found.len() >= ERRORS_MAX
     }
 
     /// The total number of errors, including those beyond the limit.
@@ -135,9 +135,9 @@ impl Mistakes {
     }
 
     /// The recorded errors, sorted by position.
-    pub fn sorted(&self) -> Vec<&Mistake> {
+    pub fn sorted(&self) -> Vec<&FileError> {
         let mut found: Vec<_> = self.found.iter().collect();
-        found.sort_by_key(|mistake| mistake.location);
+        found.sort_by_key(|error| error.location);
         found
     }
 

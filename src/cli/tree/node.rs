@@ -1,6 +1,6 @@
 //! The format-independent syntax tree, with conversions that report type errors at their file positions.
 
-use super::location::{Location, Mistakes, Path};
+use super::location::{FileErrors, Location, Path};
 
 /// Least similarity at which a known key is suggested for an unknown one.
 const LIKENESS_MIN: f64 = 0.8;
@@ -88,12 +88,12 @@ impl Fields {
 
 impl Node {
     /// Returns a map's entries. Reports duplicate keys, and any value other than a map or null.
-    pub fn into_entries(self, path: &Path<'_>, mistakes: &mut Mistakes) -> Vec<(Key, Node)> {
+    pub fn into_entries(self, path: &Path<'_>, errors: &mut FileErrors) -> Vec<(Key, Node)> {
         let entries = match self.content {
             Content::Map(entries) => entries,
             Content::Nothing => return Vec::new(),
             Content::Word(text) if text.contains(NO_BREAK_SPACE) => {
-                mistakes.add(
+                errors.add(
                     self.location,
                     path,
                     "must be a map: key, colon, space, value (it has a no-break space)",
@@ -101,22 +101,22 @@ impl Node {
                 return Vec::new();
             }
             _ => {
-                mistakes.add(self.location, path, "must be a map: key, colon, value");
+                errors.add(self.location, path, "must be a map: key, colon, value");
                 return Vec::new();
             }
         };
         let mut known = std::collections::HashSet::new();
         let twice: Vec<_> = entries.iter().filter(|(key, _)| !known.insert(key.text.as_str())).collect();
         for (key, _) in twice {
-            mistakes.add(key.location, &Path::Key(path, &key.text), "appears twice");
+            errors.add(key.location, &Path::Key(path, &key.text), "appears twice");
         }
         entries
     }
 
     /// Like [`Self::into_entries`], and also reports keys that are not in `known`.
-    pub fn into_fields(self, known: &[&str], path: &Path<'_>, mistakes: &mut Mistakes) -> Fields {
+    pub fn into_fields(self, known: &[&str], path: &Path<'_>, errors: &mut FileErrors) -> Fields {
         let location = self.location;
-        let entries = self.into_entries(path, mistakes);
+        let entries = self.into_entries(path, errors);
         for (key, _) in entries.iter().filter(|(key, _)| !known.contains(&key.text.as_str())) {
             let rule = match similar(known.iter().copied(), &key.text) {
                 _ if key.text.contains(NO_BREAK_SPACE) => {
@@ -125,37 +125,37 @@ impl Node {
                 Some(word) => format!("unknown key; did you mean {word}?"),
                 None => format!("unknown key; expected {}", known.join(", ")),
             };
-            mistakes.add(key.location, &Path::Key(path, &key.text), rule);
+            errors.add(key.location, &Path::Key(path, &key.text), rule);
         }
         Fields { location, entries }
     }
 
     /// Returns a list's items. Reports any value other than a list or null.
-    pub fn into_list(self, path: &Path<'_>, mistakes: &mut Mistakes) -> Vec<Node> {
+    pub fn into_list(self, path: &Path<'_>, errors: &mut FileErrors) -> Vec<Node> {
         match self.content {
             Content::List(nodes) => nodes,
             Content::Nothing => Vec::new(),
             _ => {
-                mistakes.add(self.location, path, "must be a list");
+                errors.add(self.location, path, "must be a list");
                 Vec::new()
             }
         }
     }
 
     /// Returns a scalar's text, or reports an error.
-    pub fn into_text(self, path: &Path<'_>, mistakes: &mut Mistakes) -> Option<String> {
+    pub fn into_text(self, path: &Path<'_>, errors: &mut FileErrors) -> Option<String> {
         let rule = match self.content {
             Content::Word(text) | Content::Text(text) => return Some(text),
             Content::Nothing => "must be a string; quote a value that starts with #",
             Content::Map(_) => "must be a string; quote a value that starts with { or contains a colon",
             Content::List(_) => "must be a string, not a list",
         };
-        mistakes.add(self.location, path, rule);
+        errors.add(self.location, path, rule);
         None
     }
 
     /// Parses `true` or `false`, or reports an error.
-    pub fn into_flag(self, path: &Path<'_>, mistakes: &mut Mistakes) -> Option<bool> {
+    pub fn into_flag(self, path: &Path<'_>, errors: &mut FileErrors) -> Option<bool> {
         let word = match &self.content {
             Content::Word(word) | Content::Text(word) => word.to_ascii_lowercase(),
             _ => String::new(),
@@ -164,7 +164,7 @@ impl Node {
             "true" => Some(true),
             "false" => Some(false),
             _ => {
-                mistakes.add(self.location, path, "must be true or false");
+                errors.add(self.location, path, "must be true or false");
                 None
             }
         }

@@ -6,7 +6,7 @@ use proptest::sample::{Index, select};
 use proptest::test_runner::RngSeed;
 use proptest::{prop_assert, prop_assert_eq, prop_oneof, proptest};
 
-use super::location::Mistakes;
+use super::location::FileErrors;
 use super::node::{Content, DEPTH_MAX, Node};
 use super::{json, yaml};
 use crate::output;
@@ -97,36 +97,36 @@ proptest! {
 
     #[test]
     fn what_is_written_reads_back_equal(value in value()) {
-        let mut mistakes = Mistakes::default();
+        let mut errors = FileErrors::default();
         let (as_yaml, as_json) = (output::yaml::to_yaml(&value), output::json::pretty(&value));
-        let mut nodes = yaml::read(&as_yaml, 0, &mut mistakes);
-        nodes.extend(yaml::read(&as_yaml.replace('\n', "\r\n"), 0, &mut mistakes));
-        nodes.extend(json::read(&as_json, 0, &mut mistakes));
-        prop_assert_eq!(nodes.iter().map(value_of).collect::<Vec<_>>(), vec![value; 3], "{}{:?}", as_yaml, mistakes);
+        let mut nodes = yaml::read(&as_yaml, 0, &mut errors);
+        nodes.extend(yaml::read(&as_yaml.replace('\n', "\r\n"), 0, &mut errors));
+        nodes.extend(json::read(&as_json, 0, &mut errors));
+        prop_assert_eq!(nodes.iter().map(value_of).collect::<Vec<_>>(), vec![value; 3], "{}{:?}", as_yaml, errors);
     }
 
     #[test]
     fn json_is_what_serde_json_takes(text in damaged(value().prop_map(|value| output::json::pretty(&value)))) {
-        let mut mistakes = Mistakes::default();
-        let node = json::read(&text, 0, &mut mistakes);
+        let mut errors = FileErrors::default();
+        let node = json::read(&text, 0, &mut errors);
         prop_assert_eq!(node.is_some(), serde_json::from_str::<serde_json::Value>(&text).is_ok());
-        prop_assert_eq!(mistakes.count(), usize::from(node.is_none()));
+        prop_assert_eq!(errors.count(), usize::from(node.is_none()));
         let lines: Vec<&str> = text.split('\n').collect();
         prop_assert!(node.is_none_or(|node| is_in_place(&node, &lines)));
-        prop_assert!(mistakes.sorted().iter().all(|it| (1..=lines.len()).contains(&(it.location.line as usize))));
+        prop_assert!(errors.sorted().iter().all(|it| (1..=lines.len()).contains(&(it.location.line as usize))));
     }
 
     #[test]
-    fn damaged_yaml_is_a_tree_or_a_mistake_in_one_of_its_lines(
+    fn damaged_yaml_is_a_tree_or_an_error_in_one_of_its_lines(
         text in damaged(value().prop_map(|value| {
             format!("a: &a {{x: [1]}}\nb:\n  <<: [*a]\n  c: *a\n---\n{}", output::yaml::to_yaml(&value))
         }))
     ) {
-        let mut mistakes = Mistakes::default();
-        let nodes = yaml::read(&text, 0, &mut mistakes);
-        prop_assert!(!nodes.is_empty() || mistakes.count() > 0);
+        let mut errors = FileErrors::default();
+        let nodes = yaml::read(&text, 0, &mut errors);
+        prop_assert!(!nodes.is_empty() || errors.count() > 0);
         prop_assert!(nodes.iter().all(|node| depth(node) <= DEPTH_MAX));
         let lines = text.split(['\r', '\n']).count();
-        prop_assert!(mistakes.sorted().iter().all(|it| (1..=lines).contains(&(it.location.line as usize))));
+        prop_assert!(errors.sorted().iter().all(|it| (1..=lines).contains(&(it.location.line as usize))));
     }
 }

@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 
 use saphyr_parser::{Event, Marker, Parser, ScalarStyle, ScanError, Tag};
 
-use super::location::{Location, Mistakes, Path};
+use super::location::{FileErrors, Location, Path};
 use super::node::{Content, DEPTH_MAX, Key, NO_BREAK_SPACE, Node, TooDeep};
 use super::references;
 
@@ -37,11 +37,11 @@ struct Builder<'a> {
     anchors_in_use: HashSet<usize>,
     anchors: HashMap<usize, Node>,
     documents: Vec<Node>,
-    mistakes: &'a mut Mistakes,
+    errors: &'a mut FileErrors,
 }
 
-/// Parses all YAML documents. Records a syntax error in `mistakes` and stops there.
-pub fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> {
+/// Parses all YAML documents. Records a syntax error in `errors` and stops there.
+pub fn read(text: &str, file: u32, errors: &mut FileErrors) -> Vec<Node> {
     let mut builder = Builder {
         file,
         last_line: text.split(['\r', '\n']).count() - text.matches("\r\n").count(),
@@ -49,10 +49,10 @@ pub fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> {
         anchors_in_use: HashSet::new(),
         anchors: HashMap::new(),
         documents: Vec::new(),
-        mistakes,
+        errors,
     };
     if let Err((location, rule)) = builder.read(text) {
-        builder.mistakes.add(location, &Path::Root, rule);
+        builder.errors.add(location, &Path::Root, rule);
     }
     builder.documents
 }
@@ -110,7 +110,7 @@ impl Builder<'_> {
             _ => None,
         };
         if tag.is_some_and(|tag| !tag.is_yaml_core_schema()) {
-            self.mistakes.add(location, &Path::Root, "tags such as !this are not supported");
+            self.errors.add(location, &Path::Root, "tags such as !this are not supported");
         }
         let is_text = tag.is_some_and(|tag| tag.suffix == "str");
         match event {
@@ -127,7 +127,7 @@ impl Builder<'_> {
             Event::SequenceEnd | Event::MappingEnd => {
                 let Some(mut done) = self.open.pop() else { return Ok(()) };
                 if let (Content::Map(entries), Some(maps)) = (&mut done.content, done.merged) {
-                    merge(entries, maps, self.mistakes);
+                    merge(entries, maps, self.errors);
                 }
                 self.put(Node { location: done.location, content: done.content }, done.anchor)
             }
@@ -166,7 +166,7 @@ impl Builder<'_> {
                 };
                 if open.merged.replace(maps).is_some() {
                     let rule = "appears twice; merge several maps as a list: [*one, *other]";
-                    self.mistakes.add(key.location, &Path::Key(&Path::Root, MERGE), rule);
+                    self.errors.add(key.location, &Path::Key(&Path::Root, MERGE), rule);
                 }
             }
             (Content::Map(entries), Some((key, _))) => entries.push((key, node)),
@@ -191,11 +191,11 @@ fn key_of(Node { location, content }: Node) -> Result<(Key, bool), Fatal> {
 }
 
 /// Adds the entries of other maps. A map's own keys win, and then those of the earlier map.
-fn merge(entries: &mut Vec<(Key, Node)>, maps: Vec<Node>, mistakes: &mut Mistakes) {
+fn merge(entries: &mut Vec<(Key, Node)>, maps: Vec<Node>, errors: &mut FileErrors) {
     let mut known: HashSet<String> = entries.iter().map(|(key, _)| key.text.clone()).collect();
     for map in maps {
         let Content::Map(more) = map.content else {
-            mistakes.add(map.location, &Path::Key(&Path::Root, MERGE), "must be a map or a list of maps");
+            errors.add(map.location, &Path::Key(&Path::Root, MERGE), "must be a map or a list of maps");
             continue;
         };
         // Keep duplicate keys within one map, so that they are reported later.
@@ -209,18 +209,18 @@ fn merge(entries: &mut Vec<(Key, Node)>, maps: Vec<Node>, mistakes: &mut Mistake
 mod tests {
     use super::*;
 
-    fn mistakes_of(text: &str) -> Vec<String> {
-        let mut mistakes = Mistakes::default();
-        let file = mistakes.open("f.yaml".to_owned());
-        read(text, file, &mut mistakes);
-        mistakes.sorted().iter().map(|it| format!("{}: {}", mistakes.show(it.location), it.message)).collect()
+    fn errors_of(text: &str) -> Vec<String> {
+        let mut errors = FileErrors::default();
+        let file = errors.open("f.yaml".to_owned());
+        read(text, file, &mut errors);
+        errors.sorted().iter().map(|it| format!("{}: {}", errors.show(it.location), it.message)).collect()
     }
 
     #[test]
     fn texts_are_taken_as_they_are_written() {
-        let mut mistakes = Mistakes::default();
-        let file = mistakes.open("f.yaml".to_owned());
-        let documents = read("a: 0012\nb: no\nc: 'x'\nd:\ne: 1e3 # note\n", file, &mut mistakes);
+        let mut errors = FileErrors::default();
+        let file = errors.open("f.yaml".to_owned());
+        let documents = read("a: 0012\nb: no\nc: 'x'\nd:\ne: 1e3 # note\n", file, &mut errors);
         let Content::Map(entries) = &documents[0].content else { panic!("a map: {documents:?}") };
         let contents: Vec<_> = entries.iter().map(|(_, node)| node.content.clone()).collect();
         let word = |text: &str| Content::Word(text.to_owned());
@@ -237,55 +237,53 @@ mod tests {
             let before = vec![format!("*a{}", level - 1); 10].join(", ");
             bomb.push_str(&format!("a{level}: &a{level} [{before}]\n"));
         }
-        let said = mistakes_of(&bomb);
+        let said = errors_of(&bomb);
         assert!(said[0].starts_with("f.yaml:6:") && said[0].contains("expand to more than"), "{said:?}");
         // Regression: each alias counted as one value, regardless of the string's length.
-        let said = mistakes_of(&format!("- &a {}\n{}", "x".repeat(100_000), "- *a\n".repeat(1000)));
+        let said = errors_of(&format!("- &a {}\n{}", "x".repeat(100_000), "- *a\n".repeat(1000)));
         assert!(said[0].contains("expand to more than 44 MiB"), "{said:?}");
         let nested = |inner: &str| format!("{}{inner}{}", "[".repeat(40), "]".repeat(40));
-        let said = mistakes_of(&format!("a: &a {}\nb: {}\n", nested("x"), nested("*a")));
+        let said = errors_of(&format!("a: &a {}\nb: {}\n", nested("x"), nested("*a")));
         assert_eq!(said, ["f.yaml:2:44: maps and lists are nested more than 64 levels deep"]);
-        let said = mistakes_of(&format!("{}{}", "[".repeat(100), "]".repeat(100)));
+        let said = errors_of(&format!("{}{}", "[".repeat(100), "]".repeat(100)));
         assert!(said[0].contains("levels deep"), "{said:?}");
-        assert_eq!(mistakes_of(&"[".repeat(100_000)).len(), 1, "too deep for any stack");
+        assert_eq!(errors_of(&"[".repeat(100_000)).len(), 1, "too deep for any stack");
     }
 
     #[test]
     fn invalid_yaml_is_reported_with_its_position() {
-        let said = mistakes_of("a: 1\nb: [1, 2\nc: 3\n");
+        let said = errors_of("a: 1\nb: [1, 2\nc: 3\n");
         assert!(
             said.len() == 1 && said[0].starts_with("f.yaml:3:") && said[0].contains("is not valid YAML"),
             "{said:?}"
         );
         let tags =
             ["f.yaml:1:4", "f.yaml:2:4"].map(|at| format!("{at}: tags such as !this are not supported"));
-        assert_eq!(mistakes_of("a: !secret x\nb: !env y\n"), tags);
-        assert!(mistakes_of("publish: [dt/{name}/#]\n")[0].contains("needs quotes"));
-        assert!(mistakes_of("publish:\n  - {name}/up\n")[0].contains("needs quotes"));
+        assert_eq!(errors_of("a: !secret x\nb: !env y\n"), tags);
+        assert!(errors_of("publish: [dt/{name}/#]\n")[0].contains("needs quotes"));
+        assert!(errors_of("publish:\n  - {name}/up\n")[0].contains("needs quotes"));
         // Regression: everything after a NUL was silently dropped.
-        assert!(
-            mistakes_of("- a\n\0\n- b\n")[0].starts_with("f.yaml:2: is not valid YAML: it contains a NUL")
-        );
+        assert!(errors_of("- a\n\0\n- b\n")[0].starts_with("f.yaml:2: is not valid YAML: it contains a NUL"));
     }
 
     #[test]
     fn positions_never_exceed_the_last_line() {
-        let documents = read("a: 1\n? ", 0, &mut Mistakes::default());
+        let documents = read("a: 1\n? ", 0, &mut FileErrors::default());
         assert_eq!(documents[0].fields()[1].0.location.line, 2);
     }
 
     #[test]
     fn every_device_of_a_large_fleet_may_refer_to_its_labels() {
         let text = format!("- &l {{a: b, c: d}}\n{}", "- *l\n".repeat(25_000));
-        assert_eq!(read(&text, 0, &mut Mistakes::default())[0].items().len(), 25_001);
+        assert_eq!(read(&text, 0, &mut FileErrors::default())[0].items().len(), 25_001);
     }
 
     #[test]
     fn maps_are_merged_with_own_keys_first_and_then_earlier_maps() {
         let text = "- &a {x: a, y: a}\n- &b {<<: *a, y: b, z: b}\n- {w: own, <<: [*b, {w: c, x: c, v: c}], z: own}\n\
                     - {'<<': *a}\n- {<<: text}\n";
-        let mut mistakes = Mistakes::default();
-        let documents = read(text, 0, &mut mistakes);
+        let mut errors = FileErrors::default();
+        let documents = read(text, 0, &mut errors);
         let shown = |map: &Node| {
             let entries = map
                 .fields()
@@ -295,8 +293,8 @@ mod tests {
         };
         let maps: Vec<_> = documents[0].items().iter().map(shown).collect();
         assert_eq!(maps, ["x=a y=a", "y=b z=b x=a", "w=own z=own y=b x=a v=c", "<<=…", "<<=text"]);
-        assert_eq!(mistakes.count(), 0);
-        assert!(mistakes_of("{<<: {a: 1}, <<: {b: 1}}")[0].starts_with("f.yaml:1:14: <<: appears twice"));
-        assert_eq!(mistakes_of("<<: [x]"), ["f.yaml:1:6: <<: must be a map or a list of maps"]);
+        assert_eq!(errors.count(), 0);
+        assert!(errors_of("{<<: {a: 1}, <<: {b: 1}}")[0].starts_with("f.yaml:1:14: <<: appears twice"));
+        assert_eq!(errors_of("<<: [x]"), ["f.yaml:1:6: <<: must be a map or a list of maps"]);
     }
 }

@@ -25,7 +25,7 @@ use crate::actors::space_actor::{SpaceActors, SpaceServices, SubscriptionSetting
 use crate::domain::catalog::BackfillSettings;
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueuedMessage;
-use crate::domain::queue::envelope::{IdAuthor, IdMint};
+use crate::domain::queue::envelope::{MessageIdGenerator, MessageIdSource};
 use crate::domain::rate::Rate;
 use crate::domain::resolve::TopicOptions;
 use crate::observe::connection_log::ConnectionLog;
@@ -157,7 +157,7 @@ pub struct Environment {
     /// Decides whether the node admits clients.
     pub gate: Arc<ConnectGate>,
     /// Generates the IDs of messages for outputs.
-    ids: IdMint,
+    ids: MessageIdGenerator,
 }
 
 impl Environment {
@@ -210,7 +210,7 @@ impl Environment {
             mailbox_pacing: Arc::default(),
             subscribe_times: Histogram::default(),
             event_log,
-            ids: IdMint::default(),
+            ids: MessageIdGenerator::default(),
         }
     }
 
@@ -226,7 +226,7 @@ impl Environment {
     pub fn enveloped(&self, message: QueuedMessage, publisher: &Principal) -> QueuedMessage {
         message.enveloped(
             &self.ids,
-            IdAuthor::Node(self.own_node.get().unwrap_or_default()),
+            MessageIdSource::Node(self.own_node.get().unwrap_or_default()),
             publisher.device(),
         )
     }

@@ -9,7 +9,7 @@
 //! wildcards match permanent topics, whose messages are never forwarded between nodes.
 //!
 //! A device's access to custom topics does change with the topic rules (ACL), so the index stores those patterns
-//! ([`Space::select_free`]). They are recomputed when the entry that changes the permissions is applied, or in the
+//! ([`Space::select_custom`]). They are recomputed when the entry that changes the permissions is applied, or in the
 //! background if many sessions are affected ([`crate::actors::space::reindex`]).
 
 use std::collections::{BTreeMap, HashMap};
@@ -21,7 +21,7 @@ use crate::actors::address::own_node::OwnNode;
 use crate::actors::address::post::post_always;
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::close::CloseReason;
-use crate::actors::message::route::GroupTarget;
+use crate::actors::message::route::SharedSubscriptionTarget;
 use crate::actors::message::{AssignedMessage, OutgoingMessage};
 use crate::actors::routing::{fan_out, lookup};
 use crate::actors::shard::{Control, Shards};
@@ -41,7 +41,7 @@ use crate::domain::lifecycle::LifecycleEvent;
 use crate::domain::placement::home_of_topic;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::queue::QueueId;
-use crate::domain::resolve::{self, FreeSelection, TopicOptions};
+use crate::domain::resolve::{self, CustomSelection, TopicOptions};
 use crate::domain::session::{CloseCause, Session, SessionId};
 use crate::domain::subscription::{Grant, SubscriptionOptions, split_shared};
 use crate::mqtt::properties::Properties;
@@ -81,7 +81,7 @@ impl ApplyObserver for Observer {
                     catalog,
                     space,
                     (topic, true),
-                    &OutgoingMessage { retain: topic.is_free(), publisher, ..message },
+                    &OutgoingMessage { retain: topic.is_custom(), publisher, ..message },
                 );
             }
             Event::NamesChanged { registry } => self.forget_routes(&SpaceId::Registry(registry.clone())),
@@ -111,8 +111,8 @@ impl ApplyObserver for Observer {
             }
             Event::SessionOpened { session } => self.session_opened(index, session),
             Event::AttachmentChanged { session } => self.attachment_changed(session),
-            Event::GroupChanged { session } => {
-                self.group_changed(catalog, QueueId::of(session.id));
+            Event::SharedSubscriptionChanged { session } => {
+                self.shared_subscription_changed(catalog, QueueId::of(session.id));
                 // Routes cache the members, so invalidate them.
                 self.spaces.space(&session.principal.space()).names_changed();
             }
@@ -153,8 +153,8 @@ impl ApplyObserver for Observer {
     fn restored(&self, catalog: &Catalog) {
         self.spaces.note_end(catalog.applied_index());
         self.spaces.note_will(None, catalog.last_will_index());
-        let groups = catalog.groups().map(|group| QueueId::of(group.session.id));
-        groups.chain(self.spaces.groups.ids()).for_each(|id| self.group_changed(catalog, id));
+        let groups = catalog.shared_subscriptions().map(|group| QueueId::of(group.session.id));
+        groups.chain(self.spaces.groups.ids()).for_each(|id| self.shared_subscription_changed(catalog, id));
         self.rebuild(catalog);
         self.close_what_has_ended(catalog);
         self.queues.restored();
@@ -163,9 +163,9 @@ impl ApplyObserver for Observer {
 
 /// Reindexes the custom topic subscriptions of one device, or of all devices of a registry, for the current
 /// permissions.
-fn select_free(space: &Space, catalog: &Catalog, registry: &RegistryId, device: Option<&DeviceId>) {
+fn select_custom(space: &Space, catalog: &Catalog, registry: &RegistryId, device: Option<&DeviceId>) {
     for session in catalog.device_sessions(registry, device) {
-        space.select_free(session.id, catalog.free_selection(session));
+        space.select_custom(session.id, catalog.custom_selection(session));
     }
 }
 
@@ -193,7 +193,7 @@ impl Observer {
         // Every node picks the same member of a shared subscription, and only that member's node delivers.
         let turn = catalog.applied_index() as usize
             + usize::from(home_of_topic(topic.as_str().as_bytes(), u16::MAX));
-        for GroupTarget { name, group, .. } in &route.groups {
+        for SharedSubscriptionTarget { name, group, .. } in &route.groups {
             let member = &group.members[turn % group.members.len()];
             if member.node_id.is_none() {
                 fan_out::deliver_to_local_member(
@@ -229,9 +229,9 @@ impl Observer {
         }
     }
 
-    fn group_changed(&self, catalog: &Catalog, id: QueueId) {
+    fn shared_subscription_changed(&self, catalog: &Catalog, id: QueueId) {
         self.spaces.groups.update(id, catalog, self.own_node.get());
-        self.shards.iter().for_each(|shard| shard.control(Control::GroupChanged(id)));
+        self.shards.iter().for_each(|shard| shard.control(Control::SharedSubscriptionChanged(id)));
     }
 
     fn will_ended(&self, catalog: &Catalog, pending: &Arc<PendingWill>, fate: &WillFate) {
@@ -277,7 +277,7 @@ impl Observer {
             .collect();
         space.change(session.id, &gone, &new);
         if session.principal.device().is_some() {
-            space.select_free(session.id, catalog.free_selection(session));
+            space.select_custom(session.id, catalog.custom_selection(session));
         }
         let connection = catalog.persistence(session.id).and_then(|it| it.connection).unwrap_or(session.id);
         if self.is_own(connection) {
@@ -297,7 +297,7 @@ impl Observer {
             interests.filter_map(|(filter, _)| self.interest(&session.principal, filter)).collect();
         space.change(session.id, &gone, &[]);
         if session.principal.device().is_some() {
-            space.select_free(session.id, FreeSelection::default());
+            space.select_custom(session.id, CustomSelection::default());
         }
     }
 
@@ -315,7 +315,7 @@ impl Observer {
         if device.is_none() && sessions > INLINE_SESSIONS_MAX {
             space.reindex(catalog);
         } else {
-            select_free(&space, catalog, registry, device);
+            select_custom(&space, catalog, registry, device);
         }
         // Routes cache the permission to publish, so invalidate them.
         space.names_changed();
@@ -369,7 +369,7 @@ impl Observer {
         let sessions = catalog
             .all_sessions()
             .chain(catalog.all_persistent_sessions())
-            .chain(catalog.groups().map(|group| &group.session));
+            .chain(catalog.shared_subscriptions().map(|group| &group.session));
         for session in sessions.filter(|session| !session.subscriptions.is_empty()) {
             let subscriptions = by_space.entry(session.principal.space()).or_default();
             subscriptions.extend(session.grants().filter_map(|(filter, granted)| {
@@ -385,7 +385,7 @@ impl Observer {
             let space = self.spaces.space(&id);
             space.replace(subscriptions.into_iter());
             if let SpaceId::Registry(registry) = &id {
-                select_free(&space, catalog, registry, None);
+                select_custom(&space, catalog, registry, None);
             }
         }
     }

@@ -80,7 +80,7 @@ pub enum PublisherError {
     Fenced,
     /// Another node did not acknowledge the message in time. Its sessions may still get it.
     #[error("another node did not acknowledge the message within {} s", ACKNOWLEDGEMENT_TIMEOUT.as_secs())]
-    NotTaken,
+    NotAcknowledged,
     /// A node that holds a queue of the message has no room on its disk.
     #[error("the disk of a queue is full")]
     QueuesFull,
@@ -250,7 +250,7 @@ async fn deliver(
             .map(drop)
             .map_err(|_epoch_over| PublisherError::Fenced)
     };
-    tokio::time::timeout(ACKNOWLEDGEMENT_TIMEOUT, taken).await.map_err(|_| PublisherError::NotTaken)?
+    tokio::time::timeout(ACKNOWLEDGEMENT_TIMEOUT, taken).await.map_err(|_| PublisherError::NotAcknowledged)?
 }
 
 /// Appends a message to the queues of its route. Except for QoS 0, returns one receiver per partition, which completes

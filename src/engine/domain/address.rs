@@ -51,7 +51,7 @@ pub enum TopicClass {
     Lifecycle,
     /// A custom topic, in a broker or in a registry with topic rules. It has no leading `$`, and is not an alias or
     /// another form of a built-in topic.
-    Free,
+    Custom,
 }
 
 /// A topic in its one canonical form, valid and of a known class. Cheap to clone; equal and hashed by its text.
@@ -104,8 +104,8 @@ impl CanonicalTopic {
     }
 
     /// Wraps a custom topic. The text must be a valid MQTT topic name without a leading `$`.
-    pub fn free(text: &str) -> Self {
-        Self { text: Arc::from(text), class: TopicClass::Free }
+    pub fn custom(text: &str) -> Self {
+        Self { text: Arc::from(text), class: TopicClass::Custom }
     }
 
     /// The monitoring topic of a device, which only the server publishes to.
@@ -136,7 +136,7 @@ impl CanonicalTopic {
     pub fn kind(&self) -> Option<Kind> {
         match self.class {
             TopicClass::Device { kind, .. } | TopicClass::Registry { kind } => Some(kind),
-            TopicClass::Monitoring { .. } | TopicClass::Lifecycle | TopicClass::Free => None,
+            TopicClass::Monitoring { .. } | TopicClass::Lifecycle | TopicClass::Custom => None,
         }
     }
 
@@ -144,13 +144,13 @@ impl CanonicalTopic {
     pub fn device(&self) -> Option<&DeviceId> {
         match &self.class {
             TopicClass::Device { device, .. } | TopicClass::Monitoring { device } => Some(device),
-            TopicClass::Registry { .. } | TopicClass::Lifecycle | TopicClass::Free => None,
+            TopicClass::Registry { .. } | TopicClass::Lifecycle | TopicClass::Custom => None,
         }
     }
 
     /// Whether this is a custom topic rather than a built-in topic.
-    pub fn is_free(&self) -> bool {
-        self.class == TopicClass::Free
+    pub fn is_custom(&self) -> bool {
+        self.class == TopicClass::Custom
     }
 
     /// Whether the last message of the topic is stored.
@@ -161,7 +161,7 @@ impl CanonicalTopic {
     /// The part from the third level on (`events/bedroom`); the whole text of a custom topic or a lifecycle event.
     pub fn suffix(&self) -> &str {
         match self.class {
-            TopicClass::Lifecycle | TopicClass::Free => &self.text,
+            TopicClass::Lifecycle | TopicClass::Custom => &self.text,
             _ => self.text.splitn(3, '/').nth(2).unwrap_or_default(),
         }
     }
@@ -277,7 +277,7 @@ mod tests {
             assert_eq!(topic.suffix(), suffix, "{text}");
             assert_eq!(topic.as_str(), text);
         }
-        assert_eq!(CanonicalTopic::free("/a/b").suffix(), "/a/b");
+        assert_eq!(CanonicalTopic::custom("/a/b").suffix(), "/a/b");
         assert_eq!(CanonicalTopic::monitoring(&device()), parse("$monitoring/d1/json").unwrap());
     }
 

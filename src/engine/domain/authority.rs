@@ -97,7 +97,7 @@ pub struct Applicant {
 
 /// Why a client is not provisioned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum NotOnboarded {
+pub enum ProvisioningError {
     /// The CA was removed meanwhile.
     #[error("no trusted CA has signed the certificate")]
     NoAuthority,

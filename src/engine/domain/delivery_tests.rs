@@ -189,7 +189,10 @@ fn monitoring_messages_reach_their_subscribers() {
     let names: Vec<_> = service.deliver("r", &topic).into_iter().map(|(key, name, _)| (key, name)).collect();
     let json = || "$monitoring/d1/json".to_owned();
     assert_eq!(names, [(1, json()), (2, "$me/monitoring/json".to_owned()), (3, json())]);
-    assert_eq!(own.delivered_name(&topic, &[]).as_deref(), Some("$me/monitoring/json"));
+    assert_eq!(
+        own.delivered_names(&topic, &[]).first().map(ToString::to_string).as_deref(),
+        Some("$me/monitoring/json")
+    );
     let of_d2 = CanonicalTopic::monitoring(&DeviceId::new("d2"));
     assert_eq!(service.deliver("r", &of_d2).len(), 1);
 }

@@ -10,7 +10,7 @@ use super::labels::Labels;
 use super::names::Names;
 use super::principal::Principal;
 use super::rights::Rules;
-use super::rule::{Rule, Traits, check_rules};
+use super::rule::{DeviceAttributes, Rule, check_rules};
 
 /// A minimal substitute for the catalog, with devices and validated aliases.
 #[derive(Debug, Default, Clone)]
@@ -93,9 +93,9 @@ impl Names for Fixture {
     }
 
     /// Each device's name equals its ID.
-    fn traits_of(&self, registry: &RegistryId, device: &DeviceId) -> Option<Traits<'_>> {
+    fn attributes_of(&self, registry: &RegistryId, device: &DeviceId) -> Option<DeviceAttributes<'_>> {
         let known = self.devices.get(&(registry.to_string(), device.to_string()));
-        known.map(|(_, id)| Traits { id, name: id, labels: &self.labels })
+        known.map(|(_, id)| DeviceAttributes { id, name: id, labels: &self.labels })
     }
 }
 

@@ -32,7 +32,7 @@ impl Rename {
     /// Converts `topic` to this form. The `$me` form is valid only for subscribers that own the topic.
     pub fn name(self, topic: &CanonicalTopic) -> Arc<str> {
         match (self, topic.class()) {
-            (Self::Canonical, _) | (_, TopicClass::Lifecycle | TopicClass::Free) => topic.shared(),
+            (Self::Canonical, _) | (_, TopicClass::Lifecycle | TopicClass::Custom) => topic.shared(),
             (Self::Me, TopicClass::Device { .. }) => Arc::from(format!("{ME}/device/{}", topic.suffix())),
             (Self::Me, TopicClass::Registry { .. }) => Arc::from(format!("{ME}/registry/{}", topic.suffix())),
             (Self::Me, TopicClass::Monitoring { .. }) => {
@@ -59,7 +59,7 @@ pub(super) enum Scope {
     /// `$lifecycle/…`.
     Lifecycle,
     /// All topics of a broker.
-    Free,
+    Custom,
 }
 
 /// A canonical filter without a wildcard for the kind. The subscriber may read every topic that the pattern matches.
@@ -81,7 +81,7 @@ impl Pattern {
             | (Scope::Registry(_), TopicClass::Registry { .. })
             | (Scope::EveryMonitoring, TopicClass::Monitoring { .. })
             | (Scope::Lifecycle, TopicClass::Lifecycle)
-            | (Scope::Free, TopicClass::Free) => true,
+            | (Scope::Custom, TopicClass::Custom) => true,
             _ => false,
         };
         in_scope && levels_match(&self.suffix, topic.suffix())
@@ -96,7 +96,7 @@ impl Pattern {
             Scope::Registry(registry) => format!("{REGISTRIES}/{registry}/{suffix}"),
             Scope::Monitoring(device) => format!("{MONITORING}/{device}/{suffix}"),
             Scope::EveryMonitoring => format!("{MONITORING}/+/{suffix}"),
-            Scope::Lifecycle | Scope::Free => suffix.to_string(),
+            Scope::Lifecycle | Scope::Custom => suffix.to_string(),
         }
     }
 
@@ -105,7 +105,7 @@ impl Pattern {
             Scope::Device(_) | Scope::EveryDevice | Scope::Registry(_) => {
                 Kind::parse(self.suffix.split('/').next().unwrap_or_default())
             }
-            Scope::Monitoring(_) | Scope::EveryMonitoring | Scope::Lifecycle | Scope::Free => None,
+            Scope::Monitoring(_) | Scope::EveryMonitoring | Scope::Lifecycle | Scope::Custom => None,
         }
     }
 }
@@ -286,11 +286,6 @@ impl Interest {
             }
         }
         names
-    }
-
-    /// The first of [`Self::delivered_names`], or `None` if the subscription does not receive the topic.
-    pub fn delivered_name(&self, topic: &CanonicalTopic, aliases: &[(&str, &str)]) -> Option<String> {
-        self.delivered_names(topic, aliases).first().map(|name| name.to_string())
     }
 }
 

@@ -7,7 +7,7 @@ use super::names::Names;
 use super::principal::Principal;
 use super::resolve;
 use super::rights::Rules;
-use super::rule::{Rule, Traits, check_rules};
+use super::rule::{DeviceAttributes, Rule, check_rules};
 use crate::mqtt::topic::levels;
 
 /// A view of a registry with different topic rules.
@@ -33,8 +33,8 @@ impl<N: Names> Names for WithRules<'_, N> {
         Some(&self.rules)
     }
 
-    fn traits_of(&self, registry: &RegistryId, device: &DeviceId) -> Option<Traits<'_>> {
-        self.names.traits_of(registry, device)
+    fn attributes_of(&self, registry: &RegistryId, device: &DeviceId) -> Option<DeviceAttributes<'_>> {
+        self.names.attributes_of(registry, device)
     }
 }
 
@@ -46,7 +46,7 @@ pub fn missing_rule(principal: &Principal, topic: &str, names: &impl Names) -> O
     if resolve::publish(principal, topic, names).is_ok() {
         return None;
     }
-    let pattern = generalized(topic, &names.traits_of(registry, device)?);
+    let pattern = generalized(topic, &names.attributes_of(registry, device)?);
     let devices = match pattern == topic {
         true => BTreeMap::from([("id".into(), device.as_str().into())]),
         false => BTreeMap::new(),
@@ -61,7 +61,7 @@ pub fn missing_rule(principal: &Principal, topic: &str, names: &impl Names) -> O
 }
 
 /// Replaces each level that equals the device's ID, name or a label value with a placeholder.
-fn generalized(topic: &str, device: &Traits<'_>) -> String {
+fn generalized(topic: &str, device: &DeviceAttributes<'_>) -> String {
     let placeholder = |level: &str| {
         if level.is_empty() {
             return None;
@@ -86,9 +86,9 @@ mod tests {
     #[test]
     fn a_rule_is_general_where_the_topic_has_values_of_the_device() {
         let labels = Labels::from_checked([("site".into(), "riga".into()), ("empty".into(), "".into())]);
-        let device = Traits { id: "d1", name: "pump-1", labels: &labels };
+        let device = DeviceAttributes { id: "d1", name: "pump-1", labels: &labels };
         assert_eq!(generalized("dt/riga//pump-1/d1/temp", &device), "dt/{label.site}//{name}/{id}/temp");
-        let unnamed = Traits { name: "", ..device };
+        let unnamed = DeviceAttributes { name: "", ..device };
         assert_eq!(generalized("dt//pump-1", &unnamed), "dt//pump-1");
     }
 

@@ -2,7 +2,7 @@
 
 use super::id::{DeviceId, RegistryId};
 use super::rights::Rules;
-use super::rule::Traits;
+use super::rule::DeviceAttributes;
 
 /// Lookups for topic resolution and permission checks. The catalog implements this trait.
 pub trait Names {
@@ -21,5 +21,5 @@ pub trait Names {
     fn rules_of(&self, registry: &RegistryId) -> Option<&Rules>;
 
     /// The values that rules match on for a device of the registry.
-    fn traits_of(&self, registry: &RegistryId, device: &DeviceId) -> Option<Traits<'_>>;
+    fn attributes_of(&self, registry: &RegistryId, device: &DeviceId) -> Option<DeviceAttributes<'_>>;
 }

@@ -2,7 +2,7 @@
 //!
 //! Narrowing needs no catalog, so the same principal, filter and options give the same [`Interest`] at SUBSCRIBE and at
 //! UNSUBSCRIBE. `resolve` decides whether the filter is granted. A device's access to custom topics does depend on the
-//! current topic rules, so those patterns are kept apart from the interest ([`free_selection`]).
+//! current topic rules, so those patterns are kept apart from the interest ([`custom_selection`]).
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use super::id::{DeviceId, RegistryId};
 use super::interest::{AliasReader, Form, Interest, Pattern, Rename, Scope, Slot};
 use super::kind::Kind;
 use super::names::Names;
-use super::permission::{Action, Side, free_rights, readable_kinds};
+use super::permission::{Action, Side, custom_rights, readable_kinds};
 use super::principal::Principal;
 use super::rights::Rights;
 use super::subscription::Grant;
@@ -28,7 +28,7 @@ use crate::mqtt::topic::{TopicFilterError, intersect, validate_topic_filter};
 const FILTER_CHARACTERS_MAX: usize = ALIAS_CHARACTERS_MAX + SUBTOPIC_CHARACTERS_MAX;
 
 /// Maximum length of a custom topic or a broker client's filter, in characters, as the API documents it (U-T3).
-pub const FREE_TOPIC_CHARACTERS_MAX: usize = 1024;
+pub const CUSTOM_TOPIC_CHARACTERS_MAX: usize = 1024;
 
 /// Options for topic matching.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,7 +83,7 @@ pub fn narrow(
 ) -> Result<Interest, SubscribeRefusal> {
     validate_topic_filter(filter)?;
     let reader = match principal {
-        Principal::Broker(_) => return free(filter),
+        Principal::Broker(_) => return custom(filter),
         Principal::Registry(registry) => Reader { registry, device: None, options },
         Principal::Device { device, registry } => Reader { registry, device: Some(device), options },
     };
@@ -120,13 +120,13 @@ pub fn narrow(
 }
 
 /// A broker client reads everything in its space that does not start with `$`.
-fn free(filter: &str) -> Result<Interest, SubscribeRefusal> {
+fn custom(filter: &str) -> Result<Interest, SubscribeRefusal> {
     if filter.starts_with('$') {
         return Err(SubscribeRefusal::NothingReadable);
     }
-    check_length(filter, FREE_TOPIC_CHARACTERS_MAX)?;
+    check_length(filter, CUSTOM_TOPIC_CHARACTERS_MAX)?;
     let filter = SmolStr::new(filter);
-    let pattern = Pattern { scope: Scope::Free, suffix: filter.clone() };
+    let pattern = Pattern { scope: Scope::Custom, suffix: filter.clone() };
     Ok(Interest {
         filter,
         patterns: Box::new([pattern]),
@@ -292,16 +292,16 @@ fn one_device(second: Slot<'_>) -> Option<Option<DeviceId>> {
 /// The selection is computed per session, because different filters, such as `#` and `cmd/#`, can narrow to the same
 /// pattern. The index therefore need not track which filter produced a pattern, and unsubscribing from one filter keeps
 /// the patterns of the others.
-pub type FreeSelection = Box<[(SmolStr, Grant)]>;
+pub type CustomSelection = Box<[(SmolStr, Grant)]>;
 
 /// Narrows a device's subscriptions to the custom topics that its topic rules let it read. Returns `None` if the
 /// subscriber is not a device, or if the registry has no rules.
-pub fn free_selection<'a, G: Into<Grant>>(
+pub fn custom_selection<'a, G: Into<Grant>>(
     principal: &Principal,
     subscriptions: impl Iterator<Item = (&'a str, G)>,
     names: &impl Names,
-) -> Option<FreeSelection> {
-    let Rights::Device(rights) = free_rights(principal, names) else { return None };
+) -> Option<CustomSelection> {
+    let Rights::Device(rights) = custom_rights(principal, names) else { return None };
     let readable: Vec<Cow<'_, str>> = rights.list(Action::Subscribe).map(|right| right.pattern).collect();
     let mut selected = BTreeMap::new();
     for (filter, granted) in subscriptions.filter(|(filter, _)| !filter.starts_with('$')) {

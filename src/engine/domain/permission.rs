@@ -13,7 +13,7 @@ use super::rights::{DeviceRights, Rights};
 /// checks the registry, and that an addressed device exists.
 pub fn decide(principal: &Principal, topic: &CanonicalTopic, action: Action, names: &impl Names) -> bool {
     match (topic.class(), principal) {
-        (TopicClass::Free, _) => free_rights(principal, names).allow(action, topic.as_str()),
+        (TopicClass::Custom, _) => custom_rights(principal, names).allow(action, topic.as_str()),
         (_, Principal::Broker(_)) => false,
         (TopicClass::Monitoring { .. }, _) => action == Action::Subscribe,
         (TopicClass::Lifecycle, principal) => action == Action::Subscribe && principal.device().is_none(),
@@ -29,7 +29,7 @@ pub fn decide(principal: &Principal, topic: &CanonicalTopic, action: Action, nam
 
 /// The current permissions of `principal` on custom topics. Broker clients may use all of them. In a registry with
 /// topic rules, the backend may use all of them, and a device only those that the rules allow.
-pub fn free_rights<'a>(principal: &Principal, names: &'a impl Names) -> Rights<'a> {
+pub fn custom_rights<'a>(principal: &Principal, names: &'a impl Names) -> Rights<'a> {
     let (registry, device) = match principal {
         Principal::Broker(_) => return Rights::Everything,
         Principal::Registry(registry) => (registry, None),
@@ -38,7 +38,7 @@ pub fn free_rights<'a>(principal: &Principal, names: &'a impl Names) -> Rights<'
     match (names.rules_of(registry), device) {
         (None, _) => Rights::Nothing,
         (Some(_), None) => Rights::Everything,
-        (Some(rules), Some(device)) => match names.traits_of(registry, device) {
+        (Some(rules), Some(device)) => match names.attributes_of(registry, device) {
             Some(device) => Rights::Device(DeviceRights { rules, device }),
             None => Rights::Nothing,
         },
@@ -125,14 +125,14 @@ mod tests {
                 }
             }
         }
-        let free = CanonicalTopic::free("/my/topic");
-        assert_eq!(verdict(&broker, &free), 'b');
-        assert_eq!(verdict(&device("d1"), &free), '-');
-        assert_eq!(verdict(&Principal::Registry(registry), &free), '-');
+        let custom = CanonicalTopic::custom("/my/topic");
+        assert_eq!(verdict(&broker, &custom), 'b');
+        assert_eq!(verdict(&device("d1"), &custom), '-');
+        assert_eq!(verdict(&Principal::Registry(registry), &custom), '-');
     }
 
     #[test]
-    fn rules_give_devices_a_part_of_the_free_topics_and_the_registry_all() {
+    fn rules_give_devices_a_part_of_the_custom_topics_and_the_registry_all() {
         let names = Fixture::with_rules(&["dt/{name}/#", "all"], &["cmd/{id}/#", "all"]);
         for (topic, row) in [
             ("dt/d1/temp", ['p', 'b', '-', 'b']),
@@ -141,7 +141,7 @@ mod tests {
             ("all", ['b', 'b', 'b', 'b']),
             ("all/x", ['-', 'b', '-', 'b']),
         ] {
-            let topic = CanonicalTopic::free(topic);
+            let topic = CanonicalTopic::custom(topic);
             for (who, expected) in ["d1", "r", "d2", "b"].into_iter().zip(row) {
                 assert_eq!(verdict_by(&names, &principal(who), &topic), expected, "{who} {topic}");
             }

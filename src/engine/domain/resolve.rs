@@ -11,7 +11,7 @@ use super::kind::Kind;
 use super::names::Names;
 use super::narrow::narrow;
 pub use super::narrow::{
-    FREE_TOPIC_CHARACTERS_MAX, FreeSelection, SubscribeRefusal, TopicOptions, free_selection,
+    CUSTOM_TOPIC_CHARACTERS_MAX, CustomSelection, SubscribeRefusal, TopicOptions, custom_selection,
 };
 use super::permission::{Action, decide};
 use super::principal::Principal;
@@ -67,7 +67,7 @@ pub fn canonical(
         return Err(PublishRefusal::Unsendable);
     }
     match principal {
-        Principal::Broker(_) => free_topic(topic),
+        Principal::Broker(_) => custom_topic(topic),
         Principal::Registry(registry) => session_topic(registry, None, topic, names),
         Principal::Device { device, registry } => session_topic(registry, Some(device), topic, names),
     }
@@ -131,11 +131,11 @@ pub fn filter(
         .and_then(Result::ok)
         .filter(|topic| decide(principal, topic, Action::Subscribe, names))
         .map(Box::new);
-    let reads_free_topic = || {
+    let reads_custom_topic = || {
         let topic = session_topic(registry, own, filter, names);
-        topic.is_ok_and(|topic| topic.is_free() && decide(principal, &topic, Action::Subscribe, names))
+        topic.is_ok_and(|topic| topic.is_custom() && decide(principal, &topic, Action::Subscribe, names))
     };
-    if known || interest.alias_target.is_some() || reads_free_topic() {
+    if known || interest.alias_target.is_some() || reads_custom_topic() {
         Ok(interest)
     } else {
         Err(SubscribeRefusal::UnreadableAlias)
@@ -150,15 +150,15 @@ pub fn granted(principal: &Principal, filter: &str, options: TopicOptions) -> Op
 }
 
 /// Validates a custom topic, which must not start with `$`.
-fn free_topic(topic: &str) -> Result<CanonicalTopic, PublishRefusal> {
+fn custom_topic(topic: &str) -> Result<CanonicalTopic, PublishRefusal> {
     if topic.starts_with('$') {
         return Err(PublishRefusal::UnknownName);
     }
     match topic.chars().count() {
-        characters if characters > FREE_TOPIC_CHARACTERS_MAX => {
-            Err(PublishRefusal::TooLong { characters, limit: FREE_TOPIC_CHARACTERS_MAX })
+        characters if characters > CUSTOM_TOPIC_CHARACTERS_MAX => {
+            Err(PublishRefusal::TooLong { characters, limit: CUSTOM_TOPIC_CHARACTERS_MAX })
         }
-        _ => Ok(CanonicalTopic::free(topic)),
+        _ => Ok(CanonicalTopic::custom(topic)),
     }
 }
 
@@ -190,7 +190,7 @@ fn session_topic(
         Some(Ok(canonical)) => Ok(canonical),
         _ if is_dollar_less(registry, topic, names) => parse(&format!("${topic}"), registry),
         Some(Err(error)) => Err(error),
-        None if names.rules_of(registry).is_some() => free_topic(topic),
+        None if names.rules_of(registry).is_some() => custom_topic(topic),
         None => Err(PublishRefusal::UnknownName),
     }
 }

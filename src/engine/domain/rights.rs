@@ -9,7 +9,7 @@ use std::ops::Bound;
 
 use smol_str::SmolStr;
 
-use super::rule::{Rule, Traits, expand, literal_prefix};
+use super::rule::{DeviceAttributes, Rule, expand, literal_prefix};
 use crate::mqtt::topic::{levels, levels_match};
 
 /// The validated rules of one registry, in their original order.
@@ -54,7 +54,7 @@ impl Rules {
     }
 
     /// The rules that apply to a device, in order, with their positions.
-    fn applying_to(&self, device: &Traits<'_>) -> impl Iterator<Item = (usize, &Rule)> {
+    fn applying_to(&self, device: &DeviceAttributes<'_>) -> impl Iterator<Item = (usize, &Rule)> {
         let named = [self.by_id.get(device.id), self.by_name.get(device.name)];
         let mut positions: Vec<usize> =
             named.into_iter().flatten().chain([&self.general]).flatten().copied().collect();
@@ -98,7 +98,7 @@ pub enum Rights<'a> {
 #[derive(Debug, Clone, Copy)]
 pub struct DeviceRights<'a> {
     pub rules: &'a Rules,
-    pub device: Traits<'a>,
+    pub device: DeviceAttributes<'a>,
 }
 
 /// A pattern that a rule gives a device.

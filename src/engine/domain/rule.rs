@@ -70,14 +70,14 @@ impl fmt::Display for Rule {
 
 /// The device attributes that rules can refer to.
 #[derive(Debug, Clone, Copy)]
-pub struct Traits<'a> {
+pub struct DeviceAttributes<'a> {
     pub id: &'a str,
     /// May be empty.
     pub name: &'a str,
     pub labels: &'a Labels,
 }
 
-impl<'a> Traits<'a> {
+impl<'a> DeviceAttributes<'a> {
     /// The value that `id`, `name` or `label.KEY` stands for.
     fn value(&self, key: &str) -> Option<&'a str> {
         match key {
@@ -90,7 +90,7 @@ impl<'a> Traits<'a> {
 
 impl Rule {
     /// Whether the rule applies to this device.
-    pub fn applies_to(&self, device: &Traits<'_>) -> bool {
+    pub fn applies_to(&self, device: &DeviceAttributes<'_>) -> bool {
         self.devices.iter().all(|(key, value)| device.value(key) == Some(value))
     }
 
@@ -110,7 +110,7 @@ impl Rule {
 ///
 /// A value that could contain a wildcard or a level separator counts as missing, even if names and labels allow such
 /// characters in the future: a device named `#` must not get access to every topic.
-pub(super) fn expand<'a>(pattern: &'a str, device: &Traits<'_>) -> Option<Cow<'a, str>> {
+pub(super) fn expand<'a>(pattern: &'a str, device: &DeviceAttributes<'_>) -> Option<Cow<'a, str>> {
     let Some((mut before, mut rest)) = pattern.split_once('{') else { return Some(Cow::Borrowed(pattern)) };
     let mut text = String::with_capacity(pattern.len() + 32);
     loop {
@@ -372,7 +372,7 @@ mod tests {
     fn values_with_wildcards_or_separators_grant_nothing() {
         let labels = Labels::from_checked([("site".into(), "riga".into()), ("empty".into(), "".into())]);
         let expanded = |pattern, name| {
-            let device = Traits { id: "d1", name, labels: &labels };
+            let device = DeviceAttributes { id: "d1", name, labels: &labels };
             expand(pattern, &device).map(Cow::into_owned)
         };
         assert_eq!(expanded("a/{name}/{label.site}-{id}/#", "p_1").as_deref(), Some("a/p_1/riga-d1/#"));

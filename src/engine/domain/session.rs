@@ -43,7 +43,7 @@ pub const EVERY_PARTITION: u16 = u16::MAX;
 impl SessionId {
     /// Whether this is the ID of a shared subscription, which appears in the index as one session.
     #[inline]
-    pub const fn is_group(self) -> bool {
+    pub const fn is_shared_subscription(self) -> bool {
         self.node == 0 && self.shard == EVERY_PARTITION
     }
 

@@ -57,7 +57,7 @@ impl SubscriptionOptions {
 pub struct Grant {
     qos: QoS,
     has_properties: bool,
-    is_particular: bool,
+    has_extra_options: bool,
 }
 
 impl Grant {
@@ -65,7 +65,7 @@ impl Grant {
         Self {
             qos: options.qos,
             has_properties: version.has_properties(),
-            is_particular: options.flags() != 0 || options.identifier.is_some(),
+            has_extra_options: options.flags() != 0 || options.identifier.is_some(),
         }
     }
 
@@ -83,8 +83,8 @@ impl Grant {
 
     /// Whether the subscription has options other than the QoS. They are in the session's [`Subscriptions`].
     #[inline]
-    pub const fn is_particular(self) -> bool {
-        self.is_particular
+    pub const fn has_extra_options(self) -> bool {
+        self.has_extra_options
     }
 
     /// Adapts the grant to a connection's MQTT version.
@@ -99,7 +99,7 @@ impl Grant {
         Self {
             qos: self.qos.max(other.qos),
             has_properties: self.has_properties | other.has_properties,
-            is_particular: self.is_particular | other.is_particular,
+            has_extra_options: self.has_extra_options | other.has_extra_options,
         }
     }
 }
@@ -113,7 +113,7 @@ impl From<QoS> for Grant {
 impl fmt::Debug for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let properties = if self.has_properties { ", with properties" } else { "" };
-        write!(f, "QoS {}{properties}{}", self.qos, if self.is_particular { ", particular" } else { "" })
+        write!(f, "QoS {}{properties}{}", self.qos, if self.has_extra_options { ", particular" } else { "" })
     }
 }
 
@@ -245,8 +245,8 @@ mod tests {
             (Grant::new(QoS::ExactlyOnce.into(), Version::V5), Grant::new(numbered, Version::V5));
         for both in [plain.and(numbered), numbered.and(plain)] {
             assert_eq!(both.qos(), QoS::ExactlyOnce);
-            assert!(both.has_properties() && both.is_particular());
+            assert!(both.has_properties() && both.has_extra_options());
         }
-        assert!(!plain.is_particular() && !Grant::from(QoS::AtLeastOnce).has_properties());
+        assert!(!plain.has_extra_options() && !Grant::from(QoS::AtLeastOnce).has_properties());
     }
 }

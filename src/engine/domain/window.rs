@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_late_is_dropped_without_an_identifier() {
+    fn expired_messages_are_dropped_without_using_an_identifier() {
         let mut window = Window::default();
         for name in ['a', 'b', '1', 'd'] {
             offer(&mut window, name);

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_typing_mistake_is_noticed() {
+    fn a_typo_is_noticed() {
         for (given, expected, word, level) in [
             ("inof", "info", "inof", "info"),
             ("rookery=debgu,warn", "rookery=debug,warn", "debgu", "debug"),

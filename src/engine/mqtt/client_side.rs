@@ -127,7 +127,8 @@ pub fn encode_subscribe<'a>(
 ///
 /// # Errors
 /// [`EncodeError`]; `out` is left unchanged.
-pub fn encode_unsubscribe<'a>(
+#[cfg(test)]
+pub(crate) fn encode_unsubscribe<'a>(
     out: &mut Vec<u8>,
     version: Version,
     packet_identifier: PacketIdentifier,

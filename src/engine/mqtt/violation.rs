@@ -1,4 +1,4 @@
-//! Protocol violations, each with the clause of the standard that it breaks.
+//! Protocol violations and their MQTT 5 reason codes.
 //!
 //! All of these end the connection. Soft refusals (a malformed filter in a SUBSCRIBE, U-M14) are not
 //! violations; see [`crate::mqtt::topic`].
@@ -245,65 +245,6 @@ pub enum Violation {
 }
 
 impl Violation {
-    /// The violated statement, section or limit, which the conformance tests assert. Numbers refer to MQTT 3.1.1, or
-    /// have the prefix `MQTT5` for rules that are new in that version.
-    pub const fn clause(&self) -> &'static str {
-        match self {
-            Self::PacketTooLarge { .. } => "U-M10",
-            Self::RemainingLengthTooLong | Self::Truncated { .. } | Self::TrailingBytes { .. } => {
-                "MQTT-2.2.3"
-            }
-            Self::RemainingLengthNotMinimal => "MQTT-1.5.5-1",
-            Self::ReservedPacketType { .. } | Self::WrongDirection { .. } => "MQTT-2.2.1",
-            Self::ReservedFlags { .. } => "MQTT-2.2.2-2",
-            Self::FirstPacketNotConnect { .. } => "MQTT-3.1.0-1",
-            Self::SecondConnect => "MQTT-3.1.0-2",
-            Self::IllFormedUtf8 { .. } => "MQTT-1.5.3-1",
-            Self::NulCharacter { .. } => "MQTT-1.5.3-2",
-            Self::ProtocolName => "MQTT-3.1.2-1",
-            Self::ReservedConnectFlag => "MQTT-3.1.2-3",
-            Self::WillQosWithoutWill => "MQTT-3.1.2-13",
-            Self::WillQosThree => "MQTT-3.1.2-14",
-            Self::WillRetainWithoutWill => "MQTT-3.1.2-15",
-            Self::PasswordWithoutUsername => "MQTT-3.1.2-22",
-            Self::PacketIdentifierZero { .. } => "MQTT-2.3.1-1",
-            Self::QosThree => "MQTT-3.3.1-4",
-            Self::DupWithQosZero => "MQTT-3.3.1-2",
-            Self::TopicNameEmpty => "MQTT-4.7.3-1",
-            Self::TopicNameWildcard => "MQTT-3.3.2-2",
-            Self::TopicNameTooManyLevels { .. } => "limit of levels",
-            Self::RequestedQosReserved { .. } => "MQTT-3.8.3-4",
-            Self::SubscribeEmpty => "MQTT-3.8.3-3",
-            Self::UnsubscribeEmpty => "MQTT-3.10.3-2",
-            Self::VariableIntegerTooLong { .. } => "MQTT5-1.5.5",
-            Self::VariableIntegerNotMinimal { .. } => "MQTT5-1.5.5-1",
-            Self::PropertyTruncated { .. } => "MQTT5-2.2.2.1",
-            Self::PropertyUnknown { .. }
-            | Self::PropertyNotAllowed { .. }
-            | Self::PropertyRepeated { .. }
-            | Self::PropertyValue { .. } => "MQTT5-2.2.2.2",
-            Self::ResponseTopic => "MQTT5-3.3.2-14",
-            Self::PublishWithSubscriptionIdentifier => "MQTT5-3.3.4-6",
-            Self::TopicAliasInvalid { alias: 0 } => "MQTT5-3.3.2-8",
-            Self::TopicAliasInvalid { .. } => "MQTT5-3.3.2-9",
-            Self::TopicAliasUnknown { .. } => "MQTT5-3.3.2.3.4",
-            Self::ReceiveMaximumExceeded { .. } => "MQTT5-3.3.4-7",
-            Self::ReasonReserved { .. } => "MQTT5-2.4",
-            Self::SubscriptionOptionsReserved { .. } => "MQTT5-3.8.3-5",
-            Self::SharedNoLocal => "MQTT5-3.8.3-4",
-            Self::ControlCharacter { .. } => "MQTT5-1.5.4",
-            Self::TopicFilterEmpty => "MQTT5-4.7.3-1",
-            Self::TopicFilterWildcard => "MQTT5-4.7.1-1",
-            Self::SharedName => "MQTT5-4.8.2-1",
-            Self::UnexpectedAcknowledgement { .. } => "MQTT-4.3",
-            Self::SessionExpiryRaised => "MQTT5-3.14.2.2.2",
-            Self::AuthenticationMethodMissing { .. } => "MQTT5-3.1.2.11.10",
-            Self::UnexpectedAuth => "MQTT5-4.12.0-6",
-            Self::ConnackReserved { .. } => "MQTT-3.2.2-6",
-            Self::SubackCodeReserved { .. } => "MQTT-3.9.3-2",
-        }
-    }
-
     /// The reason code for an MQTT 5 DISCONNECT or CONNACK. Where the standard allows either Malformed Packet or
     /// Protocol Error, this follows Mosquitto, which has the most extensive test suite.
     pub const fn reason(&self) -> Reason {
@@ -375,6 +316,67 @@ pub enum ConnectError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Violation {
+        /// The violated statement, section or limit, which the conformance tests assert. Numbers refer to MQTT 3.1.1,
+        /// or have the prefix `MQTT5` for rules that are new in that version.
+        pub(crate) const fn clause(&self) -> &'static str {
+            match self {
+                Self::PacketTooLarge { .. } => "U-M10",
+                Self::RemainingLengthTooLong | Self::Truncated { .. } | Self::TrailingBytes { .. } => {
+                    "MQTT-2.2.3"
+                }
+                Self::RemainingLengthNotMinimal => "MQTT-1.5.5-1",
+                Self::ReservedPacketType { .. } | Self::WrongDirection { .. } => "MQTT-2.2.1",
+                Self::ReservedFlags { .. } => "MQTT-2.2.2-2",
+                Self::FirstPacketNotConnect { .. } => "MQTT-3.1.0-1",
+                Self::SecondConnect => "MQTT-3.1.0-2",
+                Self::IllFormedUtf8 { .. } => "MQTT-1.5.3-1",
+                Self::NulCharacter { .. } => "MQTT-1.5.3-2",
+                Self::ProtocolName => "MQTT-3.1.2-1",
+                Self::ReservedConnectFlag => "MQTT-3.1.2-3",
+                Self::WillQosWithoutWill => "MQTT-3.1.2-13",
+                Self::WillQosThree => "MQTT-3.1.2-14",
+                Self::WillRetainWithoutWill => "MQTT-3.1.2-15",
+                Self::PasswordWithoutUsername => "MQTT-3.1.2-22",
+                Self::PacketIdentifierZero { .. } => "MQTT-2.3.1-1",
+                Self::QosThree => "MQTT-3.3.1-4",
+                Self::DupWithQosZero => "MQTT-3.3.1-2",
+                Self::TopicNameEmpty => "MQTT-4.7.3-1",
+                Self::TopicNameWildcard => "MQTT-3.3.2-2",
+                Self::TopicNameTooManyLevels { .. } => "limit of levels",
+                Self::RequestedQosReserved { .. } => "MQTT-3.8.3-4",
+                Self::SubscribeEmpty => "MQTT-3.8.3-3",
+                Self::UnsubscribeEmpty => "MQTT-3.10.3-2",
+                Self::VariableIntegerTooLong { .. } => "MQTT5-1.5.5",
+                Self::VariableIntegerNotMinimal { .. } => "MQTT5-1.5.5-1",
+                Self::PropertyTruncated { .. } => "MQTT5-2.2.2.1",
+                Self::PropertyUnknown { .. }
+                | Self::PropertyNotAllowed { .. }
+                | Self::PropertyRepeated { .. }
+                | Self::PropertyValue { .. } => "MQTT5-2.2.2.2",
+                Self::ResponseTopic => "MQTT5-3.3.2-14",
+                Self::PublishWithSubscriptionIdentifier => "MQTT5-3.3.4-6",
+                Self::TopicAliasInvalid { alias: 0 } => "MQTT5-3.3.2-8",
+                Self::TopicAliasInvalid { .. } => "MQTT5-3.3.2-9",
+                Self::TopicAliasUnknown { .. } => "MQTT5-3.3.2.3.4",
+                Self::ReceiveMaximumExceeded { .. } => "MQTT5-3.3.4-7",
+                Self::ReasonReserved { .. } => "MQTT5-2.4",
+                Self::SubscriptionOptionsReserved { .. } => "MQTT5-3.8.3-5",
+                Self::SharedNoLocal => "MQTT5-3.8.3-4",
+                Self::ControlCharacter { .. } => "MQTT5-1.5.4",
+                Self::TopicFilterEmpty => "MQTT5-4.7.3-1",
+                Self::TopicFilterWildcard => "MQTT5-4.7.1-1",
+                Self::SharedName => "MQTT5-4.8.2-1",
+                Self::UnexpectedAcknowledgement { .. } => "MQTT-4.3",
+                Self::SessionExpiryRaised => "MQTT5-3.14.2.2.2",
+                Self::AuthenticationMethodMissing { .. } => "MQTT5-3.1.2.11.10",
+                Self::UnexpectedAuth => "MQTT5-4.12.0-6",
+                Self::ConnackReserved { .. } => "MQTT-3.2.2-6",
+                Self::SubackCodeReserved { .. } => "MQTT-3.9.3-2",
+            }
+        }
+    }
 
     #[test]
     fn violations_stay_small_enough_to_travel_in_results() {

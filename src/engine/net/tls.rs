@@ -116,18 +116,6 @@ pub enum HandshakeError {
     Connection(io::Error),
 }
 
-impl HandshakeError {
-    /// The metric label of this error, from a fixed set.
-    pub fn reason(&self) -> &'static str {
-        match self {
-            Self::HelloTimeout(_) => "hello_timeout",
-            Self::Timeout(_) => "timeout",
-            Self::NotTls | Self::ProxyHeader | Self::Protocol(_) => "protocol",
-            Self::Connection(_) => "connection",
-        }
-    }
-}
-
 impl From<io::Error> for HandshakeError {
     fn from(error: io::Error) -> Self {
         match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
@@ -189,10 +177,6 @@ impl ServerTls {
         let configurations = Arc::new(Configurations::new(&self.settings, key)?);
         *self.configurations.write() = configurations;
         Ok(())
-    }
-
-    pub fn settings(&self) -> &TlsSettings {
-        &self.settings
     }
 }
 

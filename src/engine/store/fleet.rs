@@ -35,7 +35,7 @@ impl CatalogHandle {
     pub async fn make(&self, command: &Command) -> Result<Outcome, StoreError> {
         if let Command::Put(put) = command
             && let Ok(plan) = self.read(|catalog| catalog.plan_put(put))
-            && plan.is_nothing()
+            && plan.is_unchanged()
         {
             return Ok(Outcome::Put(plan.into_result()));
         }

@@ -14,14 +14,14 @@ const ID_DIGITS: usize = 8;
 
 impl Store {
     /// Watches the join addresses that belong to another cluster.
-    pub fn strangers(&self) -> watch::Receiver<Arc<ForeignClusters>> {
+    pub fn foreign_clusters(&self) -> watch::Receiver<Arc<ForeignClusters>> {
         self.node.foreign_clusters()
     }
 
     /// Describes the problem and its fix, if any join address belongs to another cluster.
     pub fn foreign_cluster_warning(&self, data_dir: &Path) -> Option<String> {
-        let strangers = Arc::clone(&self.strangers().borrow());
-        explain(data_dir, &self.status().borrow().cluster_id, &strangers)
+        let foreign_clusters = Arc::clone(&self.foreign_clusters().borrow());
+        explain(data_dir, &self.status().borrow().cluster_id, &foreign_clusters)
     }
 }
 
@@ -31,13 +31,13 @@ impl Store {
 /// When the directory cannot be read.
 pub async fn examine(data_dir: &Path, join: &[String]) -> Result<Option<String>, ClusterStartError> {
     let found = rookery_cluster::foreign_clusters_of(&data_dir.join(STORAGE_DIRECTORY), join).await?;
-    Ok(found.and_then(|(cluster_id, strangers)| explain(data_dir, &cluster_id, &strangers)))
+    Ok(found.and_then(|(cluster_id, foreign_clusters)| explain(data_dir, &cluster_id, &foreign_clusters)))
 }
 
-fn explain(data_dir: &Path, cluster_id: &str, strangers: &ForeignClusters) -> Option<String> {
+fn explain(data_dir: &Path, cluster_id: &str, foreign_clusters: &ForeignClusters) -> Option<String> {
     let short = |id: &str| id.chars().take(ID_DIGITS).collect::<String>();
     let others: Vec<_> =
-        strangers.iter().map(|(address, id)| format!("{address} to {}", short(id))).collect();
+        foreign_clusters.iter().map(|(address, id)| format!("{address} to {}", short(id))).collect();
     if others.is_empty() {
         return None;
     }
@@ -59,8 +59,8 @@ mod tests {
     fn the_warning_includes_the_rejoin_command() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(explain(dir.path(), "0123456789", &ForeignClusters::new()), None);
-        let strangers = ForeignClusters::from([("n2:8550".to_owned(), "abcdef012345".to_owned())]);
-        let text = explain(dir.path(), "0123456789", &strangers).unwrap();
+        let foreign_clusters = ForeignClusters::from([("n2:8550".to_owned(), "abcdef012345".to_owned())]);
+        let text = explain(dir.path(), "0123456789", &foreign_clusters).unwrap();
         let command =
             format!("rookery node rejoin --data-dir {}", dir.path().canonicalize().unwrap().display());
         for part in ["cluster 01234567 ", "n2:8550 to abcdef01;", &command] {

@@ -6,7 +6,7 @@ use super::error::StoreError;
 use super::wire::{FORMAT_4, SESSIONS_FORMAT};
 use crate::domain::authority::Authority;
 use crate::domain::catalog::{
-    Catalog, Change, Command, MailboxStep, OnboardingChange, PutEntity, SessionSettings,
+    Catalog, Change, Command, MailboxStep, ProvisioningChange, PutEntity, SessionSettings,
     SessionSettingsPatch, SetPermanent, UpdateBroker, UpdateRegistry,
 };
 use crate::domain::device_naming::NamingRule;
@@ -125,7 +125,7 @@ fn of_certificate_rules(command: &Command) -> Option<&'static str> {
             .then_some("registries with reject_expired_certificates")
     };
     match command {
-        Command::ChangeOnboarding(_, OnboardingChange::Add(authority)) => of_authority(authority),
+        Command::ChangeOnboarding(_, ProvisioningChange::Add(authority)) => of_authority(authority),
         Command::Mutate(mutation) => match &mutation.change {
             Change::UpdateRegistry(update) => of_settings(&update.attributes.sessions),
             _ => None,

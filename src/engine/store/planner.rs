@@ -50,7 +50,7 @@ pub fn replica_hosts(catalog: &Catalog, members: &[ClusterMember]) -> Vec<Replic
         ReplicaHost {
             node,
             is_candidate: stays(node) && (stores(node) || is_left_to_voters && votes(node)),
-            presence: if serves { HostPresence::Serves } else { HostPresence::Away },
+            presence: if serves { HostPresence::Serves } else { HostPresence::Offline },
             zone: settings.map(|it| it.zone.clone()).unwrap_or_default(),
         }
     };

@@ -71,7 +71,7 @@ impl CatalogReplica {
 
     fn apply_one(&self, position: LogPosition, bytes: &Bytes) -> Result<Outcome, Rejection> {
         let index = position.index;
-        let (command, format) = match wire::decode_with_format(bytes.clone(), self.formats.newest()) {
+        let (command, format) = match wire::decode_command(bytes.clone(), self.formats.newest()) {
             Ok(decoded) => decoded,
             // Peers may have applied this command. Skipping it would let the replicas diverge silently.
             Err(error) => {

@@ -12,7 +12,7 @@ use crate::domain::catalog::{
     Catalog, ChangeSubscriptions, CloseSession, Command, LogPosition, OpenSession, Outcome, Page,
     PageRequest, SessionFilter, WillKey,
 };
-use crate::domain::permission::{Action, free_rights};
+use crate::domain::permission::{Action, custom_rights};
 use crate::domain::principal::Principal;
 use crate::domain::queue::copies::each_partition;
 use crate::domain::session::{Session, SessionId};
@@ -46,7 +46,7 @@ impl CatalogHandle {
     pub fn may_still_read(&self, principal: &Principal, topic: &str) -> bool {
         topic.starts_with('$')
             || matches!(principal, Principal::Broker(_))
-            || self.read(|catalog| free_rights(principal, catalog).allow(Action::Subscribe, topic))
+            || self.read(|catalog| custom_rights(principal, catalog).allow(Action::Subscribe, topic))
     }
 
     /// Proposes to open a session, without waiting. See [`Self::set_permanent_async`] for `on_done`. After an error

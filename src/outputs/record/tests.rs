@@ -3,7 +3,7 @@
 use proptest::sample::select;
 use proptest::strategy::Strategy as _;
 use rookery_engine::domain::id::{DeviceId, RegistryId};
-use rookery_engine::domain::queue::envelope::{IdAuthor, IdMint};
+use rookery_engine::domain::queue::envelope::{MessageIdGenerator, MessageIdSource};
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::mqtt::qos::QoS;
 use serde_json::json;
@@ -25,7 +25,11 @@ fn render(keys: Json, payload: &[u8]) -> Result<Vec<OutputRecord>, RenderError> 
     let at = Timestamp::from_nanoseconds(0x1849_e505_535f_ea2f);
     let payload = Bytes::copy_from_slice(payload);
     let message = QueuedMessage::new(at, "$devices/d/events".into(), QoS::AtLeastOnce, Bytes::new(), payload);
-    let message = message.enveloped(&IdMint::default(), IdAuthor::Node(1), Some(&DeviceId::new("d")));
+    let message = message.enveloped(
+        &MessageIdGenerator::default(),
+        MessageIdSource::Node(1),
+        Some(&DeviceId::new("d")),
+    );
     within_memory_cap(|| renderer.render(&message, &Catalog::default())).map(|made| made.records)
 }
 

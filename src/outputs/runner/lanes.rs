@@ -337,7 +337,7 @@ mod tests {
     use std::time::Duration;
 
     use rookery_engine::domain::id::DeviceId;
-    use rookery_engine::domain::queue::envelope::{IdAuthor, IdMint};
+    use rookery_engine::domain::queue::envelope::{MessageIdGenerator, MessageIdSource};
     use rookery_engine::mqtt::qos::QoS;
 
     use super::*;
@@ -408,7 +408,11 @@ mod tests {
             let empty = Bytes::new;
             let plain =
                 QueuedMessage::new(Timestamp::default(), "t".into(), QoS::AtLeastOnce, empty(), empty());
-            Arc::new(plain.enveloped(&IdMint::default(), IdAuthor::Node(1), Some(&DeviceId::new(device))))
+            Arc::new(plain.enveloped(
+                &MessageIdGenerator::default(),
+                MessageIdSource::Node(1),
+                Some(&DeviceId::new(device)),
+            ))
         };
         for (is_strict, overtaking, held) in
             [(false, vec![1, 3], vec![0, 2]), (true, vec![], vec![0, 1, 2, 3])]

@@ -19,7 +19,7 @@ use rookery_engine::domain::permission::{Action, decide};
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::domain::resolve::{self, TopicOptions};
 use rookery_engine::domain::rights::Rules;
-use rookery_engine::domain::rule::Traits;
+use rookery_engine::domain::rule::DeviceAttributes;
 use rookery_engine::mqtt::qos::QoS;
 use rookery_engine::mqtt::topic::{has_wildcard, levels_match, validate_topic_name};
 
@@ -101,7 +101,7 @@ impl Names for Registry {
         None
     }
 
-    fn traits_of(&self, _registry: &RegistryId, _device: &DeviceId) -> Option<Traits<'_>> {
+    fn attributes_of(&self, _registry: &RegistryId, _device: &DeviceId) -> Option<DeviceAttributes<'_>> {
         None
     }
 }
@@ -112,7 +112,7 @@ fn check_topic(topic: &CanonicalTopic, publisher: &Principal, names: &Registry) 
     assert_eq!(validate_topic_name(topic.as_str()), Ok(()));
     assert_eq!(resolve::publish(publisher, topic.as_str(), names).as_ref(), Ok(topic));
     match topic.class() {
-        TopicClass::Free => assert!(!topic.as_str().starts_with('$')),
+        TopicClass::Custom => assert!(!topic.as_str().starts_with('$')),
         TopicClass::Monitoring { .. } | TopicClass::Lifecycle => panic!("nobody publishes to {topic}"),
         TopicClass::Device { device, .. } => {
             assert!(names.device_in_registry(&RegistryId::new("r1"), device.as_str()))

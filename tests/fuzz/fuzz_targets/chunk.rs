@@ -53,16 +53,17 @@ fn read(chunk: &[u8]) -> Option<(Topics, Messages)> {
                     Some(Ok(ChunkFrame::Tag(tag)))
                 );
             }
-            ChunkFrame::Dealt(frame) => frame.read(|dealt, member| {
+            ChunkFrame::Assigned(frame) => frame.read(|assigned, member| {
                 let mut writer = ChunkWriter::default();
-                writer.deal(dealt, member);
+                writer.assign_to_member(assigned, member);
                 let chunk = writer.take();
-                let Some(Ok(ChunkFrame::Dealt(again))) = ChunkReader::new(&chunk).expect("a version").next()
+                let Some(Ok(ChunkFrame::Assigned(again))) =
+                    ChunkReader::new(&chunk).expect("a version").next()
                 else {
                     panic!("what was written is not read");
                 };
                 again.read(|again, to| {
-                    assert_eq!(format!("{again:?} {to:?}"), format!("{dealt:?} {member:?}"))
+                    assert_eq!(format!("{again:?} {to:?}"), format!("{assigned:?} {member:?}"))
                 });
             }),
         }

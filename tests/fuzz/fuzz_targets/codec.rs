@@ -15,7 +15,7 @@ use rookery_engine::actors::shard::frame::{encode_acknowledged, encode_plain};
 use rookery_engine::actors::shard::wheel::TICK_MS;
 use rookery_engine::mqtt::client_side::{
     ServerPacket, decode_server_packet, encode_acknowledgement, encode_connect, encode_disconnect,
-    encode_pingreq, encode_subscribe, encode_unsubscribe,
+    encode_pingreq, encode_subscribe,
 };
 use rookery_engine::mqtt::frame::{Frame, FrameLimits, next_frame, packet_bytes_needed};
 use rookery_engine::mqtt::packet::acknowledge::{Acknowledgement, encode_unsuback};
@@ -62,7 +62,7 @@ pub fn fuzz(input: &[u8]) {
             }
             Err(violation) => {
                 assert_eq!(needed, Err(violation));
-                assert!(!violation.clause().is_empty());
+                assert!(!violation.to_string().is_empty());
                 return;
             }
         }
@@ -182,14 +182,18 @@ fn check_matched(publish: &PublishRef<'_>, matched: SubscriptionIdentifiers<'_>)
 }
 
 fn with_shortest_length(frame: &Frame<'_>) -> Vec<u8> {
-    let mut packet = vec![(frame.header.packet_type as u8) << 4 | frame.header.flags];
-    let mut rest = frame.body.len();
+    with_fixed_header((frame.header.packet_type as u8) << 4 | frame.header.flags, frame.body)
+}
+
+fn with_fixed_header(first_byte: u8, body: &[u8]) -> Vec<u8> {
+    let mut packet = vec![first_byte];
+    let mut rest = body.len();
     while rest > 0x7f {
         packet.push(rest as u8 | 0x80);
         rest >>= 7;
     }
     packet.push(rest as u8);
-    packet.extend_from_slice(frame.body);
+    packet.extend_from_slice(body);
     packet
 }
 
@@ -211,8 +215,16 @@ fn encode_client_packet(out: &mut Vec<u8>, version: Version, packet: &ClientPack
         }
         ClientPacket::Unsubscribe(unsubscribe) => {
             assert_eq!(unsubscribe.filters().len(), unsubscribe.filters().count());
-            encode_unsubscribe(out, version, unsubscribe.packet_identifier, unsubscribe.filters())
-                .expect("decoded fields fit");
+            // Rookery never sends UNSUBSCRIBE, so it ships no encoder for it.
+            let mut body = unsubscribe.packet_identifier.to_be_bytes().to_vec();
+            if version.has_properties() {
+                body.push(0);
+            }
+            for filter in unsubscribe.filters() {
+                body.extend_from_slice(&(filter.len() as u16).to_be_bytes());
+                body.extend_from_slice(filter.as_bytes());
+            }
+            out.extend(with_fixed_header(PacketType::Unsubscribe.first_byte(), &body));
         }
         ClientPacket::Pingreq => encode_pingreq(out),
         ClientPacket::Disconnect(disconnect) => encode_disconnect(out, version, *disconnect),

@@ -30,7 +30,10 @@ fn check(input: &[u8], format: u32) {
         write_snapshot(&catalog, format, &mut written).expect("a vector takes everything");
         assert_eq!(read_snapshot(&mut written.as_slice(), format).ok(), Some(catalog));
     }
-    if let Ok(command) = decode_command(bytes::Bytes::copy_from_slice(input), format) {
-        assert_eq!(decode_command(encode_command(&command, format), format), Ok(command));
+    if let Ok((command, _)) = decode_command(bytes::Bytes::copy_from_slice(input), format) {
+        assert_eq!(
+            decode_command(encode_command(&command, format), format).map(|(again, _)| again),
+            Ok(command)
+        );
     }
 }

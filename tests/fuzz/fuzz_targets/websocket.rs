@@ -36,7 +36,7 @@ fn read(bytes: &[u8], read_bytes: usize) -> (Vec<u8>, Vec<FrameEvent>) {
     for part in bytes.to_vec().chunks_mut(read_bytes) {
         let length = frames.payload(part, |event| events.push(event));
         payload.extend_from_slice(&part[..length]);
-        if matches!(events.last(), Some(FrameEvent::Close | FrameEvent::Misuse(_))) {
+        if matches!(events.last(), Some(FrameEvent::Close | FrameEvent::FrameViolation(_))) {
             break;
         }
     }

@@ -3,10 +3,10 @@
 //! The log is modelled by Raft's guarantees: there is one committed order, a leader commits only while a majority holds
 //! its vote, and a new leader inherits all committed entries and a random prefix of the uncommitted ones.
 //!
-//! Reading order: [`process`] is one simulated node, [`attacks`] states what must hold.
+//! Reading order: [`process`] is one simulated node, [`properties`] states what must hold.
 
-mod attacks;
 mod process;
+mod properties;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

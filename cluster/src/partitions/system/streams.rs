@@ -15,6 +15,7 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::interface::node_names::node_name;
 use crate::partitions::handle::Partitions;
 use crate::transport::{Channels, MESSAGE_BYTES_MAX, authenticated};
 
@@ -71,7 +72,12 @@ impl FrameStreams {
         let call = tokio::spawn(async move {
             let Ok(channel) = channel else { return };
             if let Err(status) = FramesClient::new(channel).carry(waiting).await {
-                tracing::debug!(node_id, reason = status.message(), "the stream of the partitions has ended");
+                tracing::debug!(
+                    node_id,
+                    node_name = node_name(node_id),
+                    reason = status.message(),
+                    "the stream of the partitions has ended"
+                );
             }
         });
         Stream { frames, backlog_bytes, call, dialled_at: Instant::now() }

@@ -438,12 +438,12 @@ impl Apply {
             let registries = self.registries.iter().map(RegistryId::new);
             let devices = registries.flat_map(|registry| catalog.devices_of_registry(&registry, &all).items);
             // Keep devices that a CA, an issuer or an authenticator created, because fleet files do not list them.
-            let is_onboarded = |device: &Device| {
-                catalog.onboarded(&device.id).is_some_and(|it| it.is_created)
+            let is_provisioned = |device: &Device| {
+                catalog.provisioned(&device.id).is_some_and(|it| it.is_created)
                     || catalog.external_owner(&device.id).is_some_and(|it| it.is_created)
             };
             devices
-                .filter(|it| !self.devices.contains(it.id.as_str()) && !is_onboarded(it))
+                .filter(|it| !self.devices.contains(it.id.as_str()) && !is_provisioned(it))
                 .collect::<Vec<_>>()
         });
         let outputs = self.outputs.surplus().await?;

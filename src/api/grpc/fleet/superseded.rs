@@ -9,7 +9,8 @@ use rookery_engine::verify::authority::CertificateFacts;
 /// Removes the superseded certificates from a command, and returns their fingerprints.
 pub(super) fn remove(command: &mut Command, catalog: &Catalog) -> Vec<String> {
     let Command::Put(put) = command else { return Vec::new() };
-    let Some(device) = existing_device(put, catalog).filter(|it| catalog.onboarded(&it.id).is_some()) else {
+    let Some(device) = existing_device(put, catalog).filter(|it| catalog.provisioned(&it.id).is_some())
+    else {
         return Vec::new();
     };
     let removed = put.credentials.certificates.extract_if(.., |it| is_superseded(it, device, catalog));
@@ -43,7 +44,7 @@ fn is_superseded(certificate: &NewCertificate, device: &Device, catalog: &Catalo
     let mut named = rules.filter_map(|rule| Some((rule, rule.device_name(&facts.fields).ok()?)));
     named.any(|(rule, name)| {
         let Some(record) = catalog.name_record(&device.registry_id, &name) else { return false };
-        let Some(current) = &record.onboarded else { return false };
+        let Some(current) = &record.provisioned else { return false };
         current.device == device.id
             && Some(facts.not_before_s) < record.not_before_s
             && !current.identifiers.conflict_with(&rule.machine_identifiers(&facts.fields, &name))

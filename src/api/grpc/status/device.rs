@@ -23,7 +23,7 @@ use crate::api::queue_reports::QueueReports;
 use crate::api::twin::StoredTwin;
 use crate::diagnosis::language::{self, Language};
 use crate::diagnosis::message::{RefusedMessage, refused_message};
-use crate::diagnosis::sessions::{CommandObstacle, KeptSession, QueueFacts, WaitingCommands};
+use crate::diagnosis::sessions::{CommandObstacle, PersistentSessionFacts, QueueFacts, WaitingCommands};
 use crate::diagnosis::{DeviceFacts, Finding, Happening, Permission, Rival, diagnose};
 use rookery_engine::domain::address::DEVICES;
 use rookery_engine::domain::device_command::CommandStatus;
@@ -60,7 +60,7 @@ pub async fn status(
 }
 
 /// The persistent sessions of a device. Empty while this node is not serving, because its data may be stale.
-async fn kept_sessions(backend: &Backend, catalog: &Catalog, device: &Device) -> Vec<KeptSession> {
+async fn kept_sessions(backend: &Backend, catalog: &Catalog, device: &Device) -> Vec<PersistentSessionFacts> {
     if backend.operators.stale_since().is_some() {
         return Vec::new();
     }
@@ -69,7 +69,7 @@ async fn kept_sessions(backend: &Backend, catalog: &Catalog, device: &Device) ->
     let reports = QueueReports::of(&backend.queues, catalog, sessions.iter().map(|session| session.id)).await;
     let kept = sessions.iter().filter_map(|session| {
         let persistence = catalog.persistence(session.id)?;
-        Some(KeptSession {
+        Some(PersistentSessionFacts {
             client_id: session.client_id.to_string(),
             is_offline: persistence.connection.is_none(),
             expires_at: convert::session::expires_at(persistence),
@@ -86,7 +86,7 @@ struct DiagnosisInput {
     catalog: Catalog,
     device: Arc<Device>,
     principal: Principal,
-    sessions: Vec<KeptSession>,
+    sessions: Vec<PersistentSessionFacts>,
     stale_since: Option<Timestamp>,
 }
 
@@ -155,7 +155,7 @@ impl DiagnosisInput {
             has_credential: has_password
                 || has_certificate
                 || catalog.admits_external_devices(&device.registry_id),
-            may_be_onboarded: !catalog.authorities_of(&device.registry_id).is_empty(),
+            may_be_provisioned: !catalog.authorities_of(&device.registry_id).is_empty(),
             online_since: catalog.online_since(device),
             subscriptions: catalog.filters_of(device),
             stale_since: self.stale_since,

@@ -14,7 +14,7 @@ use crate::api::operators::{ClusterAnswers, Operators, ask_all};
 use crate::api::{convert, names};
 use crate::diagnosis::language::{self, Language};
 use crate::diagnosis::message::RefusedMessage;
-use crate::diagnosis::{Finding, Happening, Resemblance};
+use crate::diagnosis::{ClientMatch, Finding, Happening};
 
 /// Maximum number of events returned as evidence.
 const EVIDENCE_MAX: usize = 20;
@@ -78,7 +78,7 @@ impl DiagnosedIdentity<'_> {
     ) -> String {
         let id = self.principal.id();
         let hint = match (finding, refused) {
-            (Finding::Refused { refusal: Refusal::UnknownLogin, who: Resemblance::Name(name), .. }, _)
+            (Finding::Refused { refusal: Refusal::UnknownLogin, who: ClientMatch::Name(name), .. }, _)
                 if name != id =>
             {
                 Some((name.clone(), id.to_owned()))
@@ -134,23 +134,23 @@ impl DiagnosedIdentity<'_> {
     }
 
     /// How a rejected client matches this identity: by ID, name or address. `None` if it does not match.
-    fn resemblance(&self, client: &pb::RefusedClient) -> Option<Resemblance> {
+    fn resemblance(&self, client: &pb::RefusedClient) -> Option<ClientMatch> {
         let id = self.principal.id();
         let name = self.catalog.name_of(self.principal);
         if client.entity_id == id || client.login == id {
-            return Some(Resemblance::Identity);
+            return Some(ClientMatch::Identity);
         }
         if !client.entity_id.is_empty() || self.catalog.principal(&client.login).is_some() {
             return None;
         }
         let called = if client.login.is_empty() { &client.client_id } else { &client.login };
         if !called.is_empty() {
-            return (called == id || called == name).then(|| Resemblance::Name(called.clone()));
+            return (called == id || called == name).then(|| ClientMatch::Name(called.clone()));
         }
         let device = self.principal.device()?;
         let address = self.catalog.monitoring(device)?.last_auth_ip?;
         let is_there = client.address == address.to_string();
-        (is_there && self.catalog.is_alone_at(device, address)).then_some(Resemblance::Address)
+        (is_there && self.catalog.is_alone_at(device, address)).then_some(ClientMatch::Address)
     }
 }
 
@@ -160,7 +160,7 @@ fn event_from_log(node: &str, it: node::Happening) -> DescribedEvent {
         event: ConnectionEvent::parse(&it.code),
         subject: it.subject,
         node: node.to_owned(),
-        who: Resemblance::Identity,
+        who: ClientMatch::Identity,
     };
     DescribedEvent { happening, text: repeated(it.text, it.times, moment(it.first_at)) }
 }

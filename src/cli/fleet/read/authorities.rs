@@ -16,7 +16,7 @@ use super::FleetFile;
 use super::credentials::one_of;
 use super::sessions::value;
 use crate::arguments::authority::ADMIT;
-use crate::tree::location::{Mistakes, Path};
+use crate::tree::location::{FileErrors, Path};
 use crate::tree::node::{Content, Fields, Node};
 
 const AUTHORITY_KEYS: [&str; 7] =
@@ -34,15 +34,14 @@ impl FleetFile {
         let path = Path::Key(path, "authorities");
         if let Some(location) = registry.without_value("authorities") {
             let remark = "has no value, so the CAs are unchanged; `authorities: []` removes them";
-            self.mistakes.note(location, &path, remark);
+            self.errors.note(location, &path, remark);
         }
-        let (known, mut names) = (self.mistakes.count(), HashSet::new());
-        let nodes =
-            registry.take("authorities")?.into_list(&path, &mut self.mistakes).into_iter().enumerate();
+        let (known, mut names) = (self.errors.count(), HashSet::new());
+        let nodes = registry.take("authorities")?.into_list(&path, &mut self.errors).into_iter().enumerate();
         let authorities = nodes
             .map(|(index, node)| self.authority(node, directory, &Path::Index(&path, index), &mut names))
             .collect();
-        (self.mistakes.count() == known).then_some(pb::AuthorityList { authorities })
+        (self.errors.count() == known).then_some(pb::AuthorityList { authorities })
     }
 
     /// Parses one CA. Invalid fields are reported and left at their defaults.
@@ -53,15 +52,15 @@ impl FleetFile {
         path: &Path<'_>,
         names: &mut HashSet<String>,
     ) -> pb::authority_list::Entry {
-        let mistakes = &mut self.mistakes;
-        let mut fields = node.into_fields(&AUTHORITY_KEYS, path, mistakes);
+        let errors = &mut self.errors;
+        let mut fields = node.into_fields(&AUTHORITY_KEYS, path, errors);
         let given = fields.locations(&AUTHORITY_KEYS);
         for key in ["name", "certificate"] {
             if given.iter().all(|(known, _)| *known != key) || fields.without_value(key).is_some() {
-                mistakes.add(fields.location, path, format!("needs a {key}"));
+                errors.add(fields.location, path, format!("needs a {key}"));
             }
         }
-        let name = value(&mut fields, "name", path, mistakes, |name| match check_name(name) {
+        let name = value(&mut fields, "name", path, errors, |name| match check_name(name) {
             Err(error) => Err(error.to_string()),
             Ok(()) if name.is_empty() => Err("must not be empty".to_owned()),
             Ok(()) if !names.insert(name.to_owned()) => Err(format!("{name:?} is taken by another CA")),
@@ -69,16 +68,16 @@ impl FleetFile {
         });
         let certificate = fields.take("certificate");
         let certificate = certificate
-            .and_then(|node| authority_pem(node, directory, &Path::Key(path, "certificate"), mistakes));
-        let admit = value(&mut fields, "admit", path, mistakes, |text| {
+            .and_then(|node| authority_pem(node, directory, &Path::Key(path, "certificate"), errors));
+        let admit = value(&mut fields, "admit", path, errors, |text| {
             ADMIT.into_iter().find(|known| known.eq_ignore_ascii_case(text)).ok_or("must be listed or any")
         });
-        let per_minute = value(&mut fields, "per_minute", path, mistakes, |text| {
+        let per_minute = value(&mut fields, "per_minute", path, errors, |text| {
             let number = amount::parse(text, &[], 1).and_then(|it| u32::try_from(it).ok());
             number.filter(|number| *number > 0).ok_or("must be a positive integer")
         });
-        let name_from = value(&mut fields, "name_from", path, mistakes, NameField::parse);
-        let name_pattern = value(&mut fields, "name_pattern", path, mistakes, |text| {
+        let name_from = value(&mut fields, "name_from", path, errors, NameField::parse);
+        let name_pattern = value(&mut fields, "name_pattern", path, errors, |text| {
             check_pattern(text).map(|()| text.to_owned())
         });
         let labels = fields.take("labels").map(|node| self.labels(node, &Path::Key(path, "labels")));
@@ -99,19 +98,16 @@ fn authority_pem(
     node: Node,
     directory: &FilePath,
     path: &Path<'_>,
-    mistakes: &mut Mistakes,
+    errors: &mut FileErrors,
 ) -> Option<String> {
     let (key, node) = match node.content {
-        Content::Map(_) => one_of(
-            &mut node.into_fields(&CERTIFICATE_KEYS, path, mistakes),
-            CERTIFICATE_KEYS,
-            path,
-            mistakes,
-        )?,
+        Content::Map(_) => {
+            one_of(&mut node.into_fields(&CERTIFICATE_KEYS, path, errors), CERTIFICATE_KEYS, path, errors)?
+        }
         _ => ("pem", node),
     };
     let location = node.location;
-    let text = Zeroizing::new(node.into_text(path, mistakes)?);
+    let text = Zeroizing::new(node.into_text(path, errors)?);
     let pem = match key {
         "file" => {
             let file = directory.join(text.as_str());
@@ -121,7 +117,7 @@ fn authority_pem(
         _ if !text.contains("-----") => Err("must be PEM text, or {file: PATH}".to_owned()),
         _ => checked(&text),
     };
-    pem.map_err(|rule| mistakes.add(location, path, rule)).ok()
+    pem.map_err(|rule| errors.add(location, path, rule)).ok()
 }
 
 /// Extracts exactly one CA certificate. Other content, such as the CA's key, is never sent to the server.

@@ -11,7 +11,7 @@ use rookery_engine::verify::{generate, hash};
 use rookery_proto::rookery::fleet::v1 as pb;
 use zeroize::Zeroizing;
 
-use crate::tree::location::{Location, Mistakes, Path};
+use crate::tree::location::{FileErrors, Location, Path};
 use crate::tree::node::{Fields, Node};
 
 const CERTIFICATE_KEYS: [&str; 4] = ["file", "pem", "sha256", "fingerprint"];
@@ -76,12 +76,12 @@ pub(super) fn certificates(
     node: Node,
     directory: &FilePath,
     path: &Path<'_>,
-    mistakes: &mut Mistakes,
+    errors: &mut FileErrors,
 ) -> Vec<pb::Certificate> {
-    let nodes = node.into_list(path, mistakes).into_iter().enumerate();
+    let nodes = node.into_list(path, errors).into_iter().enumerate();
     let certificates = nodes.map(|(index, node)| {
         let path = Path::Index(path, index);
-        certificate(node.into_fields(&CERTIFICATE_KEYS, &path, mistakes), directory, &path, mistakes)
+        certificate(node.into_fields(&CERTIFICATE_KEYS, &path, errors), directory, &path, errors)
     });
     certificates.collect::<Vec<_>>().into_iter().flatten().collect()
 }
@@ -90,23 +90,23 @@ fn certificate(
     mut fields: Fields,
     directory: &FilePath,
     path: &Path<'_>,
-    mistakes: &mut Mistakes,
+    errors: &mut FileErrors,
 ) -> Option<pb::Certificate> {
     let fingerprint = match fields.take("fingerprint") {
         Some(node) => {
             let (location, path) = (node.location, Path::Key(path, "fingerprint"));
-            let parsed = Fingerprint::parse(&node.into_text(&path, mistakes)?);
-            Some((location, parsed.map_err(|error| mistakes.add(location, &path, error)).ok()?))
+            let parsed = Fingerprint::parse(&node.into_text(&path, errors)?);
+            Some((location, parsed.map_err(|error| errors.add(location, &path, error)).ok()?))
         }
         None => None,
     };
-    let (key, node) = one_of(&mut fields, ["file", "pem", "sha256"], path, mistakes)?;
+    let (key, node) = one_of(&mut fields, ["file", "pem", "sha256"], path, errors)?;
     let (location, path) = (node.location, Path::Key(path, key));
-    let text = Zeroizing::new(node.into_text(&path, mistakes)?);
+    let text = Zeroizing::new(node.into_text(&path, errors)?);
     if key == "sha256" {
         let digits: String = text.chars().filter(|digit| *digit != ':').collect();
         let Some(digest) = digest(&digits) else {
-            mistakes.add_value(location, &path, "must be 64 hex digits", &text);
+            errors.add_value(location, &path, "must be 64 hex digits", &text);
             return None;
         };
         let fingerprint = fingerprint.map(|(_, fingerprint)| fingerprint.to_string()).unwrap_or_default();
@@ -118,21 +118,20 @@ fn certificate(
         "file" => {
             let file = directory.join(text.as_str());
             let read = file::certificates(&file);
-            read.map_err(|error| mistakes.add(location, &path, format!("{}: {error}", file.display())))
-                .ok()?
+            read.map_err(|error| errors.add(location, &path, format!("{}: {error}", file.display()))).ok()?
         }
         _ => text,
     };
     // Other content, such as a private key, is never sent to the server.
     let found = pem::certificates(&text)
-        .map_err(|error| mistakes.add(location, &path, format!("{source}{error}")))
+        .map_err(|error| errors.add(location, &path, format!("{source}{error}")))
         .ok()?;
     let (parsed, text) = parse_pem(&found.text)
-        .map_err(|error| mistakes.add(location, &path, format!("{source}{error}")))
+        .map_err(|error| errors.add(location, &path, format!("{source}{error}")))
         .ok()?;
     let real = Fingerprint::from_sha1(&parsed.sha1);
     if let Some((location, _)) = fingerprint.filter(|(_, given)| *given != real) {
-        mistakes.add(location, &path, format!("the certificate has the fingerprint {real}"));
+        errors.add(location, &path, format!("the certificate has the fingerprint {real}"));
         return None;
     }
     let certificate = Some(Certificate::Pem(text.into_owned()));
@@ -154,44 +153,44 @@ pub(super) fn passwords(
     node: Node,
     directory: &FilePath,
     path: &Path<'_>,
-    mistakes: &mut Mistakes,
+    errors: &mut FileErrors,
 ) -> (Vec<pb::Password>, Vec<PasswordReference>) {
     let (mut known, mut sources) = (Vec::new(), Vec::new());
-    for (key, node) in node.into_entries(path, mistakes) {
+    for (key, node) in node.into_entries(path, errors) {
         let path = Path::Key(path, &key.text);
         if let Err(error) = id::check(&key.text) {
-            mistakes.add(key.location, &path, format!("the name of a password {error}"));
+            errors.add(key.location, &path, format!("the name of a password {error}"));
             continue;
         }
         if !matches!(node.content, crate::tree::node::Content::Map(_)) {
-            mistakes.add(
+            errors.add(
                 node.location,
                 &path,
                 "must be one of {file: …}, {env: …}, {hash: …}, {generate: true}",
             );
             continue;
         }
-        let mut fields = node.into_fields(&PASSWORD_KEYS, &path, mistakes);
-        let Some((word, node)) = one_of(&mut fields, PASSWORD_KEYS, &path, mistakes) else { continue };
+        let mut fields = node.into_fields(&PASSWORD_KEYS, &path, errors);
+        let Some((word, node)) = one_of(&mut fields, PASSWORD_KEYS, &path, errors) else { continue };
         let (location, path) = (node.location, Path::Key(&path, word));
         let mut password = pb::Password { id: key.text.clone(), hash: String::new() };
         let source = match word {
-            "generate" => match node.into_flag(&path, mistakes) {
+            "generate" => match node.into_flag(&path, errors) {
                 Some(true) => PasswordLocation::Generate,
                 Some(false) => {
-                    mistakes.add(location, &path, "must be true");
+                    errors.add(location, &path, "must be true");
                     continue;
                 }
                 None => continue,
             },
             _ => {
-                let Some(text) = node.into_text(&path, mistakes) else { continue };
+                let Some(text) = node.into_text(&path, errors) else { continue };
                 match word {
                     "file" => PasswordLocation::File(directory.join(text)),
                     "env" => PasswordLocation::Variable(text),
                     _ => {
                         if !hash::is_usable(&text) {
-                            mistakes.add(
+                            errors.add(
                                 location,
                                 &path,
                                 "must be an Argon2id hash in PHC string format ($argon2id$…)",
@@ -216,18 +215,18 @@ pub(super) fn one_of<const N: usize>(
     fields: &mut Fields,
     keys: [&'static str; N],
     path: &Path<'_>,
-    mistakes: &mut Mistakes,
+    errors: &mut FileErrors,
 ) -> Option<(&'static str, Node)> {
     let mut found = keys.into_iter().filter_map(|key| Some((key, fields.take(key)?)));
     let first = found.next();
     match (first, found.next()) {
         (Some(first), None) => Some(first),
         (None, _) => {
-            mistakes.add(fields.location, path, format!("needs one of {}", keys.join(", ")));
+            errors.add(fields.location, path, format!("needs one of {}", keys.join(", ")));
             None
         }
         (_, Some((_, node))) => {
-            mistakes.add(node.location, path, format!("may have only one of {}", keys.join(", ")));
+            errors.add(node.location, path, format!("may have only one of {}", keys.join(", ")));
             None
         }
     }

@@ -7,7 +7,7 @@ use rookery_engine::input::document::{self, TextEncoding};
 use rookery_engine::input::file;
 
 use super::{FleetFile, table};
-use crate::tree::location::{Location, Mistakes, Path};
+use crate::tree::location::{FileErrors, Location, Path};
 use crate::tree::node::{Content, Node};
 use crate::tree::{json, yaml};
 
@@ -22,7 +22,7 @@ const EXTENSION: &str = "x-";
 /// Reads a file, a folder (all `*.yaml` in it) or standard input (`-`).
 ///
 /// # Errors
-/// If the path itself cannot be read. Errors in the content are collected in [`FleetFile::mistakes`].
+/// If the path itself cannot be read. Errors in the content are collected in [`FleetFile::errors`].
 pub fn read(path: &FilePath, encoding: Option<TextEncoding>) -> io::Result<FleetFile> {
     read_into(FleetFile { encoding, ..FleetFile::default() }, path)
 }
@@ -58,8 +58,8 @@ fn read_into(mut fleet: FleetFile, path: &FilePath) -> io::Result<FleetFile> {
         match document::read(&file, FILE_BYTES_MAX, encoding) {
             Ok(text) => fleet.take_file(&name, &path, &text),
             Err(error) => {
-                let file = fleet.mistakes.open(name);
-                fleet.mistakes.add(Location::new(file, 0, 0), &Path::Root, error);
+                let file = fleet.errors.open(name);
+                fleet.errors.add(Location::new(file, 0, 0), &Path::Root, error);
             }
         }
     }
@@ -103,24 +103,24 @@ fn is_json_lines(text: &str, path: &FilePath) -> bool {
 pub(super) fn devices(
     path: &FilePath,
     encoding: Option<TextEncoding>,
-    mistakes: &mut Mistakes,
+    errors: &mut FileErrors,
 ) -> io::Result<Vec<Node>> {
     let text = document::read(path, FILE_BYTES_MAX, encoding)?;
-    let (file, known) = (mistakes.open(path.display().to_string()), mistakes.count());
+    let (file, known) = (errors.open(path.display().to_string()), errors.count());
     let devices = match extension(path).as_str() {
-        "csv" | "tsv" | "txt" => table::read(&text, file, mistakes),
-        "jsonl" | "ndjson" | "json" if is_json_lines(&text, path) => json::read_lines(&text, file, mistakes),
-        "jsonl" | "ndjson" | "json" => json::read(&text, file, mistakes)
-            .map(|node| node.into_list(&Path::Root, mistakes))
+        "csv" | "tsv" | "txt" => table::read(&text, file, errors),
+        "jsonl" | "ndjson" | "json" if is_json_lines(&text, path) => json::read_lines(&text, file, errors),
+        "jsonl" | "ndjson" | "json" => json::read(&text, file, errors)
+            .map(|node| node.into_list(&Path::Root, errors))
             .unwrap_or_default(),
         "yaml" | "yml" => {
-            let documents = yaml::read(&text, file, mistakes);
-            documents.into_iter().flat_map(|node| node.into_list(&Path::Root, mistakes)).collect()
+            let documents = yaml::read(&text, file, errors);
+            documents.into_iter().flat_map(|node| node.into_list(&Path::Root, errors)).collect()
         }
         _ => return Err(file::invalid("its name must end in .csv, .tsv, .jsonl, .json or .yaml")),
     };
-    if devices.is_empty() && mistakes.count() == known {
-        mistakes.note(Location::new(file, 0, 0), &Path::Root, "has no devices");
+    if devices.is_empty() && errors.count() == known {
+        errors.note(Location::new(file, 0, 0), &Path::Root, "has no devices");
     }
     Ok(devices)
 }
@@ -128,26 +128,26 @@ pub(super) fn devices(
 impl FleetFile {
     /// Reads a whole file; paths in it are relative to `directory`.
     pub(super) fn take_file(&mut self, name: &str, directory: &FilePath, text: &str) {
-        let (file, known) = (self.mistakes.open(name.to_owned()), self.mistakes.count());
+        let (file, known) = (self.errors.open(name.to_owned()), self.errors.count());
         let documents = match is_json(text) {
-            true => json::read(text, file, &mut self.mistakes).into_iter().collect(),
-            false => yaml::read(text, file, &mut self.mistakes),
+            true => json::read(text, file, &mut self.errors).into_iter().collect(),
+            false => yaml::read(text, file, &mut self.errors),
         };
-        if documents.is_empty() && self.mistakes.count() == known {
-            self.mistakes.add(Location::new(file, 0, 0), &Path::Root, "is empty");
+        if documents.is_empty() && self.errors.count() == known {
+            self.errors.add(Location::new(file, 0, 0), &Path::Root, "is empty");
         }
         for mut document in documents {
             if let Content::Map(entries) = &mut document.content {
                 entries.retain(|(key, _)| !key.text.starts_with(EXTENSION));
             }
-            let mut fields = document.into_fields(&FILE_KEYS, &Path::Root, &mut self.mistakes);
+            let mut fields = document.into_fields(&FILE_KEYS, &Path::Root, &mut self.errors);
             let path = Path::Key(&Path::Root, "registries");
-            let registries = fields.take("registries").map(|node| node.into_list(&path, &mut self.mistakes));
+            let registries = fields.take("registries").map(|node| node.into_list(&path, &mut self.errors));
             for (index, node) in registries.unwrap_or_default().into_iter().enumerate() {
                 self.registry(node, directory, &Path::Index(&path, index));
             }
             let path = Path::Key(&Path::Root, "brokers");
-            let brokers = fields.take("brokers").map(|node| node.into_list(&path, &mut self.mistakes));
+            let brokers = fields.take("brokers").map(|node| node.into_list(&path, &mut self.errors));
             for (index, node) in brokers.unwrap_or_default().into_iter().enumerate() {
                 self.broker(node, directory, &Path::Index(&path, index));
             }

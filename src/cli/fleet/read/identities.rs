@@ -29,18 +29,18 @@ impl FleetFile {
         let key = format!("{kind}s");
         let Some(list) = fields.take(&key) else { return false };
         let path = Path::Key(&Path::Root, &key);
-        for (index, node) in list.into_list(&path, &mut self.mistakes).into_iter().enumerate() {
-            let (location, path, known) = (node.location, Path::Index(&path, index), self.mistakes.count());
-            let reader = KeyReader::new(directory, self.skips_secrets, &mut self.mistakes);
+        for (index, node) in list.into_list(&path, &mut self.errors).into_iter().enumerate() {
+            let (location, path, known) = (node.location, Path::Index(&path, index), self.errors.count());
+            let reader = KeyReader::new(directory, self.skips_secrets, &mut self.errors);
             let (json, keys) = reader.read::<M>(node, &path);
             let name = json["name"].as_str().unwrap_or_default().to_owned();
             if name.is_empty() {
-                self.mistakes.add(location, &path, "needs a name");
+                self.errors.add(location, &path, "needs a name");
             } else if let Some(first) = self.known.insert((kind.to_owned(), name.clone()), location) {
-                let rule = format!("{name:?} is taken by {}", self.mistakes.show(first));
-                self.mistakes.add(location, &Path::Key(&path, "name"), rule);
+                let rule = format!("{name:?} is taken by {}", self.errors.show(first));
+                self.errors.add(location, &Path::Key(&path, "name"), rule);
             }
-            if self.mistakes.count() > known {
+            if self.errors.count() > known {
                 continue;
             }
             match resource_keys::from_json(json) {
@@ -48,7 +48,7 @@ impl FleetFile {
                     let object = Object::unlisted(location, format!("{kind} {name}"), wrap(message));
                     self.objects.push(Object { keys, ..object });
                 }
-                Err(error) => self.mistakes.add(location, &path, error),
+                Err(error) => self.errors.add(location, &path, error),
             }
         }
         true

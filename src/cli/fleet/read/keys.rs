@@ -11,7 +11,7 @@ use serde_json::{Map, Value as Json, json};
 
 use super::credentials::{PasswordLocation, one_of};
 use crate::resource_keys::{self, NO_KEYS};
-use crate::tree::location::{Location, Mistakes, Path};
+use crate::tree::location::{FileErrors, Location, Path};
 use crate::tree::node::{Content, Node};
 
 const SECRET_KEYS: [&str; 3] = ["file", "env", "keep"];
@@ -35,15 +35,15 @@ pub(super) fn nearest(keys: &KeyLocations, key: &str) -> Option<Location> {
 pub(super) struct KeyReader<'a> {
     directory: &'a FilePath,
     skips_secrets: bool,
-    mistakes: &'a mut Mistakes,
+    errors: &'a mut FileErrors,
     /// The resource's path in the file, which is stripped from the paths in `locations`.
     prefix: String,
     locations: KeyLocations,
 }
 
 impl<'a> KeyReader<'a> {
-    pub fn new(directory: &'a FilePath, skips_secrets: bool, mistakes: &'a mut Mistakes) -> Self {
-        Self { directory, skips_secrets, mistakes, prefix: String::new(), locations: Vec::new() }
+    pub fn new(directory: &'a FilePath, skips_secrets: bool, errors: &'a mut FileErrors) -> Self {
+        Self { directory, skips_secrets, errors, prefix: String::new(), locations: Vec::new() }
     }
 
     /// The keys of the message `M` as JSON, and their positions in the file.
@@ -61,12 +61,12 @@ impl<'a> KeyReader<'a> {
         self.note(&node, path);
         let known: Vec<_> = definition.fields().filter(|field| !NO_KEYS.contains(&field.name())).collect();
         let names: Vec<_> = known.iter().map(FieldDescriptor::name).collect();
-        let (mut fields, mut keys) = (node.into_fields(&names, path, self.mistakes), Map::new());
+        let (mut fields, mut keys) = (node.into_fields(&names, path, self.errors), Map::new());
         for field in &known {
             let path = Path::Key(path, field.name());
             // YAML parses `when: !json.online` and `topics: #` as null, which would let every message through.
             if let Some(location) = fields.without_value(field.name()) {
-                self.mistakes.add(
+                self.errors.add(
                     location,
                     &path,
                     "has no value; a string that starts with # or ! needs quotes",
@@ -77,7 +77,7 @@ impl<'a> KeyReader<'a> {
             let rival =
                 field.containing_oneof().and_then(|it| it.fields().find(|it| keys.contains_key(it.name())));
             if let Some(rival) = rival {
-                self.mistakes.add(
+                self.errors.add(
                     node.location,
                     &path,
                     format!("is a second target, in addition to {}", rival.name()),
@@ -96,7 +96,7 @@ impl<'a> KeyReader<'a> {
             ("password" | "token" | "signing_key" | "client_secret", _) => self.secret(node, path),
             (name, _) if field.is_map() => Some(self.map(node, name == "headers", path)),
             (_, Kind::Message(inner)) if field.is_list() => {
-                let nodes = node.into_list(path, self.mistakes).into_iter().enumerate();
+                let nodes = node.into_list(path, self.errors).into_iter().enumerate();
                 Some(
                     nodes
                         .map(|(index, node)| self.message(node, &inner, &Path::Index(path, index)))
@@ -104,15 +104,15 @@ impl<'a> KeyReader<'a> {
                 )
             }
             _ if field.is_list() => {
-                let nodes = node.into_list(path, self.mistakes).into_iter().enumerate();
+                let nodes = node.into_list(path, self.errors).into_iter().enumerate();
                 Some(nodes.filter_map(|(index, node)| self.text(node, &Path::Index(path, index))).collect())
             }
-            (_, Kind::Bool) => node.into_flag(path, self.mistakes).map(Json::Bool),
+            (_, Kind::Bool) => node.into_flag(path, self.errors).map(Json::Bool),
             (_, Kind::Uint32) => {
                 let location = node.location;
-                let text = node.into_text(path, self.mistakes)?;
+                let text = node.into_text(path, self.errors)?;
                 text.parse::<u32>()
-                    .map_err(|_| self.mistakes.add_value(location, path, "must be a whole number", &text))
+                    .map_err(|_| self.errors.add_value(location, path, "must be a whole number", &text))
                     .ok()
                     .map(Json::from)
             }
@@ -126,11 +126,11 @@ impl<'a> KeyReader<'a> {
             return self.text(node, path);
         }
         // The server reports a key that is missing.
-        let Some(node) = node.into_fields(&["protobuf"], path, self.mistakes).take("protobuf") else {
+        let Some(node) = node.into_fields(&["protobuf"], path, self.errors).take("protobuf") else {
             return Some(json!({}));
         };
         let path = Path::Key(path, "protobuf");
-        let mut fields = node.into_fields(&["descriptor", "message"], &path, self.mistakes);
+        let mut fields = node.into_fields(&["descriptor", "message"], &path, self.errors);
         let mut keys = Map::new();
         if let Some(node) = fields.take("descriptor") {
             keys.insert("descriptor".to_owned(), self.descriptor(node, &Path::Key(&path, "descriptor"))?);
@@ -143,42 +143,42 @@ impl<'a> KeyReader<'a> {
 
     fn descriptor(&mut self, node: Node, path: &Path<'_>) -> Option<Json> {
         self.note(&node, path);
-        let mut fields = node.into_fields(&DESCRIPTOR_KEYS, path, self.mistakes);
-        let (key, node) = one_of(&mut fields, DESCRIPTOR_KEYS, path, self.mistakes)?;
+        let mut fields = node.into_fields(&DESCRIPTOR_KEYS, path, self.errors);
+        let (key, node) = one_of(&mut fields, DESCRIPTOR_KEYS, path, self.errors)?;
         let location = node.location;
         let path = Path::Key(path, key);
-        let text = node.into_text(&path, self.mistakes)?;
+        let text = node.into_text(&path, self.errors)?;
         if key == "base64" {
             return Some(json!({ "base64": text }));
         }
         let file = self.directory.join(text);
         let read = std::fs::File::open(file::expand(&file)).and_then(file::read);
         read.map(|bytes| json!({ "base64": STANDARD.encode(&*bytes) }))
-            .map_err(|error| self.mistakes.add(location, &path, format!("{}: {error}", file.display())))
+            .map_err(|error| self.errors.add(location, &path, format!("{}: {error}", file.display())))
             .ok()
     }
 
     fn jwks(&mut self, node: Node, path: &Path<'_>) -> Option<Json> {
-        let mut fields = node.into_fields(&JWKS_KEYS, path, self.mistakes);
-        let (key, node) = one_of(&mut fields, JWKS_KEYS, path, self.mistakes)?;
+        let mut fields = node.into_fields(&JWKS_KEYS, path, self.errors);
+        let (key, node) = one_of(&mut fields, JWKS_KEYS, path, self.errors)?;
         let (location, path) = (node.location, Path::Key(path, key));
-        let text = node.into_text(&path, self.mistakes)?;
+        let text = node.into_text(&path, self.errors)?;
         if key == "json" {
             return Some(json!({ "json": text }));
         }
         let file = self.directory.join(text);
         resource_keys::jwks_from_file(&file)
-            .map_err(|error| self.mistakes.add(location, &path, format!("{}: {error}", file.display())))
+            .map_err(|error| self.errors.add(location, &path, format!("{}: {error}", file.display())))
             .ok()
     }
 
     fn text(&mut self, node: Node, path: &Path<'_>) -> Option<Json> {
         self.note(&node, path);
-        node.into_text(path, self.mistakes).map(Json::String)
+        node.into_text(path, self.errors).map(Json::String)
     }
 
     fn map(&mut self, node: Node, has_secrets: bool, path: &Path<'_>) -> Json {
-        let entries = node.into_entries(path, self.mistakes).into_iter().filter_map(|(key, node)| {
+        let entries = node.into_entries(path, self.errors).into_iter().filter_map(|(key, node)| {
             let path = Path::Key(path, &key.text);
             let is_secret = has_secrets && matches!(node.content, Content::Map(_));
             let value = if is_secret { self.secret(node, &path) } else { self.text(node, &path) };
@@ -190,17 +190,17 @@ impl<'a> KeyReader<'a> {
     fn secret(&mut self, node: Node, path: &Path<'_>) -> Option<Json> {
         self.note(&node, path);
         if !matches!(node.content, Content::Map(_)) {
-            self.mistakes.add(
+            self.errors.add(
                 node.location,
                 path,
                 "is a secret, so it must be {file: …}, {env: …} or {keep: true}",
             );
             return None;
         }
-        let mut fields = node.into_fields(&SECRET_KEYS, path, self.mistakes);
-        let (key, node) = one_of(&mut fields, SECRET_KEYS, path, self.mistakes)?;
+        let mut fields = node.into_fields(&SECRET_KEYS, path, self.errors);
+        let (key, node) = one_of(&mut fields, SECRET_KEYS, path, self.errors)?;
         let (location, path) = (node.location, Path::Key(path, key));
-        let text = node.into_text(&path, self.mistakes)?;
+        let text = node.into_text(&path, self.errors)?;
         let read = match key {
             "keep" if !text.eq_ignore_ascii_case("true") => Err("must be true".to_owned()),
             _ if key == "keep" || self.skips_secrets => return Some(json!({ "keep": true })),
@@ -208,16 +208,16 @@ impl<'a> KeyReader<'a> {
             _ => PasswordLocation::Variable(text).read(),
         };
         read.map(|value| json!({ "value": *value }))
-            .map_err(|rule| self.mistakes.add(location, &path, rule))
+            .map_err(|rule| self.errors.add(location, &path, rule))
             .ok()
     }
 
     fn tls(&mut self, node: Node, path: &Path<'_>) -> Option<Json> {
         if !matches!(node.content, Content::Map(_)) {
-            let is_on = node.into_flag(path, self.mistakes)?;
+            let is_on = node.into_flag(path, self.errors)?;
             return Some(if is_on { json!({}) } else { json!(false) });
         }
-        let mut fields = node.into_fields(&TLS_KEYS, path, self.mistakes);
+        let mut fields = node.into_fields(&TLS_KEYS, path, self.errors);
         let keys = TLS_KEYS.into_iter().filter_map(|key| {
             let (node, path) = (fields.take(key)?, Path::Key(path, key));
             let value = match key {
@@ -232,16 +232,16 @@ impl<'a> KeyReader<'a> {
 
     fn certificates(&mut self, node: Node, path: &Path<'_>) -> Option<Json> {
         self.note(&node, path);
-        let mut fields = node.into_fields(&CERTIFICATE_KEYS, path, self.mistakes);
-        let (key, node) = one_of(&mut fields, CERTIFICATE_KEYS, path, self.mistakes)?;
+        let mut fields = node.into_fields(&CERTIFICATE_KEYS, path, self.errors);
+        let (key, node) = one_of(&mut fields, CERTIFICATE_KEYS, path, self.errors)?;
         let (location, path) = (node.location, Path::Key(path, key));
-        let text = node.into_text(&path, self.mistakes)?;
+        let text = node.into_text(&path, self.errors)?;
         if key == "pem" {
             return Some(json!({ "pem": text }));
         }
         // Other content, such as a private key, is never sent to the server.
         let file = self.directory.join(text);
         let read = file::chain(&file).map_err(|error| format!("{}: {error}", file.display()));
-        read.map(|pem| json!({ "pem": pem })).map_err(|rule| self.mistakes.add(location, &path, rule)).ok()
+        read.map(|pem| json!({ "pem": pem })).map_err(|rule| self.errors.add(location, &path, rule)).ok()
     }
 }

@@ -37,7 +37,7 @@ pub use self::credentials::{PasswordLocation, PasswordReference};
 pub use self::files::{read, read_without_secrets};
 use crate::period;
 use crate::source::ImportSource;
-pub use crate::tree::location::{Location, Mistakes, Path};
+pub use crate::tree::location::{FileErrors, Location, Path};
 use crate::tree::node::{self, Fields, Node};
 
 const REGISTRY_KEYS: [&str; 22] = [
@@ -182,7 +182,7 @@ pub struct FleetFile {
     /// Whether any file has the key `authenticators`.
     pub lists_authenticators: bool,
     /// The errors and notes found so far.
-    pub mistakes: Mistakes,
+    pub errors: FileErrors,
     /// Positions of the IDs and names seen so far, by scope and value, for detecting duplicates.
     known: HashMap<(String, String), Location>,
     /// How many registries were read.
@@ -227,18 +227,18 @@ impl EntityFields {
 
 impl FleetFile {
     fn registry(&mut self, node: Node, directory: &FilePath, path: &Path<'_>) {
-        let mut fields = node.into_fields(&REGISTRY_KEYS, path, &mut self.mistakes);
+        let mut fields = node.into_fields(&REGISTRY_KEYS, path, &mut self.errors);
         let mut common = self.common(&mut fields, directory, path);
         let folder_id = self.text(&mut fields, "folder", path).unwrap_or_default();
         let log = self.log(&mut fields, path);
         let refused_publish = self.refused_publish(&mut fields, path).unwrap_or_default().into();
-        let sessions = sessions::settings(&mut fields, path, &mut self.mistakes);
-        let mailbox_s = sessions::value(&mut fields, "mailbox", path, &mut self.mistakes, period::mailbox);
+        let sessions = sessions::settings(&mut fields, path, &mut self.errors);
+        let mailbox_s = sessions::value(&mut fields, "mailbox", path, &mut self.errors, period::mailbox);
         let authorities = self.authorities(&mut fields, directory, path);
         let disabled = self.flag(&mut fields, "disabled", path);
-        let rules = rules::rules(&mut fields, path, &mut self.mistakes);
+        let rules = rules::rules(&mut fields, path, &mut self.errors);
         if let Some(node) = fields.take("source") {
-            let source = source::source(node, &Path::Key(path, "source"), &mut self.mistakes);
+            let source = source::source(node, &Path::Key(path, "source"), &mut self.errors);
             self.sources.push((self.objects.len(), source));
         }
         let word = common.word().to_owned();
@@ -278,7 +278,7 @@ impl FleetFile {
         let (path, skips_secrets) = (Path::Key(path, "outputs"), self.skips_secrets);
         let Some(node) = fields.take("outputs") else { return };
         for (location, output, keys) in
-            outputs::outputs(node, directory, skips_secrets, &path, &mut self.mistakes)
+            outputs::outputs(node, directory, skips_secrets, &path, &mut self.errors)
         {
             let title = format!("output {}/{}", parent.word, output.name);
             let object = Object { keys, ..Object::unlisted(location, title, Message::Output(output)) };
@@ -289,25 +289,23 @@ impl FleetFile {
     /// Parses a registry's `devices`, then its `devices_from` files.
     fn devices(&mut self, fields: &mut Fields, directory: &FilePath, path: &Path<'_>, parent: &Parent) {
         let devices = Path::Key(path, "devices");
-        let nodes = fields
-            .take("devices")
-            .map(|node| node.into_list(&devices, &mut self.mistakes))
-            .unwrap_or_default();
+        let nodes =
+            fields.take("devices").map(|node| node.into_list(&devices, &mut self.errors)).unwrap_or_default();
         for (index, node) in nodes.into_iter().enumerate() {
             self.device(node, directory, &Path::Index(&devices, index), parent);
         }
         let from = Path::Key(path, "devices_from");
         let nodes = fields
             .take("devices_from")
-            .map(|node| node.into_list(&from, &mut self.mistakes))
+            .map(|node| node.into_list(&from, &mut self.errors))
             .unwrap_or_default();
         for (index, node) in nodes.into_iter().enumerate() {
             let path = Path::Index(&from, index);
             let location = node.location;
-            let Some(file) = node.into_text(&path, &mut self.mistakes) else { continue };
+            let Some(file) = node.into_text(&path, &mut self.errors) else { continue };
             let file = directory.join(file);
-            let nodes = files::devices(&file, self.encoding, &mut self.mistakes).unwrap_or_else(|error| {
-                self.mistakes.add(location, &path, format!("cannot read {}: {error}", file.display()));
+            let nodes = files::devices(&file, self.encoding, &mut self.errors).unwrap_or_else(|error| {
+                self.errors.add(location, &path, format!("cannot read {}: {error}", file.display()));
                 Vec::new()
             });
             for node in nodes {
@@ -317,7 +315,7 @@ impl FleetFile {
     }
 
     fn device(&mut self, node: Node, directory: &FilePath, path: &Path<'_>, parent: &Parent) {
-        let mut fields = node.into_fields(&DEVICE_KEYS, path, &mut self.mistakes);
+        let mut fields = node.into_fields(&DEVICE_KEYS, path, &mut self.errors);
         let mut common = self.common(&mut fields, directory, path);
         let topic_aliases = fields.take("topic_aliases").map(|node| {
             let path = Path::Key(path, "topic_aliases");
@@ -345,15 +343,15 @@ impl FleetFile {
     }
 
     fn broker(&mut self, node: Node, directory: &FilePath, path: &Path<'_>) {
-        let mut fields = node.into_fields(&BROKER_KEYS, path, &mut self.mistakes);
+        let mut fields = node.into_fields(&BROKER_KEYS, path, &mut self.errors);
         let mut common = self.common(&mut fields, directory, path);
         let folder_id = self.text(&mut fields, "folder", path).unwrap_or_default();
         let log = self.log(&mut fields, path);
         let refused_publish = self.refused_publish(&mut fields, path).unwrap_or_default().into();
-        let sessions = sessions::settings(&mut fields, path, &mut self.mistakes);
+        let sessions = sessions::settings(&mut fields, path, &mut self.errors);
         let retained = fields.take("retained");
         let retained =
-            retained.and_then(|node| node.into_flag(&Path::Key(path, "retained"), &mut self.mistakes));
+            retained.and_then(|node| node.into_flag(&Path::Key(path, "retained"), &mut self.errors));
         self.check_unique(&mut common, format!("broker in folder {folder_id:?}"), path);
         let title = format!("broker {}", common.word());
         let parent = Parent {
@@ -401,34 +399,34 @@ impl FleetFile {
         let location_of = |key: &str| {
             locations.iter().find(|(known, _)| *known == key).map_or(location, |(_, location)| *location)
         };
-        let known = self.mistakes.count();
+        let known = self.errors.count();
         let id = self.text(fields, "id", path).unwrap_or_default();
         let name = self.text(fields, "name", path).unwrap_or_default();
         if let Some(error) = id::check(&id).err().filter(|_| !id.is_empty()) {
-            self.mistakes.add_value(location_of("id"), &Path::Key(path, "id"), error, &id);
+            self.errors.add_value(location_of("id"), &Path::Key(path, "id"), error, &id);
         }
         if let Err(error) = check_name(&name) {
-            self.mistakes.add_value(location_of("name"), &Path::Key(path, "name"), error, &name);
+            self.errors.add_value(location_of("name"), &Path::Key(path, "name"), error, &name);
         }
         if id.is_empty() && name.is_empty() {
-            self.mistakes.add(location, path, "needs a name or an ID");
+            self.errors.add(location, path, "needs a name or an ID");
         }
-        let is_identified = self.mistakes.count() == known;
+        let is_identified = self.errors.count() == known;
         let description = self.text(fields, "description", path).filter(|text| {
             let path = Path::Key(path, "description");
             check_description(text)
-                .map_err(|error| self.mistakes.add(location_of("description"), &path, error))
+                .map_err(|error| self.errors.add(location_of("description"), &path, error))
                 .is_ok()
         });
         let labels = fields.take("labels").map(|node| self.labels(node, &Path::Key(path, "labels")));
-        let created_at = sessions::value(fields, "created_at", path, &mut self.mistakes, |text| {
+        let created_at = sessions::value(fields, "created_at", path, &mut self.errors, |text| {
             text.parse().map_err(|_| "must be a time such as 2026-03-24T09:55:21Z")
         });
         let certificates = fields.take("certificates").map(|node| {
-            credentials::certificates(node, directory, &Path::Key(path, "certificates"), &mut self.mistakes)
+            credentials::certificates(node, directory, &Path::Key(path, "certificates"), &mut self.errors)
         });
         let passwords = fields.take("passwords").map(|node| {
-            credentials::passwords(node, directory, &Path::Key(path, "passwords"), &mut self.mistakes)
+            credentials::passwords(node, directory, &Path::Key(path, "passwords"), &mut self.errors)
         });
         let (passwords, sources) = passwords.unwrap_or_default();
         let certificates = certificates.unwrap_or_default();
@@ -448,19 +446,19 @@ impl FleetFile {
     }
 
     fn text(&mut self, fields: &mut Fields, key: &str, path: &Path<'_>) -> Option<String> {
-        fields.take(key)?.into_text(&Path::Key(path, key), &mut self.mistakes)
+        fields.take(key)?.into_text(&Path::Key(path, key), &mut self.errors)
     }
 
     fn flag(&mut self, fields: &mut Fields, key: &str, path: &Path<'_>) -> Option<bool> {
-        fields.take(key)?.into_flag(&Path::Key(path, key), &mut self.mistakes)
+        fields.take(key)?.into_flag(&Path::Key(path, key), &mut self.errors)
     }
 
     fn pairs(&mut self, node: Node, path: &Path<'_>) -> Vec<(Location, String, String)> {
-        let entries = node.into_entries(path, &mut self.mistakes).into_iter();
+        let entries = node.into_entries(path, &mut self.errors).into_iter();
         let pairs = entries.filter_map(|(key, node)| {
             let value = match node.content {
                 node::Content::Nothing => String::new(),
-                _ => node.into_text(&Path::Key(path, &key.text), &mut self.mistakes)?,
+                _ => node.into_text(&Path::Key(path, &key.text), &mut self.errors)?,
             };
             Some((key.location, key.text, value))
         });
@@ -471,13 +469,13 @@ impl FleetFile {
         let location = node.location;
         let mut pairs = self.pairs(node, path);
         pairs.retain(|(location, key, value)| {
-            Labels::parse([(key, value)]).map_err(|error| self.mistakes.add(*location, path, error)).is_ok()
+            Labels::parse([(key, value)]).map_err(|error| self.errors.add(*location, path, error)).is_ok()
         });
         let mut pairs: HashMap<String, String> =
             pairs.into_iter().map(|(_, key, value)| (key, value)).collect();
         if pairs.len() > LABELS_MAX {
             let rule = format!("must have at most {} entries", LABELS_MAX);
-            self.mistakes.add(location, path, rule);
+            self.errors.add(location, path, rule);
             pairs.clear();
         }
         pb::Pairs { pairs }
@@ -495,19 +493,19 @@ impl FleetFile {
                 true => checked,
                 false => checked.and_then(|()| alias::resolve_target(target, &device).map(drop)),
             };
-            checked.map_err(|error| self.mistakes.add_value(*location, path, error, value)).is_ok()
+            checked.map_err(|error| self.errors.add_value(*location, path, error, value)).is_ok()
         });
         if pairs.len() > alias::ALIASES_PER_DEVICE_MAX {
             let rule =
                 format!("must have at most {} entries (got {})", alias::ALIASES_PER_DEVICE_MAX, pairs.len());
-            self.mistakes.add(location, path, rule);
+            self.errors.add(location, path, rule);
             pairs.clear();
         }
         pb::Pairs { pairs: pairs.into_iter().map(|(_, alias, target)| (alias, target)).collect() }
     }
 
     fn refused_publish(&mut self, fields: &mut Fields, path: &Path<'_>) -> Option<pb::RefusedPublish> {
-        sessions::value(fields, "refused_publish", path, &mut self.mistakes, |text| {
+        sessions::value(fields, "refused_publish", path, &mut self.errors, |text| {
             match text.to_ascii_lowercase().as_str() {
                 "disconnect" => Ok(pb::RefusedPublish::Disconnect),
                 "drop" => Ok(pb::RefusedPublish::Drop),
@@ -518,24 +516,24 @@ impl FleetFile {
 
     fn log(&mut self, fields: &mut Fields, path: &Path<'_>) -> Option<pb::LogOptions> {
         let path = Path::Key(path, "log");
-        let mut fields = fields.take("log")?.into_fields(&LOG_KEYS, &path, &mut self.mistakes);
+        let mut fields = fields.take("log")?.into_fields(&LOG_KEYS, &path, &mut self.errors);
         let location = fields.location;
         let of_level = fields.locations(&["level"]).first().map_or(location, |(_, location)| *location);
         let level = self.text(&mut fields, "level", &path).map(|level| level.to_ascii_lowercase());
         let number = level.as_ref().and_then(|level| LOG_LEVELS.iter().position(|known| known == level));
         if level.is_some() && number.is_none() {
-            self.mistakes.add(
+            self.errors.add(
                 of_level,
                 &Path::Key(&path, "level"),
                 format!("must be one of {}", LOG_LEVELS.join(", ")),
             );
         }
         let disabled =
-            fields.take("off").and_then(|node| node.into_flag(&Path::Key(&path, "off"), &mut self.mistakes));
+            fields.take("off").and_then(|node| node.into_flag(&Path::Key(&path, "off"), &mut self.errors));
         let group = self.text(&mut fields, "group", &path).map(pb::log_options::Destination::LogGroupId);
         let folder = self.text(&mut fields, "folder", &path).map(pb::log_options::Destination::FolderId);
         if group.is_some() && folder.is_some() {
-            self.mistakes.add(location, &path, "may have only one of group, folder");
+            self.errors.add(location, &path, "may have only one of group, folder");
         }
         Some(pb::LogOptions {
             disabled: disabled.unwrap_or_default(),
@@ -552,8 +550,8 @@ impl FleetFile {
             let location =
                 common.fields.iter().find(|(known, _)| *known == key).map_or(common.location, |(_, at)| *at);
             if let Some(first) = self.known.insert((scope, text.clone()), location) {
-                let rule = format!("{text:?} is taken by {}", self.mistakes.show(first));
-                self.mistakes.add(location, &Path::Key(path, key), rule);
+                let rule = format!("{text:?} is taken by {}", self.errors.show(first));
+                self.errors.add(location, &Path::Key(path, key), rule);
                 common.is_identified = false;
             }
         }

@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 
 use super::keys::{KeyLocations, KeyReader, nearest};
 use crate::resource_keys;
-use crate::tree::location::{Location, Mistakes, Path};
+use crate::tree::location::{FileErrors, Location, Path};
 use crate::tree::node::Node;
 
 /// Parses a list of outputs, reporting and skipping invalid ones.
@@ -17,28 +17,27 @@ pub(super) fn outputs(
     directory: &FilePath,
     skips_secrets: bool,
     path: &Path<'_>,
-    mistakes: &mut Mistakes,
+    errors: &mut FileErrors,
 ) -> Vec<(Location, Output, KeyLocations)> {
     let (mut found, mut names) = (Vec::new(), HashMap::new());
-    for (index, node) in node.into_list(path, mistakes).into_iter().enumerate() {
-        let (location, path, known) = (node.location, Path::Index(path, index), mistakes.count());
-        let (keys, locations) =
-            KeyReader::new(directory, skips_secrets, mistakes).read::<Output>(node, &path);
+    for (index, node) in node.into_list(path, errors).into_iter().enumerate() {
+        let (location, path, known) = (node.location, Path::Index(path, index), errors.count());
+        let (keys, locations) = KeyReader::new(directory, skips_secrets, errors).read::<Output>(node, &path);
         let at = |key| nearest(&locations, key).unwrap_or(location);
         match keys["name"].as_str() {
-            None => mistakes.add(location, &path, "needs a name"),
+            None => errors.add(location, &path, "needs a name"),
             Some(name) => {
                 if let Some(first) = names.insert(name.to_owned(), at("name")) {
-                    let rule = format!("{name:?} is taken by {}", mistakes.show(first));
-                    mistakes.add(at("name"), &Path::Key(&path, "name"), rule);
+                    let rule = format!("{name:?} is taken by {}", errors.show(first));
+                    errors.add(at("name"), &Path::Key(&path, "name"), rule);
                 }
             }
         }
         if let Err(rule) = check_topics(&keys) {
-            mistakes.add(at("topics"), &Path::Key(&path, "topics"), rule);
+            errors.add(at("topics"), &Path::Key(&path, "topics"), rule);
         }
-        if mistakes.count() == known {
-            let output = resource_keys::from_json(keys).map_err(|error| mistakes.add(location, &path, error));
+        if errors.count() == known {
+            let output = resource_keys::from_json(keys).map_err(|error| errors.add(location, &path, error));
             found.extend(output.map(|output| (location, output, locations)));
         }
     }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use rookery_engine::domain::rule::{Rule, RuleError, check_rules};
 use rookery_proto::rookery::fleet::v1::Rule as Message;
 
-use crate::tree::location::{Location, Mistakes, Path};
+use crate::tree::location::{FileErrors, Location, Path};
 use crate::tree::node::{Fields, Node};
 
 const RULE_KEYS: [&str; 4] = ["devices", "publish", "subscribe", "note"];
@@ -14,68 +14,68 @@ const RULE_KEYS: [&str; 4] = ["devices", "publish", "subscribe", "note"];
 type Places = HashMap<String, (Location, String, Option<String>)>;
 
 /// Parses a registry's rules. `None` if the key is absent or has errors.
-pub(super) fn rules(registry: &mut Fields, path: &Path<'_>, mistakes: &mut Mistakes) -> Option<Vec<Message>> {
+pub(super) fn rules(registry: &mut Fields, path: &Path<'_>, errors: &mut FileErrors) -> Option<Vec<Message>> {
     let path = Path::Key(path, "rules");
     if let Some(location) = registry.without_value("rules") {
-        mistakes.note(location, &path, "has no value, so the rules are unchanged; `rules: []` removes them");
+        errors.note(location, &path, "has no value, so the rules are unchanged; `rules: []` removes them");
     }
     let node = registry.take("rules")?;
-    let (list, known, mut places) = (node.location, mistakes.count(), Places::new());
-    let nodes = node.into_list(&path, mistakes).into_iter().enumerate();
+    let (list, known, mut places) = (node.location, errors.count(), Places::new());
+    let nodes = node.into_list(&path, errors).into_iter().enumerate();
     let rules: Vec<Message> =
-        nodes.map(|(index, node)| rule(node, index, &path, &mut places, mistakes)).collect();
-    for mistake in check_rules(&rules.iter().map(domain_rule).collect::<Vec<_>>()) {
-        match places.get(&mistake.position) {
+        nodes.map(|(index, node)| rule(node, index, &path, &mut places, errors)).collect();
+    for invalid in check_rules(&rules.iter().map(domain_rule).collect::<Vec<_>>()) {
+        match places.get(&invalid.position) {
             // `rule` has already reported this error in fleet file terms.
-            _ if mistake.error == RuleError::AllowsNothing => {}
+            _ if invalid.error == RuleError::AllowsNothing => {}
             Some((location, name, Some(pattern))) => {
-                mistakes.add_value(*location, &Path::Key(&Path::Root, name), mistake.error, pattern)
+                errors.add_value(*location, &Path::Key(&Path::Root, name), invalid.error, pattern)
             }
             Some((location, name, None)) => {
-                mistakes.add(*location, &Path::Key(&Path::Root, name), mistake.error)
+                errors.add(*location, &Path::Key(&Path::Root, name), invalid.error)
             }
-            None => mistakes.add(list, &path, mistake.error),
+            None => errors.add(list, &path, invalid.error),
         }
     }
-    (mistakes.count() == known).then_some(rules)
+    (errors.count() == known).then_some(rules)
 }
 
 /// Parses a rule. Invalid parts are reported and omitted, so that the rest can be checked in the same run.
-fn rule(node: Node, index: usize, list: &Path<'_>, places: &mut Places, mistakes: &mut Mistakes) -> Message {
-    let (location, path, known) = (node.location, Path::Index(list, index), mistakes.count());
+fn rule(node: Node, index: usize, list: &Path<'_>, places: &mut Places, errors: &mut FileErrors) -> Message {
+    let (location, path, known) = (node.location, Path::Index(list, index), errors.count());
     let mut place = |part: &str, location: Location, path: &Path<'_>, pattern: Option<String>| {
         places.insert(format!("rules[{index}]{part}"), (location, path.to_string(), pattern));
     };
     place("", location, &path, None);
-    let mut fields = node.into_fields(&RULE_KEYS, &path, mistakes);
+    let mut fields = node.into_fields(&RULE_KEYS, &path, errors);
     let [publish, subscribe] = ["publish", "subscribe"].map(|key| {
         let (path, mut patterns) = (Path::Key(&path, key), Vec::new());
-        let nodes = fields.take(key).map(|node| node.into_list(&path, mistakes)).unwrap_or_default();
+        let nodes = fields.take(key).map(|node| node.into_list(&path, errors)).unwrap_or_default();
         for (number, node) in nodes.into_iter().enumerate() {
             let path = Path::Index(&path, number);
             let location = node.location;
-            let pattern = node.into_text(&path, mistakes);
+            let pattern = node.into_text(&path, errors);
             place(&format!(".{key}[{}]", patterns.len()), location, &path, pattern.clone());
             patterns.extend(pattern);
         }
         patterns
     });
-    if publish.is_empty() && subscribe.is_empty() && mistakes.count() == known {
-        mistakes.add(location, &path, "needs publish or subscribe: a list of topics");
+    if publish.is_empty() && subscribe.is_empty() && errors.count() == known {
+        errors.add(location, &path, "needs publish or subscribe: a list of topics");
     }
     let of_devices = Path::Key(&path, "devices");
     if let Some(location) = fields.without_value("devices") {
         let rule = "has no condition; add one, or omit the key to select every device";
-        mistakes.add(location, &of_devices, rule);
+        errors.add(location, &of_devices, rule);
     }
     let devices = fields.take("devices").map(|node| {
         place(".devices", node.location, &of_devices, None);
-        selector(node, &of_devices, mistakes)
+        selector(node, &of_devices, errors)
     });
     let note = fields.take("note").and_then(|node| {
         let path = Path::Key(&path, "note");
         place(".note", node.location, &path, None);
-        node.into_text(&path, mistakes)
+        node.into_text(&path, errors)
     });
     Message {
         devices: devices.unwrap_or_default().into_iter().collect(),
@@ -95,13 +95,13 @@ fn domain_rule(rule: &Message) -> Rule {
     }
 }
 
-fn selector(node: Node, path: &Path<'_>, mistakes: &mut Mistakes) -> Vec<(String, String)> {
+fn selector(node: Node, path: &Path<'_>, errors: &mut FileErrors) -> Vec<(String, String)> {
     let mut selector = Vec::new();
-    for (key, node) in node.into_entries(path, mistakes) {
+    for (key, node) in node.into_entries(path, errors) {
         let path = Path::Key(path, &key.text);
         if !["id", "name"].contains(&key.text.as_str()) && !key.text.starts_with("label.") {
-            mistakes.add(key.location, &path, "unknown key; expected id, name, label.KEY");
-        } else if let Some(value) = node.into_text(&path, mistakes) {
+            errors.add(key.location, &path, "unknown key; expected id, name, label.KEY");
+        } else if let Some(value) = node.into_text(&path, errors) {
             selector.push((key.text.clone(), value));
         }
     }

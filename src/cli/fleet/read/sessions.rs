@@ -5,15 +5,15 @@ use std::fmt::Display;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use crate::session_settings::{GivenSessionSettings, LIMIT_KEYS, seconds, set_limit};
-use crate::tree::location::{Mistakes, Path};
+use crate::tree::location::{FileErrors, Path};
 use crate::tree::node::Fields;
 
 /// Parses the session settings. Absent and invalid ones are left unset.
-pub(super) fn settings(space: &mut Fields, path: &Path<'_>, mistakes: &mut Mistakes) -> GivenSessionSettings {
+pub(super) fn settings(space: &mut Fields, path: &Path<'_>, errors: &mut FileErrors) -> GivenSessionSettings {
     GivenSessionSettings {
-        expiry_s: value(space, "session_expiry", path, mistakes, seconds),
-        device_queue: limits(space, "device_queue", path, mistakes),
-        backend_queue: limits(space, "backend_queue", path, mistakes),
+        expiry_s: value(space, "session_expiry", path, errors, seconds),
+        device_queue: limits(space, "device_queue", path, errors),
+        backend_queue: limits(space, "backend_queue", path, errors),
     }
 }
 
@@ -21,13 +21,13 @@ fn limits(
     space: &mut Fields,
     key: &str,
     path: &Path<'_>,
-    mistakes: &mut Mistakes,
+    errors: &mut FileErrors,
 ) -> Option<pb::QueueLimits> {
     let path = Path::Key(path, key);
-    let mut fields = space.take(key)?.into_fields(&LIMIT_KEYS, &path, mistakes);
+    let mut fields = space.take(key)?.into_fields(&LIMIT_KEYS, &path, errors);
     let mut limits = pb::QueueLimits::default();
     for key in LIMIT_KEYS {
-        value(&mut fields, key, &path, mistakes, |text| set_limit(&mut limits, key, text));
+        value(&mut fields, key, &path, errors, |text| set_limit(&mut limits, key, text));
     }
     Some(limits)
 }
@@ -37,11 +37,11 @@ pub(super) fn value<T, E: Display>(
     fields: &mut Fields,
     key: &str,
     path: &Path<'_>,
-    mistakes: &mut Mistakes,
+    errors: &mut FileErrors,
     read: impl FnOnce(&str) -> Result<T, E>,
 ) -> Option<T> {
     let (node, path) = (fields.take(key)?, Path::Key(path, key));
     let location = node.location;
-    let text = node.into_text(&path, mistakes)?;
-    read(&text).map_err(|error| mistakes.add_value(location, &path, error, &text)).ok()
+    let text = node.into_text(&path, errors)?;
+    read(&text).map_err(|error| errors.add_value(location, &path, error, &text)).ok()
 }

@@ -1,29 +1,29 @@
 //! The key `source` of a registry, which `rookery import` writes.
 
 use crate::source::{ImportSource, SourcePart};
-use crate::tree::location::{Mistakes, Path};
+use crate::tree::location::{FileErrors, Path};
 use crate::tree::node::Node;
 
 const SOURCE_KEYS: [&str; 2] = ["name", "complete"];
 
 /// Parses the `source` map.
-pub(super) fn source(node: Node, path: &Path<'_>, mistakes: &mut Mistakes) -> ImportSource {
+pub(super) fn source(node: Node, path: &Path<'_>, errors: &mut FileErrors) -> ImportSource {
     let location = node.location;
-    let mut fields = node.into_fields(&SOURCE_KEYS, path, mistakes);
-    let name = fields.take("name").and_then(|node| node.into_text(&Path::Key(path, "name"), mistakes));
+    let mut fields = node.into_fields(&SOURCE_KEYS, path, errors);
+    let name = fields.take("name").and_then(|node| node.into_text(&Path::Key(path, "name"), errors));
     let mut source = ImportSource { name: name.unwrap_or_default(), complete: Vec::new() };
     if !ImportSource::is_name(&source.name) {
-        mistakes.add(location, &Path::Key(path, "name"), ImportSource::NAME_RULE);
+        errors.add(location, &Path::Key(path, "name"), ImportSource::NAME_RULE);
     }
     let path = Path::Key(path, "complete");
-    for node in fields.take("complete").map(|node| node.into_list(&path, mistakes)).unwrap_or_default() {
+    for node in fields.take("complete").map(|node| node.into_list(&path, errors)).unwrap_or_default() {
         let location = node.location;
-        let Some(word) = node.into_text(&path, mistakes) else { continue };
+        let Some(word) = node.into_text(&path, errors) else { continue };
         match SourcePart::ALL.into_iter().find(|part| part.as_str() == word) {
             Some(part) => source.complete.push(part),
             None => {
                 let known = SourcePart::ALL.map(SourcePart::as_str).join(", ");
-                mistakes.add(location, &path, format!("may have {known}"));
+                errors.add(location, &path, format!("may have {known}"));
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Converts table rows to the same device nodes that YAML and JSON files produce.
 
 use crate::table::{self, DeviceRow, DeviceTable, Field, NoHeader, TableColumn, TableOptions};
-use crate::tree::location::{Location, Mistakes, Path};
+use crate::tree::location::{FileErrors, Location, Path};
 use crate::tree::node::{Content, Key, Node};
 
 /// The password ID for a password from a table.
@@ -22,7 +22,7 @@ const YES: [&str; 6] = ["true", "yes", "1", "wahr", "vrai", "истина"];
 const NO: [&str; 6] = ["false", "no", "0", "falsch", "faux", "ложь"];
 
 /// The devices of a table, one per line.
-pub(super) fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> {
+pub(super) fn read(text: &str, file: u32, errors: &mut FileErrors) -> Vec<Node> {
     let at = |line: usize| Location::new(file, line, 0);
     let table = match table::read(text, &OPTIONS) {
         Ok(table) => table,
@@ -34,15 +34,15 @@ pub(super) fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> 
                     (line, "needs a header row with a `name` or `id` column".to_owned())
                 }
             };
-            mistakes.add(at(line), &Path::Root, rule);
+            errors.add(at(line), &Path::Root, rule);
             return Vec::new();
         }
     };
     for (number, column) in (1..).zip(&table.columns).filter(|(_, column)| column.fields.is_empty()) {
-        unknown_column(number, column, at(table.header_line), mistakes);
+        unknown_column(number, column, at(table.header_line), errors);
     }
-    table.mistakes.iter().for_each(|(line, rule)| mistakes.add(at(*line), &Path::Root, rule));
-    table.notes.iter().for_each(|(line, remark)| mistakes.note(at(*line), &Path::Root, remark));
+    table.errors.iter().for_each(|(line, rule)| errors.add(at(*line), &Path::Root, rule));
+    table.notes.iter().for_each(|(line, remark)| errors.note(at(*line), &Path::Root, remark));
     // A label or alias column sets the whole map for every device, even if the device's cells are empty.
     let fields = || table.columns.iter().flat_map(|column| &column.fields);
     let has_labels = fields().any(|field| matches!(field, Field::Label(_)));
@@ -51,15 +51,15 @@ pub(super) fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> 
 }
 
 /// Ignores an unknown column with a note. A likely misspelling is an error, as it would drop labels or credentials.
-fn unknown_column(number: usize, column: &TableColumn, header: Location, mistakes: &mut Mistakes) {
+fn unknown_column(number: usize, column: &TableColumn, header: Location, errors: &mut FileErrors) {
     let (written, name) = (&column.name, column.name.to_lowercase());
     if name.is_empty() {
         let Some(line) = column.first_line else { return };
         let location = Location::new(header.file, line, 0);
         return match number {
             // Tools write row numbers in an unnamed first column.
-            1 => mistakes.note(location, &Path::Root, "the first column has no name and is ignored"),
-            _ => mistakes.add(location, &Path::Root, format!("cell {number} has no name in the header")),
+            1 => errors.note(location, &Path::Root, "the first column has no name and is ignored"),
+            _ => errors.add(location, &Path::Root, format!("cell {number} has no name in the header")),
         };
     }
     // The table reader has already reported duplicate columns.
@@ -73,10 +73,10 @@ fn unknown_column(number: usize, column: &TableColumn, header: Location, mistake
     if is_misspelt || has_key || KNOWN_PREFIXES.iter().any(|beginning| name.starts_with(beginning)) {
         let rule =
             format!("{written}: unknown column; expected {}, label.KEY, alias.ALIAS", known.join(", "));
-        mistakes.add(header, &Path::Root, rule);
+        errors.add(header, &Path::Root, rule);
     } else {
         let remark = format!("{written}: unknown column, ignored; name a label column label.KEY");
-        mistakes.note(header, &Path::Root, remark);
+        errors.note(header, &Path::Root, remark);
     }
 }
 

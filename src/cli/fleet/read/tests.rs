@@ -17,11 +17,11 @@ fn fleet(files: &[(&str, &str)]) -> FleetFile {
     read(&directory.path().join(files[0].0), None).unwrap()
 }
 
-fn mistakes(fleet: &FleetFile) -> Vec<String> {
-    let mistakes = &fleet.mistakes;
+fn errors(fleet: &FleetFile) -> Vec<String> {
+    let errors = &fleet.errors;
     let name = |file: &str| FilePath::new(file).file_name().unwrap().to_str().unwrap().to_owned();
-    let told = mistakes.sorted().into_iter().map(|it| {
-        let at = mistakes.show(it.location);
+    let told = errors.sorted().into_iter().map(|it| {
+        let at = errors.show(it.location);
         format!("{}: {}", name(&at), it.message)
     });
     told.collect()
@@ -43,7 +43,7 @@ registries:
     devices_from: [none.csv]
 outputs: []
 ";
-    let said = mistakes(&fleet(&[("f.yaml", text)]));
+    let said = errors(&fleet(&[("f.yaml", text)]));
     let expected = [
         "f.yaml:2:5: registries[0].name: must match [A-Za-z0-9._:@-]* (got ' ')",
         "f.yaml:3:5: registries[0].lables: unknown key; did you mean labels?",
@@ -78,7 +78,7 @@ fn devices_of_tables_and_lines_follow_their_registry() {
         ("d.jsonl", "{\"id\":\"AA:BB\",\"topic_aliases\":{\"t\":\"$devices/{id}/events\"}}\n"),
     ];
     let fleet = fleet(&files);
-    assert_eq!(mistakes(&fleet), Vec::<String>::new());
+    assert_eq!(errors(&fleet), Vec::<String>::new());
     let titles: Vec<_> = fleet.objects.iter().map(|object| object.title.as_str()).collect();
     assert_eq!(titles, ["registry a", "device a/d1", "device a/AA:BB", "registry B.1"]);
     let Some(Message::Device(device)) = &fleet.objects[1].message.object else { panic!("a device") };
@@ -91,7 +91,7 @@ fn devices_of_tables_and_lines_follow_their_registry() {
 #[test]
 fn rules_are_read_and_checked() {
     let text = "registries:\n- name: a\n  rules:\n  - {publish: ['dt/{name}/#'], devices: {label.role: pump, colour: red}}\n";
-    let said = mistakes(&fleet(&[("f.yaml", text)]));
+    let said = errors(&fleet(&[("f.yaml", text)]));
     assert_eq!(said.len(), 1, "{said:?}");
     assert!(
         said[0].contains("rules[0].devices.colour: unknown key; expected id, name, label.KEY"),
@@ -104,12 +104,12 @@ fn a_null_device_selector_is_an_error() {
     let yaml = "registries:\n- name: a\n  rules:\n  - devices:\n      # id: x\n    publish: [a]\n";
     let json = r#"{"registries": [{"name": "a", "rules": [{"devices": null, "publish": ["a"]}]}]}"#;
     for text in [yaml, json] {
-        let said = mistakes(&fleet(&[("f", text)]));
+        let said = errors(&fleet(&[("f", text)]));
         assert!(said.len() == 1 && said[0].contains("rules[0].devices: has no condition"), "{said:?}");
     }
-    assert_eq!(mistakes(&fleet(&[("f", &json.replace("null", "{}"))])), Vec::<String>::new());
+    assert_eq!(errors(&fleet(&[("f", &json.replace("null", "{}"))])), Vec::<String>::new());
     let without_rules = fleet(&[("f", "registries:\n- name: a\n  rules:\n  # - publish: [a]\n")]);
-    assert!(without_rules.mistakes.notes()[0].message.contains("the rules are unchanged"));
+    assert!(without_rules.errors.notes()[0].message.contains("the rules are unchanged"));
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn registries_that_share_their_devices_by_a_merge_have_each_their_own() {
     let text = "x-plant: &plant {devices: [{name: pump}]}\nregistries: [{<<: *plant, name: a}, {<<: *plant, name: b}]\n";
     for text in [text.to_owned(), format!("{{{}}}", text.replacen('\n', ", ", 1))] {
         let fleet = fleet(&[("f.yaml", &text)]);
-        assert_eq!(mistakes(&fleet), Vec::<String>::new());
+        assert_eq!(errors(&fleet), Vec::<String>::new());
         let titles: Vec<_> = fleet.objects.iter().map(|object| object.title.as_str()).collect();
         assert_eq!(titles, ["registry a", "device a/pump", "registry b", "device b/pump"]);
     }
@@ -129,14 +129,14 @@ fn unknown_columns_are_noted_and_misspelled_ones_rejected() {
         fleet(&[("f.yaml", "registries: [{name: a, devices_from: [d.csv]}]"), ("d.csv", table)])
     };
     let fleet = with(",name,Password Generate,Remarks,Serial no.\n0,a,FALSE,x\n1,b,TRUE,\n");
-    assert_eq!((mistakes(&fleet), fleet.mistakes.notes().len()), (vec![], 3));
+    assert_eq!((errors(&fleet), fleet.errors.notes().len()), (vec![], 3));
     assert_eq!(fleet.objects.iter().map(|object| object.passwords.len()).collect::<Vec<_>>(), [0, 0, 1]);
     for column in ["descripton", "lable.role", "labels.role", "certificate", "password", "Name"] {
-        let said = mistakes(&with(&format!("name,{column}\r\na,b\r\n")));
+        let said = errors(&with(&format!("name,{column}\r\na,b\r\n")));
         assert!(said.len() == 1 && said[0].starts_with(&format!("d.csv:1: {column}: ")), "{said:?}");
     }
-    assert_eq!(mistakes(&with("name,,id\r\n\r\na,b,c\r\n")), ["d.csv:3: cell 2 has no name in the header"]);
-    assert!(mistakes(&with("PK\u{3}\u{4}"))[0].contains("save the sheet as CSV"));
+    assert_eq!(errors(&with("name,,id\r\n\r\na,b,c\r\n")), ["d.csv:3: cell 2 has no name in the header"]);
+    assert!(errors(&with("PK\u{3}\u{4}"))[0].contains("save the sheet as CSV"));
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn devices_in_json_are_a_list_or_lines_whatever_their_file_is_called() {
         {
             let file = format!("registries: [{{name: r, devices_from: [{name}]}}]");
             let fleet = fleet(&[("f.yaml", &file), (name, text)]);
-            assert_eq!((mistakes(&fleet), fleet.objects.len()), (vec![], 3), "{name}: {text}");
+            assert_eq!((errors(&fleet), fleet.objects.len()), (vec![], 3), "{name}: {text}");
         }
     }
 }
@@ -160,7 +160,7 @@ fn every_file_of_a_folder_is_read_whatever_is_wrong_with_another() {
     for (name, bytes) in files {
         std::fs::write(folder.path().join(name), bytes).unwrap();
     }
-    let said = mistakes(&read(folder.path(), None).unwrap());
+    let said = errors(&read(folder.path(), None).unwrap());
     assert!(
         said.len() == 2 && said[0].contains("--encoding") && said[1].starts_with("b.YML:1:11"),
         "{said:?}"
@@ -184,11 +184,11 @@ proptest! {
     #![proptest_config(seeded())]
 
     #[test]
-    fn mistakes_of_a_damaged_file_are_in_its_lines(text in damaged(Just(SAMPLE.to_owned()))) {
+    fn errors_of_a_damaged_file_are_in_its_lines(text in damaged(Just(SAMPLE.to_owned()))) {
         let mut fleet = FleetFile::default();
         fleet.take_file("f", FilePath::new(""), &text);
         let lines = text.split(['\r', '\n']).count();
-        prop_assert!(fleet.mistakes.sorted().iter().all(|it| (1..=lines).contains(&(it.location.line as usize))));
+        prop_assert!(fleet.errors.sorted().iter().all(|it| (1..=lines).contains(&(it.location.line as usize))));
         // A device sent without its registry would be assigned to the previous registry.
         let first = fleet.objects.first().and_then(|object| object.message.object.as_ref());
         prop_assert!(!matches!(first, Some(Message::Device(_))));

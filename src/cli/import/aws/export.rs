@@ -9,8 +9,8 @@ use rookery_engine::verify::certificate::{CertificateError, parse_pem};
 
 use super::policy::{self, Policy};
 use crate::error::CliError;
+use crate::import::errors::{FileLine, ImportErrors};
 use crate::import::files::{self, SourceContent};
-use crate::import::mistakes::{FileLine, ImportMistakes};
 use crate::import::report::{ImportReport, code};
 use crate::tree::node::Node;
 
@@ -79,13 +79,13 @@ struct ArnList {
 pub fn read(
     path: &Path,
     encoding: Option<TextEncoding>,
-    mistakes: &mut ImportMistakes,
+    errors: &mut ImportErrors,
     report: &mut ImportReport,
 ) -> Result<AwsExport, CliError> {
     let mut export = AwsExport::default();
     let (mut principals, mut targets) = (Vec::new(), Vec::new());
     let (mut unknown, mut cut) = (Vec::new(), Vec::new());
-    for source in files::read(path, encoding, mistakes)? {
+    for source in files::read(path, encoding, errors)? {
         let SourceContent::Values(nodes) = source.content else {
             unknown.push(code(&source.location.file));
             continue;
@@ -104,11 +104,11 @@ pub fn read(
             if node.has_any(&["principals"]) {
                 principals.push(list(texts("principals")));
             } else if let Some(description) = node.get("certificate_description") {
-                export.certificate(description, &location, mistakes);
+                export.certificate(description, &location, errors);
             } else if node.has_any(&["certificates"]) {
                 node.list("certificates").iter().for_each(|listed| export.status(listed));
             } else if node.has_any(&["policy_document"]) {
-                export.policy(&node, &location, mistakes);
+                export.policy(&node, &location, errors);
             } else if node.has_any(&["thing_principal_objects"]) {
                 let objects = node.list("thing_principal_objects").iter();
                 principals.push(list(objects.map(|it| it.text("principal").to_owned()).collect()));
@@ -125,7 +125,7 @@ pub fn read(
             }
         }
     }
-    export.assign(principals, targets, mistakes);
+    export.assign(principals, targets, errors);
     report.missing("Truncated lists", "Export again without `--max-items` and `--no-paginate`.", cut);
     report.missing("Ignored files", "These files are not the output of a required command.", unknown);
     Ok(export)
@@ -145,7 +145,7 @@ impl AwsExport {
         }
     }
 
-    fn policy(&mut self, node: &Node, location: &FileLine, mistakes: &mut ImportMistakes) {
+    fn policy(&mut self, node: &Node, location: &FileLine, errors: &mut ImportErrors) {
         // `get-policy-version` also prints versions that are not in force.
         if node.text("is_default_version") == "false" {
             return;
@@ -153,7 +153,7 @@ impl AwsExport {
         let name = node.text("policy_name");
         match policy::read(node.text("policy_document")) {
             Ok(policy) => drop(self.policies.insert(name.to_owned(), policy)),
-            Err(error) => mistakes.add(location, format!("the policy {name:?} cannot be read: {error}")),
+            Err(error) => errors.add(location, format!("the policy {name:?} cannot be read: {error}")),
         }
     }
 
@@ -165,23 +165,23 @@ impl AwsExport {
         self.entry(node).is_inactive |= node.text("status") != "ACTIVE";
     }
 
-    fn certificate(&mut self, node: &Node, location: &FileLine, mistakes: &mut ImportMistakes) {
+    fn certificate(&mut self, node: &Node, location: &FileLine, errors: &mut ImportErrors) {
         self.status(node);
         match parse_pem(node.text("certificate_pem")) {
             Ok((_, pem)) => self.entry(node).pem = pem.into_owned(),
             Err(error @ (CertificateError::Key(_) | CertificateError::TooLarge(_))) => {
                 self.entry(node).defect = Some(error);
             }
-            Err(error) => mistakes.add(location, error),
+            Err(error) => errors.add(location, error),
         }
     }
 
-    fn assign(&mut self, principals: Vec<ArnList>, targets: Vec<ArnList>, mistakes: &mut ImportMistakes) {
+    fn assign(&mut self, principals: Vec<ArnList>, targets: Vec<ArnList>, errors: &mut ImportErrors) {
         for ArnList { location, stem, arns, .. } in principals {
             let name = ends(&stem).find(|name| self.things.contains_key(*name));
             let Some(thing) = name.and_then(|name| self.things.get_mut(name)) else {
                 let rule = "the file name must end with the thing name, because the content does not identify the thing";
-                mistakes.add(&location, rule);
+                errors.add(&location, rule);
                 continue;
             };
             let certificates = arns.iter().filter_map(|arn| certificate_of(arn));
@@ -190,7 +190,7 @@ impl AwsExport {
         for ArnList { location, stem, arns, is_cut } in targets {
             let Some(policy) = ends(&stem).find(|name| self.policies.contains_key(*name)) else {
                 let rule = "the file name must end with the policy name, and the policy's get-policy output must be present";
-                mistakes.add(&location, rule);
+                errors.add(&location, rule);
                 continue;
             };
             let targets = self.targets.entry(policy.to_owned()).or_default();

@@ -16,9 +16,9 @@ use self::attachments::Attachments;
 use self::decision::CertificateAccess;
 use self::export::{AwsCertificate, AwsExport, Thing};
 use self::variables::PolicyContext;
+use super::errors::ImportErrors;
 use super::fleet::{ImportedCertificate, ImportedDevice, ImportedFleet};
 use super::labels::{self, Changed};
-use super::mistakes::ImportMistakes;
 use super::names::NameMapper;
 use super::report::{ImportReport, code, codes};
 use super::rights::{self, SourceRights};
@@ -39,13 +39,13 @@ const SESSION_EXPIRY_S: u32 = 3600;
 /// # Errors
 /// [`CliError`] listing the errors in all files.
 pub fn import(arguments: &AwsArguments) -> Result<(ImportedFleet, ImportReport), CliError> {
-    let mut mistakes = ImportMistakes::default();
+    let mut errors = ImportErrors::default();
     let mut report = ImportReport::new("AWS IoT Core");
     let mut registry = registry_of(&arguments.registry)?;
     let complete = [SourcePart::Devices, SourcePart::Labels, SourcePart::Certificates];
     registry.source = source_of(&arguments.source, &complete)?;
-    let export = export::read(&arguments.path, arguments.text.encoding, &mut mistakes, &mut report)?;
-    mistakes.check()?;
+    let export = export::read(&arguments.path, arguments.text.encoding, &mut errors, &mut report)?;
+    errors.check()?;
     if export.things.is_empty() {
         return Err(CliError::NotDone(format!(
             "{} contains no things: specify the directory with the output of `aws iot list-things`",

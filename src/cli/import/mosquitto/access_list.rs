@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::entry::{AccessEntry, Placeholders};
-use crate::import::mistakes::{FileLine, ImportMistakes};
+use crate::import::errors::{FileLine, ImportErrors};
 
 /// A parsed `acl_file`.
 #[derive(Default)]
@@ -35,7 +35,7 @@ impl AccessList {
     }
 }
 
-pub(super) fn read(text: &str, location: &FileLine, mistakes: &mut ImportMistakes) -> AccessList {
+pub(super) fn read(text: &str, location: &FileLine, errors: &mut ImportErrors) -> AccessList {
     let mut list = AccessList::default();
     let mut user = None;
     for (number, line) in (1..).zip(text.lines()) {
@@ -44,13 +44,13 @@ pub(super) fn read(text: &str, location: &FileLine, mistakes: &mut ImportMistake
             continue;
         }
         match split(line) {
-            (_, "") => mistakes.add(&location.at(number), "needs a value after the first word"),
+            (_, "") => errors.add(&location.at(number), "needs a value after the first word"),
             ("user", name) => {
                 list.users.entry(name.to_owned()).or_default();
                 user = Some(name);
             }
             (word @ ("topic" | "pattern"), rest) => match (access(rest, word == "pattern"), user) {
-                (None, _) => mistakes.add(
+                (None, _) => errors.add(
                     &location.at(number),
                     "the word before the topic must be read, write, readwrite or deny",
                 ),
@@ -58,7 +58,7 @@ pub(super) fn read(text: &str, location: &FileLine, mistakes: &mut ImportMistake
                 (Some(line), Some(user)) => list.users.entry(user.to_owned()).or_default().push(line),
                 (Some(line), None) => list.anonymous.extend(line.entry.is_allow.then_some(line.entry.topic)),
             },
-            _ => mistakes.add(&location.at(number), "must begin with user, topic or pattern"),
+            _ => errors.add(&location.at(number), "must begin with user, topic or pattern"),
         }
     }
     for lines in list.users.values_mut().chain([&mut list.patterns]) {

@@ -7,8 +7,8 @@ use rookery_engine::input::document::{self, TextEncoding};
 use rookery_engine::input::file;
 
 use super::sessions::SessionOptions;
+use crate::import::errors::{FileLine, ImportErrors};
 use crate::import::files::FILE_BYTES_MAX;
-use crate::import::mistakes::{FileLine, ImportMistakes};
 use crate::import::report::code;
 
 /// Advice for a configuration that cannot be imported as a single fleet.
@@ -42,7 +42,7 @@ struct ConfigurationReader<'a> {
     listeners: Vec<SecurityFiles>,
     sessions: &'a mut SessionOptions,
     unsupported: &'a mut Vec<String>,
-    mistakes: &'a mut ImportMistakes,
+    errors: &'a mut ImportErrors,
 }
 
 /// Reads the configuration and its includes. Adds relevant but unsupported options to `unsupported`.
@@ -51,7 +51,7 @@ pub(super) fn read(
     encoding: Option<TextEncoding>,
     sessions: &mut SessionOptions,
     unsupported: &mut Vec<String>,
-    mistakes: &mut ImportMistakes,
+    errors: &mut ImportErrors,
 ) -> SecurityFiles {
     let path = file::expand(path);
     let (folder, listeners) = (path.parent().unwrap_or(Path::new("")), vec![SecurityFiles::default()]);
@@ -62,14 +62,14 @@ pub(super) fn read(
         listeners,
         sessions,
         unsupported,
-        mistakes,
+        errors,
     };
     let is_read = reader.file(&path, true);
     let location = FileLine::file(path.display().to_string());
     let mut listeners = reader.listeners.into_iter().filter(|files| *files != SecurityFiles::default());
     let Some(mut files) = listeners.next() else {
         if is_read {
-            mistakes.add(
+            errors.add(
                 &location,
                 "has no password_file, acl_file or plugin_opt_config_file: there are no users",
             );
@@ -78,7 +78,7 @@ pub(super) fn read(
     };
     for other in listeners {
         if (&other.acl, &other.dynsec) != (&files.acl, &files.dynsec) {
-            mistakes.add(&location, format!("its listeners grant different permissions: {BY_HAND}"));
+            errors.add(&location, format!("its listeners grant different permissions: {BY_HAND}"));
         }
         files.passwords.extend(other.passwords);
     }
@@ -92,7 +92,7 @@ impl ConfigurationReader<'_> {
     fn file(&mut self, path: &Path, is_main: bool) -> bool {
         let location = FileLine::file(path.display().to_string());
         let Ok(text) = document::read(path, FILE_BYTES_MAX, self.encoding)
-            .map_err(|error| self.mistakes.add(&location, error))
+            .map_err(|error| self.errors.add(&location, error))
         else {
             return false;
         };
@@ -119,17 +119,17 @@ impl ConfigurationReader<'_> {
             "plugin" | "auth_plugin" if value.contains("dynamic_security") => {}
             "global_plugin" if value.contains("dynamic_security") && !self.is_per_listener => {}
             "plugin" | "auth_plugin" | "global_plugin" | "plugin_load" => {
-                self.mistakes.add(location, format!("this plugin may deny what the files allow: {BY_HAND}"));
+                self.errors.add(location, format!("this plugin may deny what the files allow: {BY_HAND}"));
             }
             "mount_point" => {
-                self.mistakes.add(location, format!("mount_point keeps listeners apart: {BY_HAND}"))
+                self.errors.add(location, format!("mount_point keeps listeners apart: {BY_HAND}"))
             }
             _ if UNSUPPORTED_OPTIONS.contains(&option) && value != "false" => {
                 self.unsupported.push(format!("{}: {}", code(&location.to_string()), code(option)));
             }
             _ => {
                 if let Err(rule) = self.sessions.read(option, value) {
-                    self.mistakes.add(location, format!("{option} {rule}"));
+                    self.errors.add(location, format!("{option} {rule}"));
                 }
             }
         }
@@ -140,7 +140,7 @@ impl ConfigurationReader<'_> {
         let entries =
             fs::read_dir(&folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
         let mut paths: Vec<PathBuf> = entries.unwrap_or_else(|error| {
-            self.mistakes.add(location, format!("cannot read {}: {error}", folder.display()));
+            self.errors.add(location, format!("cannot read {}: {error}", folder.display()));
             Vec::new()
         });
         paths.retain(|path| path.extension().is_some_and(|extension| extension == "conf"));

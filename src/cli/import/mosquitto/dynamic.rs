@@ -11,7 +11,7 @@ use rookery_engine::mqtt::topic::has_wildcard;
 use zeroize::Zeroizing;
 
 use super::entry::{AccessEntry, Placeholders};
-use crate::import::mistakes::{FileLine, ImportMistakes};
+use crate::import::errors::{FileLine, ImportErrors};
 use crate::tree::lenient;
 use crate::tree::node::{Content, Node};
 
@@ -84,24 +84,20 @@ impl DynamicSecurity {
 }
 
 /// Parses the plugin's file. Reports an error and returns `None` if it has a different format.
-pub(super) fn read(
-    text: &str,
-    location: &FileLine,
-    mistakes: &mut ImportMistakes,
-) -> Option<DynamicSecurity> {
+pub(super) fn read(text: &str, location: &FileLine, errors: &mut ImportErrors) -> Option<DynamicSecurity> {
     let root = match lenient::parse(text).map(|nodes| nodes.into_iter().next()) {
         Ok(Some(root)) if member(&root, "clients").is_some() => root,
         Ok(_) => {
-            mistakes.add(location, "has no `clients`: specify the file set in `plugin_opt_config_file`");
+            errors.add(location, "has no `clients`: specify the file set in `plugin_opt_config_file`");
             return None;
         }
         Err(error) => {
-            mistakes.add(&location.at(error.line), error.message);
+            errors.add(&location.at(error.line), error.message);
             return None;
         }
     };
     let [clients, groups, roles] = [("clients", "username"), ("groups", "groupname"), ("roles", "rolename")]
-        .map(|(list, key)| by_name(items(&root, list), key, location, mistakes));
+        .map(|(list, key)| by_name(items(&root, list), key, location, errors));
     // Only Mosquitto 2.1 and later write these keys.
     let is_recent = member(&root, "changeIndex").is_some()
         || clients.values().any(|client| member(client, "encoded_password").is_some())
@@ -138,16 +134,16 @@ fn by_name<'a>(
     nodes: &'a [Node],
     key: &str,
     location: &FileLine,
-    mistakes: &mut ImportMistakes,
+    errors: &mut ImportErrors,
 ) -> BTreeMap<&'a str, &'a Node> {
     let mut found = BTreeMap::new();
     for node in nodes {
         match word(node, key) {
-            "" => mistakes.add(&location.at(node.line()), format!("the object has no {key}")),
+            "" => errors.add(&location.at(node.line()), format!("the object has no {key}")),
             name => {
                 if let Some(first) = found.insert(name, node) {
                     let rule = format!("the object on line {} also has the {key} {name:?}", first.line());
-                    mistakes.add(&location.at(node.line()), rule);
+                    errors.add(&location.at(node.line()), rule);
                 }
             }
         }

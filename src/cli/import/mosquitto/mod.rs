@@ -23,9 +23,9 @@ use self::configuration::SecurityFiles;
 use self::dynamic::{DynamicSecurity, PluginAction, PluginClient};
 use self::entry::{MosquittoLogin, first_match};
 use self::sessions::SessionOptions;
+use super::errors::{FileLine, ImportErrors};
 use super::files::FILE_BYTES_MAX;
 use super::fleet::{ImportedDevice, ImportedFleet, ImportedPassword, ImportedRegistry};
-use super::mistakes::{FileLine, ImportMistakes};
 use super::names::NameMapper;
 use super::report::{ImportReport, code, codes};
 use super::rights::topics::TopicSet;
@@ -52,17 +52,17 @@ pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportRe
     let mut registry = registry_of(&arguments.registry)?;
     registry.source = source_of(&arguments.source, &[SourcePart::Devices, SourcePart::Passwords])?;
     registry.drops_refused = true;
-    let (mut mistakes, mut report) = (ImportMistakes::default(), ImportReport::new("Mosquitto"));
+    let (mut errors, mut report) = (ImportErrors::default(), ImportReport::new("Mosquitto"));
     let MosquittoArguments { passwords, acl, dynsec, .. } = arguments.clone();
     let (mut sessions, mut unsupported) = (SessionOptions::default(), Vec::new());
     let files = match &arguments.conf {
         Some(path) => {
-            configuration::read(path, arguments.text.encoding, &mut sessions, &mut unsupported, &mut mistakes)
+            configuration::read(path, arguments.text.encoding, &mut sessions, &mut unsupported, &mut errors)
         }
         None => SecurityFiles { passwords, acl, dynsec },
     };
-    let users = MosquittoUsers::read(&files, arguments.text.encoding, &mut mistakes, &mut report);
-    mistakes.check()?;
+    let users = MosquittoUsers::read(&files, arguments.text.encoding, &mut errors, &mut report);
+    errors.check()?;
     if arguments.conf.is_some() {
         registry.space.sessions = sessions.settings(&mut report);
         for path in files.passwords.iter().chain(&files.acl).chain(&files.dynsec) {
@@ -82,10 +82,10 @@ pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportRe
 fn read(
     path: &Path,
     encoding: Option<TextEncoding>,
-    mistakes: &mut ImportMistakes,
+    errors: &mut ImportErrors,
 ) -> Option<(Zeroizing<String>, FileLine)> {
     let location = FileLine::file(path.display().to_string());
-    let text = document::read(path, FILE_BYTES_MAX, encoding).map_err(|error| mistakes.add(&location, error));
+    let text = document::read(path, FILE_BYTES_MAX, encoding).map_err(|error| errors.add(&location, error));
     Some((text.ok()?, location))
 }
 
@@ -93,25 +93,24 @@ impl MosquittoUsers {
     fn read(
         files: &SecurityFiles,
         encoding: Option<TextEncoding>,
-        mistakes: &mut ImportMistakes,
+        errors: &mut ImportErrors,
         report: &mut ImportReport,
     ) -> Self {
         let (mut users, mut replaced) = (Self::default(), Vec::new());
         for path in &files.passwords {
-            let Some((text, location)) = read(path, encoding, mistakes) else { continue };
-            for (name, hash) in passwords::read(&text, &location, &mut replaced, mistakes) {
+            let Some((text, location)) = read(path, encoding, errors) else { continue };
+            for (name, hash) in passwords::read(&text, &location, &mut replaced, errors) {
                 let known = users.hashes.entry(name).or_default();
                 if !known.contains(&hash) {
                     known.push(hash);
                 }
             }
         }
-        if let Some((text, location)) = files.acl.as_ref().and_then(|path| read(path, encoding, mistakes)) {
-            users.access_list = Some(access_list::read(&text, &location, mistakes));
+        if let Some((text, location)) = files.acl.as_ref().and_then(|path| read(path, encoding, errors)) {
+            users.access_list = Some(access_list::read(&text, &location, errors));
         }
-        if let Some((text, location)) = files.dynsec.as_ref().and_then(|path| read(path, encoding, mistakes))
-        {
-            users.plugin = dynamic::read(&text, &location, mistakes);
+        if let Some((text, location)) = files.dynsec.as_ref().and_then(|path| read(path, encoding, errors)) {
+            users.plugin = dynamic::read(&text, &location, errors);
         }
         report.missing(
             "Duplicate users in a password file",

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use zeroize::Zeroizing;
 
-use crate::import::mistakes::{FileLine, ImportMistakes};
+use crate::import::errors::{FileLine, ImportErrors};
 use crate::import::report::code;
 
 /// Returns each user's hash. If a user has several lines, the last wins and the duplicate is noted in `replaced`.
@@ -14,7 +14,7 @@ pub(super) fn read(
     text: &str,
     location: &FileLine,
     replaced: &mut Vec<String>,
-    mistakes: &mut ImportMistakes,
+    errors: &mut ImportErrors,
 ) -> BTreeMap<String, Zeroizing<String>> {
     let mut hashes = BTreeMap::new();
     for (number, line) in (1..).zip(text.lines()) {
@@ -23,11 +23,11 @@ pub(super) fn read(
         }
         let parts = line.split_once(':').map(|(name, hash)| (name.trim_ascii(), hash.trim_ascii()));
         let Some((name, hash)) = parts.filter(|(name, _)| !name.is_empty()) else {
-            mistakes.add(&location.at(number), "must be USER:HASH");
+            errors.add(&location.at(number), "must be USER:HASH");
             continue;
         };
         if !hash.starts_with('$') {
-            mistakes.add(
+            errors.add(
                 &location.at(number),
                 "the password is not hashed: `mosquitto_passwd -U FILE` does it for the whole file",
             );

@@ -64,12 +64,12 @@ pub fn grant(registry: &mut ImportedRegistry, rights: Vec<SourceRights>, report:
         device.labels.insert(SOURCE_LABEL.to_owned(), registry.source.name.clone());
     }
     let rules = rules(&mut registry.devices, patterns, &registry.source.name);
-    let mistakes = check_rules(&rules.iter().map(as_on_server).collect::<Vec<_>>());
+    let errors = check_rules(&rules.iter().map(as_on_server).collect::<Vec<_>>());
     report.missing(
         "Too many topic rules",
         "`rookery apply` will reject them. Give devices with the same permissions topics that differ only by ID, \
          or split the registry.",
-        mistakes.iter().map(|mistake| mistake.error.to_string()).collect(),
+        errors.iter().map(|invalid| invalid.error.to_string()).collect(),
     );
     registry.rules = Some(rules);
 }

@@ -1,8 +1,8 @@
 //! Selects the table columns to import, by standard name or by `--map`.
 
 use crate::error::CliError;
+use crate::import::errors::{FileLine, ImportErrors};
 use crate::import::labels;
-use crate::import::mistakes::{FileLine, ImportMistakes};
 use crate::table::{self, DeviceTable, Field, NoHeader, TableOptions};
 
 /// The `--map` arguments. One column may fill several fields.
@@ -47,12 +47,12 @@ pub fn read<'a>(
     text: &'a str,
     mapping: &Mapping,
     location: &FileLine,
-    mistakes: &mut ImportMistakes,
+    errors: &mut ImportErrors,
 ) -> Option<DeviceTable<'a>> {
-    let mut add = |line: usize, rule: &str| mistakes.add(&location.at(line as u64), rule);
+    let mut add = |line: usize, rule: &str| errors.add(&location.at(line as u64), rule);
     let table = table::read(text, &mapping.options());
     match &table {
-        Ok(table) => table.mistakes.iter().for_each(|(line, rule)| add(*line, rule)),
+        Ok(table) => table.errors.iter().for_each(|(line, rule)| add(*line, rule)),
         Err(NoHeader::Empty) => add(0, "is empty"),
         Err(NoHeader::Broken(line, error)) => add(*line, &error.to_string()),
         Err(NoHeader::Unknown(line, names)) => {

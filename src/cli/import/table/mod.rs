@@ -14,11 +14,11 @@ use rookery_engine::verify::stored::{StoredHash, StoredHashError};
 use zeroize::Zeroizing;
 
 use self::columns::Mapping;
+use super::errors::{FileLine, ImportErrors};
 use super::files::FILE_BYTES_MAX;
 use super::fleet::{ImportedCertificate, ImportedDevice, ImportedFleet, ImportedPassword};
 use super::folder;
 use super::labels::{self, Changed};
-use super::mistakes::{FileLine, ImportMistakes};
 use super::names::NameMapper;
 use super::registry_of;
 use super::report::{ImportReport, code, codes};
@@ -42,9 +42,9 @@ pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport),
     let text =
         document::read(&path, FILE_BYTES_MAX, arguments.text.encoding).map_err(CliError::reading(&path))?;
     let location = FileLine::file(path.display().to_string());
-    let mut mistakes = ImportMistakes::default();
-    let Some(table) = columns::read(&text, &mapping, &location, &mut mistakes) else {
-        mistakes.check()?;
+    let mut errors = ImportErrors::default();
+    let Some(table) = columns::read(&text, &mapping, &location, &mut errors) else {
+        errors.check()?;
         return Err(CliError::NotDone(format!("{location} has no table in it")));
     };
     let mut reader = RowReader {
@@ -56,16 +56,16 @@ pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport),
         foreign_hashes: Vec::new(),
         spaced_passwords: Vec::new(),
         unknown_times: Vec::new(),
-        mistakes: &mut mistakes,
+        errors: &mut errors,
     };
     for row in &table.rows {
         let device = reader.device(&location.at(row.line as u64), table.cells(row), registry.devices.len());
         registry.devices.push(device);
     }
-    check_unique(&registry.devices, &table, &location, reader.mistakes);
+    check_unique(&registry.devices, &table, &location, reader.errors);
     reader.report(&table, &mut report);
     let passwords = reader.passwords;
-    mistakes.check()?;
+    errors.check()?;
     let earlier = folder::earlier_hashes(&arguments.destination);
     let earlier: Vec<_> = registry.devices.iter().map(|device| earlier.get(device.word())).collect();
     for (device, hash) in hashed(&passwords, &earlier)? {
@@ -92,7 +92,7 @@ struct RowReader<'a> {
     foreign_hashes: Vec<String>,
     spaced_passwords: Vec<String>,
     unknown_times: Vec<String>,
-    mistakes: &'a mut ImportMistakes,
+    errors: &'a mut ImportErrors,
 }
 
 impl RowReader<'_> {
@@ -110,7 +110,7 @@ impl RowReader<'_> {
                 Field::Name => device.name = self.names.form(text),
                 Field::Description => match check_description(text) {
                     Ok(()) => text.clone_into(&mut device.description),
-                    Err(error) => self.mistakes.add(location, format!("description {error}")),
+                    Err(error) => self.errors.add(location, format!("description {error}")),
                 },
                 Field::CreatedAt if is_time(text) => text.clone_into(&mut device.created_at),
                 Field::CreatedAt => self.unknown_times.push(format!("line {line}: {}", code(text))),
@@ -132,12 +132,12 @@ impl RowReader<'_> {
                         let password = Zeroizing::new(password.trim_end_matches(['\r', '\n']).to_owned());
                         self.password(location, number, password);
                     }
-                    Err(error) => self.mistakes.add(location, format!("cannot read {text}: {error}")),
+                    Err(error) => self.errors.add(location, format!("cannot read {text}: {error}")),
                 },
                 Field::PasswordHash => match StoredHash::parse(text) {
                     Ok(_) => device.passwords.push(ImportedPassword::Hash(text.to_owned())),
                     Err(error @ StoredHashError::Damaged) => {
-                        self.mistakes.add(location, format!("password_hash {error}"));
+                        self.errors.add(location, format!("password_hash {error}"));
                     }
                     Err(error) => hash_error = Some(error),
                 },
@@ -148,7 +148,7 @@ impl RowReader<'_> {
         self.foreign_hashes
             .extend(hash_error.map(|error| format!("{}, line {line}: {error}", codes(device.title()))));
         if device.id.is_empty() && device.name.is_empty() {
-            self.mistakes.add(location, "the device has neither a name nor an ID");
+            self.errors.add(location, "the device has neither a name nor an ID");
         }
         device
     }
@@ -159,14 +159,14 @@ impl RowReader<'_> {
             if digits.len() == 64 && digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
                 return Some(ImportedCertificate::Sha256(digits));
             }
-            self.mistakes.add(location, "certificate_sha256 must have 64 hex digits");
+            self.errors.add(location, "certificate_sha256 must have 64 hex digits");
             return None;
         }
         let pem = match field {
             Field::CertificateFile => match file::certificates(&self.folder.join(text)) {
                 Ok(pem) => pem,
                 Err(error) => {
-                    self.mistakes.add(location, format!("cannot use {text}: {error}"));
+                    self.errors.add(location, format!("cannot use {text}: {error}"));
                     return None;
                 }
             },
@@ -177,7 +177,7 @@ impl RowReader<'_> {
                 Some(ImportedCertificate::Pem { pem: pem.into_owned(), fingerprint: String::new() })
             }
             Err(error) => {
-                self.mistakes.add(location, error);
+                self.errors.add(location, error);
                 None
             }
         }
@@ -187,7 +187,7 @@ impl RowReader<'_> {
         match password.len() {
             1..=PASSWORD_BYTES_MAX => self.passwords.push((device, password)),
             bytes => {
-                self.mistakes.add(
+                self.errors.add(
                     location,
                     format!("password must have 1 to {PASSWORD_BYTES_MAX} bytes (got {bytes})"),
                 );
@@ -248,7 +248,7 @@ fn check_unique(
     devices: &[ImportedDevice],
     table: &DeviceTable<'_>,
     location: &FileLine,
-    mistakes: &mut ImportMistakes,
+    errors: &mut ImportErrors,
 ) {
     let (mut ids, mut names) = (HashMap::new(), HashMap::new());
     for (device, line) in devices.iter().zip(table.rows.iter().map(|row| row.line as u64)) {
@@ -257,7 +257,7 @@ fn check_unique(
                 continue;
             }
             if let Some(first) = seen.insert(text, line) {
-                mistakes.add(
+                errors.add(
                     &location.at(line),
                     format!("the device on line {first} also has the {word} {text:?}"),
                 );

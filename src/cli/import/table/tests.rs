@@ -61,7 +61,7 @@ fn credentials_are_taken_and_passwords_are_hashed() {
 }
 
 #[test]
-fn mistakes_come_all_at_once_with_their_lines() {
+fn errors_come_all_at_once_with_their_lines() {
     let table = "name,password_hash,certificate_file\na,$7$x,\na,,none.pem\n4.90E+12,,\n,,c.pem\nb,,,more\nc,\"x\nd,,\n";
     let error = import_bytes(table.as_bytes(), &[]).unwrap_err();
     for part in [

@@ -7,8 +7,8 @@ use rookery_engine::verify::certificate::{CertificateError, parse_pem};
 
 use super::objects::{YandexCertificate, YandexExport};
 use super::{ImportedSpaces, id_in};
+use crate::import::errors::ImportErrors;
 use crate::import::fleet::ImportedCertificate;
-use crate::import::mistakes::ImportMistakes;
 use crate::import::report::{ImportReport, code};
 
 /// Remarks on certificates, for the report.
@@ -24,7 +24,7 @@ struct Remarks {
 pub(super) fn assign(
     export: &mut YandexExport,
     spaces: &mut ImportedSpaces,
-    mistakes: &mut ImportMistakes,
+    errors: &mut ImportErrors,
     report: &mut ImportReport,
 ) {
     let mut remarks = Remarks::default();
@@ -39,7 +39,7 @@ pub(super) fn assign(
             "" => id_in(&found.stem, is_known).unwrap_or_default().to_owned(),
             owner => owner.to_owned(),
         };
-        let Some((certificate, digest)) = read(&found, &owner, mistakes, &mut remarks) else { continue };
+        let Some((certificate, digest)) = read(&found, &owner, errors, &mut remarks) else { continue };
         if let Some(digest) = digest {
             match owners.get(&digest) {
                 Some(first) if *first == owner => continue,
@@ -68,7 +68,7 @@ pub(super) fn assign(
 fn read(
     found: &YandexCertificate,
     owner: &str,
-    mistakes: &mut ImportMistakes,
+    errors: &mut ImportErrors,
     remarks: &mut Remarks,
 ) -> Option<(ImportedCertificate, Option<[u8; 32]>)> {
     const SHA_256_DIGITS: usize = 64;
@@ -88,7 +88,7 @@ fn read(
             return None;
         }
         Err(error) => {
-            mistakes.add(&found.location, error);
+            errors.add(&found.location, error);
             return None;
         }
     };

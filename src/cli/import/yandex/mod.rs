@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use rookery_engine::domain::alias::conflicts;
 
 use self::objects::{FoundAlias, ObjectReader, YandexExport};
+use super::errors::ImportErrors;
 use super::files::{self, SourceContent};
 use super::fleet::{ImportedDevice, ImportedFleet, ImportedRegistry, ImportedSpace};
-use super::mistakes::ImportMistakes;
 use super::report::{ImportReport, code, codes};
 use crate::arguments::import::YandexArguments;
 use crate::error::CliError;
@@ -24,13 +24,13 @@ use crate::session_settings::GivenSessionSettings;
 /// # Errors
 /// [`CliError`] listing the errors in all files.
 pub fn import(arguments: &YandexArguments) -> Result<(ImportedFleet, ImportReport), CliError> {
-    let (mut mistakes, mut export) = (ImportMistakes::default(), YandexExport::default());
+    let (mut errors, mut export) = (ImportErrors::default(), YandexExport::default());
     let mut report = ImportReport::new("Yandex IoT Core");
     let mut foreign = Vec::new();
-    for source in files::read(&arguments.path, arguments.text.encoding, &mut mistakes)? {
+    for source in files::read(&arguments.path, arguments.text.encoding, &mut errors)? {
         let location = source.location.clone();
         let mut reader =
-            ObjectReader { export: &mut export, mistakes: &mut mistakes, location, stem: source.stem };
+            ObjectReader { export: &mut export, errors: &mut errors, location, stem: source.stem };
         match source.content {
             SourceContent::Values(nodes) => reader.read(&nodes),
             SourceContent::Pem(text) => reader.pem(&text),
@@ -38,11 +38,11 @@ pub fn import(arguments: &YandexArguments) -> Result<(ImportedFleet, ImportRepor
         }
     }
     report_lists(&export, &mut report);
-    let mut spaces = spaces(&mut export, arguments, &mut mistakes, &mut report);
-    assign_devices(&mut export, &spaces, &mut mistakes);
-    certificates::assign(&mut export, &mut spaces, &mut mistakes, &mut report);
+    let mut spaces = spaces(&mut export, arguments, &mut errors, &mut report);
+    assign_devices(&mut export, &spaces, &mut errors);
+    certificates::assign(&mut export, &mut spaces, &mut errors, &mut report);
     assign_aliases(&mut export, &mut report);
-    mistakes.check()?;
+    errors.check()?;
     report_rest(&export, foreign, &mut report);
     keep_sessions_clean(&mut spaces, &mut report);
     let fleet = fleet(export, spaces);
@@ -72,7 +72,7 @@ impl ImportedSpaces {
 fn spaces(
     export: &mut YandexExport,
     arguments: &YandexArguments,
-    mistakes: &mut ImportMistakes,
+    errors: &mut ImportErrors,
     report: &mut ImportReport,
 ) -> ImportedSpaces {
     let mut spaces = ImportedSpaces::default();
@@ -80,13 +80,13 @@ fn spaces(
         let named = (export.named.registries.get(&id), export.named.brokers.get(&id));
         let is_broker = match (arguments.registry.contains(&id), arguments.broker.contains(&id), named) {
             (false, true, (Some(registry), _)) => {
-                mistakes.add(registry, format!("{id} is a registry, but --broker says that it is a broker"));
+                errors.add(registry, format!("{id} is a registry, but --broker says that it is a broker"));
                 continue;
             }
             (true, ..) => Some(false),
             (_, true, _) => Some(true),
             (.., (Some(registry), Some(broker))) => {
-                mistakes.add(registry, format!("{id} is a registry here and a broker in {broker}"));
+                errors.add(registry, format!("{id} is a registry here and a broker in {broker}"));
                 continue;
             }
             (.., (Some(_), None)) => Some(false),
@@ -98,7 +98,7 @@ fn spaces(
             Some(false) => spaces.registries.insert(id, found.space),
             None => {
                 let message = "may be a registry or a broker, because it has no devices";
-                mistakes.add(
+                errors.add(
                     &found.location,
                     format!("{id} {message}: specify --registry {id} or --broker {id}"),
                 );
@@ -125,7 +125,7 @@ fn spaces(
 }
 
 /// Assigns devices without a `registry_id` to the registry in their file name, or else to the only registry.
-fn assign_devices(export: &mut YandexExport, spaces: &ImportedSpaces, mistakes: &mut ImportMistakes) {
+fn assign_devices(export: &mut YandexExport, spaces: &ImportedSpaces, errors: &mut ImportErrors) {
     let only = match spaces.registries.len() {
         1 => spaces.registries.keys().next(),
         _ => None,
@@ -133,7 +133,7 @@ fn assign_devices(export: &mut YandexExport, spaces: &ImportedSpaces, mistakes: 
     for found in export.devices.values_mut().filter(|found| found.registry.is_empty()) {
         match id_in(&found.stem, |id| spaces.registries.contains_key(id)).or(only.map(String::as_str)) {
             Some(registry) => registry.clone_into(&mut found.registry),
-            None => mistakes.add(&found.location, "the device has no registry (registry_id)"),
+            None => errors.add(&found.location, "the device has no registry (registry_id)"),
         }
     }
 }

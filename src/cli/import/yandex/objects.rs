@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use rookery_engine::domain::name::check_name;
 
+use crate::import::errors::{FileLine, ImportErrors};
 use crate::import::fleet::{ImportedDevice, ImportedSpace};
-use crate::import::mistakes::{FileLine, ImportMistakes};
 use crate::import::names::fits;
 use crate::tree::node::{Content, Node};
 
@@ -89,7 +89,7 @@ pub struct FoundAlias {
 pub struct ObjectReader<'a> {
     /// Collects the objects found.
     pub export: &'a mut YandexExport,
-    pub mistakes: &'a mut ImportMistakes,
+    pub errors: &'a mut ImportErrors,
     /// The file being read.
     pub location: FileLine,
     /// The file name without its extension.
@@ -132,7 +132,7 @@ impl ObjectReader<'_> {
         if node.as_text().is_some_and(|text| text.contains(MASK)) {
             let message =
                 format!("part of the value is masked with {MASK}: use the original export or backup");
-            self.mistakes.add(&self.location.at(node.line()), message);
+            self.errors.add(&self.location.at(node.line()), message);
         }
         node.items()
             .iter()
@@ -200,7 +200,7 @@ impl ObjectReader<'_> {
                     self.visit(value, Surroundings { key: &key.text, owner: around.owner });
                 }
             }
-            ObjectKind::Unclear => self.mistakes.add(
+            ObjectKind::Unclear => self.errors.add(
                 &self.location.at(line),
                 "may be a device or a password of the registry: put it into a file with `devices` or `passwords` in its name",
             ),
@@ -389,7 +389,7 @@ impl ObjectReader<'_> {
         // Masked values were already reported.
         if !id.contains(MASK) {
             let message = "id must be 1 to 50 letters, digits or ._:@- and start with a letter or digit";
-            self.mistakes.add(&self.location.at(node.line()), format!("{message} (got {id:?})"));
+            self.errors.add(&self.location.at(node.line()), format!("{message} (got {id:?})"));
         }
         None
     }
@@ -400,7 +400,7 @@ impl ObjectReader<'_> {
             && !fits(name)
             && !name.contains(MASK)
         {
-            self.mistakes.add(&self.location.at(node.line()), format!("name {error}"));
+            self.errors.add(&self.location.at(node.line()), format!("name {error}"));
         }
         name.to_owned()
     }

@@ -184,7 +184,7 @@ fn lists_that_were_cut_off_are_named() {
 }
 
 #[test]
-fn mistakes_come_all_at_once_with_file_and_line() {
+fn errors_come_all_at_once_with_file_and_line() {
     let folder = guide(&pem());
     write(
         folder.path(),

@@ -54,7 +54,9 @@ fn begin(
     let mut shard = shard.borrow_mut();
     shard.serve_under(&environment.lease);
     shard.use_queues(&environment.queues);
-    shard.persistent_groups().use_groups(&environment.spaces.groups, &environment.catalog);
+    shard
+        .persistent_shared_subscriptions()
+        .use_shared_subscriptions(&environment.spaces.groups, &environment.catalog);
     let slot = shard.insert(Rc::clone(&link));
     if let Some(outbox) = shard.get(slot.into()) {
         let ticks = environment.settings.connect_timeout.as_millis() / u128::from(TICK_MS);

@@ -147,7 +147,7 @@ impl LiveSession {
                 return Flow::Later;
             }
             self.logged.note_passed();
-        } else if route.topic.is_free() && !self.logged.lets_store(shard, &environment.forwarding, slot) {
+        } else if route.topic.is_custom() && !self.logged.lets_store(shard, &environment.forwarding, slot) {
             return Flow::Later;
         }
         if !self.is_within_rate(settings) {
@@ -252,7 +252,7 @@ impl LiveSession {
         let handle = Arc::clone(&environment.shards[usize::from(slot.shard)]);
         // Only custom topics need order tracking, because all messages of a permanent topic go through the Raft log.
         let retained_in_flight =
-            route.topic.is_free().then(|| self.logged.add(&route.topic, publisher.device(), &handle, slot));
+            route.topic.is_custom().then(|| self.logged.add(&route.topic, publisher.device(), &handle, slot));
         let retained_in_flight =
             retained_in_flight.map(|it| (it, Arc::clone(dispatcher), Arc::clone(&self.space)));
         let arrived = move || retained_in_flight.map_or((), |(it, out, space)| it.applied(&out, &space.id));

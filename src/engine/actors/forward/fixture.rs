@@ -72,7 +72,7 @@ fn messages(chunk: &[u8]) -> Vec<(String, QoS, Vec<u8>)> {
     for frame in ChunkReader::new(chunk).expect("a version") {
         match frame.expect("a chunk") {
             ChunkFrame::Space(_) | ChunkFrame::Tag(_) | ChunkFrame::LastAttached(_) => {}
-            ChunkFrame::Dealt(frame) => frame.read(|assigned, _| {
+            ChunkFrame::Assigned(frame) => frame.read(|assigned, _| {
                 messages.push((
                     assigned.name.to_owned(),
                     assigned.message.qos,

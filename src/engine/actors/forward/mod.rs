@@ -30,7 +30,7 @@ use self::wire::ChunkWriter;
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::message::route::Route;
 use crate::actors::message::{AssignedMessage, OutgoingMessage};
-use crate::actors::space::groups::ConnectedMember;
+use crate::actors::space::shared_subscriptions::ConnectedMember;
 use crate::mqtt::qos::QoS;
 use crate::store::{LinkLoad, Links};
 
@@ -184,7 +184,7 @@ impl Forwarding {
             return None;
         }
         let mut chunk = ChunkWriter::default();
-        chunk.deal(assigned, member);
+        chunk.assign_to_member(assigned, member);
         self.counters.messages_forwarded.fetch_add(1, Ordering::Relaxed);
         self.send(node_id, chunk.finish()).map(|sequence| Ticket { node_id, sequence })
     }

@@ -13,7 +13,7 @@ use std::time::Instant;
 use super::wire::{CHUNK_BYTES, ChunkWriter};
 use super::{Forwarding, Ticket};
 use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
-use crate::actors::message::route::{GroupTarget, NumberedTopic, Remote, Route};
+use crate::actors::message::route::{NumberedTopic, Remote, Route, SharedSubscriptionTarget};
 use crate::actors::message::{AssignedMessage, OutgoingMessage};
 use crate::clock;
 use crate::mqtt::qos::QoS;
@@ -87,7 +87,7 @@ impl Outgoing {
             node.is_some_and(|node| node.is_full(limit) && (node.load.is_connected || qos != QoS::AtMostOnce))
         };
         // A shared subscription pauses its publishers only if all members are on congested nodes.
-        let of_group = |target: &GroupTarget| {
+        let of_group = |target: &SharedSubscriptionTarget| {
             target.group.members.iter().try_fold(None, |_, member| member.node_id.filter(waits).map(Some))?
         };
         let of_sessions = route.remotes().iter().map(|remote| remote.node_id).find(waits);
@@ -111,7 +111,7 @@ impl Outgoing {
     }
 
     /// As [`Self::append`], for one member of a shared subscription.
-    pub fn deal(
+    pub fn assign_to_member(
         &mut self,
         node_id: u64,
         assigned: &AssignedMessage<'_>,
@@ -119,7 +119,7 @@ impl Outgoing {
         pending: Option<PendingSlot>,
     ) {
         let node = self.node(node_id);
-        node.chunk.deal(assigned, member);
+        node.chunk.assign_to_member(assigned, member);
         if let Some(pending) = pending {
             node.is_awaited = true;
             node.awaiting.push_back((node.serial, pending));

@@ -143,7 +143,7 @@ impl ChunkWriter {
     ///
     /// # Panics
     /// If the topic name has 65,536 bytes or more.
-    pub fn deal(&mut self, assigned: &AssignedMessage<'_>, member: OutboxSlot) {
+    pub fn assign_to_member(&mut self, assigned: &AssignedMessage<'_>, member: OutboxSlot) {
         self.start();
         let (message, payload) = (assigned.message, assigned.message.payload.bytes());
         let name_length = u16::try_from(assigned.name.len()).expect("a topic has fewer than 65,536 bytes");
@@ -242,7 +242,7 @@ pub enum ChunkFrame<'a> {
     /// The QoS 2 deduplication tag of the message in the next frame.
     Tag(PublishTag),
     /// A message for one member of a shared subscription. Decode it with [`AssignedFrame::read`].
-    Dealt(AssignedFrame<'a>),
+    Assigned(AssignedFrame<'a>),
 }
 
 /// An encoded message for one member of a shared subscription. Decoded on demand, so that [`ChunkFrame`] stays small.
@@ -355,7 +355,7 @@ impl<'a> ChunkReader<'a> {
             ASSIGNED => {
                 let all = self.rest;
                 self.assigned(|_, _| {})?;
-                Ok(ChunkFrame::Dealt(AssignedFrame(&all[..all.len() - self.rest.len()])))
+                Ok(ChunkFrame::Assigned(AssignedFrame(&all[..all.len() - self.rest.len()])))
             }
             _ => Err(ChunkError::UnknownFrame(tag)),
         }

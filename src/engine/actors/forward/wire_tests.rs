@@ -50,7 +50,7 @@ fn read(chunk: &[u8]) -> Result<Vec<Sent>, ChunkError> {
     let (mut space, mut topics, mut messages) = (None, Vec::new(), Vec::new());
     for frame in ChunkReader::new(chunk)? {
         match frame? {
-            ChunkFrame::Tag(_) | ChunkFrame::LastAttached(_) | ChunkFrame::Dealt(_) => {}
+            ChunkFrame::Tag(_) | ChunkFrame::LastAttached(_) | ChunkFrame::Assigned(_) => {}
             ChunkFrame::Space(id) => space = Some(id),
             ChunkFrame::Topic(topic) => {
                 topics.push((space.clone().expect("no topic comes before its space"), topic.to_owned()));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
-use crate::actors::space::groups::LiveGroup;
+use crate::actors::space::shared_subscriptions::LiveSharedSubscription;
 use crate::actors::space::{Space, SpaceEpochs};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::device_command::MailboxUse;
@@ -40,7 +40,7 @@ pub struct Route {
     /// for its subscribers.
     pub(crate) remotes: Box<[Remote]>,
     /// The matching shared subscriptions. The publisher's node picks one member of each.
-    pub(crate) groups: Box<[GroupTarget]>,
+    pub(crate) groups: Box<[SharedSubscriptionTarget]>,
     /// Set if the topic has queues: for persistent QoS 1 or 2 subscriptions, persistent shared subscriptions or
     /// outputs. The other fields then apply only to QoS 0 messages.
     pub(crate) queued: Option<Box<QueuedRoute>>,
@@ -87,12 +87,12 @@ impl QueuedRoute {
 
 /// A shared subscription on a route.
 #[derive(Debug)]
-pub struct GroupTarget {
+pub struct SharedSubscriptionTarget {
     /// The topic name that members receive.
     pub name: Arc<str>,
     /// Whether `name` equals the topic as published.
     pub is_as_published: bool,
-    pub group: Arc<LiveGroup>,
+    pub group: Arc<LiveSharedSubscription>,
 }
 
 /// The subscriber options that affect how a message is encoded. Subscribers with the same topic name, QoS and options
@@ -279,7 +279,7 @@ impl Route {
     #[cfg(test)]
     pub fn to_nodes(space: SpaceId, topic: &str, nodes: &[(u64, QoS)]) -> Self {
         let remotes = nodes.iter().map(|(node_id, qos)| Remote::new(*node_id, (*qos).into())).collect();
-        let (epochs, topic) = (SpaceEpochs { index: 0, names: 0 }, CanonicalTopic::free(topic));
+        let (epochs, topic) = (SpaceEpochs { index: 0, names: 0 }, CanonicalTopic::custom(topic));
         let published_as = topic.as_str().into();
         let (names, groups) = Default::default();
         Self {

@@ -79,7 +79,7 @@ impl ChunkRouter {
                 }
                 ChunkFrame::Tag(tag) => is_repeated = !spaces.seen.insert(&tag, catalog),
                 ChunkFrame::Message { .. } if is_repeated => is_repeated = false,
-                ChunkFrame::Dealt(frame) => self.deal(&frame, spaces, &mut unpacked),
+                ChunkFrame::Assigned(frame) => self.assign_to_member(&frame, spaces, &mut unpacked),
                 ChunkFrame::Message { topic, qos, properties, payload } => {
                     unpacked.messages += 1;
                     if let Some(position) = topics.get(usize::from(topic)).copied().flatten() {
@@ -99,7 +99,7 @@ impl ChunkRouter {
 
     /// Routes a message for one member of a shared subscription. If the member has left, the shard reassigns it.
     #[inline(never)]
-    fn deal(&mut self, frame: &AssignedFrame<'_>, spaces: &Spaces, unpacked: &mut Unpacked) {
+    fn assign_to_member(&mut self, frame: &AssignedFrame<'_>, spaces: &Spaces, unpacked: &mut Unpacked) {
         unpacked.messages += 1;
         frame.read(|assigned, slot| {
             let group = spaces.groups.get(assigned.group);
@@ -153,7 +153,7 @@ impl ChunkRouter {
 fn canonical(space: &SpaceId, topic: &str) -> Option<CanonicalTopic> {
     validate_topic_name(topic).ok()?;
     match space {
-        _ if !topic.starts_with('$') => Some(CanonicalTopic::free(topic)),
+        _ if !topic.starts_with('$') => Some(CanonicalTopic::custom(topic)),
         SpaceId::Registry(id) => CanonicalTopic::parse(topic, id).ok(),
         SpaceId::Broker(_) => None,
     }

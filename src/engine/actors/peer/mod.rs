@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use crate::actors::forward::{Forwarding, Ticket};
 use crate::actors::routing::dispatcher::Dispatcher;
 use crate::actors::shard::{Control, Shards};
-use crate::store::{BoxFuture, LinkSource, PeerService};
+use crate::store::{BoxFuture, LinkSource, PeerService, node_name};
 use incoming::{ChunkRouter, Unpacked};
 
 const LOG_TARGET: &str = "rookery::actors::peer";
@@ -60,7 +60,7 @@ impl Peers {
     }
 
     /// Sets the handler for requests from other nodes, which are opaque to this module.
-    pub fn answer_by(&self, answering: PeerRequestHandler) {
+    pub fn set_request_handler(&self, answering: PeerRequestHandler) {
         // Only the first call has an effect.
         let _ = self.answering.set(answering);
     }
@@ -141,7 +141,14 @@ impl LinkReceiver {
                 counters.chunks_malformed.fetch_add(1, Ordering::Relaxed);
                 if !std::mem::replace(&mut self.has_logged_error, true) {
                     let (node_id, epoch) = (from.node_id, from.epoch);
-                    tracing::error!(target: LOG_TARGET, node_id, epoch, %error, "dropped a malformed batch of messages from another node");
+                    tracing::error!(
+                        target: LOG_TARGET,
+                        node_id,
+                        node_name = node_name(node_id),
+                        epoch,
+                        %error,
+                        "dropped a malformed batch of messages from another node"
+                    );
                 }
                 None
             }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::forward::{Forwarding, Ticket};
-use crate::actors::message::route::{GroupTarget, Route};
+use crate::actors::message::route::{Route, SharedSubscriptionTarget};
 use crate::actors::message::{AssignedMessage, OutgoingMessage};
 use crate::actors::routing::{fan_out, lookup};
 use crate::actors::shard::Shards;
@@ -73,7 +73,7 @@ impl Dispatcher {
         let route = route.direct(message.qos);
         fan_out::deliver_on_this_node(&self.shards, route, message);
         let mut tickets = self.forwarding.send_message(route, message);
-        for GroupTarget { name, group, .. } in &route.groups {
+        for SharedSubscriptionTarget { name, group, .. } in &route.groups {
             let is_reached = |node_id| self.forwarding.is_reached(node_id);
             let mut members = group.from(group.turn()).filter(|(_, it)| it.node_id.is_none_or(is_reached));
             let Some((position, member)) = members.next().or_else(|| group.from(group.turn()).next()) else {
@@ -118,7 +118,7 @@ impl Dispatcher {
             origin,
             tag,
             // Permanent topics belong to an entity, regardless of the publisher.
-            publisher: publisher.device().filter(|_| topic.is_free()).cloned(),
+            publisher: publisher.device().filter(|_| topic.is_custom()).cloned(),
         };
         let checked = isolation::check_spool_share(&self.catalog, &self.queues, &*self.spaces, &message);
         if let Err(error) = checked.and_then(|()| self.check_allowance(space, publisher, &message)) {
@@ -172,7 +172,7 @@ impl Dispatcher {
             let mut tickets = Vec::new();
             if result.is_err() && !(uncertain && kept.qos != QoS::AtLeastOnce) {
                 let (this, space, topic) = context;
-                tickets = this.deliver(&this.route(&space, &topic), &kept.outgoing(topic.is_free()));
+                tickets = this.deliver(&this.route(&space, &topic), &kept.outgoing(topic.is_custom()));
             }
             done(tickets);
         });

@@ -9,7 +9,7 @@ use crate::actors::message::{AssignedMessage, OutgoingMessage, ReceivedPacket};
 use crate::actors::shard::frame::{self, AcknowledgedFrame, SharedPayload};
 use crate::actors::shard::inbox::ShardBatch;
 use crate::actors::shard::{ShardState, Shards};
-use crate::actors::space::groups::ConnectedMember;
+use crate::actors::space::shared_subscriptions::ConnectedMember;
 use crate::actors::space::table::Spaces;
 use crate::mqtt::packet::burst::Burst;
 use crate::mqtt::qos::QoS;
@@ -92,7 +92,7 @@ pub fn deliver(
     if route.is_local() {
         0
     } else {
-        shard.forward(route, message, pending) + deal(shard, route, message, pending)
+        shard.forward(route, message, pending) + assign_to_member(shard, route, message, pending)
     }
 }
 
@@ -114,12 +114,12 @@ pub fn deliver_once(
     }
     let is_assigned = !route.groups.is_empty() && spaces.assigned.insert(tag, catalog);
     shard.forward(route, message, pending)
-        + if is_assigned { deal(shard, route, message, pending) } else { 0 }
+        + if is_assigned { assign_to_member(shard, route, message, pending) } else { 0 }
 }
 
 /// Sends a message to one member of each shared subscription. Returns how many acknowledgements other nodes owe.
 #[inline]
-fn deal(
+fn assign_to_member(
     shard: &mut ShardState,
     route: &Route,
     message: &OutgoingMessage<'_>,
@@ -128,7 +128,8 @@ fn deal(
     // The count must fit into a `u16`. Further shared subscriptions still get the message, but are not awaited.
     let awaited = |missing: u16| pending.filter(|_| missing < u16::MAX / 2);
     route.groups.iter().fold(0, |missing, target| {
-        (missing + shard.clean_groups().dispatch(target, message, awaited(missing))).min(u16::MAX / 2)
+        (missing + shard.clean_shared_subscriptions().dispatch(target, message, awaited(missing)))
+            .min(u16::MAX / 2)
     })
 }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::message::route::{
-    GroupTarget, NameTargets, PacketOptions, QueuedRoute, Remote, Route, ShardTargets,
+    NameTargets, PacketOptions, QueuedRoute, Remote, Route, ShardTargets, SharedSubscriptionTarget,
 };
 use crate::actors::shard::ShardState;
 use crate::actors::space::{Space, SpaceEpochs};
@@ -88,7 +88,7 @@ pub fn compute(
 ) -> Result<Route, PublishRefusal> {
     catalog.read(|catalog| {
         let canonical = resolve::publish(principal, topic, catalog)?;
-        let retains = canonical.is_free() && catalog.keeps_retained(&space.id);
+        let retains = canonical.is_custom() && catalog.keeps_retained(&space.id);
         let mailbox = catalog.mailbox_use(&space.id, &canonical);
         let is_logged = canonical.is_permanent() || mailbox.is_some();
         Ok(Route { retains, is_logged, mailbox, ..matching(space, canonical, topic, catalog) })
@@ -139,7 +139,7 @@ fn to_subscribers(
 /// Whether any output matches the topic.
 #[cold]
 fn is_taken(space: &Space, topic: &CanonicalTopic, catalog: &Catalog) -> bool {
-    !catalog.outputs_taking(&space.id, topic).is_empty()
+    !catalog.outputs_matching(&space.id, topic).is_empty()
 }
 
 /// The route of a topic that matches persistent sessions, shared subscriptions or outputs.
@@ -171,13 +171,13 @@ fn with_queues(
         };
         let groups: Vec<_> = found.groups.iter().map(group).collect();
         let route = to_connections(space, topic.clone(), published_as, &groups, catalog);
-        let groups = group_targets(space.0, published_as, found, passes);
+        let groups = shared_subscription_targets(space.0, published_as, found, passes);
         Route { groups, last_attached, ..route }
     };
     let mut copies = copies::copies(topic.as_str(), found, |session, granted, name| {
-        granted.is_particular().then(|| asked(catalog.session(session), name))
+        granted.has_extra_options().then(|| asked(catalog.session(session), name))
     });
-    copies::add_outputs(&mut copies, catalog.outputs_taking(&space.0.id, topic));
+    copies::add_outputs(&mut copies, catalog.outputs_matching(&space.0.id, topic));
     let queued = (!copies.is_empty()).then(|| {
         let mut direct = connected(|session, granted| !is_queued(session, granted));
         // Do not downgrade to QoS 0, or the other node would also deliver directly to sessions that have queues.
@@ -197,19 +197,23 @@ fn with_queues(
 }
 
 /// The shared subscriptions that `passes` selects and that have a connected member.
-fn group_targets(
+fn shared_subscription_targets(
     space: &Space,
     published_as: &str,
     found: &Matches<SessionId>,
     passes: fn(SessionId, Grant) -> bool,
-) -> Box<[GroupTarget]> {
+) -> Box<[SharedSubscriptionTarget]> {
     let mut targets = Vec::new();
     for NameGroup { name, targets: all } in found.groups.iter().filter(|it| is_sendable(&it.name)) {
-        let ids = all.iter().filter(|(id, granted)| id.is_group() && passes(*id, *granted));
+        let ids = all.iter().filter(|(id, granted)| id.is_shared_subscription() && passes(*id, *granted));
         let groups =
             ids.filter_map(|(id, _)| space.groups.get(QueueId::of(*id))).filter(|it| !it.members.is_empty());
         let is_as_published = **name == *published_as;
-        targets.extend(groups.map(|group| GroupTarget { name: Arc::clone(name), is_as_published, group }));
+        targets.extend(groups.map(|group| SharedSubscriptionTarget {
+            name: Arc::clone(name),
+            is_as_published,
+            group,
+        }));
     }
     targets.into()
 }
@@ -288,7 +292,7 @@ fn by_options(
     let mut common: [ByShard; 2] = Default::default();
     let mut particular: BTreeMap<PacketOptions, ByShard> = BTreeMap::new();
     for (session, granted) in targets {
-        if !granted.is_particular() {
+        if !granted.has_extra_options() {
             add_target(&mut common[usize::from(granted.has_properties())], session, granted.qos());
             continue;
         }

@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 use crate::actors::session::external::{
     CATCH_UP_MAX, ExternalLogin, ExternalLogins, IdentityResolver, PasswordRequest,
 };
-use crate::actors::session::onboarder::{Onboarder, OnboardingRefusal};
+use crate::actors::session::provisioner::{Provisioner, ProvisioningRefusal};
 use crate::clock;
 use crate::domain::catalog::Catalog;
 use crate::domain::catalog::admission::{self, NotAdmitted};
@@ -168,7 +168,7 @@ pub struct Authenticator {
     catalog: CatalogHandle,
     verifier: Arc<PasswordVerifier>,
     throttle: Arc<Throttle>,
-    onboarder: Onboarder,
+    provisioner: Provisioner,
     external: ExternalLogins,
 }
 
@@ -201,7 +201,7 @@ fn is_unverified_token(decision: &LoginDecision) -> bool {
 impl Authenticator {
     pub fn new(catalog: CatalogHandle, verifier: Arc<PasswordVerifier>, throttle: Arc<Throttle>) -> Self {
         Self {
-            onboarder: Onboarder::new(catalog.clone()),
+            provisioner: Provisioner::new(catalog.clone()),
             external: ExternalLogins::new(catalog.clone()),
             catalog,
             verifier,
@@ -213,7 +213,7 @@ impl Authenticator {
     #[must_use]
     pub fn auditing(mut self, audit_log: AuditLog) -> Self {
         self.external.audit_log = audit_log.clone();
-        self.onboarder.audit_log = audit_log;
+        self.provisioner.audit_log = audit_log;
         self
     }
 
@@ -328,12 +328,12 @@ impl Authenticator {
         peer: SocketAddr,
     ) -> LoginDecision {
         let is_known = || self.catalog.read(|catalog| catalog.by_certificate(&certificate.digest).is_some());
-        let mut result = self.onboarder.onboard(&der, peer.ip()).await;
+        let mut result = self.provisioner.provision(&der, peer.ip()).await;
         if result.is_err() {
             self.catch_up().await?;
-            result = if is_known() { Ok(()) } else { self.onboarder.onboard(&der, peer.ip()).await };
+            result = if is_known() { Ok(()) } else { self.provisioner.provision(&der, peer.ip()).await };
         }
-        let Err(OnboardingRefusal { why, reason, device }) = result else {
+        let Err(ProvisioningRefusal { why, reason, device }) = result else {
             return self.by_certificate(&certificate, Some(&der), true);
         };
         let code = match why {

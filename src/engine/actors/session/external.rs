@@ -10,9 +10,9 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 
 use super::external_refusal::ExternalRefusal;
-use super::onboarder::creation_record;
+use super::provisioner::creation_record;
 use crate::clock;
-use crate::domain::catalog::{Catalog, Command, OnboardingChange, Rejection, admission};
+use crate::domain::catalog::{Catalog, Command, ProvisioningChange, Rejection, admission};
 use crate::domain::connection_event::Refusal;
 use crate::domain::credential::CredentialReference;
 use crate::domain::external_credential::{ExternalCredential, IdentitySource};
@@ -239,7 +239,7 @@ impl ExternalLogins {
         route: &ExternalRoute,
         address: IpAddr,
     ) -> Result<(), ExternalRefusal> {
-        let change = OnboardingChange::AdmitExternal(Box::new(applicant.clone()));
+        let change = ProvisioningChange::AdmitExternal(Box::new(applicant.clone()));
         let command = Command::ChangeOnboarding(registry.clone(), change);
         let (kind, name) = route.source();
         let (this, fresh_id, creator) = (self.clone(), applicant.fresh_id.clone(), format!("{kind}:{name}"));

@@ -2,7 +2,7 @@
 
 use smol_str::SmolStr;
 
-use crate::domain::authority::NotOnboarded;
+use crate::domain::authority::ProvisioningError;
 use crate::domain::catalog::admission::NotAdmitted;
 use crate::domain::catalog::{Catalog, Rejection};
 use crate::domain::connection_event::Refusal;
@@ -81,17 +81,17 @@ impl From<InvalidJwt> for ExternalRefusal {
 impl From<Rejection> for ExternalRefusal {
     fn from(rejection: Rejection) -> Self {
         let (why, reason) = match rejection {
-            Rejection::NotOnboarded(NotOnboarded::NotListed) => {
+            Rejection::ProvisioningError(ProvisioningError::NotListed) => {
                 (Refusal::IdentityNotListed, "no device has this name, and only listed devices are admitted")
             }
-            Rejection::NotOnboarded(NotOnboarded::NameTaken) => (
+            Rejection::ProvisioningError(ProvisioningError::NameTaken) => (
                 Refusal::IdentityNameTaken,
                 "the device has its own credentials or belongs to another identity",
             ),
-            Rejection::NotOnboarded(NotOnboarded::Blocked) => {
+            Rejection::ProvisioningError(ProvisioningError::Blocked) => {
                 (Refusal::IdentityBlocked, "the device was deleted, and its name is blocked")
             }
-            Rejection::NotOnboarded(NotOnboarded::TooFast) => {
+            Rejection::ProvisioningError(ProvisioningError::TooFast) => {
                 (Refusal::IdentityLimit, "the rate limit for new devices (per_minute) is reached")
             }
             Rejection::TooMany { .. } | Rejection::InvalidLabels(_) => {

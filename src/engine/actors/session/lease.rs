@@ -143,8 +143,10 @@ impl SessionLeases {
         let last_end = if takes_over || persistent.is_some() { self.spaces.last_end() } else { 0 };
         // Also wait for this entry if other nodes must act on it: to route QoS 0 to a persistent session's new
         // connection, or to suppress the last will of an older registry or broker session with the same client ID.
-        let is_news = persistent
-            .map_or_else(|| !takes_over && catalog.has_namesake(id), |it| !it.subscriptions.is_empty());
+        let is_news = persistent.map_or_else(
+            || !takes_over && catalog.has_duplicate_client_id(id),
+            |it| !it.subscriptions.is_empty(),
+        );
         if is_news { last_end.max(index) } else { last_end }
     }
 

@@ -5,7 +5,7 @@
 //!   returns the result to the connection.
 //! - [`fence`] disconnects the clients of a node that has lost its cluster.
 //! - [`event_log`] writes the connection log, and [`repeats`] rate-limits repeated errors in it.
-//! - [`onboarder`] provisions devices whose certificate a trusted CA has signed, and [`signer`] finds that CA.
+//! - [`provisioner`] provisions devices whose certificate a trusted CA has signed, and [`signer`] finds that CA.
 //! - [`quota_disconnects`] keeps a client that exceeds a quota out of a reconnect loop.
 //! - [`external`] admits clients through issuers and authenticators, or returns an [`external_refusal`].
 
@@ -16,7 +16,7 @@ pub mod external_refusal;
 pub mod fence;
 pub mod gate;
 pub mod lease;
-pub mod onboarder;
+pub mod provisioner;
 pub mod quota_disconnects;
 mod repeats;
 pub mod reply;

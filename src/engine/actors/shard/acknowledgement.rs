@@ -41,7 +41,7 @@ impl ShardState {
         let has_taken = !state.taken.is_empty();
         self.bytes -= freed;
         if has_taken {
-            self.persistent_groups().acknowledge(target, packet_identifier.get());
+            self.persistent_shared_subscriptions().acknowledge(target, packet_identifier.get());
         }
         if waiting > 0 {
             self.send_waiting(target);

@@ -1,4 +1,5 @@
-//! The state that a shard keeps for [`super::queueing`], [`super::persistent_groups`] and [`super::pacing`].
+//! The state that a shard keeps for [`super::queueing`], [`super::persistent_shared_subscriptions`] and
+//! [`super::pacing`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -8,12 +9,12 @@ use tokio::sync::oneshot;
 
 use super::inbox::Recorded;
 use crate::actors::address::slot::{LocalSlot, PendingSlot};
-use crate::actors::space::groups::{ConnectedMember, LiveGroups};
+use crate::actors::space::shared_subscriptions::{ConnectedMember, LiveSharedSubscriptions};
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueueId;
 use crate::domain::queue::command::QueueBatch;
 use crate::domain::queue::feed::QueuePage;
-use crate::domain::queue::group_feed::GroupFeed;
+use crate::domain::queue::shared_subscription_feed::SharedSubscriptionFeed;
 use crate::store::queues::{PendingRequest, QueueAllowance, Queues};
 use crate::store::{CatalogHandle, Urgency};
 
@@ -50,20 +51,20 @@ pub(super) struct PartitionBatch {
 }
 
 #[derive(Default)]
-pub(super) struct ShardGroups {
+pub(super) struct ShardSharedSubscriptions {
     /// `None` before the first connection.
-    pub(super) context: Option<GroupContext>,
+    pub(super) context: Option<SharedSubscriptionContext>,
     /// The connections of this shard that are members, by shared subscription.
     members: BTreeMap<QueueId, Vec<LocalSlot>>,
     /// The shared subscriptions of each connection.
     pub(super) memberships: BTreeSet<(LocalSlot, QueueId)>,
     /// One consumer for each shared subscription that has queues.
-    pub(super) consumers: BTreeMap<QueueId, GroupConsumer>,
+    pub(super) consumers: BTreeMap<QueueId, SharedSubscriptionConsumer>,
     /// The shared subscriptions to serve at the end of the turn.
     pub(super) due: Vec<QueueId>,
 }
 
-impl ShardGroups {
+impl ShardSharedSubscriptions {
     /// Replaces the members that a shared subscription has on this shard.
     pub(super) fn set_members(&mut self, id: QueueId, targets: Vec<LocalSlot>) {
         for target in self.members.remove(&id).unwrap_or_default() {
@@ -76,14 +77,14 @@ impl ShardGroups {
     }
 }
 
-pub(super) struct GroupContext {
-    pub(super) groups: Arc<LiveGroups>,
+pub(super) struct SharedSubscriptionContext {
+    pub(super) groups: Arc<LiveSharedSubscriptions>,
     pub(super) catalog: CatalogHandle,
 }
 
 /// This shard as a consumer of one shared subscription's queues.
-pub(super) struct GroupConsumer {
-    pub(super) feed: GroupFeed,
+pub(super) struct SharedSubscriptionConsumer {
+    pub(super) feed: SharedSubscriptionFeed,
     pub(super) principal: Principal,
     pub(super) members: Vec<ConnectedMember>,
     pub(super) turn: usize,
@@ -94,8 +95,8 @@ pub(super) struct GroupConsumer {
     pub(super) is_due: bool,
 }
 
-impl GroupConsumer {
-    pub(super) fn new(feed: GroupFeed, principal: Principal) -> Self {
+impl SharedSubscriptionConsumer {
+    pub(super) fn new(feed: SharedSubscriptionFeed, principal: Principal) -> Self {
         Self {
             feed,
             principal,

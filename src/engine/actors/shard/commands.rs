@@ -100,7 +100,7 @@ impl ShardState {
             state.taken.iter().position(is_answered).and_then(|position| state.taken.remove(position));
         if let Some(TakenMessage { source: TakenFrom::Mailbox(handover), .. }) = taken {
             self.report_command(&handover, MailboxStep::Rejected(reason));
-            self.persistent_groups().mark_member_ready(target);
+            self.persistent_shared_subscriptions().mark_member_ready(target);
         }
     }
 
@@ -141,7 +141,7 @@ impl ShardState {
         } else {
             let mut frame = encode_acknowledged(&mut scratch, &handover.name, &message, &options, false);
             frame.is_command = true;
-            let packet_identifier = self.persistent_groups().start_exchange(target, &frame);
+            let packet_identifier = self.persistent_shared_subscriptions().start_exchange(target, &frame);
             let source = TakenFrom::Mailbox(Arc::clone(handover));
             let taken = packet_identifier.map(|packet_identifier| TakenMessage { packet_identifier, source });
             self.outbox_at(target.index).acknowledgements().taken.extend(taken);

@@ -3,9 +3,9 @@
 //! Each component writes to outboxes and submits commands, so it borrows the shard for one call. A component is a
 //! single pointer that its public methods take by value, so a call costs the same as a method of the shard.
 
-use super::clean_groups::CleanGroups;
+use super::clean_shared_subscriptions::CleanSharedSubscriptions;
 use super::numbering::PublishSerials;
-use super::persistent_groups::PersistentGroups;
+use super::persistent_shared_subscriptions::PersistentSharedSubscriptions;
 use super::session_feeds::SessionFeeds;
 use super::state::ShardState;
 
@@ -22,15 +22,15 @@ impl ShardState {
         PublishSerials { shard: self }
     }
 
-    /// See [`PersistentGroups`].
+    /// See [`PersistentSharedSubscriptions`].
     #[inline]
-    pub fn persistent_groups(&mut self) -> PersistentGroups<'_> {
-        PersistentGroups { shard: self }
+    pub fn persistent_shared_subscriptions(&mut self) -> PersistentSharedSubscriptions<'_> {
+        PersistentSharedSubscriptions { shard: self }
     }
 
-    /// See [`CleanGroups`].
+    /// See [`CleanSharedSubscriptions`].
     #[inline]
-    pub fn clean_groups(&mut self) -> CleanGroups<'_> {
-        CleanGroups { shard: self }
+    pub fn clean_shared_subscriptions(&mut self) -> CleanSharedSubscriptions<'_> {
+        CleanSharedSubscriptions { shard: self }
     }
 }

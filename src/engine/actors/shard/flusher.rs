@@ -46,7 +46,7 @@ fn tick(state: &Rc<RefCell<ShardState>>) {
     shard.resume_publishers();
     shard.resume_slowed();
     shard.tick_queueing();
-    shard.persistent_groups().tick();
+    shard.persistent_shared_subscriptions().tick();
     shard.nodes.refresh();
     shard.publish_gauges();
     shard.handle().counters.heartbeat_s.set(crate::clock::uptime_s());
@@ -149,8 +149,8 @@ fn apply(shard: &mut ShardState, control: Control) {
         }
         Control::Keep { kept, guard } => shard.keep_sessions(&kept, &guard),
         Control::Queued(pending, recorded) => shard.queued(pending, recorded),
-        Control::GroupChanged(id) => shard.persistent_groups().update_members(id),
-        Control::Taken(page) => shard.persistent_groups().take_page(*page),
+        Control::SharedSubscriptionChanged(id) => shard.persistent_shared_subscriptions().update_members(id),
+        Control::Taken(page) => shard.persistent_shared_subscriptions().take_page(*page),
         Control::Fed(target, page) => shard.fed(target, page),
         Control::Command(handover) => shard.take_command(handover),
         Control::NextRound => shard.next_round(),

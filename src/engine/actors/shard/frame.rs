@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::wheel::TICK_MS;
 use crate::actors::message::route::PacketOptions;
 use crate::actors::message::{AssignedMessage, OutgoingMessage, OutgoingPayload, ReceivedPacket};
-use crate::actors::space::groups::ConnectedMember;
+use crate::actors::space::shared_subscriptions::ConnectedMember;
 use crate::domain::queue::QueueId;
 use crate::domain::window::WindowMessage;
 use crate::mqtt::packet::publish::{

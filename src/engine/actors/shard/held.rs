@@ -107,7 +107,7 @@ impl ShardState {
                 HeldMessage::Acknowledged(frame) => self.deliver_acknowledged(target, &frame.at(tick)),
             }
         }
-        self.persistent_groups().mark_member_ready(target);
+        self.persistent_shared_subscriptions().mark_member_ready(target);
     }
 
     /// Runs `deliver` with holding suspended, so that its messages go before the held ones.

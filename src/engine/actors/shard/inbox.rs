@@ -17,7 +17,7 @@ use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::close::CloseReason;
 use crate::actors::forward::Ticket;
 use crate::actors::message::AssignedMessage;
-use crate::actors::space::groups::ConnectedMember;
+use crate::actors::space::shared_subscriptions::ConnectedMember;
 use crate::domain::catalog::WillFate;
 use crate::domain::device_command::Handover;
 use crate::domain::memory::MemoryUse;
@@ -63,7 +63,7 @@ pub enum Delivery {
         targets: Arc<[LocalSlot]>,
     },
     /// A QoS 1 message for a member of a shared subscription. Without a slot, the shard picks a member.
-    Dealt(AcknowledgedFrame, Option<LocalSlot>),
+    Assigned(AcknowledgedFrame, Option<LocalSlot>),
 }
 
 /// Messages for one shard, collected by another thread during one turn of its loop.
@@ -137,7 +137,7 @@ impl ShardBatch {
             MemberPacket::Plain(payload) => self.push_plain(scratch, &payload, &target.into_iter().collect()),
             MemberPacket::Acknowledged(frame) => {
                 self.shared_bytes += frame.bytes();
-                self.deliveries.push(Delivery::Dealt(frame, target));
+                self.deliveries.push(Delivery::Assigned(frame, target));
             }
         }
     }
@@ -198,7 +198,7 @@ pub enum Control {
     /// The thread has polled its sockets, so the next round of paced work can start.
     NextRound,
     /// The members of a shared subscription have changed, or it has ended.
-    GroupChanged(QueueId),
+    SharedSubscriptionChanged(QueueId),
     /// The answer to a request for messages of a shared subscription.
     Taken(Box<TakenPage>),
     /// It is time to tell the queues what their clients have acknowledged.

@@ -12,8 +12,8 @@
 //! - [`transfer`] and [`inbox`] reach other shards, and [`forwarding`] reaches other nodes.
 //! - [`queueing`] submits [`batches`] to the queue partitions, as urgently as [`publish_pace`] decides.
 //! - There are four delivery [`components`]. [`session_feeds`] delivers the queues of persistent sessions, and
-//!   [`numbering`] deduplicates their QoS 2 publishes. [`clean_groups`] and [`persistent_groups`] serve shared
-//!   subscriptions without and with queues.
+//!   [`numbering`] deduplicates their QoS 2 publishes. [`clean_shared_subscriptions`] and
+//!   [`persistent_shared_subscriptions`] serve shared subscriptions without and with queues.
 //! - [`commands`] delivers device commands. [`pacing`] keeps a reconnecting fleet from stalling other clients.
 //! - [`deadline`] runs timeouts on a timer [`wheel`]. [`wills`] tracks last wills, and [`fence`] handles a lost lease.
 //! - [`counters`], [`sampler`] and [`backlog`] provide metrics, and [`shedding`] frees memory.
@@ -26,7 +26,7 @@ mod acknowledgement;
 mod backlog;
 mod batches;
 pub mod buffer;
-mod clean_groups;
+mod clean_shared_subscriptions;
 mod commands;
 mod components;
 pub mod counters;
@@ -42,7 +42,7 @@ pub mod link;
 mod numbering;
 pub mod outbox;
 mod pacing;
-mod persistent_groups;
+mod persistent_shared_subscriptions;
 mod publish_pace;
 mod queueing;
 mod sampler;

@@ -15,8 +15,8 @@ use crate::actors::close::CloseReason;
 use crate::actors::space::traffic::Presence;
 use crate::domain::device_command::Handover;
 use crate::domain::queue::feed::Feed;
-use crate::domain::queue::group_feed::GroupPlace;
 use crate::domain::queue::once::Numbering;
+use crate::domain::queue::shared_subscription_feed::SharedQueuePosition;
 use crate::domain::queue::{QueueAddress, QueueId, SESSION_IDENTIFIERS};
 use crate::domain::stamp::Stamp;
 use crate::domain::window::{Window, WindowLimits};
@@ -111,13 +111,13 @@ pub struct TakenMessage {
 #[derive(Debug)]
 pub enum TakenFrom {
     /// A queue of a shared subscription.
-    Group {
+    SharedSubscription {
         /// The shared subscription.
         group: QueueId,
         /// The consumer that holds the message.
         consumer: u64,
         /// The message's location in the shared subscription's queues.
-        place: GroupPlace,
+        place: SharedQueuePosition,
     },
     /// The mailbox of the device.
     Mailbox(Arc<Handover>),

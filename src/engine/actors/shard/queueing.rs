@@ -209,7 +209,7 @@ impl ShardState {
         if let Some(fed) = self.get(target).and_then(|outbox| outbox.feed.as_mut()) {
             fed.feed.reject(packet_identifier, now);
         }
-        self.persistent_groups().reject(target, packet_identifier);
+        self.persistent_shared_subscriptions().reject(target, packet_identifier);
     }
 
     /// Schedules [`Self::report_progress`] after [`PROGRESS_WAIT`].
@@ -229,13 +229,13 @@ impl ShardState {
         mem::take(&mut self.queueing.progress)
             .into_iter()
             .for_each(|target| self.feeds().report(target, Urgency::Background));
-        self.persistent_groups().report();
+        self.persistent_shared_subscriptions().report();
     }
 
     /// Serves the shared subscriptions and submits all batches, at the end of the turn.
     #[inline(never)]
     pub(super) fn finish_queueing(&mut self) {
-        self.persistent_groups().serve();
+        self.persistent_shared_subscriptions().serve();
         mem::take(&mut self.queueing.urgent)
             .into_iter()
             .for_each(|target| self.feeds().report(target, Urgency::Immediate));

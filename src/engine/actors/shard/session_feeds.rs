@@ -130,7 +130,7 @@ impl SessionFeeds<'_> {
                 }
                 Err(false) => {
                     self.fetch(target);
-                    self.shard.persistent_groups().mark_member_ready(target);
+                    self.shard.persistent_shared_subscriptions().mark_member_ready(target);
                     return Err(BacklogState::Over);
                 }
             }
@@ -193,7 +193,7 @@ impl SessionFeeds<'_> {
         {
             self.send_release(target, packet_identifier);
         }
-        self.shard.persistent_groups().mark_member_ready(target);
+        self.shard.persistent_shared_subscriptions().mark_member_ready(target);
         Ok(())
     }
 

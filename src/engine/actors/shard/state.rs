@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::batches::{Pacing, Queueing, ShardGroups};
+use super::batches::{Pacing, Queueing, ShardSharedSubscriptions};
 use super::buffer::BufferPool;
 use super::inbox::{ShardBatch, ShardHandle, Shards};
 use super::link::Link;
@@ -59,7 +59,7 @@ pub struct ShardState {
     /// Commands that are waiting to be submitted to the partitions.
     pub(super) queueing: Queueing,
     /// The shared subscriptions that have members on this shard.
-    pub(super) groups: ShardGroups,
+    pub(super) groups: ShardSharedSubscriptions,
     /// Device commands that wait to be sent, by connection.
     pub(super) commands: BTreeMap<LocalSlot, VecDeque<Arc<Handover>>>,
     /// Bulk work that is deferred so that it does not stall other clients.
@@ -107,7 +107,7 @@ impl ShardState {
             outgoing: shards.iter().map(|_| ShardBatch::default()).collect(),
             nodes: Outgoing::new(number, forwarding),
             queueing: Queueing::default(),
-            groups: ShardGroups::default(),
+            groups: ShardSharedSubscriptions::default(),
             commands: BTreeMap::new(),
             pacing: Pacing::default(),
             congested: false,
@@ -201,9 +201,9 @@ impl ShardState {
         if let Some(feed) = &mut ended.feed {
             self.feeds().end(feed);
         }
-        self.persistent_groups().give_back_all(&mut ended);
+        self.persistent_shared_subscriptions().give_back_all(&mut ended);
         self.commands.remove(&slot.into());
-        self.clean_groups().pass_on_all(slot.into(), &ended);
+        self.clean_shared_subscriptions().pass_on_all(slot.into(), &ended);
         self.forget_sample(LocalSlot::from(slot));
         self.free.push(slot.index);
         let open = &self.handle().counters.connections_open;

@@ -111,7 +111,9 @@ impl ShardState {
                         self.deliver_acknowledged(*target, frame);
                     }
                 }
-                Delivery::Dealt(frame, target) => self.clean_groups().deliver_assigned(*target, frame),
+                Delivery::Assigned(frame, target) => {
+                    self.clean_shared_subscriptions().deliver_assigned(*target, frame)
+                }
             }
             if followed.is_some() {
                 self.end_sample();

@@ -4,15 +4,15 @@
 //! - [`table`] holds the spaces in use, and [`traffic`] counts the load of each.
 //! - [`reindex`] updates the index after topic rules change.
 //! - [`namesakes`] tracks registry or broker sessions that share a client ID.
-//! - [`groups`] has the members of shared subscriptions.
+//! - [`shared_subscriptions`] has the members of shared subscriptions.
 //! - [`seen`] deduplicates QoS 2 messages for clean sessions.
 //! - [`connection_share`] divides the node's connection limit between spaces.
 
 pub mod connection_share;
-pub mod groups;
 pub mod namesakes;
 pub mod reindex;
 pub mod seen;
+pub mod shared_subscriptions;
 pub mod table;
 pub mod traffic;
 
@@ -23,8 +23,8 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::{Mutex, RwLock};
 
 use crate::actors::address::own_node::OwnNode;
-use crate::actors::space::groups::LiveGroups;
 use crate::actors::space::reindex::Reindexing;
+use crate::actors::space::shared_subscriptions::LiveSharedSubscriptions;
 use crate::actors::space::traffic::Traffic;
 use crate::clock;
 use crate::domain::address::CanonicalTopic;
@@ -34,7 +34,7 @@ use crate::domain::interest::Interest;
 use crate::domain::names::Names as _;
 use crate::domain::principal::SpaceId;
 use crate::domain::rate::Rate;
-use crate::domain::resolve::FreeSelection;
+use crate::domain::resolve::CustomSelection;
 use crate::domain::session::SessionId;
 use crate::domain::subscription::Grant;
 use crate::store::queues::QueueAllowance;
@@ -69,7 +69,7 @@ pub struct Space {
     /// Decides which of the registry's or broker's own sessions may publish their last will.
     pub namesakes: namesakes::Namesakes,
     /// The shared subscriptions of all spaces.
-    pub groups: Arc<LiveGroups>,
+    pub groups: Arc<LiveSharedSubscriptions>,
     own_node: OwnNode,
     index: RwLock<SubscriptionIndex<SessionId>>,
     reindexing: Reindexing,
@@ -87,7 +87,7 @@ pub struct Space {
 
 impl Space {
     /// A space without subscriptions, on the given node.
-    pub fn new(id: SpaceId, own_node: OwnNode, groups: Arc<LiveGroups>) -> Self {
+    pub fn new(id: SpaceId, own_node: OwnNode, groups: Arc<LiveSharedSubscriptions>) -> Self {
         Self {
             id,
             groups,
@@ -147,14 +147,15 @@ impl Space {
     }
 
     /// Replaces the custom topic patterns of a device's session. For the observer only, like [`Self::change`].
-    pub fn select_free(&self, session: SessionId, selection: FreeSelection) {
+    pub fn select_custom(&self, session: SessionId, selection: CustomSelection) {
         self.reindexing.skip(session);
-        if self.index.write().select_free(session, selection) {
+        if self.index.write().select_custom(session, selection) {
             self.index_epoch.fetch_add(1, Ordering::Release);
         }
     }
 
-    /// Runs [`Self::select_free`] in the background for all sessions of a registry, with the topic rules in `catalog`.
+    /// Runs [`Self::select_custom`] in the background for all sessions of a registry, with the topic rules in
+    /// `catalog`.
     pub fn reindex(self: &Arc<Self>, catalog: &Catalog) {
         if !self.reindexing.request(catalog) {
             return;
@@ -172,11 +173,11 @@ impl Space {
         while let Some(catalog) = self.reindexing.next_pass() {
             let mut fresh = SubscriptionIndex::default();
             for session in catalog.device_sessions(registry, None) {
-                fresh.select_free(session.id, catalog.free_selection(session));
+                fresh.select_custom(session.id, catalog.custom_selection(session));
             }
             // The swap moves the old patterns into `fresh`, which frees them after the locks are released.
             self.reindexing
-                .commit(|changed| self.index.write().swap_free(&mut fresh, changed.iter().copied()));
+                .commit(|changed| self.index.write().swap_custom(&mut fresh, changed.iter().copied()));
             self.index_epoch.fetch_add(1, Ordering::Release);
         }
     }
@@ -207,14 +208,14 @@ impl Space {
     /// The subscribers of the topic on all nodes, and the names they get it under. The caller holds the catalog's lock.
     pub fn matches(&self, topic: &CanonicalTopic, catalog: &Catalog) -> Matches<SessionId> {
         let aliases = topic.device().map(|device| catalog.aliases_of(device)).unwrap_or_default();
-        let may_be_outdated = topic.is_free() && self.reindexing.is_running();
+        let may_be_outdated = topic.is_custom() && self.reindexing.is_running();
         let mut found = Matches::default();
         self.index.read().matches(topic, &aliases, &mut found);
         if may_be_outdated {
             // Other nodes check their own sessions.
             let own_node = self.own_node();
-            let is_checked = |id: SessionId| Some(id.node) == own_node || id.is_group();
-            found.retain(|id| !is_checked(id) || catalog.may_read_free(id, topic.as_str()));
+            let is_checked = |id: SessionId| Some(id.node) == own_node || id.is_shared_subscription();
+            found.retain(|id| !is_checked(id) || catalog.may_read_custom(id, topic.as_str()));
         }
         found
     }

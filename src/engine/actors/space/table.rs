@@ -9,8 +9,8 @@ use parking_lot::RwLock;
 
 use crate::actors::address::own_node::OwnNode;
 use crate::actors::space::Space;
-use crate::actors::space::groups::LiveGroups;
 use crate::actors::space::seen::SeenMessages;
+use crate::actors::space::shared_subscriptions::LiveSharedSubscriptions;
 use crate::domain::principal::SpaceId;
 use crate::domain::session::ClientName;
 
@@ -22,7 +22,7 @@ const WILL_BUCKETS: usize = 1024;
 /// continues with the same space.
 pub struct Spaces {
     /// The shared subscriptions of all spaces.
-    pub groups: Arc<LiveGroups>,
+    pub groups: Arc<LiveSharedSubscriptions>,
     /// Deduplicates persistent sessions' QoS 2 messages for this node's subscribers.
     pub seen: SeenMessages,
     /// As `seen`, for the messages that this node assigns to shared subscriptions without queues.

@@ -10,11 +10,11 @@ use crate::domain::alias::{self, ALIASES_PER_DEVICE_MAX};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::interest::Interest;
 use crate::domain::names::Names;
-use crate::domain::permission::{Side, free_rights};
+use crate::domain::permission::{Side, custom_rights};
 use crate::domain::principal::Principal;
-use crate::domain::resolve::free_selection;
+use crate::domain::resolve::custom_selection;
 use crate::domain::rights::{Rights, Rules};
-use crate::domain::rule::Traits;
+use crate::domain::rule::DeviceAttributes;
 use crate::mqtt::qos::QoS;
 
 /// An alias that is a prefix of a topic.
@@ -112,7 +112,7 @@ impl Catalog {
     pub fn cannot_match(&self, reader: &Principal, interest: &Interest) -> bool {
         let literal = interest.filter().split(['+', '#']).next().unwrap_or_default();
         interest.depends_on_aliases()
-            && !self.selects_free_topics(reader, interest.filter())
+            && !self.selects_custom_topics(reader, interest.filter())
             && match reader {
                 Principal::Broker(_) => false,
                 Principal::Registry(registry) => {
@@ -131,13 +131,13 @@ impl Catalog {
 
 impl Catalog {
     /// Whether `reader` may read some of the custom topics that a filter matches.
-    fn selects_free_topics(&self, reader: &Principal, filter: &str) -> bool {
-        match free_rights(reader, self) {
+    fn selects_custom_topics(&self, reader: &Principal, filter: &str) -> bool {
+        match custom_rights(reader, self) {
             Rights::Nothing => false,
             Rights::Everything => true,
             Rights::Device(_) => {
                 let subscription = std::iter::once((filter, QoS::AtMostOnce));
-                free_selection(reader, subscription, self).is_some_and(|selection| !selection.is_empty())
+                custom_selection(reader, subscription, self).is_some_and(|selection| !selection.is_empty())
             }
         }
     }
@@ -161,7 +161,7 @@ impl Names for Catalog {
         self.rules.get(registry).map(|known| &known.rules).filter(|rules| !rules.is_empty())
     }
 
-    fn traits_of(&self, registry: &RegistryId, device: &DeviceId) -> Option<Traits<'_>> {
+    fn attributes_of(&self, registry: &RegistryId, device: &DeviceId) -> Option<DeviceAttributes<'_>> {
         self.device_of_registry(registry, device.as_str()).map(Device::traits)
     }
 }

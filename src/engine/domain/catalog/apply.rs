@@ -36,7 +36,7 @@ impl Catalog {
             Command::Part(part) => return self.add_part(part),
             Command::ChangeMailbox(change) => return self.change_mailbox(change, events),
             Command::ChangeOnboarding(registry, change) => {
-                self.change_onboarding(&registry, change, events)?
+                self.change_provisioning(&registry, change, events)?
             }
             Command::ReplaceStored(message, version) => {
                 return self.replace_stored(position, message, version, events);

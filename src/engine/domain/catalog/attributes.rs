@@ -111,7 +111,7 @@ impl Catalog {
         let settings = self.session_settings(&principal.space())?;
         Some(match principal {
             Principal::Registry(_) => settings.backend_queue,
-            Principal::Broker(_) if session.is_group() => settings.backend_queue,
+            Principal::Broker(_) if session.is_shared_subscription() => settings.backend_queue,
             Principal::Device { .. } | Principal::Broker(_) => settings.device_queue,
         })
     }

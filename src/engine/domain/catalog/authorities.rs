@@ -1,7 +1,7 @@
 //! Looks up and validates the CAs of registries, and restores provisioning state from snapshots.
 
 use super::entity::Resource;
-use super::onboarding_table::OnboardingItem;
+use super::provisioning_table::ProvisioningItem;
 use super::rejection::{Limit, Rejection};
 use super::state::Catalog;
 use crate::domain::authority::{AUTHORITIES_MAX, Authority};
@@ -10,19 +10,19 @@ use crate::domain::id::RegistryId;
 impl Catalog {
     /// The CAs of a registry, sorted by name.
     pub fn authorities_of(&self, registry: &RegistryId) -> &[Authority] {
-        self.onboarding.get(registry).map_or(&[], |it| &it.authorities)
+        self.provisioning.get(registry).map_or(&[], |it| &it.authorities)
     }
 
     /// The CAs of all registries.
     pub fn all_authorities(&self) -> impl Iterator<Item = (&RegistryId, &Authority)> {
-        self.onboarding.by_key.iter().filter_map(|(key, registry)| {
+        self.provisioning.by_key.iter().filter_map(|(key, registry)| {
             Some((registry, self.authorities_of(registry).iter().find(|it| it.key_digest == *key)?))
         })
     }
 
     /// The CAs whose subject has this digest. A match proves nothing, because any certificate can claim any issuer.
     pub fn authorities_named(&self, subject: [u8; 32]) -> impl Iterator<Item = (&RegistryId, &Authority)> {
-        let later = self.onboarding.by_subject.range((subject, RegistryId::new(""))..);
+        let later = self.provisioning.by_subject.range((subject, RegistryId::new(""))..);
         let registries = later.take_while(move |(known, _)| *known == subject).map(|(_, registry)| registry);
         let all = registries.flat_map(|id| self.authorities_of(id).iter().map(move |it| (id, it)));
         all.filter(move |(_, authority)| authority.subject_digest == subject)
@@ -42,7 +42,7 @@ impl Catalog {
                 return Err(Rejection::AuthorityNameTaken { name: name.clone() });
             }
             let is_twice = all[..place].iter().any(|earlier| earlier.key_digest == *key_digest);
-            let elsewhere = self.onboarding.by_key.get(key_digest).filter(|holder| *holder != registry);
+            let elsewhere = self.provisioning.by_key.get(key_digest).filter(|holder| *holder != registry);
             if let Some(holder) = elsewhere.or(is_twice.then_some(registry)) {
                 return Err(Rejection::AuthorityTaken { name: name.clone(), registry: holder.clone() });
             }
@@ -57,30 +57,30 @@ impl Catalog {
     ) -> Result<(), Rejection> {
         self.existing_registry(registry)?;
         self.check_authorities(registry, &all)?;
-        self.onboarding.replace(registry, all);
+        self.provisioning.replace(registry, all);
         Ok(())
     }
 
     /// Restores provisioning state from a snapshot.
-    pub(super) fn insert_onboarding(
+    pub(super) fn insert_provisioning(
         &mut self,
         registry: &RegistryId,
-        item: OnboardingItem,
+        item: ProvisioningItem,
     ) -> Result<(), Rejection> {
-        match (item, self.onboarding.get_mut(registry)) {
+        match (item, self.provisioning.get_mut(registry)) {
             // This state can outlive its registry, so do not check that the registry exists.
-            (OnboardingItem::Authorities(all), None) if all.is_empty() => {
-                self.onboarding.replace(registry, all)
+            (ProvisioningItem::Authorities(all), None) if all.is_empty() => {
+                self.provisioning.replace(registry, all)
             }
-            (OnboardingItem::Authorities(all), None) => return self.set_authorities(registry, all),
-            (OnboardingItem::Name(name, record), Some(known)) if !known.names.contains_key(&name) => {
+            (ProvisioningItem::Authorities(all), None) => return self.set_authorities(registry, all),
+            (ProvisioningItem::Name(name, record), Some(known)) if !known.names.contains_key(&name) => {
                 known.put_name(name, record);
             }
-            (OnboardingItem::Retired(identity), Some(known)) => drop(known.retired.insert(identity)),
-            (OnboardingItem::Stripped(device), Some(known)) => drop(known.stripped.insert(device)),
-            (OnboardingItem::Key(key), Some(known)) => drop(known.keys.insert(key)),
-            (OnboardingItem::External(device, record), Some(known)) => known.external.put(device, record),
-            (OnboardingItem::ExternalRate(source, at), Some(known)) => {
+            (ProvisioningItem::Retired(identity), Some(known)) => drop(known.retired.insert(identity)),
+            (ProvisioningItem::Stripped(device), Some(known)) => drop(known.stripped.insert(device)),
+            (ProvisioningItem::Key(key), Some(known)) => drop(known.keys.insert(key)),
+            (ProvisioningItem::External(device, record), Some(known)) => known.external.put(device, record),
+            (ProvisioningItem::ExternalRate(source, at), Some(known)) => {
                 known.external.rested_at.insert(source, at);
             }
             _ => {

@@ -107,12 +107,12 @@ impl Catalog {
             let permanent = resolve::filter(principal, filter, self, topics).ok().and_then(|it| it.stored());
             let permanent =
                 permanent.into_iter().flat_map(|it| it.filters).map(|it| (it.filter().into(), Some(it)));
-            let free = if self.keeps_retained(&space) {
+            let custom = if self.keeps_retained(&space) {
                 patterns(self, principal, &filter.into())
             } else {
                 Vec::new()
             };
-            for (filter, stored) in permanent.chain(free.into_iter().map(|pattern| (pattern, None))) {
+            for (filter, stored) in permanent.chain(custom.into_iter().map(|pattern| (pattern, None))) {
                 let next = self.stored_after(&space, &filter, &backfill.after);
                 cursors.push(Cursor { filter, stored, asked, next });
             }

@@ -14,9 +14,9 @@ use super::entity::{Owner, TopicAliases};
 use super::identity_table::IdentityChange;
 use super::mailbox_change::MailboxChange;
 use super::new_credentials::{NewCertificate, NewCredentials, NewPassword};
-use super::onboarding_table::OnboardingChange;
 use super::operation::IdempotencyKey;
 use super::output_table::OutputChange;
+use super::provisioning_table::ProvisioningChange;
 use super::put_command::Put;
 use super::session_settings::SessionSettingsPatch;
 use crate::domain::connection_event::End;
@@ -82,7 +82,7 @@ pub enum Command {
     /// Changes a command for a device.
     ChangeMailbox(MailboxChange),
     /// Changes the CAs of a registry, or provisions a device.
-    ChangeOnboarding(RegistryId, OnboardingChange),
+    ChangeOnboarding(RegistryId, ProvisioningChange),
     /// Compare-and-swap: stores a message only if the topic's current message has this log index. 0 means no message.
     ReplaceStored(SetPermanent, u64),
     /// Records that a token was used. Ignored if the token is unknown.

@@ -4,8 +4,8 @@
 //! about the candidates, and puts its choice into the command.
 
 use super::event::Event;
-use super::group_table::SubscriberGroup;
 use super::rejection::Limit;
+use super::shared_subscription_table::SharedSubscription;
 use super::state::Catalog;
 use crate::domain::principal::Principal;
 use crate::domain::session::{CloseCause, DisplacementCandidate, DisplacementCause, SessionId};
@@ -69,7 +69,7 @@ impl Catalog {
 
     /// The offline member that makes room in a full shared subscription. A member with only shared subscriptions has no
     /// messages of its own, and goes first.
-    pub(super) fn member_to_displace(&self, group: &SubscriberGroup) -> Option<SessionId> {
+    pub(super) fn member_to_displace(&self, group: &SharedSubscription) -> Option<SessionId> {
         let offline = group.members.iter().filter(|_| self.has_format_4()).filter_map(|id| {
             let state = self.persistence(*id).filter(|it| it.connection.is_none())?;
             let has_own = self.session(*id)?.subscriptions.iter().any(|(it, _)| split_shared(it).is_none());

@@ -13,7 +13,7 @@ use crate::domain::labels::Labels;
 use crate::domain::log_options::LogOptions;
 use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::rights::Rules;
-use crate::domain::rule::Traits;
+use crate::domain::rule::DeviceAttributes;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
 
@@ -154,8 +154,8 @@ pub struct Device {
 
 impl Device {
     /// The values that rules match on.
-    pub fn traits(&self) -> Traits<'_> {
-        Traits { id: self.id.as_str(), name: &self.name, labels: &self.labels }
+    pub fn traits(&self) -> DeviceAttributes<'_> {
+        DeviceAttributes { id: self.id.as_str(), name: &self.name, labels: &self.labels }
     }
 }
 

@@ -121,7 +121,7 @@ pub enum Event {
         session: Arc<Session>,
     },
     /// The members of a shared subscription, or their options or connections, changed. No members may be left.
-    GroupChanged {
+    SharedSubscriptionChanged {
         /// The session that represents the shared subscription.
         session: Arc<Session>,
     },

@@ -11,7 +11,7 @@ use super::new_credentials::NewCredentials;
 use super::registries::check_count;
 use super::rejection::{Limit, NotAdmitted, Rejection};
 use super::state::Catalog;
-use crate::domain::authority::{NotOnboarded, charge_provisioning_rate};
+use crate::domain::authority::{ProvisioningError, charge_provisioning_rate};
 use crate::domain::credential::CredentialReference;
 use crate::domain::external_credential::{ExternalCredential, IdentitySource};
 use crate::domain::external_identity::{ExternalApplicant, authenticator_credential, binding_credential};
@@ -69,12 +69,12 @@ impl Catalog {
     }
 
     fn external_record(&self, device: &DeviceId) -> Option<&ExternalRecord> {
-        self.onboarding.get(&self.devices.get(device)?.registry_id)?.external.records.get(device)
+        self.provisioning.get(&self.devices.get(device)?.registry_id)?.external.records.get(device)
     }
 
     /// The device that issuers and authenticators mean by a name, even if it has been renamed.
     pub fn external_device(&self, registry: &RegistryId, name: &str) -> Option<&Arc<Device>> {
-        match self.onboarding.get(registry).and_then(|known| known.external.by_name.get(name)) {
+        match self.provisioning.get(registry).and_then(|known| known.external.by_name.get(name)) {
             Some(id) => self.devices.get(id),
             None => self.device_by_name(registry, name),
         }
@@ -136,9 +136,9 @@ impl Catalog {
             return Err(NotAdmitted::RegistryDisabled.into());
         }
         let unlinked =
-            self.onboarding.get(registry).filter(|it| !it.external.by_name.contains_key(&claimed.name));
+            self.provisioning.get(registry).filter(|it| !it.external.by_name.contains_key(&claimed.name));
         if unlinked.and_then(|known| known.names.get(&claimed.name)).is_some_and(|name| name.is_blocked) {
-            return Err(NotOnboarded::Blocked.into());
+            return Err(ProvisioningError::Blocked.into());
         }
         let device = self.external_device(registry, &claimed.name);
         let own = ExternalOwner {
@@ -184,9 +184,9 @@ impl Catalog {
         device: &DeviceId,
         own: ExternalOwner,
         adopts: bool,
-    ) -> Result<(Option<ExternalOwner>, bool), NotOnboarded> {
-        let has_credentials =
-            self.credentials.contains_key(&Owner::Device(device.clone())) || self.onboarded(device).is_some();
+    ) -> Result<(Option<ExternalOwner>, bool), ProvisioningError> {
+        let has_credentials = self.credentials.contains_key(&Owner::Device(device.clone()))
+            || self.provisioned(device).is_some();
         let exists = |source: &IdentitySource| match source {
             IdentitySource::Issuer(url) => self.issuer_by_url(url).is_some(),
             IdentitySource::Authenticator(name) => self.authenticator(name).is_some(),
@@ -201,7 +201,7 @@ impl Catalog {
             }
             None if !has_credentials => Ok((Some(own), false)),
             owner if adopts => Ok((owner.cloned(), true)),
-            _ => Err(NotOnboarded::NameTaken),
+            _ => Err(ProvisioningError::NameTaken),
         }
     }
 
@@ -212,13 +212,13 @@ impl Catalog {
         applicant: &ExternalApplicant,
     ) -> Result<Timestamp, Rejection> {
         if !admission.admits_any {
-            return Err(NotOnboarded::NotListed.into());
+            return Err(ProvisioningError::NotListed.into());
         }
         check_count(self.devices.len(), self.limits.devices_max, Limit::Devices)?;
-        let known = self.onboarding.get(&admission.registry);
+        let known = self.provisioning.get(&admission.registry);
         let rested_at = known.and_then(|known| known.external.rested_at.get(&applicant.credential.source));
         charge_provisioning_rate(rested_at.copied().unwrap_or_default(), admission.per_minute, applicant.at)
-            .ok_or_else(|| NotOnboarded::TooFast.into())
+            .ok_or_else(|| ProvisioningError::TooFast.into())
     }
 
     pub(super) fn admit_external(
@@ -240,7 +240,7 @@ impl Catalog {
                 credentials: NewCredentials::default(),
             };
             self.create_device(applicant.at, device, events)?;
-            self.onboarding
+            self.provisioning
                 .get_or_insert(registry)
                 .external
                 .rested_at
@@ -252,7 +252,7 @@ impl Catalog {
                 events,
             )?;
         }
-        self.onboarding.get_or_insert(registry).external.put(id, record);
+        self.provisioning.get_or_insert(registry).external.put(id, record);
         Ok(())
     }
 }

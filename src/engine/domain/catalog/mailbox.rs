@@ -157,7 +157,7 @@ impl Catalog {
         let registry = &self.devices.get(device).filter(|_| self.has_outputs())?.registry_id;
         let topic = CanonicalTopic::parse(&command.topic(device), registry).ok()?;
         let space = SpaceId::Registry(registry.clone());
-        (!self.outputs_taking(&space, &topic).is_empty()).then(|| SpoolItem::Message {
+        (!self.outputs_matching(&space, &topic).is_empty()).then(|| SpoolItem::Message {
             client_id: "".into(),
             space,
             topic: topic.shared(),

@@ -147,7 +147,7 @@ impl Catalog {
         let SetPermanent { space, topic, payload, properties, qos, at, publisher, .. } = input.clone();
         let canonical = self.storable_topic(&space, &topic, publisher.as_ref())?;
         // Messages that were retained while the registry had topic rules can still be cleared.
-        if canonical.is_free() && !payload.is_empty() && !self.keeps_retained(&space) {
+        if canonical.is_custom() && !payload.is_empty() && !self.keeps_retained(&space) {
             return Err(Rejection::NotPermanent { topic });
         }
         // This is safe even if the command is then rejected, because expired messages are already invisible.
@@ -198,9 +198,9 @@ impl Catalog {
         let registry = match space {
             SpaceId::Registry(registry) => registry,
             SpaceId::Broker(broker) => {
-                let is_free =
+                let is_custom =
                     !topic.starts_with('$') && publisher.is_none() && self.brokers.contains_key(broker);
-                return if is_free { Ok(CanonicalTopic::free(topic)) } else { Err(refused()) };
+                return if is_custom { Ok(CanonicalTopic::custom(topic)) } else { Err(refused()) };
             }
         };
         self.existing_registry(registry)?;
@@ -210,7 +210,7 @@ impl Catalog {
         };
         if !topic.starts_with('$') {
             publisher.map_or(Ok(()), existing)?;
-            return Ok(CanonicalTopic::free(topic));
+            return Ok(CanonicalTopic::custom(topic));
         }
         let canonical = CanonicalTopic::parse(topic, registry).map_err(|_| refused())?;
         if !canonical.is_permanent() || publisher.is_some() {

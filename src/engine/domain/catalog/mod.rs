@@ -17,12 +17,12 @@
 //! * clients: [`admission`], [`sessions`] in their [`session_table`], [`monitoring`], and stored [`messages`], with
 //!   [`retained`] and [`backfill`] for new subscribers;
 //! * state that outlives connections: [`persistent`] sessions in their [`persistent_table`], with [`session_settings`]
-//!   and [`displacement`] at the quota; shared subscriptions ([`groups`]); last [`wills`];
+//!   and [`displacement`] at the quota; shared subscriptions ([`shared_subscriptions`]); last [`wills`];
 //! * queues: the [`spool`] passes messages to partitions; [`placement`] tracks their replicas, and [`losses`] their
 //!   data losses;
 //! * device commands: the [`mailbox`] ([`mailbox_table`]) stores them, [`handover`] assigns them to connections, and
 //!   [`mailbox_load`] applies backpressure;
-//! * provisioning: CAs ([`authorities`]) and the devices that they register ([`onboarding`]); issuers and
+//! * provisioning: CAs ([`authorities`]) and the devices that they register ([`provisioning`]); issuers and
 //!   authenticators ([`identities`]) and their clients ([`external`], [`external_table`]);
 //! * outgoing data: [`outputs`], and [`lifecycle`] events;
 //! * fairness: [`accounting`] fills the [`usage_table`], and [`sharing`] enforces shares and folder quotas;
@@ -51,8 +51,6 @@ mod displacement;
 mod entries;
 mod external;
 mod external_table;
-mod group_table;
-mod groups;
 mod handover;
 mod history;
 mod identities;
@@ -69,14 +67,14 @@ mod message_table;
 mod messages;
 mod monitoring;
 mod new_credentials;
-mod onboarding;
-mod onboarding_table;
 mod output_table;
 mod outputs;
 mod parts;
 mod persistent;
 mod persistent_table;
 mod placement;
+mod provisioning;
+mod provisioning_table;
 mod put;
 mod put_command;
 mod put_result;
@@ -88,6 +86,8 @@ mod session_query;
 mod session_settings;
 mod session_table;
 mod sessions;
+mod shared_subscription_table;
+mod shared_subscriptions;
 mod sharing;
 mod spool;
 mod spool_table;
@@ -117,16 +117,14 @@ pub use entity::{
 pub use event::{Event, Outcome};
 pub use external::ExternalPlan;
 pub use external_table::{ExternalOwner, ExternalRecord};
-pub use group_table::SubscriberGroup;
-pub use groups::GROUP_MEMBERS_MAX;
 pub use identity_table::IdentityChange;
 pub use mailbox_change::{MailboxChange, MailboxStep};
 pub use messages::Selection;
 pub use new_credentials::{NewCertificate, NewCredentials, NewPassword};
-pub use onboarding_table::{NameRecord, Onboarded, OnboardingChange, OnboardingItem, PutAuthorities};
 pub use operation::{IdempotencyKey, IdempotencyRecord, Operation, OperationMetadata, OperationResponse};
 pub use output_table::OutputChange;
 pub use page::{Page, PageError, PageRequest, PageToken};
+pub use provisioning_table::{NameRecord, Provisioned, ProvisioningChange, ProvisioningItem, PutAuthorities};
 pub use put_command::{Put, PutAttributes, PutCredentials, PutEntity, RegistryReference};
 pub use put_result::{Difference, PutChange, PutResult};
 pub use query::{CertificateMatch, Login, Refused};
@@ -135,6 +133,8 @@ pub use rejection::{Limit, Rejection};
 pub use retained::{DueMessage, RetainedReader};
 pub use session_query::SessionFilter;
 pub use session_settings::{QueueLimitsPatch, SessionSettings, SessionSettingsPatch};
+pub use shared_subscription_table::SharedSubscription;
+pub use shared_subscriptions::SHARED_SUBSCRIPTION_MEMBERS_MAX;
 pub use spool_table::{SPOOL_BYTES_MAX, SpoolEntry, SpoolItem};
 pub use state::Catalog;
 pub use stored_query::{StoredPage, StoredQuery};

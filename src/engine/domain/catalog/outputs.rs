@@ -67,11 +67,11 @@ impl Catalog {
 
     /// The combined queue limits of a shared subscription or an output; `None` if it no longer exists.
     pub fn joint_queue_limits(&self, id: QueueId) -> Option<QueueLimits> {
-        self.queue_limits(id.group()).or_else(|| Some(self.output_of_queue(id)?.limits))
+        self.queue_limits(id.shared_subscription_id()).or_else(|| Some(self.output_of_queue(id)?.limits))
     }
 
     /// The queues of the outputs that match a topic.
-    pub fn outputs_taking(&self, space: &SpaceId, topic: &CanonicalTopic) -> Vec<QueueId> {
+    pub fn outputs_matching(&self, space: &SpaceId, topic: &CanonicalTopic) -> Vec<QueueId> {
         self.outputs_of(space).filter(|it| self.takes(space, &it.intake, topic)).map(|it| it.id).collect()
     }
 

@@ -48,7 +48,9 @@ impl Catalog {
     ) -> impl Iterator<Item = (&str, SubscriptionOptions, Stamp)> {
         let found = self.persistent.sessions.get(session).zip(self.persistent.state(session));
         let found = found.map(|(it, state)| (it, &*state.subscribed));
-        let found = found.or_else(|| self.group(session).map(|it| (&it.session, it.queued_since.as_slice())));
+        let found = found.or_else(|| {
+            self.shared_subscription(session).map(|it| (&it.session, it.queued_since.as_slice()))
+        });
         let pairs = found.into_iter().flat_map(|(it, stamps)| it.subscriptions.iter().zip(stamps));
         pairs.map(|((filter, options), since)| (filter, options, *since))
     }
@@ -171,7 +173,7 @@ impl Catalog {
             self.end_session(connection, cause, None, events);
         }
         self.seen.remove(&id);
-        self.leave_groups(&session, events);
+        self.leave_shared_subscriptions(&session, events);
         self.cancel_will_delays(&session);
         events.push(Event::PersistentSessionEnded { session });
     }

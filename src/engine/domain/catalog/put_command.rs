@@ -4,7 +4,7 @@ use smol_str::SmolStr;
 
 use super::entity::TopicAliases;
 use super::new_credentials::{NewCertificate, NewPassword};
-use super::onboarding_table::PutAuthorities;
+use super::provisioning_table::PutAuthorities;
 use super::session_settings::SessionSettingsPatch;
 use crate::domain::id::{FolderId, OperationId, RegistryId};
 use crate::domain::labels::Labels;

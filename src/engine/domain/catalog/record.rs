@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use super::command::CommandPart;
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, Resource, StoredMessage};
-use super::group_table::SubscriberGroup;
-use super::onboarding_table::OnboardingItem;
 use super::operation::{IdempotencyRecord, Operation};
+use super::provisioning_table::ProvisioningItem;
 use super::rejection::Rejection;
+use super::shared_subscription_table::SharedSubscription;
 use super::spool_table::SpoolEntry;
 use super::state::{Catalog, NameScope};
 use super::will_table::PendingWill;
@@ -108,7 +108,7 @@ pub enum Record {
         seen: Option<Arc<Seen>>,
     },
     /// A shared subscription.
-    Group(Arc<SubscriberGroup>),
+    Group(Arc<SharedSubscription>),
     Output(Arc<Output>),
     Issuer(Arc<Issuer>),
     /// The keys and endpoints that were fetched from an issuer.
@@ -122,7 +122,7 @@ pub enum Record {
     /// A part of a registry's provisioning state.
     Onboarding {
         registry: RegistryId,
-        item: OnboardingItem,
+        item: ProvisioningItem,
     },
     Will(Arc<PendingWill>),
     /// The index of the most recent log entry that published a last will.
@@ -197,7 +197,7 @@ impl Catalog {
     }
 
     fn records_of_fleets(&self) -> impl Iterator<Item = Record> {
-        let (commands, items) = (self.mailboxes.iter(), self.onboarding.items());
+        let (commands, items) = (self.mailboxes.iter(), self.provisioning.items());
         commands
             .map(|(device, command)| Record::Command { device: device.clone(), command: Arc::clone(command) })
             .chain(items.map(|(registry, item)| Record::Onboarding { registry: registry.clone(), item }))
@@ -218,7 +218,7 @@ impl Catalog {
             .chain(self.data_losses().copied().map(Record::DataLoss))
             .chain(self.storage_settings().map(|(node, it)| Record::Storage { node, settings: it.clone() }))
             .chain(sessions)
-            .chain(self.groups().cloned().map(Record::Group))
+            .chain(self.shared_subscriptions().cloned().map(Record::Group))
             .chain(self.outputs().cloned().map(Record::Output))
             .chain(self.wills.iter().cloned().map(Record::Will))
             .chain(Some(self.wills.last_index).filter(|index| *index > 0).map(Record::LastWill))
@@ -322,13 +322,13 @@ impl Catalog {
             Record::PersistentSession { session, state, seen } => {
                 self.insert_persistent(session, state, seen)?
             }
-            Record::Group(group) => self.insert_group(group)?,
+            Record::Group(group) => self.insert_shared_subscription(group)?,
             Record::Output(output) => self.insert_output(output)?,
             Record::Issuer(issuer) => self.insert_issuer(issuer)?,
             Record::IssuerDiscovery(discovery) => self.insert_discovery(discovery)?,
             Record::Authenticator(authenticator) => self.insert_authenticator(authenticator)?,
             Record::Command { device, command } => self.insert_command(&device, &command)?,
-            Record::Onboarding { registry, item } => self.insert_onboarding(&registry, item)?,
+            Record::Onboarding { registry, item } => self.insert_provisioning(&registry, item)?,
             Record::LastWill(index) => self.wills.last_index = index,
             Record::Will(will) => self.wills.insert(will),
             Record::Spooled { stamp, entry } => self.spool.insert(stamp, entry),

@@ -92,7 +92,7 @@ impl Catalog {
         }
         self.remove_messages_of(&SpaceId::Registry(id.clone()));
         self.rules.remove(&id);
-        self.onboarding.remove(&id);
+        self.provisioning.remove(&id);
         self.take_out_registry(&registry);
         let principal = Principal::Registry(id.clone());
         self.end_sessions_of(&principal, events);

@@ -6,7 +6,7 @@ use smol_str::SmolStr;
 
 use super::entity::Resource;
 use crate::domain::alias::{ALIASES_PER_DEVICE_MAX, AliasError};
-use crate::domain::authority::NotOnboarded;
+use crate::domain::authority::ProvisioningError;
 use crate::domain::credential::Fingerprint;
 use crate::domain::device_command::{CommandId, CommandStatus};
 use crate::domain::fairness::SharedResource;
@@ -153,7 +153,7 @@ pub enum Rejection {
     AuthorityDenied { name: SmolStr },
     /// A client cannot be provisioned.
     #[error(transparent)]
-    NotOnboarded(#[from] NotOnboarded),
+    ProvisioningError(#[from] ProvisioningError),
     /// The registry has an export already.
     #[error("registry {registry} already has a data stream export")]
     ExportExists { registry: RegistryId },

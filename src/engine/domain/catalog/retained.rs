@@ -17,9 +17,9 @@ use smol_str::SmolStr;
 use super::command::LogPosition;
 use super::entity::StoredMessage;
 use super::state::Catalog;
-use crate::domain::permission::{Action, free_rights};
+use crate::domain::permission::{Action, custom_rights};
 use crate::domain::principal::{Principal, SpaceId};
-use crate::domain::resolve::{self, free_selection};
+use crate::domain::resolve::{self, custom_selection};
 use crate::domain::rights::Rights;
 use crate::domain::subscription::SubscriptionOptions;
 use crate::domain::timestamp::Timestamp;
@@ -130,7 +130,7 @@ impl RetainedReader {
             |it: &&Subscription| stored <= it.position && overtaken.is_none_or(|at| *at < it.position);
         let granted: Vec<_> = granted.filter(is_due).map(|it| it.granted).collect();
         let qos = granted.iter().map(|it| it.qos).max()?.min(message.qos);
-        let may_read = free_rights(reader, catalog).allow(Action::Subscribe, topic);
+        let may_read = custom_rights(reader, catalog).allow(Action::Subscribe, topic);
         if !may_read || !is_valid(catalog, &space, message) {
             return None;
         }
@@ -171,12 +171,12 @@ pub(super) fn patterns(catalog: &Catalog, reader: &Principal, filter: &SmolStr) 
     if filter.starts_with('$') {
         return Vec::new();
     }
-    match free_rights(reader, catalog) {
+    match custom_rights(reader, catalog) {
         Rights::Nothing => Vec::new(),
         Rights::Everything => vec![filter.clone()],
         Rights::Device(_) => {
             let subscription = std::iter::once((filter.as_str(), QoS::AtMostOnce));
-            let selection = free_selection(reader, subscription, catalog).unwrap_or_default();
+            let selection = custom_selection(reader, subscription, catalog).unwrap_or_default();
             selection.into_iter().map(|(pattern, _)| pattern).collect()
         }
     }
@@ -191,5 +191,5 @@ pub(super) fn is_valid(catalog: &Catalog, space: &SpaceId, message: &StoredMessa
         Some(device) => Principal::Device { device, registry },
         None => Principal::Registry(registry),
     };
-    resolve::publish(&publisher, &message.topic, catalog).is_ok_and(|topic| topic.is_free())
+    resolve::publish(&publisher, &message.topic, catalog).is_ok_and(|topic| topic.is_custom())
 }

@@ -11,9 +11,9 @@ use super::rejection::Rejection;
 use super::session_table::Sessions;
 use super::state::Catalog;
 use crate::domain::id::{DeviceId, RegistryId};
-use crate::domain::permission::{Action, free_rights};
+use crate::domain::permission::{Action, custom_rights};
 use crate::domain::principal::{Principal, SpaceId};
-use crate::domain::resolve::{self, FreeSelection};
+use crate::domain::resolve::{self, CustomSelection};
 use crate::domain::rights::Rules;
 use crate::domain::session::{Session, SessionId};
 
@@ -67,14 +67,14 @@ impl Catalog {
     }
 
     /// The custom topic patterns that a device's session receives under the topic rules. Empty for other sessions.
-    pub fn free_selection(&self, session: &Session) -> FreeSelection {
-        resolve::free_selection(&session.principal, session.grants(), self).unwrap_or_default()
+    pub fn custom_selection(&self, session: &Session) -> CustomSelection {
+        resolve::custom_selection(&session.principal, session.grants(), self).unwrap_or_default()
     }
 
     /// Whether a session exists and may read a custom topic.
-    pub fn may_read_free(&self, session: SessionId, topic: &str) -> bool {
+    pub fn may_read_custom(&self, session: SessionId, topic: &str) -> bool {
         self.session(session)
-            .is_some_and(|it| free_rights(&it.principal, self).allow(Action::Subscribe, topic))
+            .is_some_and(|it| custom_rights(&it.principal, self).allow(Action::Subscribe, topic))
     }
 
     /// The sessions of one device of a registry, or of all its devices: connections, persistent sessions, and shared

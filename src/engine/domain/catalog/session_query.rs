@@ -51,7 +51,7 @@ impl Catalog {
     /// Looks up a connection, a persistent session or a shared subscription by its session ID.
     pub fn session(&self, id: SessionId) -> Option<&Arc<Session>> {
         match id.node {
-            0 if id.is_group() => self.groups.sessions.get(id),
+            0 if id.is_shared_subscription() => self.groups.sessions.get(id),
             0 => self.persistent.sessions.get(id),
             _ => self.sessions.get(id),
         }
@@ -65,12 +65,6 @@ impl Catalog {
     /// All persistent sessions, sorted by ID.
     pub fn all_persistent_sessions(&self) -> impl Iterator<Item = &Arc<Session>> {
         self.persistent.sessions.iter()
-    }
-
-    /// The number of persistent sessions, connected or not.
-    #[cfg(test)]
-    pub fn persistent_session_count(&self) -> usize {
-        self.persistent.sessions.len()
     }
 
     /// How many persistent sessions have no connection.
@@ -148,11 +142,6 @@ impl Catalog {
             }
         }
         (registries, devices, brokers)
-    }
-
-    /// The number of sessions in the cluster.
-    pub fn session_count(&self) -> usize {
-        self.sessions.len()
     }
 
     /// The number of connections in a topic space.

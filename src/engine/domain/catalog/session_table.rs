@@ -68,10 +68,6 @@ impl Sessions {
         self.table.range(first..=last).map(|(_, session)| session)
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.table.len()
-    }
-
     /// A device's only session with this non-empty client ID. Returns `None` for registries and brokers, which may have
     /// several (U-M6).
     pub(super) fn of_client(&self, principal: &Principal, client_id: &str) -> Option<SessionId> {

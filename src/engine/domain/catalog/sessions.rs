@@ -56,7 +56,7 @@ impl Catalog {
     }
 
     /// Whether another session has the same username and the same non-empty client ID.
-    pub fn has_namesake(&self, id: SessionId) -> bool {
+    pub fn has_duplicate_client_id(&self, id: SessionId) -> bool {
         let Some(session) = self.sessions.get(id).filter(|it| !it.client_id.is_empty()) else { return false };
         self.sessions.with_client_id(&session.principal, &session.client_id).any(|other| other != id)
     }
@@ -235,11 +235,13 @@ impl Catalog {
             }
             for (filter, _) in removed.iter().filter(|(it, _)| split_shared(it).is_some()) {
                 if session.subscriptions.get(filter).is_none() {
-                    self.leave_group(&session, filter, events);
+                    self.leave_shared_subscription(&session, filter, events);
                 }
             }
-            added.iter().for_each(|(filter, _)| self.join_group(&session, filter, events));
-            added.iter().for_each(|(filter, _)| self.trim_group(&session, filter, input.id, events));
+            added.iter().for_each(|(filter, _)| self.join_shared_subscription(&session, filter, events));
+            added
+                .iter()
+                .for_each(|(filter, _)| self.trim_shared_subscription(&session, filter, input.id, events));
             events.push(Event::SubscriptionsChanged { session, added, removed });
             if let Some(device) = before.principal.device() {
                 self.hand_over(device, None, events);
@@ -371,7 +373,7 @@ impl Catalog {
             self.withdraw_will((id, session.epoch), events);
         }
         self.take_back_commands(&session, at, events);
-        self.leave_groups(&session, events);
+        self.leave_shared_subscriptions(&session, events);
         events.push(Event::SessionClosed { session, cause });
         if let Some(persistent) = self.persistent_session_of(id) {
             self.detach(persistent, at, events);

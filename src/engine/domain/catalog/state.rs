@@ -10,18 +10,18 @@ use smol_str::SmolStr;
 
 use super::command::CommandPart;
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, Resource};
-use super::group_table::GroupTable;
 use super::identity_table::IdentityTable;
 use super::listing::Listing;
 use super::login_index::LoginIndex;
 use super::mailbox_table::Mailboxes;
 use super::message_table::Messages;
-use super::onboarding_table::OnboardingTable;
 use super::operation::{IdempotencyKey, IdempotencyRecord, Operation};
 use super::output_table::OutputTable;
 use super::persistent_table::PersistentSessions;
+use super::provisioning_table::ProvisioningTable;
 use super::rejection::Rejection;
 use super::session_table::Sessions;
+use super::shared_subscription_table::SharedSubscriptionTable;
 use super::spool_table::Spool;
 use super::usage_table::UsageTable;
 use super::will_table::WillTable;
@@ -61,11 +61,11 @@ pub struct Catalog {
     pub(super) persistent: PersistentSessions,
     /// Deduplicates the stored messages that each persistent session publishes with QoS 2.
     pub(super) seen: OrdMap<SessionId, Arc<Seen>>,
-    pub(super) groups: GroupTable,
+    pub(super) groups: SharedSubscriptionTable,
     pub(super) outputs: OutputTable,
     pub(super) identities: IdentityTable,
     pub(super) mailboxes: Mailboxes,
-    pub(super) onboarding: OnboardingTable,
+    pub(super) provisioning: ProvisioningTable,
     pub(super) wills: WillTable,
     pub(super) spool: Spool,
     pub(super) placements: Arc<Vec<Placement>>,
@@ -187,7 +187,7 @@ impl Catalog {
             sessions: Sessions::default(),
             persistent: PersistentSessions::default(),
             seen: OrdMap::new(),
-            groups: GroupTable::default(),
+            groups: SharedSubscriptionTable::default(),
             wills: WillTable::default(),
             spool: Spool::new(partitions),
             placements: Arc::default(),

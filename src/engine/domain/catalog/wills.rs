@@ -156,7 +156,7 @@ impl Catalog {
     ) -> WillFate {
         let (will, space) = (&pending.will, pending.principal.space());
         self.wills.last_index = position.index;
-        let retain = will.retain && topic.is_free() && self.keeps_retained(&space);
+        let retain = will.retain && topic.is_custom() && self.keeps_retained(&space);
         let message = SetPermanent {
             space,
             topic: topic.shared(),
@@ -166,7 +166,7 @@ impl Catalog {
             at,
             origin: None,
             tag: None,
-            publisher: pending.principal.device().filter(|_| topic.is_free()).cloned(),
+            publisher: pending.principal.device().filter(|_| topic.is_custom()).cloned(),
         };
         // The will is delivered even if a quota prevents storing it.
         let is_stored = (retain || topic.is_permanent()) && self.store_message(position, &message).is_ok();

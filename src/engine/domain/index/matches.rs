@@ -42,11 +42,6 @@ impl<K: Copy + Ord> Matches<K> {
         self.groups.is_empty()
     }
 
-    /// How many copies of the message are to be delivered.
-    pub fn copies(&self) -> usize {
-        self.groups.iter().map(|group| group.targets.len()).sum()
-    }
-
     /// Keeps only the receivers that pass a check.
     pub fn retain(&mut self, passes: impl Fn(K) -> bool) {
         self.groups.retain_mut(|group| {

@@ -17,7 +17,7 @@ mod subscribers;
 mod trie;
 
 #[cfg(test)]
-mod free_tests;
+mod custom_topic_tests;
 #[cfg(test)]
 mod model_tests;
 
@@ -30,7 +30,7 @@ use self::subscribers::{Subscriber, SubscriberSet};
 use super::address::{CanonicalTopic, TopicClass};
 use super::id::DeviceId;
 use super::interest::{AliasReader, Form, Interest, Scope, alias_names};
-use super::narrow::FreeSelection;
+use super::narrow::CustomSelection;
 use super::permission::{Side, reads};
 use super::subscription::Grant;
 
@@ -45,9 +45,9 @@ pub struct SubscriptionIndex<K> {
     monitoring: BTreeMap<DeviceId, SubscriberSet<K>>,
     every_monitoring: SubscriberSet<K>,
     lifecycle: FilterIndex<K>,
-    free: FilterIndex<K>,
-    /// The custom topic patterns that [`Self::select_free`] has indexed for each subscriber.
-    selected: BTreeMap<K, FreeSelection>,
+    custom: FilterIndex<K>,
+    /// The custom topic patterns that [`Self::select_custom`] has indexed for each subscriber.
+    selected: BTreeMap<K, CustomSelection>,
     registry_aliases: FilterIndex<K>,
     device_aliases: BTreeMap<DeviceId, FilterIndex<K>>,
     subscriptions: usize,
@@ -62,7 +62,7 @@ impl<K> Default for SubscriptionIndex<K> {
             monitoring: BTreeMap::new(),
             every_monitoring: SubscriberSet::default(),
             lifecycle: FilterIndex::default(),
-            free: FilterIndex::default(),
+            custom: FilterIndex::default(),
             selected: BTreeMap::new(),
             registry_aliases: FilterIndex::default(),
             device_aliases: BTreeMap::new(),
@@ -91,7 +91,7 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
                 Scope::Monitoring(id) => self.monitoring.entry(id.clone()).or_default().insert(own, granted),
                 Scope::EveryMonitoring => self.every_monitoring.insert(own, granted),
                 Scope::Lifecycle => self.lifecycle.insert(suffix, own, granted),
-                Scope::Free => self.free.insert(suffix, own, granted),
+                Scope::Custom => self.custom.insert(suffix, own, granted),
             };
         }
         if let Some(reader) = &interest.aliases {
@@ -124,7 +124,7 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
                 }
                 Scope::EveryMonitoring => self.every_monitoring.remove(own),
                 Scope::Lifecycle => self.lifecycle.remove(suffix, own),
-                Scope::Free => self.free.remove(suffix, own),
+                Scope::Custom => self.custom.remove(suffix, own),
             };
         }
         if let Some(reader) = &interest.aliases {
@@ -144,7 +144,7 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
     ///
     /// Other patterns are recomputed for removal. These patterns are stored instead, because the topic rules that
     /// produced them may have changed by then.
-    pub fn select_free(&mut self, subscriber: K, selection: FreeSelection) -> bool {
+    pub fn select_custom(&mut self, subscriber: K, selection: CustomSelection) -> bool {
         let before = self.selected.get(&subscriber).map(AsRef::as_ref).unwrap_or_default();
         if *before == *selection {
             return false;
@@ -152,13 +152,13 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         let own = Subscriber { key: subscriber, form: Form::PLAIN };
         for (pattern, _) in before {
             if selection.binary_search_by_key(&pattern, |(pattern, _)| pattern).is_err() {
-                self.free.remove(pattern, own);
+                self.custom.remove(pattern, own);
             }
         }
         for (pattern, granted) in &selection {
             let known = before.binary_search_by_key(&pattern, |(pattern, _)| pattern);
             if !known.is_ok_and(|at| before[at].1 == *granted) {
-                self.free.insert(pattern, own, *granted);
+                self.custom.insert(pattern, own, *granted);
             }
         }
         if selection.is_empty() {
@@ -169,14 +169,14 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         true
     }
 
-    /// Swaps the patterns set by [`Self::select_free`] with those of `other`, except that the `kept` subscribers keep
+    /// Swaps the patterns set by [`Self::select_custom`] with those of `other`, except that the `kept` subscribers keep
     /// their current patterns. Use this only for registries, because brokers store their ordinary subscriptions in the
     /// same field.
-    pub fn swap_free(&mut self, other: &mut Self, kept: impl Iterator<Item = K>) {
+    pub fn swap_custom(&mut self, other: &mut Self, kept: impl Iterator<Item = K>) {
         for subscriber in kept {
-            other.select_free(subscriber, self.selected.remove(&subscriber).unwrap_or_default());
+            other.select_custom(subscriber, self.selected.remove(&subscriber).unwrap_or_default());
         }
-        std::mem::swap(&mut self.free, &mut other.free);
+        std::mem::swap(&mut self.custom, &mut other.custom);
         std::mem::swap(&mut self.selected, &mut other.selected);
     }
 
@@ -201,8 +201,8 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
                 out.collect(&self.every_monitoring);
             }
             TopicClass::Lifecycle => self.lifecycle.visit(suffix, &mut |set| out.collect(set)),
-            TopicClass::Free => {
-                self.free.visit(suffix, &mut |set| out.collect(set));
+            TopicClass::Custom => {
+                self.custom.visit(suffix, &mut |set| out.collect(set));
                 // A registry's backend may read all custom topics. Its filters without `$` are indexed as alias
                 // filters.
                 self.registry_aliases.visit(suffix, &mut |set| out.collect(set));
@@ -236,7 +236,7 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
     #[cfg(test)]
     fn holds_nothing(&self) -> bool {
         let filters =
-            [&self.every_device, &self.registry, &self.lifecycle, &self.free, &self.registry_aliases];
+            [&self.every_device, &self.registry, &self.lifecycle, &self.custom, &self.registry_aliases];
         self.devices.is_empty()
             && self.selected.is_empty()
             && self.monitoring.is_empty()

@@ -157,7 +157,7 @@ fn found(
             assert!(earlier.is_none(), "{topic}: a second copy of {}", group.name);
         }
     }
-    assert_eq!(found.len(), out.copies());
+    assert_eq!(found.len(), out.groups.iter().flat_map(|group| &group.targets).count());
     found
 }
 
@@ -217,7 +217,7 @@ proptest! {
         let is_canonical = ["$devices/", "$registries/", "$monitoring/"].iter().any(|head| text.starts_with(head));
         let readable = is_canonical && matches && decide(&who, &topic, Action::Subscribe, &names);
         let delivered = granted(&names, &who, &text)
-            .and_then(|interest| interest.delivered_name(&topic, &[]))
+            .and_then(|interest| interest.delivered_names(&topic, &[]).first().map(ToString::to_string))
             .is_some_and(|name| name == topic.as_str());
         prop_assert_eq!(delivered, readable, "{} {}", text, topic);
     }
@@ -291,7 +291,7 @@ fn repeated_subscriptions_and_many_subscribers_are_indexed_once() {
     let topic = resolve::publish(&principal("r"), "$registries/r/commands", &names).unwrap();
     let mut out = Matches::new();
     index.matches(&topic, &[], &mut out);
-    assert_eq!((out.groups.len(), out.copies()), (1, 100_000));
+    assert_eq!((out.groups.len(), out.groups.iter().flat_map(|group| &group.targets).count()), (1, 100_000));
     for session in 0..100_000u32 {
         assert!(index.remove(&all, session));
     }

@@ -24,7 +24,7 @@ pub enum HostPresence {
     /// The node is serving, and can receive new replicas.
     Serves,
     /// The node is offline. It keeps its voters, but receives no new replicas.
-    Away,
+    Offline,
     /// The node has been offline for too long. It keeps only the voters that no other node can take.
     Overdue,
 }
@@ -79,7 +79,7 @@ pub fn plan(
 /// if waiting would keep three.
 fn holders(hosts: &[ReplicaHost], replicas: usize) -> Vec<ReplicaHost> {
     let candidates = |presence| hosts.iter().filter(|it| it.is_candidate && it.presence == presence).count();
-    let waits = candidates(HostPresence::Serves) < replicas && candidates(HostPresence::Away) > 0;
+    let waits = candidates(HostPresence::Serves) < replicas && candidates(HostPresence::Offline) > 0;
     let holder = |host: &ReplicaHost| match host.is_candidate {
         true => Some(host.clone()),
         false => waits.then(|| ReplicaHost { presence: HostPresence::Overdue, ..host.clone() }),
@@ -162,7 +162,7 @@ impl<'a> Layout<'a> {
                 HostPresence::Serves => {
                     self.neighbours(partition, to, from) < self.neighbours(partition, from, from)
                 }
-                HostPresence::Away => false,
+                HostPresence::Offline => false,
                 HostPresence::Overdue => true,
             };
             is_better.then_some((from, to))

@@ -15,7 +15,7 @@ struct Cluster {
 }
 
 fn host(node: u32, is_candidate: bool, serves: bool) -> ReplicaHost {
-    let presence = if serves { HostPresence::Serves } else { HostPresence::Away };
+    let presence = if serves { HostPresence::Serves } else { HostPresence::Offline };
     ReplicaHost { node, is_candidate, presence, zone: "".into() }
 }
 
@@ -213,7 +213,7 @@ fn a_node_that_is_overdue_is_replaced_where_another_is_free() {
     cluster.follow(&members);
     cluster.assert_even(&[1, 3, 4, 5]);
     assert!((held..=held + 2).contains(&cluster.settle()));
-    members[1].presence = HostPresence::Away;
+    members[1].presence = HostPresence::Offline;
     assert_eq!(
         cluster.follow(&members),
         [],
@@ -259,7 +259,7 @@ proptest! {
         let (mut cluster, all) = (Cluster::settled(3), in_zones(&zones));
         for [away, overdue] in absences {
             let mut members = all.clone();
-            members[usize::from(away) % all.len()].presence = HostPresence::Away;
+            members[usize::from(away) % all.len()].presence = HostPresence::Offline;
             members[usize::from(overdue) % all.len()].presence = HostPresence::Overdue;
             cluster.follow(&members);
             cluster.settle();

@@ -9,8 +9,8 @@ use crate::domain::timestamp::Timestamp;
 
 /// A clock this far behind the last ID is assumed to have been set back, and IDs restart from that clock.
 const BEHIND_MAX_NS: u64 = 1_000_000_000;
-/// The minimum gap between the timestamps of one [`IdAuthor`]. PostgreSQL rounds to microseconds, ties to even, so a
-/// gap of exactly one microsecond would not keep a (device, time) key unique.
+/// The minimum gap between the timestamps of one [`MessageIdSource`]. PostgreSQL rounds to microseconds, ties to even,
+/// so a gap of exactly one microsecond would not keep a (device, time) key unique.
 const STEP_NS: u64 = 1001;
 
 /// Identifies a message and its publisher.
@@ -23,14 +23,14 @@ pub struct Envelope {
     /// The last byte of the message ID. The rest of the ID is the message's timestamp (U-I1).
     pub suffix: u8,
     /// The append position. Unlike the queue position it never changes, so a target can use it to detect duplicates.
-    pub place: FirstPlace,
+    pub place: AppendPosition,
     /// Set only for dead letters.
     pub failure: Option<Box<DeadLetterCause>>,
 }
 
 /// Where a message was appended to its queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct FirstPlace {
+pub struct AppendPosition {
     /// Changes with each leader from format 4 on, and with a restore. Numbers of different terms have no order.
     pub term: u64,
     /// Grows within a term.
@@ -55,20 +55,25 @@ pub struct DeadLetterCause {
 
 /// The generator of a message ID. Each generator has its own ID suffix.
 #[derive(Debug, Clone, Copy)]
-pub enum IdAuthor {
+pub enum MessageIdSource {
     /// The node that has accepted the message.
     Node(u32),
     /// The partition leader that read the message from the catalog's spool.
     Partition(u16),
 }
 
-/// Keeps the IDs of one [`IdAuthor`] unique by never issuing the same timestamp twice.
+/// Keeps the IDs of one [`MessageIdSource`] unique by never issuing the same timestamp twice.
 #[derive(Debug, Default)]
-pub struct IdMint(AtomicU64);
+pub struct MessageIdGenerator(AtomicU64);
 
-impl IdMint {
+impl MessageIdGenerator {
     /// The time and the envelope of a message that was accepted `at`.
-    pub fn next(&self, author: IdAuthor, at: Timestamp, device: Option<&DeviceId>) -> (Timestamp, Envelope) {
+    pub fn next(
+        &self,
+        author: MessageIdSource,
+        at: Timestamp,
+        device: Option<&DeviceId>,
+    ) -> (Timestamp, Envelope) {
         let after = |last: u64| match last.checked_sub(at.nanoseconds) {
             Some(BEHIND_MAX_NS..) => at.nanoseconds,
             // Above a million messages a second, full steps would run ahead until the clock seemed set back.
@@ -79,8 +84,8 @@ impl IdMint {
         let last = self.0.update(Ordering::Relaxed, Ordering::Relaxed, after);
         let suffix = match author {
             // Subtract 1, so that a single node has the suffix `00`, as in Yandex IoT Core.
-            IdAuthor::Node(node) => node.wrapping_sub(1) as u8 & 0x7f,
-            IdAuthor::Partition(partition) => partition as u8 | 0x80,
+            MessageIdSource::Node(node) => node.wrapping_sub(1) as u8 & 0x7f,
+            MessageIdSource::Partition(partition) => partition as u8 | 0x80,
         };
         (
             Timestamp::from_nanoseconds(after(last)),
@@ -95,8 +100,9 @@ mod tests {
 
     #[test]
     fn no_microsecond_is_given_twice_and_a_wrong_clock_is_soon_forgotten() {
-        let mint = IdMint::default();
-        let next = |at| mint.next(IdAuthor::Node(1), Timestamp::from_nanoseconds(at), None).0.nanoseconds;
+        let mint = MessageIdGenerator::default();
+        let next =
+            |at| mint.next(MessageIdSource::Node(1), Timestamp::from_nanoseconds(at), None).0.nanoseconds;
         assert_eq!(
             [50, 50, 49, 2100, 9000, 1 << 60, 70].map(next),
             [50, 1051, 2052, 3053, 9000, 1 << 60, 70]

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::envelope::{Envelope, IdAuthor, IdMint};
+use super::envelope::{Envelope, MessageIdGenerator, MessageIdSource};
 use crate::domain::id::DeviceId;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::properties::Properties;
@@ -42,7 +42,12 @@ impl QueuedMessage {
 
     /// Adds the envelope that outputs need.
     #[must_use]
-    pub fn enveloped(self, ids: &IdMint, author: IdAuthor, device: Option<&DeviceId>) -> Self {
+    pub fn enveloped(
+        self,
+        ids: &MessageIdGenerator,
+        author: MessageIdSource,
+        device: Option<&DeviceId>,
+    ) -> Self {
         let (at, envelope) = ids.next(author, self.at, device);
         Self { at, envelope: Some(Box::new(envelope)), ..self }
     }

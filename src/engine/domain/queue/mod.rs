@@ -4,8 +4,8 @@
 //! the state machine that holds the [`state`] of queues and applies each [`command`]; [`invariants`] checks the result.
 //! The [`removal`] of each message is counted in the queue's [`ledger`].
 //! A [`feed`] delivers one queue to a client. QoS 2 needs [`once`] and the record of [`exchanges`]. The [`assigner`] of
-//! a shared subscription assigns messages to each [`group_feed`] that requests them. In the queue of an output, a
-//! message has an [`envelope`]. [`inheritance`] adjusts a recovered partition.
+//! a shared subscription assigns messages to each [`shared_subscription_feed`] that requests them. In the queue of an
+//! output, a message has an [`envelope`]. [`inheritance`] adjusts a recovered partition.
 
 pub mod assigner;
 pub mod command;
@@ -13,7 +13,6 @@ pub mod copies;
 pub mod envelope;
 pub mod exchanges;
 pub mod feed;
-pub mod group_feed;
 pub mod inheritance;
 pub mod invariants;
 pub mod ledger;
@@ -21,6 +20,7 @@ pub mod message;
 pub mod once;
 pub mod partition;
 mod removal;
+pub mod shared_subscription_feed;
 pub mod state;
 
 use std::fmt;
@@ -36,7 +36,7 @@ pub struct QueueId(pub u64);
 
 impl QueueId {
     /// The session ID of the shared subscription that owns this queue, assuming that a shared subscription owns it.
-    pub const fn group(self) -> SessionId {
+    pub const fn shared_subscription_id(self) -> SessionId {
         QueueAddress { partition: EVERY_PARTITION, queue: self }.session()
     }
 

@@ -23,7 +23,7 @@ pub(super) enum DeliveredMessages {
     /// Individual messages of a session.
     OfSession(Vec<Range<QueuePosition>>),
     /// Individual messages of a shared subscription or an output, none of which is older than this time.
-    OfGroup(Vec<Range<QueuePosition>>, Timestamp),
+    OfSharedSubscription(Vec<Range<QueuePosition>>, Timestamp),
 }
 
 impl QueueState {
@@ -82,7 +82,7 @@ impl Queue {
         match messages {
             DeliveredMessages::Before(head) => self.move_head(head),
             DeliveredMessages::OfSession(ranges) => self.mark_acknowledged(&ranges),
-            DeliveredMessages::OfGroup(ranges, oldest_at) => {
+            DeliveredMessages::OfSharedSubscription(ranges, oldest_at) => {
                 self.mark_acknowledged(&ranges);
                 self.skip_acknowledged(oldest_at);
             }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::command::{Backfill, Discard, QueueChange};
-use super::envelope::FirstPlace;
+use super::envelope::AppendPosition;
 use super::exchanges::Exchanges;
 use super::ledger::{DropHistory, DropReason, QueueLedger};
 use super::message::QueuedMessage;
@@ -189,7 +189,7 @@ impl Queue {
             if state.term == NO_TERM {
                 state.term = message.at.nanoseconds;
             }
-            let place = FirstPlace { term: state.term, number: state.end.number };
+            let place = AppendPosition { term: state.term, number: state.end.number };
             Arc::make_mut(&mut message).envelope.iter_mut().for_each(|it| it.place = place);
         }
         state.end = state.end.after(&message);
@@ -240,7 +240,7 @@ impl Queue {
                 self.deliver(DeliveredMessages::OfSession(acknowledged));
             }
             QueueChange::Acknowledge(ranges, oldest_at) => {
-                self.deliver(DeliveredMessages::OfGroup(ranges, oldest_at))
+                self.deliver(DeliveredMessages::OfSharedSubscription(ranges, oldest_at))
             }
             QueueChange::Receive { connection, first_serial, identifiers }
                 if connection == state.connection =>

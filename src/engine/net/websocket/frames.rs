@@ -15,20 +15,20 @@ const CONTROL_BYTES_MAX: u64 = 125;
 
 /// A client's violation of the rules for MQTT over WebSocket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Misuse {
+pub struct FrameViolation {
     /// The explanation that is logged.
     pub cause: Cause,
     /// The close code for the client.
     pub code: CloseCode,
 }
 
-const fn misuse(problem: &'static str, code: CloseCode) -> Misuse {
+const fn violation(problem: &'static str, code: CloseCode) -> FrameViolation {
     let remedy = "MQTT over WebSocket takes binary frames, masked and without extensions (RFC 6455)";
-    Misuse { cause: Cause { problem, remedy, code: Refusal::BadWebSocket.code() }, code }
+    FrameViolation { cause: Cause { problem, remedy, code: Refusal::BadWebSocket.code() }, code }
 }
 
-const fn broken(problem: &'static str) -> Misuse {
-    misuse(problem, CloseCode::Protocol)
+const fn broken(problem: &'static str) -> FrameViolation {
+    violation(problem, CloseCode::Protocol)
 }
 
 /// A control frame or error that the decoder has found.
@@ -39,7 +39,7 @@ pub enum FrameEvent {
     /// The client ends the connection. Everything after it is ignored.
     Close,
     /// A protocol violation, which closes the connection.
-    Misuse(Misuse),
+    FrameViolation(FrameViolation),
 }
 
 /// The frame that is being read.
@@ -79,8 +79,8 @@ impl Frames {
                         frame
                     }
                     Ok((_, None)) => return end,
-                    Err(misuse) => {
-                        note(FrameEvent::Misuse(misuse));
+                    Err(violation) => {
+                        note(FrameEvent::FrameViolation(violation));
                         return end;
                     }
                 },
@@ -113,7 +113,7 @@ impl Frames {
     }
 
     /// Parses a frame header. Returns the number of bytes consumed, and the frame if its header is complete.
-    fn begin(&mut self, bytes: &[u8]) -> Result<(usize, Option<PartialFrame>), Misuse> {
+    fn begin(&mut self, bytes: &[u8]) -> Result<(usize, Option<PartialFrame>), FrameViolation> {
         let kept = self.head_bytes;
         let more = bytes.len().min(HEAD_BYTES_MAX - kept);
         self.head[kept..kept + more].copy_from_slice(&bytes[..more]);
@@ -132,13 +132,13 @@ impl Frames {
         Ok((consumed, Some(PartialFrame { kind: header.opcode, left: length, mask })))
     }
 
-    fn check(&mut self, header: &FrameHeader, length: u64) -> Result<(), Misuse> {
+    fn check(&mut self, header: &FrameHeader, length: u64) -> Result<(), FrameViolation> {
         if header.rsv1 || header.rsv2 || header.rsv3 {
             return Err(broken("it sends compressed WebSocket frames, but compression was not negotiated"));
         }
         match header.opcode {
             OpCode::Data(Data::Text) => {
-                return Err(misuse("it sends WebSocket frames of text", CloseCode::Unsupported));
+                return Err(violation("it sends WebSocket frames of text", CloseCode::Unsupported));
             }
             OpCode::Data(kind) => {
                 if (kind == Data::Continue) != self.is_fragmented {

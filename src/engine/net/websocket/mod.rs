@@ -5,7 +5,7 @@
 //! ignored (MQTT-6.0.0-2). Each outgoing frame has at most one packet, because Paho C leaves the rest of a frame unread
 //! until more data arrives.
 //!
-//! Reading order: [`request`] handles the HTTP upgrade, [`frames`] decodes incoming frames, and `carrier` drives both
+//! Reading order: [`request`] handles the HTTP upgrade, [`frames`] decodes incoming frames, and `state` drives both
 //! and writes outgoing frames.
 //!
 //! tungstenite parses requests and frame headers. Its connection type is not used, because it allocates a frame's
@@ -13,9 +13,9 @@
 //! arrives, and buffers only 64 KiB of output; the rest stays in the connection's outbox. So a WebSocket has the same
 //! limits as plain MQTT, and an idle one costs 250 bytes more.
 
-mod carrier;
 pub mod frames;
 pub mod request;
+mod state;
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -25,7 +25,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use carrier::Carrier;
+use state::WebSocketState;
 
 use super::proxy_header;
 use crate::domain::connection_event::Cause;
@@ -55,7 +55,7 @@ enum Framing {
     Undecided(Arc<WebSockets>),
     Plain,
     /// Boxed, so that plain connections stay small.
-    WebSocket(Box<Carrier>),
+    WebSocket(Box<WebSocketState>),
     /// The stream began with an unexpected PROXY header. The listener consumes the headers of configured load
     /// balancers.
     ProxyHeader,
@@ -109,7 +109,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for ClientStream<S> {
                 match &buffer.filled()[start..] {
                     [] => Poll::Ready(Ok(())),
                     [GET, ..] => {
-                        let mut carrier = Box::new(Carrier::new(Arc::clone(websockets)));
+                        let mut carrier = Box::new(WebSocketState::new(Arc::clone(websockets)));
                         let read = carrier.received(stream, task, buffer, start);
                         *framing = Framing::WebSocket(carrier);
                         read

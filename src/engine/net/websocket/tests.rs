@@ -48,7 +48,7 @@ async fn opened(room: usize) -> (DuplexStream, ClientStream<DuplexStream>) {
 
 #[test]
 fn an_idle_websocket_uses_at_most_250_bytes() {
-    assert!(size_of::<Carrier>() <= 250, "{} bytes", size_of::<Carrier>());
+    assert!(size_of::<WebSocketState>() <= 250, "{} bytes", size_of::<WebSocketState>());
 }
 
 #[tokio::test]

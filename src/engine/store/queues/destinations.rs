@@ -39,7 +39,7 @@ fn copies_of_topic(
 ) -> Vec<QueueCopy> {
     let canonical = match space {
         SpaceId::Registry(registry) if topic.starts_with('$') => CanonicalTopic::parse(topic, registry).ok(),
-        _ => Some(CanonicalTopic::free(topic)),
+        _ => Some(CanonicalTopic::custom(topic)),
     };
     let Some(canonical) = canonical else { return Vec::new() };
     let subscribers = index.subscribers(space, &canonical, catalog);
@@ -48,7 +48,7 @@ fn copies_of_topic(
         let matching = older.filter(|(filter, ..)| topic::matches(filter, name));
         Some(matching.map(|(_, options, _)| options).collect())
     });
-    copies::add_outputs(&mut copies, catalog.outputs_taking(space, &canonical));
+    copies::add_outputs(&mut copies, catalog.outputs_matching(space, &canonical));
     copies
 }
 

@@ -26,9 +26,9 @@ pub struct QueueMetrics {
     /// thread.
     pub waiting: Mutex<Vec<WaitingQueues>>,
     /// Messages, bytes and age for each shared subscription that has queues.
-    pub groups: Mutex<BTreeMap<QueueId, GroupBacklog>>,
+    pub groups: Mutex<BTreeMap<QueueId, QueueBacklog>>,
     /// Messages, bytes and age for the queue and the dead-letter queue of each output.
-    pub outputs: Mutex<BTreeMap<QueueId, GroupBacklog>>,
+    pub outputs: Mutex<BTreeMap<QueueId, QueueBacklog>>,
     /// By output, the messages and dead letters that its queues have dropped at their limits.
     pub dropped_of_outputs: Mutex<BTreeMap<QueueId, u64>>,
     /// QoS 0 messages and lifecycle events that were dropped under backpressure before they reached a queue.
@@ -56,7 +56,7 @@ impl QueueMetrics {
 
 /// The total backlog of a set of queues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct GroupBacklog {
+pub struct QueueBacklog {
     /// Messages that are not acknowledged.
     pub messages: u64,
     /// The bytes of the unacknowledged messages.
@@ -65,7 +65,7 @@ pub struct GroupBacklog {
     pub oldest_seconds: u64,
 }
 
-impl GroupBacklog {
+impl QueueBacklog {
     pub(super) fn add(&mut self, messages: u64, bytes: u64, oldest_at: Option<Timestamp>, now: Timestamp) {
         let age_s = oldest_at.map_or(0, |at| now.seconds().saturating_sub(at.seconds()));
         self.messages += messages;

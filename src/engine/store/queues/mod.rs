@@ -45,7 +45,7 @@ use tokio::sync::oneshot;
 
 pub use self::allowance::QueueAllowance;
 pub use self::directory::{QueueDirectory, QueueSignals};
-pub use self::metrics::{GroupBacklog, QueueMetrics};
+pub use self::metrics::{QueueBacklog, QueueMetrics};
 use self::owner::QueueOwner;
 pub(super) use self::saved::check_record;
 pub use self::statistics::WaitingQueues;

@@ -20,7 +20,7 @@ use super::drops::{DropLog, LOG_TARGET};
 use super::feeds::Feeds;
 use super::inspection::Inspections;
 use super::maintenance::Maintenance;
-use super::metrics::{GroupBacklog, QueueMetrics};
+use super::metrics::{QueueBacklog, QueueMetrics};
 use super::readers::Readers;
 use super::requeue::wastes_disk;
 use super::saved::{self, SavedPartition, damaged};
@@ -36,6 +36,7 @@ use crate::domain::queue::state::Queue;
 use crate::domain::queue::{QueueAddress, QueueId, QueueLimits, invariants};
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
+use crate::store::node_name;
 use crate::store::wire::queue::decode_batch;
 use crate::store::wire::queue_request::QueueRequest;
 
@@ -203,7 +204,7 @@ impl QueueOwner {
     /// Updates the gauges, and schedules a retry of the reports that the catalog lacks.
     fn check(&mut self, catalog: &Catalog) {
         let now = self.directory.now();
-        let mut all = GroupBacklog::default();
+        let mut all = QueueBacklog::default();
         let mut waiting = Vec::new();
         for (partition, Replica { saved, leader }) in &mut self.replicas {
             let Some(leader) = leader else { continue };
@@ -219,21 +220,23 @@ impl QueueOwner {
         self.metrics.queued_messages.store(all.messages, Ordering::Relaxed);
         self.metrics.queued_bytes.store(all.bytes, Ordering::Relaxed);
         self.metrics.oldest_seconds.store(all.oldest_seconds, Ordering::Relaxed);
-        self.check_groups(catalog, now);
+        self.check_shared_subscriptions(catalog, now);
         self.drops.write(catalog, now);
     }
 
     /// Adds up the queues of each shared subscription and output. Partitions do not communicate, so a limit applies to
     /// the sum of the queues on this node. That bounds every disk, and drops nothing while the total is within the
     /// limit.
-    fn check_groups(&mut self, catalog: &Catalog, now: Timestamp) {
+    fn check_shared_subscriptions(&mut self, catalog: &Catalog, now: Timestamp) {
         let mut backlogs = BTreeMap::new();
         self.group_limits.clear();
         self.pinned_groups.clear();
-        let groups =
-            catalog.groups().filter(|it| it.queued_since.is_some()).map(|it| QueueId::of(it.session.id));
+        let groups = catalog
+            .shared_subscriptions()
+            .filter(|it| it.queued_since.is_some())
+            .map(|it| QueueId::of(it.session.id));
         for id in groups.chain(catalog.outputs().flat_map(|it| [it.id, it.dead_letters()])) {
-            let mut backlog = GroupBacklog::default();
+            let mut backlog = QueueBacklog::default();
             let mut sizes = Vec::new();
             let mut acknowledged_bytes = 0;
             for replica in self.replicas.values() {
@@ -385,7 +388,14 @@ impl PartitionOwner for QueueOwner {
             Ok(QueueRequest::Read(read)) => leader.readers.add_request(requester, read),
             Ok(request) => leader.inspections.add_request(requester, request),
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, partition, node_id = requester.node_id, %error, "cannot decode a queue request")
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    partition,
+                    node_id = requester.node_id,
+                    node_name = node_name(requester.node_id),
+                    %error,
+                    "cannot decode a queue request"
+                )
             }
         }
     }

@@ -19,7 +19,7 @@ use crate::domain::placement::home_of_message;
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::command::{Backfill, QueueCommand, appended_bytes};
 use crate::domain::queue::copies::{self, QueueCopy};
-use crate::domain::queue::envelope::{IdAuthor, IdMint};
+use crate::domain::queue::envelope::{MessageIdGenerator, MessageIdSource};
 use crate::domain::queue::{QueueAddress, QueuedMessage};
 use crate::domain::session::SessionId;
 use crate::domain::stamp::Stamp;
@@ -38,7 +38,7 @@ pub(super) struct SpoolReader {
     proposed: Stamp,
     /// The last item that a client may wait for.
     pub(super) awaited: Stamp,
-    ids: IdMint,
+    ids: MessageIdGenerator,
 }
 
 impl SpoolReader {
@@ -84,7 +84,7 @@ fn take(
     item: &SpoolItem,
     turn: &mut LeaderTurn<'_>,
     known: &mut SpooledCopies,
-    ids: &IdMint,
+    ids: &MessageIdGenerator,
     commands: &mut Vec<QueueCommand>,
 ) {
     match item {
@@ -157,7 +157,7 @@ fn append(
     copies: &[QueueCopy],
     from: SpooledBy<'_>,
     message: impl FnOnce() -> QueuedMessage,
-    ids: &IdMint,
+    ids: &MessageIdGenerator,
     turn: &mut LeaderTurn<'_>,
 ) -> Vec<QueueCommand> {
     let home = home_of_message(from.device, from.topic.as_bytes(), turn.catalog().partition_count());
@@ -167,7 +167,7 @@ fn append(
     let published = Arc::new(match copies::of_outputs(copies) {
         [] => message(),
         _ => message()
-            .enveloped(ids, IdAuthor::Partition(turn.partition), from.device)
+            .enveloped(ids, MessageIdSource::Partition(turn.partition), from.device)
             .with_client_id(from.client_id),
     });
     let commands: Vec<_> = copies::appends(copies, turn.partition, home, &published, from.session).collect();

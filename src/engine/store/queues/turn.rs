@@ -92,7 +92,10 @@ impl<'a> LeaderTurn<'a> {
         id: QueueId,
     ) -> impl Iterator<Item = Option<SessionId>> + use<'a> {
         let catalog = self.catalog();
-        let members = catalog.group(id.group()).into_iter().flat_map(|group| group.members.iter());
+        let members = catalog
+            .shared_subscription(id.shared_subscription_id())
+            .into_iter()
+            .flat_map(|group| group.members.iter());
         members.map(move |member| catalog.persistence(*member).map_or(Some(*member), |it| it.connection))
     }
 

@@ -16,7 +16,7 @@ use crate::store::wire::{self, WireError};
 fn every_command_reads_back_and_has_one_encoding() {
     for command in sample::history().into_iter().chain(sample::sessions(5)) {
         let bytes = wire::encode_command(&command, 2);
-        assert_eq!(wire::decode_command(bytes.clone(), 2).as_ref(), Ok(&command));
+        assert_eq!(sample::decode_up_to(bytes.clone(), 2).as_ref(), Ok(&command));
         assert_eq!(wire::encode_command(&command, 2), bytes);
     }
 }
@@ -38,7 +38,7 @@ fn newer_commands_are_for_releases_that_know_them() {
     let others = others.into_iter().chain([Command::CreateToken(auditor)]);
     for command in sample::entry_changes().into_iter().chain(sample::puts()).chain(others) {
         let bytes = wire::encode_command(&command, 2);
-        assert_eq!(wire::decode_command(bytes.clone(), 2), Ok(command));
+        assert_eq!(sample::decode_up_to(bytes.clone(), 2), Ok(command));
         // A release that knows only format 1 must reject these commands. Skipping them would make it diverge.
         assert_eq!(decode_command(bytes), Err(WireError::UnknownVersion { found: 2, newest_known: 1 }));
     }
@@ -60,7 +60,7 @@ fn what_a_newer_version_wrote_is_refused_and_not_skipped() {
     assert_eq!(decode_command(newer.encode_to_vec().into()), Err(refused));
     let limits = Command::SetLimits(crate::domain::quota::CatalogLimits::default());
     for format in 1..=2 {
-        let read = wire::decode_command(wire::encode_command(&limits, format), 2);
+        let read = sample::decode_up_to(wire::encode_command(&limits, format), 2);
         assert_eq!(read, Ok(limits.clone()), "a release that knows a format reads it and the older ones");
     }
     // An unknown kind of body decodes as a missing body.
@@ -87,9 +87,9 @@ fn whatever_qos_a_message_has_its_command_reads_back() {
         tag: None,
     };
     let command = Command::SetPermanent(message);
-    assert_eq!(wire::decode_command(wire::encode_command(&command, 2), 2), Ok(command.clone()));
+    assert_eq!(sample::decode_up_to(wire::encode_command(&command, 2), 2), Ok(command.clone()));
     // Releases that write the first format do not know QoS 2.
-    let old = wire::decode_command(wire::encode_command(&command, 1), 1);
+    let old = sample::decode_up_to(wire::encode_command(&command, 1), 1);
     assert!(
         matches!(old, Ok(Command::SetPermanent(message)) if message.qos == crate::mqtt::qos::QoS::AtLeastOnce)
     );

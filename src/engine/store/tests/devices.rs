@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::sample;
 use crate::domain::authority::{Applicant, Authority};
 use crate::domain::catalog::{
-    AttributesPatch, Change, Command, MailboxChange, MailboxStep, OnboardingChange, OpenSession,
+    AttributesPatch, Change, Command, MailboxChange, MailboxStep, OpenSession, ProvisioningChange,
     SessionSettingsPatch, TokenCondition, UpdateDevice, UpdateRegistry,
 };
 use crate::domain::credential::{Certificate, Fingerprint};
@@ -66,7 +66,7 @@ fn mailbox() -> Vec<Command> {
     changes.map(Command::ChangeMailbox).into()
 }
 
-fn onboarding() -> Vec<Command> {
+fn provisioning() -> Vec<Command> {
     let change = |change| Command::ChangeOnboarding(RegistryId::new("r1"), change);
     let authority = Authority {
         name: "factory".into(),
@@ -88,11 +88,11 @@ fn onboarding() -> Vec<Command> {
         fresh_id: DeviceId::new("d9"),
     };
     vec![
-        change(OnboardingChange::Add(Box::new(authority))),
-        change(OnboardingChange::Admit(Box::new(applicant))),
+        change(ProvisioningChange::Add(Box::new(authority))),
+        change(ProvisioningChange::Admit(Box::new(applicant))),
         mutate("delete", Change::DeleteDevice { id: DeviceId::new("d9") }),
-        change(OnboardingChange::Unblock("pump".into())),
-        change(OnboardingChange::Remove("factory".into())),
+        change(ProvisioningChange::Unblock("pump".into())),
+        change(ProvisioningChange::Remove("factory".into())),
     ]
 }
 
@@ -127,8 +127,8 @@ fn others() -> Vec<Command> {
 #[test]
 fn every_command_reads_back_and_so_does_every_state_on_the_way() {
     let mut state = sample::state();
-    for (command, index) in [mailbox(), onboarding(), others()].concat().into_iter().zip(200..) {
-        assert_eq!(wire::decode_command(wire::encode_command(&command, 3), 3).as_ref(), Ok(&command));
+    for (command, index) in [mailbox(), provisioning(), others()].concat().into_iter().zip(200..) {
+        assert_eq!(sample::decode_up_to(wire::encode_command(&command, 3), 3).as_ref(), Ok(&command));
         state.apply(index, command, &mut Vec::new()).unwrap();
         let mut bytes = Vec::new();
         wire::write_snapshot(&state, 3, &mut bytes).unwrap();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::sample;
 use crate::domain::catalog::admission::NotAdmitted;
-use crate::domain::catalog::{Command, IdentityChange, OnboardingChange, OpenSession};
+use crate::domain::catalog::{Command, IdentityChange, OpenSession, ProvisioningChange};
 use crate::domain::credential::CredentialReference;
 use crate::domain::external_identity::{ClaimedDevice, ExternalApplicant, authenticator_credential};
 use crate::domain::id::{DeviceId, RegistryId};
@@ -43,7 +43,7 @@ fn every_state_reads_back_and_a_changed_authenticator_admits_no_earlier_client()
             fresh_id: DeviceId::new(fresh_id),
             at: Timestamp::from_nanoseconds(7),
         };
-        Command::ChangeOnboarding(registry.clone(), OnboardingChange::AdmitExternal(Box::new(applicant)))
+        Command::ChangeOnboarding(registry.clone(), ProvisioningChange::AdmitExternal(Box::new(applicant)))
     };
     let open = Command::OpenSession(OpenSession {
         principal: Principal::Device { device: DeviceId::new("d8"), registry: registry.clone() },
@@ -56,7 +56,7 @@ fn every_state_reads_back_and_a_changed_authenticator_admits_no_earlier_client()
     let commands = [put(first), admit("d8", "riga"), admit("d9", "oslo"), open.clone(), put(second)];
     for (command, index) in commands.into_iter().zip(200..) {
         assert_eq!(
-            wire::decode_command(wire::encode_command(&command, FORMAT_4), FORMAT_4).as_ref(),
+            sample::decode_up_to(wire::encode_command(&command, FORMAT_4), FORMAT_4).as_ref(),
             Ok(&command)
         );
         state.apply(index, command, &mut Vec::new()).unwrap();

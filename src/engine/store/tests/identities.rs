@@ -83,7 +83,7 @@ fn discovery(url: &str) -> IdentityChange {
 /// Also checks that the command and the resulting state read back, and that a rejection changes nothing.
 fn apply(catalog: &mut Catalog, change: IdentityChange) -> Result<(), Rejection> {
     let (command, before) = (Command::ChangeIdentity(change), catalog.clone());
-    assert_eq!(wire::decode_command(wire::encode_command(&command, FORMAT_4), FORMAT_4), Ok(command.clone()));
+    assert_eq!(sample::decode_up_to(wire::encode_command(&command, FORMAT_4), FORMAT_4), Ok(command.clone()));
     let result = catalog.apply(catalog.applied_index() + 1, command, &mut Vec::new()).map(drop);
     assert!(result.is_ok() || catalog.records().eq(before.records()));
     let mut bytes = Vec::new();

@@ -168,7 +168,7 @@ fn every_command_reads_back() {
         Command::ChangeOutput(OutputChange::Delete(QueueId(2))),
     ];
     for command in commands().into_iter().chain(deletions) {
-        assert_eq!(wire::decode_command(wire::encode_command(&command, 3), 3), Ok(command));
+        assert_eq!(sample::decode_up_to(wire::encode_command(&command, 3), 3), Ok(command));
     }
 }
 
@@ -190,7 +190,7 @@ fn a_snapshot_holds_every_state_on_the_way_and_its_stamp() {
     check(&state);
     assert_eq!(state.spool_after(Stamp::default()).count(), 5, "subscription, message, will, fence, event");
     assert!(state.records().any(|it| matches!(it, Record::PersistentSession { seen: Some(_), .. })));
-    assert_eq!(state.group_count(), 1);
+    assert_eq!(state.shared_subscription_count(), 1);
     let orphans = state.records().filter(|record| !matches!(record, Record::Partitions { .. }));
     assert!(Catalog::from_records(0, orphans).is_err(), "a session needs its partition");
 }
@@ -292,7 +292,7 @@ async fn the_leader_places_partitions_and_ends_sessions_and_its_only_node_cannot
     // Backdate the disconnect, so that the session is about to expire.
     let left_at = Timestamp::from_nanoseconds(clock::now().nanoseconds - 799_900_000_000);
     catalog.propose(close(1, epoch(&store), left_at)).await.unwrap();
-    until(&catalog, "the expiry", |it| it.persistent_session_count() == 0).await;
+    until(&catalog, "the expiry", |it| it.all_persistent_sessions().count() == 0).await;
     store.shutdown().await;
 }
 

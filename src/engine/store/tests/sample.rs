@@ -416,7 +416,12 @@ pub fn encode_command(command: &Command) -> Bytes {
 
 /// Reads a command as a release that knows the first format only.
 pub fn decode_command(bytes: Bytes) -> Result<Command, WireError> {
-    wire::decode_command(bytes, 1)
+    decode_up_to(bytes, 1)
+}
+
+/// Reads a command as a release that knows the formats up to `newest`.
+pub fn decode_up_to(bytes: Bytes, newest: u32) -> Result<Command, WireError> {
+    wire::decode_command(bytes, newest).map(|(command, _)| command)
 }
 
 /// Fleet file commands, which need format 2.

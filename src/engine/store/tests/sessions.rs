@@ -10,9 +10,7 @@ use tokio::sync::oneshot;
 
 use super::restart::{Recorder, context, fill, start, start_with};
 use super::sample;
-use crate::domain::catalog::{
-    Catalog, CloseSession, Event, OpenSession, PageRequest, Rejection, SessionFilter,
-};
+use crate::domain::catalog::{CloseSession, Event, OpenSession, PageRequest, Rejection, SessionFilter};
 use crate::domain::quota::CatalogLimits;
 use crate::domain::session::CloseCause;
 use crate::mqtt::packet::subscribe::SubackCode;
@@ -122,7 +120,7 @@ async fn no_session_outlives_its_process() {
     let expected: Vec<_> = before.into_iter().map(|session| (second_epoch, session)).collect();
     assert_eq!(ended.collect::<Vec<_>>(), expected);
     let catalog = store.catalog();
-    assert_eq!(catalog.read(Catalog::session_count), 0);
+    assert_eq!(catalog.read(|catalog| catalog.all_sessions().count()), 0);
     let old = open(&catalog, sample::open_session(1, first_epoch)).await;
     assert_eq!(old, Err(StoreError::Rejected(Rejection::EpochOver { node: sample::NODE })));
     open(&catalog, sample::open_session(1, second_epoch)).await.expect("admitted");
@@ -148,7 +146,7 @@ fn the_observer_is_notified_of_every_session_of_an_evicted_node() {
         *index == 9 && matches!(event, Event::SessionClosed { cause: CloseCause::NodeGone, .. })
     };
     assert!(told.len() == 3 && told.iter().all(gone), "{told:?}");
-    assert_eq!(replica.read(Catalog::session_count), 0);
+    assert_eq!(replica.read(|catalog| catalog.all_sessions().count()), 0);
 }
 
 /// A disk that has as much space as the test says.

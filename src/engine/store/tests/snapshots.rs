@@ -75,7 +75,7 @@ fn a_thousand_sessions_come_back_with_all_their_subscriptions() {
         }
     }
     let restored = read(&written(&state)).expect("just written");
-    assert_eq!(restored.session_count(), 1_002);
+    assert_eq!(restored.all_sessions().count(), 1_002);
     assert_eq!(restored, state);
     assert_eq!(state_hash(&restored), state_hash(&state));
 }
@@ -86,7 +86,7 @@ fn a_snapshot_of_a_version_without_sessions_is_read() {
     let is_old = |record: &Record| !matches!(record, Record::Epoch { .. } | Record::Session(_));
     let old = Catalog::from_records(state.applied_index(), state.records().filter(is_old)).expect("valid");
     let restored = read(&written(&old)).expect("just written");
-    assert_eq!((restored.session_count(), restored.epochs().count()), (0, 0));
+    assert_eq!((restored.all_sessions().count(), restored.epochs().count()), (0, 0));
     assert_eq!(restored.counts(), state.counts());
 }
 

@@ -8,12 +8,12 @@ use super::change::{change_from_wire, change_to_wire};
 use super::exchanges::{tag_from_wire, tag_to_wire};
 use super::identity::{identity_change_from_wire, identity_change_to_wire};
 use super::mailbox::{mailbox_change_from_wire, mailbox_change_to_wire};
-use super::onboarding::{onboarding_change_from_wire, onboarding_change_to_wire};
 use super::outputs::{output_change_from_wire, output_change_to_wire};
 use super::partitions::{
     changes_from_wire, changes_to_wire, stamps_from_wire, stamps_to_wire, storage_from_wire, storage_to_wire,
 };
 use super::persistent::{stamp_from_wire, stamp_to_wire};
+use super::provisioning::{provisioning_change_from_wire, provisioning_change_to_wire};
 use super::put::{put_from_wire, put_to_wire};
 use super::quotas::{quota_changes_from_wire, quotas_to_wire};
 use super::resource::{
@@ -63,7 +63,7 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
         Command::ChangeIdentity(change) => Body::ChangeIdentity(identity_change_to_wire(change)),
         Command::ChangeMailbox(change) => Body::ChangeMailbox(mailbox_change_to_wire(change)),
         Command::ChangeOnboarding(registry, change) => {
-            Body::ChangeOnboarding(onboarding_change_to_wire(registry, change))
+            Body::ChangeOnboarding(provisioning_change_to_wire(registry, change))
         }
         Command::ReplaceStored(message, version) => Body::ReplaceStored(pb::ReplaceStored {
             message: Some(permanent_to_wire(message, format)),
@@ -92,16 +92,11 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
     pb::Command { version: format, body: Some(body) }.encode_to_vec().into()
 }
 
-/// Reads a command from the log. `newest` is the newest format that this release knows.
+/// Decodes a logged command and its format. `newest` is the newest format that this release knows.
 ///
 /// # Errors
 /// [`WireError`] if it was not written by this version of the server or an older one.
-pub fn decode_command(bytes: Bytes, newest: u32) -> Result<Command, WireError> {
-    decode_with_format(bytes, newest).map(|(command, _)| command)
-}
-
-/// As [`decode_command`], and also returns the format in which the command was written.
-pub(crate) fn decode_with_format(bytes: Bytes, newest: u32) -> Result<(Command, u32), WireError> {
+pub fn decode_command(bytes: Bytes, newest: u32) -> Result<(Command, u32), WireError> {
     let command = pb::Command::decode(bytes)?;
     if !is_known(command.version, newest) {
         return Err(WireError::UnknownVersion { found: command.version, newest_known: newest });
@@ -134,7 +129,7 @@ fn command_from_wire(body: Body) -> Result<Command, WireError> {
         Body::ChangeOutput(change) => Command::ChangeOutput(output_change_from_wire(change)?),
         Body::ChangeIdentity(change) => Command::ChangeIdentity(identity_change_from_wire(change)?),
         Body::ChangeMailbox(change) => Command::ChangeMailbox(mailbox_change_from_wire(change)?),
-        Body::ChangeOnboarding(change) => onboarding_change_from_wire(change)?,
+        Body::ChangeOnboarding(change) => provisioning_change_from_wire(change)?,
         Body::ReplaceStored(it) => {
             Command::ReplaceStored(permanent_from_wire(required(it.message, "message")?)?, it.version)
         }

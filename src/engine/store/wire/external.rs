@@ -6,7 +6,7 @@ use rookery_proto::rookery::storage::v1 as pb;
 
 use super::resource::{digest, time};
 use super::{WireError, required};
-use crate::domain::catalog::{ExternalOwner, ExternalRecord, OnboardingItem};
+use crate::domain::catalog::{ExternalOwner, ExternalRecord, ProvisioningItem};
 use crate::domain::external_credential::{ExternalCredential, IdentitySource};
 use crate::domain::external_identity::{ClaimedDevice, ExternalApplicant};
 use crate::domain::id::DeviceId;
@@ -80,12 +80,12 @@ pub(super) fn record_to_wire(device: &DeviceId, record: &ExternalRecord) -> pb::
     }
 }
 
-pub(super) fn record_from_wire(wire: pb::ExternalRecord) -> Result<OnboardingItem, WireError> {
+pub(super) fn record_from_wire(wire: pb::ExternalRecord) -> Result<ProvisioningItem, WireError> {
     let owner = wire.owner.map(|pb::external_record::Owner { source, name, is_created }| {
         source_from_wire(source).map(|source| ExternalOwner { source, name: name.into(), is_created })
     });
     let label_keys = wire.label_keys.into_iter().map(Into::into).collect();
-    Ok(OnboardingItem::External(
+    Ok(ProvisioningItem::External(
         DeviceId::new(wire.device_id),
         ExternalRecord { owner: owner.transpose()?, label_keys },
     ))

@@ -16,7 +16,7 @@ use crate::domain::connection_event::End;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::lifecycle::{LifecycleEvent, LifecycleKind};
 use crate::domain::output::{Intake, Output};
-use crate::domain::queue::envelope::{DeadLetterCause, Envelope, FirstPlace};
+use crate::domain::queue::envelope::{AppendPosition, DeadLetterCause, Envelope};
 use crate::domain::queue::{QueueId, QueueLimits};
 use pb::output_change::Change;
 
@@ -128,7 +128,7 @@ pub(super) fn envelope_from_wire(envelope: pb::Envelope) -> Envelope {
         client_id: envelope.client_id.into(),
         device: publisher_from_wire(envelope.device_id),
         suffix: envelope.suffix as u8,
-        place: FirstPlace { term: envelope.term, number: envelope.number },
+        place: AppendPosition { term: envelope.term, number: envelope.number },
         failure: envelope.failure.map(cause).map(Box::new),
     }
 }

@@ -10,7 +10,7 @@ use super::session::{id_from_wire, id_to_wire, session_from_wire, session_to_wir
 use super::{WireError, required};
 use crate::domain::catalog::{
     PendingWill, QueueLimitsPatch, Record, SessionRequest, SessionSettings, SessionSettingsPatch,
-    SubscriberGroup, WillStage,
+    SharedSubscription, WillStage,
 };
 use crate::domain::queue::once::Seen;
 use crate::domain::queue::{QueueId, QueueLimits};
@@ -160,7 +160,7 @@ pub(super) fn persistent_from_wire(stored: pb::PersistentSession) -> Result<Reco
     Ok(Record::PersistentSession { session: Arc::new(session), state: Arc::new(state), seen })
 }
 
-pub(super) fn group_to_wire(group: &SubscriberGroup) -> pb::Group {
+pub(super) fn shared_subscription_to_wire(group: &SharedSubscription) -> pb::Group {
     pb::Group {
         session: Some(session_to_wire(&group.session)),
         members: group.members.iter().copied().map(id_to_wire).collect(),
@@ -168,8 +168,8 @@ pub(super) fn group_to_wire(group: &SubscriberGroup) -> pb::Group {
     }
 }
 
-pub(super) fn group_from_wire(stored: pb::Group) -> Result<SubscriberGroup, WireError> {
-    Ok(SubscriberGroup {
+pub(super) fn shared_subscription_from_wire(stored: pb::Group) -> Result<SharedSubscription, WireError> {
+    Ok(SharedSubscription {
         session: Arc::new(session_from_wire(required(stored.session, "session")?)?),
         members: stored.members.into_iter().map(Some).map(id_from_wire).collect::<Result<_, _>>()?,
         queued_since: stored.queued_since.map(Some).map(stamp_from_wire).transpose()?,

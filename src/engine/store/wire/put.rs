@@ -6,8 +6,8 @@ use smol_str::SmolStr;
 use super::change::{
     new_certificate_from_wire, new_certificate_to_wire, new_password_from_wire, new_password_to_wire,
 };
-use super::onboarding::{authorities_from_wire, authorities_to_wire};
 use super::persistent::{settings_patch_from_wire, settings_patch_to_wire};
+use super::provisioning::{authorities_from_wire, authorities_to_wire};
 use super::resource::{
     aliases_from_wire, aliases_to_wire, labels_from_wire, labels_to_wire, log_options_from_wire,
     log_options_to_wire, refused_publish_from_wire, refused_publish_to_wire, time,

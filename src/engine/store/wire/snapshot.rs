@@ -13,7 +13,6 @@ use super::identity::{
     issuer_to_wire,
 };
 use super::mailbox::{device_command_from_wire, device_command_to_wire};
-use super::onboarding::{onboarding_item_from_wire, onboarding_item_to_wire};
 use super::operation::{operation_from_wire, operation_to_wire};
 use super::outputs::{output_from_wire, output_to_wire};
 use super::partitions::{
@@ -21,9 +20,10 @@ use super::partitions::{
     spooled_to_wire, storage_from_wire, storage_to_wire,
 };
 use super::persistent::{
-    group_from_wire, group_to_wire, pending_will_from_wire, pending_will_to_wire, persistent_from_wire,
-    persistent_to_wire,
+    pending_will_from_wire, pending_will_to_wire, persistent_from_wire, persistent_to_wire,
+    shared_subscription_from_wire, shared_subscription_to_wire,
 };
+use super::provisioning::{provisioning_item_from_wire, provisioning_item_to_wire};
 use super::quotas::{quotas_from_wire, quotas_to_wire};
 use super::resource::{
     broker_from_wire, broker_to_wire, certificate_from_wire, certificate_to_wire, device_from_wire,
@@ -277,7 +277,7 @@ fn record_to_wire(record: &Record) -> Item {
         Record::PersistentSession { session, state, seen } => {
             Item::PersistentSession(persistent_to_wire(session, state, seen.as_deref()))
         }
-        Record::Group(group) => Item::Group(group_to_wire(group)),
+        Record::Group(group) => Item::Group(shared_subscription_to_wire(group)),
         Record::Output(output) => Item::Output(output_to_wire(output)),
         Record::Issuer(issuer) => Item::Issuer(issuer_to_wire(issuer)),
         Record::IssuerDiscovery(discovery) => Item::IssuerDiscovery(discovery_to_wire(discovery)),
@@ -286,7 +286,7 @@ fn record_to_wire(record: &Record) -> Item {
             device_id: device.to_string(),
             ..device_command_to_wire(command)
         }),
-        Record::Onboarding { registry, item } => Item::Onboarding(onboarding_item_to_wire(registry, item)),
+        Record::Onboarding { registry, item } => Item::Onboarding(provisioning_item_to_wire(registry, item)),
         Record::LastWill(index) => Item::LastWill(*index),
         Record::Will(will) => Item::Will(pending_will_to_wire(will)),
         Record::Spooled { stamp, entry } => Item::Spooled(spooled_to_wire(*stamp, entry)),
@@ -343,7 +343,7 @@ fn record_from_wire(item: Item) -> Result<Record, WireError> {
             Record::Evacuation { node: it.node, until: time(required(it.until, "until")?) }
         }
         Item::PersistentSession(session) => persistent_from_wire(session)?,
-        Item::Group(group) => Record::Group(Arc::new(group_from_wire(group)?)),
+        Item::Group(group) => Record::Group(Arc::new(shared_subscription_from_wire(group)?)),
         Item::Output(output) => Record::Output(output_from_wire(output)?),
         Item::Issuer(issuer) => Record::Issuer(issuer_from_wire(issuer)?),
         Item::IssuerDiscovery(discovery) => Record::IssuerDiscovery(discovery_from_wire(discovery)),
@@ -351,7 +351,7 @@ fn record_from_wire(item: Item) -> Result<Record, WireError> {
         Item::DeviceCommand(it) => {
             Record::Command { device: DeviceId::new(&it.device_id), command: device_command_from_wire(it)? }
         }
-        Item::Onboarding(item) => onboarding_item_from_wire(item)?,
+        Item::Onboarding(item) => provisioning_item_from_wire(item)?,
         Item::LastWill(index) => Record::LastWill(index),
         Item::Will(will) => Record::Will(Arc::new(pending_will_from_wire(will)?)),
         Item::Spooled(entry) => spooled_from_wire(entry)?,

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::actors::publisher::{self, PublisherError};
-use crate::domain::catalog::Catalog;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::resolve;
 use crate::domain::session::SessionId;
@@ -233,11 +232,11 @@ async fn a_will_goes_to_other_nodes_behind_what_its_client_has_published() {
     let expected = [message("a", QoS::AtMostOnce, b"last"), message("wills/a", QoS::AtMostOnce, b"gone")];
     assert_eq!(world.sent(), expected);
     // A client that reconnects to the session has to find it, so that it can wait for the will.
-    assert_eq!(world.environment.catalog.read(Catalog::session_count), 2);
+    assert_eq!(world.environment.catalog.read(|catalog| catalog.all_sessions().count()), 2);
     let chunks = world.links.messages(OTHER).len() as u64;
     world.peers.acknowledged(OTHER, chunks);
     let has_left = async {
-        while world.environment.catalog.read(Catalog::session_count) > 1 {
+        while world.environment.catalog.read(|catalog| catalog.all_sessions().count()) > 1 {
             tokio::task::yield_now().await;
         }
     };

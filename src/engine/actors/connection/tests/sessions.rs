@@ -19,7 +19,7 @@ pub(super) async fn until(what: &str, condition: impl Fn() -> bool) {
 
 impl World {
     fn sessions(&self) -> usize {
-        self.environment.catalog.read(Catalog::session_count)
+        self.environment.catalog.read(|catalog| catalog.all_sessions().count())
     }
 
     fn subscriptions(&self) -> usize {

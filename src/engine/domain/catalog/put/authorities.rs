@@ -1,7 +1,7 @@
 //! Plans the changes that a [`super::Put`] makes to a registry's CAs.
 
 use crate::domain::authority::Authority;
-use crate::domain::catalog::onboarding_table::PutAuthorities;
+use crate::domain::catalog::provisioning_table::PutAuthorities;
 use crate::domain::catalog::put_result::Difference;
 use crate::domain::catalog::rejection::Rejection;
 use crate::domain::catalog::state::Catalog;

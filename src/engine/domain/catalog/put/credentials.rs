@@ -40,9 +40,9 @@ impl Catalog {
         let mut plan = CredentialsPlan::default();
         if wanted.is_all {
             // Keep a provisioned certificate, because fleet files do not list those.
-            let onboarded = if let Owner::Device(id) = owner { self.onboarded(id) } else { None };
+            let provisioned = if let Owner::Device(id) = owner { self.provisioned(id) } else { None };
             let certificates = held.certificates.iter().filter(|held| {
-                onboarded.is_none_or(|it| it.certificate != held.digest)
+                provisioned.is_none_or(|it| it.certificate != held.digest)
                     && !wanted.certificates.iter().any(|certificate| certificate.digest == held.digest)
             });
             plan.removed_certificates = certificates.map(|held| held.fingerprint.clone()).collect();

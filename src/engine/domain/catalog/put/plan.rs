@@ -49,7 +49,7 @@ pub struct PutPlan {
 
 impl PutPlan {
     /// Whether the entity already matches the fleet file.
-    pub fn is_nothing(&self) -> bool {
+    pub fn is_unchanged(&self) -> bool {
         self.result.change == PutChange::Unchanged
     }
 
@@ -139,7 +139,7 @@ impl Catalog {
             self.replace_rules(id, rules, events);
         }
         if let (Some(authorities), Owner::Registry(id)) = (authorities, &owner) {
-            self.onboarding.replace(id, authorities);
+            self.provisioning.replace(id, authorities);
         }
         self.record_operation(put.at, put.operation_id, put.subject, None, metadata, response);
         Ok(result)

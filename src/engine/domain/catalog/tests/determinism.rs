@@ -7,8 +7,8 @@ use proptest::prelude::{ProptestConfig, Strategy, any, prop_assert_eq, prop_oneo
 use proptest::sample::select;
 
 use super::mailbox::{report, send};
-use super::onboarding::{add_authority, admit};
 use super::persistent::at;
+use super::provisioning::{add_authority, admit};
 use super::wills::will;
 use super::{
     Fixture, add_certificate, add_password, aliases, certificate, create_broker, create_registry, device,
@@ -330,7 +330,7 @@ fn sessions_from_events(events: &[Event]) -> BTreeMap<SessionId, Arc<Session>> {
                 let new_group = || Session { subscriptions: Default::default(), ..Session::clone(session) };
                 let before = known.insert(session.id, Arc::clone(session));
                 let before = before
-                    .or_else(|| session.id.is_group().then(|| new_group().into()))
+                    .or_else(|| session.id.is_shared_subscription().then(|| new_group().into()))
                     .expect("it was there");
                 for (filter, options) in removed {
                     assert_eq!(before.subscriptions.get(filter), Some(*options));
@@ -425,7 +425,7 @@ proptest! {
         let again = run(&steps);
         prop_assert_eq!(&fixture.catalog, &again.catalog);
         prop_assert_eq!(&fixture.events, &again.events);
-        let sessions = fixture.catalog.all_sessions().chain(fixture.catalog.all_persistent_sessions()).chain(fixture.catalog.groups().map(|group| &group.session));
+        let sessions = fixture.catalog.all_sessions().chain(fixture.catalog.all_persistent_sessions()).chain(fixture.catalog.shared_subscriptions().map(|group| &group.session));
         let sessions = sessions.map(|session| (session.id, Arc::clone(session)));
         prop_assert_eq!(sessions_from_events(&fixture.events), sessions.collect());
         // Tables and every index, rebuilt from the records alone.

@@ -102,7 +102,7 @@ fn a_client_gets_its_subscriptions_back_on_any_node() {
     assert!(fixture.subscriptions(id(1, 1)).is_empty(), "the connection holds none");
     let first = fixture.catalog.persistence(session).unwrap().attached;
     fixture.leave(id(1, 1), 5, false);
-    assert_eq!((fixture.catalog.session_count(), fixture.catalog.offline_session_count()), (0, 1));
+    assert_eq!((fixture.catalog.all_sessions().count(), fixture.catalog.offline_session_count()), (0, 1));
     assert_eq!(fixture.catalog.next_due(), Some(at(5 + EXPIRY_S)));
     let listed = fixture.catalog.persistent_sessions(&SessionFilter::default(), &PageRequest::first(9));
     assert_eq!(listed.items.iter().map(|it| it.id).collect::<Vec<_>>(), [session]);
@@ -166,7 +166,10 @@ fn a_persistent_session_takes_over_its_client_id_and_a_clean_start_ends_it() {
         let fresh = fixture.admit(with_request(fixture.asking(id(1, 3), entity, "c", 0), true, 9)).unwrap();
         assert!(fresh != session && !fixture.lasts(session));
         assert_eq!(fixture.open(id(2, 2), entity, "c"), Some(id(1, 3)));
-        assert_eq!((fixture.catalog.persistent_session_count(), fixture.catalog.session_count()), (0, 1));
+        assert_eq!(
+            (fixture.catalog.all_persistent_sessions().count(), fixture.catalog.all_sessions().count()),
+            (0, 1)
+        );
     }
 }
 
@@ -192,7 +195,7 @@ fn a_session_expires_by_a_tick_or_when_its_client_is_late() {
     fixture.tick(10 + EXPIRY_S);
     assert_eq!(sessions.map(|it| fixture.lasts(it)), [false, true]);
     assert_ne!(fixture.resume(id(1, 3), "d1", "2", 20 + EXPIRY_S), sessions[1]);
-    assert_eq!(fixture.catalog.persistent_session_count(), 1);
+    assert_eq!(fixture.catalog.all_persistent_sessions().count(), 1);
 }
 
 #[test]
@@ -275,7 +278,7 @@ fn deleting_a_session_or_its_entity_ends_it_with_its_connection() {
     ));
     fixture.done(Change::DeleteDevice { id: DeviceId::new("d2") });
     assert_eq!(fixture.ended(), [(id(1, 1), CloseCause::Deleted), (id(1, 2), CloseCause::Revoked)]);
-    assert_eq!((fixture.catalog.persistent_session_count(), fixture.catalog.next_due()), (0, None));
+    assert_eq!((fixture.catalog.all_persistent_sessions().count(), fixture.catalog.next_due()), (0, None));
 }
 
 #[test]

@@ -148,7 +148,7 @@ fn retained_messages_can_be_cleared_after_the_rules_are_removed() {
 fn subscriber_and_publisher_permissions_are_checked_at_read_time() {
     let mut fixture = Fixture::new();
     let refused = Rejection::NotPermanent { topic: "d1/x".into() };
-    assert_eq!(fixture.retain(&own("d1"), "d1/x", "1"), Err(refused), "there are no free topics");
+    assert_eq!(fixture.retain(&own("d1"), "d1/x", "1"), Err(refused), "there are no custom topics");
     fixture.set_rules(vec![rule("{id}/#", "d1/#")]);
     for (publisher, topic) in [(own("d1"), "d1/x"), (own("d2"), "d2/x"), (registry(), "other")] {
         fixture.retain(&publisher, topic, "1").expect("allowed");

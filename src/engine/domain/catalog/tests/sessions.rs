@@ -167,7 +167,7 @@ fn a_revoked_credential_cannot_open_a_session() {
     fixture.done(Change::DeleteDevice { id: DeviceId::new("d2") });
     let deleted = OpenSession { principal, ..open(&fixture, id(1, 2), "d3", "") };
     assert_eq!(fixture.apply(Command::OpenSession(deleted)), refused(NotAdmitted::CredentialRemoved));
-    assert_eq!(fixture.catalog.session_count(), 0);
+    assert_eq!(fixture.catalog.all_sessions().count(), 0);
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn a_device_has_one_session_per_client_identifier_and_others_have_many() {
         assert_eq!(fixture.open(id(1, index), entity, client_id), None);
         assert_eq!(fixture.open(id(2, index), entity, client_id), None);
     }
-    assert_eq!(fixture.catalog.session_count(), 3 + 8);
+    assert_eq!(fixture.catalog.all_sessions().count(), 3 + 8);
     // The client ID is available again after the session ends.
     fixture.close(id(2, 1), EPOCH);
     assert_eq!(fixture.open(id(1, 1), "d1", "c"), None);
@@ -205,7 +205,7 @@ fn reusing_a_slot_ends_the_previous_session() {
     fixture.events.clear();
     assert_eq!(fixture.open(id(1, 1), "d2", "c"), None);
     assert_eq!(fixture.ended(), [(id(1, 1), CloseCause::Closed)]);
-    assert_eq!(fixture.catalog.session_count(), 1);
+    assert_eq!(fixture.catalog.all_sessions().count(), 1);
 }
 
 #[test]
@@ -317,7 +317,7 @@ fn revocation_ends_exactly_the_sessions_concerned() {
     ];
     for (change, expected) in cases {
         let mut fixture = crowded();
-        let before = fixture.catalog.session_count();
+        let before = fixture.catalog.all_sessions().count();
         fixture.done(change.clone());
         let is_session = |event: &Event| matches!(event, Event::SessionClosed { .. });
         assert!(
@@ -327,7 +327,7 @@ fn revocation_ends_exactly_the_sessions_concerned() {
         assert!(!fixture.events.iter().all(is_session), "the other events stay");
         let expected: Vec<_> = expected.into_iter().map(|id| (id, CloseCause::Revoked)).collect();
         assert_eq!(fixture.ended(), expected, "{change:?}");
-        assert_eq!(fixture.catalog.session_count(), before - expected.len());
+        assert_eq!(fixture.catalog.all_sessions().count(), before - expected.len());
     }
 }
 
@@ -364,7 +364,7 @@ fn sessions_end_with_the_epoch_of_their_node() {
     assert_eq!(fixture.catalog.epochs().collect::<Vec<_>>(), [(1, EPOCH + 5)]);
     let command = Command::OpenSession(open(&fixture, id(2, 1), "d1", "c"));
     assert_eq!(fixture.apply(command), Err(Rejection::EpochOver { node: 2 }));
-    assert_eq!(fixture.catalog.session_count(), 0);
+    assert_eq!(fixture.catalog.all_sessions().count(), 0);
     assert_eq!(fixture.catalog.sessions_of_node_count(2), 0);
 }
 
@@ -470,7 +470,7 @@ fn a_token_of_an_editor_opens_views_and_they_end_with_it() {
         fixture.apply(by(&fixture, "editor", index, entity)).expect("allowed");
     }
     fixture.apply(by(&fixture, "contractor", 5, "r")).expect("the registry is in its folder");
-    assert_eq!(fixture.catalog.session_count(), 6, "none takes over from another");
+    assert_eq!(fixture.catalog.all_sessions().count(), 6, "none takes over from another");
     assert_eq!(fixture.catalog.online(), (1, 0, 0), "who only looks is not online");
     fixture.apply(Command::RevokeToken { id: TokenId::new("editor") }).expect("allowed");
     let left: Vec<_> = fixture.catalog.all_sessions().map(|session| session.id).collect();

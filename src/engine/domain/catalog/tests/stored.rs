@@ -157,7 +157,7 @@ fn stored_messages_are_listed_in_pages_by_topic_and_holder() {
     assert_eq!(page("", "d1", "", 10, u64::MAX), found(&topics[..2], false));
     assert_eq!(page("$devices/+/state", "d1", "", 10, u64::MAX), found(&topics[1..2], false));
     assert_eq!(page("", "r", "", 10, u64::MAX), found(&topics[3..], false));
-    assert_eq!(page("#", "", "", 10, u64::MAX), found(&[], false), "no free topics");
+    assert_eq!(page("#", "", "", 10, u64::MAX), found(&[], false), "no custom topics");
 }
 
 #[test]

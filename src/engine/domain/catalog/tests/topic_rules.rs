@@ -48,7 +48,7 @@ fn of_two_changes_at_once_the_second_is_refused() {
     fixture.done(set("r", 2, &[]));
     assert!(
         fixture.catalog.rules_of(&RegistryId::new("r")).is_none(),
-        "without rules there are no free topics"
+        "without rules there are no custom topics"
     );
     assert_eq!(revision(&fixture, "r"), 3, "no number comes twice");
     assert!(fixture.mutate(set("unknown", 0, &[])).is_err());

@@ -128,7 +128,8 @@ impl Clients {
             clients.receivers.consumers.push(address);
         }
         clients.subscribe(world, "member", "$share/workers/#");
-        clients.receivers.group = QueueId::of(world.catalog.groups().next().unwrap().session.id);
+        clients.receivers.group =
+            QueueId::of(world.catalog.shared_subscriptions().next().unwrap().session.id);
         clients
     }
 

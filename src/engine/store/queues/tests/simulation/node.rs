@@ -165,7 +165,9 @@ impl QueueDirectory for Seam {
 
     /// Every persistent session and shared subscription matches every topic.
     fn matches(&self, _space: &SpaceId, topic: &CanonicalTopic, catalog: &Catalog) -> Matches<SessionId> {
-        let sessions = catalog.all_persistent_sessions().chain(catalog.groups().map(|group| &group.session));
+        let sessions = catalog
+            .all_persistent_sessions()
+            .chain(catalog.shared_subscriptions().map(|group| &group.session));
         let targets = sessions.map(|session| (session.id, QoS::AtLeastOnce.into())).collect();
         let mut found = Matches::new();
         found.groups.push(NameGroup { name: topic.shared(), targets });

@@ -12,7 +12,7 @@ use super::world::World;
 use crate::domain::queue::QueueId;
 use crate::domain::queue::command::{QueueBatch, QueueCommand};
 use crate::domain::queue::feed::QueuePage;
-use crate::domain::queue::group_feed::{GroupFeed, GroupPlace};
+use crate::domain::queue::shared_subscription_feed::{SharedQueuePosition, SharedSubscriptionFeed};
 use crate::domain::stamp::Stamp;
 use crate::store::Urgency;
 use crate::store::queues::PendingRequest;
@@ -22,10 +22,10 @@ const IN_FLIGHT_MAX: usize = 8;
 pub(super) struct Worker {
     node: u32,
     group: QueueId,
-    feed: GroupFeed,
+    feed: SharedSubscriptionFeed,
     requests: BTreeMap<u16, PendingRequest>,
     pages: Arc<Mutex<Vec<(u16, u64, QueuePage)>>>,
-    in_flight: VecDeque<(GroupPlace, Name)>,
+    in_flight: VecDeque<(SharedQueuePosition, Name)>,
     is_stalled: bool,
     has_left: bool,
 }
@@ -33,7 +33,7 @@ pub(super) struct Worker {
 impl Worker {
     pub(super) fn new(world: &mut World, node: u32, group: QueueId) -> Option<Self> {
         let epoch = world.serving(node)?.1;
-        let feed = GroupFeed::new(group, PARTITIONS, world.chance.random(), epoch);
+        let feed = SharedSubscriptionFeed::new(group, PARTITIONS, world.chance.random(), epoch);
         let (requests, pages, in_flight) = Default::default();
         Some(Self { node, group, feed, requests, pages, in_flight, is_stalled: false, has_left: false })
     }

@@ -193,7 +193,7 @@ impl World {
             let host = |(id, node): (&u32, &Node)| ReplicaHost {
                 node: *id,
                 is_candidate: node.is_candidate,
-                presence: if serves(*id) { HostPresence::Serves } else { HostPresence::Away },
+                presence: if serves(*id) { HostPresence::Serves } else { HostPresence::Offline },
                 zone: "".into(),
             };
             let hosts: Vec<ReplicaHost> = self.nodes.iter().map(host).collect();

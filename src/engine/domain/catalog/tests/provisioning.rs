@@ -2,9 +2,9 @@
 
 use super::persistent::at;
 use super::{Fixture, add_certificate, certificate};
-use crate::domain::authority::{Applicant, Authority, NotOnboarded};
+use crate::domain::authority::{Applicant, Authority, ProvisioningError};
 use crate::domain::catalog::{
-    AttributesPatch, Catalog, Change, Command, OnboardingChange, Rejection, UpdateDevice,
+    AttributesPatch, Catalog, Change, Command, ProvisioningChange, Rejection, UpdateDevice,
 };
 use crate::domain::credential::Certificate;
 use crate::domain::device_naming::{FieldValues, NamingRule};
@@ -35,7 +35,7 @@ pub(super) fn add_authority(registry: &str) -> Command {
         per_minute: 3,
         rested_at: Timestamp::default(),
     };
-    Command::ChangeOnboarding(RegistryId::new(registry), OnboardingChange::Add(Box::new(authority)))
+    Command::ChangeOnboarding(RegistryId::new(registry), ProvisioningChange::Add(Box::new(authority)))
 }
 
 /// A certificate with a higher number has a later start of validity. A new device's ID equals its name.
@@ -48,13 +48,13 @@ pub(super) fn admit(registry: &str, name: &str, number: u8) -> Command {
         identifiers: FieldValues::default(),
         fresh_id: DeviceId::new(name),
     };
-    Command::ChangeOnboarding(RegistryId::new(registry), OnboardingChange::Admit(Box::new(applicant)))
+    Command::ChangeOnboarding(RegistryId::new(registry), ProvisioningChange::Admit(Box::new(applicant)))
 }
 
-fn refusal(fixture: &mut Fixture, command: Command) -> Option<NotOnboarded> {
+fn refusal(fixture: &mut Fixture, command: Command) -> Option<ProvisioningError> {
     match fixture.apply(command) {
         Ok(_) => None,
-        Err(Rejection::NotOnboarded(why)) => Some(why),
+        Err(Rejection::ProvisioningError(why)) => Some(why),
         Err(other) => panic!("unexpected {other:?}"),
     }
 }
@@ -65,7 +65,10 @@ fn a_renewal_replaces_the_certificate_and_counts_towards_the_rate() {
     fixture.apply(add_authority("r")).expect("a first authority");
     let answers = [("pump", 5), ("pump", 5), ("pump", 7), ("pump", 5), ("fan", 8), ("valve", 9)];
     let answers = answers.map(|(name, number)| refusal(&mut fixture, admit("r", name, number)));
-    assert_eq!(answers, [None, None, None, Some(NotOnboarded::NameTaken), None, Some(NotOnboarded::TooFast)]);
+    assert_eq!(
+        answers,
+        [None, None, None, Some(ProvisioningError::NameTaken), None, Some(ProvisioningError::TooFast)]
+    );
     assert!(fixture.catalog.by_certificate(&stored(5).digest).is_none());
 }
 
@@ -76,13 +79,13 @@ fn a_deleted_device_stays_out_when_its_registry_is_deleted_and_another_gets_the_
     fixture.apply(add_authority("old")).expect("a first authority");
     assert_eq!(refusal(&mut fixture, admit("old", "pump", 5)), None);
     fixture.done(Change::DeleteDevice { id: DeviceId::new("pump") });
-    assert_eq!(refusal(&mut fixture, admit("old", "pump", 6)), Some(NotOnboarded::Blocked));
+    assert_eq!(refusal(&mut fixture, admit("old", "pump", 6)), Some(ProvisioningError::Blocked));
 
     fixture.done(Change::DeleteRegistry { id: RegistryId::new("old") });
     fixture.apply(add_authority("r")).expect("its key is free");
     fixture.catalog =
         Catalog::from_records(fixture.catalog.stamp(), fixture.catalog.records()).expect("a snapshot");
-    assert_eq!(refusal(&mut fixture, admit("r", "pump", 5)), Some(NotOnboarded::Removed));
+    assert_eq!(refusal(&mut fixture, admit("r", "pump", 5)), Some(ProvisioningError::Removed));
     assert_eq!(refusal(&mut fixture, admit("r", "pump", 6)), None);
 }
 
@@ -99,13 +102,13 @@ fn a_disabled_device_does_not_become_a_new_one_by_another_signature_on_its_certi
         disabled: Some(true),
     }));
 
-    let Command::ChangeOnboarding(registry, OnboardingChange::Admit(mut applicant)) = admit("r", "pump", 5)
+    let Command::ChangeOnboarding(registry, ProvisioningChange::Admit(mut applicant)) = admit("r", "pump", 5)
     else {
         unreachable!()
     };
     applicant.certificate.digest = [99; 32];
-    let again = Command::ChangeOnboarding(registry, OnboardingChange::Admit(applicant));
-    assert_eq!(refusal(&mut fixture, again), Some(NotOnboarded::Removed));
+    let again = Command::ChangeOnboarding(registry, ProvisioningChange::Admit(applicant));
+    assert_eq!(refusal(&mut fixture, again), Some(ProvisioningError::Removed));
 }
 
 #[test]
@@ -114,21 +117,21 @@ fn a_replaced_certificate_stays_out_when_its_authority_moves() {
     fixture.done(super::create_registry("old", ""));
     fixture.apply(add_authority("old")).expect("a first authority");
     assert_eq!([5, 7].map(|number| refusal(&mut fixture, admit("old", "pump", number))), [None, None]);
-    let remove = OnboardingChange::Remove("factory".into());
+    let remove = ProvisioningChange::Remove("factory".into());
     fixture.apply(Command::ChangeOnboarding(RegistryId::new("old"), remove)).expect("it is there");
     fixture.apply(add_authority("r")).expect("its key is free");
-    assert_eq!(refusal(&mut fixture, admit("r", "pump", 5)), Some(NotOnboarded::Removed));
+    assert_eq!(refusal(&mut fixture, admit("r", "pump", 5)), Some(ProvisioningError::Removed));
 }
 
 #[test]
 fn a_registry_cannot_keep_out_the_certificates_of_an_authority_that_it_never_had() {
     let mut fixture = Fixture::new();
-    let Command::ChangeOnboarding(registry, OnboardingChange::Add(mut own)) = add_authority("r") else {
+    let Command::ChangeOnboarding(registry, ProvisioningChange::Add(mut own)) = add_authority("r") else {
         unreachable!()
     };
     own.key_digest = [3; 32];
     fixture
-        .apply(Command::ChangeOnboarding(registry, OnboardingChange::Add(own)))
+        .apply(Command::ChangeOnboarding(registry, ProvisioningChange::Add(own)))
         .expect("a first authority");
     fixture.done(add_certificate("d1", 5));
     fixture.done(Change::DeleteDevice { id: DeviceId::new("d1") });

@@ -12,7 +12,7 @@ use crate::domain::subscription::split_shared;
 
 /// A shared subscription. It lasts as long as it has members.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SubscriberGroup {
+pub struct SharedSubscription {
     /// The session that represents the shared subscription. Its `client_id` holds the whole `$share/…` filter.
     pub session: Arc<Session>,
     /// Clean and persistent sessions, in the order in which they have joined.
@@ -21,7 +21,7 @@ pub struct SubscriberGroup {
     pub queued_since: Option<Stamp>,
 }
 
-impl SubscriberGroup {
+impl SharedSubscription {
     /// `$share/NAME/FILTER`.
     pub fn filter(&self) -> &str {
         &self.session.client_id
@@ -40,19 +40,19 @@ impl SubscriberGroup {
 
 /// All shared subscriptions of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct GroupTable {
+pub(super) struct SharedSubscriptionTable {
     pub(super) sessions: Sessions,
-    pub(super) by_id: OrdMap<SessionId, Arc<SubscriberGroup>>,
+    pub(super) by_id: OrdMap<SessionId, Arc<SharedSubscription>>,
     /// The number of shared subscriptions with queues in each space.
     pub(super) queued_by_space: OrdMap<SpaceId, u64>,
 }
 
-impl GroupTable {
-    pub(super) fn find(&self, principal: &Principal, filter: &str) -> Option<&Arc<SubscriberGroup>> {
+impl SharedSubscriptionTable {
+    pub(super) fn find(&self, principal: &Principal, filter: &str) -> Option<&Arc<SharedSubscription>> {
         self.by_id.get(&self.sessions.with_client_id(principal, filter).next()?)
     }
 
-    pub(super) fn insert(&mut self, group: Arc<SubscriberGroup>) {
+    pub(super) fn insert(&mut self, group: Arc<SharedSubscription>) {
         self.remove(group.session.id);
         if group.queued_since.is_some() {
             *self.queued_by_space.entry(group.session.principal.space()).or_insert(0) += 1;

@@ -26,7 +26,7 @@ const PAGE_BYTES_MAX: u32 = 64 * 1024;
 
 /// The location of a message in a shared subscription's queues.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupPlace {
+pub struct SharedQueuePosition {
     partition: u16,
     range: Range<QueuePosition>,
     at: Timestamp,
@@ -55,12 +55,12 @@ struct Lane {
 
 /// The queues of one shared subscription, for one consumer.
 #[derive(Debug)]
-pub struct GroupFeed {
+pub struct SharedSubscriptionFeed {
     queue: QueueId,
     consumer: u64,
     epoch: u64,
     lanes: Vec<Lane>,
-    waiting: VecDeque<(GroupPlace, Arc<QueuedMessage>)>,
+    waiting: VecDeque<(SharedQueuePosition, Arc<QueuedMessage>)>,
     waiting_bytes: usize,
     /// Messages sent to members and not yet acknowledged.
     in_flight: usize,
@@ -76,7 +76,7 @@ impl Lane {
     }
 }
 
-impl GroupFeed {
+impl SharedSubscriptionFeed {
     /// A feed for a consumer with a random ID, on a node in this epoch.
     pub fn new(queue: QueueId, partitions: u16, consumer: u64, epoch: u64) -> Self {
         let lanes = (0..partitions).map(|_| Lane::default()).collect();
@@ -149,7 +149,7 @@ impl GroupFeed {
             start = range.end;
             self.waiting_bytes += message.bytes();
             self.waiting.push_back((
-                GroupPlace { partition, range, at: message.at, has_ledger: page.has_ledger },
+                SharedQueuePosition { partition, range, at: message.at, has_ledger: page.has_ledger },
                 message,
             ));
         }
@@ -166,7 +166,7 @@ impl GroupFeed {
 
     /// Removes the oldest waiting message. Its place must later be passed to [`Self::acknowledge`],
     /// [`Self::discard`], [`Self::decline`] or [`Self::give_back`].
-    pub fn pop(&mut self) -> Option<(GroupPlace, Arc<QueuedMessage>)> {
+    pub fn pop(&mut self) -> Option<(SharedQueuePosition, Arc<QueuedMessage>)> {
         let (place, message) = self.waiting.pop_front()?;
         self.waiting_bytes -= message.bytes();
         self.in_flight += 1;
@@ -174,7 +174,7 @@ impl GroupFeed {
     }
 
     /// Marks a message as dropped.
-    pub fn discard(&mut self, place: GroupPlace, reason: DropReason, now: Timestamp) {
+    pub fn discard(&mut self, place: SharedQueuePosition, reason: DropReason, now: Timestamp) {
         if place.has_ledger {
             let discards = &mut self.lanes[usize::from(place.partition)].discards;
             Discard::find_or_add(discards, reason, now).add(place.range.clone(), QoS::AtLeastOnce);
@@ -183,7 +183,7 @@ impl GroupFeed {
     }
 
     /// Returns a message that is too large for these members, so that other consumers get it.
-    pub fn decline(&mut self, place: GroupPlace, mut members: Vec<SessionId>) {
+    pub fn decline(&mut self, place: SharedQueuePosition, mut members: Vec<SessionId>) {
         members.retain(|member| self.declined.members.is_empty() || self.declined.members.contains(member));
         self.declined.members = members;
         let lane = &mut self.lanes[usize::from(place.partition)];
@@ -208,7 +208,7 @@ impl GroupFeed {
     }
 
     /// Marks a message as delivered.
-    pub fn acknowledge(&mut self, place: GroupPlace) {
+    pub fn acknowledge(&mut self, place: SharedQueuePosition) {
         let lane = &mut self.lanes[usize::from(place.partition)];
         lane.oldest_at = if lane.acknowledged.is_empty() { place.at } else { lane.oldest_at.min(place.at) };
         lane.acknowledged.insert(place.range);
@@ -216,7 +216,7 @@ impl GroupFeed {
     }
 
     /// Returns a message for reassignment, because the member that held it has disconnected.
-    pub fn give_back(&mut self, place: GroupPlace) {
+    pub fn give_back(&mut self, place: SharedQueuePosition) {
         let lane = &mut self.lanes[usize::from(place.partition)];
         lane.returned.insert(place.range);
         lane.withdraw();
@@ -292,7 +292,11 @@ mod tests {
         }
 
         /// Answers the request of a feed whose members accept every message.
-        fn serve(&mut self, feed: &mut GroupFeed, room: Option<usize>) -> Vec<GroupPlace> {
+        fn serve(
+            &mut self,
+            feed: &mut SharedSubscriptionFeed,
+            room: Option<usize>,
+        ) -> Vec<SharedQueuePosition> {
             for (_, take) in feed.requests(room, false) {
                 let sequence = take.sequence;
                 self.answer(take).into_iter().for_each(|page| feed.take(0, sequence, page));
@@ -303,11 +307,11 @@ mod tests {
 
     const ROOM: Option<usize> = Some(2 * ROOM_DIVISOR);
 
-    fn feed(consumer: u64) -> GroupFeed {
-        GroupFeed::new(QueueId(1), 1, consumer, 1)
+    fn feed(consumer: u64) -> SharedSubscriptionFeed {
+        SharedSubscriptionFeed::new(QueueId(1), 1, consumer, 1)
     }
 
-    fn numbers(places: &[GroupPlace]) -> Vec<u64> {
+    fn numbers(places: &[SharedQueuePosition]) -> Vec<u64> {
         places.iter().map(|place| place.range.start.number).collect()
     }
 

@@ -10,8 +10,8 @@ use smol_str::SmolStr;
 
 use super::entity::Resource;
 use super::event::Event;
-use super::group_table::SubscriberGroup;
 use super::rejection::Rejection;
+use super::shared_subscription_table::SharedSubscription;
 use super::state::{Catalog, not_found};
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::{QueueAddress, QueueId};
@@ -21,7 +21,7 @@ use crate::domain::subscription::{SubscriptionOptions, Subscriptions, split_shar
 use crate::mqtt::qos::QoS;
 
 /// Maximum number of members of a shared subscription. Each membership change takes linear time on every node.
-pub const GROUP_MEMBERS_MAX: usize = 1000;
+pub const SHARED_SUBSCRIPTION_MEMBERS_MAX: usize = 1000;
 
 /// How many recent events are searched for a duplicate change event.
 const NOTED_WITHIN: usize = 256;
@@ -37,39 +37,41 @@ fn id_from_stamp(Stamp { term, index, serial }: Stamp) -> QueueId {
 }
 
 /// Emits a change event, unless one was just emitted: a node failure can remove all members at once.
-fn note_change(group: &SubscriberGroup, events: &mut Vec<Event>) {
-    let is_noted =
-        |event: &Event| matches!(event, Event::GroupChanged { session } if session.id == group.session.id);
+fn note_change(group: &SharedSubscription, events: &mut Vec<Event>) {
+    let is_noted = |event: &Event| matches!(event, Event::SharedSubscriptionChanged { session } if session.id == group.session.id);
     if !events.iter().rev().take(NOTED_WITHIN).any(is_noted) {
-        events.push(Event::GroupChanged { session: Arc::clone(&group.session) });
+        events.push(Event::SharedSubscriptionChanged { session: Arc::clone(&group.session) });
     }
 }
 
 impl Catalog {
     /// The shared subscription with this identifier.
-    pub fn group(&self, id: SessionId) -> Option<&Arc<SubscriberGroup>> {
+    pub fn shared_subscription(&self, id: SessionId) -> Option<&Arc<SharedSubscription>> {
         self.groups.by_id.get(&id)
     }
 
     /// All shared subscriptions, sorted by ID.
-    pub fn groups(&self) -> impl Iterator<Item = &Arc<SubscriberGroup>> {
+    pub fn shared_subscriptions(&self) -> impl Iterator<Item = &Arc<SharedSubscription>> {
         self.groups.by_id.values()
     }
 
     /// The number of shared subscriptions.
-    pub fn group_count(&self) -> usize {
+    pub fn shared_subscription_count(&self) -> usize {
         self.groups.by_id.len()
     }
 
     /// The queues of a shared subscription: none, or one in every partition.
-    pub fn group_queues(&self, id: SessionId) -> Vec<QueueAddress> {
-        let count = self.group(id).and_then(|group| group.queued_since).map_or(0, |_| self.partition_count());
+    pub fn shared_subscription_queues(&self, id: SessionId) -> Vec<QueueAddress> {
+        let count = self
+            .shared_subscription(id)
+            .and_then(|group| group.queued_since)
+            .map_or(0, |_| self.partition_count());
         (0..count).map(|partition| QueueAddress { partition, queue: QueueId::of(id) }).collect()
     }
 
     /// The persistent session or shared subscription that owns a queue.
     pub fn queue_owner(&self, address: QueueAddress) -> Option<&Arc<Session>> {
-        self.session(address.session()).or_else(|| self.session(address.queue.group()))
+        self.session(address.session()).or_else(|| self.session(address.queue.shared_subscription_id()))
     }
 
     /// Whether a space has persistent sessions, shared subscriptions with queues, or outputs.
@@ -83,18 +85,24 @@ impl Catalog {
     pub fn admits_member(&self, session: &Session, filter: &str) -> bool {
         let group = split_shared(filter).and_then(|_| self.groups.find(&session.principal, filter));
         group.is_none_or(|it| {
-            it.members.len() < GROUP_MEMBERS_MAX
+            it.members.len() < SHARED_SUBSCRIPTION_MEMBERS_MAX
                 || it.members.contains(&session.id)
                 || self.member_to_displace(it).is_some()
         })
     }
 
     /// Adds a session to the shared subscription with this filter, if the filter is shared. Handles resubscribing too.
-    pub(super) fn join_group(&mut self, member: &Session, filter: &str, events: &mut Vec<Event>) {
+    pub(super) fn join_shared_subscription(
+        &mut self,
+        member: &Session,
+        filter: &str,
+        events: &mut Vec<Event>,
+    ) {
         let Some((_, topic_filter)) = split_shared(filter) else { return };
-        let known = self.groups.find(&member.principal, filter).map(|group| SubscriberGroup::clone(group));
+        let known = self.groups.find(&member.principal, filter).map(|group| SharedSubscription::clone(group));
         let mut group = known.unwrap_or_else(|| {
-            let (id, subscriptions) = (id_from_stamp(self.next_stamp()).group(), Subscriptions::default());
+            let (id, subscriptions) =
+                (id_from_stamp(self.next_stamp()).shared_subscription_id(), Subscriptions::default());
             let session = Session {
                 id,
                 epoch: 0,
@@ -103,7 +111,7 @@ impl Catalog {
                 subscriptions,
                 ..member.clone()
             };
-            SubscriberGroup { session: Arc::new(session), members: Vec::new(), queued_since: None }
+            SharedSubscription { session: Arc::new(session), members: Vec::new(), queued_since: None }
         });
         if !group.members.contains(&member.id) {
             group.members.push(member.id);
@@ -129,7 +137,7 @@ impl Catalog {
     /// Displaces an offline member if `member` has joined a full shared subscription through `connection`. This runs
     /// after all joins of a SUBSCRIBE. Otherwise another shared subscription of both sessions could lose its last
     /// member, and with it its messages.
-    pub(super) fn trim_group(
+    pub(super) fn trim_shared_subscription(
         &mut self,
         member: &Session,
         filter: &str,
@@ -137,16 +145,21 @@ impl Catalog {
         events: &mut Vec<Event>,
     ) {
         let group = split_shared(filter).and_then(|_| self.groups.find(&member.principal, filter));
-        let overfull = group.filter(|it| it.members.len() > GROUP_MEMBERS_MAX);
+        let overfull = group.filter(|it| it.members.len() > SHARED_SUBSCRIPTION_MEMBERS_MAX);
         if let Some(offline) = overfull.and_then(|it| self.member_to_displace(it)) {
             self.displace(offline, connection, DisplacementCause::GroupFull, events);
         }
     }
 
     /// Removes a session from the shared subscription with this filter, which ends when its last member leaves.
-    pub(super) fn leave_group(&mut self, member: &Session, filter: &str, events: &mut Vec<Event>) {
+    pub(super) fn leave_shared_subscription(
+        &mut self,
+        member: &Session,
+        filter: &str,
+        events: &mut Vec<Event>,
+    ) {
         let found = split_shared(filter).and_then(|_| self.groups.find(&member.principal, filter));
-        let Some(mut group) = found.map(|group| SubscriberGroup::clone(group)) else { return };
+        let Some(mut group) = found.map(|group| SharedSubscription::clone(group)) else { return };
         group.members.retain(|id| *id != member.id);
         note_change(&group, events);
         if group.members.is_empty() {
@@ -158,9 +171,12 @@ impl Catalog {
     }
 
     /// Removes an ended session from all its shared subscriptions.
-    pub(super) fn leave_groups(&mut self, member: &Session, events: &mut Vec<Event>) {
+    pub(super) fn leave_shared_subscriptions(&mut self, member: &Session, events: &mut Vec<Event>) {
         if !self.groups.by_id.is_empty() {
-            member.subscriptions.iter().for_each(|(filter, _)| self.leave_group(member, filter, events));
+            member
+                .subscriptions
+                .iter()
+                .for_each(|(filter, _)| self.leave_shared_subscription(member, filter, events));
         }
     }
 
@@ -173,7 +189,10 @@ impl Catalog {
     }
 
     /// Restores a shared subscription from a snapshot. Its members must be restored first.
-    pub(super) fn insert_group(&mut self, group: Arc<SubscriberGroup>) -> Result<(), Rejection> {
+    pub(super) fn insert_shared_subscription(
+        &mut self,
+        group: Arc<SharedSubscription>,
+    ) -> Result<(), Rejection> {
         let (id, principal) = (group.session.id, &group.session.principal);
         let is_member = |member: &SessionId| {
             let session = self.session(*member).filter(|it| it.principal == *principal);
@@ -182,7 +201,9 @@ impl Catalog {
         if group.members.is_empty() || !group.members.iter().all(is_member) {
             return Err(not_found(Resource::Session, &id.to_string()));
         }
-        if !id.is_group() || self.group(id).is_some() || self.groups.find(principal, group.filter()).is_some()
+        if !id.is_shared_subscription()
+            || self.shared_subscription(id).is_some()
+            || self.groups.find(principal, group.filter()).is_some()
         {
             return Err(Rejection::IdTaken { resource: Resource::Session, id: id.to_string().into() });
         }

@@ -36,8 +36,8 @@ fn pattern() -> impl Strategy<Value = String> {
 }
 
 fn filter() -> impl Strategy<Value = String> {
-    let free = with_hash(levels(&["a", "b", "+", "d1", "d2", "x-d1", "devices", "temp", "$devices"]));
-    prop_oneof![9 => free, 1 => Just("#".to_owned())]
+    let custom = with_hash(levels(&["a", "b", "+", "d1", "d2", "x-d1", "devices", "temp", "$devices"]));
+    prop_oneof![9 => custom, 1 => Just("#".to_owned())]
 }
 
 fn names(patterns: &[String]) -> Fixture {
@@ -48,12 +48,12 @@ fn names(patterns: &[String]) -> Fixture {
 /// Updates the index as a node does after a subscription or permission changes.
 fn select(index: &mut SubscriptionIndex<u8>, names: &Fixture, held: &Held, session: u8) {
     let filters = held.get(&session).into_iter().flatten().map(|(filter, qos)| (filter.as_str(), *qos));
-    let selection = resolve::free_selection(&principal(who(session)), filters, names);
-    index.select_free(session, selection.unwrap_or_default());
+    let selection = resolve::custom_selection(&principal(who(session)), filters, names);
+    index.select_custom(session, selection.unwrap_or_default());
 }
 
 fn expected(names: &Fixture, held: &Held, topic: &str) -> Option<Vec<(u8, QoS)>> {
-    let topic = resolve::publish(&principal("r"), topic, names).ok().filter(|topic| topic.is_free())?;
+    let topic = resolve::publish(&principal("r"), topic, names).ok().filter(|topic| topic.is_custom())?;
     let receives = |(session, filters): (&u8, &BTreeMap<String, QoS>)| {
         let matching = filters.iter().filter(|(filter, _)| levels_match(filter, topic.as_str()));
         let granted = matching.map(|(_, qos)| *qos).max()?;
@@ -123,8 +123,8 @@ fn removing_one_of_two_overlapping_filters_keeps_the_other() {
     let mut found = Matches::new();
     let topic = resolve::publish(&principal("r"), "do/d1/reboot", &names).unwrap();
     let mut granted = |filters: &[(&str, QoS)]| {
-        let selection = resolve::free_selection(&principal("d1"), filters.iter().copied(), &names).unwrap();
-        index.select_free(1, selection);
+        let selection = resolve::custom_selection(&principal("d1"), filters.iter().copied(), &names).unwrap();
+        index.select_custom(1, selection);
         index.matches(&topic, &[], &mut found);
         let targets = found.groups.iter().flat_map(|group| group.targets.clone());
         targets.map(|(session, granted)| (session, granted.qos())).collect::<Vec<(u8, QoS)>>()
@@ -139,20 +139,20 @@ fn a_swap_keeps_the_sessions_that_came_changed_or_ended_meanwhile() {
     let index_of = |pattern: &str, sessions: [u8; 3]| {
         let mut index = SubscriptionIndex::new();
         for session in sessions {
-            index.select_free(session, [(pattern.into(), QoS::AtMostOnce.into())].into());
+            index.select_custom(session, [(pattern.into(), QoS::AtMostOnce.into())].into());
         }
         index
     };
     let mut index = index_of("live", [1, 2, 4]);
-    index.swap_free(&mut index_of("fresh", [1, 2, 3]), [2, 3, 4].into_iter());
+    index.swap_custom(&mut index_of("fresh", [1, 2, 3]), [2, 3, 4].into_iter());
     for (topic, expected) in [("fresh", &[1][..]), ("live", &[2, 4])] {
         let mut found = Matches::new();
-        index.matches(&CanonicalTopic::free(topic), &[], &mut found);
+        index.matches(&CanonicalTopic::custom(topic), &[], &mut found);
         let sessions: Vec<u8> = found.groups[0].targets.iter().map(|(session, _)| *session).collect();
         assert_eq!(sessions, expected, "{topic}");
     }
     for session in [1, 2, 4] {
-        index.select_free(session, Box::default());
+        index.select_custom(session, Box::default());
     }
     assert!(index.holds_nothing());
 }

@@ -11,7 +11,7 @@ use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 
 use super::WebSockets;
-use super::frames::{FrameEvent, Frames, Misuse};
+use super::frames::{FrameEvent, FrameViolation, Frames};
 use super::request::{self, Opened};
 use crate::domain::connection_event::Cause;
 use crate::mqtt::frame::{FrameLimits, packet_bytes_needed};
@@ -39,7 +39,7 @@ enum WebSocketStage {
 
 /// The WebSocket layer between an MQTT connection and its TCP or TLS stream.
 #[derive(Debug)]
-pub struct Carrier {
+pub struct WebSocketState {
     stage: WebSocketStage,
     frames: Frames,
     /// Buffered output: the HTTP response, or frames. Deallocated while there is nothing to write.
@@ -59,7 +59,7 @@ pub struct Carrier {
     is_unflushed: bool,
 }
 
-impl Carrier {
+impl WebSocketState {
     pub fn new(websockets: Arc<WebSockets>) -> Self {
         Self {
             stage: WebSocketStage::Requested { received: Vec::new(), websockets },
@@ -172,7 +172,7 @@ impl Carrier {
                 *close = Some(CloseCode::Normal);
                 *stage = WebSocketStage::Ending(None);
             }
-            FrameEvent::Misuse(Misuse { cause, code }) => {
+            FrameEvent::FrameViolation(FrameViolation { cause, code }) => {
                 *close = Some(code);
                 *stage = WebSocketStage::Ending(Some(cause));
             }

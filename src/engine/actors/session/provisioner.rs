@@ -7,9 +7,9 @@ use tokio::sync::Semaphore;
 
 use crate::actors::session::signer::{candidates, signer};
 use crate::clock;
-use crate::domain::authority::{Applicant, NotOnboarded};
+use crate::domain::authority::{Applicant, ProvisioningError};
 use crate::domain::catalog::admission::NotAdmitted;
-use crate::domain::catalog::{Catalog, Command, OnboardingChange, Owner, Rejection};
+use crate::domain::catalog::{Catalog, Command, Owner, ProvisioningChange, Rejection};
 use crate::domain::connection_event::Refusal;
 use crate::domain::credential::{Certificate, Fingerprint};
 use crate::domain::device_naming::{FieldValues, NamingRule, NoDeviceName};
@@ -25,7 +25,7 @@ const VERIFYING_MAX: usize = 2;
 
 /// Why a client cannot be provisioned.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OnboardingRefusal {
+pub struct ProvisioningRefusal {
     /// The machine-readable reason.
     pub why: Refusal,
     /// The text for the connection log.
@@ -34,7 +34,7 @@ pub struct OnboardingRefusal {
     pub device: Option<DeviceId>,
 }
 
-impl OnboardingRefusal {
+impl ProvisioningRefusal {
     fn new(why: Refusal, reason: &'static str) -> Self {
         Self { why, reason, device: None }
     }
@@ -69,23 +69,23 @@ impl OnboardingRefusal {
 
     fn of_rejection(rejection: &Rejection) -> Self {
         let (why, reason) = match rejection {
-            Rejection::NotOnboarded(NotOnboarded::NotListed) => {
+            Rejection::ProvisioningError(ProvisioningError::NotListed) => {
                 (Refusal::NotListed, "no device has the name in its certificate")
             }
-            Rejection::NotOnboarded(NotOnboarded::NameTaken) => (
+            Rejection::ProvisioningError(ProvisioningError::NameTaken) => (
                 Refusal::NameTaken,
                 "the device with the name in its certificate has or had another credential",
             ),
-            Rejection::NotOnboarded(NotOnboarded::OtherMachine) => {
+            Rejection::ProvisioningError(ProvisioningError::OtherMachine) => {
                 (Refusal::OtherMachine, "a different machine already has the name in its certificate")
             }
-            Rejection::NotOnboarded(NotOnboarded::Blocked) => {
+            Rejection::ProvisioningError(ProvisioningError::Blocked) => {
                 (Refusal::Blocked, "a device with the name in its certificate was deleted")
             }
-            Rejection::NotOnboarded(NotOnboarded::Removed) => {
+            Rejection::ProvisioningError(ProvisioningError::Removed) => {
                 (Refusal::CredentialRemoved, "credential was removed")
             }
-            Rejection::NotOnboarded(NotOnboarded::TooFast) => {
+            Rejection::ProvisioningError(ProvisioningError::TooFast) => {
                 (Refusal::OnboardingLimit, "its CA has reached the per_minute limit")
             }
             Rejection::NotAdmitted(NotAdmitted::DeviceDisabled) => {
@@ -103,14 +103,14 @@ impl OnboardingRefusal {
 
 /// Provisions the clients of one node.
 #[derive(Clone)]
-pub struct Onboarder {
+pub struct Provisioner {
     catalog: CatalogHandle,
     verifying: Arc<Semaphore>,
     /// Gets a record for each device that is created.
     pub audit_log: AuditLog,
 }
 
-impl Onboarder {
+impl Provisioner {
     /// Auditing is off until `audit_log` is set.
     pub fn new(catalog: CatalogHandle) -> Self {
         Self { catalog, verifying: Arc::new(Semaphore::new(VERIFYING_MAX)), audit_log: AuditLog::default() }
@@ -119,8 +119,8 @@ impl Onboarder {
     /// Registers a certificate, based on this node's current catalog. The client has proven that it holds the key.
     ///
     /// # Errors
-    /// [`OnboardingRefusal`].
-    pub async fn onboard(&self, der: &Arc<[u8]>, peer: IpAddr) -> Result<(), OnboardingRefusal> {
+    /// [`ProvisioningRefusal`].
+    pub async fn provision(&self, der: &Arc<[u8]>, peer: IpAddr) -> Result<(), ProvisioningRefusal> {
         let (registry, mut applicant) = self.applicant(der).await?;
         if !self.catalog.writes_format_4() {
             // An older node would ignore the identifiers when it applies the command.
@@ -128,15 +128,15 @@ impl Onboarder {
         }
         let refused = |rejection: &Rejection| {
             let named = |it: &Catalog| Some(it.device_by_name(&registry, &applicant.name)?.id.clone());
-            OnboardingRefusal {
+            ProvisioningRefusal {
                 device: self.catalog.read(named),
-                ..OnboardingRefusal::of_rejection(rejection)
+                ..ProvisioningRefusal::of_rejection(rejection)
             }
         };
         self.catalog
             .read(|catalog| catalog.check_applicant(&registry, &applicant))
             .map_err(|it| refused(&it))?;
-        let change = OnboardingChange::Admit(Box::new(applicant.clone()));
+        let change = ProvisioningChange::Admit(Box::new(applicant.clone()));
         let (command, this) = (Command::ChangeOnboarding(registry.clone(), change), self.clone());
         let (key_digest, fresh_id) = (applicant.key_digest, applicant.fresh_id.clone());
         // A task of its own, so that a device is audited even if its client does not wait.
@@ -148,15 +148,16 @@ impl Onboarder {
         match proposed.await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(StoreError::Rejected(rejection))) => Err(refused(&rejection)),
-            _ => Err(OnboardingRefusal::unavailable("the device could not be stored in the log")),
+            _ => Err(ProvisioningRefusal::unavailable("the device could not be stored in the log")),
         }
     }
 
-    async fn applicant(&self, der: &Arc<[u8]>) -> Result<(RegistryId, Applicant), OnboardingRefusal> {
+    async fn applicant(&self, der: &Arc<[u8]>) -> Result<(RegistryId, Applicant), ProvisioningRefusal> {
         let is_named = |facts: &CertificateFacts| {
             self.catalog.read(|catalog| candidates(catalog, facts).next().is_some())
         };
-        let facts = CertificateFacts::of_der(der).filter(is_named).ok_or_else(OnboardingRefusal::unknown)?;
+        let facts =
+            CertificateFacts::of_der(der).filter(is_named).ok_or_else(ProvisioningRefusal::unknown)?;
         let permit = Arc::clone(&self.verifying).acquire_owned().await;
         let (catalog, der) = (self.catalog.view(), Arc::clone(der));
         // Verify on the blocking pool, so that a large batch of new devices does not stall connected clients.
@@ -164,7 +165,9 @@ impl Onboarder {
             let _verifying = permit;
             checked(&catalog, &facts, &der)
         });
-        checking.await.map_err(|_| OnboardingRefusal::unavailable("the certificate could not be checked"))?
+        checking
+            .await
+            .map_err(|_| ProvisioningRefusal::unavailable("the certificate could not be checked"))?
     }
 
     /// Writes an audit record if a device was created with this ID.
@@ -204,24 +207,24 @@ fn checked(
     catalog: &Catalog,
     facts: &CertificateFacts,
     der: &[u8],
-) -> Result<(RegistryId, Applicant), OnboardingRefusal> {
-    let (registry, authority) = signer(catalog, facts, der).map_err(OnboardingRefusal::of_signature)?;
-    let parsed = certificate::parse_der(der).map_err(|_| OnboardingRefusal::unknown())?;
+) -> Result<(RegistryId, Applicant), ProvisioningRefusal> {
+    let (registry, authority) = signer(catalog, facts, der).map_err(ProvisioningRefusal::of_signature)?;
+    let parsed = certificate::parse_der(der).map_err(|_| ProvisioningRefusal::unknown())?;
     let now = clock::now();
     let name = authority.naming.device_name(&facts.fields);
     let device = name.as_ref().ok().and_then(|name| Some(catalog.device_by_name(registry, name)?.id.clone()));
     if !(facts.not_before_s..=facts.not_after_s).contains(&now.seconds().cast_signed()) {
-        let refusal = OnboardingRefusal::new(
+        let refusal = ProvisioningRefusal::new(
             Refusal::CertificateDates,
             "its certificate has expired or is not yet valid",
         );
-        return Err(OnboardingRefusal { device, ..refusal });
+        return Err(ProvisioningRefusal { device, ..refusal });
     }
-    let name = name.map_err(OnboardingRefusal::unnamed)?;
+    let name = name.map_err(ProvisioningRefusal::unnamed)?;
     let identifiers = authority.naming.machine_identifiers(&facts.fields, &name);
     if unrecorded_identifiers(catalog, registry, &name).is_some_and(|held| held.conflict_with(&identifiers)) {
-        let refusal = OnboardingRefusal::of_rejection(&NotOnboarded::OtherMachine.into());
-        return Err(OnboardingRefusal { device, ..refusal });
+        let refusal = ProvisioningRefusal::of_rejection(&ProvisioningError::OtherMachine.into());
+        return Err(ProvisioningRefusal { device, ..refusal });
     }
     let applicant = Applicant {
         key_digest: authority.key_digest,
@@ -242,10 +245,10 @@ fn checked(
 
 /// The catalog has no identifiers for a machine provisioned before format 4, so they are read from its certificate.
 fn unrecorded_identifiers(catalog: &Catalog, registry: &RegistryId, name: &str) -> Option<FieldValues> {
-    let onboarded =
-        catalog.name_record(registry, name)?.onboarded.as_ref().filter(|it| it.identifiers.0.is_empty())?;
-    let held = catalog.certificates_of(&Owner::Device(onboarded.device.clone())).ok()?;
-    let certificate = held.iter().find(|it| it.digest == onboarded.certificate)?;
+    let provisioned =
+        catalog.name_record(registry, name)?.provisioned.as_ref().filter(|it| it.identifiers.0.is_empty())?;
+    let held = catalog.certificates_of(&Owner::Device(provisioned.device.clone())).ok()?;
+    let certificate = held.iter().find(|it| it.digest == provisioned.certificate)?;
     let facts = CertificateFacts::of_pem(&certificate.certificate_data)?;
     Some(NamingRule::default().machine_identifiers(&facts.fields, name))
 }

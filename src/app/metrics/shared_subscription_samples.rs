@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::observe::metrics::{Family, FamilySource, SampleValue};
 use rookery_engine::store::Store;
-use rookery_engine::store::queues::GroupBacklog;
+use rookery_engine::store::queues::QueueBacklog;
 
 /// Maximum shared subscriptions with their own series, per node.
 const NAMED_GROUPS_MAX: usize = 100;
@@ -19,14 +19,20 @@ const OTHERS: &str = "other";
 pub fn source(store: &Store) -> FamilySource {
     let queues = store.queues();
     Arc::new(move || {
-        let backlogs = queues.metrics().groups.lock().iter().map(|(id, it)| (id.group(), *it)).collect();
+        let backlogs = queues
+            .metrics()
+            .groups
+            .lock()
+            .iter()
+            .map(|(id, it)| (id.shared_subscription_id(), *it))
+            .collect();
         families(&series(backlogs))
     })
 }
 
-fn series(mut backlogs: Vec<(SessionId, GroupBacklog)>) -> Vec<(String, GroupBacklog)> {
+fn series(mut backlogs: Vec<(SessionId, QueueBacklog)>) -> Vec<(String, QueueBacklog)> {
     backlogs.sort_unstable_by_key(|(id, backlog)| (Reverse(backlog.bytes), *id));
-    let mut others = GroupBacklog::default();
+    let mut others = QueueBacklog::default();
     for (_, backlog) in backlogs.drain(backlogs.len().min(NAMED_GROUPS_MAX)..) {
         others.messages += backlog.messages;
         others.bytes += backlog.bytes;
@@ -36,9 +42,9 @@ fn series(mut backlogs: Vec<(SessionId, GroupBacklog)>) -> Vec<(String, GroupBac
     named.chain([(OTHERS.to_owned(), others)]).collect()
 }
 
-fn families(series: &[(String, GroupBacklog)]) -> Vec<Family> {
-    let family = |name, help, read: fn(&GroupBacklog) -> u64| {
-        let value = |(group, backlog): &(String, GroupBacklog)| {
+fn families(series: &[(String, QueueBacklog)]) -> Vec<Family> {
+    let family = |name, help, read: fn(&QueueBacklog) -> u64| {
+        let value = |(group, backlog): &(String, QueueBacklog)| {
             (vec![("group", group.clone())], SampleValue::Gauge(read(backlog)))
         };
         Family { name, help, values: series.iter().map(value).collect() }
@@ -70,7 +76,7 @@ mod tests {
     fn small_groups_share_one_series_that_keeps_their_sum_and_their_oldest_message() {
         let group = |index: u32| {
             let backlog =
-                GroupBacklog { messages: 1, bytes: index.into(), oldest_seconds: (500 - index).into() };
+                QueueBacklog { messages: 1, bytes: index.into(), oldest_seconds: (500 - index).into() };
             (SessionId { index, ..SessionId::first_of(0) }, backlog)
         };
         let found = series((1..=103).map(group).collect());

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rookery_engine::domain::catalog::{Catalog, PageRequest, SubscriberGroup};
+use rookery_engine::domain::catalog::{Catalog, PageRequest, SharedSubscription};
 use rookery_engine::domain::session::SessionId;
 use rookery_proto::rookery::admin::v1::{self as pb, group_service_server::GroupService};
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept, run_blocking};
 use super::session::filter;
-use crate::api::convert::group::{connections, members, summary};
+use crate::api::convert::shared_subscription::{connections, members, summary};
 use crate::api::error::ApiError;
 use crate::api::member_reports::MemberReports;
 use crate::api::queue_reports::QueueReports;
@@ -18,11 +18,11 @@ use crate::api::queue_reports::QueueReports;
 /// Maximum number of shared subscriptions per page.
 const GROUPS_PAGE_SIZE_MAX: usize = 1000;
 
-pub struct GroupApi {
+pub struct SharedSubscriptionApi {
     backend: Backend,
 }
 
-impl GroupApi {
+impl SharedSubscriptionApi {
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }
@@ -31,7 +31,7 @@ impl GroupApi {
     async fn reports(
         &self,
         catalog: &Catalog,
-        groups: &[Arc<SubscriberGroup>],
+        groups: &[Arc<SharedSubscription>],
         connections: &BTreeSet<SessionId>,
     ) -> (QueueReports, MemberReports) {
         let ids: Vec<_> = groups.iter().map(|group| group.session.id).collect();
@@ -44,13 +44,13 @@ impl GroupApi {
 
 /// The page token is the ID of the previous page's last entry, which may no longer exist.
 fn parse_page_token(text: &str) -> Result<Option<SessionId>, Status> {
-    match SessionId::parse(text).filter(|id| id.is_group()) {
+    match SessionId::parse(text).filter(|id| id.is_shared_subscription()) {
         None if !text.is_empty() => Err(Status::invalid_argument("page_token: is not valid for this list")),
         after => Ok(after),
     }
 }
 
-impl GroupService for GroupApi {
+impl GroupService for SharedSubscriptionApi {
     async fn list(
         &self,
         request: Request<pb::ListGroupsRequest>,
@@ -63,7 +63,7 @@ impl GroupService for GroupApi {
         let (filter, view) =
             (filter(&catalog, call, &request.space_id, &request.entity_id)?, catalog.clone());
         let (page, has_more, connected) = run_blocking(move || {
-            let mut selected = view.groups().filter(|group| {
+            let mut selected = view.shared_subscriptions().filter(|group| {
                 after.is_none_or(|after| group.session.id > after)
                     && group.name().starts_with(&request.name_prefix)
                     && filter.selects(&group.session, &view)
@@ -75,7 +75,7 @@ impl GroupService for GroupApi {
         .await?;
         let (queues, reports) = self.reports(&catalog, &page, &connected).await;
         let answer = run_blocking(move || {
-            let listed = |it: &Arc<SubscriberGroup>| {
+            let listed = |it: &Arc<SharedSubscription>| {
                 summary(&catalog, it, queues.found.get(&it.session.id), Some(&reports))
             };
             let last = page.last().filter(|_| has_more);
@@ -92,7 +92,7 @@ impl GroupService for GroupApi {
     async fn get(&self, request: Request<pb::GetGroupRequest>) -> Result<Response<pb::GroupDetails>, Status> {
         let (_, pb::GetGroupRequest { group_id }) = accept(request)?;
         let catalog = self.backend.catalog.view();
-        let group = SessionId::parse(&group_id).and_then(|id| catalog.group(id));
+        let group = SessionId::parse(&group_id).and_then(|id| catalog.shared_subscription(id));
         let group = group.ok_or_else(|| {
             Status::not_found(format!("group_id: there is no shared subscription {group_id:?}"))
         })?;

@@ -1,7 +1,7 @@
 //! Converts shared subscriptions and their members to API types.
 
 use rookery_engine::actors::shard::SLOW_AFTER_S;
-use rookery_engine::domain::catalog::{Catalog, SubscriberGroup};
+use rookery_engine::domain::catalog::{Catalog, SharedSubscription};
 use rookery_engine::domain::queue::QueueReport;
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::mqtt::qos::QoS;
@@ -15,14 +15,14 @@ use crate::api::operators::Overview;
 /// The connection IDs of the connected members.
 pub fn connections<'a>(
     catalog: &'a Catalog,
-    group: &'a SubscriberGroup,
+    group: &'a SharedSubscription,
 ) -> impl Iterator<Item = SessionId> + 'a {
     group.members.iter().filter_map(|id| Some(SessionParts::find(catalog, *id)?.connection?.id))
 }
 
 /// The highest QoS granted to any member. The QoS on the shared subscription's own record only indicates whether it has
 /// queues.
-pub fn highest_qos(catalog: &Catalog, group: &SubscriberGroup) -> Option<QoS> {
+pub fn highest_qos(catalog: &Catalog, group: &SharedSubscription) -> Option<QoS> {
     let granted = |id: &SessionId| Some(catalog.session(*id)?.subscriptions.get(group.filter())?.qos);
     group.members.iter().filter_map(granted).max()
 }
@@ -30,7 +30,7 @@ pub fn highest_qos(catalog: &Catalog, group: &SubscriberGroup) -> Option<QoS> {
 /// Converts a shared subscription, with its queue totals and slow member count if they are available.
 pub fn summary(
     catalog: &Catalog,
-    group: &SubscriberGroup,
+    group: &SharedSubscription,
     queue: Option<&QueueReport>,
     reports: Option<&MemberReports>,
 ) -> pb::Group {
@@ -58,7 +58,7 @@ pub fn summary(
 /// Converts the members of a shared subscription, in the order in which they joined.
 pub fn members(
     catalog: &Catalog,
-    group: &SubscriberGroup,
+    group: &SharedSubscription,
     overview: &Overview,
     reports: &MemberReports,
 ) -> Vec<pb::GroupMember> {

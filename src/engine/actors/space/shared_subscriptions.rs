@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::RwLock;
 
 use crate::actors::address::slot::OutboxSlot;
-use crate::domain::catalog::{Catalog, SubscriberGroup};
+use crate::domain::catalog::{Catalog, SharedSubscription};
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueueId;
 use crate::domain::session::SessionId;
@@ -30,7 +30,7 @@ pub struct ConnectedMember {
 
 /// A snapshot of one shared subscription.
 #[derive(Debug)]
-pub struct LiveGroup {
+pub struct LiveSharedSubscription {
     /// Identifies the shared subscription and its queues.
     pub id: QueueId,
     /// The identity that the members connect with.
@@ -43,8 +43,8 @@ pub struct LiveGroup {
     turn: AtomicUsize,
 }
 
-impl LiveGroup {
-    fn new(group: &SubscriberGroup, catalog: &Catalog, own_node: Option<u32>, turn: usize) -> Self {
+impl LiveSharedSubscription {
+    fn new(group: &SharedSubscription, catalog: &Catalog, own_node: Option<u32>, turn: usize) -> Self {
         let member = |id: &SessionId| {
             let options = catalog.session(*id)?.subscriptions.get(group.filter())?;
             let connection =
@@ -88,11 +88,11 @@ impl LiveGroup {
 
 /// All shared subscriptions, maintained by the catalog observer. This lock is always taken last.
 #[derive(Debug, Default)]
-pub struct LiveGroups(RwLock<HashMap<QueueId, Arc<LiveGroup>>>);
+pub struct LiveSharedSubscriptions(RwLock<HashMap<QueueId, Arc<LiveSharedSubscription>>>);
 
-impl LiveGroups {
+impl LiveSharedSubscriptions {
     /// The shared subscription, unless it has ended.
-    pub fn get(&self, id: QueueId) -> Option<Arc<LiveGroup>> {
+    pub fn get(&self, id: QueueId) -> Option<Arc<LiveSharedSubscription>> {
         self.0.read().get(&id).cloned()
     }
 
@@ -103,8 +103,9 @@ impl LiveGroups {
     /// Refreshes one shared subscription from the catalog.
     pub fn update(&self, id: QueueId, catalog: &Catalog, own_node: Option<u32>) {
         let turn = self.get(id).map_or(0, |before| before.turn.load(Ordering::Relaxed));
-        let after =
-            catalog.group(id.group()).map(|group| Arc::new(LiveGroup::new(group, catalog, own_node, turn)));
+        let after = catalog
+            .shared_subscription(id.shared_subscription_id())
+            .map(|group| Arc::new(LiveSharedSubscription::new(group, catalog, own_node, turn)));
         match after {
             Some(after) => self.0.write().insert(id, after),
             None => self.0.write().remove(&id),

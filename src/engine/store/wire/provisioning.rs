@@ -9,7 +9,9 @@ use super::resource::{
 };
 use super::{WireError, external, required};
 use crate::domain::authority::{Applicant, Authority};
-use crate::domain::catalog::{Command, NameRecord, Onboarded, OnboardingChange, OnboardingItem, Record};
+use crate::domain::catalog::{
+    Command, NameRecord, Provisioned, ProvisioningChange, ProvisioningItem, Record,
+};
 use crate::domain::device_naming::{FieldValues, NameField, NamingRule};
 use crate::domain::id::{DeviceId, RegistryId};
 use pb::onboarding_change::Step;
@@ -71,18 +73,18 @@ pub(super) fn authorities_from_wire(list: pb::AuthorityList) -> Result<Vec<Autho
     list.authorities.into_iter().map(authority_from_wire).collect()
 }
 
-pub(super) fn onboarding_change_to_wire(
+pub(super) fn provisioning_change_to_wire(
     registry: &RegistryId,
-    change: &OnboardingChange,
+    change: &ProvisioningChange,
 ) -> pb::OnboardingChange {
     let step = match change {
-        OnboardingChange::Add(authority) => Step::Add(authority_to_wire(authority)),
-        OnboardingChange::Remove(name) => Step::Remove(name.to_string()),
-        OnboardingChange::Unblock(name) => Step::Unblock(name.to_string()),
-        OnboardingChange::AdmitExternal(applicant) => {
+        ProvisioningChange::Add(authority) => Step::Add(authority_to_wire(authority)),
+        ProvisioningChange::Remove(name) => Step::Remove(name.to_string()),
+        ProvisioningChange::Unblock(name) => Step::Unblock(name.to_string()),
+        ProvisioningChange::AdmitExternal(applicant) => {
             Step::AdmitExternal(external::applicant_to_wire(applicant))
         }
-        OnboardingChange::Admit(applicant) => Step::Admit(pb::Applicant {
+        ProvisioningChange::Admit(applicant) => Step::Admit(pb::Applicant {
             key_digest: Bytes::copy_from_slice(&applicant.key_digest),
             certificate: Some(certificate_to_wire(&applicant.certificate)),
             not_before_s: applicant.not_before_s,
@@ -94,15 +96,15 @@ pub(super) fn onboarding_change_to_wire(
     pb::OnboardingChange { registry_id: registry.to_string(), step: Some(step) }
 }
 
-pub(super) fn onboarding_change_from_wire(wire: pb::OnboardingChange) -> Result<Command, WireError> {
+pub(super) fn provisioning_change_from_wire(wire: pb::OnboardingChange) -> Result<Command, WireError> {
     let change = match required(wire.step, "step of onboarding")? {
-        Step::Add(authority) => OnboardingChange::Add(Box::new(authority_from_wire(authority)?)),
-        Step::Remove(name) => OnboardingChange::Remove(name.into()),
-        Step::Unblock(name) => OnboardingChange::Unblock(name.into()),
+        Step::Add(authority) => ProvisioningChange::Add(Box::new(authority_from_wire(authority)?)),
+        Step::Remove(name) => ProvisioningChange::Remove(name.into()),
+        Step::Unblock(name) => ProvisioningChange::Unblock(name.into()),
         Step::AdmitExternal(applicant) => {
-            OnboardingChange::AdmitExternal(Box::new(external::applicant_from_wire(applicant)?))
+            ProvisioningChange::AdmitExternal(Box::new(external::applicant_from_wire(applicant)?))
         }
-        Step::Admit(applicant) => OnboardingChange::Admit(Box::new(Applicant {
+        Step::Admit(applicant) => ProvisioningChange::Admit(Box::new(Applicant {
             key_digest: digest(&applicant.key_digest, "key digest")?,
             certificate: certificate_from_wire(required(applicant.certificate, "certificate")?)?,
             not_before_s: applicant.not_before_s,
@@ -114,33 +116,40 @@ pub(super) fn onboarding_change_from_wire(wire: pb::OnboardingChange) -> Result<
     Ok(Command::ChangeOnboarding(RegistryId::new(wire.registry_id), change))
 }
 
-pub(super) fn onboarding_item_to_wire(registry: &RegistryId, item: &OnboardingItem) -> pb::OnboardingItem {
+pub(super) fn provisioning_item_to_wire(
+    registry: &RegistryId,
+    item: &ProvisioningItem,
+) -> pb::OnboardingItem {
     let item = match item {
-        OnboardingItem::Authorities(all) => Item::Authorities(authorities_to_wire(all, false)),
-        OnboardingItem::Name(name, NameRecord { not_before_s, onboarded, is_blocked }) => Item::Name(Name {
-            name: name.to_string(),
-            not_before_s: *not_before_s,
-            device_id: publisher_to_wire(onboarded.as_ref().map(|it| &it.device)),
-            certificate_digest: onboarded.iter().flat_map(|it| it.certificate).collect(),
-            is_created: onboarded.as_ref().is_some_and(|it| it.is_created),
-            is_blocked: *is_blocked,
-            identifiers: onboarded.iter().flat_map(|it| identifiers_to_wire(&it.identifiers)).collect(),
-        }),
-        OnboardingItem::Retired(identity) => Item::Retired(Bytes::copy_from_slice(identity)),
-        OnboardingItem::Stripped(device) => Item::Stripped(device.to_string()),
-        OnboardingItem::External(device, record) => Item::External(external::record_to_wire(device, record)),
-        OnboardingItem::ExternalRate(source, at) => Item::ExternalRate(pb::ExternalRate {
+        ProvisioningItem::Authorities(all) => Item::Authorities(authorities_to_wire(all, false)),
+        ProvisioningItem::Name(name, NameRecord { not_before_s, provisioned, is_blocked }) => {
+            Item::Name(Name {
+                name: name.to_string(),
+                not_before_s: *not_before_s,
+                device_id: publisher_to_wire(provisioned.as_ref().map(|it| &it.device)),
+                certificate_digest: provisioned.iter().flat_map(|it| it.certificate).collect(),
+                is_created: provisioned.as_ref().is_some_and(|it| it.is_created),
+                is_blocked: *is_blocked,
+                identifiers: provisioned.iter().flat_map(|it| identifiers_to_wire(&it.identifiers)).collect(),
+            })
+        }
+        ProvisioningItem::Retired(identity) => Item::Retired(Bytes::copy_from_slice(identity)),
+        ProvisioningItem::Stripped(device) => Item::Stripped(device.to_string()),
+        ProvisioningItem::External(device, record) => {
+            Item::External(external::record_to_wire(device, record))
+        }
+        ProvisioningItem::ExternalRate(source, at) => Item::ExternalRate(pb::ExternalRate {
             source: Some(external::source_to_wire(source)),
             rested_at: at.nanoseconds,
         }),
-        OnboardingItem::Key(key) => Item::Key(Bytes::copy_from_slice(key)),
+        ProvisioningItem::Key(key) => Item::Key(Bytes::copy_from_slice(key)),
     };
     pb::OnboardingItem { registry_id: registry.to_string(), item: Some(item) }
 }
 
-pub(super) fn onboarding_item_from_wire(wire: pb::OnboardingItem) -> Result<Record, WireError> {
+pub(super) fn provisioning_item_from_wire(wire: pb::OnboardingItem) -> Result<Record, WireError> {
     let item = match required(wire.item, "item of onboarding")? {
-        Item::Authorities(list) => OnboardingItem::Authorities(authorities_from_wire(list)?),
+        Item::Authorities(list) => ProvisioningItem::Authorities(authorities_from_wire(list)?),
         Item::Name(Name {
             name,
             not_before_s,
@@ -150,26 +159,26 @@ pub(super) fn onboarding_item_from_wire(wire: pb::OnboardingItem) -> Result<Reco
             is_blocked,
             identifiers,
         }) => {
-            let onboarded = publisher_from_wire(device_id).map(|device| -> Result<_, WireError> {
-                Ok(Onboarded {
+            let provisioned = publisher_from_wire(device_id).map(|device| -> Result<_, WireError> {
+                Ok(Provisioned {
                     device,
                     certificate: digest(&certificate_digest, "certificate digest")?,
                     is_created,
                     identifiers: identifiers_from_wire(identifiers)?,
                 })
             });
-            OnboardingItem::Name(
+            ProvisioningItem::Name(
                 name.into(),
-                NameRecord { not_before_s, onboarded: onboarded.transpose()?, is_blocked },
+                NameRecord { not_before_s, provisioned: provisioned.transpose()?, is_blocked },
             )
         }
-        Item::Retired(identity) => OnboardingItem::Retired(digest(&identity, "removed certificate")?),
-        Item::Stripped(device) => OnboardingItem::Stripped(DeviceId::new(device)),
+        Item::Retired(identity) => ProvisioningItem::Retired(digest(&identity, "removed certificate")?),
+        Item::Stripped(device) => ProvisioningItem::Stripped(DeviceId::new(device)),
         Item::External(record) => external::record_from_wire(record)?,
         Item::ExternalRate(rate) => {
-            OnboardingItem::ExternalRate(external::source_from_wire(rate.source)?, time(rate.rested_at))
+            ProvisioningItem::ExternalRate(external::source_from_wire(rate.source)?, time(rate.rested_at))
         }
-        Item::Key(key) => OnboardingItem::Key(digest(&key, "key of an authority")?),
+        Item::Key(key) => ProvisioningItem::Key(digest(&key, "key of an authority")?),
     };
     Ok(Record::Onboarding { registry: RegistryId::new(wire.registry_id), item })
 }

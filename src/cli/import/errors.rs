@@ -41,9 +41,9 @@ impl fmt::Display for FileLine {
 
 /// The errors found so far.
 #[derive(Debug, Default)]
-pub struct ImportMistakes(Vec<(FileLine, String)>);
+pub struct ImportErrors(Vec<(FileLine, String)>);
 
-impl ImportMistakes {
+impl ImportErrors {
     /// Records an error. The caller continues, to find further errors.
     pub fn add(&mut self, location: &FileLine, message: impl fmt::Display) {
         self.0.push((location.clone(), message.to_string()));
@@ -75,16 +75,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_mistakes_are_named_in_the_order_of_their_lines() {
-        let (location, mut mistakes) = (FileLine::file("a.json"), ImportMistakes::default());
+    fn all_errors_are_named_in_the_order_of_their_lines() {
+        let (location, mut errors) = (FileLine::file("a.json"), ImportErrors::default());
         for line in (1..=102).rev() {
-            mistakes.add(&location.at(line), "is wrong");
+            errors.add(&location.at(line), "is wrong");
         }
-        let text = mistakes.check().unwrap_err().to_string();
+        let text = errors.check().unwrap_err().to_string();
         assert!(
             text.starts_with("102 errors; nothing was written\na.json:1: is wrong\na.json:2: is wrong\n")
         );
         assert!(text.ends_with("a.json:100: is wrong\nand 2 more"), "{text}");
-        ImportMistakes::default().check().unwrap();
+        ImportErrors::default().check().unwrap();
     }
 }

@@ -25,7 +25,7 @@ pub struct PutAuthorities {
 
 /// The device that was provisioned for a name in a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Onboarded {
+pub struct Provisioned {
     /// The device, which may have been renamed since.
     pub device: DeviceId,
     /// The most recently provisioned certificate, which may have been removed since.
@@ -41,14 +41,14 @@ pub struct Onboarded {
 pub struct NameRecord {
     /// The start of validity of the latest certificate. Replaced certificates start earlier, so they need no record.
     pub not_before_s: Option<i64>,
-    pub onboarded: Option<Onboarded>,
+    pub provisioned: Option<Provisioned>,
     /// Whether a device with this name was deleted, and the name has not been unblocked.
     pub is_blocked: bool,
 }
 
-/// One snapshot record of [`Onboarding`].
+/// One snapshot record of [`Provisioning`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum OnboardingItem {
+pub enum ProvisioningItem {
     /// The registry's CAs. Always the first item of a registry.
     Authorities(Vec<Authority>),
     /// A device name from a certificate.
@@ -69,7 +69,7 @@ pub enum OnboardingItem {
 /// revoked devices. Apart from existing devices, it grows only when operators delete devices or credentials. Nothing is
 /// evicted, because that would undo a revocation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Onboarding {
+pub(super) struct Provisioning {
     /// Sorted by name.
     pub(super) authorities: Vec<Authority>,
     pub(super) names: OrdMap<SmolStr, NameRecord>,
@@ -83,54 +83,59 @@ pub(super) struct Onboarding {
     pub(super) name_of_device: OrdMap<DeviceId, SmolStr>,
 }
 
-impl Onboarding {
+impl Provisioning {
     pub(super) fn put_name(&mut self, name: SmolStr, record: NameRecord) {
-        if let Some(onboarded) = &record.onboarded {
-            self.name_of_device.insert(onboarded.device.clone(), name.clone());
+        if let Some(provisioned) = &record.provisioned {
+            self.name_of_device.insert(provisioned.device.clone(), name.clone());
         }
         self.names.insert(name, record);
     }
 
-    fn items(&self) -> impl Iterator<Item = OnboardingItem> {
-        std::iter::once(OnboardingItem::Authorities(self.authorities.clone()))
-            .chain(self.names.iter().map(|(name, record)| OnboardingItem::Name(name.clone(), record.clone())))
-            .chain(self.retired.iter().copied().map(OnboardingItem::Retired))
-            .chain(self.stripped.iter().cloned().map(OnboardingItem::Stripped))
-            .chain(self.keys.iter().copied().map(OnboardingItem::Key))
+    fn items(&self) -> impl Iterator<Item = ProvisioningItem> {
+        std::iter::once(ProvisioningItem::Authorities(self.authorities.clone()))
             .chain(
-                self.external.records.iter().map(|(id, it)| OnboardingItem::External(id.clone(), it.clone())),
+                self.names.iter().map(|(name, record)| ProvisioningItem::Name(name.clone(), record.clone())),
+            )
+            .chain(self.retired.iter().copied().map(ProvisioningItem::Retired))
+            .chain(self.stripped.iter().cloned().map(ProvisioningItem::Stripped))
+            .chain(self.keys.iter().copied().map(ProvisioningItem::Key))
+            .chain(
+                self.external
+                    .records
+                    .iter()
+                    .map(|(id, it)| ProvisioningItem::External(id.clone(), it.clone())),
             )
             .chain(
                 self.external
                     .rested_at
                     .iter()
-                    .map(|(source, at)| OnboardingItem::ExternalRate(source.clone(), *at)),
+                    .map(|(source, at)| ProvisioningItem::ExternalRate(source.clone(), *at)),
             )
     }
 }
 
 /// All registries that have had a CA or a device with an external identity.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct OnboardingTable {
-    by_registry: OrdMap<RegistryId, Arc<Onboarding>>,
+pub(super) struct ProvisioningTable {
+    by_registry: OrdMap<RegistryId, Arc<Provisioning>>,
     pub(super) by_subject: OrdSet<([u8; 32], RegistryId)>,
     pub(super) by_key: OrdMap<[u8; 32], RegistryId>,
 }
 
-impl OnboardingTable {
-    pub(super) fn get(&self, registry: &RegistryId) -> Option<&Onboarding> {
+impl ProvisioningTable {
+    pub(super) fn get(&self, registry: &RegistryId) -> Option<&Provisioning> {
         self.by_registry.get(registry).map(Arc::as_ref)
     }
 
-    pub(super) fn get_mut(&mut self, registry: &RegistryId) -> Option<&mut Onboarding> {
+    pub(super) fn get_mut(&mut self, registry: &RegistryId) -> Option<&mut Provisioning> {
         self.by_registry.get_mut(registry).map(Arc::make_mut)
     }
 
-    pub(super) fn get_or_insert(&mut self, registry: &RegistryId) -> &mut Onboarding {
+    pub(super) fn get_or_insert(&mut self, registry: &RegistryId) -> &mut Provisioning {
         Arc::make_mut(self.by_registry.entry(registry.clone()).or_default())
     }
 
-    pub(super) fn items(&self) -> impl Iterator<Item = (&RegistryId, OnboardingItem)> {
+    pub(super) fn items(&self) -> impl Iterator<Item = (&RegistryId, ProvisioningItem)> {
         self.by_registry.iter().flat_map(|(registry, it)| it.items().map(move |item| (registry, item)))
     }
 
@@ -151,29 +156,31 @@ impl OnboardingTable {
 
     /// The registries that have or had the CA with this key. Only their revocations apply to the CA's certificates.
     /// Otherwise an editor could lock out the devices of another folder.
-    pub(super) fn of_key(&self, key: [u8; 32]) -> impl Iterator<Item = &Onboarding> {
+    pub(super) fn of_key(&self, key: [u8; 32]) -> impl Iterator<Item = &Provisioning> {
         self.by_registry.values().map(Arc::as_ref).filter(move |known| known.keys.contains(&key))
     }
 
     /// Removes a deleted registry, but keeps its revocations in case another registry adds the same CA.
     pub(super) fn remove(&mut self, registry: &RegistryId) {
-        let Some(Onboarding { names, retired, keys, .. }) = self.get(registry).cloned() else { return };
+        let Some(Provisioning { names, retired, keys, .. }) = self.get(registry).cloned() else { return };
         self.replace(registry, Vec::new());
         if retired.is_empty() {
             self.by_registry.remove(registry);
             return;
         }
-        let onboarded = names.into_iter().filter(|(_, record)| record.not_before_s.is_some());
+        let provisioned = names.into_iter().filter(|(_, record)| record.not_before_s.is_some());
         let names =
-            onboarded.map(|(name, record)| (name, NameRecord { is_blocked: false, ..record })).collect();
-        self.by_registry
-            .insert(registry.clone(), Arc::new(Onboarding { names, retired, keys, ..Onboarding::default() }));
+            provisioned.map(|(name, record)| (name, NameRecord { is_blocked: false, ..record })).collect();
+        self.by_registry.insert(
+            registry.clone(),
+            Arc::new(Provisioning { names, retired, keys, ..Provisioning::default() }),
+        );
     }
 }
 
 /// A change to a registry's provisioning state.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum OnboardingChange {
+pub enum ProvisioningChange {
     /// Adds a CA.
     Add(Box<Authority>),
     /// Removes the CA with this name.

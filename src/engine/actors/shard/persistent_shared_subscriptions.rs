@@ -7,17 +7,17 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::batches::{GroupConsumer, GroupContext};
+use super::batches::{SharedSubscriptionConsumer, SharedSubscriptionContext};
 use super::frame::{AcknowledgedFrame, MemberPacket, encode_for_member};
 use super::inbox::{Control, SLOW_AFTER_S, TakenPage};
 use super::outbox::{Outbox, TakenFrom, TakenMessage};
 use super::state::ShardState;
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::message::{AssignedMessage, OutgoingMessage};
-use crate::actors::space::groups::{ConnectedMember, LiveGroups};
+use crate::actors::space::shared_subscriptions::{ConnectedMember, LiveSharedSubscriptions};
 use crate::domain::catalog::MailboxStep;
-use crate::domain::queue::group_feed::{GroupFeed, GroupPlace};
 use crate::domain::queue::ledger::DropReason;
+use crate::domain::queue::shared_subscription_feed::{SharedQueuePosition, SharedSubscriptionFeed};
 use crate::domain::queue::{QueueAddress, QueueId, QueuedMessage};
 use crate::domain::session::SessionId;
 use crate::domain::window::{Offer, WindowLimits};
@@ -31,14 +31,14 @@ const IN_FLIGHT_MAX: usize = 100;
 const WAIT_TICKS_MAX: u32 = 2;
 
 /// Delivers the queues of shared subscriptions to the members on a shard.
-pub struct PersistentGroups<'a> {
+pub struct PersistentSharedSubscriptions<'a> {
     pub(super) shard: &'a mut ShardState,
 }
 
-impl PersistentGroups<'_> {
+impl PersistentSharedSubscriptions<'_> {
     /// Gives the shard access to the node's shared subscriptions and catalog.
-    pub fn use_groups(self, groups: &Arc<LiveGroups>, catalog: &CatalogHandle) {
-        let new = || GroupContext { groups: Arc::clone(groups), catalog: catalog.clone() };
+    pub fn use_shared_subscriptions(self, groups: &Arc<LiveSharedSubscriptions>, catalog: &CatalogHandle) {
+        let new = || SharedSubscriptionContext { groups: Arc::clone(groups), catalog: catalog.clone() };
         self.shard.groups.context.get_or_insert_with(new);
     }
 
@@ -57,17 +57,17 @@ impl PersistentGroups<'_> {
         self.shard.bytes -= ended.map_or(0, |ended| ended.feed.waiting_bytes());
         let new = || {
             let (group, epoch) = group.filter(|group| group.partitions > 0).zip(epoch)?;
-            let feed = GroupFeed::new(id, group.partitions, rand::random(), epoch);
-            Some(GroupConsumer::new(feed, group.principal.clone()))
+            let feed = SharedSubscriptionFeed::new(id, group.partitions, rand::random(), epoch);
+            Some(SharedSubscriptionConsumer::new(feed, group.principal.clone()))
         };
         if let Some(consumer) = known.or_else(new) {
-            self.shard.groups.consumers.insert(id, GroupConsumer { members, ..consumer });
+            self.shard.groups.consumers.insert(id, SharedSubscriptionConsumer { members, ..consumer });
             self.with_consumer(id, |_| {});
         }
     }
 
     /// Modifies the consumer of a shared subscription, and schedules the consumer for the end of the turn.
-    fn with_consumer(&mut self, id: QueueId, change: impl FnOnce(&mut GroupConsumer)) {
+    fn with_consumer(&mut self, id: QueueId, change: impl FnOnce(&mut SharedSubscriptionConsumer)) {
         let Some(consumer) = self.shard.groups.consumers.get_mut(&id) else { return };
         self.shard.bytes -= consumer.feed.waiting_bytes();
         change(consumer);
@@ -102,13 +102,13 @@ impl PersistentGroups<'_> {
         let Some(taken) = position.and_then(|position| state.taken.remove(position)) else { return };
         if let TakenFrom::Mailbox(handover) = &taken.source {
             self.shard.report_command(handover, MailboxStep::Acknowledged);
-            return self.shard.persistent_groups().mark_member_ready(target);
+            return self.shard.persistent_shared_subscriptions().mark_member_ready(target);
         }
-        self.finish_taken(taken, GroupFeed::acknowledge);
+        self.finish_taken(taken, SharedSubscriptionFeed::acknowledge);
         self.shard.schedule_progress_report();
         // The member may now have room for messages of its other shared subscriptions.
         if self.shard.groups.consumers.len() > 1 {
-            self.shard.persistent_groups().mark_member_ready(target);
+            self.shard.persistent_shared_subscriptions().mark_member_ready(target);
         }
     }
 
@@ -119,7 +119,8 @@ impl PersistentGroups<'_> {
             return;
         };
         let is_meant = |taken: &TakenMessage| {
-            taken.packet_identifier == packet_identifier && matches!(taken.source, TakenFrom::Group { .. })
+            taken.packet_identifier == packet_identifier
+                && matches!(taken.source, TakenFrom::SharedSubscription { .. })
         };
         let position = state.taken.iter().position(is_meant);
         let Some(taken) = position.and_then(|position| state.taken.remove(position)) else { return };
@@ -128,8 +129,12 @@ impl PersistentGroups<'_> {
         self.mark_member_ready(target);
     }
 
-    fn finish_taken(&mut self, taken: TakenMessage, finish: impl FnOnce(&mut GroupFeed, GroupPlace)) {
-        let TakenFrom::Group { group, consumer: name, place } = taken.source else { return };
+    fn finish_taken(
+        &mut self,
+        taken: TakenMessage,
+        finish: impl FnOnce(&mut SharedSubscriptionFeed, SharedQueuePosition),
+    ) {
+        let TakenFrom::SharedSubscription { group, consumer: name, place } = taken.source else { return };
         self.with_consumer(group, |consumer| {
             if consumer.feed.consumer_id() == name {
                 finish(&mut consumer.feed, place);
@@ -150,9 +155,9 @@ impl PersistentGroups<'_> {
     /// Returns the unacknowledged messages of a closed connection, so that the leaders reassign them.
     pub(super) fn give_back_all(mut self, ended: &mut Outbox) {
         let all = ended.acknowledgements.iter_mut().flat_map(|state| state.taken.drain(..));
-        for taken in all.filter(|taken| matches!(taken.source, TakenFrom::Group { .. })) {
+        for taken in all.filter(|taken| matches!(taken.source, TakenFrom::SharedSubscription { .. })) {
             self.shard.handle().counters.group_messages_passed_on.add(1);
-            self.finish_taken(taken, GroupFeed::give_back);
+            self.finish_taken(taken, SharedSubscriptionFeed::give_back);
         }
     }
 
@@ -205,7 +210,7 @@ impl PersistentGroups<'_> {
     }
 
     /// Sends waiting messages round-robin while any member has room. Returns whether any message was sent or dropped.
-    fn send_taken(&mut self, id: QueueId, consumer: &mut GroupConsumer) -> bool {
+    fn send_taken(&mut self, id: QueueId, consumer: &mut SharedSubscriptionConsumer) -> bool {
         self.shard.start_chunk();
         let mut has_sent = false;
         // The number of members that cannot take the next message, and those among them for which it is too large.
@@ -236,7 +241,11 @@ impl PersistentGroups<'_> {
             too_small.clear();
             match sent {
                 Ok(Some(packet_identifier)) => {
-                    let source = TakenFrom::Group { group: id, consumer: consumer.feed.consumer_id(), place };
+                    let source = TakenFrom::SharedSubscription {
+                        group: id,
+                        consumer: consumer.feed.consumer_id(),
+                        place,
+                    };
                     let taken = TakenMessage { packet_identifier, source };
                     self.shard.outbox_at(member.slot.index).acknowledgements().taken.push_back(taken);
                 }
@@ -255,7 +264,12 @@ impl PersistentGroups<'_> {
     }
 
     #[cold]
-    fn discard(&mut self, consumer: &mut GroupConsumer, place: GroupPlace, reason: DropReason) {
+    fn discard(
+        &mut self,
+        consumer: &mut SharedSubscriptionConsumer,
+        place: SharedQueuePosition,
+        reason: DropReason,
+    ) {
         self.shard.count_unsent(reason, place.has_ledger);
         consumer.feed.discard(place, reason, self.shard.time());
         self.shard.schedule_progress_report();
@@ -264,7 +278,7 @@ impl PersistentGroups<'_> {
     /// Returns the next message to the leader, because it is too large for all members that have room. Returns false
     /// if the message should wait until the next tick for a busy member.
     #[cold]
-    fn decline(&mut self, consumer: &mut GroupConsumer, too_small: Vec<SessionId>) -> bool {
+    fn decline(&mut self, consumer: &mut SharedSubscriptionConsumer, too_small: Vec<SessionId>) -> bool {
         let has_waited = consumer.waits_since_tick != self.shard.wheel.now();
         if too_small.len() < consumer.members.len()
             && consumer.feed.declining_members().is_empty()
@@ -283,7 +297,7 @@ impl PersistentGroups<'_> {
 
     /// Asks for the declined messages again if a member that declined them has left, or another member has room.
     #[cold]
-    fn review_declined(&mut self, consumer: &mut GroupConsumer) {
+    fn review_declined(&mut self, consumer: &mut SharedSubscriptionConsumer) {
         let declining = consumer.feed.declining_members();
         let (present, others): (Vec<&ConnectedMember>, _) =
             consumer.members.iter().partition(|member| declining.contains(&member.slot.session(0)));
@@ -296,7 +310,7 @@ impl PersistentGroups<'_> {
     fn send_one(
         &mut self,
         group: QueueId,
-        consumer: &GroupConsumer,
+        consumer: &SharedSubscriptionConsumer,
         member: &ConnectedMember,
         queued: &QueuedMessage,
     ) -> Result<Option<u16>, DropReason> {
@@ -323,7 +337,9 @@ impl PersistentGroups<'_> {
             MemberPacket::Acknowledged(mut frame) => {
                 frame.assigned = None;
                 let fits = self.shard.check_packet_size(member.slot.into(), frame.bytes());
-                fits.map(|()| self.shard.persistent_groups().start_exchange(member.slot.into(), &frame))
+                fits.map(|()| {
+                    self.shard.persistent_shared_subscriptions().start_exchange(member.slot.into(), &frame)
+                })
             }
         };
         self.shard.scratch = scratch;
@@ -348,7 +364,12 @@ impl PersistentGroups<'_> {
         Some(packet_identifier)
     }
 
-    fn request_taken(&mut self, group: QueueId, consumer: &mut GroupConsumer, room: Option<usize>) {
+    fn request_taken(
+        &mut self,
+        group: QueueId,
+        consumer: &mut SharedSubscriptionConsumer,
+        room: Option<usize>,
+    ) {
         let Some(queues) = &self.shard.queueing.queues else { return };
         for (partition, take) in
             consumer.feed.requests(room, self.shard.bytes > self.shard.limits.shard_bytes_max)
@@ -361,7 +382,12 @@ impl PersistentGroups<'_> {
         }
     }
 
-    fn report_acknowledged(&mut self, queue: QueueId, consumer: &mut GroupConsumer, urgency: Urgency) {
+    fn report_acknowledged(
+        &mut self,
+        queue: QueueId,
+        consumer: &mut SharedSubscriptionConsumer,
+        urgency: Urgency,
+    ) {
         for (partition, change) in consumer.feed.report() {
             self.shard.change_queue(
                 QueueAddress { partition, queue },

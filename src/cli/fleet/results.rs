@@ -164,14 +164,14 @@ fn request(objects: &[Object], index: usize, supplement: &Supplement) -> pb::App
 
 fn warn_of_topics(fleet: &FleetFile, output: &Object, warnings: &[String]) {
     for warning in warnings {
-        let place = fleet.mistakes.show(output.location_of("topics"));
+        let place = fleet.errors.show(output.location_of("topics"));
         note(&one_line(&format!("{place}: warning: {warning}")));
     }
 }
 
 fn warn_of_superseded(fleet: &FleetFile, device: &Object, fingerprints: &[String]) {
     for fingerprint in fingerprints {
-        let place = fleet.mistakes.show(device.location_of("certificates"));
+        let place = fleet.errors.show(device.location_of("certificates"));
         note(&one_line(&format!(
             "{place}: warning: skipping certificate {fingerprint}: the device has renewed it"
         )));
@@ -207,12 +207,12 @@ fn note_refusals(
     for RejectedObject { object, field, mut message, conflicting_id } in refusals {
         let Some(object) = object.map(|object| &objects[object]) else { continue };
         if let Some(other) = created.get(conflicting_id.as_str()) {
-            message += &format!(" ({})", fleet.mistakes.show(other.location));
+            message += &format!(" ({})", fleet.errors.show(other.location));
         }
         // Strip the field name from the server's message, so that it is not printed twice.
         let rule = message.strip_prefix(&format!("{field}: ")).unwrap_or(&message).to_owned();
         let path = Path::Key(&Path::Root, &field);
         let path = if field.is_empty() { &Path::Root } else { &path };
-        fleet.mistakes.add(object.location_of(&field), path, rule);
+        fleet.errors.add(object.location_of(&field), path, rule);
     }
 }

@@ -5,7 +5,9 @@ use bytes::Bytes;
 use super::Fixture;
 use super::persistent::{EXPIRY_S, PARTITIONS, keeping};
 use super::sessions::id;
-use crate::domain::catalog::{Command, Event, GROUP_MEMBERS_MAX, SetPermanent, SubscriberGroup};
+use crate::domain::catalog::{
+    Command, Event, SHARED_SUBSCRIPTION_MEMBERS_MAX, SetPermanent, SharedSubscription,
+};
 use crate::domain::id::RegistryId;
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::once::PublishTag;
@@ -21,9 +23,9 @@ impl Fixture {
         self.change(connection, &[(FILTER, QoS::ExactlyOnce)], &[], 9).unwrap()[0]
     }
 
-    fn only_group(&self) -> SubscriberGroup {
-        assert_eq!(self.catalog.group_count(), 1);
-        SubscriberGroup::clone(self.catalog.groups().next().unwrap())
+    fn only_shared_subscription(&self) -> SharedSubscription {
+        assert_eq!(self.catalog.shared_subscription_count(), 1);
+        SharedSubscription::clone(self.catalog.shared_subscriptions().next().unwrap())
     }
 }
 
@@ -32,21 +34,27 @@ fn a_group_has_queues_from_its_first_persistent_member_until_its_last_member_lea
     let (mut fixture, space) = (keeping(), SpaceId::Registry(RegistryId::new("r")));
     fixture.open(id(1, 1), "r", "clean");
     assert_eq!([fixture.join(id(1, 1)), fixture.join(id(1, 1))], [SubackCode::Granted(QoS::AtLeastOnce); 2]);
-    let group = fixture.only_group();
+    let group = fixture.only_shared_subscription();
     assert_eq!(
         (group.name(), group.topic_filter(), &group.members[..]),
         ("workers", "$devices/+/events/#", &[id(1, 1)][..])
     );
-    assert!(fixture.catalog.group_queues(group.session.id).is_empty() && !fixture.catalog.has_queues(&space));
+    assert!(
+        fixture.catalog.shared_subscription_queues(group.session.id).is_empty()
+            && !fixture.catalog.has_queues(&space)
+    );
 
     let session = fixture.resume(id(2, 1), "r", "kept", 0);
     fixture.join(id(2, 1));
     fixture.leave(id(2, 1), 0, false);
     fixture.tick(1);
-    assert_eq!(fixture.only_group().members, [id(1, 1), session]);
+    assert_eq!(fixture.only_shared_subscription().members, [id(1, 1), session]);
     fixture.tick(EXPIRY_S);
-    let queues = fixture.catalog.group_queues(group.session.id);
-    assert_eq!((fixture.only_group().members, queues.len()), (vec![id(1, 1)], PARTITIONS.into()));
+    let queues = fixture.catalog.shared_subscription_queues(group.session.id);
+    assert_eq!(
+        (fixture.only_shared_subscription().members, queues.len()),
+        (vec![id(1, 1)], PARTITIONS.into())
+    );
     assert!(fixture.catalog.has_queues(&space));
     assert_eq!(fixture.catalog.queue_owner(queues[1]).map(|owner| owner.id), Some(group.session.id));
     assert_eq!(fixture.catalog.queue_limits(group.session.id), Some(QueueLimits::BACKEND));
@@ -54,7 +62,11 @@ fn a_group_has_queues_from_its_first_persistent_member_until_its_last_member_lea
     fixture.change(id(1, 1), &[], &[FILTER], 9).unwrap();
     assert!(fixture.catalog.queue_owner(queues[1]).is_none() && !fixture.catalog.has_queues(&space));
     fixture.join(id(1, 1));
-    assert_ne!(fixture.only_group().session.id, group.session.id, "it would inherit the messages");
+    assert_ne!(
+        fixture.only_shared_subscription().session.id,
+        group.session.id,
+        "it would inherit the messages"
+    );
 }
 
 #[test]
@@ -64,22 +76,26 @@ fn shared_subscriptions_are_per_identity_and_lose_the_members_of_a_failed_node()
         fixture.open(id(2, index), login, "");
         fixture.join(id(2, index));
     }
-    assert_eq!(fixture.catalog.group_count(), 2);
+    assert_eq!(fixture.catalog.shared_subscription_count(), 2);
     fixture.events.clear();
     fixture.register(2, None);
-    let changes = fixture.events.iter().filter(|event| matches!(event, Event::GroupChanged { .. }));
-    assert_eq!((changes.count(), fixture.catalog.group_count()), (2, 0));
+    let changes =
+        fixture.events.iter().filter(|event| matches!(event, Event::SharedSubscriptionChanged { .. }));
+    assert_eq!((changes.count(), fixture.catalog.shared_subscription_count()), (2, 0));
 }
 
 #[test]
 fn a_full_group_refuses_a_new_member_and_keeps_its_own() {
     let mut fixture = keeping();
-    for index in 0..=GROUP_MEMBERS_MAX as u32 {
+    for index in 0..=SHARED_SUBSCRIPTION_MEMBERS_MAX as u32 {
         fixture.open(id(1, index), "r", "");
-        assert_eq!(fixture.join(id(1, index)) == SubackCode::Failure, index == GROUP_MEMBERS_MAX as u32);
+        assert_eq!(
+            fixture.join(id(1, index)) == SubackCode::Failure,
+            index == SHARED_SUBSCRIPTION_MEMBERS_MAX as u32
+        );
     }
     assert_eq!(fixture.join(id(1, 0)), SubackCode::Granted(QoS::AtLeastOnce));
-    assert_eq!(fixture.only_group().members.len(), GROUP_MEMBERS_MAX);
+    assert_eq!(fixture.only_shared_subscription().members.len(), SHARED_SUBSCRIPTION_MEMBERS_MAX);
 }
 
 #[test]
@@ -125,7 +141,7 @@ fn a_full_group_displaces_an_offline_member_from_format_4_on() {
         fixture.open(id(1, index), "r", "");
         fixture.join(id(1, index)) != SubackCode::Failure
     };
-    assert!((3..GROUP_MEMBERS_MAX).all(|_| joins(&mut fixture)));
+    assert!((3..SHARED_SUBSCRIPTION_MEMBERS_MAX).all(|_| joins(&mut fixture)));
     assert!(!joins(&mut fixture));
 
     fixture.catalog.enter_format_4();
@@ -134,5 +150,5 @@ fn a_full_group_displaces_an_offline_member_from_format_4_on() {
         assert_eq!(former.map(|session| fixture.lasts(session)), left);
     }
     assert!(!joins(&mut fixture), "all members are connected");
-    assert_eq!(fixture.only_group().members.len(), GROUP_MEMBERS_MAX);
+    assert_eq!(fixture.only_shared_subscription().members.len(), SHARED_SUBSCRIPTION_MEMBERS_MAX);
 }

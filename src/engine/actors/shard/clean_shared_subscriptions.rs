@@ -13,9 +13,9 @@ use super::held::HeldMessage;
 use super::outbox::Outbox;
 use super::state::ShardState;
 use crate::actors::address::slot::{LocalSlot, PendingSlot};
-use crate::actors::message::route::GroupTarget;
+use crate::actors::message::route::SharedSubscriptionTarget;
 use crate::actors::message::{AssignedMessage, OutgoingMessage};
-use crate::actors::space::groups::{ConnectedMember, LiveGroup};
+use crate::actors::space::shared_subscriptions::{ConnectedMember, LiveSharedSubscription};
 use crate::domain::queue::QueueId;
 use crate::domain::window::WindowMessage as _;
 use crate::mqtt::client_side::{ServerPacket, decode_server_packet};
@@ -29,17 +29,17 @@ const BUSY_HOPS_MAX: u8 = 2;
 const HOPS_MAX: u8 = 64;
 
 /// Distributes the messages of shared subscriptions that have no queue.
-pub struct CleanGroups<'a> {
+pub struct CleanSharedSubscriptions<'a> {
     pub(super) shard: &'a mut ShardState,
 }
 
-impl CleanGroups<'_> {
+impl CleanSharedSubscriptions<'_> {
     /// Sends a message to the next member of a shared subscription that has room. Returns 1 if another node must
     /// acknowledge the message, which then settles `pending`, and otherwise 0.
     #[inline(never)]
     pub fn dispatch(
         mut self,
-        target: &GroupTarget,
+        target: &SharedSubscriptionTarget,
         message: &OutgoingMessage<'_>,
         pending: Option<PendingSlot>,
     ) -> u16 {
@@ -62,7 +62,7 @@ impl CleanGroups<'_> {
     #[inline]
     fn choose(
         &mut self,
-        group: &LiveGroup,
+        group: &LiveSharedSubscription,
         first: usize,
         assigned: &AssignedMessage<'_>,
     ) -> Option<(usize, Room)> {
@@ -129,7 +129,7 @@ impl CleanGroups<'_> {
         }
         if let Some(node_id) = member.node_id {
             self.shard.handle().wait_for_nodes(true);
-            self.shard.nodes.deal(node_id, &assigned, member.slot, pending);
+            self.shard.nodes.assign_to_member(node_id, &assigned, member.slot, pending);
             self.shard.handle().counters.messages_forwarded.add(1);
             self.shard.wake_flusher();
             return 1;
@@ -178,14 +178,17 @@ impl CleanGroups<'_> {
         }
     }
 
-    fn live_group(&self, id: QueueId) -> Option<Arc<LiveGroup>> {
+    fn live_shared_subscription(&self, id: QueueId) -> Option<Arc<LiveSharedSubscription>> {
         self.shard.groups.context.as_ref()?.groups.get(id)
     }
 
     /// Sends a packet to a member after the one at `from`.
     #[cold]
     fn pass_on(&mut self, from: Option<LocalSlot>, frame: &AcknowledgedFrame) {
-        let found = frame.assigned.filter(|(hops, _)| *hops < HOPS_MAX).zip(self.live_group(frame.group));
+        let found = frame
+            .assigned
+            .filter(|(hops, _)| *hops < HOPS_MAX)
+            .zip(self.live_shared_subscription(frame.group));
         let Some(((hops, version), group)) = found else {
             return self.shard.handle().counters.group_messages_dropped.add(1);
         };

@@ -8,13 +8,13 @@ use super::command::CreateDevice;
 use super::entity::{Device, Owner, RegistryStatus, Resource, TopicAliases};
 use super::event::Event;
 use super::new_credentials::NewCredentials;
-use super::onboarding_table::{NameRecord, Onboarded, OnboardingChange};
 use super::operation::OperationMetadata;
 use super::page::PageRequest;
+use super::provisioning_table::{NameRecord, Provisioned, ProvisioningChange};
 use super::registries::check_count;
 use super::rejection::{Limit, NotAdmitted, Rejection};
 use super::state::{Catalog, not_found};
-use crate::domain::authority::{Applicant, NotOnboarded, identity};
+use crate::domain::authority::{Applicant, ProvisioningError, identity};
 use crate::domain::credential::Certificate;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::timestamp::Timestamp;
@@ -22,7 +22,7 @@ use crate::domain::timestamp::Timestamp;
 /// The changes needed to provision an [`Applicant`].
 struct Admission {
     /// The device and its new certificate.
-    onboarded: Onboarded,
+    provisioned: Provisioned,
     /// Whether the device must be created.
     is_new: bool,
     /// The certificate being renewed, if the device still has it.
@@ -43,43 +43,43 @@ impl Catalog {
     }
 
     /// The provisioning record of a device, if it was provisioned through a CA.
-    pub fn onboarded(&self, device: &DeviceId) -> Option<&Onboarded> {
-        let known = self.onboarding.get(&self.devices.get(device)?.registry_id)?;
-        known.names.get(known.name_of_device.get(device)?)?.onboarded.as_ref()
+    pub fn provisioned(&self, device: &DeviceId) -> Option<&Provisioned> {
+        let known = self.provisioning.get(&self.devices.get(device)?.registry_id)?;
+        known.names.get(known.name_of_device.get(device)?)?.provisioned.as_ref()
     }
 
     /// The registry's record for a device name from a certificate.
     pub fn name_record(&self, registry: &RegistryId, name: &str) -> Option<&NameRecord> {
-        self.onboarding.get(registry)?.names.get(name)
+        self.provisioning.get(registry)?.names.get(name)
     }
 
-    pub(super) fn change_onboarding(
+    pub(super) fn change_provisioning(
         &mut self,
         registry: &RegistryId,
-        change: OnboardingChange,
+        change: ProvisioningChange,
         events: &mut Vec<Event>,
     ) -> Result<(), Rejection> {
         match change {
-            OnboardingChange::Add(authority) => {
+            ProvisioningChange::Add(authority) => {
                 let all = self.authorities_of(registry).iter().cloned().chain([*authority]);
                 self.set_authorities(registry, all.collect())
             }
-            OnboardingChange::Remove(name) => {
+            ProvisioningChange::Remove(name) => {
                 self.existing_registry(registry)?;
                 let mut all = self.authorities_of(registry).to_vec();
                 let place = all.iter().position(|authority| authority.name == name);
                 all.remove(place.ok_or_else(|| not_found(Resource::Authority, &name))?);
                 self.set_authorities(registry, all)
             }
-            OnboardingChange::Unblock(name) => {
+            ProvisioningChange::Unblock(name) => {
                 self.existing_registry(registry)?;
-                let record = self.onboarding.get_mut(registry).and_then(|known| known.names.get_mut(&name));
+                let record = self.provisioning.get_mut(registry).and_then(|known| known.names.get_mut(&name));
                 let record = record.filter(|record| record.is_blocked);
                 record.ok_or_else(|| not_found(Resource::BlockedName, &name))?.is_blocked = false;
                 Ok(())
             }
-            OnboardingChange::Admit(applicant) => self.admit(registry, *applicant, events),
-            OnboardingChange::AdmitExternal(applicant) => self.admit_external(registry, *applicant, events),
+            ProvisioningChange::Admit(applicant) => self.admit(registry, *applicant, events),
+            ProvisioningChange::AdmitExternal(applicant) => self.admit_external(registry, *applicant, events),
         }
     }
 
@@ -94,7 +94,7 @@ impl Catalog {
         }
         let all = self.authorities_of(registry);
         let authority = all.iter().position(|authority| authority.key_digest == applicant.key_digest);
-        let authority = authority.ok_or(NotOnboarded::NoAuthority)?;
+        let authority = authority.ok_or(ProvisioningError::NoAuthority)?;
         if self.existing_registry(registry)?.status == RegistryStatus::Disabled {
             return Err(NotAdmitted::RegistryDisabled.into());
         }
@@ -102,14 +102,14 @@ impl Catalog {
         match device {
             Some(device) if device.is_disabled => return Err(NotAdmitted::DeviceDisabled.into()),
             Some(_) => {}
-            None if !all[authority].admits_any => return Err(NotOnboarded::NotListed.into()),
+            None if !all[authority].admits_any => return Err(ProvisioningError::NotListed.into()),
             None => {
                 self.check_id_is_free(applicant.fresh_id.as_str())?;
                 check_count(self.devices.len(), self.limits.devices_max, Limit::Devices)?;
             }
         }
         let id = device.map_or(&applicant.fresh_id, |device| &device.id);
-        let (before, held) = (self.onboarded(id), self.certificates_of(&Owner::Device(id.clone())));
+        let (before, held) = (self.provisioned(id), self.certificates_of(&Owner::Device(id.clone())));
         let held = held.unwrap_or_default();
         let replaced = held.iter().find(|held| before.is_some_and(|it| it.certificate == held.digest));
         let (kept, max) =
@@ -117,7 +117,7 @@ impl Catalog {
         check_count(kept, Some(max), Limit::CertificatesPerEntity)?;
         let rested_at = all[authority].charge_rate_limit(applicant.certificate.created_at);
         Ok(Some(Admission {
-            onboarded: Onboarded {
+            provisioned: Provisioned {
                 device: id.clone(),
                 certificate: applicant.certificate.digest,
                 is_created: before.map_or(device.is_none(), |before| before.is_created),
@@ -126,7 +126,7 @@ impl Catalog {
             is_new: device.is_none(),
             replaced: replaced.cloned(),
             authority,
-            rested_at: rested_at.ok_or(NotOnboarded::TooFast)?,
+            rested_at: rested_at.ok_or(ProvisioningError::TooFast)?,
         }))
     }
 
@@ -135,32 +135,34 @@ impl Catalog {
         &self,
         registry: &RegistryId,
         applicant: &Applicant,
-    ) -> Result<Option<&Arc<Device>>, NotOnboarded> {
-        let known = self.onboarding.get(registry).ok_or(NotOnboarded::NoAuthority)?;
+    ) -> Result<Option<&Arc<Device>>, ProvisioningError> {
+        let known = self.provisioning.get(registry).ok_or(ProvisioningError::NoAuthority)?;
         let record = known.names.get(&applicant.name).cloned().unwrap_or_default();
         if record.is_blocked {
-            return Err(NotOnboarded::Blocked);
+            return Err(ProvisioningError::Blocked);
         }
         let marks = [applicant.certificate.digest, identity(&applicant.certificate)];
-        let holders = || self.onboarding.of_key(applicant.key_digest);
+        let holders = || self.provisioning.of_key(applicant.key_digest);
         if holders().any(|holder| marks.iter().any(|mark| holder.retired.contains(mark))) {
-            return Err(NotOnboarded::Removed);
+            return Err(ProvisioningError::Removed);
         }
         let begins = Some(applicant.not_before_s);
-        if let Some(onboarded) = &record.onboarded {
-            if onboarded.identifiers.conflict_with(&applicant.identifiers) {
-                return Err(NotOnboarded::OtherMachine);
+        if let Some(provisioned) = &record.provisioned {
+            if provisioned.identifiers.conflict_with(&applicant.identifiers) {
+                return Err(ProvisioningError::OtherMachine);
             }
             let is_renewal = begins > record.not_before_s;
-            return is_renewal.then(|| self.devices.get(&onboarded.device)).ok_or(NotOnboarded::NameTaken);
+            return is_renewal
+                .then(|| self.devices.get(&provisioned.device))
+                .ok_or(ProvisioningError::NameTaken);
         }
         let listed = self.device_by_name(registry, &applicant.name);
         if listed.is_some_and(|it| known.stripped.contains(&it.id) || self.has_or_had_credential(&it.id)) {
-            return Err(NotOnboarded::NameTaken);
+            return Err(ProvisioningError::NameTaken);
         }
         let mut records = holders().filter_map(|holder| holder.names.get(&applicant.name));
         if records.any(|record| begins < record.not_before_s) {
-            Err(NotOnboarded::Removed)
+            Err(ProvisioningError::Removed)
         } else {
             Ok(listed)
         }
@@ -189,11 +191,11 @@ impl Catalog {
         events: &mut Vec<Event>,
     ) -> Result<(), Rejection> {
         let Some(admission) = self.plan_admission(registry, &applicant)? else { return Ok(()) };
-        let Admission { onboarded, is_new, replaced, authority, rested_at } = admission;
+        let Admission { provisioned, is_new, replaced, authority, rested_at } = admission;
         let Applicant { certificate, not_before_s, name, .. } = applicant;
         if is_new {
             let device = CreateDevice {
-                id: onboarded.device.clone(),
+                id: provisioned.device.clone(),
                 registry_id: registry.clone(),
                 name: name.clone(),
                 description: SmolStr::default(),
@@ -203,15 +205,18 @@ impl Catalog {
             };
             self.create_device(certificate.created_at, device, events)?;
         }
-        let owner = Owner::Device(onboarded.device.clone());
+        let owner = Owner::Device(provisioned.device.clone());
         if let Some(replaced) = replaced {
             self.take_out_certificate(&owner, &replaced.fingerprint, events)?;
         }
         self.insert_certificate(&owner, Arc::new(certificate));
-        let known = self.onboarding.get_mut(registry).expect("the registry has an authority");
+        let known = self.provisioning.get_mut(registry).expect("the registry has an authority");
         known.authorities[authority].rested_at = rested_at;
-        let record =
-            NameRecord { not_before_s: Some(not_before_s), onboarded: Some(onboarded), is_blocked: false };
+        let record = NameRecord {
+            not_before_s: Some(not_before_s),
+            provisioned: Some(provisioned),
+            is_blocked: false,
+        };
         known.put_name(name, record);
         Ok(())
     }
@@ -220,7 +225,7 @@ impl Catalog {
     /// revocation.
     pub(super) fn note_removal(&mut self, owner: &Owner, certificate: Option<&Certificate>) {
         let Some(device) = self.devices.get(owner.id()) else { return };
-        if let Some(known) = self.onboarding.get_mut(&device.registry_id) {
+        if let Some(known) = self.provisioning.get_mut(&device.registry_id) {
             known.stripped.insert(device.id.clone());
             known.retired.extend(certificate.map(identity));
         }
@@ -229,7 +234,7 @@ impl Catalog {
     /// Prevents the device's certificates from being provisioned again, under any name or signature. The device itself
     /// can still use them.
     pub(super) fn retire_certificates(&mut self, device: &Device) {
-        let Some(known) = self.onboarding.get_mut(&device.registry_id) else { return };
+        let Some(known) = self.provisioning.get_mut(&device.registry_id) else { return };
         let held = self.credentials.get(&Owner::Device(device.id.clone()));
         known.retired.extend(held.into_iter().flat_map(|held| &held.certificates).map(|it| identity(it)));
     }
@@ -237,17 +242,17 @@ impl Catalog {
     /// Blocks the certificates and names of a device that is being deleted, so that provisioning cannot recreate it.
     pub(super) fn block_device(&mut self, device: &Device) {
         if self.admits_external_devices(&device.registry_id) {
-            self.onboarding.get_or_insert(&device.registry_id);
+            self.provisioning.get_or_insert(&device.registry_id);
         }
         self.retire_certificates(device);
-        let Some(known) = self.onboarding.get_mut(&device.registry_id) else { return };
+        let Some(known) = self.provisioning.get_mut(&device.registry_id) else { return };
         known.stripped.remove(&device.id);
         let names = known.name_of_device.remove(&device.id).into_iter().chain([device.name.clone()]);
         for name in names.chain(known.external.remove(&device.id)).filter(|name| !name.is_empty()) {
             let record = known.names.entry(name).or_default();
-            record.onboarded.take_if(|onboarded| onboarded.device == device.id);
+            record.provisioned.take_if(|provisioned| provisioned.device == device.id);
             // Do not block a name that still belongs to another provisioned device, which was renamed.
-            record.is_blocked = record.onboarded.is_none();
+            record.is_blocked = record.provisioned.is_none();
         }
     }
 }
