@@ -3,6 +3,7 @@
 
 use prost::Message;
 use prost_types::Any;
+use rookery_egress::error::SettingsError;
 use rookery_engine::domain::catalog::{PageError, Rejection, Resource};
 use rookery_engine::store::{MembershipError, StoreError};
 use rookery_engine::verify::pool::PoolError;
@@ -92,6 +93,12 @@ impl From<OutputError> for ApiError {
             OutputError::Store(error) => Self::Store(error),
             error => Self::Output(error),
         }
+    }
+}
+
+impl From<SettingsError> for ApiError {
+    fn from(error: SettingsError) -> Self {
+        OutputError::from(error).into()
     }
 }
 

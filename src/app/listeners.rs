@@ -252,6 +252,7 @@ fn serve_api(
         catalog: parts.store.catalog(),
         queues: parts.store.queues(),
         outputs: Arc::clone(parts.outputs),
+        identities: Arc::clone(parts.identities),
         publisher: Arc::new(MessagePath(Arc::clone(parts.environment))),
         sessions: Arc::new(ApiSessions::new(parts.environment, parts.arbiters)),
         passwords: Arc::clone(parts.verifier),

@@ -43,6 +43,7 @@ use monitor::sharing::SharingMonitor;
 use monitor::usage::ProcessUsage;
 use monitor::{disk, foreign_cluster};
 use rookery_background::task;
+use rookery_egress::Egress;
 use rookery_engine::actors::address::own_node::OwnNode;
 use rookery_engine::actors::environment::{ConnectionSettings, Environment, Foundation, StorageHandles};
 use rookery_engine::actors::forward::Forwarding;
@@ -63,7 +64,8 @@ use rookery_engine::store::{
 };
 use rookery_engine::verify::password::{PasswordVerifier, VerifierError, VerifierSettings};
 use rookery_engine::verify::throttle::{Throttle, ThrottleSettings};
-use rookery_outputs::{OutputSettings, Outputs};
+use rookery_identity::Identities;
+use rookery_outputs::Outputs;
 use setup::certificates::CertificateState;
 pub use setup::release::release;
 use setup::threads::Threads;
@@ -222,6 +224,7 @@ pub async fn start(
         replicas: &conditions.replicas,
         sharing: &conditions.sharing,
         outputs: &conditions.outputs,
+        identities: &conditions.identities,
     };
     let listeners = listeners::open(config, &parts, &service, &acceptor).await?;
     let trust = conditions.trust.run(listeners.certificates_wanted());
@@ -302,17 +305,18 @@ fn answer_questions(
     audit_log: AuditLog,
     config: &Config,
 ) -> Result<NodeConditions, NodeStartError> {
-    let settings = OutputSettings {
-        allow_networks: config.outputs.allow_networks.as_slice().into(),
-        memory_bytes_max: config.outputs.memory_bytes_max,
-        key_file: first_start::own_certificates(config).join("secrets.key"),
-    };
-    let outputs = Outputs::start(Arc::clone(environment), Arc::clone(store), settings);
+    let key_file = first_start::own_certificates(config).join("secrets.key");
+    let networks = &config.outputs.allow_networks;
+    let egress = Arc::new(Egress::new(Arc::clone(environment), Arc::clone(store), networks, key_file));
+    let outputs = Outputs::start(Arc::clone(&egress), config.outputs.memory_bytes_max)
+        .map_err(NodeStartError::system("threads of outputs"))?;
     let replicas = Arc::new(ReplicaSync::default());
     let rebalancer =
         Rebalancer::new(Arc::clone(store), Arc::clone(environment), Arc::clone(&replicas), &config.cluster);
     let conditions = NodeConditions {
-        outputs: Arc::new(outputs.map_err(NodeStartError::system("threads of outputs"))?),
+        identities: Identities::start(Arc::clone(&egress), outputs.threads()),
+        outputs: Arc::new(outputs),
+        egress,
         audit_log,
         history: Arc::new(HistoryRecorder::open(&config.node.data_dir, Arc::clone(environment), store)),
         usage: Arc::new(ProcessUsage::start()),

@@ -7,6 +7,7 @@ use rookery_engine::actors::environment::Environment;
 use rookery_engine::observe::audit_log::AuditLog;
 use rookery_engine::store::Store;
 use rookery_engine::verify::password::PasswordVerifier;
+use rookery_identity::Identities;
 use rookery_outputs::Outputs;
 
 use super::backends::operators::ClusterOperators;
@@ -42,4 +43,6 @@ pub struct ListenerParts<'a> {
     /// Measures shared resources.
     pub sharing: &'a Arc<SharingMonitor>,
     pub outputs: &'a Arc<Outputs>,
+    /// The clients of issuers and authenticators.
+    pub identities: &'a Arc<Identities>,
 }

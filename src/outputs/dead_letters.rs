@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use rookery_egress::error::InvalidKey;
 use rookery_engine::actors::publisher::{self, ExternalMessage, PublisherError};
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::Catalog;
@@ -20,7 +21,7 @@ use rookery_engine::store::StoreError;
 use rookery_engine::store::queues::{QueueError, QueueRead};
 use tokio::time::timeout;
 
-use crate::error::{InvalidKey, OutputError};
+use crate::error::OutputError;
 use crate::host::OutputHost;
 
 /// The soft size limit for a page of dead letters, and for a command that moves them.

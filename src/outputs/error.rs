@@ -1,33 +1,10 @@
 //! The errors of output management calls.
 
-use std::fmt::Display;
-
+use rookery_egress::error::{InvalidKey, SettingsError};
+use rookery_egress::secrets::KeyRingError;
 use rookery_engine::domain::catalog::Rejection;
 use rookery_engine::store::StoreError;
 use rookery_engine::store::queues::QueueError;
-
-use crate::secrets::KeyRingError;
-
-/// An invalid output setting.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{key}: {rule}")]
-pub struct InvalidKey {
-    /// The setting's path, such as `http.url`.
-    pub key: String,
-    /// The violated rule. Never quotes a value that may be secret.
-    pub rule: String,
-}
-
-impl InvalidKey {
-    pub(crate) fn new(key: impl Into<String>, rule: impl Display) -> Self {
-        Self { key: key.into(), rule: rule.to_string() }
-    }
-
-    /// Prefixes the path with `parent`.
-    pub(crate) fn within(self, parent: &str) -> Self {
-        Self { key: format!("{parent}.{}", self.key), ..self }
-    }
-}
 
 /// Why an output management call failed.
 #[derive(Debug, thiserror::Error)]
@@ -62,6 +39,17 @@ pub enum OutputError {
     /// The node has no lease, or is stopping.
     #[error("this node is not serving")]
     NotServing,
+}
+
+impl From<SettingsError> for OutputError {
+    fn from(error: SettingsError) -> Self {
+        match error {
+            SettingsError::Invalid(error) => Self::Invalid(error),
+            SettingsError::Store(error) => Self::Store(error),
+            SettingsError::Keys(error) => Self::Keys(error),
+            SettingsError::NotServing => Self::NotServing,
+        }
+    }
 }
 
 impl From<Rejection> for OutputError {

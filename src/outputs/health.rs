@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use rookery_egress::failure::SendFailure;
 use rookery_engine::domain::output::Output;
 use tokio::sync::watch;
 
 use crate::LOG_TARGET;
-use crate::failure::SendFailure;
 
 /// The counters run from the start of the node, and survive changes to the output.
 #[derive(Debug, Default)]

@@ -1,22 +1,15 @@
 //! Outputs deliver queued messages to external targets, and acknowledge them only after the target has accepted them.
 //!
 //! Reading order:
-//! * Settings: [`definition`] validates them, [`secrets`] encrypts their secrets, and [`plan`] prepares a change.
-//!   [`identity_settings`] does the same for issuers and authenticators.
+//! * Settings: [`definition`] validates them, and [`plan`] prepares a change.
 //! * Rendering: [`decode`] parses a payload into a [`datum`], within a [`budget`]. [`expression`]s turn a message into
 //!   a [`record`], which for InfluxDB uses the [`line_protocol`].
-//! * Sending: a [`runner`] sends batches to one of the [`targets`], which [`dial`] only addresses that [`reach`]
-//!   allows. A [`failure`] leads to a retry or to [`dead_letters`], and is reported in [`health`].
+//! * Sending: a [`runner`] sends batches to one of the [`targets`], which connect through [`rookery_egress`].
+//!   A failure leads to a retry or to [`dead_letters`], and is reported in [`health`].
 //! * Scheduling: [`pace`] adapts to the target's speed, and [`turns`] shares the rendering threads between runners.
 //! * Management: [`service`] is the interface for the rest of the node, and [`error`] has its errors. [`supervisor`]
 //!   starts runners, [`host`] gives them access to the node, [`backlog`] sums their queues, and [`preview`] renders a
 //!   sample message.
-//!   answer with a [`failure`]; what they refuse becomes [`dead_letters`]; [`health`] says how that goes;
-//! * a runner keeps to the [`pace`] of its target, and takes [`turns`] with other runners at rendering;
-//! * [`service`] is all of it for the rest of the node: its [`supervisor`] runs outputs where their queues are, on this
-//!   [`host`]; [`backlog`] adds up what waits; [`preview`] tries a message; a call ends with an [`error`].
-//!
-//! [`identity`] uses the same connections and secrets for JWT issuers and authentication services.
 //!
 //! Invariants: a message is acknowledged only when the target has accepted it, when it produces no record, or
 //! atomically with becoming a dead letter. At most one batch in flight has messages from a given partition. Secrets
@@ -28,22 +21,16 @@ pub mod datum;
 pub mod dead_letters;
 pub mod decode;
 pub mod definition;
-mod dial;
 pub mod error;
 pub mod expression;
-mod failure;
 pub mod health;
-pub mod host;
-pub mod identity;
-pub mod identity_settings;
+mod host;
 mod line_protocol;
 mod pace;
 pub mod plan;
 pub mod preview;
-mod reach;
 mod record;
 mod runner;
-mod secrets;
 pub mod service;
 mod supervisor;
 mod targets;
@@ -52,7 +39,6 @@ mod testing;
 mod turns;
 
 pub use error::OutputError;
-pub use host::OutputSettings;
 pub use service::Outputs;
 
 const LOG_TARGET: &str = "rookery::outputs";

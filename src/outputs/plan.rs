@@ -1,27 +1,24 @@
 //! Validates requested output settings, and computes the change to the catalog.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use bytes::Bytes;
+use rookery_egress::error::InvalidKey;
+use rookery_egress::secrets::Secrets;
+use rookery_egress::settings::resource::{check_name, check_size, differences};
+use rookery_egress::settings::secret_keys::merge_secrets;
 use rookery_engine::clock;
 use rookery_engine::domain::amount::{self, BYTE_UNITS};
 use rookery_engine::domain::catalog::Catalog;
-use rookery_engine::domain::name::NAME_CHARACTERS_MAX;
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::principal::SpaceId;
 use serde_json::Value as Json;
-use smol_str::SmolStr;
 
 use crate::definition::Definition;
-use crate::definition::split::{GivenSecrets, binding, take_secrets, target_of};
-use crate::definition::target::{TargetKeys, require};
-use crate::error::{InvalidKey, OutputError};
+use crate::definition::split::{binding, take_secrets, target_of};
+use crate::definition::target::TargetKeys;
+use crate::error::OutputError;
 use crate::host::OutputHost;
-use crate::secrets::{KeyRingError, Secrets};
 use crate::targets;
-
-/// Maximum size of an output's settings, including secrets. They are held on every node, and must fit in one log entry.
-const KEYS_BYTES_MAX: usize = 256 * 1024;
 
 /// A request to create or update an output.
 pub struct WantedOutput {
@@ -52,24 +49,6 @@ impl OutputPlan {
     pub fn changes(&self) -> bool {
         self.is_new || !self.differences.is_empty()
     }
-}
-
-/// Names are restricted because they appear in REST paths, where a colon starts a custom verb.
-pub(crate) fn check_name(name: &str) -> Result<(), InvalidKey> {
-    let is_fit = name.len() <= NAME_CHARACTERS_MAX
-        && name.starts_with(|it: char| it.is_ascii_alphanumeric())
-        && name.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
-    let rule =
-        format!("must match [A-Za-z0-9][A-Za-z0-9._-]* and have at most {NAME_CHARACTERS_MAX} characters");
-    if is_fit { Ok(()) } else { Err(InvalidKey::new("name", rule)) }
-}
-
-pub(crate) fn check_size(resource: &str, keys: &Json) -> Result<(), InvalidKey> {
-    require(
-        keys.to_string().len() <= KEYS_BYTES_MAX,
-        resource,
-        format_args!("must have at most {KEYS_BYTES_MAX} bytes"),
-    )
 }
 
 pub(crate) async fn plan(
@@ -132,45 +111,6 @@ pub(crate) async fn plan(
     Ok(OutputPlan { output, is_new: before.is_none(), differences, needs_format_4, secrets })
 }
 
-/// The secrets to store, or `None` to keep `sealed` as it is, and the keys of the secrets that change. `stored` is the
-/// result of decrypting `sealed`. Reported keys begin with `prefix`.
-pub(crate) fn merge_secrets(
-    sealed: &BTreeMap<SmolStr, Bytes>,
-    stored: Result<Secrets, KeyRingError>,
-    given: GivenSecrets,
-    is_same_address: bool,
-    prefix: &str,
-) -> Result<(Option<Secrets>, Vec<String>), OutputError> {
-    let path = |key: &str| format!("{prefix}{key}");
-    for key in given.iter().filter(|(_, value)| value.is_none()).map(|(key, _)| key) {
-        if !sealed.contains_key(key) {
-            return Err(InvalidKey::new(path(key), "must be given: there is none to keep").into());
-        } else if !is_same_address {
-            return Err(InvalidKey::new(
-                path(key),
-                "must be given again, because the address of the target changes",
-            )
-            .into());
-        }
-    }
-    let (keeps_any, keeps_all) = (given.values().any(Option::is_none), given.values().all(Option::is_none));
-    // After a restore without the key, the other settings can still be changed, and the secrets sent again.
-    let stored = match stored {
-        Err(_) if keeps_any && keeps_all && sealed.len() == given.len() => {
-            return Ok((None, Vec::new()));
-        }
-        Err(error) if keeps_any => return Err(error.into()),
-        stored => stored.unwrap_or_default(),
-    };
-    let wanted = given
-        .into_iter()
-        .filter_map(|(key, value)| Some((key.clone(), value.or_else(|| stored.0.get(&key).cloned())?)));
-    let wanted = Secrets(wanted.collect());
-    let changed =
-        wanted.0.keys().filter(|key| wanted.get(key) != stored.get(key)).map(|key| path(key)).collect();
-    Ok((Some(wanted), changed))
-}
-
 /// Rejects forbidden targets early, as far as that is possible without a DNS lookup.
 async fn check_reach(host: &OutputHost, target: &TargetKeys, is_trusted: bool) -> Result<(), OutputError> {
     let key = match target {
@@ -195,25 +135,7 @@ async fn check_reach(host: &OutputHost, target: &TargetKeys, is_trusted: bool) -
         let Ok(address) = address.host.parse() else { continue };
         let denied =
             |why| OutputError::Denied(InvalidKey::new(key, format!("{address} {why}")).within(target.name()));
-        host.dialer(is_trusted).check(address).await.map_err(denied)?;
+        host.egress.dialer(is_trusted).check(address).await.map_err(denied)?;
     }
     Ok(())
-}
-
-/// The paths of the settings that differ, including keys inside maps.
-pub(crate) fn differences(before: &Json, after: &Json) -> impl Iterator<Item = String> {
-    let differing = |before: &Json, after: &Json| {
-        let keys: BTreeSet<&String> =
-            [before, after].into_iter().filter_map(Json::as_object).flat_map(|it| it.keys()).collect();
-        keys.into_iter().filter(|key| before.get(key) != after.get(key)).cloned().collect::<Vec<_>>()
-    };
-    differing(before, after).into_iter().flat_map(move |key| {
-        match before[&key].is_object() && after[&key].is_object() {
-            true => differing(&before[&key], &after[&key])
-                .into_iter()
-                .map(|inner| format!("{key}.{inner}"))
-                .collect(),
-            false => vec![key],
-        }
-    })
 }

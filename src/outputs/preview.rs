@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rookery_egress::error::InvalidKey;
 use rookery_engine::clock;
 use rookery_engine::domain::address::{CanonicalTopic, DEVICES, LIFECYCLE};
 use rookery_engine::domain::catalog::Catalog;
@@ -19,7 +20,6 @@ use serde_json::Value as Json;
 
 use crate::definition::Definition;
 use crate::definition::split::take_secrets;
-use crate::error::InvalidKey;
 use crate::record::Renderer;
 
 /// How many previews a node computes at once; further ones wait. Each can use a whole budget.

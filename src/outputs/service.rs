@@ -5,20 +5,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_background::task;
-use rookery_engine::actors::environment::Environment;
+use rookery_egress::Egress;
+use rookery_egress::failure::SendFailure;
+use rookery_egress::secrets::Secrets;
 use rookery_engine::domain::catalog::{Catalog, Command, OutputChange, Rejection, Resource};
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::queue::QueueId;
-use rookery_engine::store::Store;
 use rookery_engine::store::queues::QueueError;
 use rookery_engine::store::wire::FORMAT_4;
 use rookery_proto::rookery::node::v1::{OutputReports, output_reports};
 use rookery_proto::rookery::outputs::v1::{NodeTest, PreviewResponse};
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
@@ -26,14 +26,10 @@ use crate::backlog::OutputBacklogs;
 use crate::dead_letters::{DeadLetterAction, DeadLetterPage, DeadLetters};
 use crate::error::OutputError;
 use crate::expression::STACK_BYTES;
-use crate::failure::SendFailure;
 use crate::health::OutputHealth;
-use crate::host::{OutputHost, OutputSettings};
-use crate::identity::Identities;
-use crate::identity_settings::plan::{self as identity_plan, IdentityPlan, WantedIdentity};
+use crate::host::OutputHost;
 use crate::plan::{self, OutputPlan, WantedOutput};
 use crate::preview::{self, PreviewInput};
-use crate::secrets::Secrets;
 use crate::supervisor::{HealthTable, supervise};
 use crate::targets;
 use crate::turns::thread_count;
@@ -48,7 +44,6 @@ const SETTLING: Duration = Duration::from_millis(500);
 pub struct Outputs {
     host: Arc<OutputHost>,
     health: HealthTable,
-    identities: Arc<Identities>,
     threads: Handle,
     previews: Arc<Semaphore>,
     is_stopping: watch::Sender<bool>,
@@ -66,24 +61,18 @@ impl Outputs {
     ///
     /// # Errors
     /// The threads cannot be started.
-    pub fn start(
-        environment: Arc<Environment>,
-        store: Arc<Store>,
-        settings: OutputSettings,
-    ) -> io::Result<Self> {
+    pub fn start(egress: Arc<Egress>, memory_bytes_max: usize) -> io::Result<Self> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(thread_count())
             .thread_name("outputs")
             .thread_stack_size(STACK_BYTES)
             .enable_all()
             .build()?;
-        let (host, health) =
-            (Arc::new(OutputHost::new(environment, store, settings)), HealthTable::default());
+        let (host, health) = (Arc::new(OutputHost::new(egress, memory_bytes_max)), HealthTable::default());
         let (is_stopping, told) = watch::channel(false);
         let supervisor = runtime
             .spawn(task::essential("outputs", supervise(Arc::clone(&host), Arc::clone(&health), told)));
         Ok(Self {
-            identities: Identities::start(Arc::clone(&host), runtime.handle()),
             host,
             health,
             threads: runtime.handle().clone(),
@@ -93,9 +82,9 @@ impl Outputs {
         })
     }
 
-    /// The clients of issuers and authenticators.
-    pub fn identities(&self) -> &Arc<Identities> {
-        &self.identities
+    /// The runtime for outgoing connections. It stops when `self` is dropped.
+    pub fn threads(&self) -> &Handle {
+        &self.threads
     }
 
     /// Waits briefly for batches in flight before shutdown, so that another node does not resend them.
@@ -129,19 +118,6 @@ impl Outputs {
         self.aside(async move { plan::plan(&host, &catalog, wanted).await }).await?
     }
 
-    /// Validates an issuer or authenticator against `catalog`, and returns the command that stores it.
-    ///
-    /// # Errors
-    /// [`OutputError`].
-    pub async fn plan_identity(
-        &self,
-        catalog: Catalog,
-        wanted: WantedIdentity,
-    ) -> Result<IdentityPlan, OutputError> {
-        let host = Arc::clone(&self.host);
-        self.aside(async move { identity_plan::plan(&host, &catalog, wanted).await }).await?
-    }
-
     /// Builds the catalog command for a plan. Unless `is_real`, apply it only to a copy of the catalog.
     ///
     /// # Errors
@@ -169,11 +145,7 @@ impl Outputs {
     /// # Errors
     /// [`OutputError::Store`].
     pub async fn change(&self, command: &Command) -> Result<(), OutputError> {
-        self.host.environment.catalog.make(command).await?;
-        let (done, is_everywhere) = oneshot::channel::<()>();
-        self.host.environment.dispatcher.when_everywhere(move || drop(done));
-        let _is_over = is_everywhere.await;
-        Ok(())
+        Ok(self.host.egress.change(command).await?)
     }
 
     /// The backlogs of these outputs.
@@ -333,13 +305,5 @@ impl Outputs {
                 ..NodeTest::default()
             },
         }
-    }
-
-    /// Merges another node's encryption keys, and returns all keys.
-    ///
-    /// # Errors
-    /// [`OutputError::Keys`].
-    pub async fn exchange_keys(&self, theirs: Vec<Bytes>) -> Result<Vec<Bytes>, OutputError> {
-        Ok(self.host.merge_keys(theirs).await?)
     }
 }

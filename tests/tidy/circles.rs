@@ -10,7 +10,8 @@ use crate::repository::{Finding, Source, report, sources};
 use crate::tokens::Path;
 
 /// Where the code of the product lies, inner folders first.
-const PACKAGES: [&str; 5] = ["src/cli", "src/engine", "src/outputs", "src", "cluster/src"];
+const PACKAGES: [&str; 7] =
+    ["src/cli", "src/egress", "src/engine", "src/identity", "src/outputs", "src", "cluster/src"];
 
 /// Modules with fewer words than this are looked into: the package, and the modules at its top.
 const DEPTH: usize = 3;

@@ -7,17 +7,18 @@ use crate::tokens::Path;
 
 /// The modules of `src/` by rank. A module imports modules of lower rank only; equal ranks do not see each other.
 /// (`run` is the edge of the program and `main` the binary's entry; both count as above all.)
-const RANKS: [(usize, &[&str]); 10] = [
+const RANKS: [(usize, &[&str]); 11] = [
     (0, &["background", "console", "mqtt", "tls"]),
     (1, &["domain", "input", "message_properties"]),
     (2, &["config", "clock", "diagnosis", "observe", "pki", "verify"]),
     (3, &["logging", "store"]),
     (4, &["actors"]),
-    (5, &["outputs", "net", "ops"]),
-    (6, &["api"]),
-    (7, &["app", "cli"]),
-    (8, &["demo", "doctor", "founding"]),
-    (9, &["main", "run"]),
+    (5, &["egress", "net", "ops"]),
+    (6, &["identity", "outputs"]),
+    (7, &["api"]),
+    (8, &["app", "cli"]),
+    (9, &["demo", "doctor", "founding"]),
+    (10, &["main", "run"]),
 ];
 
 /// Modules that are pure: values in, values out.
@@ -87,6 +88,7 @@ const RESERVED: &[(&str, &[&str])] = &[
             "api",
             "store",
             "message_properties",
+            "egress",
             "outputs",
             "cli",
             "cluster",
@@ -317,9 +319,11 @@ fn target(module: &[String], path: &Path) -> Option<String> {
     let supers = path.segments.iter().take_while(|segment| *segment == "super").count();
     let rest = match path.segments.first()?.as_str() {
         "rookery_cli" => return Some("cli".to_owned()),
+        "rookery_egress" => return Some("egress".to_owned()),
+        "rookery_identity" => return Some("identity".to_owned()),
         "rookery_outputs" => return Some("outputs".to_owned()),
         // These are packages of their own.
-        "crate" if matches!(module[0].as_str(), "cli" | "outputs") => return None,
+        "crate" if matches!(module[0].as_str(), "cli" | "egress" | "identity" | "outputs") => return None,
         "crate" | "rookery_engine" => &path.segments[1..],
         "super" if supers == place.len() => &path.segments[supers..],
         _ => return None,
@@ -359,7 +363,7 @@ mod tests {
         let rule = "src/engine/store/mod.rs:1: store (rank 3) must not import actors (rank 4)";
         assert_eq!(
             check("src/engine/store/mod.rs", text),
-            [rule, "src/engine/store/mod.rs:2: store (rank 3) must not import api (rank 6)"]
+            [rule, "src/engine/store/mod.rs:2: store (rank 3) must not import api (rank 7)"]
         );
         assert_eq!(check("src/engine/net/a.rs", "use super::super::api::X;").len(), 1);
         assert_eq!(

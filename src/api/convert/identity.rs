@@ -5,8 +5,8 @@ use std::sync::Arc;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::identity::{HttpAuthenticator, Issuer};
 use rookery_engine::verify::jwks::KeySet;
-use rookery_outputs::identity_settings::plan::WantedIdentity;
-use rookery_outputs::identity_settings::resource::{IdentityKind, IdentityResource};
+use rookery_identity::settings::plan::WantedIdentity;
+use rookery_identity::settings::resource::{IdentityKind, IdentityResource};
 use rookery_proto::rookery::identity::v1 as pb;
 use serde_json::Value as Json;
 

@@ -10,6 +10,7 @@ use rookery_engine::domain::principal::{Principal, SpaceId};
 use rookery_engine::store::queues::Queues;
 use rookery_engine::store::{CatalogHandle, MutationContext, fresh_id};
 use rookery_engine::verify::password::PasswordVerifier;
+use rookery_identity::Identities;
 use rookery_outputs::Outputs;
 use rookery_proto::yandex::cloud::operation as pb;
 use smol_str::SmolStr;
@@ -42,6 +43,8 @@ pub struct Backend {
     pub queues: Queues,
     /// The outputs.
     pub outputs: Arc<Outputs>,
+    /// The clients of issuers and authenticators.
+    pub identities: Arc<Identities>,
     /// The message path.
     pub publisher: Arc<dyn Publisher>,
     /// Opens MQTT sessions for live views.

@@ -6,9 +6,9 @@ use pb::authenticator_service_server::AuthenticatorService;
 use pb::identity_test_response::Check;
 use pb::issuer_service_server::IssuerService;
 use rookery_engine::domain::identity::{HttpAuthenticator, Issuer};
-use rookery_outputs::identity::IdentityCheck;
-use rookery_outputs::identity_settings::plan::WantedIdentity;
-use rookery_outputs::identity_settings::resource::IdentityKind;
+use rookery_identity::IdentityCheck;
+use rookery_identity::settings::plan::WantedIdentity;
+use rookery_identity::settings::resource::IdentityKind;
 use rookery_proto::rookery::identity::v1 as pb;
 use tonic::{Request, Response, Status};
 
@@ -35,15 +35,15 @@ impl IdentityApi {
     }
 
     async fn store(&self, wanted: WantedIdentity) -> Result<(), ApiError> {
-        let outputs = &self.backend.outputs;
-        if let Some(command) = outputs.plan_identity(self.backend.catalog.view(), wanted).await?.command {
-            outputs.change(&command).await?;
+        let identities = &self.backend.identities;
+        if let Some(command) = identities.plan(self.backend.catalog.view(), wanted).await?.command {
+            identities.change(&command).await?;
         }
         Ok(())
     }
 
     async fn remove(&self, kind: IdentityKind, name: &str) -> Result<Response<()>, Status> {
-        self.backend.outputs.change(&kind.delete(name)).await.map_err(ApiError::from)?;
+        self.backend.identities.change(&kind.delete(name)).await.map_err(ApiError::from)?;
         Ok(Response::new(()))
     }
 }
@@ -90,7 +90,7 @@ impl IssuerService for IdentityApi {
         let (_, request) = accept(request)?;
         let issuer = self.issuer(&request.name)?;
         let jwt = Some(request.jwt.trim()).filter(|jwt| !jwt.is_empty());
-        Ok(test_response(self.backend.outputs.identities().test_issuer(&issuer, jwt).await))
+        Ok(test_response(self.backend.identities.test_issuer(&issuer, jwt).await))
     }
 }
 
@@ -130,7 +130,7 @@ impl AuthenticatorService for IdentityApi {
     ) -> Result<Response<pb::IdentityTestResponse>, Status> {
         let (_, pb::TestAuthenticatorRequest { name, username, password, client_id }) = accept(request)?;
         let authenticator = self.authenticator(&name)?;
-        let identities = self.backend.outputs.identities();
+        let identities = &self.backend.identities;
         Ok(test_response(
             identities.test_authenticator(&authenticator, &username, &password, &client_id).await,
         ))

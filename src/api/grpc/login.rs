@@ -70,7 +70,7 @@ impl LoginApi {
 
     fn provider(&self, issuer: Arc<Issuer>) -> Result<SsoProvider, SsoError> {
         let permit = self.limiter.reserve(&issuer.name)?;
-        Ok(SsoProvider::new(self.backend.outputs.identities(), issuer, permit))
+        Ok(SsoProvider::new(&self.backend.identities, issuer, permit))
     }
 
     /// The named issuer, or the only one if the name is empty.

@@ -6,7 +6,7 @@ use rookery_engine::domain::claims::Claims;
 use rookery_engine::domain::identity::{Issuer, RoleMapping};
 use rookery_engine::domain::plain_text::is_plain;
 use rookery_engine::domain::token::{FolderGrant, Person, Role};
-use rookery_outputs::identity::check_id_token;
+use rookery_identity::check_id_token;
 use smol_str::SmolStr;
 
 use super::error::SsoError;

@@ -8,7 +8,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rookery_engine::domain::claims::Claims;
 use rookery_engine::domain::identity::{Issuer, SingleSignOn};
 use rookery_engine::domain::plain_text;
-use rookery_outputs::identity::{Identities, IssuerClient, ProviderError, TokenFailure};
+use rookery_identity::{Identities, IssuerClient, ProviderError, TokenFailure};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::OwnedSemaphorePermit;

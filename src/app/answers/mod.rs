@@ -14,6 +14,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use prost::Message as _;
 use prost_types::Timestamp;
+use rookery_egress::Egress;
 use rookery_engine::actors::address::slot::OutboxSlot;
 use rookery_engine::actors::close::CloseReason;
 use rookery_engine::actors::environment::Environment;
@@ -25,6 +26,7 @@ use rookery_engine::domain::queue::QueueId;
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::observe::audit_log::AuditLog;
 use rookery_engine::store::{MemberRole, Release, Store};
+use rookery_identity::Identities;
 use rookery_outputs::Outputs;
 use rookery_proto::rookery::admin::v1::{
     DrainNodeResponse, LinkDetails, NodeDetails, NodeStatus, SessionQueues, ShedNodeResponse, StateHash,
@@ -75,7 +77,10 @@ pub struct NodeConditions {
     /// The token currently in the node's token file.
     pub token: HeldToken,
     pub audit_log: AuditLog,
+    pub egress: Arc<Egress>,
     pub outputs: Arc<Outputs>,
+    /// The clients of issuers and authenticators.
+    pub identities: Arc<Identities>,
     /// Records the data for the console's charts.
     pub history: Arc<HistoryRecorder>,
     /// Measures CPU usage.
@@ -218,9 +223,9 @@ impl NodeAnswers {
             question::Question::Warnings(query) => {
                 let backlogs = self.backlogs(BACKLOGS_MAX as u32).await?.sessions;
                 let environment = Arc::clone(&self.environment);
-                let outputs = Arc::clone(&self.conditions.outputs);
+                let identities = Arc::clone(&self.conditions.identities);
                 let collecting = tokio::task::spawn_blocking(move || {
-                    warnings::collect(&environment, &outputs, &query, &backlogs)
+                    warnings::collect(&environment, &identities, &query, &backlogs)
                 });
                 answer::Answer::Warnings(collecting.await.map_err(unavailable)?)
             }
@@ -232,7 +237,7 @@ impl NodeAnswers {
                 answer::Answer::TestOutput(self.conditions.outputs.test(QueueId(id)).await)
             }
             question::Question::SecretKeys(theirs) => {
-                let keys = self.conditions.outputs.exchange_keys(theirs.keys).await.map_err(unavailable)?;
+                let keys = self.conditions.egress.merge_keys(theirs.keys).await.map_err(unavailable)?;
                 answer::Answer::SecretKeys(SecretKeys { keys })
             }
             question::Question::History(asked) => answer::Answer::History(self.history(asked).await?),

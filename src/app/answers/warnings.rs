@@ -1,8 +1,8 @@
 //! The warnings that only this node knows about.
 
 use rookery_engine::actors::environment::Environment;
-use rookery_outputs::Outputs;
-use rookery_outputs::identity_settings::resource::IdentityKind;
+use rookery_identity::Identities;
+use rookery_identity::settings::resource::IdentityKind;
 use rookery_proto::rookery::node::v1::{AskWarnings, Backlog, NodeWarnings};
 
 use crate::api::warnings::clients;
@@ -13,7 +13,7 @@ use crate::diagnosis::language::Language;
 /// Collects this node's warnings. Runs on a blocking thread, and must not wait for the disk or the network.
 pub fn collect(
     environment: &Environment,
-    outputs: &Outputs,
+    identities: &Identities,
     query: &AskWarnings,
     backlogs: &[Backlog],
 ) -> NodeWarnings {
@@ -21,12 +21,12 @@ pub fn collect(
     let mut warnings = WarningSet::new(&catalog, query);
     clients::add_backlogs(&mut warnings, &catalog, backlogs);
     clients::add_incidents(&mut warnings, &catalog, &environment.event_log.incidents);
-    failing_identity_sources(outputs, &mut warnings);
+    failing_identity_sources(identities, &mut warnings);
     NodeWarnings { warnings: warnings.finish(Language::English) }
 }
 
-fn failing_identity_sources(outputs: &Outputs, warnings: &mut WarningSet<'_>) {
-    for source in outputs.identities().statistics() {
+fn failing_identity_sources(identities: &Identities, warnings: &mut WarningSet<'_>) {
+    for source in identities.statistics() {
         let Some(error) = source.failure() else { continue };
         let kind = match source.kind {
             IdentityKind::Issuer => &WarningKind::ISSUER_UNREACHABLE,

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use rookery_engine::observe::metrics::{Family, FamilySource, SampleValue};
-use rookery_outputs::identity::SourceStatistics;
+use rookery_identity::SourceStatistics;
 
 use crate::app::parts::ListenerParts;
 
 /// Every node exports the series of every issuer and authenticator.
 pub fn source(parts: &ListenerParts<'_>) -> FamilySource {
-    let outputs = Arc::clone(parts.outputs);
+    let identities = Arc::clone(parts.identities);
     Arc::new(move || {
-        let sources = outputs.identities().statistics();
+        let sources = identities.statistics();
         let counter = |name, help, read: fn(&SourceStatistics) -> Vec<(&'static str, u64)>| {
             let values = sources.iter().flat_map(|source| {
                 read(source).into_iter().map(move |(result, count)| {

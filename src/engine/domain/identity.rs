@@ -1,7 +1,7 @@
 //! Sources of external identities: issuers of JWTs, and HTTP services that check passwords.
 //!
 //! Both resolve a client to something that the catalog already has: a device, the backend identity of a registry or
-//! broker, or API roles. The package `rookery-outputs` validates their settings and makes their network calls.
+//! broker, or API roles. The package `rookery-identity` validates their settings and makes their network calls.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -11,12 +11,12 @@ mod schema;
 mod words;
 
 use prost_reflect::MessageDescriptor;
+use rookery_egress::error::InvalidKey;
 use serde_json::Value as Json;
 
 pub use self::error::Undecodable;
 use crate::budget::Budget;
 use crate::datum::Datum;
-use crate::error::InvalidKey;
 
 /// The encoding of payloads.
 #[derive(Debug, Clone)]

@@ -8,10 +8,9 @@ use base64::engine::general_purpose::STANDARD;
 use prost::Message as _;
 use prost_reflect::{DescriptorPool, MessageDescriptor};
 use prost_types::{DescriptorProto, FileDescriptorProto, FileDescriptorSet};
+use rookery_egress::error::InvalidKey;
 use serde::Deserialize;
 use serde_json::Value as Json;
-
-use crate::error::InvalidKey;
 
 const DESCRIPTOR_BYTES_MAX: usize = 128 * 1024;
 const FILES_MAX: usize = 100;

@@ -1,20 +1,21 @@
 //! Validates an output's settings, and applies the defaults.
 //!
 //! Requests and the catalog use the same JSON, so there is one parser. [`split`] first extracts the secrets. [`keys`]
-//! declares the general settings, [`target`] and [`url`] those of each target, and [`http_access`] those for OAuth and
-//! proxies. [`formats`] detects settings that an older release cannot run.
+//! declares the general settings, [`target`] those of each target, and [`oauth`] those for access tokens.
+//! [`formats`] detects settings that an older release cannot run.
 
 mod formats;
-pub(crate) mod http_access;
 pub(crate) mod keys;
+pub(crate) mod oauth;
 pub(crate) mod split;
 pub(crate) mod target;
-pub(crate) mod url;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use rookery_egress::error::InvalidKey;
+use rookery_egress::settings::resource::{time, within};
 use rookery_engine::domain::address::{DEVICES, LIFECYCLE, ME, MONITORING, REGISTRIES};
 use rookery_engine::domain::amount::{self, BYTE_UNITS};
 use rookery_engine::domain::lifecycle::LifecycleKind;
@@ -27,7 +28,6 @@ use serde_json::Value as Json;
 use self::keys::{Keys, RecordFormat, Size};
 use self::target::{HttpBody, TargetKeys};
 use crate::decode::PayloadDecoder;
-use crate::error::InvalidKey;
 use crate::expression::{Expression, Vocabulary};
 
 /// The maximum number and length of topic filters.
@@ -37,9 +37,6 @@ const FILTER_BYTES_MAX: usize = 1024;
 const FIELDS_MAX: usize = 100;
 const FIELD_NAME_BYTES_MAX: usize = 128;
 
-/// Units of times, in milliseconds.
-pub(crate) const TIME_UNITS: [(&str, u64); 6] =
-    [("ms", 1), ("s", 1000), ("m", 60_000), ("min", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
 const SECOND_MS: u64 = 1000;
 const HOUR_MS: u64 = 3_600_000;
 
@@ -171,19 +168,6 @@ impl Definition {
     }
 }
 
-fn within(
-    key: &str,
-    value: u64,
-    range: &RangeInclusive<u64>,
-    units: &[(&str, u64)],
-) -> Result<u64, InvalidKey> {
-    let [least, most, got] = [*range.start(), *range.end(), value].map(|number| amount::text(number, units));
-    range
-        .contains(&value)
-        .then_some(value)
-        .ok_or_else(|| InvalidKey::new(key, format!("must be {least} to {most} (got {got})")))
-}
-
 fn number(
     key: &str,
     given: Option<u32>,
@@ -207,23 +191,6 @@ fn size(
     let bytes =
         bytes.ok_or_else(|| InvalidKey::new(key, "must be a size such as 65536, 64KiB, 1MiB or 2GiB"))?;
     within(key, bytes, &range, &BYTE_UNITS)
-}
-
-pub(crate) fn time(
-    key: &str,
-    given: Option<&str>,
-    default_ms: u64,
-    range_ms: RangeInclusive<u64>,
-) -> Result<Duration, InvalidKey> {
-    // A bare number could be meant as seconds or as milliseconds.
-    let read = |text: &str| {
-        amount::parse(text, &TIME_UNITS, 1).filter(|ms| *ms == 0 || text.parse::<u64>().is_err())
-    };
-    let ms = given.map_or(Some(default_ms), read);
-    let ms = ms.ok_or_else(|| {
-        InvalidKey::new(key, "must be a whole number with a unit, such as 20ms, 30s, 5m or 7d")
-    })?;
-    within(key, ms, &range_ms, &TIME_UNITS).map(Duration::from_millis)
 }
 
 fn format(keys: &Keys, target: &TargetKeys, space: &SpaceId) -> Result<RecordFormat, InvalidKey> {

@@ -9,6 +9,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use rookery_egress::failure::{Blame, SendFailure};
 use tokio::time::{sleep, timeout};
 
 use super::doubt::{PROBES_MAX, PROBING_MAX, QUICK_RETRY, RETRY, RecordDoubt, SendRetries, UNCLEAR_FAILURES};
@@ -16,7 +17,6 @@ use super::lanes::LaneBatch;
 use super::pending::PendingRecords;
 use super::rendering::render;
 use super::shared::{RunnerState, RunnerStopped};
-use crate::failure::{Blame, SendFailure};
 use crate::pace::now;
 use crate::targets::contract::SendReceipts;
 

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_background::Backoff;
+use rookery_egress::failure::SendFailure;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::failure::SendFailure;
 use crate::health::{OngoingFailure, OutputHealth};
 use crate::pace::now;
 

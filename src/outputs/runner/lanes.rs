@@ -341,8 +341,8 @@ mod tests {
     use rookery_engine::mqtt::qos::QoS;
 
     use super::*;
-    use crate::failure::SendFailure;
     use crate::runner::doubt::{RETRY, SendRetries};
+    use rookery_egress::failure::SendFailure;
 
     const LIMITS: BatchLimits = BatchLimits { messages: 3, bytes: 1000, wait: Duration::from_secs(1) };
 

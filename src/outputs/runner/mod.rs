@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::join_all;
+use rookery_egress::failure::SendFailure;
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::queue::command::{QueueChange, QueueCommand};
 use rookery_engine::domain::queue::copies::each_partition;
@@ -33,7 +34,6 @@ use self::doubt::{RETRY, TargetEvidence};
 use self::lanes::{Gathered, LaneId, Lanes, MESSAGE_OVERHEAD_BYTES};
 use self::memory::RecordMemory;
 use self::shared::RunnerState;
-use crate::failure::SendFailure;
 use crate::health::{OngoingFailure, OutputHealth};
 use crate::host::OutputHost;
 use crate::pace::now;

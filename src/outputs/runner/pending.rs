@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::future::join_all;
+use rookery_egress::failure::SendFailure;
 use rookery_engine::domain::queue::command::{QueueCommand, Transfer};
 use tokio::time::Instant;
 
@@ -18,7 +19,6 @@ use super::memory::MemoryCharge;
 use super::rendering::{MessageRecords, RenderedBatch};
 use super::shared::{RunnerState, RunnerStopped};
 use crate::dead_letters::{self, PAGE_BYTES};
-use crate::failure::SendFailure;
 use crate::targets::contract::{BatchEntry, RecordOutcome};
 
 #[derive(Clone, Copy)]

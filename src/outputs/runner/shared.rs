@@ -4,18 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rookery_egress::failure::SendFailure;
+use rookery_egress::secrets::Secrets;
 use rookery_engine::domain::output::Output;
 use tokio::sync::{Notify, watch};
 
 use super::doubt::TargetEvidence;
 use super::lanes::Lanes;
 use super::memory::RecordMemory;
-use crate::failure::SendFailure;
 use crate::health::{OngoingFailure, OutputHealth};
 use crate::host::OutputHost;
 use crate::pace::{Pace, now};
 use crate::record::Renderer;
-use crate::secrets::Secrets;
 use crate::targets::contract::OutputTarget;
 use crate::turns::TurnQueue;
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use rookery_egress::failure::SendFailure;
 use rookery_engine::domain::queue::QueuedMessage;
 use tokio::time::{Instant, sleep_until};
 
-use crate::failure::SendFailure;
 use crate::pace::{Pace, now};
 use crate::record::OutputRecord;
 

@@ -10,6 +10,11 @@ use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderVa
 use hyper::{Method, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 use ring::hmac;
+use rookery_egress::dial::{TargetDialer, TargetTls};
+use rookery_egress::error::InvalidKey;
+use rookery_egress::failure::SendFailure;
+use rookery_egress::secrets::Secrets;
+use rookery_egress::web::{WebAnswer, WebClient, WebProxy, basic_login};
 use rookery_engine::clock;
 use rookery_engine::domain::hex;
 use rookery_engine::mqtt::properties::{Properties, Property};
@@ -17,15 +22,10 @@ use zeroize::Zeroizing;
 
 use super::contract::{BatchEntry, OutputTarget, SendFuture, SendReceipts};
 use super::oauth::OauthClient;
-use super::web::{WebAnswer, WebClient, WebProxy, basic_login};
 use crate::definition::Definition;
 use crate::definition::keys::RecordFormat;
 use crate::definition::target::{HttpBody, HttpKeys, HttpMethod};
-use crate::dial::{TargetDialer, TargetTls};
-use crate::error::InvalidKey;
-use crate::failure::SendFailure;
 use crate::record::device_of;
-use crate::secrets::Secrets;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const JSON_LINES: HeaderValue = HeaderValue::from_static("application/x-ndjson");

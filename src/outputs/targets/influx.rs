@@ -7,14 +7,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use hyper::{Method, StatusCode};
+use rookery_egress::dial::TargetDialer;
+use rookery_egress::error::InvalidKey;
+use rookery_egress::failure::{Blame, SendFailure};
+use rookery_egress::secrets::Secrets;
+use rookery_egress::web::{WebAnswer, WebClient};
 
 use super::contract::{BatchEntry, OutputTarget, SendFuture, SendReceipts};
-use super::web::{WebAnswer, WebClient};
 use crate::definition::target::InfluxKeys;
-use crate::dial::TargetDialer;
-use crate::error::InvalidKey;
-use crate::failure::SendFailure;
-use crate::secrets::Secrets;
 
 pub(super) struct InfluxTarget(WebClient);
 
@@ -59,7 +59,7 @@ impl InfluxTarget {
                 Ok(())
             }
             Err(failure) if matches!(answer.status, StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND) => {
-                Err(SendFailure { step: "table", blame: crate::failure::Blame::Target, ..failure })
+                Err(SendFailure { step: "table", blame: Blame::Target, ..failure })
             }
             verdict => verdict,
         }

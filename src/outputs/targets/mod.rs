@@ -1,5 +1,5 @@
-//! The targets, each behind the same [`contract`]: [`http`] and [`influx`], which share a [`web`] client, [`postgres`],
-//! `kafka`, and the [`bridge`]. Idle connections wait in a [`pool`]; [`oauth`] fetches access tokens.
+//! The targets, each behind the same [`contract`]: [`http`], [`influx`], [`postgres`], `kafka` and the [`bridge`].
+//! [`oauth`] fetches access tokens.
 
 mod bridge;
 pub(crate) mod contract;
@@ -8,23 +8,21 @@ mod influx;
 #[cfg(feature = "kafka")]
 mod kafka;
 pub(crate) mod oauth;
-mod pool;
 mod postgres;
-pub(crate) mod web;
 
 use std::sync::Arc;
 
+use rookery_egress::dial::{TargetDialer, TargetTls};
+use rookery_egress::error::InvalidKey;
+use rookery_egress::failure::SendFailure;
+use rookery_egress::secrets::Secrets;
 use rookery_engine::domain::output::Output;
 
 use self::contract::OutputTarget;
 use crate::definition::Definition;
 use crate::definition::target::TargetKeys;
-use crate::dial::{TargetDialer, TargetTls};
-use crate::error::InvalidKey;
-use crate::failure::SendFailure;
 use crate::health::OutputHealth;
 use crate::host::OutputHost;
-use crate::secrets::Secrets;
 
 /// Checks the form of the secrets of a target. An error names its key within the target.
 pub(crate) fn check(keys: &TargetKeys, secrets: &Secrets) -> Result<(), InvalidKey> {
@@ -64,7 +62,7 @@ pub(crate) fn open_with(
     let definition = Arc::new(Definition::of_stored(&output.definition, &output.space).map_err(unreadable)?);
     let tls =
         definition.target.tls().map(|tls| TargetTls::new(tls, &secrets)).transpose().map_err(unreadable)?;
-    let dialer = TargetDialer { tls, ..host.dialer(output.is_trusted) };
+    let dialer = TargetDialer { tls, ..host.egress.dialer(output.is_trusted) };
     let target: Box<dyn OutputTarget> = match &definition.target {
         TargetKeys::Http(keys) => {
             Box::new(http::HttpTarget::new(&definition, keys, &secrets, dialer).map_err(unreadable)?)

@@ -7,19 +7,17 @@ use bytes::Bytes;
 use hyper::Method;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use parking_lot::Mutex;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use rookery_egress::dial::TargetDialer;
+use rookery_egress::failure::{Blame, SendFailure};
+use rookery_egress::secrets::Secrets;
+use rookery_egress::web::{WebClient, WebProxy, basic_login, encoded};
 use serde_json::Value as Json;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-use super::web::{WebClient, WebProxy, basic_login};
-use crate::definition::http_access::{CredentialsPlace, OauthKeys};
-use crate::dial::TargetDialer;
-use crate::failure::{Blame, SendFailure};
+use crate::definition::oauth::{CredentialsPlace, OauthKeys};
 use crate::pace::now;
-use crate::secrets::Secrets;
 
-const ENCODED_IN_FORMS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// A token is renewed after this share of its lifetime.
 const RENEWED_AFTER: f64 = 0.9;
 /// Also the lifetime of a token without `expires_in`.
@@ -38,11 +36,6 @@ pub(super) struct OauthClient {
     /// The client credentials, kept to redact them from errors.
     login: zeroize::Zeroizing<String>,
     grant: Mutex<Arc<OnceCell<Grant>>>,
-}
-
-/// Percent-encodes a name or value of a form.
-pub(crate) fn encoded(text: &str) -> String {
-    utf8_percent_encode(text, ENCODED_IN_FORMS).to_string()
 }
 
 impl OauthClient {

@@ -6,7 +6,7 @@
 use rookery_engine::domain::identity::IdentityEndpoint;
 use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::name::check_name;
-use rookery_outputs::identity::{ProviderAnswer, parse_answer, parse_discovery};
+use rookery_identity::{ProviderAnswer, parse_answer, parse_discovery};
 
 #[cfg(not(test))]
 libfuzzer_sys::fuzz_target!(|input: &[u8]| fuzz(input));

@@ -1,6 +1,6 @@
 """Who may send where, who may do what, and that secrets stay secret.
 
-Every target here is the case's own. Other ranges of addresses are checked in src/outputs/reach.rs, without dialling.
+Every target here is the case's own. Other ranges of addresses are checked in src/egress/reach.rs, without dialling.
 """
 
 import base64

@@ -19,7 +19,7 @@ use rookery_engine::domain::catalog::{
 };
 use rookery_engine::domain::id::{FolderId, OperationId, RegistryId};
 use rookery_engine::store::{CatalogHandle, StoreError, fresh_id};
-use rookery_outputs::identity_settings::plan::WantedIdentity;
+use rookery_identity::settings::plan::WantedIdentity;
 use rookery_proto::google::rpc;
 use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_proto::rookery::fleet::v1::fleet_object::Object;
@@ -196,14 +196,14 @@ impl ApplyContext {
 
 impl Apply {
     fn new(backend: Backend, author: Author, options: pb::ApplyOptions, answers: Answers) -> Self {
-        let Backend { catalog, outputs, .. } = backend;
+        let Backend { catalog, outputs, identities, .. } = backend;
         let machine = match options.dry_run {
             true => PutTarget::Copy(Arc::new(Mutex::new(catalog.view()))),
             false => PutTarget::Log(catalog.clone()),
         };
         let deletions_max = usize::try_from(options.deletions_max).unwrap_or(usize::MAX);
         Self {
-            identities: FileIdentities::new(Arc::clone(&outputs), machine.clone(), author.clone()),
+            identities: FileIdentities::new(identities, machine.clone(), author.clone()),
             outputs: FileOutputs::new(outputs, machine.clone(), author.clone()),
             shared: ApplyContext { machine, catalog, author, removals: Arc::default(), deletions_max },
             options,

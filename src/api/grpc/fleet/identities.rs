@@ -9,9 +9,9 @@ use rookery_engine::domain::catalog::{Catalog, Command};
 use rookery_engine::domain::identity::{AUTHENTICATORS_MAX, ISSUERS_MAX};
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::token::ApiAction;
-use rookery_outputs::Outputs;
-use rookery_outputs::identity_settings::plan::WantedIdentity;
-use rookery_outputs::identity_settings::resource::IdentityKind;
+use rookery_identity::Identities;
+use rookery_identity::settings::plan::WantedIdentity;
+use rookery_identity::settings::resource::IdentityKind;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::author::Author;
@@ -21,7 +21,7 @@ use crate::api::validate::FieldViolation;
 
 /// The issuers and authenticators of one call.
 pub(super) struct FileIdentities {
-    outputs: Arc<Outputs>,
+    identities: Arc<Identities>,
     target: PutTarget,
     author: Author,
     /// The deferred objects, with their positions in the stream.
@@ -30,8 +30,8 @@ pub(super) struct FileIdentities {
 }
 
 impl FileIdentities {
-    pub fn new(outputs: Arc<Outputs>, target: PutTarget, author: Author) -> Self {
-        Self { outputs, target, author, listed: Vec::new(), names: BTreeSet::new() }
+    pub fn new(identities: Arc<Identities>, target: PutTarget, author: Author) -> Self {
+        Self { identities, target, author, listed: Vec::new(), names: BTreeSet::new() }
     }
 
     /// Keeps an issuer or authenticator for later.
@@ -81,7 +81,7 @@ impl FileIdentities {
         };
         let is_dry_run = matches!(self.target, PutTarget::Copy(_));
         let wanted = WantedIdentity { preferred_spaces: spaces, is_dry_run, ..wanted };
-        let plan = self.outputs.plan_identity(self.target.read(Catalog::clone), wanted).await?;
+        let plan = self.identities.plan(self.target.read(Catalog::clone), wanted).await?;
         let mut change = Change::None;
         if let Some(command) = &plan.command {
             self.make(command, &name, event_type).await?;
@@ -132,7 +132,7 @@ impl FileIdentities {
         if let PutTarget::Copy(_) = self.target {
             return Ok(self.target.make(command).await.map(drop)?);
         }
-        self.outputs.change(command).await?;
+        self.identities.change(command).await?;
         self.author.note(event_type, (name, name), None, Ok(()));
         Ok(())
     }

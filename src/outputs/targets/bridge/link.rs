@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use rookery_egress::dial::{TargetDialer, TargetStream};
+use rookery_egress::failure::SendFailure;
 use rookery_engine::mqtt::client_side::{ServerPacket, encode_connect, encode_subscribe};
 use rookery_engine::mqtt::frame::FrameLimits;
 use rookery_engine::mqtt::packet::connect::{ConnectProperties, ConnectRef};
@@ -15,8 +17,6 @@ use tokio::time::timeout;
 use zeroize::Zeroizing;
 
 use crate::definition::target::{MqttKeys, split_shared};
-use crate::dial::{TargetDialer, TargetStream};
-use crate::failure::SendFailure;
 
 /// The incoming packet limit: the largest payload that Rookery supports, plus the topic and properties.
 const LIMITS: FrameLimits = FrameLimits { packet_bytes_max: (4 << 20) + (64 << 10) };

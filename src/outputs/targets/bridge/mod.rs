@@ -15,6 +15,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt as _};
 use rookery_background::Backoff;
+use rookery_egress::dial::TargetDialer;
+use rookery_egress::failure::SendFailure;
+use rookery_egress::secrets::Secrets;
 use rookery_engine::clock;
 use rookery_engine::domain::output::Output;
 use rookery_engine::mqtt::client_side::{ServerPacket, encode_disconnect, encode_pingreq, encode_puback};
@@ -29,11 +32,8 @@ use self::receiving::LocalSide;
 use self::sending::{BridgeBatch, RemoteMessage};
 use super::contract::{BatchEntry, OutputTarget, SendFuture, SendReceipts};
 use crate::definition::target::MqttKeys;
-use crate::dial::TargetDialer;
-use crate::failure::SendFailure;
 use crate::health::{OngoingFailure, OutputHealth};
 use crate::host::OutputHost;
-use crate::secrets::Secrets;
 
 /// The reconnect backoff for a bridge with `receive` filters.
 const RECONNECT: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(15));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use rookery_egress::failure::SendFailure;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::output::Output;
@@ -16,7 +17,6 @@ use rookery_engine::mqtt::topic;
 
 use crate::dead_letters::{self, NotPublished};
 use crate::definition::target::{MqttKeys, split_shared};
-use crate::failure::SendFailure;
 use crate::health::OutputHealth;
 use crate::host::OutputHost;
 use crate::record::VIA;

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rookery_egress::failure::{Blame, SendFailure};
 use rookery_engine::mqtt::client_side::encode_publish;
 use rookery_engine::mqtt::packet::acknowledge::Acknowledgement;
 use rookery_engine::mqtt::packet::publish::PublishRef;
@@ -13,7 +14,6 @@ use rookery_engine::mqtt::reason::Reason;
 use tokio::sync::oneshot;
 
 use super::link::BridgeLink;
-use crate::failure::{Blame, SendFailure};
 use crate::targets::contract::SendReceipts;
 
 /// No further message is encoded while this much waits to be written.

@@ -3,15 +3,15 @@
 use std::io;
 
 use futures::FutureExt as _;
+use rookery_egress::dial::{TargetDialer, TargetStream, tls_failure};
+use rookery_egress::failure::{SendFailure, tls_cause};
+use rookery_egress::url::HostPort;
 use rsasl::prelude::{Mechname, SASLClient, SASLConfig};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use zeroize::Zeroizing;
 
 use super::wire::{self, KafkaRequest, PRODUCE_VERSIONS};
 use crate::definition::target::{SaslKeys, SaslMechanism};
-use crate::definition::url::HostPort;
-use crate::dial::{TargetDialer, TargetStream, tls_failure};
-use crate::failure::{SendFailure, tls_cause};
 
 /// Enough for the metadata of a topic with 40,000 partitions.
 const RESPONSE_BYTES_MAX: usize = 2 << 20;

@@ -20,6 +20,11 @@ use std::time::Duration;
 
 use futures::future::{join_all, select_ok, try_join_all};
 use parking_lot::Mutex;
+use rookery_egress::dial::TargetDialer;
+use rookery_egress::failure::{Blame, SendFailure};
+use rookery_egress::pool::ConnectionPool;
+use rookery_egress::secrets::Secrets;
+use rookery_egress::url::HostPort;
 use rookery_engine::domain::principal::SpaceId;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
@@ -28,15 +33,10 @@ use self::connection::{KafkaConnection, KafkaLogin};
 use self::records::{KafkaBatch, partition_of};
 use self::wire::{KafkaRequest, TopicMetadata};
 use super::contract::{BatchEntry, OutputTarget, SendFuture, SendReceipts};
-use super::pool::ConnectionPool;
 use crate::definition::Definition;
 use crate::definition::target::{KafkaCompression, KafkaKeys};
-use crate::definition::url::HostPort;
-use crate::dial::TargetDialer;
-use crate::failure::{Blame, SendFailure};
 use crate::pace::now;
 use crate::record::device_of;
-use crate::secrets::Secrets;
 
 /// Half of the largest record batch that a broker accepts by default.
 const REQUEST_BYTES: usize = 512 * 1024;

@@ -7,8 +7,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _};
-
-use crate::definition::url::HostPort;
+use rookery_egress::url::HostPort;
 
 const PRODUCE: i16 = 0;
 const METADATA: i16 = 3;

@@ -6,6 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 
+use rookery_egress::dial::{TargetDialer, tls_failure};
+use rookery_egress::failure::{Blame, SendFailure, root_cause, tls_cause};
+use rookery_egress::pool::ConnectionTask;
+use rookery_egress::secrets::Secrets;
+use rookery_egress::url::{HostPort, TargetUrl};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedReadHalf;
@@ -14,12 +19,7 @@ use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::{Client, Config, Error, NoTls};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use crate::definition::url::{HostPort, TargetUrl};
-use crate::dial::{TargetDialer, tls_failure};
-use crate::failure::{Blame, SendFailure, root_cause, tls_cause};
-use crate::secrets::Secrets;
 use crate::targets::contract::BatchEntry;
-use crate::targets::pool::ConnectionTask;
 
 /// The response size limit for authentication or a transaction, excluding row data quoted in errors.
 const ANSWER_BYTES_MAX: usize = 256 * 1024;

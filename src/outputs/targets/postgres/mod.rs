@@ -13,6 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{try_join, try_join_all};
+use rookery_egress::dial::TargetDialer;
+use rookery_egress::failure::{Blame, SendFailure};
+use rookery_egress::pool::ConnectionPool;
+use rookery_egress::secrets::Secrets;
 use rookery_engine::domain::queue::QueueId;
 use tokio_postgres::Error;
 use tokio_postgres::error::SqlState;
@@ -23,13 +27,9 @@ use self::progress::{NO_POSITION, ProgressTable, TermPositions, position_of};
 use self::rewind::RewindCheck;
 use self::table::{TableLayout, UserTable, quoted};
 use super::contract::{BatchEntry, OutputTarget, SendFuture, SendReceipts, TransactionalTarget};
-use super::pool::ConnectionPool;
 use crate::definition::Definition;
 use crate::definition::target::PostgresKeys;
-use crate::dial::TargetDialer;
-use crate::failure::{Blame, SendFailure};
 use crate::host::OutputHost;
-use crate::secrets::Secrets;
 
 /// A node that is paused or cut off within a transaction keeps its progress rows locked for this long.
 const ABANDONED_AFTER: Duration = Duration::from_secs(5);

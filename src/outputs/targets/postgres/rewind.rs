@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rookery_egress::failure::{Blame, SendFailure};
 use rookery_engine::domain::queue::{QueueId, QueuePosition};
 use rookery_engine::store::queues::QueueRead;
 
 use super::progress::{TermKey, TermPositions};
-use crate::failure::{Blame, SendFailure};
 use crate::host::OutputHost;
 
 pub(super) struct RewindCheck {

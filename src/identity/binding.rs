@@ -10,7 +10,7 @@ use rookery_engine::domain::identity::{Issuer, MqttBinding};
 use rookery_engine::verify::jwt::{InvalidJwt, SignedJwt};
 
 /// The one binding for a token's audience.
-pub(super) fn select<'a>(issuer: &'a Issuer, claims: &Claims) -> Result<&'a MqttBinding, ExternalRefusal> {
+pub(crate) fn select<'a>(issuer: &'a Issuer, claims: &Claims) -> Result<&'a MqttBinding, ExternalRefusal> {
     let is_named = |audience: &str| claims.audiences().any(|listed| listed == audience);
     let mut matching = issuer.mqtt.iter().filter(|binding| is_named(&binding.audience));
     let binding = matching.next().ok_or(InvalidJwt::Audience)?;
@@ -23,7 +23,7 @@ pub(super) fn select<'a>(issuer: &'a Issuer, claims: &Claims) -> Result<&'a Mqtt
     Ok(binding)
 }
 
-pub(super) fn identify(issuer: &Issuer, token: &SignedJwt) -> Result<ExternalIdentity, ExternalRefusal> {
+pub(crate) fn identify(issuer: &Issuer, token: &SignedJwt) -> Result<ExternalIdentity, ExternalRefusal> {
     let binding = select(issuer, token.claims())?;
     let expires_at = token.check_claims(&issuer.endpoint.url, &binding.audience, clock::now())?;
     if token.claims().first_unmet(&binding.require).is_some() {
@@ -43,7 +43,7 @@ pub(super) fn identify(issuer: &Issuer, token: &SignedJwt) -> Result<ExternalIde
 
 /// Attributes a rejection to the identity in the token, so that `device why` finds it. If the audience is wrong, that
 /// is the first existing device that any binding would give.
-pub(super) fn attribute(
+pub(crate) fn attribute(
     catalog: &Catalog,
     issuer: &Issuer,
     claims: &Claims,

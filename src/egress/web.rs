@@ -11,19 +11,22 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::{Method, Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rookery_engine::clock;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 use tokio::time::timeout;
 
-use super::pool::{ConnectionPool, ConnectionTask};
-use crate::definition::url::{HostPort, TargetUrl};
 use crate::dial::{TargetDialer, TargetStream, tls_failure};
 use crate::failure::{Blame, SendFailure, root_cause, tls_cause};
+use crate::pool::{ConnectionPool, ConnectionTask};
+use crate::url::{HostPort, TargetUrl};
 
 /// Limits for reading a response body. Beyond them, the rest is discarded and the connection is closed.
 const ANSWER_BYTES_MAX: usize = 16 * 1024;
 const ANSWER_WAIT: Duration = Duration::from_secs(1);
+
+const ENCODED_IN_FORMS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 struct Connection {
     sender: SendRequest<Full<Bytes>>,
@@ -39,19 +42,24 @@ impl Connection {
 
 /// An HTTP proxy.
 #[derive(Clone)]
-pub(crate) struct WebProxy {
+pub struct WebProxy {
     pub address: HostPort,
     /// The value of `Proxy-Authorization`.
     pub login: Option<HeaderValue>,
 }
 
 /// The header value for `USERNAME:PASSWORD`.
-pub(crate) fn basic_login(login: &str) -> HeaderValue {
+pub fn basic_login(login: &str) -> HeaderValue {
     format!("Basic {}", STANDARD.encode(login)).try_into().expect("Base64 is valid in a header")
 }
 
+/// Percent-encodes a name or value of a form.
+pub fn encoded(text: &str) -> String {
+    utf8_percent_encode(text, ENCODED_IN_FORMS).to_string()
+}
+
 /// A client of one URL.
-pub(crate) struct WebClient {
+pub struct WebClient {
     dialer: TargetDialer,
     address: HostPort,
     uri: Uri,
@@ -64,7 +72,7 @@ pub(crate) struct WebClient {
 }
 
 /// An HTTP response.
-pub(crate) struct WebAnswer {
+pub struct WebAnswer {
     pub status: StatusCode,
     retry_after: Option<Duration>,
     pub body: Vec<u8>,

@@ -7,7 +7,7 @@
 
 mod authenticator;
 mod checks;
-mod endpoint;
+pub(crate) mod endpoint;
 mod issuer;
 pub mod plan;
 pub mod resource;

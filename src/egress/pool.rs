@@ -1,14 +1,12 @@
 //! Idle connections to one address. There are never more than there were concurrent requests.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use rookery_engine::clock;
 use tokio::task::AbortHandle;
-use tokio::time::Instant;
 
-use crate::pace::now;
-
-pub(super) struct ConnectionPool<C>(Mutex<Vec<(C, Instant)>>);
+pub struct ConnectionPool<C>(Mutex<Vec<(C, Instant)>>);
 
 impl<C> Default for ConnectionPool<C> {
     fn default() -> Self {
@@ -25,16 +23,16 @@ impl<C> ConnectionPool<C> {
     }
 
     pub fn put(&self, connection: C) {
-        self.0.lock().push((connection, now()));
+        self.0.lock().push((connection, clock::monotonic()));
     }
 
     pub fn close_idle(&self, idle: Duration) {
-        self.0.lock().retain(|(_, since)| now() - *since < idle);
+        self.0.lock().retain(|(_, since)| clock::monotonic() - *since < idle);
     }
 }
 
 /// The task that does the I/O of a connection. Dropping it closes the socket, even in the middle of a request.
-pub(super) struct ConnectionTask(AbortHandle);
+pub struct ConnectionTask(AbortHandle);
 
 impl ConnectionTask {
     pub fn spawn(driver: impl Future<Output: Send + 'static> + Send + 'static) -> Self {

@@ -1,4 +1,4 @@
-//! Encrypts output secrets for the catalog. The encryption keys are stored outside it, so backups expose no secrets.
+//! Encrypts secrets for the catalog. The encryption keys are stored outside it, so backups expose no secrets.
 //!
 //! `pki/secrets.key` has one key per line, and each ciphertext identifies its key. Nodes exchange all their keys before
 //! encrypting, and whenever one is missing. So they need not agree on a single key, and restoring one only takes
@@ -45,9 +45,9 @@ pub enum KeyRingError {
     NotShared,
 }
 
-/// An output's plaintext secrets, by their path within the target's settings.
+/// Plaintext secrets, by their path within the target's settings.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(crate) struct Secrets(pub BTreeMap<SmolStr, Zeroizing<String>>);
+pub struct Secrets(pub BTreeMap<SmolStr, Zeroizing<String>>);
 
 impl Secrets {
     pub fn get(&self, key: &str) -> Option<&str> {

@@ -47,7 +47,7 @@ fn networks(texts: &[&str]) -> Vec<IpNet> {
 
 /// Why an address is not dialled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum OutOfReach {
+pub enum OutOfReach {
     #[error(
         "is a link-local, multicast, unspecified or metadata address, which is never allowed as a target"
     )]
@@ -58,7 +58,7 @@ pub(crate) enum OutOfReach {
 
 /// The address policy of one output.
 #[derive(Debug, Clone)]
-pub(crate) struct Reach {
+pub struct Reach {
     /// Whether a global administrator has chosen the target.
     pub is_trusted: bool,
     /// `outputs.allow_networks`.
@@ -85,7 +85,7 @@ impl Reach {
 }
 
 /// The IPv4 address embedded in an IPv6 address, or else the address itself.
-pub(crate) fn meant(address: IpAddr) -> IpAddr {
+pub fn meant(address: IpAddr) -> IpAddr {
     let IpAddr::V6(six) = address else { return address };
     let four = |high: u16, low: u16| IpAddr::V4(Ipv4Addr::from(u32::from(high) << 16 | u32::from(low)));
     match six.segments() {

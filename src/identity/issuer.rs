@@ -13,6 +13,8 @@ use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use rookery_background::Backoff;
+use rookery_egress::Egress;
+use rookery_egress::web::{basic_login, encoded};
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Command, IdentityChange};
 use rookery_engine::domain::claims::Claims;
@@ -23,14 +25,12 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
 
-use super::cache::{CacheDigest, ExpiringCache};
-use super::discovery::{ISSUER_ANSWER_BYTES_MAX, ISSUER_TIMEOUT, discover};
-use super::http::{ProviderAnswer, ProviderConnection, ProviderError, RequestLimiter};
-use super::statistics::SourceStatistics;
-use crate::host::OutputHost;
-use crate::identity_settings::resource::IdentityKind;
-use crate::targets::oauth::encoded;
-use crate::targets::web::basic_login;
+use crate::cache::{CacheDigest, ExpiringCache};
+use crate::discovery::{ISSUER_ANSWER_BYTES_MAX, ISSUER_TIMEOUT, discover};
+use crate::http::{ProviderAnswer, ProviderConnection, ProviderError, RequestLimiter};
+use crate::settings::endpoint::open_secrets;
+use crate::settings::resource::IdentityKind;
+use crate::statistics::SourceStatistics;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
 /// Anybody can send a token with an unknown key, so clients cause at most one fetch in this time.
@@ -52,7 +52,7 @@ pub enum TokenFailure {
 
 /// The trigger for a key fetch.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum FetchCause {
+pub(crate) enum FetchCause {
     Schedule,
     /// A token has an unknown key, or a login could not reach the issuer.
     Client,
@@ -76,9 +76,9 @@ struct FetchState {
 
 /// The client for one revision of an issuer.
 pub struct IssuerClient {
-    pub(super) settings: Arc<Issuer>,
-    pub(super) statistics: Arc<SourceStatistics>,
-    host: Arc<OutputHost>,
+    pub(crate) settings: Arc<Issuer>,
+    pub(crate) statistics: Arc<SourceStatistics>,
+    egress: Arc<Egress>,
     threads: Handle,
     /// Limits the signature checks of all issuers.
     verifying: Arc<Semaphore>,
@@ -89,9 +89,9 @@ pub struct IssuerClient {
 }
 
 impl IssuerClient {
-    pub(super) fn new(
+    pub(crate) fn new(
         settings: Arc<Issuer>,
-        host: Arc<OutputHost>,
+        egress: Arc<Egress>,
         threads: Handle,
         verifying: Arc<Semaphore>,
     ) -> Self {
@@ -99,7 +99,7 @@ impl IssuerClient {
         Self {
             statistics: Arc::new(SourceStatistics::new(IdentityKind::Issuer, settings.name.clone())),
             settings,
-            host,
+            egress,
             limiter: RequestLimiter::new(threads.clone()),
             threads,
             verifying,
@@ -116,7 +116,7 @@ impl IssuerClient {
     }
 
     /// Starts a fetch if `cause` justifies one now. Returns the running or last fetch; `None` for static keys.
-    pub(super) fn start_fetch(self: &Arc<Self>, cause: FetchCause) -> Option<Fetch> {
+    pub(crate) fn start_fetch(self: &Arc<Self>, cause: FetchCause) -> Option<Fetch> {
         if self.settings.jwks.is_some() {
             return None;
         }
@@ -138,7 +138,7 @@ impl IssuerClient {
         state.latest.clone()
     }
 
-    pub(super) async fn fetch(self: &Arc<Self>, cause: FetchCause) -> Result<(), ProviderError> {
+    pub(crate) async fn fetch(self: &Arc<Self>, cause: FetchCause) -> Result<(), ProviderError> {
         let Some(fetch) = self.start_fetch(cause) else { return Ok(()) };
         fetch.await
     }
@@ -160,7 +160,7 @@ impl IssuerClient {
     }
 
     async fn fetch_and_store(&self) -> Result<(), ProviderError> {
-        let found = discover(&self.host, &self.settings.endpoint).await?;
+        let found = discover(&self.egress, &self.settings.endpoint).await?;
         // Unchanged keys are stored again only to keep `fetched_at` roughly current.
         let is_stored = self.stored().is_some_and(|stored| {
             found.fetched_at < stored.fetched_at.plus_seconds(REFRESH_INTERVAL.as_secs())
@@ -170,19 +170,19 @@ impl IssuerClient {
             return Ok(());
         }
         let command = Command::ChangeIdentity(IdentityChange::StoreDiscovery(Arc::new(found)));
-        let result = self.host.environment.catalog.make(&command).await;
+        let result = self.egress.environment.catalog.make(&command).await;
         result
             .map(drop)
             .map_err(|error| ProviderError::new(format!("cannot store the fetched keys: {error}")))
     }
 
     fn stored(&self) -> Option<Arc<IssuerDiscovery>> {
-        self.host.environment.catalog.read(|catalog| catalog.discovery_of(&self.settings).cloned())
+        self.egress.environment.catalog.read(|catalog| catalog.discovery_of(&self.settings).cloned())
     }
 
     /// The keys in the catalog; an empty set until the first fetch succeeds.
-    pub(super) fn keys(&self) -> Arc<KeySet> {
-        let text = self.host.environment.catalog.read(|catalog| catalog.jwks_of(&self.settings).cloned());
+    pub(crate) fn keys(&self) -> Arc<KeySet> {
+        let text = self.egress.environment.catalog.read(|catalog| catalog.jwks_of(&self.settings).cloned());
         let Some(text) = text else { return Arc::default() };
         let mut parsed = self.parsed.lock();
         if !Arc::ptr_eq(&parsed.0, &text) {
@@ -193,7 +193,7 @@ impl IssuerClient {
     }
 
     /// Verifies the signature, and fetches the keys first if the issuer may have rotated them.
-    pub(super) async fn verify_signature(
+    pub(crate) async fn verify_signature(
         self: &Arc<Self>,
         token: &Arc<SignedJwt>,
     ) -> Result<(), TokenFailure> {
@@ -271,7 +271,7 @@ impl IssuerClient {
     /// The secret cannot be decrypted.
     pub async fn client_secret(&self) -> Result<Option<Zeroizing<String>>, ProviderError> {
         let mut secrets =
-            self.host.open_endpoint(&self.settings.endpoint).await.map_err(ProviderError::new)?;
+            open_secrets(&self.egress, &self.settings.endpoint).await.map_err(ProviderError::new)?;
         Ok(secrets.0.remove(CLIENT_SECRET))
     }
 
@@ -295,7 +295,7 @@ impl IssuerClient {
         let (this, url) = (Arc::clone(self), url.to_owned());
         let request = Box::pin(async move {
             let connection = ProviderConnection::open(
-                &this.host,
+                &this.egress,
                 &this.settings.endpoint,
                 &url,
                 headers,

@@ -1,10 +1,9 @@
-//! The `http.oauth` and `http.proxy` settings.
+//! The `http.oauth` setting.
 
+use rookery_egress::error::InvalidKey;
+use rookery_egress::url::TargetUrl;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-
-use super::url::TargetUrl;
-use crate::error::InvalidKey;
 
 /// Where the client ID and secret go in a token request.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
@@ -38,27 +37,6 @@ impl OauthKeys {
                 "oauth.token_url",
                 "must have no credentials: use client_id and client_secret",
             ))
-        } else {
-            Ok(())
-        }
-    }
-}
-
-#[derive(Debug, Clone, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct ProxyKeys {
-    pub url: TargetUrl,
-    pub username: Option<String>,
-    password: Option<IgnoredAny>,
-}
-
-impl ProxyKeys {
-    pub(super) fn check(&self) -> Result<(), InvalidKey> {
-        let url = &self.url;
-        if url.scheme() != "http" || url.user.is_some() || !url.path().is_empty() || url.has_query() {
-            Err(InvalidKey::new("proxy.url", "must be http://HOST:PORT"))
-        } else if self.username.is_some() != self.password.is_some() {
-            Err(InvalidKey::new("proxy", "must have both username and password, or neither"))
         } else {
             Ok(())
         }

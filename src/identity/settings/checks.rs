@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use rookery_egress::error::{InvalidKey, require};
 use rookery_engine::domain::authority::PER_MINUTE_DEFAULT;
 use rookery_engine::domain::catalog::{Catalog, SpaceAttributes};
 use rookery_engine::domain::id::{BrokerId, RegistryId};
@@ -11,9 +12,6 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 use smol_str::SmolStr;
-
-use crate::definition::target::require;
-use crate::error::InvalidKey;
 
 /// Maximum length of an audience, a claim's name or value, or a similar string.
 const TEXT_BYTES_MAX: usize = 1024;

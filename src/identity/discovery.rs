@@ -4,29 +4,29 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::{HeaderMap, Method};
+use rookery_egress::Egress;
 use rookery_engine::clock;
 use rookery_engine::domain::identity::{IdentityEndpoint, IssuerDiscovery};
 use rookery_engine::verify::jwks::KeySet;
 use serde_json::Value as Json;
 use smol_str::SmolStr;
 
-use super::http::{ProviderConnection, ProviderError, secure_url, within};
-use crate::host::OutputHost;
+use crate::http::{ProviderConnection, ProviderError, secure_url, within};
 
 /// The deadline of one request to an issuer.
-pub(super) const ISSUER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const ISSUER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Key sets can include certificate chains, which are not stored.
-pub(super) const ISSUER_ANSWER_BYTES_MAX: usize = 256 * 1024;
+pub(crate) const ISSUER_ANSWER_BYTES_MAX: usize = 256 * 1024;
 /// The client authentication methods that are stored.
 const AUTH_METHODS: [&str; 3] = ["client_secret_basic", "client_secret_post", "none"];
 
-pub(super) async fn discover(
-    host: &OutputHost,
+pub(crate) async fn discover(
+    egress: &Egress,
     endpoint: &IdentityEndpoint,
 ) -> Result<IssuerDiscovery, ProviderError> {
     let url = format!("{}/.well-known/openid-configuration", endpoint.url.trim_end_matches('/'));
-    let found = parse_discovery(endpoint, &get(host, endpoint, &url).await?)?;
-    let keys = KeySet::parse(&get(host, endpoint, &found.jwks_uri).await?)
+    let found = parse_discovery(endpoint, &get(egress, endpoint, &url).await?)?;
+    let keys = KeySet::parse(&get(egress, endpoint, &found.jwks_uri).await?)
         .map_err(|error| ProviderError::new(format!("{} {error}", found.jwks_uri)))?;
     Ok(IssuerDiscovery { jwks: keys.to_json().into(), ..found })
 }
@@ -66,10 +66,11 @@ pub fn parse_discovery(endpoint: &IdentityEndpoint, body: &[u8]) -> Result<Issue
     })
 }
 
-async fn get(host: &OutputHost, endpoint: &IdentityEndpoint, url: &str) -> Result<Vec<u8>, ProviderError> {
+async fn get(egress: &Egress, endpoint: &IdentityEndpoint, url: &str) -> Result<Vec<u8>, ProviderError> {
     let request = Box::pin(async {
         let connection =
-            ProviderConnection::open(host, endpoint, url, HeaderMap::new(), ISSUER_ANSWER_BYTES_MAX).await?;
+            ProviderConnection::open(egress, endpoint, url, HeaderMap::new(), ISSUER_ANSWER_BYTES_MAX)
+                .await?;
         let answer = connection.request(Method::GET, Bytes::new()).await?;
         if answer.status == 200 { Ok(answer.body) } else { Err(ProviderError::status(answer.status)) }
     });

@@ -7,31 +7,33 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_background::task;
+use rookery_egress::Egress;
+use rookery_egress::error::SettingsError;
 use rookery_engine::actors::session::external::{ExternalRoute, IdentityResolver, PasswordRequest};
 use rookery_engine::actors::session::external_refusal::ExternalRefusal;
+use rookery_engine::domain::catalog::{Catalog, Command};
 use rookery_engine::domain::connection_event::Refusal;
 use rookery_engine::domain::external_identity::ExternalIdentity;
 use rookery_engine::domain::identity::{HttpAuthenticator, Issuer};
 use rookery_engine::mqtt::reason::Reason;
-use rookery_engine::store::CatalogHandle;
+use rookery_engine::store::{CatalogHandle, StoreError};
 use rookery_engine::verify::jwt::SignedJwt;
 use smol_str::SmolStr;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
-use super::authenticator::AuthenticatorClient;
-use super::binding;
-use super::issuer::{FetchCause, IssuerClient, TokenFailure};
-use super::statistics::SourceStatistics;
-use crate::host::OutputHost;
-use crate::turns::thread_count;
+use crate::authenticator::AuthenticatorClient;
+use crate::binding;
+use crate::issuer::{FetchCause, IssuerClient, TokenFailure};
+use crate::settings::plan::{self, IdentityPlan, WantedIdentity};
+use crate::statistics::SourceStatistics;
 
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The entry point for authenticating through issuers and authenticators.
 pub struct Identities {
-    host: Arc<OutputHost>,
+    egress: Arc<Egress>,
     threads: Handle,
     verifying: Arc<Semaphore>,
     issuers: Mutex<BTreeMap<SmolStr, Arc<IssuerClient>>>,
@@ -40,16 +42,16 @@ pub struct Identities {
 
 impl Identities {
     /// Starts accepting external identities, and refreshing the keys of issuers.
-    pub(crate) fn start(host: Arc<OutputHost>, threads: &Handle) -> Arc<Self> {
+    pub fn start(egress: Arc<Egress>, threads: &Handle) -> Arc<Self> {
         let this = Arc::new(Self {
-            host,
+            egress,
             threads: threads.clone(),
-            verifying: Arc::new(Semaphore::new(2 * thread_count())),
+            verifying: Arc::new(Semaphore::new(2 * threads.metrics().num_workers())),
             issuers: Mutex::default(),
             authenticators: Mutex::default(),
         });
         let weak: Weak<Self> = Arc::downgrade(&this);
-        this.host.environment.authenticator.resolve_with(weak.clone());
+        this.egress.environment.authenticator.resolve_with(weak.clone());
         threads.spawn(task::essential("identities", async move {
             while weak.upgrade().map(|this| this.maintain()).is_some() {
                 sleep(MAINTENANCE_INTERVAL).await;
@@ -58,26 +60,45 @@ impl Identities {
         this
     }
 
-    pub(super) fn catalog(&self) -> &CatalogHandle {
-        &self.host.environment.catalog
+    /// Validates an issuer or authenticator against `catalog`, and returns the command that stores it.
+    pub async fn plan(
+        &self,
+        catalog: Catalog,
+        wanted: WantedIdentity,
+    ) -> Result<IdentityPlan, SettingsError> {
+        let egress = Arc::clone(&self.egress);
+        let planned = self.threads.spawn(async move { plan::plan(&egress, &catalog, wanted).await });
+        planned.await.map_err(|_stopped| SettingsError::NotServing)?
+    }
+
+    /// Applies a change, and returns once it is in effect on all serving nodes.
+    pub async fn change(&self, command: &Command) -> Result<(), StoreError> {
+        self.egress.change(command).await
+    }
+
+    pub(crate) fn catalog(&self) -> &CatalogHandle {
+        &self.egress.environment.catalog
     }
 
     /// The client of an issuer with exactly these settings.
     pub fn issuer(&self, settings: &Arc<Issuer>) -> Arc<IssuerClient> {
         let mut clients = self.issuers.lock();
         if clients.get(&settings.name).is_none_or(|client| client.settings != *settings) {
-            let (host, verifying) = (Arc::clone(&self.host), Arc::clone(&self.verifying));
-            let client = IssuerClient::new(Arc::clone(settings), host, self.threads.clone(), verifying);
+            let (egress, verifying) = (Arc::clone(&self.egress), Arc::clone(&self.verifying));
+            let client = IssuerClient::new(Arc::clone(settings), egress, self.threads.clone(), verifying);
             clients.insert(settings.name.clone(), Arc::new(client));
         }
         Arc::clone(&clients[&settings.name])
     }
 
-    pub(super) fn authenticator(&self, settings: &Arc<HttpAuthenticator>) -> Arc<AuthenticatorClient> {
+    pub(crate) fn authenticator(&self, settings: &Arc<HttpAuthenticator>) -> Arc<AuthenticatorClient> {
         let mut clients = self.authenticators.lock();
         if clients.get(&settings.name).is_none_or(|client| client.settings != *settings) {
-            let client =
-                AuthenticatorClient::new(Arc::clone(settings), Arc::clone(&self.host), self.threads.clone());
+            let client = AuthenticatorClient::new(
+                Arc::clone(settings),
+                Arc::clone(&self.egress),
+                self.threads.clone(),
+            );
             clients.insert(settings.name.clone(), Arc::new(client));
         }
         Arc::clone(&clients[&settings.name])
@@ -99,7 +120,7 @@ impl Identities {
         let (issuers, authenticators) = self.current();
         authenticators.iter().for_each(|client| client.clean_up());
         // Without a lease, the node may have outdated settings and could not store keys.
-        if self.host.environment.lease.epoch().is_some() {
+        if self.egress.environment.lease.epoch().is_some() {
             issuers.iter().for_each(|client| drop(client.start_fetch(FetchCause::Schedule)));
         }
     }

@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use rookery_egress::error::InvalidKey;
+use rookery_egress::settings::connection::{TlsKeys, check_headers};
+use rookery_egress::settings::resource::{TIME_UNITS, time};
 use rookery_engine::domain::amount;
 use rookery_engine::domain::identity::HttpAuthenticator;
 use rookery_engine::domain::timestamp::Timestamp;
@@ -13,9 +16,6 @@ use super::checks::{
     AdmitPolicy, SpaceResolver, admission, admission_to_json, deserialize, map_to_json, text,
 };
 use super::endpoint;
-use crate::definition::target::{TlsKeys, check_headers};
-use crate::definition::{TIME_UNITS, time};
-use crate::error::InvalidKey;
 
 const TIMEOUT_DEFAULT_MS: u64 = 3000;
 /// The timeout is capped because the client is waiting for its CONNACK.

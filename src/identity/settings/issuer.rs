@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use rookery_egress::error::{InvalidKey, require};
+use rookery_egress::settings::connection::TlsKeys;
 use rookery_engine::domain::id::FolderId;
 use rookery_engine::domain::identity::{
     BoundIdentity, IdentityEndpoint, Issuer, JWKS_BYTES_MAX, MqttBinding, RoleMapping, SingleSignOn,
@@ -21,8 +23,6 @@ use super::checks::{
     map_to_json, text, text_map,
 };
 use super::endpoint;
-use crate::definition::target::{TlsKeys, require};
-use crate::error::InvalidKey;
 
 /// Maximum number of MQTT bindings, and of role mappings, of one issuer.
 const LIST_ENTRIES_MAX: usize = 256;

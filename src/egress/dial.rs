@@ -17,12 +17,12 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use crate::definition::target::TlsKeys;
-use crate::definition::url::HostPort;
 use crate::error::InvalidKey;
 use crate::failure::{SendFailure, root_cause, tls_cause};
 use crate::reach::{OutOfReach, Reach, meant};
 use crate::secrets::Secrets;
+use crate::settings::connection::TlsKeys;
+use crate::url::HostPort;
 
 /// The timeout for name resolution, and for connecting to each address.
 const CONNECT_WAIT: Duration = Duration::from_secs(3);
@@ -39,13 +39,13 @@ static SYSTEM_AUTHORITIES: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
 });
 
 /// A connection, with or without TLS.
-pub(crate) trait TargetStream: AsyncRead + AsyncWrite + Unpin + Send {}
+pub trait TargetStream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> TargetStream for T {}
 
 /// The TLS settings of a target.
 #[derive(Clone)]
-pub(crate) struct TargetTls {
+pub struct TargetTls {
     pub config: Arc<ClientConfig>,
     server_name: Option<String>,
 }
@@ -71,7 +71,7 @@ impl TargetTls {
 }
 
 /// Explains a failed handshake, and which setting fixes it.
-pub(crate) fn tls_failure(to: &HostPort, error: &(dyn std::error::Error + 'static)) -> SendFailure {
+pub fn tls_failure(to: &HostPort, error: &(dyn std::error::Error + 'static)) -> SendFailure {
     let hint = match tls_cause(error) {
         Some(rustls::Error::InvalidCertificate(cause)) => match cause {
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
@@ -123,7 +123,7 @@ fn configure(stream: &TcpStream) -> io::Result<()> {
 
 /// Connects to one target.
 #[derive(Clone)]
-pub(crate) struct TargetDialer {
+pub struct TargetDialer {
     pub reach: Reach,
     pub members: watch::Receiver<Arc<Vec<ClusterMember>>>,
     /// `None` for a target without TLS.

@@ -5,6 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hyper::header::HeaderValue;
+use rookery_egress::Egress;
+use rookery_egress::dial::TargetTls;
+use rookery_egress::error::{InvalidKey, SettingsError, require};
+use rookery_egress::secrets::Secrets;
+use rookery_egress::settings::connection::TlsKeys;
+use rookery_egress::settings::resource::{check_name, check_size, differences};
+use rookery_egress::settings::secret_keys::{GivenSecrets, merge_secrets, take_secrets_at};
+use rookery_egress::url::TargetUrl;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Catalog, Command};
 use rookery_engine::domain::identity::{CLIENT_SECRET, IdentityEndpoint};
@@ -12,16 +20,9 @@ use rookery_engine::domain::principal::SpaceId;
 use serde_json::Value as Json;
 
 use super::checks::SpaceResolver;
+use super::endpoint::{endpoint_binding, open_secrets};
 use super::resource::{IdentityKind, IdentityResource};
 use super::{authenticator, issuer};
-use crate::definition::split::{GivenSecrets, take_secrets_at};
-use crate::definition::target::{TlsKeys, require};
-use crate::definition::url::TargetUrl;
-use crate::dial::TargetTls;
-use crate::error::{InvalidKey, OutputError};
-use crate::host::{OutputHost, endpoint_binding};
-use crate::plan::{check_name, check_size, differences, merge_secrets};
-use crate::secrets::Secrets;
 
 /// A global admin's request to create or update an issuer or authenticator.
 pub struct WantedIdentity {
@@ -66,17 +67,17 @@ fn read(
 }
 
 pub(crate) async fn plan(
-    host: &OutputHost,
+    egress: &Egress,
     catalog: &Catalog,
     mut wanted: WantedIdentity,
-) -> Result<IdentityPlan, OutputError> {
+) -> Result<IdentityPlan, SettingsError> {
     let (mut resource, given) = read(catalog, &mut wanted)?;
-    host.environment.catalog.until_writable(&resource.clone().put()).await?;
-    check_reach(host, resource.endpoint()).await?;
+    egress.environment.catalog.until_writable(&resource.clone().put()).await?;
+    check_reach(egress, resource.endpoint()).await?;
     let before = wanted.kind.find(catalog, &wanted.name);
     let stored = before.as_ref().map(|it| it.endpoint().clone()).unwrap_or_default();
     let is_same_address = endpoint_binding(&stored) == endpoint_binding(resource.endpoint());
-    let opened = host.open_endpoint(&stored).await;
+    let opened = open_secrets(egress, &stored).await;
     let (secrets, changed_secrets) = merge_secrets(&stored.secrets, opened, given, is_same_address, "")?;
     let mut changed = BTreeSet::new();
     if let Some(before) = &before {
@@ -89,7 +90,8 @@ pub(crate) async fn plan(
         Some(secrets) => {
             check_secrets(resource.endpoint(), &secrets)?;
             if !wanted.is_dry_run {
-                host.seal_endpoint(resource.endpoint_mut(), &secrets).await?;
+                let endpoint = resource.endpoint_mut();
+                endpoint.secrets = egress.seal(&secrets, &endpoint_binding(endpoint)).await?;
             }
         }
         None => resource.endpoint_mut().secrets = stored.secrets,
@@ -107,8 +109,8 @@ fn check_secrets(endpoint: &IdentityEndpoint, secrets: &Secrets) -> Result<(), I
 }
 
 /// Rejects a literal address that the node would never dial. Host names are checked at each connection.
-async fn check_reach(host: &OutputHost, endpoint: &IdentityEndpoint) -> Result<(), InvalidKey> {
+async fn check_reach(egress: &Egress, endpoint: &IdentityEndpoint) -> Result<(), InvalidKey> {
     let url = TargetUrl::try_from(endpoint.url.to_string()).ok();
     let Some(address) = url.and_then(|url| url.address.host.parse().ok()) else { return Ok(()) };
-    host.dialer(true).check(address).await.map_err(|why| InvalidKey::new("url", format!("{address} {why}")))
+    egress.dialer(true).check(address).await.map_err(|why| InvalidKey::new("url", format!("{address} {why}")))
 }

@@ -12,7 +12,7 @@ const URL_BYTES_MAX: usize = 8192;
 
 /// A host and a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct HostPort {
+pub struct HostPort {
     /// A name or an address, without brackets.
     pub host: String,
     pub port: u16,
@@ -28,7 +28,7 @@ impl fmt::Display for HostPort {
 /// A URL without a password.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(try_from = "String")]
-pub(crate) struct TargetUrl {
+pub struct TargetUrl {
     uri: Uri,
     pub address: HostPort,
     pub user: Option<String>,

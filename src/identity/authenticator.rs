@@ -7,6 +7,8 @@ use hyper::Method;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use parking_lot::Mutex;
 use ring::hmac;
+use rookery_egress::Egress;
+use rookery_egress::secrets::Secrets;
 use rookery_engine::actors::session::external::PasswordRequest;
 use rookery_engine::clock;
 use rookery_engine::domain::claims::Claims;
@@ -19,12 +21,11 @@ use serde_json::{Map, Value as Json, json};
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 
-use super::cache::{CacheDigest, ExpiringCache};
-use super::http::{ProviderAnswer, ProviderConnection, ProviderError, RequestLimiter};
-use super::statistics::SourceStatistics;
-use crate::host::OutputHost;
-use crate::identity_settings::resource::IdentityKind;
-use crate::secrets::Secrets;
+use crate::cache::{CacheDigest, ExpiringCache};
+use crate::http::{ProviderAnswer, ProviderConnection, ProviderError, RequestLimiter};
+use crate::settings::endpoint::open_secrets;
+use crate::settings::resource::IdentityKind;
+use crate::statistics::SourceStatistics;
 
 const ANSWER_BYTES_MAX: usize = 16 * 1024;
 const CACHE_ENTRIES_MAX: usize = 100_000;
@@ -34,10 +35,10 @@ const CONNECTION_IDLE_MAX: Duration = Duration::from_secs(30);
 type Verdict = Result<Option<ClaimedDevice>, ProviderError>;
 
 /// The client for one revision of an authenticator. Changing the settings therefore empties the cache.
-pub(super) struct AuthenticatorClient {
+pub(crate) struct AuthenticatorClient {
     pub settings: Arc<HttpAuthenticator>,
     pub statistics: Arc<SourceStatistics>,
-    host: Arc<OutputHost>,
+    egress: Arc<Egress>,
     limiter: RequestLimiter,
     connection: OnceCell<ProviderConnection>,
     cache_key: hmac::Key,
@@ -45,10 +46,10 @@ pub(super) struct AuthenticatorClient {
 }
 
 impl AuthenticatorClient {
-    pub fn new(settings: Arc<HttpAuthenticator>, host: Arc<OutputHost>, threads: Handle) -> Self {
+    pub fn new(settings: Arc<HttpAuthenticator>, egress: Arc<Egress>, threads: Handle) -> Self {
         Self {
             statistics: Arc::new(SourceStatistics::new(IdentityKind::Authenticator, settings.name.clone())),
-            host,
+            egress,
             limiter: RequestLimiter::new(threads),
             connection: OnceCell::new(),
             cache_key: hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>()),
@@ -106,9 +107,9 @@ impl AuthenticatorClient {
 
     async fn connect(&self) -> Result<ProviderConnection, ProviderError> {
         let endpoint = &self.settings.endpoint;
-        let secrets = self.host.open_endpoint(endpoint).await.map_err(ProviderError::new)?;
+        let secrets = open_secrets(&self.egress, endpoint).await.map_err(ProviderError::new)?;
         let headers = self.headers(&secrets)?;
-        ProviderConnection::open(&self.host, endpoint, &endpoint.url, headers, ANSWER_BYTES_MAX).await
+        ProviderConnection::open(&self.egress, endpoint, &endpoint.url, headers, ANSWER_BYTES_MAX).await
     }
 
     fn headers(&self, secrets: &Secrets) -> Result<HeaderMap, ProviderError> {

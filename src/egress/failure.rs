@@ -19,7 +19,7 @@ const HIDDEN: &str = "[secret]";
 
 /// The cause of a failure, which decides between a retry and a dead letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Blame {
+pub enum Blame {
     /// The target permanently rejects the content.
     Content,
     /// The target is unavailable, so any batch would have failed. This is the safe default, because it loses nothing.
@@ -30,7 +30,7 @@ pub(crate) enum Blame {
 
 /// A failed attempt to send.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct SendFailure {
+pub struct SendFailure {
     pub blame: Blame,
     /// The failed step, as shown by `output test`.
     pub step: &'static str,
@@ -119,7 +119,7 @@ impl Display for SendFailure {
 }
 
 /// The innermost cause of an error. Outer errors are often generic, such as "error communicating".
-pub(crate) fn root_cause(mut error: &dyn Error) -> String {
+pub fn root_cause(mut error: &dyn Error) -> String {
     while let Some(source) = error.source() {
         error = source;
     }
@@ -127,7 +127,7 @@ pub(crate) fn root_cause(mut error: &dyn Error) -> String {
 }
 
 /// The TLS error among the causes of an error.
-pub(crate) fn tls_cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
+pub fn tls_cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
     // `source` of an I/O error skips the error that it wraps.
     match error.downcast_ref::<io::Error>() {
         Some(wrapper) => tls_cause(wrapper.get_ref()?),

@@ -17,10 +17,10 @@ use rookery_engine::domain::principal::Principal;
 use rookery_engine::store::fresh_id;
 use rookery_engine::verify::jwt::{InvalidJwt, SignedJwt};
 
-use super::binding;
-use super::id_token::check_id_token;
-use super::issuer::{FetchCause, IssuerClient};
-use super::sources::Identities;
+use crate::binding;
+use crate::id_token::check_id_token;
+use crate::issuer::{FetchCause, IssuerClient};
+use crate::sources::Identities;
 
 /// The result of one step of a test.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -7,17 +7,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::Method;
 use hyper::header::{ACCEPT, HeaderMap, HeaderValue};
+use rookery_egress::Egress;
+use rookery_egress::dial::{TargetDialer, TargetTls};
+use rookery_egress::secrets::Secrets;
+use rookery_egress::settings::connection::TlsKeys;
+use rookery_egress::url::TargetUrl;
+use rookery_egress::web::WebClient;
 use rookery_engine::domain::identity::IdentityEndpoint;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::definition::target::TlsKeys;
-use crate::definition::url::TargetUrl;
-use crate::dial::{TargetDialer, TargetTls};
-use crate::host::OutputHost;
-use crate::secrets::Secrets;
-use crate::targets::web::WebClient;
+use crate::settings::endpoint::open_secrets;
 
 /// Concurrent requests from one node to one source.
 const RUNNING_MAX: usize = 64;
@@ -30,15 +31,15 @@ const PENDING_MAX: usize = 1024;
 pub struct ProviderError(String);
 
 impl ProviderError {
-    pub(super) fn new(problem: impl Display) -> Self {
+    pub(crate) fn new(problem: impl Display) -> Self {
         Self(problem.to_string())
     }
 
-    pub(super) fn stopping() -> Self {
+    pub(crate) fn stopping() -> Self {
         Self::new("the node is stopping")
     }
 
-    pub(super) fn status(status: u16) -> Self {
+    pub(crate) fn status(status: u16) -> Self {
         let hint = if (300..400).contains(&status) { " (redirects are not followed)" } else { "" };
         Self(format!("unexpected HTTP status {status}{hint}"))
     }
@@ -52,8 +53,8 @@ pub struct ProviderAnswer {
     pub body: Vec<u8>,
 }
 
-/// Limits the requests to one source, and runs them on the outputs' threads.
-pub(super) struct RequestLimiter {
+/// Limits the requests to one source, and runs them on the runtime for outgoing connections.
+pub(crate) struct RequestLimiter {
     threads: Handle,
     running: Arc<Semaphore>,
     pending: Arc<Semaphore>,
@@ -87,7 +88,7 @@ impl RequestLimiter {
     }
 }
 
-pub(super) async fn within<T>(
+pub(crate) async fn within<T>(
     limit: Duration,
     request: impl Future<Output = Result<T, ProviderError>>,
 ) -> Result<T, ProviderError> {
@@ -97,21 +98,21 @@ pub(super) async fn within<T>(
 }
 
 /// Parses the URL of a source, or one from its discovery document, which must not downgrade HTTPS to HTTP.
-pub(super) fn secure_url(endpoint: &IdentityEndpoint, text: &str) -> Result<TargetUrl, ProviderError> {
+pub(crate) fn secure_url(endpoint: &IdentityEndpoint, text: &str) -> Result<TargetUrl, ProviderError> {
     let url = TargetUrl::try_from(text.to_owned()).map_err(ProviderError)?;
     let is_secure = url.scheme() == "https" || url.is_secure() && endpoint.url.starts_with("http://");
     if is_secure { Ok(url) } else { Err(ProviderError::new("must use HTTPS")) }
 }
 
 /// A client of one URL of a source.
-pub(super) struct ProviderConnection {
+pub(crate) struct ProviderConnection {
     pub web: WebClient,
     answer_bytes_max: usize,
 }
 
 impl ProviderConnection {
     pub async fn open(
-        host: &OutputHost,
+        egress: &Egress,
         endpoint: &IdentityEndpoint,
         url: &str,
         mut headers: HeaderMap,
@@ -119,14 +120,15 @@ impl ProviderConnection {
     ) -> Result<Self, ProviderError> {
         // Fetching keys must keep working if only the OAuth client secret cannot be decrypted, as after a restore.
         let secrets = match endpoint.certificate {
-            Some(_) => host.open_endpoint(endpoint).await.map_err(ProviderError::new)?,
+            Some(_) => open_secrets(egress, endpoint).await.map_err(ProviderError::new)?,
             None => Secrets::default(),
         };
         let url = secure_url(endpoint, url)?;
         let is_same_host = secure_url(endpoint, &endpoint.url)?.address.host == url.address.host;
         let configure = if is_same_host { TargetTls::new } else { TargetTls::for_other_host };
         let tls = (url.scheme() == "https").then(|| configure(&TlsKeys::from(endpoint), &secrets));
-        let dialer = TargetDialer { tls: tls.transpose().map_err(ProviderError::new)?, ..host.dialer(true) };
+        let dialer =
+            TargetDialer { tls: tls.transpose().map_err(ProviderError::new)?, ..egress.dialer(true) };
         headers.entry(ACCEPT).or_insert(HeaderValue::from_static("application/json"));
         Ok(Self {
             web: WebClient::new(&url, headers, dialer, None).reading_up_to(answer_bytes_max),

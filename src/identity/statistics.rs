@@ -8,8 +8,8 @@ use rookery_engine::clock;
 use rookery_engine::mqtt::reason::Reason;
 use smol_str::SmolStr;
 
-use super::http::ProviderError;
-use crate::identity_settings::resource::IdentityKind;
+use crate::http::ProviderError;
+use crate::settings::resource::IdentityKind;
 
 const LOG_TARGET: &str = "rookery::identity";
 /// An authenticator is called only when clients connect, so an old failure says nothing about its current state.
@@ -38,7 +38,7 @@ pub struct SourceStatistics {
 }
 
 impl SourceStatistics {
-    pub(super) fn new(kind: IdentityKind, name: SmolStr) -> Self {
+    pub(crate) fn new(kind: IdentityKind, name: SmolStr) -> Self {
         Self {
             kind,
             name,
@@ -48,7 +48,7 @@ impl SourceStatistics {
         }
     }
 
-    pub(super) fn count_connect(&self, code: Reason) {
+    pub(crate) fn count_connect(&self, code: Reason) {
         let counter = match code {
             Reason::Success => &self.counters.accepted,
             Reason::ServerUnavailable => &self.counters.unavailable,
@@ -57,7 +57,7 @@ impl SourceStatistics {
         counter.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn count_request(&self, error: Option<&ProviderError>) {
+    pub(crate) fn count_request(&self, error: Option<&ProviderError>) {
         let now = clock::monotonic();
         *self.failure.lock() = error.map(|error| (now, error.clone()));
         let Some(error) = error else {

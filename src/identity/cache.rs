@@ -5,10 +5,10 @@ use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
 /// Keys are digests, so that they have a fixed size and reveal no password.
-pub(super) type CacheDigest = [u8; 32];
+pub(crate) type CacheDigest = [u8; 32];
 
 /// Entries expire a fixed time after they were added. A full cache evicts its oldest entry.
-pub(super) struct ExpiringCache<T> {
+pub(crate) struct ExpiringCache<T> {
     lifetime: Duration,
     entries_max: usize,
     entries: HashMap<CacheDigest, T>,

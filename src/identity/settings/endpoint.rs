@@ -1,12 +1,14 @@
 //! The `url` and `tls` settings of an issuer or authenticator.
 
+use rookery_egress::Egress;
+use rookery_egress::error::{InvalidKey, require};
+use rookery_egress::secrets::{KeyRingError, Secrets};
+use rookery_egress::settings::connection::{TlsKeys, check_url};
+use rookery_egress::url::TargetUrl;
 use rookery_engine::domain::identity::IdentityEndpoint;
 use serde_json::{Value as Json, json};
 
 use super::checks::text;
-use crate::definition::target::{TlsKeys, check_url, require};
-use crate::definition::url::TargetUrl;
-use crate::error::InvalidKey;
 
 /// Parses a URL that passwords, tokens or authorization codes may be sent to.
 pub(super) fn secure_url(key: &str, url: &str) -> Result<TargetUrl, InvalidKey> {
@@ -40,4 +42,17 @@ pub(super) fn to_json(endpoint: &IdentityEndpoint, keys: &mut Json) {
     for (parent, key) in endpoint.secrets.keys().filter_map(|key| key.split_once('.')) {
         keys[parent][key] = json!({ "set": true });
     }
+}
+
+/// The destination that an endpoint's secrets are bound to, so that they cannot be redirected to another server.
+pub(crate) fn endpoint_binding(endpoint: &IdentityEndpoint) -> String {
+    format!("identity {} {}", endpoint.url, endpoint.server_name.as_deref().unwrap_or_default())
+}
+
+/// Decrypts the secrets of an endpoint.
+pub(crate) async fn open_secrets(
+    egress: &Egress,
+    endpoint: &IdentityEndpoint,
+) -> Result<Secrets, KeyRingError> {
+    egress.open(&endpoint.secrets, &endpoint_binding(endpoint)).await
 }

@@ -1,5 +1,4 @@
-//! The network side of external identities. It is in this package because it shares the outputs' HTTP client, address
-//! restrictions, secrets and threads.
+//! External identities: the [`settings`] of JWT issuers and authentication services, and the requests to them.
 //!
 //! Reading order: `http` makes bounded requests; `discovery` fetches an issuer's keys; `issuer` keeps them current and
 //! verifies tokens; `binding` turns a token into an MQTT identity; `authenticator` calls a service, and `cache` holds
@@ -17,6 +16,7 @@ mod discovery;
 mod http;
 mod id_token;
 mod issuer;
+pub mod settings;
 mod sources;
 mod statistics;
 
