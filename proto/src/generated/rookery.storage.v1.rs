@@ -529,7 +529,7 @@ impl ::prost::Name for ApiToken {
     }
 }
 /// The stored message of a topic.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StoredMessage {
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
@@ -547,6 +547,9 @@ pub struct StoredMessage {
     /// The message properties in MQTT 5 encoding. From format 2 on.
     #[prost(bytes = "bytes", tag = "7")]
     pub properties: ::prost::bytes::Bytes,
+    /// The publishing connection's claims. From format 5 on.
+    #[prost(message, optional, tag = "8")]
+    pub claims: ::core::option::Option<LabelClaims>,
 }
 impl ::prost::Name for StoredMessage {
     const NAME: &'static str = "StoredMessage";
@@ -907,7 +910,7 @@ pub struct Session {
 }
 /// Nested message and enum types in `Session`.
 pub mod session {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Credential {
         /// SHA-256 of the DER form.
         #[prost(bytes, tag = "6")]
@@ -985,7 +988,7 @@ impl ::prost::Name for IdentitySource {
     }
 }
 /// The binding through which a client with an external identity has connected.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExternalCredential {
     #[prost(message, optional, tag = "1")]
     pub source: ::core::option::Option<IdentitySource>,
@@ -994,6 +997,9 @@ pub struct ExternalCredential {
     pub binding_digest: ::prost::bytes::Bytes,
     #[prost(bool, tag = "3")]
     pub is_adopted: bool,
+    /// From format 5 on. If absent, the session has all labels of its device.
+    #[prost(message, optional, tag = "4")]
+    pub labels: ::core::option::Option<LabelClaims>,
 }
 impl ::prost::Name for ExternalCredential {
     const NAME: &'static str = "ExternalCredential";
@@ -1003,6 +1009,25 @@ impl ::prost::Name for ExternalCredential {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.storage.v1.ExternalCredential".into()
+    }
+}
+/// The labels that a connection's token or authenticator supplied.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LabelClaims {
+    #[prost(message, repeated, tag = "1")]
+    pub present: ::prost::alloc::vec::Vec<Pair>,
+    /// The keys whose claim was missing or invalid.
+    #[prost(string, repeated, tag = "2")]
+    pub missing: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for LabelClaims {
+    const NAME: &'static str = "LabelClaims";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.LabelClaims".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.LabelClaims".into()
     }
 }
 /// How to handle a rejected publish when the client cannot be sent a reason code.
@@ -1345,7 +1370,7 @@ impl ::prost::Name for ExternalApplicant {
     }
 }
 /// A device that connects through an issuer or authenticator.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExternalRecord {
     #[prost(string, tag = "1")]
     pub device_id: ::prost::alloc::string::String,
@@ -1354,6 +1379,9 @@ pub struct ExternalRecord {
     /// The labels that an authenticator has set.
     #[prost(string, repeated, tag = "3")]
     pub label_keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The labels that were copied from claims. From format 5 on.
+    #[prost(message, repeated, tag = "4")]
+    pub copied_labels: ::prost::alloc::vec::Vec<Pair>,
 }
 /// Nested message and enum types in `ExternalRecord`.
 pub mod external_record {
@@ -4910,7 +4938,7 @@ impl ::prost::Name for IdempotencyRecord {
     }
 }
 /// A stored message of a topic space.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SpaceMessage {
     #[prost(message, optional, tag = "1")]
     pub space: ::core::option::Option<Space>,

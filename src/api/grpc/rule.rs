@@ -2,6 +2,7 @@
 
 use rookery_engine::domain::catalog::{Catalog, Change, Device, Rejection, SetRules};
 use rookery_engine::domain::id::RegistryId;
+use rookery_engine::domain::label_source::LabelSource;
 use rookery_engine::domain::permission::{Action, custom_rights};
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::domain::resolve::{self, TopicOptions};
@@ -137,7 +138,9 @@ impl<'a> PermissionCheck<'a> {
         let principal = self.principal();
         let granted = match resolve::filter(&principal, filter, self.catalog, self.topics) {
             Err(refusal) if refusal.is_malformed() => return Err(FieldViolation::new("subscribe", refusal)),
-            granted => granted.ok().filter(|interest| !self.catalog.cannot_match(&principal, interest)),
+            granted => granted
+                .ok()
+                .filter(|interest| !self.catalog.cannot_match(&principal, &LabelSource::Device, interest)),
         };
         let Some(interest) = granted else {
             let right = self.deciding_rule(Action::Subscribe, filter, |_| false);

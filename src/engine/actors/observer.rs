@@ -113,8 +113,15 @@ impl ApplyObserver for Observer {
             Event::AttachmentChanged { session } => self.attachment_changed(session),
             Event::SharedSubscriptionChanged { session } => {
                 self.shared_subscription_changed(catalog, QueueId::of(session.id));
+                let space = self.spaces.space(&session.principal.space());
+                // The permissions depend on the claims of all members.
+                if session.principal.device().is_some()
+                    && let Some(group) = catalog.shared_subscription(session.id)
+                {
+                    space.select_custom(session.id, catalog.custom_selection(&group.session));
+                }
                 // Routes cache the members, so invalidate them.
-                self.spaces.space(&session.principal.space()).names_changed();
+                space.names_changed();
             }
             Event::PersistentSessionEnded { session } => {
                 self.remove_subscriptions(session);

@@ -20,6 +20,7 @@ use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::{Catalog, Command, MailboxChange, Rejection};
 use crate::domain::device_command::{CommandId, MailboxCommand, MailboxUse, PAYLOAD_BYTES_MAX};
 use crate::domain::kind::Kind;
+use crate::domain::label_source::LabelSource;
 use crate::domain::placement::home_of_message;
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueuedMessage;
@@ -112,7 +113,7 @@ pub async fn publish(
     // Before the route is looked up: a route found without a lease may be stale.
     let epoch = epoch(environment).await.ok_or(PublisherError::Fenced)?;
     let space = environment.spaces.space(&principal.space());
-    let route = lookup::compute(&environment.catalog, &space, principal, topic)?;
+    let route = lookup::compute(&environment.catalog, &space, principal, &LabelSource::Device, topic)?;
     if let (Principal::Broker(_), Some(rate)) = (principal, environment.settings.broker_rate)
         && !space.admits(rate, now_ns())
     {

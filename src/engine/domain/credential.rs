@@ -10,6 +10,7 @@ use smol_str::SmolStr;
 
 use super::external_credential::ExternalCredential;
 use super::id::{PasswordId, TokenId};
+use super::label_source::LabelSource;
 use super::timestamp::Timestamp;
 
 /// Minimum password length in characters, as in Yandex IoT Core.
@@ -116,6 +117,18 @@ pub enum CredentialReference {
     Token(TokenId),
     /// A JWT, or a password that an authentication service accepted. From format 4 on.
     External(Arc<ExternalCredential>),
+}
+
+impl CredentialReference {
+    /// The labels that topic rules see for a session with this credential.
+    #[inline]
+    pub fn labels(&self) -> &LabelSource {
+        match self {
+            Self::Certificate(_) | Self::Password(_) => &LabelSource::Operator,
+            Self::Token(_) => &LabelSource::Device,
+            Self::External(credential) => &credential.labels,
+        }
+    }
 }
 
 /// Why a password is rejected. The password itself is never part of the error.

@@ -2,6 +2,8 @@
 
 use smol_str::SmolStr;
 
+use super::label_source::LabelSource;
+
 /// The service that authenticated an external identity.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum IdentitySource {
@@ -20,4 +22,6 @@ pub struct ExternalCredential {
     pub binding_digest: [u8; 32],
     /// Whether the client may use its device only because of `adopt: true`.
     pub is_adopted: bool,
+    /// The labels that the client proved. [`LabelSource::Device`] for a backend, and before format 5.
+    pub labels: LabelSource,
 }

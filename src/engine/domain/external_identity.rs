@@ -1,7 +1,5 @@
 //! Maps a verified JWT, or the response of an authentication service, to the identity that a client connects as.
 
-use std::collections::BTreeMap;
-
 use sha2::{Digest as _, Sha256};
 use smol_str::SmolStr;
 
@@ -10,6 +8,7 @@ use super::external_credential::{ExternalCredential, IdentitySource};
 use super::hex;
 use super::id::{DeviceId, RegistryId, is_value_character};
 use super::identity::{BoundIdentity, HttpAuthenticator, Issuer, MqttBinding};
+use super::label_source::{LabelClaims, LabelSource};
 use super::labels::Labels;
 use super::name::{DESCRIPTION_CHARACTERS_MAX, NAME_CHARACTERS_MAX, check_name};
 use super::plain_text::one_line;
@@ -28,7 +27,7 @@ pub struct ClaimedDevice {
     /// The description for a new device: the subject, if the name is derived from it.
     pub description: SmolStr,
     /// Valid labels to set or, without a value, to remove.
-    pub labels: BTreeMap<SmolStr, Option<SmolStr>>,
+    pub labels: LabelClaims,
 }
 
 impl ClaimedDevice {
@@ -145,7 +144,12 @@ fn credential<'a>(source: IdentitySource, settings: impl Iterator<Item = &'a str
         digest.update((setting.len() as u64).to_be_bytes());
         digest.update(setting);
     }
-    ExternalCredential { source, binding_digest: digest.finalize().into(), is_adopted: false }
+    ExternalCredential {
+        source,
+        binding_digest: digest.finalize().into(),
+        is_adopted: false,
+        labels: LabelSource::Device,
+    }
 }
 
 #[cfg(test)]

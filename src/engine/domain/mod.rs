@@ -14,7 +14,7 @@
 //! * shared resources: the [`fairness`] rule, and [`memory`] thresholds;
 //! * device management: [`device_command`], [`twin`], and provisioning by a CA ([`authority`], [`device_naming`]);
 //! * external authentication: an [`identity`] source supplies [`claims`], which map to an [`external_identity`], whose
-//!   session has an [`external_credential`];
+//!   session has an [`external_credential`] with a [`label_source`];
 //! * reporting and formatting: [`monitoring`], [`lifecycle`], [`connection_event`], [`missing_rule`], [`plain_text`],
 //!   [`amount`], [`hex`].
 //!
@@ -63,6 +63,7 @@ pub mod external_credential;
 pub mod external_identity;
 pub mod fairness;
 pub mod identity;
+pub mod label_source;
 pub mod labels;
 pub mod log_options;
 pub mod memory;

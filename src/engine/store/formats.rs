@@ -3,7 +3,7 @@
 
 use super::catalog::CatalogHandle;
 use super::error::StoreError;
-use super::wire::{FORMAT_4, SESSIONS_FORMAT};
+use super::wire::{FORMAT_4, FORMAT_5, SESSIONS_FORMAT};
 use crate::domain::authority::Authority;
 use crate::domain::catalog::{
     Catalog, Change, Command, MailboxStep, ProvisioningChange, PutEntity, SessionSettings,
@@ -46,6 +46,11 @@ impl CatalogHandle {
     /// Whether the cluster writes format 4 or a later one.
     pub fn writes_format_4(&self) -> bool {
         self.proposer().format() >= FORMAT_4
+    }
+
+    /// Whether the cluster writes format 5 or a later one.
+    pub fn writes_format_5(&self) -> bool {
+        self.proposer().format() >= FORMAT_5
     }
 
     /// The session expiry of a new registry or broker. During an upgrade it is 0, as in the older release.

@@ -12,7 +12,7 @@ use crate::domain::catalog::{
     Catalog, ChangeSubscriptions, CloseSession, Command, LogPosition, OpenSession, Outcome, Page,
     PageRequest, SessionFilter, WillKey,
 };
-use crate::domain::permission::{Action, custom_rights};
+use crate::domain::label_source::LabelSource;
 use crate::domain::principal::Principal;
 use crate::domain::queue::copies::each_partition;
 use crate::domain::session::{Session, SessionId};
@@ -43,10 +43,10 @@ pub struct ChangedSubscriptions {
 impl CatalogHandle {
     /// Rechecks a subscriber's permission for a message that was permitted when it was queued. Only permissions on a
     /// registry's custom topics can change.
-    pub fn may_still_read(&self, principal: &Principal, topic: &str) -> bool {
+    pub fn may_still_read(&self, principal: &Principal, labels: &LabelSource, topic: &str) -> bool {
         topic.starts_with('$')
             || matches!(principal, Principal::Broker(_))
-            || self.read(|catalog| custom_rights(principal, catalog).allow(Action::Subscribe, topic))
+            || self.read(|catalog| catalog.may_read(principal, labels, topic))
     }
 
     /// Proposes to open a session, without waiting. See [`Self::set_permanent_async`] for `on_done`. After an error

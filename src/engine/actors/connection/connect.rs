@@ -500,7 +500,9 @@ impl ConnectionActor {
 
     /// Logs a forbidden last will topic at CONNECT. Otherwise the user would notice only when the last will is due.
     fn check_will(&self, identity: &ClientIdentity, topic: &str) {
-        let decide = |catalog: &Catalog| resolve::publish(&identity.principal, topic, catalog);
+        let decide = |catalog: &Catalog| {
+            resolve::publish(&identity.principal, topic, &catalog.with_labels(identity.credential.labels()))
+        };
         if self.environment.catalog.read(decide).is_err() {
             self.environment.event_log.will_not_allowed(identity, topic);
         }

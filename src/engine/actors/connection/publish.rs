@@ -226,7 +226,8 @@ impl LiveSession {
         if let Some(route) = self.last_route.as_ref().filter(|route| route.is_current(topic, &self.space)) {
             return Ok(Rc::clone(route));
         }
-        let route = lookup::find(&environment.catalog, shard, &self.space, &self.identity.principal, topic)?;
+        let (principal, labels) = (&self.identity.principal, self.identity.credential.labels());
+        let route = lookup::find(&environment.catalog, shard, &self.space, principal, labels, topic)?;
         self.last_route = Some(Rc::clone(&route));
         Ok(route)
     }

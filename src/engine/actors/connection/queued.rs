@@ -254,7 +254,11 @@ impl LiveSession {
         let outlived = || next.has_begun().then(|| queued.properties_with_expiry(1));
         let properties = queued.properties_at(shard.time()).or_else(outlived).ok_or(DropReason::Expired)?;
         let (topic, name) = queued.topic_and_name().ok_or(DropReason::Damaged)?;
-        if !environment.catalog.may_still_read(&self.identity.principal, topic) {
+        if !environment.catalog.may_still_read(
+            &self.identity.principal,
+            self.identity.credential.labels(),
+            topic,
+        ) {
             return Err(DropReason::Forbidden);
         }
         let Some(outbox) = shard.get(target) else { return Ok(None) };

@@ -17,6 +17,7 @@ use crate::actors::shard::link::BacklogState;
 use crate::actors::shard::{self, ShardState, flusher};
 use crate::actors::space_actor::messages::Subscribed;
 use crate::domain::catalog::{Catalog, DueMessage, RetainedReader, StoredMessage};
+use crate::domain::label_source::LabelSource;
 use crate::domain::principal::SpaceId;
 use crate::domain::subscription::SubscriptionOptions;
 use crate::mqtt::packet::subscribe::RetainHandling;
@@ -38,10 +39,10 @@ pub struct CatchUp {
 
 impl CatchUp {
     /// Must be called before the SUBSCRIBE is proposed.
-    pub(super) fn new(environment: &Environment, shard: &mut ShardState) -> Self {
+    pub(super) fn new(environment: &Environment, shard: &mut ShardState, labels: &LabelSource) -> Self {
         let held_from_index = environment.catalog.read(Catalog::applied_index);
         flusher::drain_inbox(shard);
-        Self { reader: RetainedReader::default(), held_from_index, has_used_window: false }
+        Self { reader: RetainedReader::new(labels.clone()), held_from_index, has_used_window: false }
     }
 
     /// Stops sending retained messages for a filter.

@@ -49,7 +49,10 @@ impl LiveSession {
         context: &Context<ConnectionActor>,
     ) -> Flow {
         self.note(shard, Activity::Subscribe);
-        let begun = self.catch_up.is_none().then(|| Box::new(CatchUp::new(environment, shard)));
+        let begun = self
+            .catch_up
+            .is_none()
+            .then(|| Box::new(CatchUp::new(environment, shard, self.identity.credential.labels())));
         let asked = packet.requests().map(|request| FilterRequest {
             filter: request.filter.into(),
             options: SubscriptionOptions {

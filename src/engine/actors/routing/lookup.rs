@@ -20,6 +20,7 @@ use crate::actors::space::{Space, SpaceEpochs};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::Catalog;
 use crate::domain::index::{Matches, NameGroup};
+use crate::domain::label_source::LabelSource;
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueueId;
 use crate::domain::queue::copies::{self, is_queued};
@@ -43,6 +44,7 @@ thread_local! {
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct RouteKey {
     publisher: Principal,
+    labels: LabelSource,
     topic: Box<str>,
 }
 
@@ -55,9 +57,10 @@ pub fn find(
     shard: &ShardState,
     space: &Space,
     principal: &Principal,
+    labels: &LabelSource,
     topic: &str,
 ) -> Result<Rc<Route>, PublishRefusal> {
-    let key = RouteKey { publisher: principal.clone(), topic: topic.into() };
+    let key = RouteKey { publisher: principal.clone(), labels: labels.clone(), topic: topic.into() };
     CACHE.with_borrow_mut(|cache| {
         // Hash the key only once, even on a miss: hashing costs as much as finding a subscriber.
         let cached = cache.entry(key);
@@ -67,7 +70,7 @@ pub fn find(
             return Ok(Rc::clone(cached.get()));
         }
         shard.handle().counters.route_misses.add(1);
-        let route = Rc::new(compute(catalog, space, principal, topic)?);
+        let route = Rc::new(compute(catalog, space, principal, labels, topic)?);
         cached.insert_entry(Rc::clone(&route));
         if cache.len() > CACHED_ROUTES_MAX {
             cache.clear();
@@ -84,10 +87,11 @@ pub fn compute(
     catalog: &CatalogHandle,
     space: &Space,
     principal: &Principal,
+    labels: &LabelSource,
     topic: &str,
 ) -> Result<Route, PublishRefusal> {
     catalog.read(|catalog| {
-        let canonical = resolve::publish(principal, topic, catalog)?;
+        let canonical = resolve::publish(principal, topic, &catalog.with_labels(labels))?;
         let retains = canonical.is_custom() && catalog.keeps_retained(&space.id);
         let mailbox = catalog.mailbox_use(&space.id, &canonical);
         let is_logged = canonical.is_permanent() || mailbox.is_some();

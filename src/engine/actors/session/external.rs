@@ -19,6 +19,7 @@ use crate::domain::external_credential::{ExternalCredential, IdentitySource};
 use crate::domain::external_identity::{ExternalApplicant, ExternalIdentity, ExternalTarget};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::identity::{HttpAuthenticator, Issuer};
+use crate::domain::label_source::LabelSource;
 use crate::domain::principal::Principal;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::reason::Reason;
@@ -205,11 +206,15 @@ impl ExternalLogins {
         route: &ExternalRoute,
         address: IpAddr,
     ) -> Result<(Principal, CredentialReference), ExternalRefusal> {
+        let mut credential = identity.credential.clone();
         let (principal, is_adopted) = match &identity.target {
             ExternalTarget::Backend(principal) => (principal.clone(), false),
             ExternalTarget::Device(registry, device) => {
+                if self.catalog.writes_format_5() {
+                    credential.labels = LabelSource::of_claims(device.labels.clone());
+                }
                 let applicant = ExternalApplicant {
-                    credential: identity.credential.clone(),
+                    credential: credential.clone(),
                     device: device.clone(),
                     fresh_id: DeviceId::new(fresh_id()),
                     at: clock::now(),
@@ -224,7 +229,7 @@ impl ExternalLogins {
                 (Principal::Device { device: plan.device, registry: registry.clone() }, plan.is_adopted)
             }
         };
-        let credential = ExternalCredential { is_adopted, ..identity.credential.clone() };
+        let credential = ExternalCredential { is_adopted, ..credential };
         let credential = CredentialReference::External(Arc::new(credential));
         self.catalog
             .read(|catalog| admission::admitted(catalog, &principal, &credential))

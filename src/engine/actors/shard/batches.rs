@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 use super::inbox::Recorded;
 use crate::actors::address::slot::{LocalSlot, PendingSlot};
 use crate::actors::space::shared_subscriptions::{ConnectedMember, LiveSharedSubscriptions};
+use crate::domain::label_source::LabelSource;
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueueId;
 use crate::domain::queue::command::QueueBatch;
@@ -86,6 +87,8 @@ pub(super) struct SharedSubscriptionContext {
 pub(super) struct SharedSubscriptionConsumer {
     pub(super) feed: SharedSubscriptionFeed,
     pub(super) principal: Principal,
+    /// The labels that all members have. Updated together with `members`.
+    pub(super) labels: LabelSource,
     pub(super) members: Vec<ConnectedMember>,
     pub(super) turn: usize,
     /// The last request to each partition.
@@ -100,6 +103,7 @@ impl SharedSubscriptionConsumer {
         Self {
             feed,
             principal,
+            labels: LabelSource::Operator,
             members: Vec::new(),
             turn: 0,
             requests: BTreeMap::new(),

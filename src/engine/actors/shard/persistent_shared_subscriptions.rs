@@ -55,13 +55,17 @@ impl PersistentSharedSubscriptions<'_> {
         // The leaders release the messages that a consumer held in an epoch that has ended.
         let ended = known.take_if(|known| epoch.is_some_and(|epoch| epoch != known.feed.epoch()));
         self.shard.bytes -= ended.map_or(0, |ended| ended.feed.waiting_bytes());
+        let labels = group.as_ref().map(|group| group.labels.clone()).unwrap_or_default();
         let new = || {
             let (group, epoch) = group.filter(|group| group.partitions > 0).zip(epoch)?;
             let feed = SharedSubscriptionFeed::new(id, group.partitions, rand::random(), epoch);
             Some(SharedSubscriptionConsumer::new(feed, group.principal.clone()))
         };
         if let Some(consumer) = known.or_else(new) {
-            self.shard.groups.consumers.insert(id, SharedSubscriptionConsumer { members, ..consumer });
+            self.shard
+                .groups
+                .consumers
+                .insert(id, SharedSubscriptionConsumer { labels, members, ..consumer });
             self.with_consumer(id, |_| {});
         }
     }
@@ -317,7 +321,9 @@ impl PersistentSharedSubscriptions<'_> {
         let properties = queued.properties_at(self.shard.time()).ok_or(DropReason::Expired)?;
         let (topic, name) = queued.topic_and_name().ok_or(DropReason::Damaged)?;
         let context = self.shard.groups.context.as_ref();
-        if !context.is_some_and(|context| context.catalog.may_still_read(&consumer.principal, topic)) {
+        if !context.is_some_and(|context| {
+            context.catalog.may_still_read(&consumer.principal, &consumer.labels, topic)
+        }) {
             return Err(DropReason::Forbidden);
         }
         let message =

@@ -8,6 +8,7 @@ use parking_lot::RwLock;
 
 use crate::actors::address::slot::OutboxSlot;
 use crate::domain::catalog::{Catalog, SharedSubscription};
+use crate::domain::label_source::LabelSource;
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueueId;
 use crate::domain::session::SessionId;
@@ -35,6 +36,8 @@ pub struct LiveSharedSubscription {
     pub id: QueueId,
     /// The identity that the members connect with.
     pub principal: Principal,
+    /// The labels that all members have.
+    pub labels: LabelSource,
     /// The number of queues, one per partition; 0 if the subscription is not persistent.
     pub partitions: u16,
     /// The connected members in join order, which is the same on all nodes.
@@ -61,6 +64,7 @@ impl LiveSharedSubscription {
         Self {
             id: QueueId::of(group.session.id),
             principal: group.session.principal.clone(),
+            labels: catalog.subscriber_labels(&group.session),
             partitions: group.queued_since.map_or(0, |_| catalog.partition_count()),
             members: group.members.iter().filter_map(member).collect(),
             turn: AtomicUsize::new(turn),

@@ -82,7 +82,8 @@ fn interest_of(
         }
         Some((_, filter)) => filter,
     };
-    resolve::filter(&session.principal, filter, catalog, topics).map_err(|refusal| match refusal {
+    let names = catalog.with_labels(session.credential.labels());
+    resolve::filter(&session.principal, filter, &names, topics).map_err(|refusal| match refusal {
         SubscribeRefusal::Malformed(_) | SubscribeRefusal::TooLong { .. } => SubscriptionFault::Malformed,
         SubscribeRefusal::UnknownDevice => SubscriptionFault::UnknownDevice,
         SubscribeRefusal::NothingReadable | SubscribeRefusal::UnreadableAlias => {
@@ -149,7 +150,7 @@ impl SpaceActor {
         let mut resolve_all = |catalog: &Catalog| {
             let resolve_one = |filter| {
                 let interest = interest_of(session, filter, catalog, options)?;
-                if catalog.cannot_match(principal, &interest) {
+                if catalog.cannot_match(principal, session.credential.labels(), &interest) {
                     unmatchable.push(filter);
                 }
                 Ok(interest)

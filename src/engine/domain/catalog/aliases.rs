@@ -9,6 +9,7 @@ use super::state::Catalog;
 use crate::domain::alias::{self, ALIASES_PER_DEVICE_MAX};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::interest::Interest;
+use crate::domain::label_source::LabelSource;
 use crate::domain::names::Names;
 use crate::domain::permission::{Side, custom_rights};
 use crate::domain::principal::Principal;
@@ -109,10 +110,10 @@ impl Catalog {
 impl Catalog {
     /// Whether a subscription cannot currently match any readable topic or alias. The check is cheap for any filter,
     /// and returns `false` when in doubt.
-    pub fn cannot_match(&self, reader: &Principal, interest: &Interest) -> bool {
+    pub fn cannot_match(&self, reader: &Principal, labels: &LabelSource, interest: &Interest) -> bool {
         let literal = interest.filter().split(['+', '#']).next().unwrap_or_default();
         interest.depends_on_aliases()
-            && !self.selects_custom_topics(reader, interest.filter())
+            && !self.selects_custom_topics(reader, labels, interest.filter())
             && match reader {
                 Principal::Broker(_) => false,
                 Principal::Registry(registry) => {
@@ -131,13 +132,14 @@ impl Catalog {
 
 impl Catalog {
     /// Whether `reader` may read some of the custom topics that a filter matches.
-    fn selects_custom_topics(&self, reader: &Principal, filter: &str) -> bool {
-        match custom_rights(reader, self) {
+    fn selects_custom_topics(&self, reader: &Principal, labels: &LabelSource, filter: &str) -> bool {
+        let names = self.with_labels(labels);
+        match custom_rights(reader, &names) {
             Rights::Nothing => false,
             Rights::Everything => true,
             Rights::Device(_) => {
                 let subscription = std::iter::once((filter, QoS::AtMostOnce));
-                custom_selection(reader, subscription, self).is_some_and(|selection| !selection.is_empty())
+                custom_selection(reader, subscription, &names).is_some_and(|selection| !selection.is_empty())
             }
         }
     }

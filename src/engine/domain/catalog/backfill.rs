@@ -108,7 +108,7 @@ impl Catalog {
             let permanent =
                 permanent.into_iter().flat_map(|it| it.filters).map(|it| (it.filter().into(), Some(it)));
             let custom = if self.keeps_retained(&space) {
-                patterns(self, principal, &filter.into())
+                patterns(&self.with_labels(session.credential.labels()), principal, &filter.into())
             } else {
                 Vec::new()
             };

@@ -9,6 +9,7 @@ use smol_str::SmolStr;
 
 use super::session_settings::SessionSettings;
 use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, RegistryId};
+use crate::domain::label_source::LabelClaims;
 use crate::domain::labels::Labels;
 use crate::domain::log_options::LogOptions;
 use crate::domain::refused_publish::RefusedPublish;
@@ -217,4 +218,6 @@ pub struct StoredMessage {
     pub at: Timestamp,
     /// Set only if a device published the message to a custom topic.
     pub publisher: Option<DeviceId>,
+    /// The claims of the publishing connection, with which its permission is rechecked. From format 5 on.
+    pub claims: Option<Arc<LabelClaims>>,
 }

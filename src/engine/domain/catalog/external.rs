@@ -17,6 +17,7 @@ use crate::domain::external_credential::{ExternalCredential, IdentitySource};
 use crate::domain::external_identity::{ExternalApplicant, authenticator_credential, binding_credential};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::identity::{BoundIdentity, DeviceAdmission, MqttBinding};
+use crate::domain::label_source::{LabelClaims, LabelSource};
 use crate::domain::labels::Labels;
 use crate::domain::session::CloseCause;
 use crate::domain::timestamp::Timestamp;
@@ -105,11 +106,11 @@ impl Catalog {
 
     /// Ends the sessions whose binding or authenticator was removed or changed. Persistent sessions stay.
     pub(super) fn end_unbound_sessions(&mut self, events: &mut Vec<Event>) {
-        // A whole fleet shares a few credentials, so each is checked once.
+        // A whole fleet shares a few bindings, so each is checked once.
         let mut is_unbound = HashMap::new();
         let unbound = self.sessions.iter().filter(|session| match &session.credential {
             CredentialReference::External(credential) => *is_unbound
-                .entry(Arc::clone(credential))
+                .entry((&credential.source, credential.binding_digest, credential.is_adopted))
                 .or_insert_with(|| self.admission_of(credential).is_err()),
             _ => false,
         });
@@ -155,7 +156,7 @@ impl Catalog {
         }
 
         let before = device.and_then(|device| self.external_record(&device.id)).cloned().unwrap_or_default();
-        let mut record = ExternalRecord { owner, label_keys: before.label_keys.clone() };
+        let mut record = ExternalRecord { owner, ..before.clone() };
         let mut edits = claimed.labels.clone();
         if matches!(credential.source, IdentitySource::Authenticator(_)) {
             let current =
@@ -164,7 +165,12 @@ impl Catalog {
                 edits.entry(key).or_default();
             }
         }
-        let labels = device.map_or(&Labels::default(), |device| &device.labels).edited(&edits)?;
+        let no_labels = Labels::default();
+        let current = device.map_or(&no_labels, |device| &device.labels);
+        if credential.labels != LabelSource::Device {
+            self.track_copied_labels(registry, current, is_adopted, &mut record, &mut edits);
+        }
+        let labels = current.edited(&edits)?;
         Ok(ExternalPlan {
             device: device.map_or(&applicant.fresh_id, |device| &device.id).clone(),
             is_change: record != before || device.is_none_or(|device| device.labels != labels),
@@ -172,6 +178,46 @@ impl Catalog {
             is_adopted,
             record,
             rested_at,
+        })
+    }
+
+    /// Records which labels are copies of claims after `edits`, and removes the copies that no source supplies anymore.
+    fn track_copied_labels(
+        &self,
+        registry: &RegistryId,
+        current: &Labels,
+        is_adopted: bool,
+        record: &mut ExternalRecord,
+        edits: &mut LabelClaims,
+    ) {
+        let mut copied = Vec::new();
+        for (key, value) in edits.iter().filter_map(|(key, value)| Some((key, value.as_deref()?))) {
+            // A claim that only repeats an operator's label must not take it away from the device's own credentials.
+            let is_repeated = current.get(key) == Some(value) && record.copied_labels.get(key) != Some(value);
+            if !(is_adopted && is_repeated) {
+                copied.push((key.clone(), value.into()));
+            }
+        }
+        for (key, value) in record.copied_labels.iter() {
+            if edits.contains_key(key) || current.get(key) != Some(value) {
+                continue;
+            }
+            if record.label_keys.contains(key) || self.is_label_bound(registry, key) {
+                copied.push((key.into(), value.into()));
+            } else {
+                edits.insert(key.into(), None);
+            }
+        }
+        record.copied_labels = Labels::from_checked(copied);
+    }
+
+    /// Whether any binding to the registry has this key in `labels_from`.
+    fn is_label_bound(&self, registry: &RegistryId, key: &str) -> bool {
+        self.issuers().flat_map(|issuer| &issuer.mqtt).any(|binding| match &binding.identity {
+            BoundIdentity::Device { admission, labels_from, .. } => {
+                admission.registry == *registry && labels_from.contains_key(key)
+            }
+            BoundIdentity::Registry(_) | BoundIdentity::Broker(_) => false,
         })
     }
 
@@ -251,6 +297,9 @@ impl Catalog {
                 UpdateDevice { id: id.clone(), attributes, topic_aliases: None, disabled: None },
                 events,
             )?;
+            if self.external_record(&id).is_some_and(|before| before.copied_labels != record.copied_labels) {
+                events.push(Event::RightsChanged { registry: registry.clone(), device: Some(id.clone()) });
+            }
         }
         self.provisioning.get_or_insert(registry).external.put(id, record);
         Ok(())

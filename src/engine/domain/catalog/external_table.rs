@@ -7,6 +7,7 @@ use smol_str::SmolStr;
 
 use crate::domain::external_credential::IdentitySource;
 use crate::domain::id::DeviceId;
+use crate::domain::labels::Labels;
 use crate::domain::timestamp::Timestamp;
 
 /// The external identity that a device belongs to.
@@ -27,6 +28,9 @@ pub struct ExternalRecord {
     pub owner: Option<ExternalOwner>,
     /// The labels that an authenticator set last time. They are removed when its answer no longer has them.
     pub label_keys: BTreeSet<SmolStr>,
+    /// The labels that were copied from claims, from format 5 on. Topic rules ignore a label of the device while it has
+    /// the value listed here.
+    pub copied_labels: Labels,
 }
 
 /// The records of one registry.

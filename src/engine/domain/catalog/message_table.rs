@@ -197,7 +197,11 @@ impl Messages {
 impl StoredMessage {
     /// The size that counts toward the byte quota.
     pub fn counted_bytes(&self) -> u64 {
-        (self.topic.len() + self.payload.len() + self.properties.len()) as u64 + MESSAGE_OVERHEAD_BYTES
+        let claims = self.claims.iter().flat_map(|claims| claims.iter());
+        let claim_bytes: usize =
+            claims.map(|(key, value)| key.len() + value.as_deref().map_or(0, str::len)).sum();
+        (self.topic.len() + self.payload.len() + self.properties.len() + claim_bytes) as u64
+            + MESSAGE_OVERHEAD_BYTES
     }
 
     /// When the message expires, if it has an expiry interval.
@@ -332,6 +336,7 @@ mod tests {
             offset: 0,
             at: Timestamp::default(),
             publisher: None,
+            claims: None,
         };
         topics.into_iter().map(|topic| (Arc::from(topic), Arc::new(message(topic)))).collect()
     }

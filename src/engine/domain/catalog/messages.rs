@@ -15,6 +15,7 @@ use super::state::{Catalog, not_found};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::fairness::SharedResource;
 use crate::domain::id::DeviceId;
+use crate::domain::label_source::LabelSource;
 use crate::domain::names::Names as _;
 use crate::domain::principal::SpaceId;
 use crate::domain::timestamp::Timestamp;
@@ -126,7 +127,9 @@ impl Catalog {
             )
         });
         item.as_ref().map_or(Ok(()), |item| self.spool.check_room(item))?;
-        let (topic, index) = (self.store_message(position, &input)?, position.index);
+        let connection = input.publisher.as_ref().and(input.origin).and_then(|id| self.sessions.get(id));
+        let labels = connection.map(|it| it.credential.labels().clone()).unwrap_or_default();
+        let (topic, index) = (self.store_message(position, &input, &labels)?, position.index);
         if let Some(tag) = tag {
             Arc::make_mut(self.seen.entry(tag.publisher.session()).or_default()).insert(&tag);
         }
@@ -143,6 +146,7 @@ impl Catalog {
         &mut self,
         LogPosition { index, offset }: LogPosition,
         input: &SetPermanent,
+        publisher_labels: &LabelSource,
     ) -> Result<CanonicalTopic, Rejection> {
         let SetPermanent { space, topic, payload, properties, qos, at, publisher, .. } = input.clone();
         let canonical = self.storable_topic(&space, &topic, publisher.as_ref())?;
@@ -152,7 +156,8 @@ impl Catalog {
         }
         // This is safe even if the command is then rejected, because expired messages are already invisible.
         self.remove_expired_messages(at);
-        let message = StoredMessage { topic, payload, properties, qos, index, offset, at, publisher };
+        let claims = publisher_labels.claims().filter(|_| publisher.is_some()).cloned();
+        let message = StoredMessage { topic, payload, properties, qos, index, offset, at, publisher, claims };
         if message.payload.is_empty() {
             self.change_messages(&space, |messages| messages.remove(&space, &message.topic));
         } else {

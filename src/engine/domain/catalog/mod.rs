@@ -23,7 +23,7 @@
 //! * device commands: the [`mailbox`] ([`mailbox_table`]) stores them, [`handover`] assigns them to connections, and
 //!   [`mailbox_load`] applies backpressure;
 //! * provisioning: CAs ([`authorities`]) and the devices that they register ([`provisioning`]); issuers and
-//!   authenticators ([`identities`]) and their clients ([`external`], [`external_table`]);
+//!   authenticators ([`identities`]) and their clients ([`external`], [`external_table`], [`session_labels`]);
 //! * outgoing data: [`outputs`], and [`lifecycle`] events;
 //! * fairness: [`accounting`] fills the [`usage_table`], and [`sharing`] enforces shares and folder quotas;
 //! * queries: [`query`], [`listing`] by [`page`], [`device_search`], [`session_query`], [`stored_query`].
@@ -82,6 +82,7 @@ mod query;
 mod registries;
 mod retained;
 mod rules;
+mod session_labels;
 mod session_query;
 mod session_settings;
 mod session_table;

@@ -147,7 +147,10 @@ impl Catalog {
             Persistence { expiry_s, connection: Some(connection.id), attached, left_at: None, subscribed };
         self.persistent.insert(Arc::clone(&session), Arc::new(state));
         // The index records whether each subscriber supports properties, so a new MQTT version requires reindexing.
-        if known.is_some_and(|(before, _)| before.version != session.version) {
+        // So do different claims, which change the permissions.
+        if known.is_some_and(|(before, _)| {
+            before.version != session.version || before.credential.labels() != session.credential.labels()
+        }) {
             let all: Vec<_> =
                 session.subscriptions.iter().map(|(it, options)| (SmolStr::new(it), options)).collect();
             let session = Arc::clone(&session);

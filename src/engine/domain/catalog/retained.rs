@@ -17,7 +17,9 @@ use smol_str::SmolStr;
 use super::command::LogPosition;
 use super::entity::StoredMessage;
 use super::state::Catalog;
-use crate::domain::permission::{Action, custom_rights};
+use crate::domain::label_source::LabelSource;
+use crate::domain::names::Names;
+use crate::domain::permission::custom_rights;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::resolve::{self, custom_selection};
 use crate::domain::rights::Rights;
@@ -31,6 +33,7 @@ const OVERTAKEN_TOPICS_MAX: usize = 250_000;
 /// The position of one session in the retained messages of its space.
 #[derive(Debug, Default)]
 pub struct RetainedReader {
+    labels: LabelSource,
     /// The subscriptions that still have messages to read, by filter.
     subscriptions: BTreeMap<SmolStr, Subscription>,
     /// The next topic of each pattern, with the pattern's filter and index. Each pattern starts at the empty topic,
@@ -64,6 +67,11 @@ pub struct DueMessage<'a> {
 }
 
 impl RetainedReader {
+    /// A reader for a session with these labels.
+    pub fn new(labels: LabelSource) -> Self {
+        Self { labels, ..Self::default() }
+    }
+
     /// Whether everything was read.
     pub fn is_empty(&self) -> bool {
         self.next.is_empty()
@@ -82,7 +90,7 @@ impl RetainedReader {
         self.remove(filter);
         self.newest = position;
         let beginning: Arc<str> = Arc::from("");
-        let patterns = patterns(catalog, reader, filter);
+        let patterns = patterns(&catalog.with_labels(&self.labels), reader, filter);
         if patterns.is_empty() {
             return;
         }
@@ -130,7 +138,7 @@ impl RetainedReader {
             |it: &&Subscription| stored <= it.position && overtaken.is_none_or(|at| *at < it.position);
         let granted: Vec<_> = granted.filter(is_due).map(|it| it.granted).collect();
         let qos = granted.iter().map(|it| it.qos).max()?.min(message.qos);
-        let may_read = custom_rights(reader, catalog).allow(Action::Subscribe, topic);
+        let may_read = catalog.may_read(reader, &self.labels, topic);
         if !may_read || !is_valid(catalog, &space, message) {
             return None;
         }
@@ -167,16 +175,16 @@ impl RetainedReader {
 }
 
 /// Narrows a filter to the custom topics that `reader` may read under the current rules.
-pub(super) fn patterns(catalog: &Catalog, reader: &Principal, filter: &SmolStr) -> Vec<SmolStr> {
+pub(super) fn patterns(names: &impl Names, reader: &Principal, filter: &SmolStr) -> Vec<SmolStr> {
     if filter.starts_with('$') {
         return Vec::new();
     }
-    match custom_rights(reader, catalog) {
+    match custom_rights(reader, names) {
         Rights::Nothing => Vec::new(),
         Rights::Everything => vec![filter.clone()],
         Rights::Device(_) => {
             let subscription = std::iter::once((filter.as_str(), QoS::AtMostOnce));
-            let selection = custom_selection(reader, subscription, catalog).unwrap_or_default();
+            let selection = custom_selection(reader, subscription, names).unwrap_or_default();
             selection.into_iter().map(|(pattern, _)| pattern).collect()
         }
     }
@@ -191,5 +199,7 @@ pub(super) fn is_valid(catalog: &Catalog, space: &SpaceId, message: &StoredMessa
         Some(device) => Principal::Device { device, registry },
         None => Principal::Registry(registry),
     };
-    resolve::publish(&publisher, &message.topic, catalog).is_ok_and(|topic| topic.is_custom())
+    let labels = message.claims.clone().map_or(LabelSource::Device, LabelSource::Claims);
+    resolve::publish(&publisher, &message.topic, &catalog.with_labels(&labels))
+        .is_ok_and(|topic| topic.is_custom())
 }

@@ -11,6 +11,7 @@ use super::rejection::Rejection;
 use super::session_table::Sessions;
 use super::state::Catalog;
 use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::label_source::LabelSource;
 use crate::domain::permission::{Action, custom_rights};
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::resolve::{self, CustomSelection};
@@ -68,13 +69,20 @@ impl Catalog {
 
     /// The custom topic patterns that a device's session receives under the topic rules. Empty for other sessions.
     pub fn custom_selection(&self, session: &Session) -> CustomSelection {
-        resolve::custom_selection(&session.principal, session.grants(), self).unwrap_or_default()
+        let labels = self.subscriber_labels(session);
+        resolve::custom_selection(&session.principal, session.grants(), &self.with_labels(&labels))
+            .unwrap_or_default()
+    }
+
+    /// Whether a subscriber with these labels may read a custom topic.
+    pub fn may_read(&self, reader: &Principal, labels: &LabelSource, topic: &str) -> bool {
+        custom_rights(reader, &self.with_labels(labels)).allow(Action::Subscribe, topic)
     }
 
     /// Whether a session exists and may read a custom topic.
     pub fn may_read_custom(&self, session: SessionId, topic: &str) -> bool {
         self.session(session)
-            .is_some_and(|it| custom_rights(&it.principal, self).allow(Action::Subscribe, topic))
+            .is_some_and(|it| self.may_read(&it.principal, &self.subscriber_labels(it), topic))
     }
 
     /// The sessions of one device of a registry, or of all its devices: connections, persistent sessions, and shared

@@ -136,9 +136,11 @@ impl Catalog {
         if delay_s > 0 && !matches!(will.stage, WillStage::Delayed(_)) {
             return self.wills.set_stage(&will, WillStage::Delayed(now.plus_seconds(delay_s.into())));
         }
+        let resolved =
+            resolve::publish(&will.principal, &will.will.topic, &self.with_labels(will.credential.labels()));
         let fate = if admitted(self, &will.principal, &will.credential).is_err() {
             WillFate::Withdrawn
-        } else if let Ok(topic) = resolve::publish(&will.principal, &will.will.topic, self) {
+        } else if let Ok(topic) = resolved {
             self.publish_will(&will, topic, position, now, events)
         } else {
             WillFate::Refused
@@ -169,7 +171,8 @@ impl Catalog {
             publisher: pending.principal.device().filter(|_| topic.is_custom()).cloned(),
         };
         // The will is delivered even if a quota prevents storing it.
-        let is_stored = (retain || topic.is_permanent()) && self.store_message(position, &message).is_ok();
+        let is_stored = (retain || topic.is_permanent())
+            && self.store_message(position, &message, pending.credential.labels()).is_ok();
         let mut misses_queues = false;
         let is_wanted =
             is_stored || will.qos != QoS::AtMostOnce || self.outputs_of(&message.space).next().is_some();

@@ -6,15 +6,24 @@ use super::sample;
 use crate::domain::catalog::admission::NotAdmitted;
 use crate::domain::catalog::{Command, IdentityChange, OpenSession, ProvisioningChange};
 use crate::domain::credential::CredentialReference;
+use crate::domain::external_credential::ExternalCredential;
 use crate::domain::external_identity::{ClaimedDevice, ExternalApplicant, authenticator_credential};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::identity::{DeviceAdmission, HttpAuthenticator, IdentityEndpoint};
+use crate::domain::label_source::LabelSource;
 use crate::domain::principal::Principal;
 use crate::domain::timestamp::Timestamp;
-use crate::store::wire::{self, FORMAT_4};
+use crate::store::wire::{self, FORMAT_4, FORMAT_5};
 
 #[test]
 fn every_state_reads_back_and_a_changed_authenticator_admits_no_earlier_client() {
+    check_states(FORMAT_4, LabelSource::Device);
+    check_states(FORMAT_5, LabelSource::Operator);
+    let claims = [("site".into(), Some("riga".into())), ("floor".into(), None)];
+    check_states(FORMAT_5, LabelSource::of_claims(claims.into()));
+}
+
+fn check_states(format: u32, labels: LabelSource) {
     let registry = RegistryId::new("r1");
     let first = HttpAuthenticator {
         name: "meters".into(),
@@ -33,7 +42,7 @@ fn every_state_reads_back_and_a_changed_authenticator_admits_no_earlier_client()
         cache_ms: 0,
     };
     let second = HttpAuthenticator { revision: 2, username_prefix: "other".into(), ..first.clone() };
-    let credential = authenticator_credential(&first);
+    let credential = ExternalCredential { labels, ..authenticator_credential(&first) };
     let put = |settings| Command::ChangeIdentity(IdentityChange::PutAuthenticator(Arc::new(settings)));
     let admit = |fresh_id: &str, site: &str| {
         let applicant = ExternalApplicant {
@@ -56,13 +65,13 @@ fn every_state_reads_back_and_a_changed_authenticator_admits_no_earlier_client()
     let commands = [put(first), admit("d8", "riga"), admit("d9", "oslo"), open.clone(), put(second)];
     for (command, index) in commands.into_iter().zip(200..) {
         assert_eq!(
-            sample::decode_up_to(wire::encode_command(&command, FORMAT_4), FORMAT_4).as_ref(),
+            sample::decode_up_to(wire::encode_command(&command, format), format).as_ref(),
             Ok(&command)
         );
         state.apply(index, command, &mut Vec::new()).unwrap();
         let mut bytes = Vec::new();
-        wire::write_snapshot(&state, FORMAT_4, &mut bytes).unwrap();
-        assert_eq!(wire::read_snapshot(&mut &bytes[..], FORMAT_4).unwrap(), state, "after entry {index}");
+        wire::write_snapshot(&state, format, &mut bytes).unwrap();
+        assert_eq!(wire::read_snapshot(&mut &bytes[..], format).unwrap(), state, "after entry {index}");
     }
     assert_eq!((state.device("d8").unwrap().labels.get("site"), state.device("d9")), (Some("oslo"), None));
     for (late, index) in [admit("d9", "riga"), open].into_iter().zip(300..) {

@@ -4,12 +4,14 @@ use bytes::Bytes;
 use pb::identity_source::Source;
 use rookery_proto::rookery::storage::v1 as pb;
 
-use super::resource::{digest, time};
+use super::resource::{digest, pair, pair_from_wire, time};
 use super::{WireError, required};
 use crate::domain::catalog::{ExternalOwner, ExternalRecord, ProvisioningItem};
 use crate::domain::external_credential::{ExternalCredential, IdentitySource};
 use crate::domain::external_identity::{ClaimedDevice, ExternalApplicant};
 use crate::domain::id::DeviceId;
+use crate::domain::label_source::{LabelClaims, LabelSource};
+use crate::domain::labels::Labels;
 
 pub(super) fn source_to_wire(source: &IdentitySource) -> pb::IdentitySource {
     let source = match source {
@@ -31,6 +33,11 @@ pub(super) fn credential_to_wire(credential: &ExternalCredential) -> pb::Externa
         source: Some(source_to_wire(&credential.source)),
         binding_digest: Bytes::copy_from_slice(&credential.binding_digest),
         is_adopted: credential.is_adopted,
+        labels: match &credential.labels {
+            LabelSource::Device => None,
+            LabelSource::Operator => Some(pb::LabelClaims::default()),
+            LabelSource::Claims(claims) => Some(claims_to_wire(claims)),
+        },
     }
 }
 
@@ -39,7 +46,24 @@ pub(super) fn credential_from_wire(wire: pb::ExternalCredential) -> Result<Exter
         source: source_from_wire(wire.source)?,
         binding_digest: digest(&wire.binding_digest, "binding digest")?,
         is_adopted: wire.is_adopted,
+        labels: wire.labels.map(claims_from_wire).map_or(LabelSource::Device, LabelSource::of_claims),
     })
+}
+
+pub(super) fn claims_to_wire(claims: &LabelClaims) -> pb::LabelClaims {
+    let mut wire = pb::LabelClaims::default();
+    for (key, value) in claims {
+        match value {
+            Some(value) => wire.present.push(pair(key, value)),
+            None => wire.missing.push(key.to_string()),
+        }
+    }
+    wire
+}
+
+pub(super) fn claims_from_wire(wire: pb::LabelClaims) -> LabelClaims {
+    let present = wire.present.into_iter().map(pair_from_wire).map(|(key, value)| (key, Some(value)));
+    present.chain(wire.missing.into_iter().map(|key| (key.into(), None))).collect()
 }
 
 pub(super) fn applicant_to_wire(applicant: &ExternalApplicant) -> pb::ExternalApplicant {
@@ -77,6 +101,7 @@ pub(super) fn record_to_wire(device: &DeviceId, record: &ExternalRecord) -> pb::
             is_created: owner.is_created,
         }),
         label_keys: record.label_keys.iter().map(ToString::to_string).collect(),
+        copied_labels: record.copied_labels.iter().map(|(key, value)| pair(key, value)).collect(),
     }
 }
 
@@ -85,8 +110,9 @@ pub(super) fn record_from_wire(wire: pb::ExternalRecord) -> Result<ProvisioningI
         source_from_wire(source).map(|source| ExternalOwner { source, name: name.into(), is_created })
     });
     let label_keys = wire.label_keys.into_iter().map(Into::into).collect();
+    let copied_labels = Labels::from_checked(wire.copied_labels.into_iter().map(pair_from_wire));
     Ok(ProvisioningItem::External(
         DeviceId::new(wire.device_id),
-        ExternalRecord { owner: owner.transpose()?, label_keys },
+        ExternalRecord { owner: owner.transpose()?, label_keys, copied_labels },
     ))
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use rookery_proto::rookery::storage::v1 as pb;
 use smol_str::SmolStr;
 
+use super::external::{claims_from_wire, claims_to_wire};
 use super::persistent::{settings_from_wire, settings_to_wire};
 use super::{MQTT_5_FORMAT, WireError, required};
 use crate::domain::catalog::{
@@ -397,6 +398,7 @@ pub(super) fn message_to_wire(message: &StoredMessage) -> pb::StoredMessage {
         index: message.index,
         at: message.at.nanoseconds,
         publisher: publisher_to_wire(message.publisher.as_ref()),
+        claims: message.claims.as_deref().map(claims_to_wire),
         properties: message.properties.clone(),
     }
 }
@@ -414,6 +416,7 @@ pub(super) fn message_from_wire(message: pb::StoredMessage) -> Result<StoredMess
         index: message.index,
         at: time(message.at),
         publisher: publisher_from_wire(message.publisher),
+        claims: message.claims.map(claims_from_wire).map(Arc::new),
     })
 }
 

@@ -174,6 +174,7 @@ fn unsendable_characters_stored_by_older_releases_are_not_sent() {
         offset: 0,
         at: Timestamp::default(),
         publisher: None,
+        claims: None,
     };
     let sent = |message: StoredMessage| message.sendable_at(Timestamp::default());
     assert_eq!(sent(stored("rooms/attic\r", b"")), None);
