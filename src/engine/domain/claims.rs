@@ -7,17 +7,51 @@ use serde_json::{Map, Value};
 /// Claims whose string value is a space-separated list: `scope` (RFC 8693, section 4.2) and Entra ID's `scp`.
 const SPACE_SEPARATED: [&str; 2] = ["scope", "scp"];
 
+/// How much of a claim an error message quotes.
+const DESCRIBED_CHARACTERS_MAX: usize = 200;
+
+/// Claims that users can often edit, each with the flag that says whether the provider has verified the value.
+const VERIFIED_BY: [(&str, &str); 2] =
+    [("email", "email_verified"), ("phone_number", "phone_number_verified")];
+
 /// The payload of a token.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Claims(pub Map<String, Value>);
 
 impl Claims {
-    /// Looks a claim up by its exact name, and then as a dotted path such as `realm_access.roles`.
+    /// Looks a claim up by its exact name, and then as a dotted path such as `realm_access.roles`. An unverified claim
+    /// counts as missing.
     pub fn get(&self, name: &str) -> Option<&Value> {
-        self.0.get(name).or_else(|| {
-            let (first, rest) = name.split_once('.')?;
-            rest.split('.').try_fold(self.0.get(first)?, |value, key| value.get(key))
+        self.0.get(name).or_else(|| find_path(&self.0, name)).filter(|_| !self.is_unverified(name))
+    }
+
+    fn is_unverified(&self, name: &str) -> bool {
+        VERIFIED_BY.iter().any(|(claim, flag)| {
+            *claim == name && self.text(flag).is_some_and(|text| text.eq_ignore_ascii_case("false"))
         })
+    }
+
+    /// A claim's shortened value, or the reason why it has none, for error messages.
+    pub fn describe(&self, name: &str) -> String {
+        match self.get(name) {
+            Some(value) => value.to_string().chars().take(DESCRIBED_CHARACTERS_MAX).collect(),
+            None if self.0.contains_key(name) => "not verified".to_owned(),
+            None => "missing".to_owned(),
+        }
+    }
+
+    /// Adds the claims of a UserInfo response that the token lacks. A verification flag is only ever combined with the
+    /// value that it refers to.
+    pub fn complete_with(&mut self, mut user_info: Self) {
+        for (claim, flag) in VERIFIED_BY {
+            let (own, other) = (self.0.get(claim), user_info.0.get(claim));
+            if own.is_some() && own != other {
+                user_info.0.remove(flag);
+            } else if own.is_none() && other.is_some() && !self.is_unverified(claim) {
+                self.0.remove(flag);
+            }
+        }
+        merge_missing(&mut self.0, user_info.0);
     }
 
     /// A claim that is a string, an integer or a boolean, as text.
@@ -53,13 +87,32 @@ impl Claims {
         self.0.get("iss")?.as_str()
     }
 
-    /// The claim `aud`, which is a string or a list of strings.
+    /// The claim `aud`, which is a string or a list of strings. Amazon Cognito's access tokens have `client_id`
+    /// instead.
     pub fn audiences(&self) -> impl Iterator<Item = &str> {
-        let values = self.0.get("aud").map_or(&[][..], |value| match value {
-            Value::Array(items) => items.as_slice(),
-            single => std::slice::from_ref(single),
-        });
+        let values =
+            self.0.get("aud").or_else(|| self.0.get("client_id")).map_or(&[][..], |value| match value {
+                Value::Array(items) => items.as_slice(),
+                single => std::slice::from_ref(single),
+            });
         values.iter().filter_map(Value::as_str)
+    }
+}
+
+/// Follows a dotted path. A key at any level may itself contain dots, as in `kubernetes.io.namespace`.
+fn find_path<'a>(object: &'a Map<String, Value>, path: &str) -> Option<&'a Value> {
+    path.match_indices('.')
+        .find_map(|(dot, _)| find_path(object.get(&path[..dot])?.as_object()?, &path[dot + 1..]))
+        .or_else(|| object.get(path))
+}
+
+fn merge_missing(target: &mut Map<String, Value>, source: Map<String, Value>) {
+    for (name, value) in source {
+        match (target.entry(name).or_insert(Value::Null), value) {
+            (Value::Object(inner), Value::Object(more)) => merge_missing(inner, more),
+            (slot, value) if slot.is_null() => *slot = value,
+            _ => {}
+        }
     }
 }
 
@@ -82,11 +135,32 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_unverified_address_is_missing_in_the_token_and_in_user_info() {
+        // A user could get a role by typing somebody else's address into their own profile.
+        let claims = |value: &Value| Claims(value.as_object().unwrap().clone());
+        let address = |email: &str, flag: Value| json!({"email": email, "email_verified": flag});
+        for (token, user_info, expected) in [
+            (json!({"email": "a"}), json!({}), Some("a")),
+            (address("a", json!(false)), json!({}), None),
+            (address("a", json!("False")), address("b", json!(true)), None),
+            (json!({"email": "a"}), address("b", json!(false)), Some("a")),
+            (json!({"email_verified": true}), address("b", json!(false)), None),
+            (json!({"email_verified": false}), json!({"email": "b"}), None),
+            (json!({}), address("b", json!(true)), Some("b")),
+        ] {
+            let mut merged = claims(&token);
+            merged.complete_with(claims(&user_info));
+            assert_eq!(merged.text("email").as_deref(), expected, "{token} {user_info}");
+        }
+    }
+
+    #[test]
     fn require_matches_values_lists_scopes_and_paths() {
         let payload = json!({
             "scope": "openid mqtt", "scp": "read write", "name": "a b", "email_verified": true, "level": 3,
             "realm_access": {"roles": ["operator"]}, "https://example.com/roles": ["admin"],
             "a.b": "exact", "a": {"b": "nested"}, "empty": null,
+            "kubernetes.io": {"namespace": "iot", "pod": {"app.name": "ingest"}}, "kubernetes": {"io": 1},
         });
         let claims = Claims(serde_json::from_value(payload).unwrap());
         for (name, value, expected) in [
@@ -104,6 +178,8 @@ mod tests {
             ("realm_access.roles", "operator", true),
             ("realm_access", "operator", false),
             ("https://example.com/roles", "admin", true),
+            ("kubernetes.io.namespace", "iot", true),
+            ("kubernetes.io.pod.app.name", "ingest", true),
             ("a.b", "exact", true),
             ("a.b", "nested", false),
             ("empty", "null", false),
