@@ -45,6 +45,6 @@ pub fn to_value<M: Name>(keys: &M) -> Result<Value, CliError> {
 /// # Errors
 /// If the file cannot be read, or is not a set of public keys.
 pub fn jwks_from_file(path: &Path) -> std::io::Result<Json> {
-    let keys = KeySet::parse(file::text(path)?.as_bytes()).map_err(file::invalid)?;
+    let keys = KeySet::parse_static(&file::text(path)?).map_err(file::invalid)?;
     Ok(json!({ "json": keys.to_json() }))
 }

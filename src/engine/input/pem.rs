@@ -46,7 +46,7 @@ pub struct Section<'a> {
 
 impl Section<'_> {
     /// Decodes the Base64 body.
-    fn decode(&self) -> Option<Vec<u8>> {
+    pub fn decode(&self) -> Option<Vec<u8>> {
         let digits: String = self.body?.split_ascii_whitespace().collect();
         BASE64.decode(digits).ok()
     }

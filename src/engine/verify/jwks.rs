@@ -2,14 +2,20 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::signature::{
-    ECDSA_P256_SHA256_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256, RSA_PSS_2048_8192_SHA256,
-    RsaPublicKeyComponents, UnparsedPublicKey,
-};
+use ring::signature::{self as algorithms, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::{Value, json};
+use x509_parser::prelude::{FromDer as _, X509Certificate};
+use x509_parser::public_key::PublicKey;
+use x509_parser::x509::SubjectPublicKeyInfo;
+
+use super::public_key::{self, KeyKind};
+use crate::input::pem;
 
 /// Maximum number of usable keys in a set.
 pub const SIGNING_KEYS_MAX: usize = 64;
+/// Maximum number of signature checks for one token. Only a token or key without `kid` needs more than one.
+pub(super) const KEYS_TRIED_MAX: usize = 8;
+const SUPPORTED_KEYS: &str = "RSA with 2048 to 8192 bits, P-256, P-384 or Ed25519";
 const KEY_ID_BYTES_MAX: usize = 256;
 /// The SEC 1 prefix of a point with both coordinates.
 const UNCOMPRESSED_POINT: u8 = 4;
@@ -25,6 +31,16 @@ pub enum JwtAlgorithm {
     Es256,
     /// Ed25519.
     EdDsa,
+    /// RSASSA-PKCS1-v1_5 with SHA-384.
+    Rs384,
+    /// RSASSA-PKCS1-v1_5 with SHA-512.
+    Rs512,
+    /// RSASSA-PSS with SHA-384.
+    Ps384,
+    /// RSASSA-PSS with SHA-512.
+    Ps512,
+    /// ECDSA on P-384 with SHA-384.
+    Es384,
 }
 
 impl JwtAlgorithm {
@@ -34,6 +50,11 @@ impl JwtAlgorithm {
             "RS256" => Some(Self::Rs256),
             "PS256" => Some(Self::Ps256),
             "ES256" => Some(Self::Es256),
+            "RS384" => Some(Self::Rs384),
+            "RS512" => Some(Self::Rs512),
+            "PS384" => Some(Self::Ps384),
+            "PS512" => Some(Self::Ps512),
+            "ES384" => Some(Self::Es384),
             "EdDSA" | "Ed25519" => Some(Self::EdDsa),
             _ => None,
         }
@@ -45,7 +66,24 @@ impl JwtAlgorithm {
             Self::Rs256 => "RS256",
             Self::Ps256 => "PS256",
             Self::Es256 => "ES256",
+            Self::Rs384 => "RS384",
+            Self::Rs512 => "RS512",
+            Self::Ps384 => "PS384",
+            Self::Ps512 => "PS512",
+            Self::Es384 => "ES384",
             Self::EdDsa => "EdDSA",
+        }
+    }
+
+    fn rsa_parameters(self) -> Option<&'static RsaParameters> {
+        match self {
+            Self::Rs256 => Some(&algorithms::RSA_PKCS1_2048_8192_SHA256),
+            Self::Rs384 => Some(&algorithms::RSA_PKCS1_2048_8192_SHA384),
+            Self::Rs512 => Some(&algorithms::RSA_PKCS1_2048_8192_SHA512),
+            Self::Ps256 => Some(&algorithms::RSA_PSS_2048_8192_SHA256),
+            Self::Ps384 => Some(&algorithms::RSA_PSS_2048_8192_SHA384),
+            Self::Ps512 => Some(&algorithms::RSA_PSS_2048_8192_SHA512),
+            Self::Es256 | Self::Es384 | Self::EdDsa => None,
         }
     }
 }
@@ -53,14 +91,25 @@ impl JwtAlgorithm {
 /// Why a key set cannot be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum KeySetError {
-    /// Not JSON, or no list of keys.
+    /// A syntax error. The text is not quoted, because it may be a private key.
+    #[error("is not valid JSON (line {line}, column {column})")]
+    Syntax { line: usize, column: usize },
+    /// The PEM section with this number, from 1, has no usable key.
+    #[error(
+        "PEM section {0} must be a complete PUBLIC KEY or CERTIFICATE with a supported key: {SUPPORTED_KEYS}"
+    )]
+    Pem(usize),
+    /// PEM has no key IDs, so each token is checked against every key.
+    #[error("must have at most {KEYS_TRIED_MAX} keys in PEM; use a JSON Web Key Set for more")]
+    TooManyInPem,
+    /// No list of keys.
     #[error("must be a JSON Web Key Set: a JSON object with a list named \"keys\"")]
     Malformed,
     /// Key sets are stored and exported in plain text.
     #[error("must contain only public keys (got a private or symmetric key)")]
     Secret,
     /// No key is supported.
-    #[error("must contain a signing key for RS256 or PS256 (2048 to 8192 bits), ES256 or EdDSA (Ed25519)")]
+    #[error("must contain a signing key of a supported type: {SUPPORTED_KEYS}")]
     NoUsableKey,
     /// More than [`SIGNING_KEYS_MAX`].
     #[error("must have at most {SIGNING_KEYS_MAX} signing keys (got {0})")]
@@ -72,9 +121,33 @@ enum KeyMaterial {
     Rsa { modulus: Vec<u8>, exponent: Vec<u8> },
     P256 { x: [u8; 32], y: [u8; 32] },
     Ed25519([u8; 32]),
+    P384 { x: [u8; 48], y: [u8; 48] },
 }
 
 impl KeyMaterial {
+    fn from_pem(section: &pem::Section<'_>) -> Option<Self> {
+        let der = section.decode()?;
+        match section.label {
+            pem::PUBLIC_KEY => Self::from_key_info(&SubjectPublicKeyInfo::from_der(&der).ok()?.1),
+            pem::CERTIFICATE => Self::from_key_info(X509Certificate::from_der(&der).ok()?.1.public_key()),
+            _ => None,
+        }
+    }
+
+    fn from_key_info(info: &SubjectPublicKeyInfo<'_>) -> Option<Self> {
+        let key = public_key::read(info).ok()?;
+        let (x, y) = key.bytes.get(1..)?.split_at_checked(key.bytes.len() / 2)?;
+        match key.kind {
+            KeyKind::EcdsaP256 => Some(Self::P256 { x: x.try_into().ok()?, y: y.try_into().ok()? }),
+            KeyKind::EcdsaP384 => Some(Self::P384 { x: x.try_into().ok()?, y: y.try_into().ok()? }),
+            KeyKind::Ed25519 => Some(Self::Ed25519(key.bytes[..].try_into().ok()?)),
+            KeyKind::Rsa | KeyKind::ShortRsa => match info.parsed() {
+                Ok(PublicKey::RSA(numbers)) => Self::rsa(numbers.modulus, numbers.exponent),
+                _ => None,
+            },
+        }
+    }
+
     fn rsa(modulus: &[u8], exponent: &[u8]) -> Option<Self> {
         // DER and some Java libraries write a leading zero, which ring rejects.
         let trimmed =
@@ -108,6 +181,9 @@ impl VerifyingKey {
         let material = match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
             ("RSA", _) => KeyMaterial::rsa(&bytes("n")?, &bytes("e")?)?,
             ("EC", Some("P-256")) => KeyMaterial::P256 { x: coordinate("x")?, y: coordinate("y")? },
+            ("EC", Some("P-384")) => {
+                KeyMaterial::P384 { x: bytes("x")?.try_into().ok()?, y: bytes("y")?.try_into().ok()? }
+            }
             ("OKP", Some("Ed25519")) => KeyMaterial::Ed25519(coordinate("x")?),
             _ => return None,
         };
@@ -130,6 +206,7 @@ impl VerifyingKey {
                 json!({"kty": "RSA", "n": text(modulus), "e": text(exponent)})
             }
             KeyMaterial::P256 { x, y } => json!({"kty": "EC", "crv": "P-256", "x": text(x), "y": text(y)}),
+            KeyMaterial::P384 { x, y } => json!({"kty": "EC", "crv": "P-384", "x": text(x), "y": text(y)}),
             KeyMaterial::Ed25519(x) => json!({"kty": "OKP", "crv": "Ed25519", "x": text(x)}),
         };
         if let Some(id) = &self.id {
@@ -141,28 +218,32 @@ impl VerifyingKey {
         jwk
     }
 
-    /// Whether the key may be used with an algorithm. An RSA key without `alg` allows both RSA algorithms.
+    /// Whether the key may be used with an algorithm. An RSA key without `alg` allows all RSA algorithms.
     pub fn allows(&self, algorithm: JwtAlgorithm) -> bool {
         let fits_type = match self.material {
-            KeyMaterial::Rsa { .. } => matches!(algorithm, JwtAlgorithm::Rs256 | JwtAlgorithm::Ps256),
+            KeyMaterial::Rsa { .. } => algorithm.rsa_parameters().is_some(),
             KeyMaterial::P256 { .. } => algorithm == JwtAlgorithm::Es256,
+            KeyMaterial::P384 { .. } => algorithm == JwtAlgorithm::Es384,
             KeyMaterial::Ed25519(_) => algorithm == JwtAlgorithm::EdDsa,
         };
         fits_type && self.algorithm.is_none_or(|declared| declared == algorithm)
     }
 
     pub(super) fn verifies(&self, algorithm: JwtAlgorithm, message: &[u8], signature: &[u8]) -> bool {
+        let ecdsa = |curve: &'static algorithms::EcdsaVerificationAlgorithm, x: &[u8], y: &[u8]| {
+            UnparsedPublicKey::new(curve, [&[UNCOMPRESSED_POINT][..], x, y].concat())
+                .verify(message, signature)
+        };
         let verify = || match &self.material {
             KeyMaterial::Rsa { modulus, exponent } => {
-                let is_pss = algorithm == JwtAlgorithm::Ps256;
-                let padding = if is_pss { &RSA_PSS_2048_8192_SHA256 } else { &RSA_PKCS1_2048_8192_SHA256 };
-                RsaPublicKeyComponents { n: modulus, e: exponent }.verify(padding, message, signature)
+                let parameters = algorithm.rsa_parameters().ok_or(ring::error::Unspecified)?;
+                RsaPublicKeyComponents { n: modulus, e: exponent }.verify(parameters, message, signature)
             }
-            KeyMaterial::P256 { x, y } => {
-                let point = [&[UNCOMPRESSED_POINT][..], &x[..], &y[..]].concat();
-                UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point).verify(message, signature)
+            KeyMaterial::P256 { x, y } => ecdsa(&algorithms::ECDSA_P256_SHA256_FIXED, x, y),
+            KeyMaterial::P384 { x, y } => ecdsa(&algorithms::ECDSA_P384_SHA384_FIXED, x, y),
+            KeyMaterial::Ed25519(x) => {
+                UnparsedPublicKey::new(&algorithms::ED25519, x).verify(message, signature)
             }
-            KeyMaterial::Ed25519(x) => UnparsedPublicKey::new(&ED25519, x).verify(message, signature),
         };
         self.allows(algorithm) && verify().is_ok()
     }
@@ -173,17 +254,49 @@ impl VerifyingKey {
 pub struct KeySet(Vec<VerifyingKey>);
 
 impl KeySet {
-    /// Parses a key set, and skips the keys that cannot be used (RFC 7517, section 5).
+    /// Parses a key set or a single JWK, and skips the keys that cannot be used (RFC 7517, section 5).
     ///
     /// # Errors
     /// [`KeySetError`].
     pub fn parse(json: &[u8]) -> Result<Self, KeySetError> {
-        let document: Value = serde_json::from_slice(json).map_err(|_| KeySetError::Malformed)?;
-        let listed = document["keys"].as_array().ok_or(KeySetError::Malformed)?;
-        if listed.iter().any(|jwk| jwk["d"].is_string() || jwk["k"].is_string()) {
+        let listed = listed_keys(json)?;
+        if listed.iter().any(is_secret) {
             return Err(KeySetError::Secret);
         }
-        let mut keys: Vec<_> = listed.iter().filter_map(VerifyingKey::from_jwk).collect();
+        Self::new(listed.iter().filter_map(VerifyingKey::from_jwk).collect())
+    }
+
+    /// Parses the keys that an operator supplies: JSON as for [`Self::parse`], or public keys and certificates in PEM.
+    ///
+    /// # Errors
+    /// [`KeySetError`].
+    pub fn parse_static(text: &str) -> Result<Self, KeySetError> {
+        let sections: Vec<_> = pem::sections(text).collect();
+        if sections.is_empty() || text.trim_start().starts_with('{') {
+            return Self::parse(text.as_bytes());
+        }
+        if sections.iter().any(|section| section.label.contains("PRIVATE")) {
+            return Err(KeySetError::Secret);
+        }
+        if sections.len() > KEYS_TRIED_MAX {
+            return Err(KeySetError::TooManyInPem);
+        }
+        let keys = sections.iter().zip(1..).map(|(section, number)| {
+            let material = KeyMaterial::from_pem(section).ok_or(KeySetError::Pem(number))?;
+            Ok(VerifyingKey { id: None, algorithm: None, material })
+        });
+        Self::new(keys.collect::<Result<_, KeySetError>>()?)
+    }
+
+    /// The keys of this set that `json` still lists as public keys; `None` if `json` is not a key set at all.
+    pub fn still_listed_in(&self, json: &[u8]) -> Option<Self> {
+        let listed = listed_keys(json).ok()?;
+        let public: Vec<_> =
+            listed.iter().filter(|jwk| !is_secret(jwk)).filter_map(VerifyingKey::from_jwk).collect();
+        Some(Self(self.0.iter().filter(|key| public.contains(key)).cloned().collect()))
+    }
+
+    fn new(mut keys: Vec<VerifyingKey>) -> Result<Self, KeySetError> {
         keys.sort();
         keys.dedup();
         match keys.len() {
@@ -202,4 +315,18 @@ impl KeySet {
     pub fn keys(&self) -> &[VerifyingKey] {
         &self.0
     }
+}
+
+fn listed_keys(json: &[u8]) -> Result<Vec<Value>, KeySetError> {
+    let mut document: Value = serde_json::from_slice(json)
+        .map_err(|error| KeySetError::Syntax { line: error.line(), column: error.column() })?;
+    match document.get_mut("keys").map(Value::take) {
+        Some(Value::Array(keys)) => Ok(keys),
+        None if document["kty"].is_string() => Ok(vec![document]),
+        _ => Err(KeySetError::Malformed),
+    }
+}
+
+fn is_secret(jwk: &Value) -> bool {
+    jwk["d"].is_string() || jwk["k"].is_string()
 }

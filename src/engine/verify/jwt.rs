@@ -1,8 +1,8 @@
 //! The verifier of signed JSON Web Tokens (RFC 7519, RFC 8725), for MQTT, single sign-on and service accounts.
 //!
-//! The `jsonwebtoken` crate is not used because its backends are aws-lc and RustCrypto, and Rookery's only
-//! cryptography provider is ring. The headers `jku`, `jwk`, `x5u` and `x5c` are ignored, so a token cannot supply its
-//! own key. No error contains any part of a token.
+//! The `jsonwebtoken` crate is not used because it reads the system clock instead of the cluster time, and would still
+//! need this code to verify with ring. The headers `jku`, `jwk`, `x5u` and `x5c` are ignored, so a token cannot supply
+//! its own key. No error contains any part of a token.
 
 use std::sync::OnceLock;
 
@@ -11,16 +11,14 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
-use super::jwks::{JwtAlgorithm, KeySet, VerifyingKey};
+use super::jwks::{JwtAlgorithm, KEYS_TRIED_MAX, KeySet, VerifyingKey};
 use crate::domain::claims::Claims;
 use crate::domain::timestamp::Timestamp;
 
-/// Maximum size of a token.
+/// Maximum size of a token from an unauthenticated client.
 pub const JWT_BYTES_MAX: usize = 16 * 1024;
 /// How far `nbf` may be in the future, because the issuer's clock may be ahead.
 const NOT_BEFORE_TOLERANCE_S: f64 = 60.0;
-/// Maximum number of signature checks for one token. Only a token or key without `kid` needs more than one.
-const KEYS_TRIED_MAX: usize = 8;
 
 /// The check that a token failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -94,6 +92,14 @@ impl SignedJwt {
         if text.len() > JWT_BYTES_MAX {
             return Err(InvalidJwt::TooLarge);
         }
+        Self::parse_any_size(text)
+    }
+
+    /// Parses a token whose size the caller has limited, such as an ID token with hundreds of groups.
+    ///
+    /// # Errors
+    /// [`InvalidJwt::Malformed`].
+    pub fn parse_any_size(text: &[u8]) -> Result<Self, InvalidJwt> {
         Self::decode(text).ok_or(InvalidJwt::Malformed)
     }
 

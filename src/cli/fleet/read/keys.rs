@@ -17,7 +17,7 @@ use crate::tree::node::{Content, Node};
 const SECRET_KEYS: [&str; 3] = ["file", "env", "keep"];
 const CERTIFICATE_KEYS: [&str; 2] = ["file", "pem"];
 const DESCRIPTOR_KEYS: [&str; 2] = ["file", "base64"];
-const JWKS_KEYS: [&str; 2] = ["file", "json"];
+const JWKS_KEYS: [&str; 3] = ["file", "json", "pem"];
 const TLS_KEYS: [&str; 4] = ["ca", "certificate", "key", "server_name"];
 
 /// File positions of a resource's keys, by the field paths that the server uses in errors.
@@ -163,8 +163,8 @@ impl<'a> KeyReader<'a> {
         let (key, node) = one_of(&mut fields, JWKS_KEYS, path, self.errors)?;
         let (location, path) = (node.location, Path::Key(path, key));
         let text = node.into_text(&path, self.errors)?;
-        if key == "json" {
-            return Some(json!({ "json": text }));
+        if key != "file" {
+            return Some(json!({ key: text }));
         }
         let file = self.directory.join(text);
         resource_keys::jwks_from_file(&file)
