@@ -16,6 +16,7 @@ use rookery_engine::net::listener::{
     Accepted, ConnectionLimit, Listener, ListenerCounters, ListenerSettings,
 };
 use rookery_engine::net::proxy_header::Proxies;
+use rookery_engine::net::socket::SocketSettings;
 use rookery_engine::net::tls::{ServerTls, TlsSettings};
 use rookery_engine::net::transport::Stream;
 use rookery_engine::net::websocket::WebSockets;
@@ -200,6 +201,7 @@ fn bind_mqtt(
     let has_v4 = |port| all.iter().any(|(_, other, _)| other.is_ipv4() && other.port() == port);
     let bind = |(name, address, tls): &(&'static str, SocketAddr, Option<Arc<ServerTls>>)| {
         let settings = ListenerSettings {
+            socket: SocketSettings::allowing(limits.handshake_timeout().max(limits.connect_timeout())),
             pending_handshakes_max: limits.handshakes_max,
             proxies: Arc::clone(&proxies),
             is_only_v6: address.port() != 0 && has_v4(address.port()),

@@ -8,6 +8,7 @@ from stage import IS_STRICT, same, until
 from teams import Bystander, Team
 
 EVENTS = "$devices/red-0/events"
+# Applies to the stalled subscribers because their keep-alive is 0.
 TCP_USER_TIMEOUT_S = 60
 
 

@@ -6,6 +6,7 @@ use super::transport::Stream;
 use super::websocket::{ClientStream, WebSockets};
 use crate::actors::shard::buffer::Transport;
 use crate::domain::connection_event::Cause;
+use crate::domain::principal::Principal;
 
 /// Hides whether a client speaks over TCP, TLS or WebSocket.
 // Not generic, so that the generic read and write code is instantiated in this package, which is optimized for speed.
@@ -15,6 +16,10 @@ pub fn transport(stream: Stream, websockets: Arc<WebSockets>) -> Box<dyn Transpo
 }
 
 impl Transport for ClientStream<Stream> {
+    fn adapt_to_client(&mut self, principal: &Principal, keep_alive_s: u16) {
+        self.stream_mut().adapt_to_client(principal, keep_alive_s);
+    }
+
     fn is_tls(&self) -> bool {
         self.stream().is_tls()
     }

@@ -10,7 +10,16 @@ use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 /// `net.core.somaxconn`. Beyond it the kernel drops SYNs and clients retry by themselves.
 const LISTEN_BACKLOG: i32 = 4096;
 
-/// Options of accepted sockets.
+/// The default of [`SocketSettings::user_timeout`].
+const USER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// An upper bound that the kernel accepts, and that exceeds every keep-alive timeout.
+const USER_TIMEOUT_MAX: Duration = Duration::from_secs(2 * 24 * 60 * 60);
+
+/// Lets the keep-alive timer fire before the TCP user timeout, so that the connection log has the right reason.
+const KEEP_ALIVE_MARGIN: Duration = Duration::from_secs(5);
+
+/// Options of accepted sockets. After CONNECT, [`defer_to_keep_alive`] may override the timeouts.
 #[derive(Clone, Debug)]
 pub struct SocketSettings {
     /// How long sent data may stay unacknowledged before the kernel closes the connection
@@ -18,7 +27,7 @@ pub struct SocketSettings {
     /// 15 minutes. Default 60 s.
     pub user_timeout: Duration,
     /// Idle time before the first TCP keep-alive probe. It only matters for clients that announce an
-    /// MQTT keep-alive of 0 or a very long one. Default 300 s.
+    /// MQTT keep-alive of 0. Default 300 s.
     pub keep_alive_idle: Duration,
     /// Time between further probes. Default 30 s.
     pub keep_alive_interval: Duration,
@@ -29,11 +38,18 @@ pub struct SocketSettings {
 impl Default for SocketSettings {
     fn default() -> Self {
         Self {
-            user_timeout: Duration::from_secs(60),
+            user_timeout: USER_TIMEOUT,
             keep_alive_idle: Duration::from_secs(300),
             keep_alive_interval: Duration::from_secs(30),
             keep_alive_probes: 4,
         }
+    }
+}
+
+impl SocketSettings {
+    /// The defaults, with a user timeout that does not cut short the time allowed for connecting.
+    pub fn allowing(connecting: Duration) -> Self {
+        Self { user_timeout: connecting.clamp(USER_TIMEOUT, USER_TIMEOUT_MAX), ..Self::default() }
     }
 }
 
@@ -82,14 +98,60 @@ fn set_options(socket: &Socket, settings: &SocketSettings) -> io::Result<()> {
         .with_interval(settings.keep_alive_interval)
         .with_retries(settings.keep_alive_probes);
     socket.set_tcp_keepalive(&keep_alive)?;
-    #[cfg(target_os = "linux")]
-    socket.set_tcp_user_timeout(Some(settings.user_timeout))?;
+    set_user_timeout(socket, settings.user_timeout)
+}
+
+/// Stops the kernel from closing a connection before its MQTT keep-alive expires. A modem in power saving mode
+/// acknowledges neither data nor probes. Returns whether the options had to be changed.
+pub fn defer_to_keep_alive(stream: &tokio::net::TcpStream, keep_alive_s: u16) -> io::Result<bool> {
+    let timeout = Duration::from_millis(u64::from(keep_alive_s) * 1500) + KEEP_ALIVE_MARGIN;
+    if timeout <= USER_TIMEOUT {
+        return Ok(false);
+    }
+    let socket = SockRef::from(stream);
+    socket.set_keepalive(false)?;
+    set_user_timeout(&socket, timeout)?;
+    Ok(true)
+}
+
+/// Restores the default user timeout before a socket is closed. The kernel keeps the unacknowledged data of a closed
+/// socket until that timeout, which could otherwise take a day.
+pub fn restore_user_timeout(stream: &tokio::net::TcpStream) -> io::Result<()> {
+    set_user_timeout(&SockRef::from(stream), USER_TIMEOUT)
+}
+
+#[cfg(target_os = "linux")]
+fn set_user_timeout(socket: &Socket, timeout: Duration) -> io::Result<()> {
+    socket.set_tcp_user_timeout(Some(timeout))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn set_user_timeout(_socket: &Socket, _timeout: Duration) -> io::Result<()> {
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn the_kernel_outwaits_the_keep_alive() {
+        // A modem with a keep-alive of 1,200 s was disconnected 60 s after a message was sent to it.
+        let listener = listen("127.0.0.1:0".parse().unwrap(), false, &SocketSettings::default()).unwrap();
+        for (keep_alive_s, timeout_s, has_probes) in
+            [(0, 60, true), (30, 60, true), (40, 65, false), (1200, 1805, false), (u16::MAX, 98_307, false)]
+        {
+            let _client = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let (stream, _) = listener.accept().await.unwrap();
+            assert_eq!(defer_to_keep_alive(&stream, keep_alive_s).unwrap(), !has_probes);
+            let socket = SockRef::from(&stream);
+            assert_eq!(socket.tcp_user_timeout().unwrap().unwrap().as_secs(), timeout_s);
+            assert_eq!(socket.keepalive().unwrap(), has_probes);
+            restore_user_timeout(&stream).unwrap();
+            assert_eq!(socket.tcp_user_timeout().unwrap(), Some(USER_TIMEOUT));
+        }
+    }
 
     #[tokio::test]
     async fn accepted_connections_have_all_options_whether_inherited_or_not() {

@@ -13,7 +13,8 @@ use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_rustls::server::TlsStream;
 
-use super::records;
+use super::{records, socket};
+use crate::domain::principal::Principal;
 
 /// A socket that can be taken off one runtime and put on another while a TLS layer owns it.
 #[derive(Debug)]
@@ -106,6 +107,15 @@ enum Inner {
     Tls(Box<TlsStream<Socket>>),
 }
 
+impl Inner {
+    fn socket(&mut self) -> &mut Socket {
+        match self {
+            Self::Plain(socket) => socket,
+            Self::Tls(stream) => stream.get_mut().0,
+        }
+    }
+}
+
 impl ParkedStream {
     /// Takes a plain TCP connection off the current runtime.
     pub fn plain(stream: TcpStream) -> io::Result<Self> {
@@ -132,11 +142,13 @@ impl ParkedStream {
     /// the stream. Fails when the reactor is out of file descriptors or the socket is already dead.
     pub fn attach(self) -> io::Result<Stream> {
         let Self { mut inner, permit } = self;
-        match &mut inner {
-            Inner::Plain(socket) => socket.attach()?,
-            Inner::Tls(stream) => stream.get_mut().0.attach()?,
-        }
-        Ok(Stream { inner, _permit: permit })
+        inner.socket().attach()?;
+        Ok(Stream {
+            inner,
+            record_bytes_max: records::RECORD_BYTES_MAX,
+            has_long_timeout: false,
+            _permit: permit,
+        })
     }
 }
 
@@ -149,10 +161,25 @@ impl ParkedStream {
 #[derive(Debug)]
 pub struct Stream {
     inner: Inner,
+    /// Maximum bytes of application data in one TLS record.
+    record_bytes_max: usize,
+    /// Whether the TCP user timeout was raised for the client's keep-alive.
+    has_long_timeout: bool,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Stream {
+    /// Adapts the TCP timeouts and the TLS record size to an authenticated client.
+    pub fn adapt_to_client(&mut self, principal: &Principal, keep_alive_s: u16) {
+        if let Inner::Tls(stream) = &self.inner {
+            self.record_bytes_max = records::bytes_max_for(principal, stream.get_ref().1.protocol_version());
+        }
+        // Setting options fails only on a broken socket, which the next read reports.
+        let stream = self.inner.socket().attached();
+        self.has_long_timeout =
+            stream.and_then(|stream| socket::defer_to_keep_alive(&stream, keep_alive_s)).unwrap_or(false);
+    }
+
     /// The certificate of the client in DER, if it has presented one.
     pub fn certificate(&self) -> Option<&[u8]> {
         match &self.inner {
@@ -164,6 +191,17 @@ impl Stream {
     /// Whether the bytes are encrypted.
     pub fn is_tls(&self) -> bool {
         matches!(self.inner, Inner::Tls(_))
+    }
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        if self.has_long_timeout
+            && let Ok(stream) = self.inner.socket().attached()
+        {
+            // Fails only on a broken socket, which holds no data.
+            let _ = socket::restore_user_timeout(&stream);
+        }
     }
 }
 
@@ -183,9 +221,10 @@ impl AsyncRead for Stream {
 
 impl AsyncWrite for Stream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        let record_bytes_max = self.record_bytes_max;
         match &mut self.get_mut().inner {
             Inner::Plain(socket) => Pin::new(socket).poll_write(cx, buf),
-            Inner::Tls(stream) => records::poll_write(stream, cx, &[io::IoSlice::new(buf)]),
+            Inner::Tls(stream) => records::poll_write(stream, cx, &[io::IoSlice::new(buf)], record_bytes_max),
         }
     }
 
@@ -194,9 +233,10 @@ impl AsyncWrite for Stream {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        let record_bytes_max = self.record_bytes_max;
         match &mut self.get_mut().inner {
             Inner::Plain(socket) => Pin::new(socket).poll_write_vectored(cx, bufs),
-            Inner::Tls(stream) => records::poll_write(stream, cx, bufs),
+            Inner::Tls(stream) => records::poll_write(stream, cx, bufs, record_bytes_max),
         }
     }
 

@@ -449,6 +449,7 @@ impl ConnectionActor {
         }
         self.link.read_bytes_max.set(usize::MAX);
         self.link.is_live.set(true);
+        self.link.transport.borrow_mut().adapt_to_client(&identity.principal, connecting.keep_alive_s);
         shard.start_keep_alive(self.slot, connecting.keep_alive_s);
         if let Some(outbox) = shard.get(self.slot.into()) {
             outbox.presence = Some(Presence::new(&space.traffic));

@@ -118,8 +118,16 @@ impl ShardState {
             // Forbidden within a connection (MQTT5-4.4.0-1).
             return;
         }
+        let read_tick = Some(outbox.deadlines.last_read_tick);
+        if outbox.deadlines.read_tick_at_redelivery == read_tick {
+            // The client has been silent since the last redelivery. A sleeping modem would wake up to every copy.
+            return;
+        }
         let overdue: Vec<_> =
             state.window.overdue(tick, age).map(|(identifier, frame)| (identifier, frame.clone())).collect();
+        if !overdue.is_empty() {
+            outbox.deadlines.read_tick_at_redelivery = read_tick;
+        }
         self.handle().counters.messages_redelivered.add(overdue.len() as u64);
         for (packet_identifier, frame) in overdue {
             self.write_acknowledged(target.index, &frame, packet_identifier, DUP_FLAG);

@@ -9,10 +9,14 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::domain::connection_event::Cause;
+use crate::domain::principal::Principal;
 use crate::mqtt::frame::{FrameLimits, packet_bytes_needed};
 
 /// The byte stream of a connection, over TCP, TLS or WebSocket; shards do not know which.
 pub trait Transport: AsyncRead + AsyncWrite + Unpin {
+    /// Adapts the TCP timeouts and the TLS record size to a client whose CONNECT was accepted.
+    fn adapt_to_client(&mut self, _principal: &Principal, _keep_alive_s: u16) {}
+
     /// Whether the bytes travel in TLS records. An empty slice in a vectored write then ends a record.
     fn is_tls(&self) -> bool {
         false

@@ -216,6 +216,8 @@ pub struct Deadlines {
     pub opened_tick: u32,
     /// Tick of the connection's next check.
     pub check_tick: u32,
+    /// The value of `last_read_tick` when messages were last redelivered.
+    pub read_tick_at_redelivery: Option<u32>,
 }
 
 /// One connection's outbox.

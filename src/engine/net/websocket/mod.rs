@@ -78,6 +78,11 @@ impl<S> ClientStream<S> {
         &self.stream
     }
 
+    /// The underlying stream, for changing its options.
+    pub fn stream_mut(&mut self) -> &mut S {
+        &mut self.stream
+    }
+
     /// Whether the client is a web page whose origin is not in [`WebSockets::origins`].
     pub fn has_untrusted_origin(&self) -> bool {
         matches!(&self.framing, Framing::WebSocket(carrier) if carrier.has_untrusted_origin())
