@@ -112,6 +112,7 @@ fn examine(config: &Config) -> Vec<CheckResult> {
         sync_time(data_dir),
         certificate(config),
     ];
+    findings.extend(rsa_certificate(config));
     findings.extend(config.notes.iter().map(|note| finding("configuration", CheckStatus::Warning, note)));
     findings.extend(names(config));
     findings
@@ -286,6 +287,14 @@ fn certificate(config: &Config) -> CheckResult {
         Err(error) => finding(name, CheckStatus::Problem, error.to_string()),
         Ok(identity) => validity(&certificate, &identity),
     }
+}
+
+fn rsa_certificate(config: &Config) -> Option<CheckResult> {
+    let (certificate, key) = config.security.tls_rsa.as_ref()?;
+    Some(match pki::load_rsa(certificate, key) {
+        Err(error) => finding("certificate", CheckStatus::Problem, error.to_string()),
+        Ok(identity) => validity(certificate, &identity),
+    })
 }
 
 /// Whether clients that check dates accept the certificates of a file now, and for how long.

@@ -100,19 +100,20 @@ pub async fn open(
     service: &Runtime,
     acceptor: &Runtime,
 ) -> Result<Listeners, NodeStartError> {
-    let identity = first_start::server_identity(config)?;
+    let identity = first_start::server_identity(config)?.with_rsa(first_start::rsa_identity(config)?);
     let api_tls_settings = TlsSettings {
         handshake_timeout: config.limits.handshake_timeout(),
         application_protocols: vec![b"h2".to_vec(), b"http/1.1".to_vec()],
         ..TlsSettings::default()
     };
     let tls_settings = TlsSettings {
+        tls13_session_tickets: config.security.tls13_session_tickets,
         asks_browsers: !config.listen.websocket_origins.is_empty(),
         application_protocols: Vec::new(),
         ..api_tls_settings.clone()
     };
-    let tls = Arc::new(ServerTls::new(tls_settings, &identity.key())?);
-    let api_tls = Arc::new(ServerTls::new(api_tls_settings, &identity.key())?);
+    let tls = Arc::new(ServerTls::new(tls_settings, &first_start::server_keys(&identity))?);
+    let api_tls = Arc::new(ServerTls::new(api_tls_settings, &first_start::server_keys(&identity))?);
     let certificate_state = Arc::clone(parts.certificate);
     certificate_state.note(&identity);
     let listeners = vec![Arc::clone(&tls), Arc::clone(&api_tls)];

@@ -201,6 +201,10 @@ pub struct OutputConfig {
 pub struct Security {
     /// The server certificate chain and its key, both PEM; without them the node makes its own.
     pub tls: Option<(PathBuf, PathBuf)>,
+    /// An additional RSA certificate chain and its key.
+    pub tls_rsa: Option<(PathBuf, PathBuf)>,
+    /// Whether MQTT clients get session tickets with TLS 1.3.
+    pub tls13_session_tickets: bool,
     /// Additional host names and addresses for a generated certificate.
     pub tls_names: Vec<String>,
     /// The admin token. `None`: generated on the first start.

@@ -114,6 +114,12 @@ settings! {
         tls_cert: Option<String> = None;
         /// Private key of the server certificate.
         tls_key: Option<String> = None;
+        /// An additional RSA certificate chain, for clients that do not support the main certificate.
+        tls_rsa_cert: Option<String> = None;
+        /// Private key of the RSA certificate.
+        tls_rsa_key: Option<String> = None;
+        /// Whether MQTT clients get session tickets with TLS 1.3.
+        tls13_session_tickets: bool = true;
         /// Additional host names and addresses for a generated certificate.
         tls_names: Vec<String> = Vec::new();
         /// Admin token. None: generated.
@@ -122,12 +128,12 @@ settings! {
 
     /// Limits of the message path.
     Limits "limits" {
-        /// Open MQTT connections. Further ones are closed at once.
+        /// Open MQTT connections. Further ones replace a slow TLS handshake, or are closed at once.
         connections_max: usize = 1_000_000, POSITIVE;
         /// Concurrent TLS handshakes. Additional ones wait, and the oldest unfinished ones are closed to make room.
         handshakes_max: usize = 8192, POSITIVE;
         /// Time from the TCP connection to the end of the TLS handshake.
-        handshake_timeout_s: u64 = 15, POSITIVE;
+        handshake_timeout_s: u64 = 60, POSITIVE;
         /// Time from the TLS handshake to a complete CONNECT (U-M8).
         connect_timeout_s: u64 = 30, POSITIVE;
         /// Size of a CONNECT packet; a larger one ends the connection.

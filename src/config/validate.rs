@@ -218,26 +218,50 @@ impl ProblemList {
         value
     }
 
-    fn security(&mut self, raw: &Raw) -> Security {
-        let tls = match (&raw.security.tls_cert, &raw.security.tls_key) {
+    /// The files in the settings `{prefix}_cert` and `{prefix}_key`, which must be set together.
+    fn certificate_and_key(
+        &mut self,
+        prefix: &str,
+        certificate: Option<&str>,
+        key: Option<&str>,
+    ) -> Option<(PathBuf, PathBuf)> {
+        let (certificate_setting, key_setting) = (format!("{prefix}_cert"), format!("{prefix}_key"));
+        match (certificate, key) {
             (Some(certificate), Some(key)) => {
-                Some((self.file("security.tls_cert", certificate), self.file("security.tls_key", key)))
+                return Some((self.file(&certificate_setting, certificate), self.file(&key_setting, key)));
             }
-            (None, None) => None,
+            (None, None) => {}
             (Some(certificate), None) => {
-                self.add("security.tls_cert", certificate, "needs security.tls_key too");
-                None
+                self.add(&certificate_setting, certificate, format!("needs {key_setting} too"))
             }
-            (None, Some(key)) => {
-                self.add("security.tls_key", key, "needs security.tls_cert too");
-                None
-            }
-        };
+            (None, Some(key)) => self.add(&key_setting, key, format!("needs {certificate_setting} too")),
+        }
+        None
+    }
+
+    fn security(&mut self, raw: &Raw) -> Security {
+        let security = &raw.security;
+        let tls = self.certificate_and_key(
+            "security.tls",
+            security.tls_cert.as_deref(),
+            security.tls_key.as_deref(),
+        );
+        let tls_rsa = self.certificate_and_key(
+            "security.tls_rsa",
+            security.tls_rsa_cert.as_deref(),
+            security.tls_rsa_key.as_deref(),
+        );
         let admin_token_file =
             raw.security.admin_token_file.as_ref().map(|file| self.file("security.admin_token_file", file));
         let tls_names =
             raw.security.tls_names.iter().flat_map(|text| hosts(text)).map(str::to_owned).collect();
-        Security { tls, tls_names, admin_token_file }
+        Security {
+            tls,
+            tls_rsa,
+            tls13_session_tickets: security.tls13_session_tickets,
+            tls_names,
+            admin_token_file,
+        }
     }
 
     fn file(&mut self, key: &str, value: &str) -> PathBuf {

@@ -6,7 +6,7 @@ use rookery_engine::domain::timestamp::Timestamp;
 use super::message::RefusedMessage;
 use super::sessions::{CommandObstacle, PersistentSessionFacts, WaitingCommands};
 use super::words::{Words, minute, short};
-use super::{ClientMatch, Finding, Permission, Rival, external};
+use super::{ClientMatch, Finding, Permission, Rival, external, handshake};
 
 fn time(at: Timestamp) -> String {
     let (date, time) = minute(at);
@@ -395,23 +395,6 @@ pub(super) fn refusal(refusal: Refusal) -> Option<(&'static str, &'static str)> 
             "the client ID is too long, or empty without a clean session",
             "Use a client ID of 1 to 256 bytes.",
         ),
-        Refusal::NotEncrypted => (
-            "the client connected to a TLS port without TLS",
-            "Enable TLS in the client, or open a plain MQTT port (listen.mqtt).",
-        ),
-        Refusal::EncryptedOnPlainPort => (
-            "the client used TLS on a plain MQTT port",
-            "Connect to the TLS port (listen.mqtts, usually 8883).",
-        ),
-        Refusal::UntrustedAuthority => (
-            "the client does not trust the server's certificate",
-            "Install the CA certificate on the client: pki/ca.pem in the data directory, unless tls_cert is set.",
-        ),
-        Refusal::BadServerCertificate => (
-            "the client does not accept the server's certificate",
-            "Check the client's clock, and that the certificate covers the host name or address that the client \
-             uses (security.tls_names).",
-        ),
         Refusal::BadWebSocket => (
             "invalid MQTT over WebSocket request",
             "Connect with the sub-protocol mqtt, and send binary frames.",
@@ -420,7 +403,11 @@ pub(super) fn refusal(refusal: Refusal) -> Option<(&'static str, &'static str)> 
             "the server and its load balancer disagree about the PROXY header",
             "Compare listen.proxies with the settings of the load balancer.",
         ),
-        _ => return refused_provisioning(refusal).or_else(|| external::in_english(refusal)),
+        _ => {
+            return refused_provisioning(refusal)
+                .or_else(|| external::in_english(refusal))
+                .or_else(|| handshake::in_english(refusal));
+        }
     })
 }
 

@@ -5,9 +5,11 @@
 //! [`message`] covers publishes that were rejected without a disconnect, and [`sessions`] covers persistent sessions
 //! and queued commands. [`english`] and [`russian`] contain the texts, and [`words`] their shared helpers. [`external`]
 //! contains the texts about tokens and authentication services.
+//! [`handshake`] has the texts for failed TLS handshakes.
 
 mod english;
 mod external;
+mod handshake;
 pub mod language;
 pub mod message;
 mod russian;

@@ -6,7 +6,7 @@ use rookery_engine::domain::timestamp::Timestamp;
 use super::message::RefusedMessage;
 use super::sessions::{CommandObstacle, PersistentSessionFacts, WaitingCommands};
 use super::words::{Words, minute, short};
-use super::{ClientMatch, Finding, Permission, Rival, external};
+use super::{ClientMatch, Finding, Permission, Rival, external, handshake};
 
 /// One timestamp in two grammatical forms: "at" and "since".
 struct Moment {
@@ -371,23 +371,6 @@ pub(super) fn refusal(refusal: Refusal) -> Option<(&'static str, &'static str)> 
             "идентификатор клиента слишком длинный или пуст без флага clean session",
             "Задайте идентификатор длиной от 1 до 256 байт.",
         ),
-        Refusal::NotEncrypted => (
-            "соединение не зашифровано, а этот порт принимает только TLS",
-            "Включите в устройстве TLS или откройте порт без шифрования (listen.mqtt).",
-        ),
-        Refusal::EncryptedOnPlainPort => (
-            "соединение зашифровано, а этот порт работает без TLS",
-            "Укажите в устройстве порт для TLS (listen.mqtts, обычно 8883).",
-        ),
-        Refusal::UntrustedAuthority => (
-            "клиент не доверяет сертификату сервера",
-            "Добавьте в устройство сертификат удостоверяющего центра: pki/ca.pem в каталоге данных, если не задан tls_cert.",
-        ),
-        Refusal::BadServerCertificate => (
-            "клиент не принимает сертификат сервера",
-            "Проверьте часы устройства и то, есть ли в сертификате имя или адрес, по которому оно подключается \
-             (security.tls_names).",
-        ),
         Refusal::BadWebSocket => (
             "нарушены правила MQTT поверх WebSocket",
             "Подключайтесь с подпротоколом mqtt и отправляйте двоичные кадры.",
@@ -396,7 +379,11 @@ pub(super) fn refusal(refusal: Refusal) -> Option<(&'static str, &'static str)> 
             "сервер и балансировщик по-разному настроены на заголовок PROXY",
             "Сверьте listen.proxies с настройками балансировщика.",
         ),
-        _ => return refused_provisioning(refusal).or_else(|| external::in_russian(refusal)),
+        _ => {
+            return refused_provisioning(refusal)
+                .or_else(|| external::in_russian(refusal))
+                .or_else(|| handshake::in_russian(refusal));
+        }
     })
 }
 

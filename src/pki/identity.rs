@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rookery_engine::input::file;
+use rustls::SignatureAlgorithm;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -18,6 +19,8 @@ use super::ServerPkiError;
 pub struct ServerIdentity {
     key: Arc<CertifiedKey>,
     not_after: SystemTime,
+    /// The additional certificate for clients that need RSA.
+    rsa: Option<Box<Self>>,
 }
 
 impl ServerIdentity {
@@ -26,9 +29,20 @@ impl ServerIdentity {
         Arc::clone(&self.key)
     }
 
-    /// When the leaf certificate expires.
+    /// The additional RSA certificate.
+    pub fn rsa(&self) -> Option<&Self> {
+        self.rsa.as_deref()
+    }
+
+    /// Sets the additional RSA certificate.
+    #[must_use]
+    pub fn with_rsa(self, rsa: Option<Self>) -> Self {
+        Self { rsa: rsa.map(Box::new), ..self }
+    }
+
+    /// When the leaf certificate expires, or the additional RSA certificate if that is earlier.
     pub fn not_after(&self) -> SystemTime {
-        self.not_after
+        self.rsa().map_or(self.not_after, |rsa| rsa.not_after.min(self.not_after))
     }
 
     /// Parses a PEM chain and key. The paths are used only in error messages.
@@ -57,7 +71,7 @@ impl ServerIdentity {
                 error,
             }
         })?;
-        Ok(Self { key: Arc::new(key), not_after })
+        Ok(Self { key: Arc::new(key), not_after, rsa: None })
     }
 }
 
@@ -80,6 +94,15 @@ pub fn load(certificate: &Path, key: &Path) -> Result<ServerIdentity, ServerPkiE
     let certificate_pem = file::chain(certificate).map_err(reading(certificate))?.into_bytes();
     let key_pem = file::private_key(key).map_err(reading(key))?;
     ServerIdentity::from_pem(&certificate_pem, key_pem.as_bytes(), certificate, key)
+}
+
+/// As [`load`], but requires an RSA key.
+pub fn load_rsa(certificate: &Path, key: &Path) -> Result<ServerIdentity, ServerPkiError> {
+    let identity = load(certificate, key)?;
+    if identity.key.key.algorithm() != SignatureAlgorithm::RSA {
+        return Err(ServerPkiError::NotRsa(key.to_owned()));
+    }
+    Ok(identity)
 }
 
 /// The end of validity of a certificate, or `None` if it is not X.509.

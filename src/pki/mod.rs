@@ -19,7 +19,7 @@ pub mod names;
 pub mod validity;
 
 pub use authority::{is_current, is_due_for_renewal, open_or_create};
-pub use identity::{ServerIdentity, load};
+pub use identity::{ServerIdentity, load, load_rsa};
 pub use names::ServerNames;
 pub use validity::Validity;
 
@@ -73,6 +73,9 @@ pub enum ServerPkiError {
         key: PathBuf,
         error: rustls::Error,
     },
+    /// The additional RSA certificate has another type of key.
+    #[error("{}: security.tls_rsa_key must be an RSA key", .0.display())]
+    NotRsa(PathBuf),
     /// The CA's certificate or key is missing. The CA is not regenerated, because clients trust it.
     #[error(
         "{} exists but {} does not: restore it, or remove the directory to make a new CA that clients must \

@@ -4,7 +4,6 @@
 //! The files are polled and compared, not watched: that notices a file that is written in place, one that is replaced,
 //! and a link that points elsewhere (as Kubernetes renews secrets), on every file system.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -104,7 +103,7 @@ impl CertificateWatch {
         listeners: Vec<Arc<ServerTls>>,
         certificate_state: Arc<CertificateState>,
     ) -> Self {
-        let used = content(&first_start::certificate_files(config));
+        let used = content(config);
         let is_clock_set = validity::trusted(clock::system_time()).is_some();
         let (config, identity) = (config.clone(), identity.clone());
         let names = first_start::server_names(&config);
@@ -149,14 +148,13 @@ impl CertificateWatch {
     /// these files. Also returns when the certificate becomes invalid: it may have been issued before the cluster time
     /// was known.
     async fn until_outdated(&self) {
-        let files = first_start::certificate_files(&self.config);
         let is_new =
             |held| Some(held) != self.used && self.refused.is_none_or(|(refused, _)| refused != held);
         let validity = self.identity.key().cert.first().and_then(Validity::of).filter(|_| !self.has_reported);
         loop {
             tokio::time::sleep(FILE_POLL_INTERVAL).await;
             let is_invalid = validity.is_some_and(|it| it.problem(clock::system_time()).is_some());
-            if is_invalid || content(&files).is_some_and(is_new) {
+            if is_invalid || content(&self.config).is_some_and(is_new) {
                 return;
             }
         }
@@ -198,7 +196,7 @@ impl CertificateWatch {
 
     fn poll(&mut self, now: SystemTime, is_asked: bool) {
         let is_due = self.is_due(now, is_asked);
-        let held = content(&first_start::certificate_files(&self.config));
+        let held = content(&self.config);
         if held == self.used && !is_due {
             self.refused = None;
             self.certificate_state.is_stale.store(false, Ordering::Relaxed);
@@ -217,7 +215,7 @@ impl CertificateWatch {
                     "a new server certificate is in use"
                 );
                 // Issuing a certificate has changed the files since they were read.
-                let made = is_due.then(|| content(&first_start::certificate_files(&self.config))).flatten();
+                let made = is_due.then(|| content(&self.config)).flatten();
                 (self.used, self.refused) = (made.or(held), None);
             }
             Err(error) => self.complain(held.unwrap_or_default(), &error, is_asked),
@@ -226,8 +224,21 @@ impl CertificateWatch {
 
     fn replace(&mut self) -> Result<(), String> {
         let identity = first_start::server_identity(&self.config).map_err(|error| error.to_string())?;
+        match first_start::rsa_identity(&self.config) {
+            Ok(rsa) => self.install(identity.with_rsa(rsa)),
+            Err(error) => {
+                // Unusable RSA files must not block the renewal of the main certificate.
+                if identity.key().cert != self.identity.key().cert {
+                    self.install(identity.with_rsa(self.identity.rsa().cloned()))?;
+                }
+                Err(error.to_string())
+            }
+        }
+    }
+
+    fn install(&mut self, identity: ServerIdentity) -> Result<(), String> {
         for listener in &self.listeners {
-            listener.replace_key(&identity.key()).map_err(|error| error.to_string())?;
+            listener.replace_keys(&first_start::server_keys(&identity)).map_err(|error| error.to_string())?;
         }
         self.certificate_state.note(&identity);
         self.identity = identity;
@@ -250,11 +261,14 @@ impl CertificateWatch {
     }
 }
 
-/// A digest of the certificate and key files; `None` if either cannot be read.
-fn content((certificate, key): &(PathBuf, PathBuf)) -> Option<[u8; 32]> {
+/// A digest of all certificate and key files; `None` if the main certificate or its key cannot be read.
+fn content(config: &Config) -> Option<[u8; 32]> {
+    let (certificate, key) = first_start::certificate_files(config);
+    let main = [certificate, key].into_iter().map(|file| std::fs::read(file).ok());
+    let rsa = config.security.tls_rsa.iter().flat_map(|(certificate, key)| [certificate, key]);
     let mut digest = Sha256::new();
-    for file in [certificate, key] {
-        let bytes = Zeroizing::new(std::fs::read(file).ok()?);
+    for bytes in main.chain(rsa.map(|file| Some(std::fs::read(file).unwrap_or_default()))) {
+        let bytes = Zeroizing::new(bytes?);
         digest.update((bytes.len() as u64).to_le_bytes());
         digest.update(&bytes[..]);
     }
@@ -285,7 +299,8 @@ mod tests {
     fn watch(flags: Flags) -> CertificateWatch {
         let config = load(&Sources { flags, ..Sources::default() }).unwrap();
         let identity = first_start::server_identity(&config).unwrap();
-        let tls = Arc::new(ServerTls::new(TlsSettings::default(), &identity.key()).unwrap());
+        let tls =
+            Arc::new(ServerTls::new(TlsSettings::default(), &first_start::server_keys(&identity)).unwrap());
         let certificate_state = Arc::new(CertificateState::default());
         certificate_state.note(&identity);
         CertificateWatch::new(&config, &identity, vec![tls], certificate_state)
@@ -366,6 +381,6 @@ mod tests {
         assert_ne!(second, first);
         poll(&mut watch);
         assert!(Validity::of(&leaf(&watch)).unwrap().problem(now).is_none(), "made anew");
-        assert_eq!(watch.used, content(&first_start::certificate_files(&watch.config)));
+        assert_eq!(watch.used, content(&watch.config));
     }
 }

@@ -11,6 +11,7 @@ use rookery_engine::actors::address::own_node::OwnNode;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::input::host::hosts;
+use rookery_engine::net::server_keys::ServerKeys;
 use rookery_engine::store::{
     CatalogHandle, Lease, STORAGE_DIRECTORY, Store, StoreError, departure, fresh_id, rejoin,
 };
@@ -125,6 +126,16 @@ pub fn server_identity(config: &Config) -> Result<ServerIdentity, ServerPkiError
         Some((certificate, key)) => pki::load(certificate, key),
         None => pki::open_or_create(&own_certificates(config), &server_names(config), clock::system_time()),
     }
+}
+
+/// The additional RSA certificate, if the operator supplies one.
+pub fn rsa_identity(config: &Config) -> Result<Option<ServerIdentity>, ServerPkiError> {
+    config.security.tls_rsa.as_ref().map(|(certificate, key)| pki::load_rsa(certificate, key)).transpose()
+}
+
+/// All chains and keys of an identity, for the listeners.
+pub fn server_keys(identity: &ServerIdentity) -> ServerKeys {
+    ServerKeys { primary: identity.key(), rsa: identity.rsa().map(ServerIdentity::key) }
 }
 
 /// The names and addresses for a generated certificate: the machine's own, the advertised peer address, the listen

@@ -277,6 +277,22 @@ coded!(
         UntrustedAuthority = "refused-untrusted-authority",
         /// The client does not accept the server's certificate.
         BadServerCertificate = "refused-bad-server-certificate",
+        /// The client supports only RSA server certificates, and the node has none.
+        NeedsRsaCertificate = "refused-needs-rsa-certificate",
+        /// The client offers neither TLS 1.3 nor TLS 1.2 with signature algorithms.
+        OldTlsVersion = "refused-old-tls-version",
+        /// The client offers no supported cipher suite, curve or signature algorithm.
+        NoCommonCipherSuite = "refused-no-common-cipher-suite",
+        /// The client did not finish the TLS handshake in time.
+        HandshakeTimeout = "refused-handshake-timeout",
+        /// A slow TLS handshake was closed to make room for newer connections.
+        HandshakeEvicted = "refused-handshake-evicted",
+        /// The client's certificate is malformed, too large or unsupported, or does not match its key.
+        UnusableClientCertificate = "refused-unusable-client-certificate",
+        /// The client aborted the TLS handshake.
+        HandshakeAborted = "refused-handshake-aborted",
+        /// The client sent an invalid TLS handshake message.
+        InvalidHandshake = "refused-invalid-handshake",
         /// The WebSocket request is not valid for MQTT.
         BadWebSocket = "refused-bad-websocket",
         /// A PROXY header that is missing or not expected.

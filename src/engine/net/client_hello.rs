@@ -81,6 +81,11 @@ impl Opening {
     }
 }
 
+/// Whether a connection's first bytes are the start of a ClientHello, in a TLS record or in the format of SSL 2.
+pub fn begins(bytes: &[u8]) -> bool {
+    matches!(bytes, [HANDSHAKE] | [HANDSHAKE, 3, ..] | [0x80..=0xff, _, CLIENT_HELLO, ..])
+}
+
 /// Restores a hidden `server_name` extension in handshake messages that begin with the ClientHello.
 pub fn as_sent(messages: &[u8]) -> Cow<'_, [u8]> {
     let hidden = extensions(messages).find(|extension| extension.kind == HIDDEN_SERVER_NAME);

@@ -4,9 +4,9 @@
 //! [`Accept`]. Run it on a multi-thread runtime that serves neither connections nor consensus: a storm of handshakes
 //! keeps its threads busy.
 //!
-//! Limits: open connections ([`ListenerSettings::connections`]; at the limit a new connection is closed at once),
-//! unfinished handshakes ([`super::pending`]), handshake time ([`super::tls`]). All are counted in
-//! [`ListenerCounters`].
+//! Limits: open connections ([`ListenerSettings::connections`]; at the limit a new connection replaces a slow
+//! handshake, or else is closed), unfinished handshakes ([`super::pending`]), handshake time ([`super::tls`]). All are
+//! counted in [`ListenerCounters`].
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rookery_background::Backoff;
 use rustls::pki_types::CertificateDer;
 use tokio::net::{TcpListener, TcpStream};
@@ -24,7 +25,7 @@ use super::pending::{HandshakeSlot, PendingHandshakes};
 use super::proxy_header::{self, HeaderError, Proxies};
 use super::refusal;
 use super::socket::{self, SocketSettings};
-use super::tls::{self, HandshakeError, ServerTls};
+use super::tls::{self, HandshakeError, HandshakeFacts, ServerTls};
 use super::transport::{ParkedStream, Socket};
 use crate::clock;
 use crate::observe::histogram::Histogram;
@@ -34,6 +35,9 @@ const LOG_TARGET: &str = "rookery::net::listener";
 
 /// The backoff after persistent accept errors (out of file descriptors or memory).
 const ACCEPT_RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
+
+/// How long a new connection waits for an evicted handshake to close.
+const EVICTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A connection that is ready to be served.
 #[derive(Debug)]
@@ -66,13 +70,15 @@ impl<F: Fn(Accepted) + Send + Sync + 'static> Accept for F {
 pub struct ConnectionLimit {
     free: Arc<Semaphore>,
     connections_max: usize,
+    /// The unfinished handshakes of each listener that shares this limit.
+    handshakes: Arc<Mutex<Vec<Arc<PendingHandshakes>>>>,
 }
 
 impl ConnectionLimit {
     /// A limit of `connections_max` open connections. The process also needs that many descriptors.
     pub fn new(connections_max: usize) -> Self {
         let connections_max = connections_max.min(Semaphore::MAX_PERMITS);
-        Self { free: Arc::new(Semaphore::new(connections_max)), connections_max }
+        Self { free: Arc::new(Semaphore::new(connections_max)), connections_max, handshakes: Arc::default() }
     }
 
     /// Connections that are open now, including those still in their handshake.
@@ -80,8 +86,17 @@ impl ConnectionLimit {
         self.connections_max - self.free.available_permits()
     }
 
-    fn enter(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.free).try_acquire_owned().ok()
+    /// A permit for a new connection. At the limit, it comes from a slow handshake if there is one.
+    async fn enter(&self) -> Option<OwnedSemaphorePermit> {
+        if let Ok(permit) = Arc::clone(&self.free).try_acquire_owned() {
+            return Some(permit);
+        }
+        let now = clock::monotonic();
+        let has_evicted = self.handshakes.lock().iter().any(|pending| pending.evict_slow(now));
+        if !has_evicted {
+            return None;
+        }
+        tokio::time::timeout(EVICTION_WAIT_MAX, Arc::clone(&self.free).acquire_owned()).await.ok()?.ok()
     }
 }
 
@@ -171,6 +186,7 @@ impl Listener {
         let socket = socket::listen(address, settings.is_only_v6, &settings.socket)?;
         let local = socket.local_addr()?;
         let pending = PendingHandshakes::new(settings.pending_handshakes_max, settings.pending_timeout);
+        settings.connections.handshakes.lock().push(Arc::clone(&pending));
         Ok(Self { socket, local, settings, tls, pending, counters: Arc::default() })
     }
 
@@ -216,7 +232,7 @@ impl Listener {
             match self.socket.accept().await {
                 Ok((stream, peer)) => {
                     backoff.reset();
-                    self.admit(stream, peer, slot.map(HandshakeSlot::begin), accept, handshakes);
+                    self.admit(stream, peer, slot.map(HandshakeSlot::begin), accept, handshakes).await;
                 }
                 Err(error) => self.recover(&error, &mut backoff).await,
             }
@@ -225,7 +241,7 @@ impl Listener {
     }
 
     /// Sets a fresh socket up and serves it or starts its handshake.
-    fn admit(
+    async fn admit(
         &self,
         stream: TcpStream,
         peer: SocketAddr,
@@ -233,7 +249,7 @@ impl Listener {
         accept: &Arc<dyn Accept>,
         handshakes: &mut JoinSet<()>,
     ) {
-        let Some(permit) = self.settings.connections.enter() else {
+        let Some(permit) = self.settings.connections.enter().await else {
             self.counters.refused.fetch_add(1, Ordering::Relaxed);
             tracing::debug!(target: LOG_TARGET, listener = self.settings.name, %peer, "connection refused: limit of open connections");
             return;
@@ -377,23 +393,18 @@ impl Fresh {
     async fn encrypt(self, tls: Arc<ServerTls>, mut slot: HandshakeSlot, listener: &'static str) {
         let peer = self.peer;
         let begun = clock::monotonic();
-        let handshake = tls::handshake(Socket::new(self.stream), &tls);
+        let mut facts = HandshakeFacts::default();
         let outcome = tokio::select! {
-            outcome = handshake => outcome,
-            () = slot.evicted() => {
-                self.counters.handshakes_evicted.fetch_add(1, Ordering::Relaxed);
-                tracing::debug!(target: LOG_TARGET, listener, %peer, "slow TLS handshake closed for newer connections");
-                return;
-            }
+            outcome = tls::handshake(Socket::new(self.stream), &tls, &mut facts) => outcome,
+            () = slot.evicted() => Err(HandshakeError::Evicted),
         };
         let (stream, certificate) = match outcome {
             Ok(finished) => finished,
             Err(HandshakeError::Connection(_)) if self.is_proxy => return,
             Err(error) => {
                 let counter = match error {
-                    HandshakeError::HelloTimeout(_) | HandshakeError::Timeout(_) => {
-                        &self.counters.handshakes_timed_out
-                    }
+                    HandshakeError::Evicted => &self.counters.handshakes_evicted,
+                    HandshakeError::Timeout(_) => &self.counters.handshakes_timed_out,
                     HandshakeError::NotTls
                     | HandshakeError::ProxyHeader
                     | HandshakeError::Protocol(_)
@@ -401,7 +412,7 @@ impl Fresh {
                 };
                 counter.fetch_add(1, Ordering::Relaxed);
                 tracing::debug!(target: LOG_TARGET, listener, %peer, %error, "TLS handshake refused");
-                if let Some(cause) = refusal::cause(&error).filter(|_| self.lists_refused) {
+                if let Some(cause) = refusal::cause(&error, facts).filter(|_| self.lists_refused) {
                     refusals::log_for_address(clock::monotonic(), peer, cause);
                 }
                 return;

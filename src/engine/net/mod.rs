@@ -5,7 +5,7 @@
 //! - [`listener`] accepts connections, [`socket`] sets their options, and [`pending`] limits unfinished handshakes.
 //! - [`proxy_header`] reads the client's address from a load balancer.
 //! - [`tls`] runs the handshake. [`client_hello`] and [`transcript`] add workarounds for embedded clients, and
-//!   [`client_certificate`] checks that the client holds its key.
+//!   [`client_certificate`] checks that the client holds its key. [`server_keys`] chooses the server's certificate.
 //! - [`transport`] moves the stream to the thread that will serve it.
 //! - [`websocket`] handles WebSocket framing, and [`records`] splits output into TLS records.
 //! - [`handover`] wraps the stream for a connection actor, and [`refusal`] explains failed handshakes.
@@ -21,6 +21,7 @@ pub mod pending;
 pub mod proxy_header;
 pub mod records;
 pub mod refusal;
+pub mod server_keys;
 pub mod socket;
 pub mod tls;
 pub mod transcript;

@@ -34,6 +34,8 @@ struct HandshakeTable {
 #[derive(Debug)]
 struct UnfinishedHandshake {
     since: Instant,
+    /// False while the slot is only reserved for the next connection.
+    has_connection: bool,
     /// Dropping it signals the owner of the slot to abort.
     _evict: oneshot::Sender<()>,
 }
@@ -77,6 +79,18 @@ impl PendingHandshakes {
         }
     }
 
+    /// Evicts the oldest pending connection if it is slow. Returns whether there was one.
+    pub fn evict_slow(&self, now: Instant) -> bool {
+        let mut table = self.table.lock();
+        let oldest = table.pending.iter().find(|(_, pending)| pending.has_connection);
+        let Some((&id, _)) = oldest.filter(|(_, pending)| pending.since + self.wait_max <= now) else {
+            return false;
+        };
+        table.pending.remove(&id);
+        self.freed.notify_one();
+        true
+    }
+
     /// A slot, or the time from which the oldest pending connection may be evicted.
     fn try_enter(self: &Arc<Self>, now: Instant) -> Result<HandshakeSlot, Instant> {
         let mut table = self.table.lock();
@@ -92,7 +106,7 @@ impl PendingHandshakes {
         let id = table.next_id;
         table.next_id += 1;
         let (evict, evicted) = oneshot::channel();
-        table.pending.insert(id, UnfinishedHandshake { since: now, _evict: evict });
+        table.pending.insert(id, UnfinishedHandshake { since: now, has_connection: false, _evict: evict });
         Ok(HandshakeSlot { id, evicted, owner: Arc::clone(self) })
     }
 }
@@ -108,6 +122,7 @@ impl HandshakeSlot {
         let mut table = self.owner.table.lock();
         if let Some(mut pending) = table.pending.remove(&self.id) {
             pending.since = now;
+            pending.has_connection = true;
             self.id = table.next_id;
             table.next_id += 1;
             table.pending.insert(self.id, pending);
@@ -168,6 +183,18 @@ mod tests {
         assert_eq!(pending.count(), 2);
         drop(fresh);
         assert_eq!(pending.count(), 1, "a slot that has begun is still freed");
+    }
+
+    #[test]
+    fn the_connection_limit_evicts_neither_young_handshakes_nor_reserved_slots() {
+        let pending = PendingHandshakes::new(10, TIMEOUT);
+        let start = Instant::now();
+        let _reserved = pending.try_enter(start).unwrap();
+        let mut slow = pending.try_enter(start).unwrap().begin_at(start);
+        assert!(!pending.evict_slow(start + TIMEOUT / 2));
+        assert!(pending.evict_slow(start + TIMEOUT));
+        assert_eq!(slow.evicted.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+        assert!(!pending.evict_slow(start + TIMEOUT));
     }
 
     #[test]

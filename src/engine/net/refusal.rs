@@ -1,9 +1,9 @@
 //! Explains failed TLS handshakes to a user who is setting up a client.
 
-use rustls::{AlertDescription, Error};
+use rustls::{AlertDescription, Error, PeerIncompatible};
 
 use super::proxy_header;
-use super::tls::HandshakeError;
+use super::tls::{HandshakeError, HandshakeFacts};
 use crate::domain::connection_event::{Cause, Refusal};
 
 const NOT_TLS: Cause = Cause {
@@ -24,18 +24,87 @@ const BAD_CERTIFICATE: Cause = Cause {
     code: Refusal::BadServerCertificate.code(),
 };
 
-/// The problem and its fix, if the user can act on this error.
-pub fn cause(error: &HandshakeError) -> Option<Cause> {
+const NEEDS_RSA: Cause = Cause {
+    problem: "the client needs an RSA server certificate",
+    remedy: "add one with security.tls_rsa_cert and security.tls_rsa_key",
+    code: Refusal::NeedsRsaCertificate.code(),
+};
+
+const OLD_VERSION: Cause = Cause {
+    problem: "the client offers neither TLS 1.3 nor TLS 1.2 with signature algorithms",
+    remedy: "enable TLS 1.2, update the client's firmware, or connect it through a TLS-terminating proxy",
+    code: Refusal::OldTlsVersion.code(),
+};
+
+const NO_COMMON_SUITE: Cause = Cause {
+    problem: "the client offers no supported cipher suite, curve or signature algorithm",
+    remedy: "enable ECDHE with P-256, AES-GCM and SHA-256, update the client's firmware, or connect it through a TLS-terminating proxy",
+    code: Refusal::NoCommonCipherSuite.code(),
+};
+
+const TIMEOUT: Cause = Cause {
+    problem: "the client did not finish the TLS handshake in time",
+    remedy: "check the client's signal and MTU, or raise limits.handshake_timeout_s",
+    code: Refusal::HandshakeTimeout.code(),
+};
+
+const EVICTED: Cause = Cause {
+    problem: "the client's slow TLS handshake was closed to make room for newer connections",
+    remedy: "raise limits.handshakes_max, limits.connections_max or the limit of open files",
+    code: Refusal::HandshakeEvicted.code(),
+};
+
+const CLIENT_CERTIFICATE: Cause = Cause {
+    problem: "the client's certificate is malformed, too large or unsupported, or does not match its key",
+    remedy: "give the client a P-256 or RSA-2048 certificate with the matching key",
+    code: Refusal::UnusableClientCertificate.code(),
+};
+
+const ABORTED: Cause = Cause {
+    problem: "the client aborted the TLS handshake",
+    remedy: "check the client's CA certificate, server name, clock, TLS buffer size and connect timeout",
+    code: Refusal::HandshakeAborted.code(),
+};
+
+const INVALID: Cause = Cause {
+    problem: "the client sent an invalid TLS handshake message",
+    remedy: "check the client's TLS error; the node logs details at the debug level",
+    code: Refusal::InvalidHandshake.code(),
+};
+
+/// The problem and its fix. `None` only for peers that speak neither TLS nor MQTT, such as TCP health checks.
+pub fn cause(error: &HandshakeError, facts: HandshakeFacts) -> Option<Cause> {
+    Some(match error {
+        HandshakeError::NotTls => NOT_TLS,
+        HandshakeError::ProxyHeader => proxy_header::UNEXPECTED,
+        _ if !facts.has_hello => return None,
+        HandshakeError::Timeout(_) => TIMEOUT,
+        HandshakeError::Evicted => EVICTED,
+        HandshakeError::Connection(_) => ABORTED,
+        HandshakeError::Protocol(error) => protocol_cause(error, facts),
+    })
+}
+
+fn protocol_cause(error: &Error, facts: HandshakeFacts) -> Cause {
     match error {
-        HandshakeError::NotTls => Some(NOT_TLS),
-        HandshakeError::ProxyHeader => Some(proxy_header::UNEXPECTED),
-        HandshakeError::Protocol(Error::AlertReceived(alert)) => match alert {
-            AlertDescription::UnknownCA => Some(UNKNOWN_AUTHORITY),
+        Error::AlertReceived(AlertDescription::UnknownCA) => UNKNOWN_AUTHORITY,
+        Error::AlertReceived(
             AlertDescription::BadCertificate
             | AlertDescription::CertificateExpired
-            | AlertDescription::CertificateUnknown => Some(BAD_CERTIFICATE),
-            _ => None,
-        },
-        _ => None,
+            | AlertDescription::CertificateUnknown,
+        ) => BAD_CERTIFICATE,
+        Error::AlertReceived(_) => ABORTED,
+        Error::PeerIncompatible(
+            PeerIncompatible::NoCipherSuitesInCommon | PeerIncompatible::NoSignatureSchemesInCommon,
+        ) if facts.lacks_rsa => NEEDS_RSA,
+        // rustls looks for signature algorithms, which TLS 1.2 introduced, before it checks the version.
+        Error::PeerIncompatible(
+            PeerIncompatible::SignatureAlgorithmsExtensionRequired
+            | PeerIncompatible::Tls12NotOffered
+            | PeerIncompatible::Tls12NotOfferedOrEnabled,
+        ) => OLD_VERSION,
+        Error::PeerIncompatible(_) => NO_COMMON_SUITE,
+        Error::InvalidCertificate(_) => CLIENT_CERTIFICATE,
+        _ => INVALID,
     }
 }

@@ -29,15 +29,15 @@ use parking_lot::RwLock;
 use rustls::crypto::ring::ALL_CIPHER_SUITES;
 use rustls::pki_types::CertificateDer;
 use rustls::server::{Acceptor, NoServerSessionStorage};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CipherSuite, ServerConfig, SupportedCipherSuite};
 use thiserror::Error;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
 
 use super::client_certificate::AnyClientCertificate;
-use super::client_hello::Opening;
+use super::client_hello::{self, Opening};
+use super::server_keys::ServerKeys;
 use super::{proxy_header, transcript};
 
 /// Bytes of a TLS record around its payload; rustls counts them in its fragment size.
@@ -54,16 +54,14 @@ pub struct TlsSettings {
     /// Whether TLS 1.3 is offered in addition to TLS 1.2. Default true. Disabling it lets devices with RSA-1024 keys
     /// authenticate even if they prefer TLS 1.3.
     pub tls13: bool,
-    /// Whether clients get session tickets. Default true.
-    pub session_tickets: bool,
+    /// Whether TLS 1.3 clients get session tickets. Default true. Some wolfSSL builds cannot parse them.
+    pub tls13_session_tickets: bool,
     /// Whether browsers of the Chromium family are asked for a client certificate, too. Default false.
     pub asks_browsers: bool,
     /// ALPN protocols, in order of preference. Default none, because MQTT clients do not use ALPN.
     pub application_protocols: Vec<Vec<u8>>,
-    /// Longest time from accept to a complete ClientHello. Default 5 s.
-    pub hello_timeout: Duration,
-    /// Longest time from accept to the end of the handshake. Default 15 s: an ESP8266 computes for
-    /// seconds, and a cellular round trip may take one. At the limit the connection is closed.
+    /// Longest time from accept to the end of the handshake. Default 60 s, because a single round trip over NB-IoT can
+    /// take over 10 s. At the limit the connection is closed.
     pub handshake_timeout: Duration,
     /// Maximum number of encrypted bytes that wait in the TLS layer of one connection for a slow peer. Default 16 KiB.
     /// At the limit writes report "would block".
@@ -74,11 +72,10 @@ impl Default for TlsSettings {
     fn default() -> Self {
         Self {
             tls13: true,
-            session_tickets: true,
+            tls13_session_tickets: true,
             asks_browsers: false,
             application_protocols: Vec::new(),
-            hello_timeout: Duration::from_secs(5),
-            handshake_timeout: Duration::from_secs(15),
+            handshake_timeout: Duration::from_secs(60),
             write_buffer_bytes_max: 16 * 1024,
         }
     }
@@ -95,9 +92,9 @@ pub enum TlsSetupError {
 /// Why a handshake did not finish.
 #[derive(Debug, Error)]
 pub enum HandshakeError {
-    /// No complete ClientHello in [`TlsSettings::hello_timeout`].
-    #[error("no complete TLS ClientHello within {} ms", .0.as_millis())]
-    HelloTimeout(Duration),
+    /// The handshake was slow, and a newer connection needed its place.
+    #[error("slow TLS handshake closed for newer connections")]
+    Evicted,
     /// The handshake was not finished in [`TlsSettings::handshake_timeout`].
     #[error("TLS handshake not finished within {} ms", .0.as_millis())]
     Timeout(Duration),
@@ -125,6 +122,15 @@ impl From<io::Error> for HandshakeError {
     }
 }
 
+/// What a handshake has learned about its client. It explains a failure, even if the handshake is canceled.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct HandshakeFacts {
+    /// Whether the client began to send a ClientHello, unlike a port scan or a TCP health check.
+    pub has_hello: bool,
+    /// Whether the client supports RSA certificates, and the server has none.
+    pub lacks_rsa: bool,
+}
+
 /// The TLS side of a listener. The server's certificate can be replaced while it runs; connections
 /// and handshakes that exist keep the old one.
 #[derive(Debug)]
@@ -139,6 +145,7 @@ struct Configurations {
     modern: Vec<Ciphers>,
     /// For clients that offer TLS 1.2 at most: the same without RSA-PSS for client certificates.
     tls12: Vec<Ciphers>,
+    keys: Arc<ServerKeys>,
     asks_browsers: bool,
 }
 
@@ -166,26 +173,24 @@ enum Choice {
 }
 
 impl ServerTls {
-    /// Builds the TLS side around the server's certificate and key.
-    pub fn new(settings: TlsSettings, key: &Arc<CertifiedKey>) -> Result<Self, TlsSetupError> {
-        let configurations = RwLock::new(Arc::new(Configurations::new(&settings, key)?));
+    /// Builds the TLS side around the server's certificates.
+    pub fn new(settings: TlsSettings, keys: &ServerKeys) -> Result<Self, TlsSetupError> {
+        let configurations = RwLock::new(Arc::new(Configurations::new(&settings, keys)?));
         Ok(Self { settings, configurations })
     }
 
-    /// Uses another certificate and key for handshakes from now on; on error the old one stays.
-    pub fn replace_key(&self, key: &Arc<CertifiedKey>) -> Result<(), TlsSetupError> {
-        let configurations = Arc::new(Configurations::new(&self.settings, key)?);
+    /// Uses other certificates for handshakes from now on; on error the old ones stay.
+    pub fn replace_keys(&self, keys: &ServerKeys) -> Result<(), TlsSetupError> {
+        let configurations = Arc::new(Configurations::new(&self.settings, keys)?);
         *self.configurations.write() = configurations;
         Ok(())
     }
 }
 
 impl Configurations {
-    fn new(settings: &TlsSettings, key: &Arc<CertifiedKey>) -> Result<Self, TlsSetupError> {
-        let ticketer = match settings.session_tickets {
-            true => Some(rustls::crypto::ring::Ticketer::new()?),
-            false => None,
-        };
+    fn new(settings: &TlsSettings, keys: &ServerKeys) -> Result<Self, TlsSetupError> {
+        let ticketer = rustls::crypto::ring::Ticketer::new()?;
+        let keys = Arc::new(keys.clone());
         let build = |versions: &[_], verifier: &Arc<AnyClientCertificate>, choice: Choice, group| {
             let mut cipher_suites = rookery_tls::provider().cipher_suites.clone();
             match choice {
@@ -198,13 +203,11 @@ impl Configurations {
                 Choice::OfBrowser => builder.with_no_client_auth(),
                 _ => builder.with_client_cert_verifier(Arc::<AnyClientCertificate>::clone(verifier)),
             };
-            let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(key))));
+            let mut config = builder.with_cert_resolver(Arc::<ServerKeys>::clone(&keys));
             config.alpn_protocols.clone_from(&settings.application_protocols);
             config.session_storage = Arc::new(NoServerSessionStorage {});
-            config.send_tls13_tickets = usize::from(ticketer.is_some());
-            if let Some(ticketer) = &ticketer {
-                config.ticketer = Arc::clone(ticketer);
-            }
+            config.send_tls13_tickets = usize::from(settings.tls13_session_tickets);
+            config.ticketer = Arc::clone(&ticketer);
             config.ignore_client_order = choice == Choice::OfServer;
             Ok::<_, TlsSetupError>(Arc::new(config))
         };
@@ -226,7 +229,7 @@ impl Configurations {
             true => all(rustls::ALL_VERSIONS, AnyClientCertificate::new())?,
             false => tls12.clone(),
         };
-        Ok(Self { modern, tls12, asks_browsers: settings.asks_browsers })
+        Ok(Self { modern, tls12, keys, asks_browsers: settings.asks_browsers })
     }
 
     /// Selects the configuration for a ClientHello. A client that offers no TLS 1.3 suite gets one for TLS 1.2.
@@ -289,30 +292,40 @@ fn is_aes(suite: CipherSuite, keys: &str) -> bool {
 pub async fn handshake<IO>(
     mut stream: IO,
     tls: &ServerTls,
+    facts: &mut HandshakeFacts,
 ) -> Result<(TlsStream<IO>, Option<CertificateDer<'static>>), HandshakeError>
 where
     IO: AsyncRead + AsyncWrite + Unpin,
 {
-    let hello_timeout = tls.settings.hello_timeout.min(tls.settings.handshake_timeout);
-    let deadline = crate::clock::monotonic() + tls.settings.handshake_timeout;
+    let timeout = tls.settings.handshake_timeout;
+    let deadline = crate::clock::monotonic() + timeout;
 
+    let has_hello = &mut facts.has_hello;
     let opening = async move {
-        let opening = Opening::read(&mut stream).await?;
+        let mut start = [0; RECORD_HEADER_BYTES];
+        let count = stream.read(&mut start).await?;
+        let start = &start[..count];
+        *has_hello = client_hello::begins(start);
+        let opening = Opening::read(&mut start.chain(&mut stream)).await?;
         let (hides_name, record_bytes_max) = (opening.hides_name, opening.record_bytes_max);
         Ok::<_, HandshakeError>((hello(stream, &opening.bytes).await?, hides_name, record_bytes_max))
     };
-    let (hello, hides_name, record_bytes_max) = tokio::time::timeout(hello_timeout, opening)
+    let (hello, hides_name, record_bytes_max) = tokio::time::timeout_at(deadline.into(), opening)
         .await
-        .map_err(|_| HandshakeError::HelloTimeout(hello_timeout))??;
+        .map_err(|_| HandshakeError::Timeout(timeout))??;
 
-    let config = tls.configurations.read().for_client(&hello.client_hello(), hides_name, record_bytes_max);
+    let config = {
+        let (configurations, offer) = (tls.configurations.read(), hello.client_hello());
+        facts.lacks_rsa = configurations.keys.lacks_rsa_for(&offer);
+        configurations.for_client(&offer, hides_name, record_bytes_max)
+    };
     let write_buffer_bytes_max = tls.settings.write_buffer_bytes_max;
     let rest = hello.into_stream_with(config, |connection| {
         connection.set_buffer_limit(Some(write_buffer_bytes_max));
     });
     let stream = tokio::time::timeout_at(deadline.into(), rest)
         .await
-        .map_err(|_| HandshakeError::Timeout(tls.settings.handshake_timeout))??;
+        .map_err(|_| HandshakeError::Timeout(timeout))??;
 
     let leaf = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
     let leaf = leaf.map(|leaf| leaf.clone().into_owned());

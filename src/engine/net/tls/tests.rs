@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::Ordering;
 
+use rustls::sign::CertifiedKey;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 
@@ -52,7 +53,8 @@ fn echo(settings: TlsSettings) -> Echo {
 }
 
 fn echo_as(identity: &Arc<CertifiedKey>, settings: TlsSettings, directory: tempfile::TempDir) -> Echo {
-    let tls = Arc::new(ServerTls::new(settings, identity).unwrap());
+    let keys = ServerKeys { primary: Arc::clone(identity), rsa: None };
+    let tls = Arc::new(ServerTls::new(settings, &keys).unwrap());
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
 
     let (to_server, mut connections) = mpsc::unbounded_channel::<Accepted>();
@@ -313,8 +315,8 @@ fn giant_chains_are_refused() {
 /// A client that sends half a ClientHello, and one that sends nothing, are closed.
 #[test]
 fn an_unfinished_handshake_is_closed() {
-    let hello_timeout = Duration::from_millis(50);
-    let echo = echo(TlsSettings { hello_timeout, ..TlsSettings::default() });
+    let handshake_timeout = Duration::from_millis(50);
+    let echo = echo(TlsSettings { handshake_timeout, ..TlsSettings::default() });
     for sent in [&b""[..], &b"\x16\x03\x01\x02\x00\x01"[..]] {
         let mut socket = std::net::TcpStream::connect(echo.address).unwrap();
         socket.write_all(sent).unwrap();
