@@ -94,7 +94,7 @@ impl CommandContext {
             for space in entries(&answer, "spaces") {
                 spaces.push(Value::facts(&space, spelling)?);
             }
-            token = Value::facts(&answer, spelling)?.text("next_page_token").to_owned();
+            token = Value::facts(&answer, Spelling::Snake)?.text("next_page_token").to_owned();
             if token.is_empty() {
                 break;
             }
