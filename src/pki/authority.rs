@@ -5,15 +5,15 @@
 //!
 //! The server certificate uses ECDSA P-256 (small handshakes, supported by BearSSL and mbedTLS), and is valid for 825
 //! days. It is replaced in its last 180 days, if it is not valid yet (the clock was ahead when it was issued), or if
-//! the names that it must cover have changed. Clients that trust the CA are not affected.
+//! the names that it must cover have changed. Clients that trust the CA or pin the key are not affected.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose, SerialNumber,
+    KeyPair, KeyUsagePurpose, SanType, SerialNumber,
 };
 use rookery_engine::domain::hex;
 use rookery_engine::input::pem;
@@ -22,6 +22,7 @@ use rustls::pki_types::pem::PemObject;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 use zeroize::Zeroizing;
 
+use super::server_key::{self, ServerKey};
 use super::{ServerIdentity, ServerNames, ServerPkiError, Validity, files, validity};
 
 /// Log filters name this target, so it does not follow the module path.
@@ -44,7 +45,7 @@ pub(super) struct Paths {
     pub(super) authority_certificate: PathBuf,
     pub(super) authority_key: PathBuf,
     server_certificate: PathBuf,
-    server_key: PathBuf,
+    pub(super) server_key: PathBuf,
 }
 
 impl Paths {
@@ -53,7 +54,7 @@ impl Paths {
             authority_certificate: directory.join("ca.pem"),
             authority_key: directory.join("ca.key"),
             server_certificate: directory.join("server.pem"),
-            server_key: directory.join("server.key"),
+            server_key: server_key::path(directory),
         }
     }
 }
@@ -87,10 +88,30 @@ pub fn open_or_create(
             });
         }
     }
-    if let Some(identity) = usable_server(&paths, names, now) {
-        return Ok(identity);
+    match usable_server(&paths, names, now) {
+        Some(identity) => Ok(with_addresses_as_names(&paths, identity, now)),
+        None => issue_server(&paths, names, now),
     }
-    issue_server(&paths, names, now)
+}
+
+/// Reissues a certificate from an earlier release, whose IPv4 addresses are not also DNS names. The new certificate
+/// covers the same names. On failure the old certificate stays in use.
+fn with_addresses_as_names(paths: &Paths, identity: ServerIdentity, now: SystemTime) -> ServerIdentity {
+    let mut names = identity.key().cert.first().and_then(subject_names).unwrap_or_default();
+    let is_listed_twice = |name: &String| names.iter().filter(|other| *other == name).count() > 1;
+    if names.iter().filter(|name| is_ipv4(name)).all(is_listed_twice) {
+        return identity;
+    }
+    names.sort();
+    names.dedup();
+    issue_server(paths, &ServerNames(names), now).unwrap_or_else(|error| {
+        tracing::warn!(target: LOG_TARGET, %error, "cannot add IP addresses to the server certificate as DNS names");
+        identity
+    })
+}
+
+fn is_ipv4(name: &str) -> bool {
+    name.parse::<Ipv4Addr>().is_ok()
 }
 
 /// Whether [`open_or_create`] would leave everything as it is. An incomplete CA is reported by the next start.
@@ -147,11 +168,15 @@ fn renew_authority(paths: &Paths, old: &CertificateDer<'_>) -> Result<(), String
         return Err(format!("{} belongs to another certificate", paths.authority_key.display()));
     }
     let mut params = authority_params(common_name);
-    // rcgen derives the serial number from the key, but an issuer's serial numbers must be unique.
-    params.serial_number = Some(SerialNumber::from(rand::random::<u64>() >> 1));
+    params.serial_number = Some(random_serial_number());
     let certificate = params.self_signed(&key).map_err(|error| error.to_string())?;
     files::write(&paths.authority_certificate, certificate.pem().as_bytes(), files::PUBLIC)
         .map_err(|error| error.to_string())
+}
+
+/// rcgen derives the serial number from the key by default, but an issuer's serial numbers must be unique.
+fn random_serial_number() -> SerialNumber {
+    SerialNumber::from(rand::random::<u64>() >> 1)
 }
 
 fn create_authority(paths: &Paths) -> Result<(), ServerPkiError> {
@@ -205,21 +230,33 @@ fn issue_server(
         CertificateParams::new([name.clone()]).map_err(|_| ServerPkiError::ServerName(name.clone()))?;
     }
     let mut params = CertificateParams::new(names.0.clone()).map_err(issue_error)?;
+    // Mbed TLS 2 and BearSSL compare the host only with DNS names.
+    for address in names.0.iter().filter(|name| is_ipv4(name)) {
+        params.subject_alt_names.push(SanType::DnsName(address.as_str().try_into().map_err(issue_error)?));
+    }
+    params.serial_number = Some(random_serial_number());
     params.distinguished_name = distinguished_name("Rookery server");
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     params.use_authority_key_identifier_extension = true;
-    set_server_validity(&mut params, now);
-    let key = KeyPair::generate().map_err(issue_error)?;
+    match remaining_validity(paths, now) {
+        Some(validity) => (params.not_before, params.not_after) = (validity.from, validity.to),
+        None => set_server_validity(&mut params, now),
+    }
+    let key = ServerKey::read_or_create(&paths.server_key)?;
     let certificate = params.signed_by(&key, &issuer).map_err(issue_error)?;
 
     let mut chain_pem = certificate.pem().into_bytes();
     chain_pem.extend_from_slice(&authority_pem);
-    let key_pem = Zeroizing::new(key.serialize_pem().into_bytes());
-    // A crash between the two writes leaves a pair that does not match, which the next start replaces.
-    files::write(&paths.server_key, &key_pem, files::SECRET)?;
     files::write(&paths.server_certificate, &chain_pem, files::PUBLIC)?;
-    ServerIdentity::from_pem(&chain_pem, &key_pem, &paths.server_certificate, &paths.server_key)
+    ServerIdentity::from_pem(&chain_pem, key.pem().as_bytes(), &paths.server_certificate, &paths.server_key)
+}
+
+/// The validity of the current server certificate, unless it is due for renewal. A reissued certificate keeps these
+/// dates, because some devices use their firmware's build date as the time.
+fn remaining_validity(paths: &Paths, now: SystemTime) -> Option<Validity> {
+    let current = CertificateDer::from_pem_slice(&files::read(&paths.server_certificate).ok()?).ok()?;
+    Validity::of(&current).filter(|_| !is_due_for_renewal(&current, now))
 }
 
 /// This node's own CA certificate (the first in `ca.pem`), as PEM.

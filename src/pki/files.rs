@@ -39,7 +39,9 @@ pub fn write(path: &Path, content: &[u8], mode: u32) -> Result<(), ServerPkiErro
 /// Writes a file so that after a crash it has the old content or the new one, never a part. It has `mode` from its
 /// creation, so a key is never readable by others.
 pub fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
-    let temporary = path.with_extension("new");
+    // The extension is appended, because a certificate and its key may be written at the same time.
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".new");
     // A temporary file left by a crash may have a different mode.
     let _ = fs::remove_file(&temporary);
     let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;

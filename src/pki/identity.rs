@@ -40,6 +40,17 @@ impl ServerIdentity {
         Self { rsa: rsa.map(Box::new), ..self }
     }
 
+    /// Removes a root CA from the end of the chain. Clients already have it, and without it the server's first flight
+    /// fits into a record of 1 KiB.
+    #[must_use]
+    pub fn without_root(mut self) -> Self {
+        let has_root = matches!(&self.key.cert[..], [_, .., last] if is_self_issued(last));
+        if has_root {
+            Arc::make_mut(&mut self.key).cert.pop();
+        }
+        self
+    }
+
     /// When the leaf certificate expires, or the additional RSA certificate if that is earlier.
     pub fn not_after(&self) -> SystemTime {
         self.rsa().map_or(self.not_after, |rsa| rsa.not_after.min(self.not_after))
@@ -103,6 +114,11 @@ pub fn load_rsa(certificate: &Path, key: &Path) -> Result<ServerIdentity, Server
         return Err(ServerPkiError::NotRsa(key.to_owned()));
     }
     Ok(identity)
+}
+
+fn is_self_issued(certificate: &CertificateDer<'_>) -> bool {
+    X509Certificate::from_der(certificate)
+        .is_ok_and(|(_, parsed)| parsed.subject().as_raw() == parsed.issuer().as_raw())
 }
 
 /// The end of validity of a certificate, or `None` if it is not X.509.

@@ -17,6 +17,7 @@ use rustls::pki_types::pem::PemObject;
 use zeroize::Zeroizing;
 
 use super::authority::{Paths, own_certificate};
+use super::server_key::ServerKey;
 use super::{ServerIdentity, ServerPkiError, files};
 
 /// The marker file for an unsettled CA, in the PKI directory.
@@ -29,6 +30,8 @@ const HAS_CLIENTS: &str = "clients may trust this CA\n";
 pub struct JointAuthority {
     pub certificate: String,
     pub key: Zeroizing<String>,
+    /// The key of the server certificate. Releases before 0.5.0 do not share it.
+    pub server_key: Option<ServerKey>,
 }
 
 /// Marks the CA of a directory as unsettled, whether it is there already or is about to be made.
@@ -71,7 +74,8 @@ pub fn authority(directory: &Path) -> Result<Option<JointAuthority>, ServerPkiEr
     let certificate = String::from_utf8_lossy(&own_certificate(&paths)?).into_owned();
     let key = Zeroizing::new(files::read(&paths.authority_key)?);
     let key = std::str::from_utf8(&key).map_err(|_| ServerPkiError::NoKey(paths.authority_key.clone()))?;
-    Ok(Some(JointAuthority { certificate, key: Zeroizing::new(key.to_owned()) }))
+    let server_key = ServerKey::read(&paths.server_key).ok();
+    Ok(Some(JointAuthority { certificate, key: Zeroizing::new(key.to_owned()), server_key }))
 }
 
 /// All CAs that clients should trust, as PEM, with the node's own first. Empty if there are none.
@@ -92,6 +96,10 @@ pub fn adopt(directory: &Path, new: &JointAuthority) -> Result<Option<PathBuf>, 
     // server certificate from the old CA stays in use.
     files::write(&paths.authority_key, key, files::SECRET)?;
     files::write(&paths.authority_certificate, certificate, files::PUBLIC)?;
+    // A node that has served clients keeps its own server key, which they may have pinned.
+    if let Some(server_key) = new.server_key.as_ref().filter(|_| aside.is_none()) {
+        files::write(&paths.server_key, server_key.pem().as_bytes(), files::SECRET)?;
+    }
     settle(directory)?;
     Ok(aside)
 }
@@ -190,9 +198,11 @@ mod tests {
         open(founder.path());
         open(old.path());
         let before = fs::read(old.path().join("ca.key")).unwrap();
+        let server_key = fs::read(old.path().join("server.key")).unwrap();
         mark_unsettled(old.path()).unwrap();
         let aside = adopt(old.path(), &authority(founder.path()).unwrap().unwrap()).unwrap().unwrap();
         assert_eq!(fs::read(aside.with_extension("key")).unwrap(), before);
+        assert_eq!(fs::read(old.path().join("server.key")).unwrap(), server_key);
     }
 
     #[test]
@@ -203,6 +213,7 @@ mod tests {
         let mixed = JointAuthority {
             certificate: authority(one.path()).unwrap().unwrap().certificate,
             key: authority(other.path()).unwrap().unwrap().key,
+            server_key: None,
         };
         let before = fs::read(one.path().join("ca.key")).unwrap();
         assert!(adopt(one.path(), &mixed).is_err());

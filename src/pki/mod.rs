@@ -2,13 +2,13 @@
 //!
 //! [`identity`] loads a certificate and its key. [`authority`] generates the private CA, and a server certificate for
 //! the machine's [`names`]. [`joint`] gives all nodes of a cluster the same CA. [`files`] writes files atomically, and
-//! [`validity`] checks validity periods.
+//! [`validity`] checks validity periods. [`server_key`] keeps the server's key stable.
 //!
 //! | File in `<data-dir>/pki/` | Content | Mode |
 //! | --- | --- | --- |
 //! | `ca.pem` | the CAs that clients must trust: this node's, then any different ones of other nodes | 0644 |
 //! | `ca.key` | its key | 0600 |
-//! | `server.pem` | server certificate, then the CA's | 0644 |
+//! | `server.pem` | server certificate, then the CA's, which is not sent to clients | 0644 |
 //! | `server.key` | its key | 0600 |
 
 pub mod authority;
@@ -16,6 +16,7 @@ pub mod files;
 pub mod identity;
 pub mod joint;
 pub mod names;
+pub mod server_key;
 pub mod validity;
 
 pub use authority::{is_current, is_due_for_renewal, open_or_create};
@@ -53,6 +54,9 @@ pub enum ServerPkiError {
         .0.display()
     )]
     NoKey(PathBuf),
+    /// A key of an unsupported type or size.
+    #[error("{}: the key must be RSA (2048 bits or more), ECDSA P-256 or P-384, or Ed25519", .0.display())]
+    UnsupportedKey(PathBuf),
     /// A PEM section that cannot be decoded.
     #[error("{}: PEM cannot be decoded: {reason}", path.display())]
     Pem { path: PathBuf, reason: String },

@@ -20,8 +20,8 @@ pub fn earliest() -> SystemTime {
 /// The validity period of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
-    from: OffsetDateTime,
-    to: OffsetDateTime,
+    pub(super) from: OffsetDateTime,
+    pub(super) to: OffsetDateTime,
 }
 
 impl Validity {

@@ -446,6 +446,9 @@ pub struct Trust {
     /// The node has not determined these values yet. Retry later.
     #[prost(bool, tag = "4")]
     pub unsettled: bool,
+    /// The private key of the generated server certificate, in PEM. Sent with `authority_key`. A secret.
+    #[prost(string, tag = "5")]
+    pub server_key: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Trust {
     const NAME: &'static str = "Trust";

@@ -182,7 +182,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("history.bin");
         write(&path, encode(&ledger(1))).unwrap();
-        fs::create_dir(path.with_extension("new")).unwrap();
+        fs::create_dir(format!("{}.new", path.display())).unwrap();
         write(&path, encode(&ledger(2))).unwrap_err();
         assert_eq!(read(&path).unwrap(), ledger(1));
     }

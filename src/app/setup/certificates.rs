@@ -18,6 +18,7 @@ use zeroize::Zeroizing;
 use super::first_start;
 use super::secret_file::FILE_POLL_INTERVAL;
 use crate::config::Config;
+use crate::pki::server_key::{self, ServerKey};
 use crate::pki::{self, ServerIdentity, ServerNames, Validity, joint, validity};
 
 /// Log filters name this target, so it does not follow the module path.
@@ -223,6 +224,11 @@ impl CertificateWatch {
     }
 
     fn replace(&mut self) -> Result<(), String> {
+        let key = server_key::path(&first_start::own_certificates(&self.config));
+        if self.config.security.tls.is_none() && key.exists() {
+            // The operator may be rotating the key, so an unusable file must not be replaced with a generated key.
+            ServerKey::read(&key).map_err(|error| error.to_string())?;
+        }
         let identity = first_start::server_identity(&self.config).map_err(|error| error.to_string())?;
         match first_start::rsa_identity(&self.config) {
             Ok(rsa) => self.install(identity.with_rsa(rsa)),

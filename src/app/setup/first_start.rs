@@ -124,7 +124,8 @@ pub fn own_certificates(config: &Config) -> PathBuf {
 pub fn server_identity(config: &Config) -> Result<ServerIdentity, ServerPkiError> {
     match &config.security.tls {
         Some((certificate, key)) => pki::load(certificate, key),
-        None => pki::open_or_create(&own_certificates(config), &server_names(config), clock::system_time()),
+        None => pki::open_or_create(&own_certificates(config), &server_names(config), clock::system_time())
+            .map(ServerIdentity::without_root),
     }
 }
 

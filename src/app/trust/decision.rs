@@ -7,6 +7,7 @@ use rookery_proto::rookery::node::v1::{Answer, Trust, answer};
 use zeroize::Zeroizing;
 
 use crate::pki::joint::{self, JointAuthority};
+use crate::pki::server_key::ServerKey;
 
 /// A member's response to a request for its CA and admin token.
 pub enum TrustReply {
@@ -73,6 +74,7 @@ impl TrustSituation {
             Some(trust) => TrustDecision::Adopt(JointAuthority {
                 certificate: trust.authorities.clone(),
                 key: Zeroizing::new(trust.authority_key.clone()),
+                server_key: ServerKey::from_pem(&trust.server_key),
             }),
             None if !self.is_listed || waits_for_silent || self.waits_for_lower_id(replies) => {
                 TrustDecision::Wait

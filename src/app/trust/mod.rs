@@ -5,6 +5,8 @@
 //! not reach the existing members of an upgraded cluster. Members can already admit nodes and write to the log, so this
 //! grants them nothing new. Older releases do not support the request; each node then keeps its own CA.
 //!
+//! The server key is shared together with the CA's key, so that devices that pin it can connect to any node.
+//!
 //! Files that the operator supplies (`security.tls_cert`, `security.admin_token_file`) are never requested or shared.
 //!
 //! [`decision`] is the pure choice between a node's own CA and its cluster's.
@@ -84,9 +86,11 @@ impl SharedTrust {
         let mut trust = Trust { unsettled: !self.is_settled() || !has_administrator, ..Trust::default() };
         if let Some(directory) = self.authority.as_ref().filter(|_| !trust.unsettled) {
             trust.authorities = joint::trusted(directory);
-            if asked.authority_key {
-                let authority = joint::authority(directory)?;
-                trust.authority_key = authority.map(|own| own.key.to_string()).unwrap_or_default();
+            if asked.authority_key
+                && let Some(own) = joint::authority(directory)?
+            {
+                trust.authority_key = own.key.to_string();
+                trust.server_key = own.server_key.map(|key| key.pem().to_owned()).unwrap_or_default();
             }
         }
         if asked.administrator_token {

@@ -174,3 +174,45 @@ fn a_ca_with_a_damaged_name_issues_no_certificate() {
     fs::write(directory.path().join("ca.pem"), pem::encode(pem::CERTIFICATE, &der)).unwrap();
     assert!(matches!(open(), Err(ServerPkiError::DamagedAuthority(_))));
 }
+
+/// The public key and the serial number of the leaf certificate.
+fn key_and_serial(identity: &ServerIdentity) -> (Vec<u8>, Vec<u8>) {
+    let key = identity.key();
+    let (_, parsed) = X509Certificate::from_der(&key.cert[0]).unwrap();
+    (parsed.public_key().raw.to_vec(), parsed.raw_serial().to_vec())
+}
+
+#[test]
+fn reissuing_keeps_the_key_and_only_renewal_changes_the_dates() {
+    // Each certificate had a new key, which locked out the devices that pinned the old key.
+    let directory = tempfile::tempdir().unwrap();
+    let first = open_or_create(directory.path(), &names(&[]), at(0)).unwrap();
+    for (day, keeps_dates) in [(100, true), (700, false)] {
+        let next = open_or_create(directory.path(), &names(&["iot.example.org"]), at(day)).unwrap();
+        assert_eq!(key_and_serial(&next).0, key_and_serial(&first).0);
+        assert_ne!(key_and_serial(&next).1, key_and_serial(&first).1);
+        assert_eq!(Validity::of(&next.key().cert[0]) == Validity::of(&first.key().cert[0]), keeps_dates);
+    }
+}
+
+#[test]
+fn an_upgrade_adds_addresses_as_dns_names_and_keeps_the_key_and_all_names() {
+    let directory = tempfile::tempdir().unwrap();
+    let paths = Paths::new(directory.path());
+    create_authority(&paths).unwrap();
+    let authority = own_certificate(&paths).unwrap();
+    let key = KeyPair::generate().unwrap();
+    let mut params = CertificateParams::new(names(&["192.0.2.77"]).0).unwrap();
+    set_server_validity(&mut params, at(0));
+    let old = params.signed_by(&key, &load_issuer(&paths, &authority).unwrap()).unwrap();
+    fs::write(&paths.server_certificate, [old.pem().into_bytes(), authority].concat()).unwrap();
+    fs::write(&paths.server_key, key.serialize_pem()).unwrap();
+
+    let upgraded = open_or_create(directory.path(), &names(&[]), at(1)).unwrap().key();
+    let (_, parsed) = X509Certificate::from_der(&upgraded.cert[0]).unwrap();
+    let covered = &parsed.subject_alternative_name().unwrap().unwrap().value.general_names;
+    assert!(covered.contains(&GeneralName::DNSName("192.0.2.77")));
+    assert!(covered.contains(&GeneralName::IPAddress(&[192, 0, 2, 77])));
+    assert_eq!(fs::read_to_string(&paths.server_key).unwrap(), key.serialize_pem());
+    assert_eq!(open_or_create(directory.path(), &names(&[]), at(2)).unwrap().key().cert, upgraded.cert);
+}
