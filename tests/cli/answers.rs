@@ -70,7 +70,8 @@ fn commands_take_the_names_and_labels_of_a_fleet_file() {
         |search| fields(&folder.json(&["device", "find", search, "--registry-id", &registry]), "name");
     assert_eq!(found("fw=1.2.0"), ["AA:BB:01", "sensor.kitchen"]);
     assert_eq!(found("fw=1.2.0 role=pump"), ["AA:BB:01"]);
-    assert_eq!(found("kitchen, fw=1.2"), ["sensor.kitchen"]);
+    assert_eq!(found("kitchen, fw=1.2.0"), ["sensor.kitchen"]);
+    assert_eq!(found("fw=1.2"), [""; 0]);
     assert_eq!(found("kitchen role=pump"), [""; 0]);
 
     let change =

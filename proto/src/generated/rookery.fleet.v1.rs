@@ -1232,6 +1232,12 @@ pub struct ApplyResponse {
     /// Topic filters of an output that were accepted, but match no existing device.
     #[prost(string, repeated, tag = "41")]
     pub topic_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Expressions of an output that were accepted although a part of them can never work: the reason for each setting.
+    #[prost(map = "string, string", tag = "47")]
+    pub expression_warnings: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// Nested message and enum types in `ApplyResponse`.
 pub mod apply_response {
@@ -2156,8 +2162,8 @@ pub mod retained_service_server {
 pub struct ListDeviceSummariesRequest {
     #[prost(string, tag = "1")]
     pub registry_id: ::prost::alloc::string::String,
-    /// Case-insensitive search terms, separated by spaces or commas. Each term must match part of the name, the ID, or a
-    /// label written as `key=value`.
+    /// Case-insensitive search terms, separated by spaces or commas. `key=value` matches a whole label, and `key=` any
+    /// value of that key. Any other term must match part of the name, the ID or a label.
     #[prost(string, tag = "2")]
     pub search: ::prost::alloc::string::String,
     /// If unspecified, lists both online and offline devices.

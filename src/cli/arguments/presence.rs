@@ -49,7 +49,7 @@ impl SentenceLanguage {
 /// Which devices to find.
 #[derive(Args, Clone, Debug)]
 pub struct FindDevices {
-    /// Part of a name, an ID, or a label as KEY=VALUE; case-insensitive
+    /// Part of a name, ID or label, or a whole label as KEY=VALUE; case-insensitive
     #[arg(value_name = "TEXT", required_unless_present_any = ["online", "offline", "condition", "count_by"])]
     pub text: Option<String>,
     /// Only online devices

@@ -1,4 +1,4 @@
-//! Substring search over device names, IDs and labels.
+//! Text search over device names, IDs and labels.
 //!
 //! A search field sends several queries per second, and tens of thousands of devices are scattered in memory. The
 //! searchable text is therefore copied into one contiguous buffer, which is reused until a device changes.
@@ -25,8 +25,8 @@ use crate::domain::token::{ApiAction, ApiToken};
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DeviceSearch {
     pub registry: Option<RegistryId>,
-    /// Case-insensitive search terms, separated by spaces or commas. Each term must occur in the device's name, its ID,
-    /// or one of its labels as `key=value`.
+    /// Case-insensitive search terms, separated by spaces or commas. `key=value` matches a whole label, `key=` a whole
+    /// key and `=value` a whole value. Any other term must occur in the device's name, its ID or one of its labels.
     pub text: SmolStr,
     /// Selects only online or only offline devices.
     pub is_online: Option<bool>,
@@ -84,6 +84,19 @@ impl DevicePosition {
 
 /// Terminates each name, ID and label in the search text. These values cannot contain it.
 const SEPARATOR: char = '\n';
+
+/// Converts search terms to the substrings that a device's text must contain.
+fn patterns(text: &str) -> Vec<String> {
+    let text = text.to_ascii_lowercase().replace(" = ", "=");
+    let pattern = |term: &str| match term.split_once('=') {
+        None | Some(("", "")) => term.to_owned(),
+        Some(("", _)) => format!("{term}{SEPARATOR}"),
+        // Labels follow the ID, so the separator before a key belongs to the same device.
+        Some((_, "")) => format!("{SEPARATOR}{term}"),
+        Some(_) => format!("{SEPARATOR}{term}{SEPARATOR}"),
+    };
+    text.split([' ', '\t', ',']).filter(|term| !term.is_empty()).map(pattern).collect()
+}
 
 /// The search index: all devices, sorted by name and then ID.
 #[derive(Debug)]
@@ -157,13 +170,14 @@ impl DeviceDirectory {
                 page.push(Arc::clone(&self.entries[position].device));
             }
         };
-        let text = search.text.trim().to_ascii_lowercase();
-        let parts: Vec<&str> = text.split([' ', '\t', ',']).filter(|part| !part.is_empty()).collect();
-        match parts.split_first() {
+        let text = search.text.trim();
+        match patterns(text).split_first() {
+            _ if text.contains(SEPARATOR) => {}
             None => (0..self.entries.len()).filter(fits).for_each(&mut found),
             Some((first, others)) => {
-                let has_others =
-                    |position: &usize| others.iter().all(|part| self.text_of(*position).contains(part));
+                let has_others = |position: &usize| {
+                    others.iter().all(|part| self.text_of(*position).contains(part.as_str()))
+                };
                 self.positions_of(first).filter(fits).filter(has_others).for_each(&mut found);
             }
         }
@@ -182,9 +196,6 @@ impl DeviceDirectory {
     fn positions_of<'a>(&'a self, part: &'a str) -> impl Iterator<Item = usize> + 'a {
         let (mut position, mut from) = (0, 0);
         std::iter::from_fn(move || {
-            if part.contains(SEPARATOR) {
-                return None;
-            }
             let at = from + self.text[from..].find(part)?;
             while self.entries[position].text_end <= at {
                 position += 1;

@@ -44,8 +44,8 @@ fn parts_of_names_ids_and_labels_are_found_in_any_case() {
     };
     assert_eq!(found("PUMP-"), "Pump-1 pump-2 pump-3 pump-4 pump-5");
     assert_eq!(found("d2"), "valve");
-    assert_eq!(found("site=r"), "fan pump-3 pump-5 valve");
-    assert_eq!(found("ite=riga"), found("RIGA"));
+    assert_eq!(found("rig"), "fan pump-3 pump-5 valve");
+    assert_eq!(found("Site=riga"), found("RIGA"));
     assert_eq!(found("riga=site"), "");
     assert_eq!(found(" valve "), "valve");
     assert_eq!(found("день"), "");
@@ -55,6 +55,29 @@ fn parts_of_names_ids_and_labels_are_found_in_any_case() {
     let online = DeviceSearch { is_online: Some(true), ..search("", 100) };
     assert_eq!(find(&catalog, &online).total, 0);
     assert_eq!(find(&catalog, &DeviceSearch { is_online: Some(false), ..online }).total, 8);
+}
+
+#[test]
+fn a_label_term_matches_whole_keys_and_values() {
+    // Regression: `line=1` also selected `line=10` and `pipeline=1` for bulk actions.
+    let mut fixture = fleet();
+    for (name, key, value) in
+        [("a", "line", "1"), ("b", "line", "10"), ("c", "pipeline", "1"), ("d", "line", "1")]
+    {
+        let labels = Labels::parse([("hall", "2"), (key, value)]).expect("valid");
+        fixture.done(Change::CreateDevice(CreateDevice { name: name.into(), labels, ..device(name, "r") }));
+    }
+    for (text, expected) in [
+        ("line=1", "a d"),
+        ("line = 1", "a d"),
+        ("hall=2,line=1", "a d"),
+        ("line=10 hall=2", "b"),
+        ("ine=1", ""),
+        ("line=", "a b d"),
+        ("=1", "a c d"),
+    ] {
+        assert_eq!(names(&find(&fixture.catalog, &search(text, 100))).join(" "), expected, "{text}");
+    }
 }
 
 #[test]
