@@ -11,7 +11,7 @@
 //! Utilities: [`entity`], [`pairs`], [`period`], [`certificate`], [`secret`] and [`session_settings`] parse arguments.
 //! [`confirm`] prompts for confirmation, [`next`] suggests follow-up commands, [`sealed`] encrypts backups,
 //! [`kubernetes`] calls the Kubernetes API, and [`resource_keys`] converts the settings of outputs, issuers and
-//! authenticators.
+//! authenticators. [`generated_certificate`] creates client certificates.
 //!
 //! Exit codes: 0 success; 1 failure; 2 usage error; 3 `apply --dry-run` found changes.
 
@@ -23,6 +23,7 @@ mod confirm;
 mod entity;
 pub mod error;
 mod fleet;
+mod generated_certificate;
 mod help;
 mod import;
 pub mod kubernetes;

@@ -43,6 +43,9 @@ pub struct CredentialArguments {
     /// Client certificate file (PEM or DER); can be repeated; `-` reads standard input
     #[arg(long = "certificate-file", value_name = "PATH")]
     pub certificate_files: Vec<PathBuf>,
+    /// Generate NAME.key and a self-signed NAME.pem in this directory, and register the certificate
+    #[arg(long, value_name = "DIR")]
+    pub generate_certificate: Option<PathBuf>,
     /// The password.
     #[command(flatten)]
     pub password: PasswordSource,
@@ -56,8 +59,11 @@ pub enum CertificateCommand<O: OwnerArguments> {
         #[command(flatten)]
         owner: O,
         /// Certificate file (PEM or DER); `-` reads standard input. A private key in the file is never sent
-        #[arg(long, value_name = "PATH")]
-        certificate_file: PathBuf,
+        #[arg(long, value_name = "PATH", required_unless_present = "generate_certificate")]
+        certificate_file: Option<PathBuf>,
+        /// Generate NAME.key and a self-signed NAME.pem in this directory, and register the certificate
+        #[arg(long, value_name = "DIR", conflicts_with = "certificate_file")]
+        generate_certificate: Option<PathBuf>,
         #[command(flatten)]
         wait: AsyncArgument,
     },

@@ -14,6 +14,7 @@ use crate::arguments::registry::{
 };
 use crate::arguments::target::Reference;
 use crate::error::CliError;
+use crate::generated_certificate::GeneratedCertificate;
 use crate::output::value::{Spelling, Value};
 use crate::output::{print_message, print_object};
 use crate::resource::{ResourceKind, id_in};
@@ -198,12 +199,22 @@ impl CommandContext {
         for path in &credentials.certificate_files {
             certificates.push(json!({ "certificate_data": certificate::read(path)? }));
         }
-        request.insert("certificates".to_owned(), Json::Array(certificates));
         let password = secret::obtain(&credentials.password)?;
         if let Some(password) = &password {
             request.insert("password".to_owned(), json!(password.text.as_str()));
         }
-        let result = self.client.change(kind.service, "Create", Json::Object(request), no_wait).await?;
+        let name =
+            request.get("name").and_then(Json::as_str).or(credentials.id.as_deref()).unwrap_or_default();
+        let directory = credentials.generate_certificate.as_ref();
+        let generated =
+            directory.map(|directory| GeneratedCertificate::create(directory, name)).transpose()?;
+        certificates.extend(generated.iter().map(|generated| json!({ "certificate_data": generated.pem })));
+        request.insert("certificates".to_owned(), Json::Array(certificates));
+        let result = self.client.change(kind.service, "Create", Json::Object(request), no_wait).await;
+        if let Some(generated) = generated {
+            generated.finish(result.as_ref().err());
+        }
+        let result = result?;
         self.print_with_password(&result, password.as_ref())?;
         if let Some(id) = credentials.id.as_ref().filter(|_| !no_wait)
             && id_in(&result)? != *id

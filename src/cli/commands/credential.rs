@@ -9,8 +9,9 @@ use crate::arguments::credential::{CertificateCommand, PasswordCommand};
 use crate::arguments::target::OwnerArguments;
 use crate::certificate;
 use crate::error::CliError;
+use crate::generated_certificate::GeneratedCertificate;
 use crate::output::table::{CREATED_AT, ID};
-use crate::output::value::Value;
+use crate::output::value::{Spelling, Value};
 use crate::output::{note, print_message, print_object, terminal};
 use crate::resource::{BROKER, ResourceKind};
 use crate::secret;
@@ -27,12 +28,25 @@ impl CommandContext {
         command: &CertificateCommand<O>,
     ) -> Result<(), CliError> {
         match command {
-            CertificateCommand::Add { owner, certificate_file, wait } => {
-                let text = certificate::read(certificate_file)?;
-                let id = kind.id_of(&mut self.client, &owner.reference()).await?;
+            CertificateCommand::Add { owner, certificate_file, generate_certificate, wait } => {
+                let (id, text, generated) = if let Some(directory) = generate_certificate {
+                    let found = kind.find(&mut self.client, &owner.reference()).await?;
+                    let found = Value::from_message(&found, Spelling::Snake)?;
+                    let (id, name) = (found.text("id"), found.text("name"));
+                    let generated =
+                        GeneratedCertificate::create(directory, if name.is_empty() { id } else { name })?;
+                    (id.to_owned(), generated.pem.clone(), Some(generated))
+                } else {
+                    let file = certificate_file.as_ref().expect("clap requires one of the two flags");
+                    let text = certificate::read(file)?;
+                    (kind.id_of(&mut self.client, &owner.reference()).await?, text, None)
+                };
                 let request = json!({ kind.id_field: id, "certificate_data": text });
-                let result =
-                    self.client.change(kind.service, "AddCertificate", request, wait.no_wait).await?;
+                let result = self.client.change(kind.service, "AddCertificate", request, wait.no_wait).await;
+                if let Some(generated) = generated {
+                    generated.finish(result.as_ref().err());
+                }
+                let result = result?;
                 if kind.word != BROKER.word
                     && parse_pem(&text).is_ok_and(|(parsed, _)| is_authority(&parsed.der))
                 {
