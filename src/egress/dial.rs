@@ -1,24 +1,29 @@
 //! Connects to targets. The host name is resolved for every connection, and only addresses that pass the access check
 //! are dialled.
 
+use std::error::Error;
 use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use hyper::Uri;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioIo;
 use rookery_engine::store::ClusterMember;
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
+use tower::ServiceExt as _;
 
 use crate::error::InvalidKey;
 use crate::failure::{SendFailure, root_cause, tls_cause};
+use crate::race::first_success;
 use crate::reach::{OutOfReach, Reach, meant};
 use crate::secrets::Secrets;
 use crate::settings::connection::TlsKeys;
@@ -29,8 +34,7 @@ const CONNECT_WAIT: Duration = Duration::from_secs(3);
 /// Maximum addresses to try per host name.
 const ADDRESSES_MAX: usize = 8;
 /// Keeps a quiet connection in the tables of firewalls, and detects a peer that has vanished.
-const KEEP_ALIVE: TcpKeepalive =
-    TcpKeepalive::new().with_time(Duration::from_secs(15)).with_interval(Duration::from_secs(15));
+const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 static SYSTEM_AUTHORITIES: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
     let mut roots = RootCertStore::empty();
@@ -71,7 +75,7 @@ impl TargetTls {
 }
 
 /// Explains a failed handshake, and which setting fixes it.
-pub fn tls_failure(to: &HostPort, error: &(dyn std::error::Error + 'static)) -> SendFailure {
+pub fn tls_failure(to: &HostPort, error: &(dyn Error + 'static)) -> SendFailure {
     let hint = match tls_cause(error) {
         Some(rustls::Error::InvalidCertificate(cause)) => match cause {
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
@@ -116,9 +120,45 @@ fn tls_config(
         .map_err(|error| InvalidKey::new("tls.key", format!("does not fit the certificate: {error}")))
 }
 
-fn configure(stream: &TcpStream) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    SockRef::from(stream).set_tcp_keepalive(&KEEP_ALIVE)
+/// Alternates IPv6 and IPv4 in the resolver's order, so that a broken family cannot use up all attempts.
+fn alternate_families(addresses: impl Iterator<Item = SocketAddr>) -> Vec<SocketAddr> {
+    let mut counts = [0_usize; 2];
+    let mut ranked = Vec::new();
+    for address in addresses {
+        let count = &mut counts[usize::from(address.is_ipv6())];
+        ranked.push((*count, address));
+        *count += 1;
+    }
+    ranked.sort_by_key(|(rank, _)| *rank);
+    ranked.into_iter().map(|(_, address)| address).collect()
+}
+
+/// The connector gets one address at a time, because it would try the addresses of one family in sequence.
+async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
+    let mut connector = HttpConnector::new();
+    connector.set_connect_timeout(Some(CONNECT_WAIT));
+    connector.set_nodelay(true);
+    connector.set_keepalive(Some(KEEP_ALIVE));
+    connector.set_keepalive_interval(Some(KEEP_ALIVE));
+    let uri = Uri::try_from(format!("http://{address}")).map_err(io::Error::other)?;
+    connector.oneshot(uri).await.map(TokioIo::into_inner).map_err(|error| {
+        let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+        io::Error::new(cause.map_or(io::ErrorKind::Other, io::Error::kind), root_cause(&error))
+    })
+}
+
+/// Races addresses that have passed the access check.
+async fn connect_to_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+    let attempts: Vec<_> = addresses.into_iter().map(connect_to).collect();
+    first_success(attempts).await.map_err(|errors| {
+        // A refusal says the most about the target. "Unreachable" often means only that this node has no IPv6.
+        let most_relevant = errors.into_iter().min_by_key(|error| match error.kind() {
+            io::ErrorKind::ConnectionRefused => 0,
+            io::ErrorKind::TimedOut => 1,
+            _ => 2,
+        });
+        most_relevant.unwrap_or_else(|| io::ErrorKind::AddrNotAvailable.into())
+    })
 }
 
 /// Connects to one target.
@@ -138,7 +178,8 @@ impl TargetDialer {
         let found = found.unwrap_or_else(|elapsed| Err(elapsed.into()));
         let unknown = SendFailure::not_ready("resolve", format_args!("the name {host} cannot be resolved"));
         let (mut allowed, mut failure) = (Vec::new(), unknown.clone());
-        for address in found.map_err(|error| unknown.saying(error))?.take(ADDRESSES_MAX) {
+        let found = alternate_families(found.map_err(|error| unknown.saying(error))?);
+        for address in found.into_iter().take(ADDRESSES_MAX) {
             match self.check(address.ip()).await {
                 Ok(()) => allowed.push(address),
                 // Omit the address, so that editors cannot use the error to query internal DNS.
@@ -167,14 +208,10 @@ impl TargetDialer {
 
     /// Opens a TCP connection without TLS, for protocols that negotiate TLS themselves.
     pub async fn connect_plain(&self, to: &HostPort) -> Result<TcpStream, SendFailure> {
-        let mut failure = io::Error::from(io::ErrorKind::TimedOut);
-        for address in self.resolve(to).await? {
-            match timeout(CONNECT_WAIT, TcpStream::connect(address)).await {
-                Ok(Ok(stream)) if configure(&stream).is_ok() => return Ok(stream),
-                Ok(Err(error)) => failure = error,
-                _ => {}
-            }
-        }
+        let failure = match connect_to_any(self.resolve(to).await?).await {
+            Ok(stream) => return Ok(stream),
+            Err(failure) => failure,
+        };
         Err(SendFailure::not_ready(
             "connect",
             match failure.kind() {
@@ -201,5 +238,31 @@ impl TargetDialer {
         let name = ServerName::try_from(tls.name(to).to_owned()).map_err(|error| tls_failure(to, &error))?;
         let stream = TlsConnector::from(Arc::clone(&tls.config)).connect(name, stream).await;
         Ok(Box::new(stream.map_err(|error| tls_failure(to, &error))?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::{TcpListener, TcpSocket};
+
+    use super::*;
+
+    #[test]
+    fn address_families_alternate() {
+        let found = ["[::1]:1", "[::1]:2", "[::1]:3", "127.0.0.1:4", "127.0.0.1:5"];
+        let ordered = alternate_families(found.into_iter().map(|text| text.parse().unwrap()));
+        assert_eq!(ordered.iter().map(SocketAddr::port).collect::<Vec<_>>(), [1, 4, 2, 5, 3]);
+    }
+
+    #[tokio::test]
+    async fn an_address_that_refuses_connections_is_skipped() {
+        let closed = TcpSocket::new_v4().unwrap();
+        closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let open = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addresses = [closed.local_addr().unwrap(), open.local_addr().unwrap()];
+        let stream = connect_to_any(addresses.to_vec()).await.unwrap();
+        assert_eq!(stream.peer_addr().unwrap(), addresses[1]);
+        let error = connect_to_any(vec![addresses[0]]).await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
     }
 }

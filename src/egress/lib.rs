@@ -2,7 +2,8 @@
 //!
 //! Reading order:
 //! * Settings: [`url`] and [`settings`] parse them, [`error`] reports invalid ones, and [`secrets`] encrypts secrets.
-//! * Connections: [`dial`] connects only to addresses that [`reach`] allows, and a [`pool`] keeps idle connections.
+//! * Connections: [`dial`] starts a [`race`] between the addresses that [`reach`] allows. A [`pool`] keeps idle
+//!   connections.
 //! * Requests: [`web`] is the HTTP client. A [`failure`] says whether a retry can succeed.
 //! * `service` connects these to the node.
 //!
@@ -12,6 +13,7 @@ pub mod dial;
 pub mod error;
 pub mod failure;
 pub mod pool;
+pub mod race;
 pub mod reach;
 pub mod secrets;
 mod service;
