@@ -76,6 +76,11 @@ pub fn import(arguments: &AwsArguments) -> Result<(ImportedFleet, ImportReport),
             })
             .collect(),
     );
+    report.step(
+        "If firmware publishes to `$aws` topics, such as shadow updates, each attempt disconnects an MQTT 3.1.1 \
+         client. Set `refused_publish: drop` on the registry to keep it connected. Those messages, including Basic \
+         Ingest telemetry (`$aws/rules/...`), are then acknowledged and discarded.",
+    );
     report.unrestricted(
         "A device may choose any client ID, may retain where it may publish, and has its built-in topics. No \
          wildcard gives it `$aws` topics: there are none.",
