@@ -11,7 +11,7 @@ use serde::Deserialize;
 const URL_BYTES_MAX: usize = 8192;
 
 /// A host and a port.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostPort {
     /// A name or an address, without brackets.
     pub host: String,

@@ -15,7 +15,13 @@ cases!(mosquitto_conformance in conformance { brief_conditions(mosquitto) });
 
 cases!(refusals in refusals { items_continue, retry_after_holds_all_batches });
 cases!(containment in containment { invalid_answers, records_count_as_memory });
-cases!(kafka_leaders in kafka_leaders { unreachable_leader });
+cases!(kafka_leaders in kafka_leaders {
+    unreachable_leader,
+    bootstrap_broker_is_retired,
+    all_known_brokers_are_replaced,
+    connections_outlive_a_refresh,
+    sasl_session_expires,
+});
 cases!(connecting in connecting { pinned_certificates, oauth, proxy });
 
 cases!(tables in tables {

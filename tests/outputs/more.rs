@@ -29,6 +29,7 @@ cases!(refusals in refusals {
     forbidden_topic(mosquitto),
 });
 
+cases!(kafka_reference in kafka_reference { rolling_restart_and_replaced_broker });
 cases!(containment in containment { outputs_take_turns });
 cases!(upgrade in upgrade { held_format(postgres), from_previous_release(postgres) });
 cases!(faults in faults { all_targets_at_once, full_disk });

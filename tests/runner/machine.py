@@ -59,6 +59,7 @@ TOOLS = {
     "iptables": Tool({"iptables": "iptables"}),
     "java": Tool({"default-jdk-headless": "javac", "maven": "mvn"}),
     "javascript-linters": Tool(NODE, npm="lint"),
+    "librdkafka": Tool(pip="outputs"),
     "mosquitto": Tool({"mosquitto": "mosquitto", "mosquitto-clients": "mosquitto_pub"}),
     "mqttjs": Tool(NODE, npm="clients"),
     "namespaces": Tool({"iproute2": "ip", "mount": "mount"}),

@@ -1,53 +1,73 @@
-"""A Kafka cluster in which only one of two brokers is reachable."""
+"""How a Kafka output finds the partition leaders, and when it replaces its connections."""
 
-import socketserver
-import struct
-import threading
+import time
 
+from kafka_mock import MockKafka
 from plant import Plant
-from stage import HOST
-
-PRODUCE = 0
-API_VERSIONS = 18
+from stage import HOST, same
 
 
-def string(text):
-    return struct.pack("!h", len(text)) + text.encode()
-
-
-def array(items):
-    return struct.pack("!i", len(items)) + b"".join(items)
-
-
-def metadata(ports):
-    """A Metadata response of version 4 for the topic `t`, in which broker N leads partition N."""
-    brokers = [struct.pack("!i", n) + string(HOST) + struct.pack("!i", port) + string("") for n, port in enumerate(ports)]
-    partitions = [struct.pack("!hii", 0, n, n) + array([]) + array([]) for n in range(len(ports))]
-    topic = struct.pack("!h", 0) + string("t") + struct.pack("!?", False) + array(partitions)
-    return struct.pack("!i", 0) + array(brokers) + string("cluster") + struct.pack("!i", 0) + array([topic])
+def deliver(plant, total):
+    plant.client().publish({"n": total})
+    plant.until_status(state="ok", waiting=0, sent=total, dead=0)
 
 
 def unreachable_leader(stage):
     # `output test` connected only to the leader of the first partition.
-    reachable, unreachable = stage.port(), stage.port()
-    ports = [reachable, reachable]
-    versions = struct.pack("!h", 0) + array([struct.pack("!hhh", PRODUCE, 3, 8)])
-
-    class Broker(socketserver.StreamRequestHandler):
-        def handle(self):
-            while length := self.rfile.read(4):
-                key, _, correlation_id = struct.unpack_from("!hhi", self.rfile.read(int.from_bytes(length)))
-                body = versions if key == API_VERSIONS else metadata(ports)
-                self.wfile.write(struct.pack("!ii", 4 + len(body), correlation_id) + body)
-
-    class Listener(socketserver.ThreadingTCPServer):
-        allow_reuse_address = daemon_threads = True
-
-    listener = stage.enter_context(Listener((HOST, reachable), Broker))
-    threading.Thread(target=listener.serve_forever, daemon=True).start()
-    stage.callback(listener.shutdown)
-    plant = Plant(stage)
-    plant.apply(out={"kafka": {"brokers": [f"{HOST}:{reachable}"], "topic": "t", "tls": False}})
+    kafka, plant = MockKafka(stage, 2), Plant(stage)
+    kafka.leaders = kafka.brokers
+    plant.apply(out=kafka.output())
     plant.node.run("output", "test", "out")
-    ports[1] = unreachable
-    assert f"{HOST}:{unreachable}" in plant.node.run("output", "test", "out", code=1)
+    kafka.brokers[1].stop()
+    assert f"{HOST}:{kafka.brokers[1].port}" in plant.node.run("output", "test", "out", code=1)
+
+
+def bootstrap_broker_is_retired(stage):
+    # Only the bootstrap addresses were asked for metadata, so the output stopped together with that broker.
+    kafka, plant = MockKafka(stage, 4), Plant(stage)
+    bootstrap, silent, starting, healthy = kafka.brokers
+    plant.apply(out=kafka.output())
+    deliver(plant, 1)
+    silent.is_silent, starting.knows_topic = True, False
+    replacement = kafka.start_broker()
+    kafka.brokers, kafka.leaders = [healthy, replacement], [healthy]
+    bootstrap.stop()
+    deliver(plant, 2)
+    kafka.brokers = kafka.leaders = [replacement]
+    healthy.stop()
+    deliver(plant, 3)
+
+
+def all_known_brokers_are_replaced(stage):
+    """The bootstrap address is a load balancer, which the metadata does not list."""
+    kafka, plant = MockKafka(stage), Plant(stage)
+    plant.apply(out=kafka.output())
+    for total in (1, 2):
+        kafka.brokers = kafka.leaders = [kafka.start_broker()]
+        deliver(plant, total)
+        kafka.brokers[0].stop()
+
+
+def connections_outlive_a_refresh(stage):
+    # Every failure discarded the healthy connections together with the leaders.
+    kafka, plant = MockKafka(stage), Plant(stage)
+    not_enough_replicas = iter([19])
+    kafka.judge = lambda *_: next(not_enough_replicas, 0)
+    plant.apply(out=kafka.output())
+    deliver(plant, 1)
+    same((len(kafka.producers), len(kafka.brokers[0].connections)), (2, 1))
+
+
+def sasl_session_expires(stage):
+    # A connection was reused after its session had expired, which cost a retry and a misleading warning.
+    kafka, plant = MockKafka(stage), Plant(stage)
+    kafka.session_ms = 100
+    plant.apply(out=kafka.output(sasl={"mechanism": "plain", "username": "site", "password": stage.secret("sesame")}))
+    deliver(plant, 1)
+    # The next session has no lifetime, as with brokers before Kafka 2.2.
+    kafka.sasl_version = 0
+    for total in (2, 3):
+        time.sleep(kafka.session_ms / 1000)
+        deliver(plant, total)
+    first, second, third = kafka.producers
+    assert first is not second and second is third

@@ -5,17 +5,23 @@ import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Properties;
 import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.admin.NewPartitionReassignment;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.common.ElectionType;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.quota.ClientQuotaAlteration;
 import org.apache.kafka.common.quota.ClientQuotaEntity;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.utils.Utils;
 
-/** Kafka's own clients: `Topic PROPERTIES create BROKERS BYTES`, `… quota BYTES_PER_S`, `… topics` or `… read`. */
+/**
+ * Kafka's own clients: `Topic PROPERTIES create BROKERS BYTES`, `… quota BYTES_PER_S`, `… lead BROKER`, `… topics`
+ * or `… read`.
+ */
 public class Topic {
     static final String NAME = "readings";
     static final int PARTITIONS = 6;
@@ -27,6 +33,7 @@ public class Topic {
             case "create" -> create(settings, Short.parseShort(arguments[2]), arguments[3]);
             case "topics" -> topics(settings);
             case "quota" -> quota(settings, Double.parseDouble(arguments[2]));
+            case "lead" -> lead(settings, Integer.parseInt(arguments[2]));
             default -> read(settings);
         }
     }
@@ -46,6 +53,23 @@ public class Topic {
             var user = new ClientQuotaEntity(Map.of(ClientQuotaEntity.USER, "rookery"));
             var rate = new ClientQuotaAlteration.Op("producer_byte_rate", bytesPerSecond);
             admin.alterClientQuotas(List.of(new ClientQuotaAlteration(user, List.of(rate)))).all().get();
+        }
+    }
+
+    /** Waits until all three replicas are in sync, and makes one broker the leader of every partition. */
+    static void lead(Properties settings, int leader) throws Exception {
+        var replicas = new NewPartitionReassignment(List.of(leader, leader % 3 + 1, (leader + 1) % 3 + 1));
+        var assignments = new HashMap<TopicPartition, Optional<NewPartitionReassignment>>();
+        for (int partition = 0; partition < PARTITIONS; partition++) {
+            assignments.put(new TopicPartition(NAME, partition), Optional.of(replicas));
+        }
+        try (var admin = Admin.create(settings)) {
+            admin.alterPartitionReassignments(assignments).all().get();
+            while (!admin.describeTopics(List.of(NAME)).allTopicNames().get().get(NAME).partitions().stream()
+                    .allMatch(it -> it.isr().size() == 3 && it.leader() != null && it.leader().id() == leader)) {
+                admin.electLeaders(ElectionType.PREFERRED, assignments.keySet()).partitions().get();
+                Thread.sleep(500);
+            }
         }
     }
 

@@ -4,6 +4,7 @@ import contextlib
 import fcntl
 import json
 import pathlib
+import shutil
 import subprocess
 
 from stage import HOST, Server, installed, listens, succeed
@@ -30,6 +31,7 @@ listener.name.client.scram-sha-512.sasl.jaas.config={scram};
 listener.name.line.scram-sha-512.sasl.jaas.config={scram};
 ssl.keystore.type=PEM
 ssl.keystore.location={keys}
+connections.max.reauth.ms={session_ms}
 min.insync.replicas={majority}
 log.cleaner.dedupe.buffer.size=2097152
 """
@@ -63,7 +65,7 @@ def libraries():
 class Target:
     is_exactly_once = False
 
-    def __init__(self, stage, count=1, size_max=SIZE_MAX):
+    def __init__(self, stage, count=1, size_max=SIZE_MAX, session_ms=0):
         self.stage, self.brokers = stage, {}
         self.java = [
             installed("java", "default-jdk-headless"),
@@ -90,7 +92,7 @@ class Target:
         self.port, self.plain = ports[1]["client"], ports[1]["peer"]
         # A listener that advertises the port of a proxy, so that clients do not bypass the proxy.
         self.line_ports = [ports[1]["far"], ports[1]["near"]]
-        shared = {"host": HOST, "scram": SCRAM, "majority": count // 2 + 1}
+        shared = {"host": HOST, "scram": SCRAM, "majority": count // 2 + 1, "session_ms": session_ms}
         shared["keys"] = stage.file("kafka.pem", key.read_text() + certificate.read_text())
         shared["voters"] = ",".join(f"{number}@{HOST}:{it['controller']}" for number, it in ports.items())
         for number, own in ports.items():
@@ -124,6 +126,17 @@ class Target:
             for broker in self.brokers.values():
                 pauses.enter_context(broker.paused())
             yield
+
+    def replace(self, number):
+        """Starts a stopped broker at a new address, without its copy of the topic."""
+        old, new = self.ports[number - 1], self.stage.port()
+        self.ports[number - 1] = new
+        for path in (self.stage.folder / f"kafka-{number}.properties", self.client):
+            path.write_text(path.read_text().replace(f"{HOST}:{old}", f"{HOST}:{new}"))
+        for partition in self.stage.folder.glob(f"kafka-{number}/readings-*"):
+            shutil.rmtree(partition)
+        self.brokers[number].start()
+        self.brokers[number].wait_until(lambda: listens(new))
 
     def topic(self, *arguments):
         return succeed(*self.java, "Topic", self.client, *arguments).splitlines()

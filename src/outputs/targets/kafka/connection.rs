@@ -1,6 +1,7 @@
 //! One authenticated connection to a broker, with one request at a time.
 
 use std::io;
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use rookery_egress::dial::{TargetDialer, TargetStream, tls_failure};
@@ -8,15 +9,19 @@ use rookery_egress::failure::{SendFailure, tls_cause};
 use rookery_egress::url::HostPort;
 use rsasl::prelude::{Mechname, SASLClient, SASLConfig};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use super::wire::{self, KafkaRequest, PRODUCE_VERSIONS};
+use super::wire::{self, KafkaRequest, PRODUCE_VERSIONS, SaslResponse};
 use crate::definition::target::{SaslKeys, SaslMechanism};
+use crate::pace::now;
 
 /// Enough for the metadata of a topic with 40,000 partitions.
 const RESPONSE_BYTES_MAX: usize = 2 << 20;
 /// The broker chooses the count, and hashing blocks a thread that all outputs share. Kafka allows 16,384.
 const SCRAM_ITERATIONS_MAX: u32 = 100_000;
+/// A connection is replaced after this share of its SASL session, which leaves time for a request in transit.
+const SESSION_SHARE_USED: f64 = 0.8;
 
 pub(super) struct KafkaLogin {
     pub keys: SaslKeys,
@@ -25,9 +30,12 @@ pub(super) struct KafkaLogin {
 
 pub(super) struct KafkaConnection {
     stream: BufReader<Box<dyn TargetStream>>,
-    address: HostPort,
+    pub address: HostPort,
     correlation_id: i32,
     pub produce_version: i16,
+    opened_at: Instant,
+    /// Shorter than the SASL session, because a broker closes the connection at the first request after its expiry.
+    age_max: Duration,
 }
 
 fn login_failure(cause: impl std::fmt::Display) -> SendFailure {
@@ -47,8 +55,16 @@ impl KafkaConnection {
         login: Option<&KafkaLogin>,
     ) -> Result<Self, SendFailure> {
         let stream = BufReader::new(dialer.connect(address).await?);
-        let mut connection = Self { stream, address: address.clone(), correlation_id: 0, produce_version: 0 };
-        let offered = connection.call(KafkaRequest::api_versions(), wire::decode_api_versions).await?;
+        let mut connection = Self {
+            stream,
+            address: address.clone(),
+            correlation_id: 0,
+            produce_version: 0,
+            opened_at: now(),
+            age_max: Duration::MAX,
+        };
+        let versions = connection.call(KafkaRequest::api_versions(), wire::decode_api_versions).await?;
+        let offered = versions.produce;
         connection.produce_version =
             PRODUCE_VERSIONS.rev().find(|version| offered.contains(version)).ok_or_else(|| {
                 let problem = format!(
@@ -57,17 +73,17 @@ impl KafkaConnection {
                 SendFailure::not_ready("connect", problem)
             })?;
         if let Some(login) = login {
-            connection.log_in(login).await?;
+            connection.log_in(login, versions.sasl_authenticate).await?;
         }
         Ok(connection)
     }
 
     /// An idle connection is readable only if the broker has closed it.
-    pub fn is_open(&mut self) -> bool {
-        self.stream.read_u8().now_or_never().is_none()
+    pub fn is_usable(&mut self) -> bool {
+        now() - self.opened_at < self.age_max && self.stream.read_u8().now_or_never().is_none()
     }
 
-    async fn log_in(&mut self, login: &KafkaLogin) -> Result<(), SendFailure> {
+    async fn log_in(&mut self, login: &KafkaLogin, version: i16) -> Result<(), SendFailure> {
         let mechanism = match login.keys.mechanism {
             SaslMechanism::Plain => "PLAIN",
             SaslMechanism::ScramSha256 => "SCRAM-SHA-256",
@@ -87,8 +103,9 @@ impl KafkaConnection {
             let mut token = Zeroizing::new(Vec::new());
             let state = session.step(challenge.as_deref(), &mut *token).map_err(login_failure)?;
             if state.has_sent_message() {
-                let request = KafkaRequest::sasl_authenticate(&token);
-                let (status, next) = self.call(request, wire::decode_sasl_authenticate).await?;
+                let request = KafkaRequest::sasl_authenticate(version, &token);
+                let SaslResponse { status, token: next, session_lifetime } =
+                    self.call(request, |bytes| wire::decode_sasl_authenticate(bytes, version)).await?;
                 if status.code != 0 {
                     return Err(login_failure(status.message));
                 } else if has_excessive_iterations(&next) {
@@ -97,6 +114,8 @@ impl KafkaConnection {
                     )));
                 }
                 challenge = Some(next);
+                self.age_max =
+                    session_lifetime.map_or(Duration::MAX, |lifetime| lifetime.mul_f64(SESSION_SHARE_USED));
             }
             if state.is_finished() {
                 return Ok(());

@@ -47,10 +47,10 @@ impl KafkaRequest {
         Self { key: SASL_HANDSHAKE, version: 1, body }
     }
 
-    pub fn sasl_authenticate(token: &[u8]) -> Self {
+    pub fn sasl_authenticate(version: i16, token: &[u8]) -> Self {
         let mut body = Vec::new();
         put_bytes(&mut body, token);
-        Self { key: SASL_AUTHENTICATE, version: 0, body }
+        Self { key: SASL_AUTHENTICATE, version, body }
     }
 
     pub fn metadata(topic: &str) -> Self {
@@ -130,12 +130,22 @@ pub(super) struct KafkaStatus {
     pub message: String,
 }
 
-/// The versions of Produce that the broker accepts.
-pub(super) fn decode_api_versions(bytes: &[u8]) -> Option<RangeInclusive<i16>> {
+/// The request versions that a broker accepts.
+pub(super) struct KafkaVersions {
+    pub produce: RangeInclusive<i16>,
+    /// The version to use. Version 1 reports the lifetime of the session.
+    pub sasl_authenticate: i16,
+}
+
+pub(super) fn decode_api_versions(bytes: &[u8]) -> Option<KafkaVersions> {
     let mut reader = Reader(bytes);
     let _error = reader.i16()?;
     let versions = reader.array(|reader| Some((reader.i16()?, reader.i16()?..=reader.i16()?)))?;
-    versions.into_iter().find(|(key, _)| *key == PRODUCE).map(|(_, range)| range)
+    let mut versions = BTreeMap::from_iter(versions);
+    Some(KafkaVersions {
+        produce: versions.remove(&PRODUCE)?,
+        sasl_authenticate: versions.get(&SASL_AUTHENTICATE).is_some_and(|range| range.contains(&1)).into(),
+    })
 }
 
 pub(super) fn decode_sasl_handshake(bytes: &[u8]) -> Option<KafkaStatus> {
@@ -148,12 +158,22 @@ pub(super) fn decode_sasl_handshake(bytes: &[u8]) -> Option<KafkaStatus> {
     })
 }
 
-/// The status and the broker's next SASL token.
-pub(super) fn decode_sasl_authenticate(bytes: &[u8]) -> Option<(KafkaStatus, Vec<u8>)> {
+pub(super) struct SaslResponse {
+    pub status: KafkaStatus,
+    /// The broker's next SASL token.
+    pub token: Vec<u8>,
+    /// `None` if the session does not expire.
+    pub session_lifetime: Option<Duration>,
+}
+
+pub(super) fn decode_sasl_authenticate(bytes: &[u8], version: i16) -> Option<SaslResponse> {
     let mut reader = Reader(bytes);
     let status = KafkaStatus { code: reader.i16()?, message: reader.string()?.to_owned() };
     let length = reader.i32()?;
-    Some((status, reader.take(length)?.to_vec()))
+    let token = reader.take(length)?.to_vec();
+    let lifetime_ms = if version >= 1 { reader.0.try_get_i64().ok()? } else { 0 };
+    let session_lifetime = (lifetime_ms > 0).then(|| Duration::from_millis(lifetime_ms.cast_unsigned()));
+    Some(SaslResponse { status, token, session_lifetime })
 }
 
 pub(super) struct TopicMetadata {
@@ -271,7 +291,7 @@ mod tests {
                 changes.iter().for_each(|(at, byte)| bytes[at % length] = *byte);
                 prop_assert!(decode_produce(&bytes, version).is_none_or(|it| it.partitions.len() < length));
                 prop_assert!(decode_metadata(&bytes).is_none_or(|it| it.leaders.len() < length));
-                prop_assert!(decode_sasl_authenticate(&bytes).is_none_or(|(_, token)| token.len() < length));
+                prop_assert!(decode_sasl_authenticate(&bytes, 1).is_none_or(|it| it.token.len() < length));
                 decode_sasl_handshake(&bytes);
                 decode_api_versions(&bytes);
             }
