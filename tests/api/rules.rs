@@ -14,7 +14,7 @@ use crate::management::node;
 
 fn rules(registry: &Entity, revision: u64, publish: &str) -> pb::Rules {
     let rule = Rule::new(&[publish], &[]).0;
-    pb::Rules { registry_id: registry.id().to_owned(), rules: vec![rule], revision }
+    pb::Rules { registry_id: registry.id().to_owned(), rules: vec![rule], revision, warnings: Vec::new() }
 }
 
 /// The API for somebody who may only read.

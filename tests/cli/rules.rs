@@ -86,3 +86,37 @@ fn rights_name_the_rule_that_allows_or_comes_closest() {
     let error = folder.fail(&["device", "rights", "pump-1", "--publish", "dt/#"]);
     assert!(error.contains("publish: topic name contains the wildcard"), "{error}");
 }
+
+#[test]
+fn syntax_of_other_brokers_is_accepted_with_a_warning() {
+    // Regression: such rules were accepted silently, and granted none of the intended topics.
+    let folder = Folder::new();
+    folder.registry("plant");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("fleet.yaml");
+    for (pattern, advice) in [
+        ("dt/{name}/#", None),
+        ("dt/%u/#", Some("use {id} for the username")),
+        ("dt/${name}", Some("not ${name}")),
+        ("dt/*", Some("use + for one topic level")),
+    ] {
+        std::fs::write(
+            &file,
+            format!("registries: [{{name: plant, rules: [{{subscribe: ['{pattern}']}}]}}]"),
+        )
+        .unwrap();
+        let add = ["registry", "rule", "add", "plant", "--publish", pattern];
+        for command in
+            [&add[..], &["apply", "-f", file.to_str().unwrap()], &["registry", "rule", "list", "plant"]]
+        {
+            let output = folder.command(command).output().unwrap();
+            let warnings = String::from_utf8_lossy(&output.stderr);
+            assert!(output.status.success(), "{command:?}: {warnings}");
+            assert_eq!(
+                warnings.contains(advice.unwrap_or("literal")),
+                advice.is_some(),
+                "{command:?}: {warnings}"
+            );
+        }
+    }
+}

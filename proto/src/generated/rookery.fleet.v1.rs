@@ -37,6 +37,9 @@ pub struct Rules {
     /// Increases with every change; initially 0.
     #[prost(uint64, tag = "3")]
     pub revision: u64,
+    /// Up to 100 warnings about patterns that use another broker's syntax, such as `%u`. Ignored in requests.
+    #[prost(string, repeated, tag = "4")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for Rules {
     const NAME: &'static str = "Rules";

@@ -1,7 +1,7 @@
 //! Converts topic rules (ACL).
 
 use rookery_engine::domain::rights::Right;
-use rookery_engine::domain::rule::Rule;
+use rookery_engine::domain::rule::{Rule, pattern_warnings};
 use rookery_proto::rookery::fleet::v1 as pb;
 use smol_str::SmolStr;
 
@@ -26,6 +26,18 @@ pub fn rules_of_request(rules: &[pb::Rule]) -> Vec<Rule> {
         note: SmolStr::new(&rule.note),
     };
     rules.iter().map(rule).collect()
+}
+
+/// Lists the warnings about the patterns of a registry's rules.
+pub fn warnings(rules: &[Rule]) -> Vec<String> {
+    const WARNINGS_MAX: usize = 100;
+    let patterns = rules.iter().zip(1_usize..).flat_map(|(rule, number)| {
+        rule.publish.iter().chain(&rule.subscribe).map(move |pattern| (number, pattern.as_str()))
+    });
+    let warnings = patterns.flat_map(|(number, pattern)| {
+        pattern_warnings(pattern).map(move |advice| format!("rule {number}, {pattern:?}: {advice}"))
+    });
+    warnings.take(WARNINGS_MAX).collect()
 }
 
 /// Converts a permission. `note` is the note of the rule that grants it.

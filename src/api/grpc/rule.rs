@@ -14,7 +14,7 @@ use rookery_proto::rookery::fleet::v1::{self as pb, rule_service_server::RuleSer
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
-use crate::api::convert::rule::{right, rule, rules_of_request};
+use crate::api::convert::rule::{right, rule, rules_of_request, warnings};
 use crate::api::error::ApiError;
 use crate::api::validate::FieldViolation;
 
@@ -41,6 +41,7 @@ impl RuleService for RuleApi {
             registry_id: request.registry_id,
             rules: rules.rules.list().iter().map(rule).collect(),
             revision: rules.revision,
+            warnings: warnings(rules.rules.list()),
         }))
     }
 
@@ -54,10 +55,11 @@ impl RuleService for RuleApi {
             return Err(ApiError::from(violations).into());
         }
         let registry_id = RegistryId::new(&request.registry_id);
+        let warnings = warnings(&rules);
         let change = Change::SetRules(SetRules { registry_id, rules, revision: request.revision });
         self.backend.mutate(call, change).await?;
         // Return the submitted rules, because a concurrent change may already have replaced the stored ones.
-        Ok(Response::new(pb::Rules { revision: request.revision + 1, ..request }))
+        Ok(Response::new(pb::Rules { revision: request.revision + 1, warnings, ..request }))
     }
 
     async fn get_rights(

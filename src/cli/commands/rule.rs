@@ -2,6 +2,7 @@
 
 use prost_reflect::DynamicMessage;
 use rookery_engine::domain::plain_text;
+use rookery_proto::rookery::fleet::v1 as pb;
 use serde_json::{Value as Json, json};
 
 use super::CommandContext;
@@ -11,9 +12,9 @@ use crate::arguments::target::{OwnerArguments as _, Reference};
 use crate::error::CliError;
 use crate::output::table::{self, Column};
 use crate::output::value::Value;
-use crate::output::{print_facts, remark, write};
+use crate::output::{note, print_facts, remark, write};
 use crate::pairs;
-use crate::resource::{DEVICE, REGISTRY};
+use crate::resource::{DEVICE, REGISTRY, typed};
 
 const RULES: &str = "rookery.fleet.v1.RuleService";
 
@@ -88,6 +89,9 @@ impl CommandContext {
     }
 
     fn print_rules(&self, rules: &DynamicMessage) -> Result<(), CliError> {
+        for warning in typed::<pb::Rules>(rules)?.warnings {
+            note(&format!("warning: {warning}"));
+        }
         if self.format != Format::Text {
             return print_facts(self.format, rules);
         }

@@ -76,6 +76,7 @@ export async function rules(registryId, signal) {
             ),
         ),
       ),
+      known.warnings?.map((warning) => make('li.plain', make('p.warning', warning))),
       !known.rules.length && make('li.plain', empty(t('rules.none'), t('rules.none_text'))),
     );
   const remove = (rule, number) =>

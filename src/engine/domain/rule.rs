@@ -239,6 +239,19 @@ pub fn check_rules(rules: &[Rule]) -> Vec<RuleViolation> {
     violations
 }
 
+/// Syntax of other brokers that is literal text in a pattern, with advice for each.
+const FOREIGN_SYNTAX: [(&str, &str); 4] = [
+    ("%u", "%u is literal text; use {id} for the username"),
+    ("%c", "%c is literal text; the client ID has no placeholder, so use {id} or {name}"),
+    ("${", "the $ before a placeholder is literal text; write {name}, not ${name}"),
+    ("*", "* is literal text; use + for one topic level or # for all remaining levels"),
+];
+
+/// Warns about syntax of other brokers in a pattern. Such a pattern is valid, because topics may contain this text.
+pub fn pattern_warnings(pattern: &str) -> impl Iterator<Item = &'static str> {
+    FOREIGN_SYNTAX.into_iter().filter(move |(syntax, _)| pattern.contains(syntax)).map(|(_, advice)| advice)
+}
+
 fn check_selector(key: &str, value: &str) -> Result<(), RuleError> {
     match key {
         ID | NAME if value.is_empty() => Err(RuleError::EmptyValue { key: key.to_owned() }),

@@ -37,7 +37,7 @@ impl Api {
         let request = pb::GetRulesRequest { registry_id: registry_id.clone() };
         let revision = self.rule_service().get_rules(request).await?.into_inner().revision;
         let rules = rules.iter().map(|rule| rule.0.clone()).collect();
-        let rules = pb::Rules { registry_id, rules, revision };
+        let rules = pb::Rules { registry_id, rules, revision, warnings: Vec::new() };
         Ok(self.rule_service().set_rules(rules).await?.into_inner())
     }
 }

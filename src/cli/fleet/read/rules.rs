@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use rookery_engine::domain::rule::{Rule, RuleError, check_rules};
+use rookery_engine::domain::rule::{Rule, RuleError, check_rules, pattern_warnings};
 use rookery_proto::rookery::fleet::v1::Rule as Message;
 
 use crate::tree::location::{FileErrors, Location, Path};
@@ -55,6 +55,9 @@ fn rule(node: Node, index: usize, list: &Path<'_>, places: &mut Places, errors: 
             let path = Path::Index(&path, number);
             let location = node.location;
             let pattern = node.into_text(&path, errors);
+            for warning in pattern_warnings(pattern.as_deref().unwrap_or_default()) {
+                errors.note(location, &path, warning);
+            }
             place(&format!(".{key}[{}]", patterns.len()), location, &path, pattern.clone());
             patterns.extend(pattern);
         }
