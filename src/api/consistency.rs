@@ -40,6 +40,7 @@ impl Consistency {
     fn of_method(path: &str) -> Self {
         let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
         match (service, method) {
+            ("rookery.admin.v1.AccessService", "ListFolders" | "ListResources") => Self::Linearizable,
             ("rookery.admin.v1.TokenService", _) if is_read(method) => Self::Linearizable,
             (
                 "rookery.admin.v1.TokenService"

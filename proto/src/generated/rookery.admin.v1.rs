@@ -703,6 +703,9 @@ pub struct CallerDetails {
     /// The responding node's port for MQTT over TLS; 0 if there is no such listener.
     #[prost(uint32, tag = "2")]
     pub mqtts_port: u32,
+    /// The responding node's release; empty before 0.5.0.
+    #[prost(string, tag = "3")]
+    pub version: ::prost::alloc::string::String,
 }
 impl ::prost::Name for CallerDetails {
     const NAME: &'static str = "CallerDetails";
@@ -712,6 +715,113 @@ impl ::prost::Name for CallerDetails {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.admin.v1.CallerDetails".into()
+    }
+}
+/// Has no parameters.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListFoldersRequest {}
+impl ::prost::Name for ListFoldersRequest {
+    const NAME: &'static str = "ListFoldersRequest";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.ListFoldersRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.ListFoldersRequest".into()
+    }
+}
+/// All readable folders, sorted by ID.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListFoldersResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub folders: ::prost::alloc::vec::Vec<FolderSummary>,
+}
+impl ::prost::Name for ListFoldersResponse {
+    const NAME: &'static str = "ListFoldersResponse";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.ListFoldersResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.ListFoldersResponse".into()
+    }
+}
+/// A folder, and the number of resources in it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FolderSummary {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub registries: u64,
+    #[prost(uint64, tag = "3")]
+    pub devices: u64,
+    #[prost(uint64, tag = "4")]
+    pub brokers: u64,
+}
+impl ::prost::Name for FolderSummary {
+    const NAME: &'static str = "FolderSummary";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.FolderSummary".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.FolderSummary".into()
+    }
+}
+/// The name or ID to look up.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListResourcesRequest {
+    /// Case-sensitive. An empty value matches nothing.
+    #[prost(string, tag = "1")]
+    pub name_or_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListResourcesRequest {
+    const NAME: &'static str = "ListResourcesRequest";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.ListResourcesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.ListResourcesRequest".into()
+    }
+}
+/// All matching resources.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListResourcesResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub resources: ::prost::alloc::vec::Vec<ResourceMatch>,
+}
+impl ::prost::Name for ListResourcesResponse {
+    const NAME: &'static str = "ListResourcesResponse";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.ListResourcesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.ListResourcesResponse".into()
+    }
+}
+/// A resource that has the requested name or ID.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResourceMatch {
+    /// `registry`, `device` or `broker`.
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub folder_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ResourceMatch {
+    const NAME: &'static str = "ResourceMatch";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.ResourceMatch".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.ResourceMatch".into()
     }
 }
 /// Selects records. All given conditions must hold.
@@ -844,7 +954,7 @@ pub mod access_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Describes the caller and the server. Any valid token may call these methods.
+    /// Describes the caller, the resources that the caller may read, and the server. Any valid token may call these methods.
     #[derive(Debug, Clone)]
     pub struct AccessServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -977,6 +1087,60 @@ pub mod access_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Lists the folders that contain a registry or broker that the caller may read.
+        pub async fn list_folders(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListFoldersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListFoldersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.AccessService/ListFolders",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("rookery.admin.v1.AccessService", "ListFolders"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the registries, devices and brokers with exactly this name or ID, in all folders that the caller may read.
+        pub async fn list_resources(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListResourcesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListResourcesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.AccessService/ListResources",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("rookery.admin.v1.AccessService", "ListResources"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 pub mod access_service_server {
@@ -1001,7 +1165,21 @@ pub mod access_service_server {
     > {
         crate::server::UnaryCodec::new()
     }
-    /// Describes the caller and the server. Any valid token may call these methods.
+    #[inline(never)]
+    fn list_folders_codec() -> crate::server::UnaryCodec<
+        super::ListFoldersRequest,
+        super::ListFoldersResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn list_resources_codec() -> crate::server::UnaryCodec<
+        super::ListResourcesRequest,
+        super::ListResourcesResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    /// Describes the caller, the resources that the caller may read, and the server. Any valid token may call these methods.
     pub trait AccessService: Send + Sync + 'static {
         /// Returns the caller's token, including its roles.
         fn get_caller(
@@ -1014,6 +1192,20 @@ pub mod access_service_server {
             request: Request<super::GetServerAuthorityRequest>,
         ) -> impl Future<
             Output = Result<Response<super::ServerAuthority>, Status>,
+        > + Send;
+        /// Lists the folders that contain a registry or broker that the caller may read.
+        fn list_folders(
+            &self,
+            request: Request<super::ListFoldersRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListFoldersResponse>, Status>,
+        > + Send;
+        /// Lists the registries, devices and brokers with exactly this name or ID, in all folders that the caller may read.
+        fn list_resources(
+            &self,
+            request: Request<super::ListResourcesRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListResourcesResponse>, Status>,
         > + Send;
     }
     pub struct AccessServiceServer<T> {
@@ -1075,6 +1267,18 @@ pub mod access_service_server {
                         |it, request| async move {
                             it.get_server_authority(request).await
                         },
+                    )
+                }
+                "/rookery.admin.v1.AccessService/ListFolders" => {
+                    call.unary(
+                        list_folders_codec(),
+                        |it, request| async move { it.list_folders(request).await },
+                    )
+                }
+                "/rookery.admin.v1.AccessService/ListResources" => {
+                    call.unary(
+                        list_resources_codec(),
+                        |it, request| async move { it.list_resources(request).await },
                     )
                 }
                 _ => unknown_method(),

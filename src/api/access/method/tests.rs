@@ -59,7 +59,7 @@ fn reached_by(method: &Method) -> String {
 /// The expected methods of each service, grouped by role initials. `-` means that a global role is required.
 const REACHED: &str = "
 rookery.admin.v1.AccessService
-  avdrEA: GetCaller GetServerAuthority
+  avdrEA: GetCaller GetServerAuthority ListFolders ListResources
 rookery.admin.v1.AuditService
   -: List
 rookery.admin.v1.BackupService
