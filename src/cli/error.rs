@@ -71,12 +71,17 @@ pub enum CliError {
         reason: String,
     },
     /// No resource of this name.
-    #[error("no {kind} has the ID or name {name:?}")]
+    #[error("no {kind} has the ID or name {name:?}{}", elsewhere(.other_folders))]
     NotFound {
         /// `registry`, `device` or `broker`.
         kind: &'static str,
         name: String,
+        /// The readable folders outside the command's scope in which the name exists.
+        other_folders: Vec<String>,
     },
+    /// A name or ID could refer to resources in different folders.
+    #[error("{name:?} is the name or ID of a {kind} in each of the {}", folder_list(.folders))]
+    SeveralFolders { kind: &'static str, name: String, folders: Vec<String> },
     /// Several resources of this name.
     #[error("{} {kind}s have the name {name:?}: {}", ids.len(), ids.join(", "))]
     Ambiguous {
@@ -151,8 +156,11 @@ impl CliError {
                 (*code == Code::InvalidArgument).then_some("choose one with --issuer")
             }
             Self::Refused { code, .. } => hint_for(*code),
-            Self::NotFound { .. } => {
-                Some("the list commands show names and IDs; names are looked up in --folder-id")
+            Self::NotFound { other_folders, .. } if other_folders.is_empty() => {
+                Some("the list commands show the names and IDs that your token may read; try --all-folders")
+            }
+            Self::NotFound { .. } | Self::SeveralFolders { .. } => {
+                Some("select the folder with --folder-id or ROOKERY_FOLDER_ID")
             }
             Self::Ambiguous { .. } => Some("use the ID"),
             Self::Password(_) => Some("use --generate-password to get a strong password"),
@@ -166,6 +174,24 @@ impl CliError {
             }
             _ => None,
         }
+    }
+}
+
+fn elsewhere(folders: &[String]) -> String {
+    match folders {
+        [] => String::new(),
+        _ => format!(" in the selected folder; the name exists in {}", folder_list(folders)),
+    }
+}
+
+/// Formats folder IDs for a message: `folder "a"`, or `folders "a", "b"`.
+pub fn folder_list(folders: &[String]) -> String {
+    const SHOWN_MAX: usize = 10;
+    let shown = folders.iter().take(SHOWN_MAX).map(|id| format!("{id:?}")).collect::<Vec<_>>().join(", ");
+    match folders.len() {
+        1 => format!("folder {shown}"),
+        count if count > SHOWN_MAX => format!("folders {shown} and {} more", count - SHOWN_MAX),
+        _ => format!("folders {shown}"),
     }
 }
 
@@ -235,7 +261,8 @@ fn hint_for(code: Code) -> Option<&'static str> {
             Some("the token is not valid on this server: check --token-file and --endpoint")
         }
         Code::PermissionDenied => Some(
-            "use a token with a higher role; an administrator can create one: rookery token create --role editor",
+            "check --folder-id, or ask an administrator for a token with a higher role; for one folder: rookery \
+             token create --grant FOLDER=ROLE",
         ),
         Code::Unimplemented => Some("the server may run an older release than this CLI"),
         Code::Unavailable => Some(

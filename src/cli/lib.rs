@@ -2,8 +2,8 @@
 //! the MQTT listener. They do not depend on node internals, and work against any node, local or remote.
 //!
 //! Reading order: [`arguments`] defines the commands, and [`commands`] implements them using the API [`client`].
-//! [`resource`] resolves names, [`output`] prints results, [`error`] defines errors and hints, [`mqtt`] is the MQTT
-//! client, and [`help`] formats the top-level help.
+//! [`resource`] resolves names by the rules in [`name_scope`], [`output`] prints results, [`error`] defines errors and
+//! hints, [`mqtt`] is the MQTT client, and [`help`] formats the top-level help.
 //!
 //! [`fleet`] and [`import`] handle fleet files, using the parsers in [`tree`] and [`table`]. [`source`] tracks the
 //! origin of imported resources. [`recover`] works directly on a data directory.
@@ -28,6 +28,7 @@ mod help;
 mod import;
 pub mod kubernetes;
 pub mod mqtt;
+mod name_scope;
 pub mod next;
 pub mod output;
 mod pairs;
@@ -86,7 +87,26 @@ pub struct Cli {
     /// The command to run.
     #[command(subcommand)]
     pub command: CliCommand,
+    /// Whether the command is one of [`READ_ONLY_COMMANDS`].
+    #[arg(skip)]
+    is_read_only: bool,
 }
+
+/// The last words of the commands that accept names and change nothing. Only these find a name in another folder.
+const READ_ONLY_COMMANDS: [&str; 12] = [
+    "find",
+    "follow",
+    "get",
+    "list",
+    "list-device-topic-aliases",
+    "logs",
+    "preview",
+    "rights",
+    "routes",
+    "show",
+    "trace",
+    "why",
+];
 
 const FIRST_STEPS: &str = "\
 First steps (run serve and subscribe in separate terminals):
@@ -181,7 +201,9 @@ impl Cli {
     /// Parses the command line. Prints and exits on a usage error, `--help` or `--version`.
     pub fn from_command_line() -> Self {
         let matches = command().try_get_matches().unwrap_or_else(|error| help::with_hint(error).exit());
-        Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+        let last = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand()).last();
+        let is_read_only = last.is_some_and(|(name, _)| READ_ONLY_COMMANDS.contains(&name));
+        Self { is_read_only, ..Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()) }
     }
 }
 
@@ -332,7 +354,9 @@ async fn with_id_flags(
 
 fn session(cli: &Cli, formats: Formats) -> Result<CommandContext, CliError> {
     let (arguments, format) = (cli.client.clone(), cli.client.format);
-    Ok(CommandContext { client: Client::new(&arguments)?, arguments, format, formats })
+    let mut client = Client::new(&arguments)?;
+    client.is_read_only = cli.is_read_only;
+    Ok(CommandContext { client, arguments, format, formats })
 }
 
 #[cfg(test)]

@@ -94,14 +94,13 @@ pub fn after_create(
 /// The connection flags that a suggested command must repeat because they are not in the environment.
 fn settings(arguments: &ClientArguments) -> String {
     let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
-    let folder = Some(arguments.folder_id.clone()).filter(|folder| folder != "default");
     let given = [
         ("--endpoint", "ROOKERY_ENDPOINT", arguments.endpoint.clone()),
         ("--token-file", "ROOKERY_TOKEN_FILE", path(&arguments.token_file)),
         ("--ca-file", "ROOKERY_CA_FILE", path(&arguments.ca_file)),
         ("--tls-name", "ROOKERY_TLS_NAME", arguments.tls_name.clone()),
         ("--data-dir", "ROOKERY_DATA_DIR", path(&arguments.data_dir)),
-        ("--folder-id", "ROOKERY_FOLDER_ID", folder),
+        ("--folder-id", "ROOKERY_FOLDER_ID", arguments.folder_id.clone()),
     ];
     let is_known = |variable, value: &String| std::env::var(variable).is_ok_and(|known| known == *value);
     let missing = given.into_iter().filter_map(|(flag, variable, value)| {

@@ -1,11 +1,14 @@
 //! Looks up registries, devices and brokers by ID or name, and paginates lists.
 
 use prost_reflect::DynamicMessage;
+use rookery_proto::rookery::admin::v1::ResourceMatch;
 use serde_json::{Value as Json, json};
 
 use super::arguments::target::Reference;
 use super::client::Client;
 use super::error::CliError;
+use super::name_scope::{LookupScope, choose, is_generated_id};
+use super::output::remark;
 use super::output::value::{Spelling, Value};
 
 /// The API's service and field names for one kind of resource.
@@ -59,29 +62,18 @@ impl ResourceKind {
         client: &mut Client,
         reference: &Reference,
     ) -> Result<DynamicMessage, CliError> {
-        let not_found = |name: &str| CliError::NotFound { kind: self.word, name: name.to_owned() };
-        match reference {
-            Reference::Id(id) => match client.call(self.service, "Get", self.by_id(id)).await {
-                Err(error) if is_not_found(&error) => {
-                    client.literal_id = Some((self.word, id.clone()));
-                    Err(not_found(id))
-                }
-                outcome => outcome,
-            },
-            Reference::Name(name) => match self.find_by_name(client, name).await? {
-                Some(found) => Ok(found),
-                // Fall back to the ID: `--registry` is an alias of `--registry-name`, but accepts either.
-                None => match client.call(self.service, "Get", self.by_id(name)).await {
-                    Err(error) if is_not_found(&error) => Err(not_found(name)),
-                    outcome => outcome,
-                },
-            },
-            Reference::Either(text) => match client.call(self.service, "Get", self.by_id(text)).await {
-                Err(error) if is_not_found(&error) => {
-                    self.find_by_name(client, text).await?.ok_or_else(|| not_found(text))
-                }
-                outcome => outcome,
-            },
+        let id = self.id_of(client, reference).await?;
+        self.get(client, &id).await?.ok_or(CliError::NotFound {
+            kind: self.word,
+            name: id,
+            other_folders: Vec::new(),
+        })
+    }
+
+    async fn get(&self, client: &mut Client, id: &str) -> Result<Option<DynamicMessage>, CliError> {
+        match client.call(self.service, "Get", self.by_id(id)).await {
+            Err(error) if is_not_found(&error) => Ok(None),
+            outcome => outcome.map(Some),
         }
     }
 
@@ -95,7 +87,7 @@ impl ResourceKind {
             client.literal_id = Some((self.word, id.clone()));
             return Ok(id.clone());
         }
-        id_in(&self.find(client, reference).await?)
+        Ok(choose(reference, lookup(client, &[self], reference).await?)?.id)
     }
 
     /// Like [`Self::id_of`], but tries a stale read first, because diagnostic commands must work during an outage.
@@ -113,51 +105,91 @@ impl ResourceKind {
         }
     }
 
-    async fn find_by_name(
-        &'static self,
-        client: &mut Client,
-        name: &str,
-    ) -> Result<Option<DynamicMessage>, CliError> {
-        for folder in client.folders() {
-            if let Some(found) = self.find_in_folder(client, &folder, name).await? {
-                return Ok(Some(found));
-            }
-        }
-        Ok(None)
+    fn to_match(&self, resource: &DynamicMessage, folder_id: String) -> Result<ResourceMatch, CliError> {
+        Ok(ResourceMatch {
+            kind: self.word.to_owned(),
+            id: id_in(resource)?,
+            name: text_of(resource, "name")?,
+            folder_id,
+        })
     }
+}
 
-    /// The resource of this name in the folder. Only registries are indexed by name across a folder;
-    /// others are found by listing.
-    async fn find_in_folder(
-        &'static self,
-        client: &mut Client,
-        folder: &str,
-        name: &str,
-    ) -> Result<Option<DynamicMessage>, CliError> {
-        if self.word == REGISTRY.word {
-            let request = json!({ "folder_id": folder, "registry_name": name });
-            return match client.call(self.service, "GetByName", request).await {
-                Err(error) if is_not_found(&error) => Ok(None),
-                outcome => outcome.map(Some),
-            };
+/// Finds the resources of these kinds that a name or ID can refer to. All results are in one folder.
+///
+/// # Errors
+/// As [`LookupScope::narrow`], or if a call fails.
+pub async fn lookup(
+    client: &mut Client,
+    kinds: &[&ResourceKind],
+    reference: &Reference,
+) -> Result<Vec<ResourceMatch>, CliError> {
+    let scope = LookupScope {
+        selected: client.folder_spellings().await?,
+        is_explicit: client.has_explicit_folder(),
+        is_read_only: client.is_read_only,
+    };
+    let mut matches = match client.matching_resources(reference.text()).await? {
+        Some(matches) => matches,
+        None => Box::pin(matches_by_listing(client, kinds, &scope, reference)).await?,
+    };
+    matches.retain(|found| kinds.iter().any(|kind| kind.word == found.kind));
+    let noun = match kinds {
+        [only] => only.word,
+        [_, _] => "registry or broker",
+        _ => "registry, device or broker",
+    };
+    let matches = scope.narrow(noun, reference, &matches)?;
+    if let Some(found) = matches.first().filter(|found| !scope.selected.contains(&found.folder_id)) {
+        remark(&format!("note: {} is in folder {:?}", reference.text(), found.folder_id));
+    }
+    Ok(matches)
+}
+
+/// For servers before 0.5.0: finds the resource with this ID, and those with this name in the selected folder.
+async fn matches_by_listing(
+    client: &mut Client,
+    kinds: &[&ResourceKind],
+    scope: &LookupScope,
+    reference: &Reference,
+) -> Result<Vec<ResourceMatch>, CliError> {
+    let (text, mut matches) = (reference.text(), Vec::new());
+    for kind in kinds {
+        let Some(resource) = kind.get(client, text).await? else { continue };
+        let registry = match text_of(&resource, "registry_id")?.as_str() {
+            "" => None,
+            id => REGISTRY.get(client, id).await?,
+        };
+        let folder = text_of(registry.as_ref().unwrap_or(&resource), "folder_id")?;
+        let is_decisive = scope.selected.contains(&folder) || (is_generated_id(text) && !scope.is_explicit);
+        matches.push(kind.to_match(&resource, folder)?);
+        if is_decisive && !matches!(reference, Reference::Name(_)) {
+            return Ok(matches);
         }
-        let mut found = Vec::new();
-        let mut pages = Pages::new(self, "List", self.list_field, json!({ "folder_id": folder }));
-        while let Some(page) = pages.next(client, self.page_size_max).await? {
-            for resource in page {
-                if text_of(&resource, "name")? == name {
-                    found.push(resource);
+    }
+    for folder in &scope.selected {
+        for kind in kinds {
+            let mut pages = Pages::new(kind, "List", kind.list_field, json!({ "folder_id": folder }));
+            loop {
+                let page = match pages.next(client, kind.page_size_max).await {
+                    // An ID is usable without a role in the selected folder.
+                    Err(CliError::Refused { code: tonic::Code::PermissionDenied, .. })
+                        if !matches.is_empty() =>
+                    {
+                        None
+                    }
+                    outcome => outcome?,
+                };
+                let Some(page) = page else { break };
+                for resource in page {
+                    if text_of(&resource, "name")? == text && id_in(&resource)? != text {
+                        matches.push(kind.to_match(&resource, folder.clone())?);
+                    }
                 }
             }
         }
-        match found.len() {
-            0 | 1 => Ok(found.pop()),
-            _ => {
-                let ids = found.iter().map(id_in).collect::<Result<Vec<_>, _>>()?;
-                Err(CliError::Ambiguous { kind: self.word, name: name.to_owned(), ids })
-            }
-        }
     }
+    Ok(matches)
 }
 
 /// Gives the ID if a command failed because a flag such as `--device-id` was given a name. Resolving the name instead

@@ -167,10 +167,7 @@ fn tokens_are_made_used_listed_and_revoked() {
     };
     assert!(as_viewer(&["registry", "list"]).status.success());
     let error = failed(&as_viewer(&["registry", "create", "r"]));
-    assert!(
-        error.contains("PERMISSION_DENIED") && error.contains("rookery token create --role editor"),
-        "{error}"
-    );
+    assert!(error.contains("PERMISSION_DENIED") && error.contains("rookery token create --grant"), "{error}");
     let list = folder.json(&["token", "list"]);
     let listed = list.as_array().unwrap().iter().find(|listed| listed["id"] == token["id"]).unwrap();
     assert_eq!(field(listed, "role"), "VIEWER");

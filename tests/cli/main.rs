@@ -6,6 +6,7 @@ mod backups;
 mod credentials;
 mod devices;
 mod directories;
+mod folders;
 mod groups;
 mod imports;
 mod kubernetes;

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::LimitArgument;
+use super::FolderListArguments;
 use super::credential::{CertificateCommand, PasswordCommand};
 use super::logs::LogsArguments;
 use super::registry::{ChangeLabels, CreateResource, DeleteResources, UpdateResource};
@@ -30,7 +30,7 @@ pub enum BrokerCommand {
     #[command(visible_aliases = ["describe", "show"])]
     Get(Targets),
     /// List broker namespaces
-    List(LimitArgument),
+    List(FolderListArguments),
     /// Explain why a broker namespace's clients are online or offline, and how to fix it
     Why(Target),
     /// Show a broker namespace's connection log

@@ -7,7 +7,7 @@ use super::logs::LogsArguments;
 use super::presence::{FindDevices, WhyArguments};
 use super::rule::RightsArguments;
 use super::target::{DeviceOwner, OptionalRegistry, ParentRegistry, Target, Targets};
-use super::{AsyncArgument, LimitArgument};
+use super::{AsyncArgument, FolderListArguments};
 use crate::arguments::registry::{ChangeLabels, DeleteResources};
 
 /// Manage devices and their credentials, and diagnose connections
@@ -25,6 +25,7 @@ pub enum DeviceCommand {
     #[command(visible_aliases = ["describe", "show"])]
     Get(Targets),
     /// List the devices in a registry, or in the whole folder
+    #[command(mut_arg("all_folders", |flag| flag.conflicts_with_all(["registry", "registry_id", "registry_name"])))]
     List {
         #[command(flatten)]
         registry: OptionalRegistry,
@@ -32,7 +33,7 @@ pub enum DeviceCommand {
         #[arg(long)]
         status: bool,
         #[command(flatten)]
-        limit: LimitArgument,
+        list: FolderListArguments,
     },
     /// Explain why a device is online or offline, and how to fix it
     #[command(after_help = "Example:\n  rookery device why pump-1")]

@@ -52,7 +52,7 @@ pub struct ExportArguments {
     /// Omit password hashes
     #[arg(long)]
     pub without_passwords: bool,
-    /// Export only this folder; required if your token is limited to a folder
+    /// Export only this folder; required if your token is limited to several folders
     #[arg(long, value_name = "FOLDER")]
     pub only_folder: Option<String>,
 }

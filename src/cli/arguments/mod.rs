@@ -65,16 +65,10 @@ pub struct ClientArguments {
     #[arg(long, global = true, env = "ROOKERY_DATA_DIR", value_name = "DIR", hide_env_values = true)]
     pub data_dir: Option<PathBuf>,
 
-    /// Folder in which to create and look up registries and brokers
-    #[arg(
-        long,
-        global = true,
-        env = "ROOKERY_FOLDER_ID",
-        value_name = "ID",
-        default_value = "default",
-        hide_env_values = true
-    )]
-    pub folder_id: String,
+    /// Folder in which to create, list and look up resources. A token with a single folder uses that folder
+    /// [default: default]
+    #[arg(long, global = true, env = "ROOKERY_FOLDER_ID", value_name = "ID", hide_env_values = true)]
+    pub folder_id: Option<String>,
 
     /// Output format
     #[arg(short = 'o', long, alias = "output", global = true, value_enum, default_value_t = Format::Text)]
@@ -129,4 +123,14 @@ pub struct LimitArgument {
     /// Maximum number of entries to list
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
     pub limit: u32,
+}
+
+/// The scope and length of a list of registries, devices or brokers.
+#[derive(Args, Clone, Copy, Debug)]
+pub struct FolderListArguments {
+    /// List all folders that the token may read, not only the selected folder
+    #[arg(short = 'A', long)]
+    pub all_folders: bool,
+    #[command(flatten)]
+    pub limit: LimitArgument,
 }

@@ -8,7 +8,7 @@ use super::credential::{CertificateCommand, CredentialArguments, PasswordCommand
 use super::logs::LogsArguments;
 use super::rule::RuleCommand;
 use super::target::{ParentRegistry, RegistryOwner, Target, Targets};
-use super::{AsyncArgument, LimitArgument};
+use super::{AsyncArgument, FolderListArguments, LimitArgument};
 use crate::period;
 use crate::session_settings::GivenSessionSettings;
 
@@ -26,7 +26,7 @@ pub enum RegistryCommand {
     #[command(visible_aliases = ["describe", "show"])]
     Get(Targets),
     /// List registries
-    List(LimitArgument),
+    List(FolderListArguments),
     /// Explain why a registry's backend is online or offline, and how to fix it
     Why(Target),
     /// Show a registry's connection log

@@ -9,7 +9,7 @@ pub enum Reference {
     Id(String),
     /// By name, within its folder or registry.
     Name(String),
-    /// Either; an ID is tried first.
+    /// Either; within a folder, an ID takes precedence.
     Either(String),
 }
 

@@ -5,10 +5,11 @@
 //!
 //! Reading order: [`trust`] says how the server is verified, [`tls`] connects, [`codec`] encodes messages by their
 //! descriptors, [`operation`] waits for the result of a change, [`fleet`] streams fleets through the generated client.
-//! [`saved_login`] stores the result of `rookery login`.
+//! [`saved_login`] stores the result of `rookery login`, and [`folder`] selects the folder of a command.
 
 pub mod codec;
 mod fleet;
+pub mod folder;
 pub mod operation;
 pub mod saved_login;
 mod tls;
@@ -23,6 +24,7 @@ use rookery_background::Backoff;
 use rookery_engine::domain::id;
 use rookery_engine::input::file;
 use rookery_engine::store::STORAGE_DIRECTORY;
+use rookery_proto::rookery::admin::v1::CallerDetails;
 use serde_json::Value as Json;
 use serde_path_to_error::Track;
 use tonic::client::Grpc;
@@ -80,8 +82,12 @@ pub struct Client {
     stale: bool,
     /// True until the stale-data warning has been printed.
     warns_if_stale: bool,
-    folder_id: String,
-    folder_id_as_written: String,
+    /// The value of `--folder-id`, as written.
+    given_folder: Option<String>,
+    /// The token's roles and the server's release, once fetched.
+    caller: Option<Box<CallerDetails>>,
+    /// Whether the command changes nothing, and may therefore find names outside the default folder.
+    pub is_read_only: bool,
     attempts: u32,
     /// The ID to request for the resource that this command creates.
     resource_id: Option<MetadataValue<Ascii>>,
@@ -121,8 +127,9 @@ impl Client {
             uses_login: false,
             stale: arguments.stale,
             warns_if_stale: true,
-            folder_id: arguments.folder_id.trim().to_owned(),
-            folder_id_as_written: arguments.folder_id.clone(),
+            given_folder: arguments.folder_id.clone(),
+            caller: None,
+            is_read_only: false,
             attempts: arguments.retry,
             resource_id: None,
             literal_id: None,
@@ -145,11 +152,6 @@ impl Client {
         Ok(self.uses_login)
     }
 
-    /// The folder of this command.
-    pub fn folder_id(&self) -> &str {
-        &self.folder_id
-    }
-
     /// Requests this ID for the registry, device or broker that the command creates.
     pub fn set_resource_id(&mut self, text: &str) -> Result<(), CliError> {
         let value = id::check(text).ok().and_then(|()| text.parse().ok());
@@ -164,14 +166,6 @@ impl Client {
     /// Sets whether responses may be stale; returns the previous setting.
     pub fn set_stale(&mut self, stale: bool) -> bool {
         std::mem::replace(&mut self.stale, stale)
-    }
-
-    /// The folder IDs under which a resource may be stored: earlier releases kept the carriage return that a shell
-    /// profile with Windows line endings appends to the ID.
-    pub fn folders(&self) -> Vec<String> {
-        let mut folders = vec![self.folder_id.clone(), self.folder_id_as_written.clone()];
-        folders.dedup();
-        folders
     }
 
     /// All message types of the API.

@@ -1,7 +1,5 @@
 //! `rookery broker`.
 
-use serde_json::json;
-
 use super::CommandContext;
 use super::space::RegistrySettings;
 use crate::arguments::broker::BrokerCommand;
@@ -25,10 +23,7 @@ impl CommandContext {
                 .await
             }
             BrokerCommand::Get(targets) => self.get_spaces(&BROKER, &targets.references()).await,
-            BrokerCommand::List(limit) => {
-                let request = json!({ "folder_id": self.client.folder_id() });
-                self.list_resources(&BROKER, request, limit.limit, ID_AND_NAME).await
-            }
+            BrokerCommand::List(list) => self.list_resources(&BROKER, *list, ID_AND_NAME).await,
             BrokerCommand::Why(target) => self.why_backend(&BROKER, target).await,
             BrokerCommand::Logs(arguments) => self.logs(&BROKER, arguments).await,
             BrokerCommand::Delete(arguments) => self.delete_each(&BROKER, arguments).await,

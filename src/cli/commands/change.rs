@@ -173,7 +173,7 @@ impl CommandContext {
         arguments: &CreateResource,
     ) -> Result<DynamicMessage, CliError> {
         let mut request = Map::new();
-        request.insert("folder_id".to_owned(), json!(self.client.folder_id()));
+        request.insert("folder_id".to_owned(), json!(self.client.folder_id().await?));
         let name = arguments.positional_name.as_ref().or(arguments.name.as_ref());
         insert(&mut request, "name", name);
         insert(&mut request, "description", arguments.description.as_ref());

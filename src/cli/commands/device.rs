@@ -5,6 +5,7 @@ use serde_json::{Map, json};
 use super::CommandContext;
 use super::certificates::CREDENTIALS;
 use super::change::{Changes, insert};
+use crate::arguments::FolderListArguments;
 use crate::arguments::device::{CreateDeviceArguments, DeviceCommand, UpdateDeviceArguments};
 use crate::arguments::target::{OptionalRegistry, OwnerArguments as _, Targets};
 use crate::error::CliError;
@@ -12,7 +13,7 @@ use crate::output::print_object;
 use crate::output::table::ID_AND_NAME;
 use crate::output::value::Value;
 use crate::pairs;
-use crate::resource::{DEVICE, REGISTRY};
+use crate::resource::{DEVICE, Pages, REGISTRY};
 
 const ALIASES: &str = "topic_aliases";
 const FLAG: &str = "--topic-aliases";
@@ -25,12 +26,10 @@ impl CommandContext {
             DeviceCommand::Get(targets) => self.get_devices(targets).await,
             DeviceCommand::Disable(targets) => self.set_access("DisableDevice", targets).await,
             DeviceCommand::Enable(targets) => self.set_access("EnableDevice", targets).await,
-            DeviceCommand::List { registry, status: true, limit } => {
-                self.list_with_status(registry, limit.limit).await
+            DeviceCommand::List { registry, status: true, list } => {
+                self.list_with_status(registry, *list).await
             }
-            DeviceCommand::List { registry, status: false, limit } => {
-                self.list_devices(registry, limit.limit).await
-            }
+            DeviceCommand::List { registry, status: false, list } => self.list_devices(registry, *list).await,
             DeviceCommand::Why(arguments) => self.why(arguments).await,
             DeviceCommand::Find(arguments) => self.find_devices(arguments).await,
             DeviceCommand::Logs(arguments) => self.logs(&DEVICE, arguments).await,
@@ -107,11 +106,16 @@ impl CommandContext {
         self.update(&DEVICE, &arguments.target.reference(), changes, flags, arguments.wait.no_wait).await
     }
 
-    async fn list_devices(&mut self, registry: &OptionalRegistry, limit: u32) -> Result<(), CliError> {
-        let request = match registry.reference() {
-            Some(reference) => json!({ "registry_id": REGISTRY.id_of(&mut self.client, &reference).await? }),
-            None => json!({ "folder_id": self.client.folder_id() }),
+    async fn list_devices(
+        &mut self,
+        registry: &OptionalRegistry,
+        list: FolderListArguments,
+    ) -> Result<(), CliError> {
+        let Some(reference) = registry.reference() else {
+            return self.list_resources(&DEVICE, list, ID_AND_NAME).await;
         };
-        self.list_resources(&DEVICE, request, limit, ID_AND_NAME).await
+        let request = REGISTRY.by_id(&REGISTRY.id_of(&mut self.client, &reference).await?);
+        let pages = Pages::new(&DEVICE, "List", DEVICE.list_field, request);
+        self.list_pages(pages, list.limit.limit, DEVICE.page_size_max, ID_AND_NAME).await
     }
 }

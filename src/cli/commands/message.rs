@@ -12,7 +12,7 @@ use super::CommandContext;
 use crate::arguments::Format;
 use crate::arguments::message::{FollowMessages, MessageCommand, PublishMessages, StoredMessages};
 use crate::arguments::target::Reference;
-use crate::entity::{self, ENTITIES, SPACES};
+use crate::entity::{self, ENTITIES};
 use crate::error::CliError;
 use crate::mqtt::print::Print;
 use crate::mqtt::properties::{dynamic, object, payload};
@@ -144,11 +144,11 @@ impl CommandContext {
 
     /// Resolves a name or ID to a registry or broker ID, or else to a device's registry ID and device ID.
     async fn space_and_device(&mut self, text: &str) -> Result<(String, Option<String>), CliError> {
-        match entity::id_of(&mut self.client, SPACES, text).await {
-            Err(CliError::NotFound { .. }) => {}
-            space => return Ok((space?, None)),
+        let found = entity::space_or_device(&mut self.client, text).await?;
+        let id = found.id;
+        if found.kind != DEVICE.word {
+            return Ok((id, None));
         }
-        let id = entity::id_of(&mut self.client, &[&DEVICE], text).await?;
         let device = DEVICE.find(&mut self.client, &Reference::Id(id.clone())).await?;
         Ok((Value::from_message(&device, Spelling::Snake)?.text("registry_id").to_owned(), Some(id)))
     }

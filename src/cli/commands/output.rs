@@ -130,7 +130,17 @@ impl CommandContext {
         if let Some(space_id) = self.output_owner(owner).await? {
             return Ok(json!({ "space_id": space_id, "name": name }));
         }
-        match &self.outputs_named("", name).await?[..] {
+        let mut outputs = self.outputs_named("", name).await?;
+        if outputs.len() > 1 && self.client.has_explicit_folder() {
+            // Another folder's output must not make the name ambiguous.
+            let folder = self.client.folder_id().await?;
+            let mut spaces = self.ids_in_folder(&REGISTRY, &folder).await?;
+            spaces.extend(self.ids_in_folder(&BROKER, &folder).await?);
+            if outputs.iter().any(|output| spaces.contains(&output.space_id)) {
+                outputs.retain(|output| spaces.contains(&output.space_id));
+            }
+        }
+        match &outputs[..] {
             [] => Err(CliError::NotDone(format!("there is no output {name:?}; see `rookery output list`"))),
             [only] => Ok(json!({ "space_id": only.space_id, "name": name })),
             several => {
@@ -146,7 +156,7 @@ impl CommandContext {
     async fn only_space(&mut self) -> Result<String, CliError> {
         let mut spaces = Vec::new();
         for (kind, field) in [(&REGISTRY, "registries"), (&BROKER, "brokers")] {
-            let request = json!({ "folder_id": self.client.folder_id(), "page_size": 2 });
+            let request = json!({ "folder_id": self.client.folder_id().await?, "page_size": 2 });
             spaces.extend(entries(&self.client.call(kind.service, "List", request).await?, field));
         }
         match &spaces[..] {

@@ -1,7 +1,5 @@
 //! `rookery registry`.
 
-use serde_json::json;
-
 use super::CommandContext;
 use super::space::RegistrySettings;
 use crate::arguments::registry::RegistryCommand;
@@ -35,10 +33,7 @@ impl CommandContext {
                 self.update_space(&REGISTRY, &arguments.resource, None, settings).await
             }
             RegistryCommand::Get(targets) => self.get_spaces(&REGISTRY, &targets.references()).await,
-            RegistryCommand::List(limit) => {
-                let request = json!({ "folder_id": self.client.folder_id() });
-                self.list_resources(&REGISTRY, request, limit.limit, &[ID, NAME, STATUS]).await
-            }
+            RegistryCommand::List(list) => self.list_resources(&REGISTRY, *list, &[ID, NAME, STATUS]).await,
             RegistryCommand::Why(target) => self.why_backend(&REGISTRY, target).await,
             RegistryCommand::Logs(arguments) => self.logs(&REGISTRY, arguments).await,
             RegistryCommand::Delete(arguments) => self.delete_each(&REGISTRY, arguments).await,

@@ -7,16 +7,17 @@ use serde_json::{Value as Json, json};
 use tonic::Code;
 
 use super::CommandContext;
-use super::list::note_more;
+use super::list::{FOLDER, note_more};
 use super::login::LOGIN_SERVICE;
 use super::presence::STATUS;
+use crate::arguments::FolderListArguments;
 use crate::arguments::presence::FindDevices;
 use crate::arguments::target::OptionalRegistry;
 use crate::error::CliError;
 use crate::output::table::{Column, ID, NAME, SINCE};
 use crate::output::value::{Spelling, Value};
 use crate::output::{counted, note};
-use crate::resource::{Pages, REGISTRY, entries, id_in, typed};
+use crate::resource::{DEVICE, Pages, REGISTRY, entries, typed};
 
 const PAGE_MAX: u32 = 1000;
 
@@ -56,42 +57,55 @@ impl CommandContext {
         let pages =
             Pages::of_service(STATUS, "ListDevices", "devices", request).inspecting_first(note_left_out);
         let (devices, more) = pages.take(&mut self.client, limit, PAGE_MAX).await?;
-        self.print_summaries(&devices, more, limit)
+        let rows = devices.iter().map(|device| Value::facts(device, self.format.spelling()));
+        self.print_summaries(rows.collect::<Result<_, _>>()?, None, more, limit)
     }
 
-    /// `device list --status`: the devices of one registry, or of all registries in the folder.
+    /// `device list --status`: the devices of one registry, of the selected folder, or of all folders.
     pub(super) async fn list_with_status(
         &mut self,
         registry: &OptionalRegistry,
-        limit: u32,
+        list: FolderListArguments,
     ) -> Result<(), CliError> {
-        let registry_ids = match registry.reference() {
-            Some(reference) => vec![REGISTRY.id_of(&mut self.client, &reference).await?],
-            None => {
-                let request = json!({ "folder_id": self.client.folder_id() });
-                let pages = Pages::new(&REGISTRY, "List", REGISTRY.list_field, request);
-                let (registries, _) = pages.take(&mut self.client, u32::MAX, PAGE_MAX).await?;
-                registries.iter().map(id_in).collect::<Result<_, _>>()?
-            }
-        };
-        let mut devices = Vec::new();
-        for id in registry_ids {
-            let pages = Pages::of_service(STATUS, "ListDevices", "devices", json!({ "registry_id": id }));
-            let (found, more) = pages.take(&mut self.client, limit, PAGE_MAX).await?;
-            devices.extend(found);
-            if more || devices.len() > limit as usize {
-                devices.truncate(limit as usize);
-                return self.print_summaries(&devices, true, limit);
+        let mut registries = Vec::new();
+        if let Some(reference) = registry.reference() {
+            registries.push((REGISTRY.id_of(&mut self.client, &reference).await?, String::new()));
+        } else {
+            for folder in self.folders_to_list(&DEVICE, list).await? {
+                let ids = self.ids_in_folder(&REGISTRY, &folder).await?;
+                registries.extend(ids.into_iter().map(|id| (id, folder.clone())));
             }
         }
-        self.print_summaries(&devices, false, limit)
+        let (limit, mut rows, mut is_truncated) = (list.limit.limit, Vec::new(), false);
+        for (id, folder) in registries {
+            let pages = Pages::of_service(STATUS, "ListDevices", "devices", json!({ "registry_id": id }));
+            let (devices, more) = pages.take(&mut self.client, limit, PAGE_MAX).await?;
+            for device in &devices {
+                rows.push(self.with_folder(Value::facts(device, self.format.spelling())?, &folder, list));
+            }
+            if more || rows.len() > limit as usize {
+                rows.truncate(limit as usize);
+                is_truncated = true;
+                break;
+            }
+        }
+        self.print_summaries(rows, list.all_folders.then_some(FOLDER), is_truncated, limit)?;
+        if registry.reference().is_none() {
+            self.mention_other_folders(&DEVICE, list).await?;
+        }
+        Ok(())
     }
 
-    fn print_summaries(&self, devices: &[DynamicMessage], more: bool, limit: u32) -> Result<(), CliError> {
-        let rows = devices.iter().map(|device| Value::facts(device, self.format.spelling()));
-        let rows = rows.collect::<Result<Vec<_>, _>>()?;
+    fn print_summaries(
+        &self,
+        rows: Vec<Value>,
+        extra_column: Option<Column>,
+        more: bool,
+        limit: u32,
+    ) -> Result<(), CliError> {
         let has_disabled = rows.iter().any(|row| row.get("disabled") == Some(&Value::Bool(true)));
-        let columns: Vec<_> = DEVICE_COLUMNS.into_iter().chain(has_disabled.then_some(DISABLED)).collect();
+        let columns: Vec<_> =
+            DEVICE_COLUMNS.into_iter().chain(has_disabled.then_some(DISABLED)).chain(extra_column).collect();
         self.print_rows(&columns, rows)?;
         if more {
             note_more(limit);

@@ -84,7 +84,26 @@ impl CommandContext {
             }
         };
         let answer = self.client.call(USAGE, "UpdateQuotas", request).await?;
-        print_facts(self.format, &answer)
+        print_facts(self.format, &answer)?;
+        if let QuotaCommand::Set { folder, .. } = command {
+            self.warn_if_folder_is_empty(folder).await;
+        }
+        Ok(())
+    }
+
+    /// An empty folder may be misspelled. This is not an error, because quotas can precede a folder's first resource.
+    async fn warn_if_folder_is_empty(&mut self, folder: &str) {
+        const EDITS_MAX: usize = 2;
+        let Ok(Some(folders)) = self.client.readable_folders().await else { return };
+        let closest = folders.iter().map(|known| (strsim::osa_distance(&known.id, folder), &known.id)).min();
+        let advice = match closest {
+            Some((0, _)) => return,
+            Some((1..=EDITS_MAX, id)) => format!("did you mean {id:?}?"),
+            _ => "check the spelling.".to_owned(),
+        };
+        note(&format!(
+            "warning: folder {folder:?} has no registries or brokers; {advice} To undo, use `rookery quota clear`"
+        ));
     }
 
     async fn list_quotas(&mut self) -> Result<(), CliError> {

@@ -11,6 +11,7 @@ use super::read::{self, FleetFile, Object};
 use super::results::{self, ApplyResults, ProgressLine, Supplement};
 use super::{imported, report, secrets};
 use crate::arguments::fleet::ApplyArguments;
+use crate::client::folder::DEFAULT_FOLDER;
 use crate::commands::CommandContext;
 use crate::error::CliError;
 use crate::output::note;
@@ -42,11 +43,16 @@ impl CommandContext {
         }
         let replaced = imported::compare(&mut self.client, &mut fleet, arguments.prune).await?;
         let objects = Arc::new(std::mem::take(&mut fleet.objects));
+        let folder_id = match self.client.folder_id().await {
+            // Errors in the file are reported even if the server is unreachable.
+            Err(_) if fleet.errors.count() > 0 => DEFAULT_FOLDER.to_owned(),
+            outcome => outcome?,
+        };
         let options = pb::ApplyOptions {
             dry_run: true,
             prune: arguments.prune,
             deletions_max: arguments.deletions_max,
-            folder_id: self.client.folder_id().to_owned(),
+            folder_id,
             lists_all_issuers: fleet.lists_issuers,
             lists_all_authenticators: fleet.lists_authenticators,
         };

@@ -45,7 +45,10 @@ impl CommandContext {
         arguments: &ExportArguments,
         output: &mut ExportTarget,
     ) -> Result<(), CliError> {
-        let folder_id = arguments.only_folder.clone().unwrap_or_default();
+        let folder_id = match &arguments.only_folder {
+            Some(folder) => folder.clone(),
+            None => self.client.only_folder().await?.unwrap_or_default(),
+        };
         let request = pb::ExportRequest { folder_id, without_passwords: arguments.without_passwords };
         let mut objects = self.client.export(request).await?;
         let mut document = Document::new(matches!(self.format, Format::Json | Format::JsonRest));

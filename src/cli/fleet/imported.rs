@@ -56,7 +56,7 @@ pub(super) async fn compare(
     for (position, source) in std::mem::take(&mut fleet.sources) {
         let Some(Message::Registry(wanted)) = &fleet.objects[position].message.object else { continue };
         let folder =
-            if wanted.folder_id.is_empty() { client.folder_id() } else { &wanted.folder_id }.to_owned();
+            if wanted.folder_id.is_empty() { client.folder_id().await? } else { wanted.folder_id.clone() };
         if !folders.contains_key(&folder) {
             folders.insert(folder.clone(), registries(client, &folder).await?);
         }
@@ -300,7 +300,7 @@ impl ReplacedPasswords {
         }
         let count: usize = self.devices.iter().map(|(_, names, _)| names.len()).sum();
         let (deletions_max, folder_id) =
-            (u32::try_from(count).unwrap_or(u32::MAX), client.folder_id().to_owned());
+            (u32::try_from(count).unwrap_or(u32::MAX), client.folder_id().await?);
         let options =
             pb::ApplyOptions { dry_run: false, prune: true, deletions_max, folder_id, ..Default::default() };
         let mut requests = vec![pb::ApplyRequest { options: Some(options), ..pb::ApplyRequest::default() }];

@@ -53,6 +53,8 @@ impl CommandContext {
                 return Err(CliError::NotDone(text));
             }
         };
+        // Like `apply`, do not take a namesake in another folder for the owner in the file.
+        self.client.is_read_only = false;
         let space_id = match self.output_owner(owner).await {
             // The registry or broker does not exist until the file is applied.
             Err(CliError::NotFound { .. } | CliError::Refused { code: tonic::Code::NotFound, .. }) => None,
