@@ -202,3 +202,18 @@ fn help_groups_the_commands_and_translates_terms_of_other_brokers() {
         assert!(text(&output.stderr).contains(hint), "{word}: {}", text(&output.stderr));
     }
 }
+
+#[test]
+fn checking_the_servers_release_logs_no_failure() {
+    // Regression: the check was a deliberately invalid search.
+    let node = rookery_harness::node::Node::start(rookery_harness::paths::binary());
+    let run = |line: &str| {
+        let mut command = bare(&words(&format!("{line} --endpoint {}", node.address("api"))));
+        command.env("ROOKERY_DATA_DIR", node.data_directory()).output().expect("the program starts")
+    };
+    assert!(run("device find --where online").status.success());
+    failed(&run(&format!("device get --id {}", "x".repeat(51))));
+    let first =
+        node.wait_for_log(|line| line.contains("Service.") && line.contains(" failed"), "a failed call");
+    assert!(first.contains("DeviceService.Get"), "{first}");
+}

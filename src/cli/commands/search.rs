@@ -4,7 +4,6 @@ use prost_reflect::DynamicMessage;
 use rookery_engine::domain::plain_text;
 use rookery_proto::rookery::fleet::v1 as pb;
 use serde_json::{Value as Json, json};
-use tonic::Code;
 
 use super::CommandContext;
 use super::list::{FOLDER, note_more};
@@ -13,6 +12,7 @@ use super::presence::STATUS;
 use crate::arguments::FolderListArguments;
 use crate::arguments::presence::FindDevices;
 use crate::arguments::target::OptionalRegistry;
+use crate::client::folder::{ACCESS, is_unknown_method};
 use crate::error::CliError;
 use crate::output::table::{Column, ID, NAME, SINCE};
 use crate::output::value::{Spelling, Value};
@@ -126,17 +126,13 @@ impl CommandContext {
     }
 
     /// Fails if the server predates search, provisioning and mailboxes, and would silently ignore their fields. The
-    /// probe is an invalid search expression, which only such a server accepts.
+    /// probe calls a method that such a server lacks, and that always succeeds on newer servers.
     pub async fn refuse_older_server(&mut self, what: &str) -> Result<(), CliError> {
-        match self.client.call(STATUS, "ListDevices", json!({ "where": "(", "page_size": 1 })).await {
-            Ok(_) | Err(CliError::Refused { code: Code::Unimplemented, .. }) => {
+        match self.client.call(ACCESS, "GetServerAuthority", json!({})).await {
+            Ok(_) => Ok(()),
+            Err(error) if is_unknown_method(&error) => {
                 Err(CliError::NotDone(format!("the server runs an older release and would ignore {what}")))
             }
-            // Leave permission and data format errors to the next call, which reports them more clearly.
-            Err(CliError::Refused {
-                code: Code::InvalidArgument | Code::PermissionDenied | Code::FailedPrecondition,
-                ..
-            }) => Ok(()),
             Err(error) => Err(error),
         }
     }
@@ -146,7 +142,7 @@ impl CommandContext {
     pub async fn require_release_0_4(&mut self, what: &str) -> Result<(), CliError> {
         match self.client.call(LOGIN_SERVICE, "ListProviders", json!({})).await {
             Ok(_) => Ok(()),
-            Err(CliError::Refused { code: Code::Unimplemented, .. }) => {
+            Err(error) if is_unknown_method(&error) => {
                 Err(CliError::NotDone(format!("the server runs an older release and would ignore {what}")))
             }
             Err(error) => Err(error),
