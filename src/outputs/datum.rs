@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::ser::Error as _;
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
-use smol_str::SmolStr;
+use smol_str::{SmolStr, format_smolstr};
 
 use crate::budget::{Budget, OverBudget};
 
@@ -91,6 +91,11 @@ impl Datum {
     /// Null for NaN and infinity, which JSON cannot represent.
     pub(crate) fn finite(number: f64) -> Self {
         if number.is_finite() { Self::Double(number) } else { Self::Null }
+    }
+
+    /// The shortest decimal that identifies a 32-bit float: 21.3 instead of 21.299999237060547.
+    pub(crate) fn single_precision(number: f32) -> Self {
+        format_smolstr!("{number:e}").parse().map_or(Self::Null, Self::finite)
     }
 
     /// `digits` is `number` in the notation of JSON.

@@ -39,6 +39,8 @@ pub struct OutputPlan {
     pub is_new: bool,
     /// The settings that change; empty if the output is unchanged.
     pub differences: Vec<String>,
+    /// The flaws of expressions that were accepted nevertheless.
+    pub warnings: Vec<InvalidKey>,
     pub(crate) needs_format_4: bool,
     /// `None` keeps the stored secrets.
     pub(crate) secrets: Option<Secrets>,
@@ -72,6 +74,8 @@ pub(crate) async fn plan(
     definition.queue.bytes_max = definition.queue.bytes_max.min(bytes_max);
     let before = catalog.require_output(&space, &name).ok();
     let stored: Json = before.and_then(|it| serde_json::from_str(&it.definition).ok()).unwrap_or_default();
+    let warnings =
+        definition.check_expressions(|| Definition::of_stored(&before?.definition, &space).ok())?;
     let (sealed, opened) = match before {
         Some(before) => (before.secrets.clone(), host.open(before).await),
         None => (BTreeMap::new(), Ok(Secrets::default())),
@@ -108,7 +112,7 @@ pub(crate) async fn plan(
         definition: keys.to_string().into(),
         secrets: before.filter(|_| secrets.is_none()).map(|it| it.secrets.clone()).unwrap_or_default(),
     };
-    Ok(OutputPlan { output, is_new: before.is_none(), differences, needs_format_4, secrets })
+    Ok(OutputPlan { output, is_new: before.is_none(), warnings, differences, needs_format_4, secrets })
 }
 
 /// Rejects forbidden targets early, as far as that is possible without a DNS lookup.

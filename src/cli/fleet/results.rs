@@ -115,6 +115,7 @@ pub(super) async fn call(
         }
         if let Some(object) = object.filter(|_| is_dry_run) {
             warn_of_topics(fleet, &objects[object], &answer.topic_warnings);
+            warn_of_expressions(fleet, &objects[object], &answer);
             warn_of_superseded(fleet, &objects[object], &answer.superseded_certificates);
         }
         match (answer.change(), answer.error) {
@@ -166,6 +167,13 @@ fn warn_of_topics(fleet: &FleetFile, output: &Object, warnings: &[String]) {
     for warning in warnings {
         let place = fleet.errors.show(output.location_of("topics"));
         note(&one_line(&format!("{place}: warning: {warning}")));
+    }
+}
+
+fn warn_of_expressions(fleet: &FleetFile, output: &Object, answer: &pb::ApplyResponse) {
+    for (key, warning) in &answer.expression_warnings {
+        let place = fleet.errors.show(output.location_of(key));
+        note(&one_line(&format!("{place}: warning: {key}: {warning}")));
     }
 }
 

@@ -3,7 +3,9 @@
 //! Requests and the catalog use the same JSON, so there is one parser. [`split`] first extracts the secrets. [`keys`]
 //! declares the general settings, [`target`] those of each target, and [`oauth`] those for access tokens.
 //! [`formats`] detects settings that an older release cannot run.
+//! [`flaws`] detects expressions that can never work.
 
+mod flaws;
 mod formats;
 pub(crate) mod keys;
 pub(crate) mod oauth;
@@ -158,7 +160,7 @@ impl Definition {
         if self.has_decode_key {
             return Some("decode".to_owned());
         }
-        self.expressions().find(|(_, expression)| expression.needs_format_4).map(|(key, _)| key)
+        self.expressions().find(|(_, expression)| expression.format >= 4).map(|(key, _)| key)
     }
 
     /// Whether each record is a request of its own.

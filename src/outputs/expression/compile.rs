@@ -14,6 +14,8 @@ use super::{scalars, times};
 use crate::budget::Budget;
 use crate::datum::Datum;
 
+/// The data format that introduced expressions.
+const FIRST_FORMAT: u32 = 3;
 const SOURCE_BYTES_MAX: usize = 1024;
 /// The deepest nesting, which bounds the stack.
 const DEPTH_MAX: u16 = 48;
@@ -67,11 +69,11 @@ impl Expression {
             depth: 0,
             variables: BTreeSet::new(),
             parts: BTreeSet::new(),
-            needs_format_4: false,
+            format: FIRST_FORMAT,
         };
         let root = compiler.term(&syntax)?;
-        let Compiler { variables, parts, needs_format_4, .. } = compiler;
-        Ok(Self { root, variables, parts, needs_format_4 })
+        let Compiler { variables, parts, format, .. } = compiler;
+        Ok(Self { source: source.into(), root, variables, parts, format })
     }
 }
 
@@ -113,7 +115,7 @@ struct Compiler {
     depth: u16,
     variables: BTreeSet<&'static str>,
     parts: BTreeSet<String>,
-    needs_format_4: bool,
+    format: u32,
 }
 
 impl Compiler {
@@ -171,7 +173,9 @@ impl Compiler {
     }
 
     fn item(&mut self, node: &IdedExpr, is_marked: bool) -> Result<LiteralItem, ExpressionError> {
-        self.needs_format_4 |= is_marked;
+        if is_marked {
+            self.format = self.format.max(4);
+        }
         let mut value = self.term(node)?;
         if is_optional(node) && !is_marked {
             value = Term::OrValue(Box::new([value, Term::Constant(Datum::Null)]));
@@ -194,7 +198,9 @@ impl Compiler {
             }
             Some(name) => {
                 self.variables.insert(name);
-                self.needs_format_4 |= FORMAT_4_VARIABLES.contains(&name);
+                if FORMAT_4_VARIABLES.contains(&name) {
+                    self.format = self.format.max(4);
+                }
                 Ok(Term::Variable(SmolStr::new_static(name)))
             }
             None => Err(self.error(
@@ -236,7 +242,7 @@ impl Compiler {
 
     fn call(&mut self, node: &IdedExpr, call: &CallExpr) -> Result<Term, ExpressionError> {
         if let Some(term) = self.optional_call(node, call)? {
-            self.needs_format_4 = true;
+            self.format = self.format.max(4);
             return Ok(term);
         }
         let binary = BINARY_OPERATORS.iter().find(|operator| operator.name == call.func_name);
@@ -294,13 +300,12 @@ impl Compiler {
             ));
         };
         let arguments: Vec<_> = call.target.as_deref().into_iter().chain(&call.args).collect();
-        if let Some((count, usage)) = &function.signature {
-            self.needs_format_4 = true;
-            if !count.contains(&arguments.len()) {
-                return Err(self.error(node, format_args!("must be called as {usage}")));
-            }
+        self.format = self.format.max(function.format);
+        // A stored output may call the oldest functions incorrectly, and must still compile. `check` reports that.
+        if function.format > FIRST_FORMAT && !function.accepts(call.target.is_some(), call.args.len()) {
+            return Err(self.error(node, function.usage_error()));
         }
-        if let ("parse_time", [_, zone, ..]) = (name, &arguments[..]) {
+        if let ("parse_time" | "to_unix", [_, zone, ..]) = (name, &arguments[..]) {
             string_literal(zone).map(times::zone).transpose().map_err(|error| self.error(zone, error))?;
         }
         Ok(function)

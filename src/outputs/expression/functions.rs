@@ -2,9 +2,9 @@
 
 use std::ops::RangeInclusive;
 
+use super::binary::{self, ByteOrder};
 use super::error::{Evaluated, NoValue};
-use super::strings::{self, ByteOrder};
-use super::{scalars, senml, times};
+use super::{scalars, senml, strings, times};
 use crate::budget::Budget;
 use crate::datum::Datum;
 
@@ -25,68 +25,90 @@ enum Style {
 #[derive(Debug)]
 pub(super) struct Builtin {
     pub name: &'static str,
-    /// The number of arguments and a usage line, for the compiler to check. The functions of data format 3 have none,
-    /// because a stored output with a wrong call must still compile.
-    pub signature: Option<(RangeInclusive<usize>, &'static str)>,
+    /// The first data format whose nodes all have this function.
+    pub format: u32,
+    /// The number of arguments, including the receiver.
+    count: RangeInclusive<usize>,
+    usage: &'static str,
     style: Style,
     implementation: Implementation,
 }
 
-const fn format_3(name: &'static str, style: Style, implementation: Implementation) -> Builtin {
-    Builtin { name, signature: None, style, implementation }
+/// A standard function of one value.
+const fn conversion(name: &'static str, usage: &'static str, implementation: Implementation) -> Builtin {
+    Builtin { style: Style::Function, ..since(3, name, 1..=1, usage, implementation) }
 }
 
-const fn format_4(
+/// A standard method that looks for one string in another.
+const fn search(name: &'static str, usage: &'static str, implementation: Implementation) -> Builtin {
+    Builtin { style: Style::Method, ..since(3, name, 2..=2, usage, implementation) }
+}
+
+const fn since(
+    format: u32,
     name: &'static str,
     count: RangeInclusive<usize>,
     usage: &'static str,
     implementation: Implementation,
 ) -> Builtin {
-    Builtin { name, signature: Some((count, usage)), style: Style::Either, implementation }
+    Builtin { name, format, count, usage, style: Style::Either, implementation }
 }
 
 pub(super) static ALL: &[Builtin] = &[
-    format_3("size", Style::Either, size),
-    format_3("contains", Style::Method, strings::contains),
-    format_3("startsWith", Style::Method, strings::starts_with),
-    format_3("endsWith", Style::Method, strings::ends_with),
-    format_3("bool", Style::Function, |values, budget| scalars::convert("bool", values, budget)),
-    format_3("bytes", Style::Function, |values, budget| scalars::convert("bytes", values, budget)),
-    format_3("double", Style::Function, |values, budget| scalars::convert("double", values, budget)),
-    format_3("int", Style::Function, |values, budget| scalars::convert("int", values, budget)),
-    format_3("string", Style::Function, |values, budget| scalars::convert("string", values, budget)),
-    format_3("uint", Style::Function, |values, budget| scalars::convert("uint", values, budget)),
-    format_3("dyn", Style::Function, |values, _| only(values).cloned()),
-    format_3("type", Style::Function, |values, _| Ok(Datum::Type(only(values)?.type_name()))),
-    format_3("from_unix", Style::Function, times::from_unix),
-    format_4("parse_time", 1..=3, "parse_time(STRING[, ZONE[, FORMAT]])", times::parse_time),
-    format_4("split", 2..=2, "STRING.split(SEPARATOR)", strings::split),
-    format_4("substring", 2..=3, "STRING.substring(START[, END])", strings::substring),
-    format_4("trim", 1..=1, "STRING.trim()", strings::trim),
-    format_4("parse_hex", 1..=1, "parse_hex(STRING)", strings::parse_hex),
-    format_4("from_hex", 1..=1, "from_hex(STRING)", strings::from_hex),
-    format_4("to_hex", 1..=1, "to_hex(BYTES)", strings::to_hex),
-    format_4("from_base64", 1..=1, "from_base64(STRING)", strings::from_base64),
-    format_4("int_be", 1..=1, "int_be(BYTES)", |values, _| strings::signed(values, ByteOrder::Big)),
-    format_4("int_le", 1..=1, "int_le(BYTES)", |values, _| strings::signed(values, ByteOrder::Little)),
-    format_4("uint_be", 1..=1, "uint_be(BYTES)", |values, _| strings::unsigned(values, ByteOrder::Big)),
-    format_4("uint_le", 1..=1, "uint_le(BYTES)", |values, _| strings::unsigned(values, ByteOrder::Little)),
-    format_4("senml", 2..=2, "senml(LIST, time)", senml::resolve),
+    since(3, "size", 1..=1, "size(VALUE)", size),
+    search("contains", "STRING.contains(STRING)", strings::contains),
+    search("startsWith", "STRING.startsWith(STRING)", strings::starts_with),
+    search("endsWith", "STRING.endsWith(STRING)", strings::ends_with),
+    conversion("bool", "bool(VALUE)", |values, budget| scalars::convert("bool", values, budget)),
+    conversion("bytes", "bytes(VALUE)", |values, budget| scalars::convert("bytes", values, budget)),
+    conversion("double", "double(VALUE)", |values, budget| scalars::convert("double", values, budget)),
+    conversion("int", "int(VALUE)", |values, budget| scalars::convert("int", values, budget)),
+    conversion("string", "string(VALUE)", |values, budget| scalars::convert("string", values, budget)),
+    conversion("uint", "uint(VALUE)", |values, budget| scalars::convert("uint", values, budget)),
+    conversion("dyn", "dyn(VALUE)", |values, _| only(values).cloned()),
+    conversion("type", "type(VALUE)", |values, _| Ok(Datum::Type(only(values)?.type_name()))),
+    // Extra arguments are ignored, and working outputs may pass some.
+    Builtin { count: 1..=usize::MAX, ..conversion("from_unix", "from_unix(SECONDS)", times::from_unix) },
+    since(4, "parse_time", 1..=3, "parse_time(STRING[, ZONE[, FORMAT]])", times::parse_time),
+    since(4, "split", 2..=2, "STRING.split(SEPARATOR)", strings::split),
+    since(4, "substring", 2..=3, "STRING.substring(START[, END])", strings::substring),
+    since(4, "trim", 1..=1, "STRING.trim()", strings::trim),
+    since(4, "parse_hex", 1..=1, "parse_hex(STRING)", strings::parse_hex),
+    since(4, "from_hex", 1..=1, "from_hex(STRING)", strings::from_hex),
+    since(4, "to_hex", 1..=1, "to_hex(BYTES)", strings::to_hex),
+    since(4, "from_base64", 1..=1, "from_base64(STRING)", strings::from_base64),
+    since(4, "int_be", 1..=1, "int_be(BYTES)", |values, _| binary::signed(values, ByteOrder::Big)),
+    since(4, "int_le", 1..=1, "int_le(BYTES)", |values, _| binary::signed(values, ByteOrder::Little)),
+    since(4, "uint_be", 1..=1, "uint_be(BYTES)", |values, _| binary::unsigned(values, ByteOrder::Big)),
+    since(4, "uint_le", 1..=1, "uint_le(BYTES)", |values, _| binary::unsigned(values, ByteOrder::Little)),
+    since(4, "senml", 2..=2, "senml(LIST, time)", senml::resolve),
+    since(5, "float_be", 1..=1, "float_be(BYTES)", |values, budget| {
+        binary::float(values, ByteOrder::Big, budget)
+    }),
+    since(5, "float_le", 1..=1, "float_le(BYTES)", |values, budget| {
+        binary::float(values, ByteOrder::Little, budget)
+    }),
+    since(5, "to_signed", 2..=2, "to_signed(INTEGER, BITS)", |values, _| binary::to_signed(values)),
+    since(5, "to_unix", 1..=3, "to_unix(STRING[, ZONE[, FORMAT]])", times::to_unix),
 ];
 
 impl Builtin {
+    /// Whether a call with `count` arguments in its parentheses matches the signature.
+    pub fn accepts(&self, has_receiver: bool, count: usize) -> bool {
+        !matches!((self.style, has_receiver), (Style::Function, true) | (Style::Method, false))
+            && self.count.contains(&(count + usize::from(has_receiver)))
+    }
+
+    pub fn usage_error(&self) -> String {
+        format!("{} must be called as {}", self.name, self.usage)
+    }
+
     pub fn call(&self, arguments: &[Datum], has_receiver: bool, budget: &Budget) -> Evaluated {
         budget.step(CALL_STEPS)?;
-        let name = self.name;
-        match (self.style, has_receiver) {
-            (Style::Function, true) => {
-                Err(NoValue::failed(format_args!("{name} must be called as {name}(…)")))
-            }
-            (Style::Method, false) => {
-                Err(NoValue::failed(format_args!("{name} must be called as STRING.{name}(…)")))
-            }
-            _ => (self.implementation)(arguments, budget).map_err(|error| error.in_function(name)),
+        if !self.accepts(has_receiver, arguments.len() - usize::from(has_receiver)) {
+            return Err(NoValue::Failed(self.usage_error()));
         }
+        (self.implementation)(arguments, budget).map_err(|error| error.in_function(self.name))
     }
 }
 

@@ -4,9 +4,11 @@
 //! limit and copies whole documents. A property test checks that both evaluators give the same results.
 //!
 //! Reading order: [`compile`] makes a [`tree`]; [`evaluate`] walks the tree under a budget and gives a value or an
-//! [`error`]. It applies [`operators`] and [`functions`], which are built on [`scalars`], [`strings`], [`times`] and
-//! [`senml`].
+//! [`error`]. It applies [`operators`] and [`functions`], which are built on [`scalars`], [`strings`], [`binary`],
+//! [`times`] and [`senml`]. When an output is saved, [`check`] compares the tree with the [`shape`] of its payloads.
 
+mod binary;
+mod check;
 mod compile;
 mod error;
 mod evaluate;
@@ -14,13 +16,16 @@ mod functions;
 mod operators;
 mod scalars;
 mod senml;
+mod shape;
 mod strings;
 mod times;
 mod tree;
 
+pub(crate) use self::check::ExpressionFlaw;
 pub use self::compile::{PART_PREFIX, STACK_BYTES, Vocabulary};
 pub use self::error::{ExpressionError, NoValue};
 pub use self::evaluate::{Variables, device_variable};
+pub(crate) use self::shape::ValueShape;
 pub use self::tree::Expression;
 
 #[cfg(test)]

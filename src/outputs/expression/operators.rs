@@ -12,7 +12,7 @@ use super::scalars;
 use crate::budget::{Budget, OverBudget};
 use crate::datum::{Datum, DatumKey, whole};
 
-/// The longest string or list that `+` makes.
+/// The longest string, byte string or list that `+` makes.
 const JOINED_MAX: usize = 1 << 20;
 
 type Implementation = fn(&Datum, &Datum, &Budget) -> Evaluated;
@@ -45,6 +45,10 @@ pub(super) static BINARY_OPERATORS: [BinaryOperator; 13] = [
 ];
 
 impl BinaryOperator {
+    pub fn is_index(&self) -> bool {
+        self.name == names::INDEX
+    }
+
     pub fn apply(&self, left: &Datum, right: &Datum, budget: &Budget) -> Evaluated {
         budget.scan(left.byte_length().min(right.byte_length()))?;
         (self.implementation)(left, right, budget)
@@ -75,6 +79,9 @@ pub(super) fn add(left: &Datum, right: &Datum, budget: &Budget) -> Evaluated {
     if let Some((a, b)) = left.as_text().zip(right.as_text()) {
         check_length(a.len() + b.len())?;
         Ok(Datum::text(&[a, b].concat(), budget)?)
+    } else if let (Datum::Bytes(a), Datum::Bytes(b)) = (left, right) {
+        check_length(a.len() + b.len())?;
+        Ok(Datum::bytes(&[a.as_slice(), b.as_slice()].concat(), budget)?)
     } else if let (Datum::List(a), Datum::List(b)) = (left, right) {
         check_length(a.len() + b.len())?;
         Datum::list(a.iter().chain(b.iter()).cloned().map(Ok), budget)
@@ -92,12 +99,11 @@ fn divide(left: &Datum, right: &Datum) -> Evaluated {
 }
 
 fn remainder(left: &Datum, right: &Datum) -> Evaluated {
-    let result = match (left, right) {
-        (Datum::Int(a), Datum::Int(b)) => a.checked_rem(*b).map(Datum::Int),
-        (Datum::UInt(a), Datum::UInt(b)) => a.checked_rem(*b).map(Datum::UInt),
-        _ => return Err(NoValue::wrong_types([left, right])),
-    };
-    result.ok_or_else(|| NoValue::failed("division by zero, or overflow"))
+    match (left, right) {
+        _ if right.as_double() == Some(0.0) => Err(NoValue::failed("division by zero")),
+        (Datum::UInt(a), Datum::UInt(b)) => Ok(Datum::UInt(a % b)),
+        _ => calculate(left, right, i128::checked_rem, |a, b| a % b),
+    }
 }
 
 fn order(left: &Datum, right: &Datum, is_wanted: fn(Ordering) -> bool) -> Evaluated {

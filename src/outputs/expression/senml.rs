@@ -11,7 +11,8 @@ type Label = (&'static str, &'static str);
 
 /// Name, time, unit, value and sum.
 const FIELDS: [Label; 5] = [("n", "0"), ("t", "6"), ("u", "1"), ("v", "2"), ("s", "5")];
-const BASE_FIELDS: [Label; 5] = [("bn", "-2"), ("bt", "-3"), ("bu", "-4"), ("bv", "-5"), ("bs", "-6")];
+const BASE_FIELDS: [Label; 5] = [("bn", "-2"), ("bt", "-3"), ("bu", "-4"), ("bv", "-5"), BASE_SUM];
+const BASE_SUM: Label = ("bs", "-6");
 /// Fields that have no base.
 const PLAIN_FIELDS: [Label; 4] = [("vs", "3"), ("vb", "4"), ("vd", "8"), ("ut", "7")];
 /// Times below this are relative to the time of the message.
@@ -34,7 +35,15 @@ pub(super) fn resolve(arguments: &[Datum], budget: &Budget) -> Evaluated {
         }
         resolve_record(record, bases, now_s, budget)
     });
-    Datum::list(resolved, budget)
+    let measurements =
+        resolved.zip(records.iter()).filter(|(result, record)| result.is_err() || is_measurement(record));
+    Datum::list(measurements.map(|(result, _)| result), budget)
+}
+
+/// False for a record that only sets base fields for later records. A base sum is a measurement in itself.
+fn is_measurement(record: &Datum) -> bool {
+    let mut labels = FIELDS.into_iter().chain(PLAIN_FIELDS).chain([BASE_SUM]);
+    labels.any(|(name, number)| record.field(name).is_some() || record.field(number).is_some())
 }
 
 fn resolve_record(record: &Datum, bases: [Option<&Datum>; 5], now_s: f64, budget: &Budget) -> Evaluated {

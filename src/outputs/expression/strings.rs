@@ -104,31 +104,3 @@ pub(super) fn to_hex(arguments: &[Datum], budget: &Budget) -> Evaluated {
 pub(super) fn from_base64(arguments: &[Datum], budget: &Budget) -> Evaluated {
     Ok(Datum::bytes(&BASE64.decode(one_text(arguments, budget)?).map_err(NoValue::failed)?, budget)?)
 }
-
-#[derive(Clone, Copy)]
-pub(super) enum ByteOrder {
-    Big,
-    Little,
-}
-
-/// The bytes as a number, and how many of its 64 bits they leave unused.
-fn bits(arguments: &[Datum], order: ByteOrder) -> Result<(u64, usize), NoValue> {
-    let [Datum::Bytes(bytes)] = arguments else { return Err(NoValue::wrong_types(arguments)) };
-    if !(1..=8).contains(&bytes.len()) {
-        return Err(NoValue::failed(format_args!("needs 1 to 8 bytes (got {})", bytes.len())));
-    }
-    let append = |number: u64, byte: &u8| number << 8 | u64::from(*byte);
-    let number = match order {
-        ByteOrder::Big => bytes.iter().fold(0, append),
-        ByteOrder::Little => bytes.iter().rfold(0, append),
-    };
-    Ok((number, 64 - 8 * bytes.len()))
-}
-
-pub(super) fn unsigned(arguments: &[Datum], order: ByteOrder) -> Evaluated {
-    bits(arguments, order).map(|(number, _)| Datum::unsigned(number))
-}
-
-pub(super) fn signed(arguments: &[Datum], order: ByteOrder) -> Evaluated {
-    bits(arguments, order).map(|(number, unused)| Datum::Int((number << unused).cast_signed() >> unused))
-}

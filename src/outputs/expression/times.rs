@@ -1,4 +1,4 @@
-//! Functions that give a time, as an RFC 3339 string in UTC.
+//! Functions that convert times. A time is an RFC 3339 string in UTC.
 
 use jiff::civil::Time;
 use jiff::fmt::strtime;
@@ -21,6 +21,10 @@ pub(super) fn from_unix(arguments: &[Datum], budget: &Budget) -> Evaluated {
     let time = arguments.first().and_then(nanoseconds).and_then(|count| u64::try_from(count).ok());
     let time = time.ok_or_else(|| NoValue::failed("needs seconds since 1970, up to the year 2554"))?;
     Ok(Datum::text(&Timestamp::from_nanoseconds(time).rfc3339(), budget)?)
+}
+
+pub(super) fn to_unix(arguments: &[Datum], budget: &Budget) -> Evaluated {
+    Ok(Datum::Double(parse(arguments, budget)?.as_microsecond() as f64 / 1e6))
 }
 
 fn nanoseconds(seconds: &Datum) -> Option<i128> {

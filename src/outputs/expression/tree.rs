@@ -11,13 +11,14 @@ use crate::datum::{Datum, DatumKey};
 /// A compiled expression.
 #[derive(Debug)]
 pub struct Expression {
+    pub(crate) source: Box<str>,
     pub(super) root: Term,
     /// The variables that the expression reads.
     pub variables: BTreeSet<&'static str>,
     /// The parts of a twin that the expression reads.
     pub parts: BTreeSet<String>,
-    /// Whether nodes that know only data format 3 cannot compile the expression.
-    pub needs_format_4: bool,
+    /// The first data format whose nodes can all compile the expression.
+    pub format: u32,
 }
 
 /// A node of the tree. There is no optional type at run time: an empty optional is a missing key.

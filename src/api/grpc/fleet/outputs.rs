@@ -111,6 +111,7 @@ impl FileOutputs {
             id,
             details,
             topic_warnings,
+            expression_warnings: plan.warnings.into_iter().map(|it| (it.key, it.rule)).collect(),
             ..pb::ApplyResponse::default()
         })
     }

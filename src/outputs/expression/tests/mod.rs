@@ -29,53 +29,62 @@ fn evaluate(source: &str) -> Result<Json, NoValue> {
     value_of(&compile(source).unwrap())
 }
 
-fn check_format_4(examples: &[(&str, Json)]) {
+fn check_examples(format: u32, examples: &[(&str, Json)]) {
     for (source, value) in examples {
         let expression = compile(source).unwrap();
         assert_eq!(value_of(&expression).as_ref(), Ok(value), "{source}");
-        assert!(expression.needs_format_4, "{source}");
+        assert_eq!(expression.format, format, "{source}");
     }
 }
 
 #[test]
 fn optional_access_covers_missing_keys_nulls_and_short_lists() {
-    check_format_4(&[
-        ("json.?t.orValue(1 / 0)", json!(21)),
-        ("json.?x.y.orValue(0)", json!(0)),
-        ("json.?none.orValue(5) * 2", json!(10)),
-        ("json.?empty[0].rssi.orValue(-1)", json!(-1)),
-        ("json.n.l[?1].value()", json!(2)),
-        ("json.?x.or(json.?t.y).or(json.?f)", json!(21.5)),
-        ("[has(json.?x.y), has(json.?n.l), json.?none.hasValue()]", json!([false, true, false])),
-        ("{'t': json.?t, 'x': json.?x, ?'y': json.?y}", json!({ "t": 21, "x": null })),
-        ("[?json.x, 1]", json!([1])),
-    ]);
+    check_examples(
+        4,
+        &[
+            ("json.?t.orValue(1 / 0)", json!(21)),
+            ("json.?x.y.orValue(0)", json!(0)),
+            ("json.?none.orValue(5) * 2", json!(10)),
+            ("json.?empty[0].rssi.orValue(-1)", json!(-1)),
+            ("json.n.l[?1].value()", json!(2)),
+            ("json.?x.or(json.?t.y).or(json.?f)", json!(21.5)),
+            ("[has(json.?x.y), has(json.?n.l), json.?none.hasValue()]", json!([false, true, false])),
+            ("{'t': json.?t, 'x': json.?x, ?'y': json.?y}", json!({ "t": 21, "x": null })),
+            ("[?json.x, 1]", json!([1])),
+        ],
+    );
     assert_eq!(evaluate("json.?none * 1.8"), Err(NoValue::MissingKey("none".into())));
 }
 
 #[test]
 fn strings_and_bytes_are_taken_apart() {
-    check_format_4(&[
-        ("'a,,é'.split(',') + 'xé'.split('')", json!(["a", "", "é", "x", "é"])),
-        ("['21°C'.substring(2), '21°C'.substring(0, 3), ' a '.trim()]", json!(["°C", "21°", "a"])),
-        ("[parse_hex('0x1F'), parse_hex('ffffffffffffffff')]", json!([31, u64::MAX])),
-        ("to_hex(from_base64('AQL/Aw').substring(1, 3))", json!("02ff")),
-        ("[int_be(from_hex('FF38')), uint_be(from_hex('FF38'))]", json!([-200, 65336])),
-        ("[int_le(from_hex('38ff')), uint_le(from_hex('0001'))]", json!([-200, 256])),
-    ]);
+    check_examples(
+        4,
+        &[
+            ("'a,,é'.split(',') + 'xé'.split('')", json!(["a", "", "é", "x", "é"])),
+            ("['21°C'.substring(2), '21°C'.substring(0, 3), ' a '.trim()]", json!(["°C", "21°", "a"])),
+            ("[parse_hex('0x1F'), parse_hex('ffffffffffffffff')]", json!([31, u64::MAX])),
+            ("to_hex(from_base64('AQL/Aw').substring(1, 3))", json!("02ff")),
+            ("[int_be(from_hex('FF38')), uint_be(from_hex('FF38'))]", json!([-200, 65336])),
+            ("[int_le(from_hex('38ff')), uint_le(from_hex('0001'))]", json!([-200, 256])),
+        ],
+    );
     assert_eq!(evaluate("string(json.sim)"), Ok(json!("89490200001234567891")));
 }
 
 #[test]
 fn times_are_parsed_in_their_zone() {
-    check_format_4(&[
-        ("parse_time('2026-07-01T12:00:00', 'Europe/Berlin')", json!("2026-07-01T10:00:00Z")),
-        ("parse_time('2026-01-01 12:00:00.25', 'Europe/Berlin')", json!("2026-01-01T11:00:00.25Z")),
-        ("parse_time('2026-10-25T02:30:00', 'Europe/Berlin')", json!("2026-10-25T00:30:00Z")),
-        ("parse_time('2026-03-29T02:30:00', 'Europe/Berlin')", json!("2026-03-29T01:30:00Z")),
-        ("parse_time('2026-07-01T12:00:00-05:00', 'UTC')", json!("2026-07-01T17:00:00Z")),
-        ("parse_time('31.12.2026 23:00', '+05:30', '%d.%m.%Y %H:%M')", json!("2026-12-31T17:30:00Z")),
-    ]);
+    check_examples(
+        4,
+        &[
+            ("parse_time('2026-07-01T12:00:00', 'Europe/Berlin')", json!("2026-07-01T10:00:00Z")),
+            ("parse_time('2026-01-01 12:00:00.25', 'Europe/Berlin')", json!("2026-01-01T11:00:00.25Z")),
+            ("parse_time('2026-10-25T02:30:00', 'Europe/Berlin')", json!("2026-10-25T00:30:00Z")),
+            ("parse_time('2026-03-29T02:30:00', 'Europe/Berlin')", json!("2026-03-29T01:30:00Z")),
+            ("parse_time('2026-07-01T12:00:00-05:00', 'UTC')", json!("2026-07-01T17:00:00Z")),
+            ("parse_time('31.12.2026 23:00', '+05:30', '%d.%m.%Y %H:%M')", json!("2026-12-31T17:30:00Z")),
+        ],
+    );
 }
 
 #[test]
@@ -87,7 +96,45 @@ fn senml_base_fields_apply_until_they_change() {
         { "n": "a/y", "t": 1_699_999_995, "u": "V", "vb": true },
         { "n": "b", "t": 1_767_225_590, "u": "A", "v": 1.5 },
     ]);
-    check_format_4(&[(&format!("senml({pack}, '2026-01-01T00:00:00Z')"), resolved)]);
+    check_examples(4, &[(&format!("senml({pack}, '2026-01-01T00:00:00Z')"), resolved)]);
+}
+
+/// A record with only base fields used to become an item without a value.
+#[test]
+fn senml_omits_records_that_only_set_base_fields() {
+    let pack = "[{'bn': 'a/'}, {'-4': 'V'}, {'n': 'x', 'v': 2}, {'v': null}]";
+    let resolved = json!([{ "n": "a/x", "t": 9, "u": "V", "v": 2 }, { "n": "a/", "t": 9, "u": "V" }]);
+    assert_eq!(evaluate(&format!("senml({pack}, '1970-01-01T00:00:09Z')")), Ok(resolved));
+}
+
+/// `%` used to reject the doubles that `/` gives for most values.
+#[test]
+fn a_flag_can_be_read_from_every_status_byte() {
+    for status in 0..=255_u8 {
+        let source = format!("[{status} / 64 % 2 >= 1, int({status}.0 / 64) % 2u == 1]");
+        let is_set = status & 0x40 != 0;
+        assert_eq!(evaluate(&source), Ok(json!([is_set, is_set])), "{source}");
+    }
+    assert_eq!(evaluate("[-7 % 2, 7.5 % 2, json.big % 10]"), Ok(json!([-1, 1.5, 5])));
+}
+
+#[test]
+fn floats_signed_integers_and_times_become_numbers() {
+    check_examples(
+        5,
+        &[
+            ("float_be(from_hex('41aa') + from_hex('6666'))", json!(21.3)),
+            ("float_le(from_hex('000000000000f8bf'))", json!(-1.5)),
+            ("float_be(from_hex('7fc00000'))", Json::Null),
+            (
+                "[to_signed(4294967284, 32), to_signed(4294967284, 8), to_signed(244.0, 8)]",
+                json!([-12, -12, -12]),
+            ),
+            ("[to_signed(json.big, 64), to_signed(127, 8), to_signed(-3, 16)]", json!([-1, 127, -3])),
+            ("to_unix('2026-01-01T12:00:00.5Z') - to_unix('2026-01-01T12:00:00Z')", json!(0.5)),
+            ("to_unix('1970-01-01 01:01', 'Europe/Berlin')", json!(60)),
+        ],
+    );
 }
 
 #[test]
@@ -99,6 +146,11 @@ fn a_failure_names_its_function_and_cause() {
         ("parse_hex('g')", "parse_hex: invalid digit"),
         ("int_be(b'')", "int_be: needs 1 to 8 bytes (got 0)"),
         ("parse_time('2026-07-01T12:00:00')", "parse_time: the time has no UTC offset"),
+        ("float_be(b'ab')", "float_be: needs 4 or 8 bytes (got 2)"),
+        ("to_signed(1, 0)", "to_signed: needs an integer, and a width of 1 to 64 bits"),
+        ("to_signed(1, 65)", "to_signed: needs an integer"),
+        ("to_signed(1.5, 8)", "to_signed: needs an integer"),
+        ("1.5 % 0", "%: division by zero"),
         ("(1 / 0).orValue(1)", "/: division by zero"),
     ] {
         let error = evaluate(source).unwrap_err().to_string();
@@ -157,7 +209,7 @@ fn unknown_or_unbounded_constructs_are_rejected_with_their_position() {
         ("json.t >\n  limit", "line 2, column 3: unknown variable limit"),
         ("json.t > ", "line 1, column 10: Syntax error"),
         ("device.nme", "line 1, column 7: device has no nme"),
-        ("text.split()", "line 1, column 11: must be called as STRING.split(SEPARATOR)"),
+        ("text.split()", "line 1, column 11: split must be called as STRING.split(SEPARATOR)"),
         ("parse_time(text, 'Berlin')", "line 1, column 18: unknown time zone"),
         ("now()", "line 1, column 4: unknown function now"),
     ] {

@@ -1,4 +1,4 @@
-//! The library's evaluator, with the arithmetic of release 0.3.0. Expressions of that release must keep their results.
+//! The library's evaluator, with Rookery's arithmetic. Expressions that worked in 0.3.0 must keep their results.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::expression::compile::parse;
 use crate::expression::{Expression, NoValue, Vocabulary};
 use crate::testing::{for_all, with_deep_stack};
 
-const SIGNS: [&str; 4] = ["+", "-", "*", "/"];
+const SIGNS: [&str; 5] = ["+", "-", "*", "/", "%"];
 const JOINED_MAX: usize = 1 << 20;
 
 #[rustfmt::skip]
@@ -59,7 +59,7 @@ fn compare(context: &Context<'_, '_>, source: &str) {
     let expression = Expression::compile(source, Vocabulary::Message).unwrap();
     let kind = |error| if matches!(error, NoValue::MissingKey(_)) { "missing" } else { "failed" };
     assert_eq!(value_of(&expression).map_err(kind), expected, "{source}");
-    assert!(!expression.needs_format_4, "{source}");
+    assert_eq!(expression.format, 3, "{source}");
 }
 
 #[test]
@@ -122,14 +122,18 @@ fn fraction(value: &Value) -> Option<f64> {
 
 fn calculate(sign: &'static str, left: Value, right: Value) -> Result<Value, ExecutionError> {
     let failed = |why: &str| ExecutionError::function_error(sign, why);
-    if sign == "/" && fraction(&right) == Some(0.0) {
+    if matches!(sign, "/" | "%") && fraction(&right) == Some(0.0) {
         return Err(failed("division by zero"));
+    }
+    if let ("%", Value::UInt(a), Value::UInt(b)) = (sign, &left, &right) {
+        return Ok(Value::UInt(a % b));
     }
     if let Some((a, b)) = integer(&left).zip(integer(&right)).filter(|(a, b)| sign != "/" || a % b == 0) {
         let exact = match sign {
             "+" => a.checked_add(b),
             "-" => a.checked_sub(b),
             "*" => a.checked_mul(b),
+            "%" => a.checked_rem(b),
             _ => a.checked_div(b),
         };
         let fits =
@@ -140,7 +144,9 @@ fn calculate(sign: &'static str, left: Value, right: Value) -> Result<Value, Exe
         ("+", Some((a, b)), ..) => Ok(Value::Float(a + b)),
         ("-", Some((a, b)), ..) => Ok(Value::Float(a - b)),
         ("*", Some((a, b)), ..) => Ok(Value::Float(a * b)),
+        ("%", Some((a, b)), ..) => Ok(Value::Float(a % b)),
         (_, Some((a, b)), ..) => Ok(Value::Float(a / b)),
+        ("+", _, Value::Bytes(a), Value::Bytes(b)) => Ok(Value::Bytes(Arc::new([&a[..], &b[..]].concat()))),
         ("+", _, Value::String(a), Value::String(b)) if a.len() + b.len() <= JOINED_MAX => {
             Ok(format!("{a}{b}").into())
         }
