@@ -57,7 +57,12 @@ impl Reader<'_> {
                 let number = i128::from(self.decoder.int()?);
                 Datum::integer(number).map_or_else(|| self.exact(&number.to_string()), Ok)?
             }
-            Type::F16 | Type::F32 | Type::F64 => Datum::finite(self.decoder.f64()?),
+            Type::F32 => match self.decoder.f32()? {
+                // Encoders shorten a double that fits into 32 bits, so a timestamp or counter must stay exact.
+                number if number.fract() == 0.0 => Datum::Double(number.into()),
+                number => Datum::single_precision(number),
+            },
+            Type::F16 | Type::F64 => Datum::finite(self.decoder.f64()?),
             Type::String => Datum::text(self.decoder.str()?, budget)?,
             Type::StringIndef => {
                 Datum::text(&self.decoder.str_iter()?.collect::<Result<String, _>>()?, budget)?

@@ -37,7 +37,7 @@ pub(super) fn decode_leniently(payload: &[u8], budget: &Budget) -> Result<Datum,
     decode(with_nulls(&utf8_or_latin1(payload)).as_bytes(), budget)
 }
 
-fn utf8_or_latin1(payload: &[u8]) -> String {
+pub(super) fn utf8_or_latin1(payload: &[u8]) -> String {
     let mut text = String::with_capacity(payload.len());
     for chunk in payload.utf8_chunks() {
         text.push_str(chunk.valid());

@@ -1,12 +1,12 @@
 //! Protocol Buffers. Fields keep the names of the `.proto` file, and 64-bit integers stay numbers.
 
-use prost::encoding::{WireType, decode_key, decode_varint};
+use prost::encoding::{WireType, decode_key, decode_varint, encode_key, encode_varint};
 use prost_reflect::{
-    DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage as _, Value,
+    DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage as _, Syntax, Value,
 };
-use smol_str::format_smolstr;
 
 use super::error::{Undecodable, check_depth};
+use super::json::utf8_or_latin1;
 use crate::budget::Budget;
 use crate::datum::{Datum, DatumKey};
 
@@ -29,7 +29,51 @@ pub(super) fn decode(
 ) -> Result<Datum, Undecodable> {
     budget.allocate(payload.len())?;
     charge_message(Some(schema), &mut { payload }, 0, budget)?;
-    message(&DynamicMessage::decode(schema.clone(), payload).map_err(malformed)?, budget)
+    let decoded = match DynamicMessage::decode(schema.clone(), payload) {
+        // Proto2 does not require valid UTF-8 in strings, but the library does.
+        Err(_) if schema.parent_file().syntax() == Syntax::Proto2 => {
+            let repaired = with_utf8_strings(Some(schema), &mut { payload }, budget)?;
+            DynamicMessage::decode(schema.clone(), repaired.as_slice())
+        }
+        result => result,
+    };
+    message(&decoded.map_err(malformed)?, budget)
+}
+
+/// Copies a message or group, and converts Latin-1 in its strings. [`charge_message`] has limited the nesting.
+fn with_utf8_strings(
+    schema: Option<&MessageDescriptor>,
+    input: &mut &[u8],
+    budget: &Budget,
+) -> Result<Vec<u8>, Undecodable> {
+    let mut output = Vec::new();
+    while !input.is_empty() {
+        let (number, wire_type) = decode_key(input).map_err(malformed)?;
+        encode_key(number, wire_type, &mut output);
+        let kind =
+            schema.and_then(|schema| schema.get_field(number)).map_or(Kind::Bytes, |field| field.kind());
+        match wire_type {
+            WireType::Varint => encode_varint(decode_varint(input).map_err(malformed)?, &mut output),
+            WireType::ThirtyTwoBit => output.extend_from_slice(take(input, 4)?),
+            WireType::SixtyFourBit => output.extend_from_slice(take(input, 8)?),
+            WireType::StartGroup => output.extend(with_utf8_strings(kind.as_message(), input, budget)?),
+            WireType::EndGroup => break,
+            WireType::LengthDelimited => {
+                let length = decode_varint(input).map_err(malformed)?;
+                let mut content = take(input, length)?;
+                let content = match kind {
+                    Kind::Message(nested) => with_utf8_strings(Some(&nested), &mut content, budget)?,
+                    Kind::String => utf8_or_latin1(content).into_bytes(),
+                    _ => content.to_vec(),
+                };
+                budget.allocate(content.capacity())?;
+                encode_varint(content.len() as u64, &mut output);
+                output.extend(content);
+            }
+        }
+    }
+    budget.allocate(output.capacity())?;
+    Ok(output)
 }
 
 /// Charges in advance for the library's tree, which can be hundreds of times as large as the payload. Reads to the end
@@ -117,8 +161,7 @@ fn value(decoded: &Value, kind: &Kind, budget: &Budget) -> Result<Datum, Undecod
         Value::I64(number) => Datum::Int(*number),
         Value::U32(number) => Datum::Int((*number).into()),
         Value::U64(number) => Datum::unsigned(*number),
-        // 21.3 instead of 21.299999237060547, as in protobuf's own JSON.
-        Value::F32(number) => format_smolstr!("{number:e}").parse().map_or(Datum::Null, Datum::finite),
+        Value::F32(number) => Datum::single_precision(*number),
         Value::F64(number) => Datum::finite(*number),
         Value::String(text) => Datum::text(text, budget)?,
         Value::Bytes(bytes) => Datum::bytes(bytes, budget)?,

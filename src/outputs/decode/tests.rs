@@ -105,6 +105,7 @@ fn cbor_gives_the_values_of_rfc_8949() {
         ("3bffffffffffffffff", "-18446744073709551616"),
         ("c349010000000000000000", "-18446744073709551617"),
         ("c48221196ab3", "273.15"),
+        ("82fa41aa6666fa4ecaa7e3", "[21.3,1700000128]"),
         ("3863", "-100"),
         ("83f93e00f97e00f7", "[1.5,null,null]"),
         ("c11a514b67b0", "1363896240"),
@@ -135,6 +136,20 @@ fn protobuf_has_zeros_numbers_and_well_known_types() {
     });
     assert_eq!(decoded(&protobuf(), &full_reading()), expected.to_string());
     assert!(decoded(&protobuf(), b"\x0a\x05").ends_with("a field is truncated"));
+}
+
+/// One Latin-1 unit in a property used to make a whole Sparkplug message undecodable.
+#[test]
+fn proto2_strings_may_be_latin1() {
+    let schema =
+        "message M { optional M m = 1; optional string s = 2; optional bytes b = 3; optional int32 n = 4; }";
+    let decoder = PayloadDecoder::read(&protobuf_setting(&descriptor_set(schema), "M")).unwrap();
+    let payload = b"\x0a\x07\x12\x02\xb0C\x1a\x01\xb0\x2b\x0d1234\x2c\x20\x07";
+    assert_eq!(decoded(&decoder, payload), r#"{"m":{"b":"sA==","s":"°C"},"n":7}"#);
+    for_all(1000, &damaged(payload.to_vec()), |payload| {
+        let result = decoded(&decoder, &payload);
+        assert!(result.starts_with("the payload is not") || result.starts_with('{'), "{result}");
+    });
 }
 
 #[test]
