@@ -111,6 +111,7 @@ cases!(payloads in payloads {
     recipes_fill_tables(postgres),
     client_id_on_every_path,
     expensive_search,
+    flawed_expressions,
     draft_is_checked_like_a_saved_output,
 });
 

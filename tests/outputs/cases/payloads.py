@@ -17,6 +17,19 @@ from targets import PASSWORD as DATABASE_PASSWORD
 
 PAGE = pathlib.Path(__file__).resolve().parents[3] / "docs/integrations/payloads.md"
 NOON = datetime.datetime(2026, 7, 1, 12, tzinfo=datetime.UTC)
+# The fields of Sparkplug B that the recipe reads, with their standard numbers and types.
+SPARKPLUG_SCHEMA = """
+syntax = "proto2";
+package org.eclipse.tahu.protobuf;
+message Payload { optional uint64 timestamp = 1; repeated Metric metrics = 2; }
+message Metric {
+  optional string name = 1; optional uint64 alias = 2; optional uint64 timestamp = 3; optional uint32 datatype = 4;
+  oneof value {
+    uint32 int_value = 10; uint64 long_value = 11; float float_value = 12; double double_value = 13;
+    bool boolean_value = 14; string string_value = 15;
+  }
+}
+"""
 
 
 def blocks(heading):
@@ -75,12 +88,12 @@ def zigbee2mqtt(recipes):
 
 def chirpstack(recipes):
     message, table, settings = blocks("ChirpStack")
-    first = json.loads(message) | {"rxInfo": [], "data": "CGY="}
+    first = json.loads(message) | {"rxInfo": [], "data": "CGa/"}
     del first["fCnt"]
     topic = "application/1/device/a84041000181c061/event/up"
     recipes.apply(table, settings).publish(first | {"fPort": 0}, first, message.encode(), topic=topic)
     start = "2026-07-01 12:30:00.25+00|a84041000181c061"
-    recipes.check("*", rf"{start}|0|21.5||\x0866", rf"{start}|7|-5.5|-97|\xfdda01")
+    recipes.check("*", rf"{start}|0|21.5||\x0866bf|f", rf"{start}|7|-5.5|-97|\xfdda41|t")
 
 
 def cbor(recipes):
@@ -115,9 +128,56 @@ def protobuf(recipes):
     same(recipes.node.attempt("export").stdout, exported)
 
 
+def sparkplug(recipes):
+    command, table, settings = blocks("Sparkplug B")
+    folder = recipes.stage.file("sparkplug_b.proto", SPARKPLUG_SCHEMA).parent
+    succeed(sys.executable, "-m", "grpc_tools.protoc", *command.split()[1:], cwd=folder)
+    files = descriptor_pb2.FileDescriptorSet.FromString((folder / "sparkplug.binpb").read_bytes()).file
+    payload = message_factory.GetMessages(files)["org.eclipse.tahu.protobuf.Payload"]
+    cases = [
+        (1, "int_value", 2**8 - 12, "-12||"),
+        (1, "int_value", 2**32 - 12, "-12||"),
+        (2, "int_value", 2**16 - 300, "-300||"),
+        (3, "int_value", 2**32 - 12, "-12||"),
+        (3, "int_value", 0, "0||"),
+        (3, "int_value", None, "||"),
+        (4, "long_value", 2**63 + 1, f"{1 - 2**63}||"),
+        (7, "int_value", 2**32 - 12, "4294967284||"),
+        (8, "long_value", 2**64 - 1, f"{2**64 - 1}||"),
+        (9, "float_value", 21.3, "21.3||"),
+        (10, "double_value", -0.5, "-0.5||"),
+        (11, "boolean_value", False, "|f|"),
+        (12, "string_value", "?C", "||°C"),
+    ]
+    noon_ms = int(NOON.timestamp()) * 1000
+    birth, rows = payload(timestamp=noon_ms), []
+    for alias, (datatype, field, value, columns) in enumerate(cases):
+        birth.metrics.add(name=f"m{alias}", alias=alias, datatype=datatype, **{field: value})
+        rows.append(f"2026-07-01 12:00:00+00|plant/press||m{alias}|{alias}|{columns}")
+    data = payload(metrics=[{"alias": 20, "timestamp": noon_ms + 250, "int_value": 2**32 - 5}])
+    client = recipes.apply(table, settings)
+    client.publish({"online": True}, topic="spBv1.0/STATE/host")
+    client.publish(birth.SerializeToString().replace(b"?C", "°C".encode("latin-1")), topic="spBv1.0/plant/NBIRTH/press")
+    client.publish(data.SerializeToString(), topic="spBv1.0/plant/DDATA/press/motor")
+    recipes.check("*", *rows, "2026-07-01 12:00:00.25+00|plant/press|motor||20|-5||")
+
+
+def flawed_expressions(stage):
+    """A wrong call used to be accepted silently. A function that release 0.4 lacks must wait for format 5."""
+    plant = Plant(stage, Node(stage, settings={"ROOKERY_CLUSTER__HOLD_FORMAT": "4"}).up())
+    target = {"http": {"url": Receiver(stage).url}}
+    for when, code, expected in [
+        ("int(text, 16) > 1", 1, "int must be called as int(VALUE)"),
+        ("qos == 1 || int(text, 16) > 1", 0, "warning: when: int must be called as int(VALUE)"),
+        ("to_unix(time) > 1", 1, "format 5"),
+    ]:
+        applied = plant.node.attempt("apply", "-f", plant.fleet(out=target | {"when": when}))
+        assert applied.returncode == code and expected in applied.stderr, applied
+
+
 def recipes_fill_tables(stage, database):
     recipes = Recipes(stage, database)
-    for recipe in (tasmota, zigbee2mqtt, cbor, protobuf, chirpstack):
+    for recipe in (tasmota, zigbee2mqtt, cbor, protobuf, chirpstack, sparkplug):
         recipe(recipes)
 
 

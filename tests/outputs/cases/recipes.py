@@ -86,6 +86,7 @@ def rows_in_clickhouse(stage, clickhouse):
     stage.file("fleet.yaml", "registries:\n  - name: plant\n    outputs:\n" + textwrap.indent(output, " " * 6))
     shell(plant.node, "rookery apply -f fleet.yaml", CLICKHOUSE_PASSWORD=PASSWORD)
     plant.client().publish({"temperature": 21}, {"humidity": 40}, {"temperature": 21.5}, {"temperature": None})
-    plant.until_status("clickhouse", waiting=0, sent=3, skipped=1, dead=0)
+    plant.client().publish({"temperature": "unavailable"})
+    plant.until_status("clickhouse", waiting=0, sent=3, skipped=2, dead=0)
     rows = clickhouse.query("SELECT device, celsius FROM readings FINAL ORDER BY celsius")
     same(rows, [b"pump-1\t21", b"pump-1\t21.5", b"pump-1\t\\N"])
