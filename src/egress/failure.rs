@@ -42,6 +42,8 @@ pub struct SendFailure {
     pub retry_after: Option<Duration>,
     /// Whether the request took too long, so that a smaller one may succeed.
     pub is_timeout: bool,
+    /// Whether the target ran out of a resource that a smaller request needs less of.
+    pub exceeds_limit: bool,
 }
 
 impl SendFailure {
@@ -53,6 +55,7 @@ impl SendFailure {
             answer: String::new(),
             retry_after: None,
             is_timeout: false,
+            exceeds_limit: false,
         }
     }
 

@@ -55,7 +55,7 @@ impl Pace {
         self.request_bytes_max.load(Ordering::Relaxed)
     }
 
-    /// Lowers the size limit after a request of this size has timed out.
+    /// Lowers the size limit after a request of this size has timed out, or has exceeded a limit of the target.
     pub fn shrink(&self, bytes: usize) {
         self.request_bytes_max.fetch_min(bytes / SHRINK_FACTOR, Ordering::Relaxed);
     }

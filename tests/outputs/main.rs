@@ -27,6 +27,7 @@ cases!(connecting in connecting { pinned_certificates, oauth, proxy });
 cases!(tables in tables {
     unique_keys(postgres),
     unusual_tables(postgres),
+    statement_exceeds_limit(postgres),
     trigger_refuses_rows(postgres),
     url_parameters(postgres),
 });

@@ -3,6 +3,7 @@
 //! | Failure | Action |
 //! | --- | --- |
 //! | the target is not ready | the unconfirmed records are retried after a pause; after a timeout in smaller requests |
+//! | a resource limit is exceeded | smaller requests follow at once; a single message is retried after a pause |
 //! | the content is refused | the request is halved until the record is found; its message becomes a dead letter |
 //! | unclear | the record is found likewise, and waits in its lane for [evidence](super::doubt) |
 
@@ -145,6 +146,7 @@ impl Delivery {
                 // If a firewall has dropped one connection's state, it has probably dropped the others too.
                 target.close_idle(std::time::Duration::ZERO);
             }
+            Err(failure) if failure.exceeds_limit => pace.shrink(bytes),
             Err(SendFailure { retry_after: Some(pause), blame: Blame::Target | Blame::Unclear, .. }) => {
                 pace.pause(*pause);
             }
@@ -170,6 +172,11 @@ impl Delivery {
         }
         let is_located = self.state.target.answers_each_record();
         match failure.blame {
+            Blame::Target if failure.exceeds_limit && count > self.pending.unit_end(0) => {
+                // `request` has lowered the size limit, so the next attempt is smaller.
+                self.push_part(part);
+                return Ok(());
+            }
             Blame::Target => return self.retry_later(part, &failure).await,
             // With `retry` the whole batch is repeated, as the triggers of Yandex IoT Core do (U-I4).
             Blame::Unclear if self.state.renderer.definition.retry.is_some() => {

@@ -63,6 +63,31 @@ def unusual_tables(stage, database):
     plant.until_status("foreign_owned", state="retrying", waiting=1, dead=0)
 
 
+def statement_exceeds_limit(stage, database):
+    """A batch that exceeded a limit of the database used to be retried at the same size forever."""
+    database.sql(
+        """CREATE TABLE limits AS SELECT 0 AS rows_max, '53400' AS code;
+        CREATE TABLE limited (n integer);
+        CREATE FUNCTION check_size() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            IF (SELECT count(*) FROM added) > (SELECT rows_max FROM limits) THEN
+                RAISE 'too large' USING ERRCODE = (SELECT code FROM limits);
+            END IF;
+            RETURN NULL;
+        END $$;
+        CREATE TRIGGER size AFTER INSERT ON limited REFERENCING NEW TABLE AS added EXECUTE FUNCTION check_size()""",
+        user="rookery",
+    )
+    plant = Plant(stage)
+    plant.apply(out=database.output(table="limited", fields={"n": "json.n"}))
+    with plant.paused():
+        plant.client().publish(*numbered(range(200)))
+    # If even one row is too much, the database is at fault, and nothing becomes a dead letter.
+    plant.until_status(state="retrying", waiting=200, dead=0)
+    database.sql("UPDATE limits SET rows_max = 20, code = '53200'")
+    plant.until_status(waiting=0, sent=200, dead=0)
+    same(database.rows("TABLE limited ORDER BY n"), numbered(range(200)))
+
+
 def trigger_refuses_rows(stage, database):
     """An unlisted SQLSTATE used to block the whole batch. While the trigger fails for every row, nothing is dropped."""
     database.sql(

@@ -157,7 +157,12 @@ impl PostgresServer {
             _ => (Blame::Unclear, "send", "fails"),
         };
         let failure = SendFailure::new(blame, step, format_args!("{address} {what} (SQLSTATE {code})"));
-        // statement_timeout and idle_in_transaction_session_timeout.
-        SendFailure { is_timeout: matches!(code, "57014" | "25P03"), ..failure.saying(answer.message()) }
+        SendFailure {
+            // statement_timeout and idle_in_transaction_session_timeout.
+            is_timeout: matches!(code, "57014" | "25P03"),
+            // Too much memory, too many locks, or a configured limit such as TimescaleDB's on decompression.
+            exceeds_limit: matches!(code, "53200" | "53400"),
+            ..failure.saying(answer.message())
+        }
     }
 }
