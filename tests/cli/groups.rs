@@ -57,6 +57,8 @@ fn what_waits_for_a_group_in_all_partitions_is_shown_as_one_queue() {
         assert!(ops::metric(&node, &format!("rookery_group_oldest_seconds{{group=\"{group}\"}}")).is_some());
         assert_eq!(ops::metric(&node, "rookery_group_queued_bytes{group=\"other\"}"), Some(0.0));
         assert_eq!(ops::metric(&node, "rookery_groups"), Some(1.0));
+        let info = format!("rookery_group_info{{group=\"{group}\",owner=\"plant\"}}");
+        assert_eq!(ops::metric(&node, &info), Some(1.0));
         assert!(!ops::get(&node, "/metrics").1.contains("workers"), "no label is a client's choice");
 
         let routes = json(&node, &["space", "routes", "--as", "pump-1", "$me/device/events"]);

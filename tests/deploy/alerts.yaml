@@ -86,3 +86,19 @@ tests:
         eval_time: 25m
         exp_samples:
           - {labels: '{alertname="RookeryIdentitySourceFailing", source="down"}', value: 1}
+
+  - name: output alerts have the name that the CLI accepts, even if the affected node is gone
+    interval: 1m
+    input_series:
+      - {series: 'rookery_output_info{instance="a", output="d9", owner="plant", name="history"}', values: 1+0x20}
+      - {series: 'rookery_output_info{instance="b", output="d9", owner="plant", name="history"}', values: 1+0x5 stale}
+      - {series: 'rookery_output_messages_total{instance="b", output="d9", result="dropped"}', values: 0+7x5 stale}
+      - {series: 'rookery_output_dead_letters{instance="a", output="d9"}', values: 3+0x20}
+      - {series: 'rookery_output_oldest_age_seconds{instance="a", output="d9"}', values: 400+0x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", output="d9", owner="plant", name="history"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="RookeryOutputFallsBehind"}', value: 1}
+          - {labels: '{alertname="RookeryOutputHasDeadLetters"}', value: 1}
+          - {labels: '{alertname="RookeryOutputDrops"}', value: 1}

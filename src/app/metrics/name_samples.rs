@@ -34,6 +34,6 @@ pub fn families(catalog: &Catalog, spaces_max: usize) -> [Family; 3] {
     ]
 }
 
-fn name_or_id(name: &str, id: &str) -> String {
+pub(super) fn name_or_id(name: &str, id: &str) -> String {
     if name.is_empty() { id } else { name }.to_owned()
 }

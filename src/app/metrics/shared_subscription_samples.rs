@@ -4,10 +4,13 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::observe::metrics::{Family, FamilySource, SampleValue};
 use rookery_engine::store::Store;
 use rookery_engine::store::queues::QueueBacklog;
+
+use super::name_samples::name_or_id;
 
 /// Maximum shared subscriptions with their own series, per node.
 const NAMED_GROUPS_MAX: usize = 100;
@@ -17,7 +20,7 @@ const OTHERS: &str = "other";
 
 /// The backlogs in the partitions that this node leads.
 pub fn source(store: &Store) -> FamilySource {
-    let queues = store.queues();
+    let (catalog, queues) = (store.catalog(), store.queues());
     Arc::new(move || {
         let backlogs = queues
             .metrics()
@@ -26,8 +29,26 @@ pub fn source(store: &Store) -> FamilySource {
             .iter()
             .map(|(id, it)| (id.shared_subscription_id(), *it))
             .collect();
-        families(&series(backlogs))
+        let series = series(backlogs);
+        let mut families = families(&series);
+        families.push(catalog.read(|catalog| owners(catalog, &series)));
+        families
     })
+}
+
+fn owners(catalog: &Catalog, series: &[(String, QueueBacklog)]) -> Family {
+    let owner = |group: &str| {
+        let space = catalog.shared_subscription(SessionId::parse(group)?)?.session.principal.space();
+        Some(name_or_id(catalog.name_of(&space.owner()), space.as_str()))
+    };
+    let values = series.iter().map(|(group, _)| {
+        (vec![("group", group.clone()), ("owner", owner(group).unwrap_or_default())], SampleValue::Gauge(1))
+    });
+    Family {
+        name: "rookery_group_info",
+        help: "Always 1; gives the name of the registry or broker of a `group` as `owner`",
+        values: values.collect(),
+    }
 }
 
 fn series(mut backlogs: Vec<(SessionId, QueueBacklog)>) -> Vec<(String, QueueBacklog)> {

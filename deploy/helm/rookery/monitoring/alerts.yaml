@@ -106,29 +106,38 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "a message has waited {{ $value | humanizeDuration }} for the group {{ $labels.group }}"
-          action: "rookery group show ID says which members are offline or slow. Start them, or add more."
+          summary: "a message has waited {{ $value | humanizeDuration }} for the shared subscription {{ $labels.group }}"
+          action: "rookery group show {{ $labels.group }} says which members are offline or slow. Start them, or add more."
+      # The output alerts take their names from rookery_output_info. topk picks one while nodes disagree after a rename.
       - alert: RookeryOutputFallsBehind
         expr: >-
-          max without (instance, pod) (rookery_output_oldest_age_seconds) > 300
-          unless max without (instance, pod) (rookery_output_paused) == 1
+          (max without (instance, pod) (rookery_output_oldest_age_seconds) > 300
+          unless max without (instance, pod) (rookery_output_paused) == 1)
+          * ignoring (owner, name) group_left (owner, name)
+          topk without (owner, name) (1, max without (instance, pod) (rookery_output_info))
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "a message has waited {{ $value | humanizeDuration }} for the output {{ $labels.output }}"
-          action: "rookery output list says why it is retrying; rookery output test NAME checks the target."
+          summary: "a message has waited {{ $value | humanizeDuration }} for the output {{ $labels.name }} of {{ $labels.owner }}"
+          action: "rookery output list says why it is retrying; rookery output test {{ $labels.name }} checks the target."
       - alert: RookeryOutputHasDeadLetters
-        expr: sum without (instance, pod) (rookery_output_dead_letters) > 0
+        expr: >-
+          (sum without (instance, pod) (rookery_output_dead_letters) > 0)
+          * ignoring (owner, name) group_left (owner, name)
+          topk without (owner, name) (1, max without (instance, pod) (rookery_output_info))
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "the output {{ $labels.output }} has set {{ $value | humanize }} messages aside"
-          action: "rookery output dead list NAME has their errors. Correct the output or its target, then retry or delete them."
+          summary: "the output {{ $labels.name }} of {{ $labels.owner }} has {{ $value | humanize }} dead letters"
+          action: "rookery output dead list {{ $labels.name }} has their errors. Correct the output or its target, then retry or delete them."
       - alert: RookeryOutputDrops
-        expr: sum without (instance, pod, result) (increase(rookery_output_messages_total{result="dropped"}[10m])) > 0
+        expr: >-
+          (sum without (instance, pod, result) (increase(rookery_output_messages_total{result="dropped"}[10m])) > 0)
+          * ignoring (owner, name) group_left (owner, name)
+          topk without (owner, name) (1, max without (instance, pod) (rookery_output_info))
         labels: {severity: critical}
         annotations:
-          summary: "the output {{ $labels.output }} has dropped {{ $value | humanize }} messages at the limits of its queue"
+          summary: "the output {{ $labels.name }} of {{ $labels.owner }} has dropped about {{ $value | printf \"%.0f\" }} messages at the limits of its queue"
           action: "The messages are lost. Fix the target, or raise the output's queue.bytes or queue.age."
       - alert: RookeryPartitionsWithoutLeader
         expr: rookery_partitions_leaderless > 0
