@@ -85,6 +85,10 @@ pub fn read(sources: &Sources, variables: &[(String, String)]) -> (Raw, Vec<Prob
     if is_given("subscriptions_max") && !is_given("backend_subscriptions_max") {
         raw.limits.backend_subscriptions_max = raw.limits.subscriptions_max.max(1);
     }
+    // Likewise, an explicit window also applies to QoS 2. A value out of range is reported only under its own key.
+    if is_given("in_flight_messages_max") && !is_given("qos2_in_flight_messages_max") {
+        raw.limits.qos2_in_flight_messages_max = raw.limits.in_flight_messages_max.clamp(1, 65_535) as usize;
+    }
     apply_flags(&mut raw, &sources.flags);
     (raw, problems)
 }

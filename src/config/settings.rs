@@ -148,7 +148,8 @@ settings! {
         backend_subscriptions_max: usize = 20_000, POSITIVE;
         /// Messages sent with QoS 1 and not acknowledged; further ones wait. There are 65,535 packet identifiers.
         in_flight_messages_max: u32 = 1000, 1..=65_535;
-        /// Open QoS 2 exchanges toward a persistent session before MQTT 5; further messages wait.
+        /// Open QoS 2 exchanges toward a persistent session before MQTT 5; further messages wait. If only
+        /// `in_flight_messages_max` is set, that value applies.
         qos2_in_flight_messages_max: usize = 20, 1..=65_535;
         /// In-flight and queued QoS 1 messages per session; more closes the session.
         queue_messages_max: usize = 65_536, POSITIVE;

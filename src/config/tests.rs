@@ -39,6 +39,16 @@ fn all_errors_are_reported_together_with_key_value_and_rule() {
     );
 }
 
+/// The default for QoS 2 used to override an explicit window, which stalled consumers that acknowledge in batches.
+#[test]
+fn an_explicit_window_applies_to_qos_2_unless_that_has_its_own() {
+    let window =
+        |limits: &str| with_file(&format!("[limits]\n{limits}")).unwrap().limits.qos2_in_flight_messages_max;
+    assert_eq!(window(""), 20);
+    assert_eq!(window("in_flight_messages_max = 500"), 500);
+    assert_eq!(window("in_flight_messages_max = 500\nqos2_in_flight_messages_max = 30"), 30);
+}
+
 #[test]
 fn flags_win_over_the_file() {
     let directory = tempfile::tempdir().expect("a temporary directory");
