@@ -42,7 +42,7 @@ def variables(pod):
 class ChartValues(unittest.TestCase):
     def test_invalid_values_are_refused_by_name(self):
         cases = {
-            "voters: {replicas: 2}": "voters.replicas must be 1, or 3",
+            "backup: {enabled: true, keep: 0}": "backup.keep must be an integer of at least 1",
             "voters: {replicas: three}": "voters.replicas must be an integer",
             "edge: {replicas: -1}": "edge.replicas must be an integer",
             "edge: {persistence: {size: 20GB}}": "edge.persistence.size must be a quantity",
@@ -66,12 +66,16 @@ class ChartValues(unittest.TestCase):
             voters: {replicas: "2"}
             api: {service: {sourceRanges: []}}
             dashboard: {enabled: "false"}
+            backup: {keep: 0}
+            mqtt: {plain: {port: 0}}
+            edge: {autoscaling: {enabled: true, targetCPUUtilizationPercentage: 0}}
             drain: {terminationGracePeriodSeconds: 20}
             networkPolicy: {metricsFrom: [{name: monitoring}]}
-        """, "--is-upgrade")
+        """)
         warned = [line.split()[2] for line in done.stdout.splitlines() if line.startswith("# WARNING")]
         expected = ["voters.replicas", "api.service.sourceRanges", "dashboard.enabled"]
         expected += ["drain.terminationGracePeriodSeconds", "networkPolicy.metricsFrom[0].name"]
+        expected += ["backup.keep", "mqtt.plain.port", "edge.autoscaling"]
         self.assertCountEqual(warned, expected, done.stderr)
         self.assertIn("--timeout=10\n", done.stdout)
 

@@ -20,17 +20,19 @@ A value that may be in use in a working release only gets a warning, unless stri
 {{- $_ := set (first .) (index . 1) (append (get (first .) (index . 1)) $message) -}}
 {{- end -}}
 
-{{- /* Checks .value at .path against .type, recursively. Null and "" mean that a value is not set. */ -}}
+{{- /* Checks .value at .path against .type, recursively. Null and "" mean that a value is not set. .unused is
+true inside a disabled feature, where a wrong value only gets a warning. */ -}}
 {{- define "rookery.check.value" -}}
 {{- $text := include "rookery.text" .value -}}
 {{- $words := splitList " " (toString .type) -}}
 {{- $expected := "" -}}
 {{- if eq $text "" -}}
 {{- else if and (kindIs "map" .type) (kindIs "map" .value) -}}
+  {{- $unused := or .unused (and (eq (toString .type.enabled) "boolean") (not .value.enabled)) -}}
   {{- range $key, $value := .value -}}
     {{- $path := printf "%s.%s" $.path $key | trimPrefix "." -}}
     {{- if hasKey $.type $key -}}
-      {{- include "rookery.check.value" (dict "found" $.found "path" $path "value" $value "type" (get $.type $key)) -}}
+      {{- include "rookery.check.value" (dict "found" $.found "path" $path "value" $value "type" (get $.type $key) "unused" $unused) -}}
     {{- else if not (kindIs "invalid" $value) -}}
       {{- include "rookery.report" (list $.found "warnings" $path "is not a value of this chart and is ignored") -}}
     {{- end -}}
@@ -41,7 +43,7 @@ A value that may be in use in a working release only gets a warning, unless stri
   {{- if kindIs "slice" .value -}}
     {{- range $index, $item := .value -}}
       {{- $path := printf "%s[%d]" $.path $index -}}
-      {{- include "rookery.check.value" (dict "found" $.found "path" $path "value" $item "type" (trimPrefix "list of " $.type)) -}}
+      {{- include "rookery.check.value" (dict "found" $.found "path" $path "value" $item "type" (trimPrefix "list of " $.type) "unused" $.unused) -}}
     {{- end -}}
   {{- else if .value }}{{ $expected = "a list" }}{{ end -}}
 {{- else if eq (first $words) "integer" -}}
@@ -63,7 +65,7 @@ A value that may be in use in a working release only gets a warning, unless stri
 {{- end -}}
 {{- if $expected -}}
   {{- $got := ternary (printf "a %s" (kindOf .value | replace "slice" "list")) $text (has (kindOf .value) (list "map" "slice")) -}}
-  {{- include "rookery.report" (list .found "errors" .path "must be" $expected (printf "(got %s)" $got)) -}}
+  {{- include "rookery.report" (list .found (ternary "errors" "warnings" (not .unused)) .path "must be" $expected (printf "(got %s)" $got)) -}}
 {{- end -}}
 {{- end -}}
 
@@ -72,7 +74,9 @@ A value that may be in use in a working release only gets a warning, unless stri
 {{- $found := .found -}}
 {{- $values := .root.Values -}}
 {{- if eq (int $values.voters.replicas) 2 -}}
-  {{- include "rookery.report" (list $found (ternary "warnings" "errors" .root.Release.IsUpgrade)
+  {{- /* `helm template` reports an installation even when it renders a running release. */ -}}
+  {{- $isNew := and .root.Release.IsInstall (include "rookery.seesCluster" .root) -}}
+  {{- include "rookery.report" (list $found (ternary "warnings" "errors" (not $isNew))
       "voters.replicas must be 1, or 3 or more: two voters cannot form a cluster, and tolerate no failure") -}}
 {{- end -}}
 {{- if le (int $values.drain.terminationGracePeriodSeconds) 30 -}}
@@ -84,7 +88,8 @@ A value that may be in use in a working release only gets a warning, unless stri
     {{- include "rookery.report" (list $found "errors" "edge.autoscaling.minReplicas must be from 1 to maxReplicas") -}}
   {{- end -}}
   {{- if and .enabled (not (or (int .targetCPUUtilizationPercentage) .targetConnectionsPerPod)) -}}
-    {{- include "rookery.report" (list $found "errors" "edge.autoscaling needs targetCPUUtilizationPercentage or targetConnectionsPerPod") -}}
+    {{- include "rookery.report" (list $found "warnings"
+        "edge.autoscaling has no targetCPUUtilizationPercentage or targetConnectionsPerPod, so Kubernetes targets 80% CPU") -}}
   {{- end -}}
   {{- $resources := $values.edge.resources | default dict -}}
   {{- if and .enabled (int .targetCPUUtilizationPercentage) (not (or ($resources.requests).cpu ($resources.limits).cpu)) -}}
