@@ -17,9 +17,9 @@ DATA = "var/lib/rookery"
 SETTINGS = {
     "User": f"{USER}:{USER}",
     "WorkingDir": "/",
-    "Env": ["PATH=/usr/local/bin", f"ROOKERY_DATA_DIR=/{DATA}"],
+    "Env": ["PATH=/usr/local/bin", f"ROOKERY_DATA_DIR=/{DATA}", "ROOKERY_IN_CONTAINER=true"],
     "Entrypoint": ["/usr/local/bin/rookery"],
-    "Cmd": ["serve", "--api", "0.0.0.0:8443", "--ops", "0.0.0.0:8080"],
+    "Cmd": ["serve"],
     "ExposedPorts": {f"{port}/tcp": {} for port in (8883, 8443, 8080, 8550)},
     "Volumes": {f"/{DATA}": {}},
 }

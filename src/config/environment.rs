@@ -15,6 +15,11 @@ pub fn variables() -> Vec<(String, String)> {
         .collect()
 }
 
+/// Whether the process runs in the container image, which sets this variable.
+pub fn is_container(variables: &[(String, String)]) -> bool {
+    variables.iter().any(|(name, value)| name == "ROOKERY_IN_CONTAINER" && value == "true")
+}
+
 /// The section and key that a variable sets. Variables without a section, such as `ROOKERY_ENDPOINT`, belong to the
 /// CLI.
 pub fn key(name: &str) -> Option<(String, String)> {

@@ -260,6 +260,11 @@ pub fn collector_is_named() -> bool {
     names.iter().any(|name| std::env::var_os(name).is_some())
 }
 
+/// Whether this process runs in the container image.
+pub fn is_container() -> bool {
+    environment::is_container(&environment::variables())
+}
+
 /// `DEVICE:INODE` of the journal stream, if systemd started this process or one of its ancestors.
 pub fn journal_stream() -> Option<String> {
     std::env::var("JOURNAL_STREAM").ok()

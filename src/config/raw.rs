@@ -73,6 +73,10 @@ pub fn read(sources: &Sources, variables: &[(String, String)]) -> (Raw, Vec<Prob
     }
     // Check each key separately, to find all errors rather than only the first.
     let mut tree = json!({});
+    if environment::is_container(variables) {
+        // A published port cannot reach the container's loopback. Every other source overrides these defaults.
+        tree["listen"] = json!({ "api": "0.0.0.0:8443", "ops": "0.0.0.0:8080" });
+    }
     for ((section, key), value) in &given {
         match value.typed(section, key) {
             Ok(value) => tree[section][key] = value,

@@ -49,6 +49,21 @@ fn an_explicit_window_applies_to_qos_2_unless_that_has_its_own() {
     assert_eq!(window("in_flight_messages_max = 500\nqos2_in_flight_messages_max = 30"), 30);
 }
 
+/// The image used to pass its listeners as flags, which any other flag removed and no setting could override.
+#[test]
+fn a_container_listens_on_all_interfaces_unless_configured_otherwise() {
+    let variables = [("ROOKERY_IN_CONTAINER", "true"), ("ROOKERY_LISTEN__API", "off")]
+        .map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let (raw, _) = raw::read(&Sources::default(), &variables[..1]);
+    assert_eq!([raw.listen.api, raw.listen.ops], ["0.0.0.0:8443", "0.0.0.0:8080"]);
+
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("rookery.toml");
+    std::fs::write(&file, "[listen]\nops = \"127.0.0.1:9090\"\n").unwrap();
+    let (raw, _) = raw::read(&Sources { file: Some(file), ..Sources::default() }, &variables);
+    assert_eq!([raw.listen.api, raw.listen.ops], ["off", "127.0.0.1:9090"]);
+}
+
 #[test]
 fn flags_win_over_the_file() {
     let directory = tempfile::tempdir().expect("a temporary directory");

@@ -51,6 +51,36 @@ pub fn self_signed(directory: &Path, name: &str) -> Result<(PathBuf, PathBuf, St
     Ok((certificate, key, made.cert.pem()))
 }
 
+/// How another terminal of the user reaches the demo's program and files.
+struct Terminal {
+    rookery: String,
+    /// The directory with the certificates.
+    files: PathBuf,
+    /// The commands to run first.
+    preparation: String,
+}
+
+impl Terminal {
+    fn new(data_dir: &Path) -> Self {
+        if !crate::config::is_container() {
+            let rookery = std::env::current_exe().unwrap_or_else(|_| "rookery".into()).display().to_string();
+            return Self { rookery, files: data_dir.to_owned(), preparation: String::new() };
+        }
+        // By default, a container's host name is its ID.
+        let container = crate::pki::names::host_name().unwrap_or_else(|| "CONTAINER".to_owned());
+        let copy =
+            |name| format!("  docker cp {container}:{} rookery-demo/{name}\n", data_dir.join(name).display());
+        let copies = ["pki/ca.pem", "thermometer.pem", "thermometer.key"].map(copy).concat();
+        Self {
+            rookery: format!("docker exec {container} rookery"),
+            files: "rookery-demo".into(),
+            preparation: format!(
+                "\n  # copy the certificates out of the container\n  mkdir -p rookery-demo/pki\n{copies}"
+            ),
+        }
+    }
+}
+
 impl DemoFleet {
     /// Creates everything through the API.
     pub async fn create(client: &ClientArguments, data_dir: &Path) -> Result<Self, DemoError> {
@@ -100,18 +130,16 @@ impl DemoFleet {
     /// Example commands for the user to run in another terminal.
     pub fn commands_to_paste(&self, data_dir: &Path, mqtts: SocketAddr, api: SocketAddr) -> String {
         let Self { registry, registry_password, thermometer, valve, valve_password, sprinkler, .. } = self;
-        let server = format!(
-            "-h {} -p {} --cafile {}",
-            mqtts.ip(),
-            mqtts.port(),
-            data_dir.join("pki/ca.pem").display()
-        );
-        let (certificate, key) = (self.thermometer_certificate.display(), self.thermometer_key.display());
+        let Terminal { rookery, files, preparation } = Terminal::new(data_dir);
+        let file =
+            |path: &Path| files.join(path.strip_prefix(data_dir).unwrap_or(path)).display().to_string();
+        let server =
+            format!("-h {} -p {} --cafile {}", mqtts.ip(), mqtts.port(), file(Path::new("pki/ca.pem")));
+        let (certificate, key) = (file(&self.thermometer_certificate), file(&self.thermometer_key));
         let data_dir = data_dir.display();
-        let rookery = std::env::current_exe().unwrap_or_else(|_| "rookery".into());
-        let (rookery, node) = (rookery.display(), format!("--data-dir {data_dir} --endpoint {api}"));
+        let node = format!("--data-dir {data_dir} --endpoint {api}");
         format!(
-            "\nThe node stays up until Ctrl-C. Try in other terminals:\n\
+            "\nThe node stays up until Ctrl-C. Try in other terminals:\n{preparation}\
              \n  # the backend subscribes to the telemetry of all devices\n  \
              mosquitto_sub {server} -u {registry} -P '{registry_password}' -q 1 -v -t '$devices/+/events/#'\n\
              \n  # the thermometer sends telemetry\n  \

@@ -1,9 +1,9 @@
 //! Creates the data directory, the certificates and the admin token on a node's first start.
 
-use std::fs;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use futures::FutureExt as _;
 use rookery_background::task;
@@ -39,14 +39,14 @@ pub const ADMIN_TOKEN_FILE: &str = "admin.token";
 
 /// Moves the storage aside if the node is marked to rejoin its cluster as a new node.
 pub fn rejoin(data_dir: &Path, cluster: &Cluster) -> Result<(), NodeStartError> {
-    let failed = || NodeStartError::system(format!("data directory {}", data_dir.display()));
-    if !rejoin::is_marked(data_dir).map_err(failed())? {
+    let failed = |error| data_dir_error(data_dir, error);
+    if !rejoin::is_marked(data_dir).map_err(failed)? {
         return Ok(());
     }
     if cluster.join.is_empty() {
         return Err(NodeStartError::RejoinNowhere);
     }
-    if let Some(aside) = rejoin::set_aside(data_dir).map_err(failed())? {
+    if let Some(aside) = rejoin::set_aside(data_dir).map_err(failed)? {
         tracing::warn!(
             target: LOG_TARGET,
             aside = %aside.display(),
@@ -71,7 +71,19 @@ pub fn prepare_data_dir(path: &Path) -> Result<(), NodeStartError> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&storage)?;
         fs::set_permissions(&storage, fs::Permissions::from_mode(0o700))
     };
-    create().map_err(NodeStartError::system(format!("data directory {}", path.display())))
+    create().map_err(|error| data_dir_error(path, error))
+}
+
+/// Names the user that needs access, which is not obvious in a container.
+fn data_dir_error(path: &Path, error: io::Error) -> NodeStartError {
+    let what = format!("data directory {}", path.display());
+    if error.kind() != io::ErrorKind::PermissionDenied {
+        return NodeStartError::System { what, error };
+    }
+    let (user, group) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+    let advice =
+        format!("{error}; the node runs as user {user}, so run `chown -R {user}:{group}` on the directory");
+    NodeStartError::System { what, error: io::Error::new(error.kind(), advice) }
 }
 
 /// The state of the data directory before the storage is opened.

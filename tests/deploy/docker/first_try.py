@@ -35,24 +35,35 @@ def demo():
     printed = shell("docker logs rookery-demo")
     assert "https://localhost:8443/" in printed and "0.0.0.0" not in printed, printed
     pathlib.Path("admin.token").write_text(token)
-    authority = re.search(r"/tmp/\S+?/data", printed)[0] + "/pki/ca.pem"
-    shell(f"docker cp rookery-demo:{authority} .")
+    # The printed commands must work on the host.
+    commands = re.findall(r"^  ((?:mkdir|docker cp|mosquitto_pub|docker exec \S+ rookery twin) .*)", printed, re.MULTILINE)
+    assert len(commands) == 8, printed
+    shell("\n".join([*commands, "cp rookery-demo/pki/ca.pem ."]))
     assert "<title>" in shell("curl --fail --silent --location --cacert ca.pem https://localhost:8443/")
     assert '"id"' in shell(f"{ROOKERY} --folder-id demo registry list --format json")
     shell("docker stop rookery-demo")
 
 
 def one_node():
-    shell(block("docs/start/install.md", "docker run -d"))
+    shell(block("docs/start/install.md", "docker run -d").rstrip() + " serve --mqtt 0.0.0.0:1883")
     eventually("docker exec rookery rookery ready")
     shell(block("docs/start/install.md", "docker cp rookery:"))
     store_message()
+    pathlib.Path("fleet.yaml").write_text("registries: [{name: plant, passwords: {main: {generate: true}}}]")
+    shell(block("docs/start/install.md", "rookery() {") + """
+        rookery apply -f fleet.yaml --secrets-out passwords.csv
+        rookery backup create first.backup
+        grep plant passwords.csv
+        test -s first.backup""")
     shell("docker restart rookery")
     expect_message(8883)
     shell("docker exec rookery rookery node drain")
     drained = attempt("docker exec rookery rookery ready")
     assert drained.returncode == 1 and "not ready" in drained.stdout, drained.stdout
+    image = shell("docker inspect --format '{{.Config.Image}}' rookery").strip()
     shell("docker rm --force --volumes rookery")
+    denied = attempt(f"mkdir root-owned; docker run --rm -v $PWD/root-owned:/var/lib/rookery {image}")
+    assert "chown -R 10001:10001" in denied.stdout, denied.stdout
 
 
 def compose(directory):
