@@ -1,9 +1,9 @@
 # Three nodes on one machine, for evaluation and development. See "Docker Compose" in README.md.
 #
-#   docker compose -p rookery -f deploy/compose.yaml up --wait
+#   deploy/compose up --wait
 #
-# The project name is a flag because it prefixes the volume names. A `name` in this file would detach the volumes of
-# clusters that were started without one.
+# That script chooses the project name, which prefixes the volume names. A `name` in this file would detach the volumes
+# of clusters that were started without one.
 
 x-node: &node
   image: rookery:0.5.0
@@ -13,6 +13,8 @@ x-node: &node
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   stop_grace_period: 60s
+  ulimits:
+    nofile: ${OPEN_FILES_MAX:-1048576}
   depends_on:
     secrets: {condition: service_completed_successfully}
   command:
@@ -67,11 +69,11 @@ services:
     <<: *node
     environment: {<<: *settings, ROOKERY_NODE__NAME: n2, ROOKERY_CLUSTER__ADVERTISE_PEER: "n2:8550"}
     volumes: ["n2:/var/lib/rookery", "secrets:/run/secrets:ro"]
-    ports: ["8884:8883", "127.0.0.1:8082:8080"]
+    ports: ["8884:8883", "${API_ADDRESS:-127.0.0.1}:8444:8443", "127.0.0.1:8082:8080"]
   n3:
     <<: *node
     environment: {<<: *settings, ROOKERY_NODE__NAME: n3, ROOKERY_CLUSTER__ADVERTISE_PEER: "n3:8550"}
     volumes: ["n3:/var/lib/rookery", "secrets:/run/secrets:ro"]
-    ports: ["8885:8883", "127.0.0.1:8083:8080"]
+    ports: ["8885:8883", "${API_ADDRESS:-127.0.0.1}:8445:8443", "127.0.0.1:8083:8080"]
 
 volumes: {n1: {}, n2: {}, n3: {}, secrets: {}}

@@ -1,5 +1,6 @@
 """Types the manual's Docker and Compose commands, and connects from outside the containers."""
 
+import os
 import pathlib
 import re
 import shutil
@@ -8,7 +9,7 @@ import yaml
 
 from engine import REPOSITORY, attempt, eventually, import_busybox, shell
 
-COMPOSE = "docker compose -p rookery -f deploy/compose.yaml"
+COMPOSE = "deploy/compose"
 ROOKERY = "rookery --ca-file ca.pem --token-file admin.token"
 PASSWORD = "Only-for-this-test-1"
 
@@ -71,12 +72,18 @@ def compose(directory):
     file = pathlib.Path(shutil.copy(REPOSITORY / "deploy/compose.yaml", "deploy"))
     import_busybox(yaml.safe_load(file.read_text())["services"]["secrets"]["image"], directory)
     up = block("deploy/README.md", "up --wait")
-    shell(up)
+    shutil.copy(REPOSITORY / "deploy/compose", "deploy")
+    os.environ["OPEN_FILES_MAX"] = "4096"
+    # The command of release 0.3.0. All later commands must find this cluster and its volumes.
+    shell("docker compose -f deploy/compose.yaml up --wait")
     eventually(f"{COMPOSE} exec n1 rookery cluster wait")
     shell(block("deploy/README.md", " cp n1:"))
     store_message()
     expect_message(8884)
     assert shell(f"{COMPOSE} port n1 8443").strip() == "127.0.0.1:8443"
+    for port in (8444, 8445):
+        assert "lab" in shell(f"{ROOKERY} --endpoint localhost:{port} broker list")
+    assert '"Hard": 4096' in shell(f"docker inspect $({COMPOSE} ps --quiet n1)")
 
     # The generated secrets and the data outlive the containers.
     shell(f"{COMPOSE} down; {up}")
