@@ -1,7 +1,7 @@
 //! Names that users write where an ID is expected, such as `$devices/pump-1/events`.
 //!
 //! The API resolves such a name. MQTT never does, because a rename must not redirect a client's messages; the
-//! diagnosis gives the ID instead. An ID always takes precedence over a name.
+//! diagnosis gives the ID instead. Only the topic's own registry is searched.
 
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::principal::{Principal, SpaceId};
@@ -21,12 +21,11 @@ fn inspect<'a>(catalog: &'a Catalog, space: &SpaceId, topic: &'a str) -> Option<
         "$registries" if name != registry.id.as_str() && name == registry.attributes.name.as_str() => {
             Some(NotAnId::Name { name, id: registry.id.as_str() })
         }
-        "$devices" | "$lifecycle" if catalog.device(name).is_none_or(|it| it.registry_id != registry.id) => {
-            Some(match catalog.device_by_name(&registry.id, name) {
-                Some(device) => NotAnId::Name { name, id: device.id.as_str() },
-                None => NotAnId::UnknownDevice(name),
-            })
-        }
+        "$devices" | "$lifecycle" => match catalog.resolve_device(&registry.id, name) {
+            Some(device) if device.id.as_str() == name => None,
+            Some(device) => Some(NotAnId::Name { name, id: device.id.as_str() }),
+            None => Some(NotAnId::UnknownDevice(name)),
+        },
         _ => None,
     }
 }

@@ -16,6 +16,7 @@ use rookery_engine::domain::identity::{HttpAuthenticator, Issuer, SingleSignOn};
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::store::fresh_id;
 use rookery_engine::verify::jwt::{InvalidJwt, SignedJwt};
+use rookery_engine::verify::pool::Requester;
 
 use crate::binding;
 use crate::id_token::check_id_token;
@@ -119,6 +120,8 @@ impl Identities {
             password: password.as_bytes(),
             client_id,
             address: Ipv4Addr::LOCALHOST.into(),
+            requester: Requester::Good,
+            is_checked_locally: true,
         };
         if !is_probe && let Some(why) = self.bypass_reason(authenticator, request) {
             return vec![failed("username", format!("the service would not be called: {why}"))];

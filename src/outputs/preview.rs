@@ -87,8 +87,7 @@ fn canonical(
         .map_or_else(|| text.to_owned(), |rest| format!("{DEVICES}/{SOME_DEVICE}/{rest}"));
     let mut levels: Vec<&str> = text.splitn(3, '/').collect();
     if let (SpaceId::Registry(registry), [DEVICES | LIFECYCLE, device, _]) = (space, &mut levels[..])
-        && catalog.device(device).is_none()
-        && let Some(named) = catalog.device_by_name(registry, device)
+        && let Some(named) = catalog.resolve_device(registry, device)
     {
         *device = named.id.as_str();
     }

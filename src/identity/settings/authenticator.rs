@@ -8,6 +8,7 @@ use rookery_egress::settings::connection::{TlsKeys, check_headers};
 use rookery_egress::settings::resource::{TIME_UNITS, time};
 use rookery_engine::domain::amount;
 use rookery_engine::domain::identity::HttpAuthenticator;
+use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::timestamp::Timestamp;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
@@ -54,6 +55,8 @@ pub(super) fn read(
     let timeout = time("timeout", keys.timeout.as_deref(), TIMEOUT_DEFAULT_MS, TIMEOUT_RANGE_MS)?;
     let cache = time("cache", keys.cache.as_deref(), CACHE_DEFAULT_MS, CACHE_RANGE_MS)?;
     let before = spaces.catalog.authenticator(name);
+    let current = before.map(|it| SpaceId::Registry(it.admission.registry.clone()));
+    let registry = spaces.registry(&keys.registry, current.as_ref())?;
     Ok(HttpAuthenticator {
         name: name.into(),
         created_at: before.map_or(now, |it| it.created_at),
@@ -65,7 +68,7 @@ pub(super) fn read(
             .filter_map(|(name, value)| Some((name.into(), value.as_str()?.into())))
             .collect(),
         username_prefix: keys.username_prefix.into(),
-        admission: admission(spaces.registry(&keys.registry)?, keys.admit, keys.adopt, keys.per_minute)?,
+        admission: admission(registry, keys.admit, keys.adopt, keys.per_minute)?,
         timeout_ms: timeout.as_millis() as u32,
         cache_ms: cache.as_millis() as u32,
     })

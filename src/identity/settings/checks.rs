@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use rookery_egress::error::{InvalidKey, require};
 use rookery_engine::domain::authority::PER_MINUTE_DEFAULT;
-use rookery_engine::domain::catalog::{Catalog, SpaceAttributes};
+use rookery_engine::domain::catalog::{Catalog, SpaceReference};
 use rookery_engine::domain::id::{BrokerId, RegistryId};
 use rookery_engine::domain::identity::DeviceAdmission;
 use rookery_engine::domain::principal::SpaceId;
@@ -81,7 +81,7 @@ pub(super) fn admission_to_json(admission: &DeviceAdmission, keys: &mut Json) {
     keys["per_minute"] = json!(admission.per_minute);
 }
 
-/// Resolves the ID or name of a registry or broker. Names are unique only within a folder.
+/// Reads the settings `registry` and `broker`.
 pub(super) struct SpaceResolver<'a> {
     pub catalog: &'a Catalog,
     /// The spaces of the same fleet file, which take precedence over others with the same name.
@@ -89,44 +89,15 @@ pub(super) struct SpaceResolver<'a> {
 }
 
 impl SpaceResolver<'_> {
-    pub fn registry(&self, reference: &str) -> Result<RegistryId, InvalidKey> {
-        let all = self.catalog.all_registries().map(|it| (it.id.as_str(), &it.attributes));
-        self.resolve("registry", reference, all).map(RegistryId::new)
+    pub fn registry(&self, value: &str, current: Option<&SpaceId>) -> Result<RegistryId, InvalidKey> {
+        text("registry", value)?;
+        let reference = SpaceReference { text: value, current, preferred: self.preferred };
+        self.catalog.resolve_registry(reference).map_err(|error| InvalidKey::new("registry", error))
     }
 
-    pub fn broker(&self, reference: &str) -> Result<BrokerId, InvalidKey> {
-        let all = self.catalog.all_brokers().map(|it| (it.id.as_str(), &it.attributes));
-        self.resolve("broker", reference, all).map(BrokerId::new)
-    }
-
-    fn resolve<'a>(
-        &self,
-        key: &str,
-        reference: &str,
-        all: impl Iterator<Item = (&'a str, &'a SpaceAttributes)>,
-    ) -> Result<&'a str, InvalidKey> {
-        text(key, reference)?;
-        let mut matches: Vec<&str> = all
-            .filter(|(id, attributes)| *id == reference || attributes.name == reference)
-            .map(|(id, _)| id)
-            .collect();
-        // Editors choose IDs as well as names, so not even an ID may override the file's own registry.
-        let is_preferred = |id: &&str| self.preferred.iter().any(|space| space.as_str() == *id);
-        if matches.iter().any(is_preferred) {
-            matches.retain(is_preferred);
-        }
-        if matches.contains(&reference) {
-            matches.retain(|id| *id == reference);
-        }
-        match matches[..] {
-            [id] => Ok(id),
-            [] => Err(InvalidKey::new(key, format!("no {key} has the ID or name {reference:?}"))),
-            [first, second, ..] => Err(InvalidKey::new(
-                key,
-                format!(
-                    "several folders have a {key} named {reference:?}: use an ID, such as {first} or {second}"
-                ),
-            )),
-        }
+    pub fn broker(&self, value: &str, current: Option<&SpaceId>) -> Result<BrokerId, InvalidKey> {
+        text("broker", value)?;
+        let reference = SpaceReference { text: value, current, preferred: self.preferred };
+        self.catalog.resolve_broker(reference).map_err(|error| InvalidKey::new("broker", error))
     }
 }

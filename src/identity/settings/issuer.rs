@@ -113,7 +113,9 @@ pub(super) fn read(
         endpoint::read(&keys.url, keys.tls)?
     };
     let sso = keys.sso.as_ref().map(sso).transpose().map_err(|error| error.within("sso"))?;
-    let mqtt = list("mqtt", &keys.mqtt, |keys| binding(keys, spaces))?;
+    let before = spaces.catalog.issuer(name);
+    let stored = before.map_or(&[][..], |it| &it.mqtt);
+    let mqtt = list("mqtt", &keys.mqtt, |keys| binding(keys, stored, spaces))?;
     for (index, binding) in mqtt.iter().enumerate() {
         let key = format!("mqtt[{index}].audience");
         let is_unique = mqtt[..index].iter().all(|earlier| earlier.audience != binding.audience);
@@ -121,7 +123,6 @@ pub(super) fn read(
         let rule = "must differ from sso.client_id, or a person's ID token would be an MQTT password";
         require(sso.as_ref().is_none_or(|sso| sso.client_id != binding.audience), &key, rule)?;
     }
-    let before = spaces.catalog.issuer(name);
     Ok(Issuer {
         name: name.into(),
         created_at: before.map_or(now, |it| it.created_at),
@@ -152,23 +153,38 @@ fn static_keys(jwks: &Json) -> Result<Arc<str>, InvalidKey> {
     Ok(KeySet::parse(text.as_bytes()).map_err(|error| InvalidKey::new("jwks", error))?.to_json().into())
 }
 
-fn binding(keys: &BindingKeys, spaces: &SpaceResolver<'_>) -> Result<MqttBinding, InvalidKey> {
+fn binding(
+    keys: &BindingKeys,
+    stored: &[MqttBinding],
+    spaces: &SpaceResolver<'_>,
+) -> Result<MqttBinding, InvalidKey> {
     let audience = text("audience", &keys.audience)?;
+    let require = text_map("require", &keys.require)?;
+    let current = stored
+        .iter()
+        .find(|it| it.audience == audience && it.require == require)
+        .map(|it| it.identity.space());
+    let current = current.as_ref();
     let identity = match (&keys.registry, &keys.broker, keys.connects_as) {
         (Some(registry), None, None | Some(ConnectsAs::Device)) => {
             Labels::parse(keys.labels_from.keys().map(|label| (label, "")))
                 .map_err(|error| InvalidKey::new("labels_from", error))?;
             BoundIdentity::Device {
-                admission: admission(spaces.registry(registry)?, keys.admit, keys.adopt, keys.per_minute)?,
+                admission: admission(
+                    spaces.registry(registry, current)?,
+                    keys.admit,
+                    keys.adopt,
+                    keys.per_minute,
+                )?,
                 name_claim: text("name_claim", keys.name_claim.as_deref().unwrap_or("sub"))?,
                 labels_from: text_map("labels_from", &keys.labels_from)?,
             }
         }
         (Some(registry), None, Some(ConnectsAs::Registry)) => {
-            BoundIdentity::Registry(spaces.registry(registry)?)
+            BoundIdentity::Registry(spaces.registry(registry, current)?)
         }
         (None, Some(broker), None | Some(ConnectsAs::Broker)) => {
-            BoundIdentity::Broker(spaces.broker(broker)?)
+            BoundIdentity::Broker(spaces.broker(broker, current)?)
         }
         (Some(_), None, _) => return Err(InvalidKey::new("as", "must be device or registry for a registry")),
         (None, Some(_), _) => return Err(InvalidKey::new("as", "must be broker for a broker")),
@@ -181,7 +197,7 @@ fn binding(keys: &BindingKeys, spaces: &SpaceResolver<'_>) -> Result<MqttBinding
     Ok(MqttBinding {
         audience,
         identity,
-        require: text_map("require", &keys.require)?,
+        require,
         disconnect_on_expiry: keys.disconnect_on_expiry.unwrap_or(true),
     })
 }

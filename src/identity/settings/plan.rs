@@ -82,6 +82,8 @@ pub(crate) async fn plan(
     let mut changed = BTreeSet::new();
     if let Some(before) = &before {
         changed.extend(differences(&before.to_json(), &resource.to_json()).chain(changed_secrets));
+        let added_folders = &resource.folders(catalog) - &before.folders(catalog);
+        changed.extend(added_folders.iter().map(|folder| format!("sends clients to folder {folder}")));
         if changed.is_empty() {
             return Ok(IdentityPlan { command: None, differences: Vec::new() });
         }

@@ -1,9 +1,11 @@
 //! An issuer or an authenticator, for code that treats both alike.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rookery_engine::domain::catalog::{Catalog, Command, IdentityChange};
 use rookery_engine::domain::identity::{HttpAuthenticator, IdentityEndpoint, Issuer};
+use rookery_engine::domain::principal::SpaceId;
 use serde_json::Value as Json;
 
 use super::{authenticator, issuer};
@@ -58,6 +60,15 @@ impl IdentityResource {
             Self::Issuer(it) => issuer::to_json(it),
             Self::Authenticator(it) => authenticator::to_json(it),
         }
+    }
+
+    /// The folders that clients connect to.
+    pub(super) fn folders<'a>(&self, catalog: &'a Catalog) -> BTreeSet<&'a str> {
+        let spaces = match self {
+            Self::Issuer(it) => it.mqtt.iter().map(|binding| binding.identity.space()).collect(),
+            Self::Authenticator(it) => vec![SpaceId::Registry(it.admission.registry.clone())],
+        };
+        spaces.iter().filter_map(|space| Some(catalog.folder_of_space(space)?.as_str())).collect()
     }
 
     pub(super) fn endpoint(&self) -> &IdentityEndpoint {

@@ -29,6 +29,7 @@ use crate::mqtt::reason::Reason;
 use crate::observe::audit_log::AuditLog;
 use crate::store::CatalogHandle;
 use crate::verify::certificate::has_expired;
+use crate::verify::jwt::looks_like_jwt;
 use crate::verify::password::PasswordVerifier;
 use crate::verify::pool::PoolError;
 use crate::verify::throttle::Throttle;
@@ -378,17 +379,27 @@ impl Authenticator {
         peer: SocketAddr,
         mut candidates: Candidates,
     ) -> LoginDecision {
-        let request =
-            PasswordRequest { username: &login, password: &password, client_id, address: peer.ip() };
+        let requester = self.throttle.requester(peer.ip(), clock::monotonic());
+        let request = PasswordRequest {
+            username: &login,
+            password: &password,
+            client_id,
+            address: peer.ip(),
+            requester,
+            is_checked_locally: false,
+        };
         let mut external = None;
-        if candidates.passwords.is_empty() {
+        let has_passwords = !candidates.passwords.is_empty();
+        // A valid token needs no password hash, whoever owns the username.
+        if !has_passwords || looks_like_jwt(password.trim_ascii()) {
             external = self.by_external(request).await;
         }
-        if let Some(decision) = external.take_if(|decision| !is_unverified_token(decision)) {
+        if let Some(decision) =
+            external.take_if(|it| it.is_ok() || !has_passwords && !is_unverified_token(it))
+        {
             return decision;
         }
         let begun = clock::monotonic();
-        let requester = self.throttle.requester(peer.ip(), begun);
         loop {
             let hashes = candidates.hashes();
             let checked =
@@ -406,7 +417,8 @@ impl Authenticator {
                         continue;
                     }
                     if caught_up.is_ok() && external.is_none() {
-                        external = self.by_external(request).await;
+                        external =
+                            self.by_external(PasswordRequest { is_checked_locally: true, ..request }).await;
                     }
                     let is_malformed =
                         matches!(&external, Some(Err(it)) if it.why == Refusal::TokenMalformed);

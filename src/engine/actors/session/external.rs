@@ -26,6 +26,7 @@ use crate::mqtt::reason::Reason;
 use crate::observe::audit_log::AuditLog;
 use crate::store::{CatalogHandle, StoreError, fresh_id};
 use crate::verify::jwt::{InvalidJwt, SignedJwt, looks_like_jwt};
+use crate::verify::pool::Requester;
 
 /// The timeout for catching up with the cluster before rejecting a client. Longer than a leader election.
 pub(super) const CATCH_UP_MAX: Duration = Duration::from_secs(3);
@@ -39,6 +40,10 @@ pub struct PasswordRequest<'a> {
     pub password: &'a [u8],
     pub client_id: &'a str,
     pub address: IpAddr,
+    /// Whether the address has recent authentication failures.
+    pub requester: Requester,
+    /// Whether the password is known not to be a local password of the username.
+    pub is_checked_locally: bool,
 }
 
 /// The external source that authenticates a client.
@@ -72,6 +77,7 @@ impl ExternalRoute {
                 None => None,
             };
             match service {
+                Some(_) if !request.is_checked_locally && has_password(catalog, request.username) => Ok(None),
                 Some(service) => Ok(Some(Self::Service(Arc::clone(service)))),
                 None => invalid.map_or(Ok(None), Err),
             }
@@ -92,6 +98,9 @@ fn has_password(catalog: &Catalog, id: &str) -> bool {
 }
 
 /// The password of a local identity is never sent out, even if a device uses its name instead of its ID by mistake.
+///
+/// An ID in another folder must not take a username away from an authenticator. Such a username stays with the
+/// authenticator if it has the authenticator's non-empty prefix, or names one of its devices.
 fn service_for<'a>(catalog: &'a Catalog, username: &str) -> Option<&'a Arc<HttpAuthenticator>> {
     let service = catalog.authenticator_for(username)?;
     let source = IdentitySource::Authenticator(service.name.clone());
@@ -99,10 +108,14 @@ fn service_for<'a>(catalog: &'a Catalog, username: &str) -> Option<&'a Arc<HttpA
         service.admission.adopts
             || catalog.external_owner(device).is_some_and(|it| it.is_created && it.source == source)
     };
-    let namesake =
-        catalog.device_by_name(&service.admission.registry, username).filter(|it| !may_use(&it.id));
-    let is_local =
-        has_password(catalog, username) || namesake.is_some_and(|it| has_password(catalog, it.id.as_str()));
+    let registry = &service.admission.registry;
+    let stays_external = || {
+        catalog.folder_of_id(username) != catalog.folder_of_id(registry.as_str())
+            && (!service.username_prefix.is_empty() || catalog.external_device(registry, username).is_some())
+    };
+    let namesake = catalog.device_by_name(registry, username).filter(|it| !may_use(&it.id));
+    let is_local = has_password(catalog, username) && !stays_external()
+        || namesake.is_some_and(|it| has_password(catalog, it.id.as_str()));
     (!is_local).then_some(service)
 }
 

@@ -26,7 +26,8 @@
 //!   authenticators ([`identities`]) and their clients ([`external`], [`external_table`], [`session_labels`]);
 //! * outgoing data: [`outputs`], and [`lifecycle`] events;
 //! * fairness: [`accounting`] fills the [`usage_table`], and [`sharing`] enforces shares and folder quotas;
-//! * queries: [`query`], [`listing`] by [`page`], [`device_search`], [`session_query`], [`stored_query`].
+//! * queries: [`query`], [`listing`] by [`page`], [`device_search`], [`session_query`], [`stored_query`];
+//!   `reference` resolves text that may be an ID or a name.
 
 pub mod command;
 pub mod entity;
@@ -79,6 +80,7 @@ mod put;
 mod put_command;
 mod put_result;
 mod query;
+mod reference;
 mod registries;
 mod retained;
 mod rules;
@@ -130,6 +132,7 @@ pub use put_command::{Put, PutAttributes, PutCredentials, PutEntity, RegistryRef
 pub use put_result::{Difference, PutChange, PutResult};
 pub use query::{CertificateMatch, Login, Refused};
 pub use record::{ImportError, Record};
+pub use reference::{SpaceReference, SpaceReferenceError};
 pub use rejection::{Limit, Rejection};
 pub use retained::{DueMessage, RetainedReader};
 pub use session_query::SessionFilter;
