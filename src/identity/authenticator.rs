@@ -17,6 +17,7 @@ use rookery_engine::domain::external_identity::{
 };
 use rookery_engine::domain::identity::HttpAuthenticator;
 use rookery_engine::domain::labels::LABELS_MAX;
+use rookery_engine::verify::pool::Requester;
 use serde_json::{Map, Value as Json, json};
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
@@ -26,6 +27,7 @@ use crate::http::{ProviderAnswer, ProviderConnection, ProviderError, RequestLimi
 use crate::settings::endpoint::open_secrets;
 use crate::settings::resource::IdentityKind;
 use crate::statistics::SourceStatistics;
+use crate::suspects::SuspectQueue;
 
 const ANSWER_BYTES_MAX: usize = 16 * 1024;
 const CACHE_ENTRIES_MAX: usize = 100_000;
@@ -40,6 +42,7 @@ pub(crate) struct AuthenticatorClient {
     pub statistics: Arc<SourceStatistics>,
     egress: Arc<Egress>,
     limiter: RequestLimiter,
+    suspects: SuspectQueue,
     connection: OnceCell<ProviderConnection>,
     cache_key: hmac::Key,
     cache: Mutex<ExpiringCache<ClaimedDevice>>,
@@ -51,6 +54,7 @@ impl AuthenticatorClient {
             statistics: Arc::new(SourceStatistics::new(IdentityKind::Authenticator, settings.name.clone())),
             egress,
             limiter: RequestLimiter::new(threads),
+            suspects: SuspectQueue::new(),
             connection: OnceCell::new(),
             cache_key: hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>()),
             cache: Mutex::new(ExpiringCache::new(
@@ -94,13 +98,19 @@ impl AuthenticatorClient {
 
     pub async fn ask(self: &Arc<Self>, request: PasswordRequest<'_>) -> Verdict {
         let Some(body) = request_body(request) else { return Ok(None) };
-        let this = Arc::clone(self);
+        let limit = Duration::from_millis(self.settings.timeout_ms.into());
+        let (this, username) = (Arc::clone(self), request.username.to_owned());
         let call = Box::pin(async move {
             let connection = this.connection.get_or_try_init(|| this.connect()).await?;
-            connection.request(Method::POST, body.into()).await
+            parse_answer(&connection.request(Method::POST, body.into()).await?, &username)
         });
-        let answer = self.limiter.run(Duration::from_millis(self.settings.timeout_ms.into()), call).await;
-        let verdict = answer.and_then(|answer| parse_answer(&answer, request.username));
+        let verdict = match request.requester {
+            Requester::Good => self.limiter.run(limit, call).await,
+            Requester::Suspect => {
+                let slot = self.suspects.enter(limit).await?;
+                self.limiter.run(limit, slot.run(call, |verdict| matches!(verdict, Ok(Some(_))))).await
+            }
+        };
         self.statistics.count_request(verdict.as_ref().err());
         verdict
     }

@@ -21,9 +21,9 @@ use tokio::time::timeout;
 use crate::settings::endpoint::open_secrets;
 
 /// Concurrent requests from one node to one source.
-const RUNNING_MAX: usize = 64;
+pub(crate) const RUNNING_MAX: usize = 64;
 /// Running and queued requests. Further ones fail immediately.
-const PENDING_MAX: usize = 1024;
+pub(crate) const PENDING_MAX: usize = 1024;
 
 /// Why an issuer or authentication service gave no usable answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

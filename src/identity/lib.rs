@@ -4,6 +4,7 @@
 //! verifies tokens; `binding` turns a token into an MQTT identity; `authenticator` calls a service, and `cache` holds
 //! its answers; `statistics` feeds metrics and warnings; `sources` holds one client per issuer and authenticator;
 //! `id_token` checks the claims of a single sign-on; `checks` implements `issuer test` and `authenticator test`.
+//! `suspects` keeps wrong passwords from crowding out other requests to a service.
 //!
 //! Invariants: each source has its own limits, so a slow one delays only its own clients. No error contains a token, a
 //! password or the body of a response.
@@ -19,6 +20,7 @@ mod issuer;
 pub mod settings;
 mod sources;
 mod statistics;
+mod suspects;
 
 pub use authenticator::parse_answer;
 pub use checks::IdentityCheck;
