@@ -32,8 +32,8 @@ pub(super) fn in_english(refusal: Refusal) -> Option<(&'static str, &'static str
             "Run `rookery issuer test` with the token to compare the values.",
         ),
         Refusal::TokenAmbiguous => (
-            "the token's audience (aud) matches several bindings",
-            "Request a token for only one of the configured audiences.",
+            "the token was issued for single sign-on (aud, azp)",
+            "Request the token with another OAuth client than sso.client_id.",
         ),
         Refusal::TokenNoExpiry => ("the token has no expiry (exp)", "Issue tokens with a numeric exp claim."),
         Refusal::TokenExpired => {
@@ -111,8 +111,8 @@ pub(super) fn in_russian(refusal: Refusal) -> Option<(&'static str, &'static str
             "Сравните значения, передав токен команде `rookery issuer test`.",
         ),
         Refusal::TokenAmbiguous => (
-            "аудитория токена (aud) соответствует нескольким привязкам",
-            "Запросите токен только для одной из настроенных аудиторий.",
+            "токен выдан для единого входа (aud, azp)",
+            "Запросите токен через клиент OAuth, отличный от sso.client_id.",
         ),
         Refusal::TokenNoExpiry => {
             ("у токена нет срока действия (exp)", "Выдавайте токены с числовым утверждением exp.")

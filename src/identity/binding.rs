@@ -9,18 +9,27 @@ use rookery_engine::domain::external_identity::{ExternalIdentity, ExternalTarget
 use rookery_engine::domain::identity::{Issuer, MqttBinding};
 use rookery_engine::verify::jwt::{InvalidJwt, SignedJwt};
 
-/// The one binding for a token's audience.
+/// Whether a token was issued to the console's client. Keycloak also lists that client in the audience of other tokens
+/// if the user has a role in it, and then `azp` names another client.
+fn is_for_single_sign_on(issuer: &Issuer, claims: &Claims) -> bool {
+    issuer.sso.as_ref().is_some_and(|sso| {
+        claims.audiences().any(|audience| audience == sso.client_id)
+            && claims.text("azp").is_none_or(|party| party == sso.client_id.as_str())
+    })
+}
+
+/// The first binding whose audience and `require` match. Failing that, the first one for the token's audience, which
+/// explains the rejection.
 pub(crate) fn select<'a>(issuer: &'a Issuer, claims: &Claims) -> Result<&'a MqttBinding, ExternalRefusal> {
-    let is_named = |audience: &str| claims.audiences().any(|listed| listed == audience);
-    let mut matching = issuer.mqtt.iter().filter(|binding| is_named(&binding.audience));
-    let binding = matching.next().ok_or(InvalidJwt::Audience)?;
-    if matching.next().is_some() || issuer.sso.as_ref().is_some_and(|sso| is_named(&sso.client_id)) {
+    let mut named = issuer.mqtt.iter().filter(|binding| claims.audiences().any(|it| it == binding.audience));
+    let first = named.clone().next().ok_or(InvalidJwt::Audience)?;
+    if is_for_single_sign_on(issuer, claims) {
         return Err(ExternalRefusal::new(
             Refusal::TokenAmbiguous,
-            "token audience (aud) matches several bindings",
+            "token was issued for single sign-on (aud, azp)",
         ));
     }
-    Ok(binding)
+    Ok(named.find(|binding| claims.first_unmet(&binding.require).is_none()).unwrap_or(first))
 }
 
 pub(crate) fn identify(issuer: &Issuer, token: &SignedJwt) -> Result<ExternalIdentity, ExternalRefusal> {

@@ -12,14 +12,14 @@ use rookery_engine::domain::claims::Claims;
 use rookery_engine::domain::connection_event::Refusal;
 use rookery_engine::domain::external_identity::{ExternalApplicant, ExternalIdentity, ExternalTarget};
 use rookery_engine::domain::id::DeviceId;
-use rookery_engine::domain::identity::{HttpAuthenticator, Issuer, SingleSignOn};
+use rookery_engine::domain::identity::{BoundIdentity, HttpAuthenticator, Issuer, SingleSignOn};
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::store::fresh_id;
-use rookery_engine::verify::jwt::{InvalidJwt, SignedJwt};
+use rookery_engine::verify::jwt::{InvalidJwt, JWT_BYTES_MAX, SignedJwt};
 use rookery_engine::verify::pool::Requester;
 
 use crate::binding;
-use crate::id_token::check_id_token;
+use crate::id_token::{check_id_token, describe_role_claims};
 use crate::issuer::{FetchCause, IssuerClient};
 use crate::sources::Identities;
 
@@ -76,8 +76,9 @@ impl Identities {
         checks: &mut Vec<IdentityCheck>,
     ) -> Result<IdentityCheck, IdentityCheck> {
         let issuer = &client.settings;
+        let text = token.trim();
         let token =
-            Arc::new(SignedJwt::parse(token.trim().as_bytes()).map_err(|error| failed("token", error))?);
+            Arc::new(SignedJwt::parse_any_size(text.as_bytes()).map_err(|error| failed("token", error))?);
         let explained =
             |refusal: ExternalRefusal| failed("claims", explain(issuer, token.claims(), &refusal));
         if token.claims().issuer() != Some(issuer.endpoint.url.as_str()) {
@@ -95,6 +96,9 @@ impl Identities {
             check_id_token(token.claims(), issuer, &sso.client_id)
                 .map_err(|reason| failed("claims", reason))?;
             return Ok(check_roles(sso, token.claims()));
+        }
+        if text.len() > JWT_BYTES_MAX {
+            return Err(failed("token", InvalidJwt::TooLarge));
         }
         let identity = binding::identify(issuer, &token).map_err(explained)?;
         let until =
@@ -183,7 +187,10 @@ fn check_roles(sso: &SingleSignOn, claims: &Claims) -> IdentityCheck {
         sso.roles.iter().enumerate().filter(|(_, entry)| claims.first_unmet(&entry.require).is_none());
     let entries: Vec<_> = matching.map(|(index, _)| format!("sso.roles[{index}]")).collect();
     match entries.is_empty() {
-        true => failed("roles", "this ID token matches no entry of sso.roles, so the login would be denied"),
+        true => failed(
+            "roles",
+            format!("this ID token matches no entry of sso.roles ({})", describe_role_claims(sso, claims)),
+        ),
         false => {
             passed("roles", format!("this ID token matches {}; it is not valid for MQTT", entries.join(", ")))
         }
@@ -195,9 +202,16 @@ fn explain(issuer: &Issuer, claims: &Claims, refusal: &ExternalRefusal) -> Strin
     let now = || format!("the cluster time is {}", clock::now().seconds());
     let compared = match refusal.why {
         Refusal::TokenIssuer => Some(("iss", format!("expected {:?}", issuer.endpoint.url))),
-        Refusal::TokenAudience | Refusal::TokenAmbiguous => {
+        Refusal::TokenAmbiguous => Some(("azp", "expected another client than sso.client_id".to_owned())),
+        Refusal::TokenName => match binding::select(issuer, claims).map(|binding| &binding.identity) {
+            Ok(BoundIdentity::Device { name_claim, .. }) => {
+                Some((name_claim.as_str(), "expected a string or an integer".to_owned()))
+            }
+            _ => None,
+        },
+        Refusal::TokenAudience => {
             let audiences: Vec<_> = issuer.mqtt.iter().map(|binding| &binding.audience).collect();
-            Some(("aud", format!("expected exactly one of {audiences:?}")))
+            Some(("aud", format!("expected one of {audiences:?}")))
         }
         Refusal::TokenExpired => Some(("exp", now())),
         Refusal::TokenNotYetValid => Some(("nbf", now())),
@@ -208,8 +222,8 @@ fn explain(issuer: &Issuer, claims: &Claims, refusal: &ExternalRefusal) -> Strin
         _ => None,
     };
     let Some((claim, expected)) = compared else { return refusal.reason.to_owned() };
-    let actual = claims.get(claim).map_or_else(|| "missing".to_owned(), ToString::to_string);
-    format!("{}: {claim} is {actual:.200}; {expected}", refusal.reason)
+    let actual = claims.describe(claim);
+    format!("{}: {claim} is {actual}; {expected}", refusal.reason)
 }
 
 fn check_admission(catalog: &Catalog, identity: ExternalIdentity) -> IdentityCheck {

@@ -26,7 +26,7 @@ use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
 
 use crate::cache::{CacheDigest, ExpiringCache};
-use crate::discovery::{ISSUER_ANSWER_BYTES_MAX, ISSUER_TIMEOUT, discover};
+use crate::discovery::{ISSUER_ANSWER_BYTES_MAX, ISSUER_TIMEOUT, discover, user_info};
 use crate::http::{ProviderAnswer, ProviderConnection, ProviderError, RequestLimiter};
 use crate::settings::endpoint::open_secrets;
 use crate::settings::resource::IdentityKind;
@@ -160,7 +160,12 @@ impl IssuerClient {
     }
 
     async fn fetch_and_store(&self) -> Result<(), ProviderError> {
-        let found = discover(&self.egress, &self.settings.endpoint).await?;
+        let (found, problem) = discover(&self.egress, &self.settings.endpoint, &self.keys()).await?;
+        self.store(found).await?;
+        problem.map_or(Ok(()), Err)
+    }
+
+    async fn store(&self, found: IssuerDiscovery) -> Result<(), ProviderError> {
         // Unchanged keys are stored again only to keep `fetched_at` roughly current.
         let is_stored = self.stored().is_some_and(|stored| {
             found.fetched_at < stored.fetched_at.plus_seconds(REFRESH_INTERVAL.as_secs())
@@ -243,12 +248,12 @@ impl IssuerClient {
         task.await.map_err(|_| ProviderError::stopping())
     }
 
-    /// Verifies the signature, `iss`, `aud`, `exp` and `nbf` of a token.
+    /// Verifies the signature, `iss`, `aud`, `exp` and `nbf` of a token from the issuer's own response.
     ///
     /// # Errors
     /// [`TokenFailure`].
     pub async fn verify(self: &Arc<Self>, token: &str, audience: &str) -> Result<Claims, TokenFailure> {
-        let token = Arc::new(SignedJwt::parse(token.as_bytes())?);
+        let token = Arc::new(SignedJwt::parse_any_size(token.as_bytes())?);
         self.verify_signature(&token).await?;
         token.check_claims(&self.settings.endpoint.url, audience, clock::now())?;
         Ok(token.claims().clone())
@@ -263,6 +268,29 @@ impl IssuerClient {
             self.fetch(FetchCause::Schedule).await?;
         }
         self.stored().ok_or_else(|| ProviderError::new("the issuer has no discovery document"))
+    }
+
+    /// Adds the claims that only the UserInfo endpoint has to those of an ID token (OpenID Connect Core, section 5.3).
+    ///
+    /// # Errors
+    /// The request fails, or the response is about another subject.
+    pub async fn add_user_info(
+        self: &Arc<Self>,
+        claims: &mut Claims,
+        access_token: &str,
+    ) -> Result<(), ProviderError> {
+        let mut authorization = HeaderValue::try_from(format!("Bearer {access_token}"))
+            .map_err(|_| ProviderError::new("the access token is malformed"))?;
+        authorization.set_sensitive(true);
+        let this = Arc::clone(self);
+        let request =
+            Box::pin(async move { user_info(&this.egress, &this.settings.endpoint, authorization).await });
+        let Some(more) = self.limiter.run(ISSUER_TIMEOUT, request).await? else { return Ok(()) };
+        if more.text("sub") != claims.text("sub") {
+            return Err(ProviderError::new("the response is about another subject (sub)"));
+        }
+        claims.complete_with(more);
+        Ok(())
     }
 
     /// The OAuth client secret, if the issuer has one.

@@ -26,7 +26,7 @@ pub use authenticator::parse_answer;
 pub use checks::IdentityCheck;
 pub use discovery::parse_discovery;
 pub use http::{ProviderAnswer, ProviderError};
-pub use id_token::check_id_token;
+pub use id_token::{check_id_token, describe_role_claims};
 pub use issuer::{IssuerClient, TokenFailure};
 pub use sources::Identities;
 pub use statistics::SourceStatistics;

@@ -125,6 +125,9 @@ pub struct Person {
     /// The claim `email`; empty if the ID token has none.
     #[prost(string, tag = "3")]
     pub email: ::prost::alloc::string::String,
+    /// The display name: the e-mail address, or else the username or the subject. Not set in audit records.
+    #[prost(string, tag = "4")]
+    pub name: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Person {
     const NAME: &'static str = "Person";

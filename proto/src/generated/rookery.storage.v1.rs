@@ -462,6 +462,9 @@ pub mod api_token {
         pub is_login: bool,
         #[prost(enumeration = "Role", repeated, tag = "5")]
         pub additional_roles: ::prost::alloc::vec::Vec<i32>,
+        /// From format 5 on.
+        #[prost(string, tag = "6")]
+        pub name: ::prost::alloc::string::String,
     }
     impl ::prost::Name for SsoOrigin {
         const NAME: &'static str = "SsoOrigin";

@@ -76,6 +76,7 @@ pub fn token(token: &ApiToken) -> pb::Token {
             issuer: person.issuer.to_string(),
             subject: person.subject.to_string(),
             email: person.email.to_string(),
+            name: person.name.to_string(),
         }),
         is_login: token.is_login(),
         additional_roles: token.global_roles().skip(1).map(|role| role_to_pb(role).into()).collect(),

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use prost::Name;
 use rookery_engine::clock;
-use rookery_engine::domain::claims::Claims;
 use rookery_engine::domain::id::TokenId;
 use rookery_engine::domain::identity::Issuer;
 use rookery_engine::domain::token::{ApiToken, SsoOrigin, TokenProof};
@@ -25,7 +24,7 @@ use crate::api::sso::error::SsoError;
 use crate::api::sso::flow::{FlowGrant, LoginFlow, random_value};
 use crate::api::sso::id_token;
 use crate::api::sso::limiter::LoginLimiter;
-use crate::api::sso::provider::{SsoProvider, refusal};
+use crate::api::sso::provider::{LoginClaims, SsoProvider, refusal};
 use crate::api::validate::check;
 
 /// How long a login lasts.
@@ -175,11 +174,15 @@ impl LoginApi {
     async fn create_login(
         &self,
         provider: &SsoProvider,
-        claims: &Claims,
+        LoginClaims { claims, user_info_error }: &LoginClaims,
         caller: &IdentifiedCaller,
     ) -> Result<pb::LoginResult, SsoError> {
         let (issuer, mappings) = (&provider.issuer, &provider.settings().roles);
-        let (person, name) = id_token::identify(claims, issuer)?;
+        let mut person = id_token::identify(claims, issuer)?;
+        let name = person.name.clone();
+        if !self.backend.catalog.writes_format_5() {
+            person.name = SmolStr::default();
+        }
         let (roles, grants) = id_token::roles(claims, mappings);
         let additional_roles = roles.iter().skip(1).copied().collect();
         let (secret, now) = (fresh_secret(&fresh_id()), clock::now());
@@ -196,7 +199,8 @@ impl LoginApi {
             sso: Some(Arc::new(SsoOrigin { person, is_login: true, additional_roles })),
         };
         if login.role.is_none() && login.grants.is_empty() {
-            let error = id_token::no_role(login.name.clone(), claims, mappings);
+            let error =
+                id_token::no_role(login.name.clone(), claims, provider.settings(), user_info_error.as_ref());
             // The audit record names the person, but no token, because none is created.
             caller.0.get_or_init(|| Arc::new(ApiToken { id: TokenId::new(""), ..login }));
             return Err(error);

@@ -47,11 +47,11 @@ pub enum SsoError {
     #[error("the ID token is not valid: {0}")]
     IdToken(String),
     /// The person is authenticated, but has no role.
-    #[error("{name} has no role: no entry of sso.roles matches the ID token{hint}")]
+    #[error("{name} has no role: no entry of sso.roles matches the claims ({hint})")]
     NoRole {
         /// The person's display name.
         name: SmolStr,
-        /// Names the required claims that the token lacks, if any.
+        /// The received values of the required claims.
         hint: String,
     },
     /// The request is invalid, or the login cannot be stored.

@@ -1,12 +1,12 @@
 //! Derives a person's identity and roles from a verified ID token.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 
 use rookery_engine::domain::claims::Claims;
-use rookery_engine::domain::identity::{Issuer, RoleMapping};
+use rookery_engine::domain::identity::{Issuer, RoleMapping, SingleSignOn};
 use rookery_engine::domain::plain_text::is_plain;
 use rookery_engine::domain::token::{FolderGrant, Person, Role};
-use rookery_identity::check_id_token;
+use rookery_identity::{ProviderError, check_id_token, describe_role_claims};
 use smol_str::SmolStr;
 
 use super::error::SsoError;
@@ -36,12 +36,11 @@ pub fn check(claims: &Claims, issuer: &Issuer, client_id: &str, nonce: Option<&s
     Ok(())
 }
 
-/// The person, and the name to display. An e-mail address that the issuer marks as unverified is ignored, because it
-/// would let one person appear as another in the audit log.
+/// The person that the claims describe.
 ///
 /// # Errors
 /// If the subject is missing or unusable.
-pub fn identify(claims: &Claims, issuer: &Issuer) -> Result<(Person, SmolStr), SsoError> {
+pub fn identify(claims: &Claims, issuer: &Issuer) -> Result<Person, SsoError> {
     let printable = |claim| {
         let text = claims.text(claim)?;
         ((1..=NAME_BYTES_MAX).contains(&text.len()) && text.chars().all(is_plain)).then(|| SmolStr::new(text))
@@ -51,9 +50,9 @@ pub fn identify(claims: &Claims, issuer: &Issuer) -> Result<(Person, SmolStr), S
             "token subject (sub) must be printable text of 1 to {NAME_BYTES_MAX} bytes"
         ))
     })?;
-    let email = printable("email").filter(|_| !claims.matches("email_verified", "false"));
+    let email = printable("email");
     let name = email.clone().or_else(|| printable("preferred_username")).unwrap_or_else(|| subject.clone());
-    Ok((Person { issuer: issuer.name.clone(), subject, email: email.unwrap_or_default() }, name))
+    Ok(Person { issuer: issuer.name.clone(), subject, email: email.unwrap_or_default(), name })
 }
 
 /// The global roles, highest first, and the folder grants of all mappings that match.
@@ -71,11 +70,14 @@ pub fn roles(claims: &Claims, mappings: &[RoleMapping]) -> (Vec<Role>, Vec<Folde
     (global, grants.cloned().collect())
 }
 
-/// The error for a person without a role. It names missing claims, which usually mean a misconfigured provider.
-pub fn no_role(name: SmolStr, claims: &Claims, mappings: &[RoleMapping]) -> SsoError {
-    let required = mappings.iter().flat_map(|mapping| mapping.require.keys()).map(SmolStr::as_str);
-    let missing: BTreeSet<_> = required.filter(|claim| claims.get(claim).is_none()).collect();
-    let missing = missing.into_iter().collect::<Vec<_>>().join(", ");
-    let hint = if missing.is_empty() { missing } else { format!(" (missing claims: {missing})") };
+/// The error for a person without a role. The received claims usually show how the provider is misconfigured.
+pub fn no_role(
+    name: SmolStr,
+    claims: &Claims,
+    sso: &SingleSignOn,
+    user_info_error: Option<&ProviderError>,
+) -> SsoError {
+    let mut hint = describe_role_claims(sso, claims);
+    hint.extend(user_info_error.map(|error| format!("; UserInfo failed: {error}")));
     SsoError::NoRole { name, hint }
 }

@@ -1,4 +1,4 @@
-//! The OAuth requests of a login. Access and refresh tokens in the responses are discarded.
+//! The OAuth requests of a login. Access and refresh tokens in the responses are not stored.
 
 use std::sync::Arc;
 
@@ -38,6 +38,13 @@ pub struct DeviceAuthorization {
     pub interval_s: u32,
     /// The lifetime of both codes.
     pub expires_in_s: u32,
+}
+
+/// The claims of a valid ID token, completed from the UserInfo endpoint if necessary.
+pub struct LoginClaims {
+    pub claims: Claims,
+    /// Why UserInfo could not be read. The ID token alone may still give a role.
+    pub user_info_error: Option<ProviderError>,
 }
 
 /// An issuer that offers single sign-on, for the duration of one API call.
@@ -119,8 +126,10 @@ impl SsoProvider {
         let seconds = |name: &str, default| {
             response[name].as_u64().unwrap_or(default).clamp(1, DEVICE_FLOW_MAX_S) as u32
         };
-        let url =
-            text(&response, "verification_uri_complete").or_else(|_| text(&response, "verification_uri"))?;
+        // Google and Entra ID v1 use `verification_url`, from a draft of RFC 8628.
+        let url = text(&response, "verification_uri_complete")
+            .or_else(|_| text(&response, "verification_uri"))
+            .or_else(|error| response["verification_url"].as_str().ok_or(error))?;
         Ok(DeviceAuthorization {
             device_code: text(&response, "device_code")?.to_owned(),
             user_code: plain_text::one_line(text(&response, "user_code")?).into_owned(),
@@ -134,7 +143,12 @@ impl SsoProvider {
     ///
     /// # Errors
     /// If the issuer is unavailable or refuses, or the ID token fails a check.
-    pub async fn redeem_code(&self, code: &str, verifier: &str, nonce: &str) -> Result<Claims, SsoError> {
+    pub async fn redeem_code(
+        &self,
+        code: &str,
+        verifier: &str,
+        nonce: &str,
+    ) -> Result<LoginClaims, SsoError> {
         let form = [
             ("grant_type", "authorization_code"),
             ("code", code),
@@ -148,12 +162,12 @@ impl SsoProvider {
     ///
     /// # Errors
     /// As [`Self::redeem_code`]. Until the person approves, the issuer refuses with `authorization_pending`.
-    pub async fn redeem_device_code(&self, code: &str, verifier: &str) -> Result<Claims, SsoError> {
+    pub async fn redeem_device_code(&self, code: &str, verifier: &str) -> Result<LoginClaims, SsoError> {
         let form = [("grant_type", DEVICE_CODE_GRANT), ("device_code", code), ("code_verifier", verifier)];
         self.redeem(&form, None).await
     }
 
-    async fn redeem(&self, form: &[(&str, &str)], nonce: Option<&str>) -> Result<Claims, SsoError> {
+    async fn redeem(&self, form: &[(&str, &str)], nonce: Option<&str>) -> Result<LoginClaims, SsoError> {
         let metadata = self.client.metadata().await?;
         let endpoint = metadata.token_endpoint.as_deref().ok_or(SsoError::Unsupported("token_endpoint"))?;
         let response = self.post(endpoint, form).await?;
@@ -161,12 +175,17 @@ impl SsoProvider {
         let token =
             token.ok_or_else(|| SsoError::IdToken("the issuer's response has no id_token".to_owned()))?;
         let client_id = &self.settings().client_id;
-        let claims = self.client.verify(token, client_id).await.map_err(|failure| match failure {
+        let mut claims = self.client.verify(token, client_id).await.map_err(|failure| match failure {
             TokenFailure::Invalid(invalid) => SsoError::IdToken(invalid.to_string()),
             TokenFailure::Unavailable(error) => error.into(),
         })?;
         id_token::check(&claims, &self.issuer, client_id, nonce)?;
-        Ok(claims)
+        let is_incomplete = self.settings().role_claims().iter().any(|name| claims.get(name).is_none());
+        let user_info_error = match response["access_token"].as_str().filter(|_| is_incomplete) {
+            Some(access_token) => self.client.add_user_info(&mut claims, access_token).await.err(),
+            None => None,
+        };
+        Ok(LoginClaims { claims, user_info_error })
     }
 
     /// Posts a form as our OAuth client. Uses HTTP Basic authentication unless the issuer says that it lacks it.

@@ -35,8 +35,12 @@ pub async fn list(
 }
 
 fn record(record: audit_log::AuditRecord) -> AuditRecord {
-    let person =
-        Person { issuer: record.person_issuer, subject: record.person_subject, email: record.person_email };
+    let person = Person {
+        issuer: record.person_issuer,
+        subject: record.person_subject,
+        email: record.person_email,
+        name: String::new(),
+    };
     AuditRecord {
         at: Some(timestamp(Timestamp::from_nanoseconds(record.at_ns))),
         event_type: record.event_type,

@@ -17,12 +17,15 @@ pub enum IssuerCommand {
         /// The value of the `iss` claim; keys are found there by OIDC discovery
         #[arg(long)]
         url: String,
-        /// Use the public keys in this JWKS file instead of discovery
+        /// Use the public keys in this JWKS, JWK or PEM file instead of discovery
         #[arg(long, value_name = "FILE")]
         jwks_file: Option<PathBuf>,
         /// The value that the `aud` claim must have
         #[arg(long)]
         audience: String,
+        /// A claim that tokens must have; repeatable. Needed if anybody can get a token from the issuer
+        #[arg(long, value_name = "CLAIM=VALUE")]
+        require: Vec<String>,
         #[command(flatten)]
         devices: AdmittedDevices,
     },

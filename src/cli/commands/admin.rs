@@ -177,8 +177,11 @@ fn with_roles(mut request: Json, roles: &RolesArguments) -> Json {
 /// Formats a token's person, roles and grants as table cells. Grants use the syntax of `--grant`.
 fn row(mut token: Value) -> Value {
     if let Some(person) = token.get("person") {
-        let name =
-            if person.text("email").is_empty() { person.text("subject") } else { person.text("email") };
+        let name = ["name", "email", "subject"]
+            .into_iter()
+            .map(|key| person.text(key))
+            .find(|it| !it.is_empty())
+            .unwrap_or_default();
         let kind = if token.get("is_login").is_some() { ", login" } else { "" };
         let text = format!("{name} ({}{kind})", person.text("issuer"));
         token.replace("person", Value::Text(text));

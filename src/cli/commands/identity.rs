@@ -21,7 +21,7 @@ use crate::output::value::Value;
 use crate::output::{print_facts, print_list, print_message, write};
 use crate::resource::{REGISTRY, entries, typed};
 use crate::resource_keys::jwks_from_file;
-use crate::secret;
+use crate::{pairs, secret};
 
 const ISSUERS: &str = "rookery.identity.v1.IssuerService";
 const AUTHENTICATORS: &str = "rookery.identity.v1.AuthenticatorService";
@@ -46,9 +46,10 @@ const AUTHENTICATOR_COLUMNS: &[Column] = &[
 impl CommandContext {
     pub async fn issuer(&mut self, command: &IssuerCommand) -> Result<(), CliError> {
         match command {
-            IssuerCommand::Create { name, url, jwks_file, audience, devices } => {
+            IssuerCommand::Create { name, url, jwks_file, audience, require, devices } => {
                 let mut binding = self.admitted(devices).await?;
                 binding["audience"] = json!(audience);
+                binding["require"] = json!(pairs::parse("--require", require)?);
                 let mut request = json!({ "name": name, "url": url, "mqtt": [binding] });
                 if let Some(path) = jwks_file {
                     request["jwks"] = jwks_from_file(path).map_err(CliError::reading(path))?;

@@ -76,7 +76,10 @@ function tokenTable(tokens, changed) {
           make('span.strong', name || id),
           id === caller.id && make('span.label', t('token.yours')),
           person &&
-            make('p.soft', isLogin ? person.issuer : t('sso.created_by', { name: person.email || person.subject })),
+            make(
+              'p.soft',
+              isLogin ? person.issuer : t('sso.created_by', { name: person.name || person.email || person.subject }),
+            ),
         ],
       },
       { title: t('role'), cell: roleText },

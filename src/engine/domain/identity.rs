@@ -3,7 +3,7 @@
 //! Both resolve a client to something that the catalog already has: a device, the backend identity of a registry or
 //! broker, or API roles. The package `rookery-identity` validates their settings and makes their network calls.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -54,7 +54,7 @@ pub struct Issuer {
     pub endpoint: IdentityEndpoint,
     /// Static keys as JWKS. If present, the URL is never contacted and there is no `sso`.
     pub jwks: Option<Arc<str>>,
-    /// Each binding has a different audience.
+    /// The first binding that matches a token applies. Bindings can share an audience from format 5 on.
     pub mqtt: Vec<MqttBinding>,
     /// The OAuth client ID differs from the audience of every MQTT binding.
     pub sso: Option<SingleSignOn>,
@@ -67,7 +67,7 @@ impl Issuer {
         self.endpoint.url == earlier.endpoint.url && new.client_id == old.client_id && new.roles == old.roles
     }
 
-    /// The MQTT binding for an audience.
+    /// The first MQTT binding for an audience.
     pub fn binding(&self, audience: &str) -> Option<&MqttBinding> {
         self.mqtt.iter().find(|binding| binding.audience == audience)
     }
@@ -139,6 +139,13 @@ pub struct SingleSignOn {
     pub scopes: Vec<SmolStr>,
     /// A login gets the roles of all entries that match. Never empty.
     pub roles: Vec<RoleMapping>,
+}
+
+impl SingleSignOn {
+    /// The names of the claims that decide roles.
+    pub fn role_claims(&self) -> BTreeSet<&str> {
+        self.roles.iter().flat_map(|mapping| mapping.require.keys()).map(SmolStr::as_str).collect()
+    }
 }
 
 /// Gives roles to the people whose ID token has certain claims.

@@ -117,6 +117,8 @@ pub struct Person {
     pub subject: SmolStr,
     /// The claim `email`, for display only; may be empty.
     pub email: SmolStr,
+    /// The e-mail address, or else the username or the subject, for display only. Empty before format 5.
+    pub name: SmolStr,
 }
 
 /// How a token derives from single sign-on.

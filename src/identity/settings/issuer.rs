@@ -118,8 +118,13 @@ pub(super) fn read(
     let mqtt = list("mqtt", &keys.mqtt, |keys| binding(keys, stored, spaces))?;
     for (index, binding) in mqtt.iter().enumerate() {
         let key = format!("mqtt[{index}].audience");
-        let is_unique = mqtt[..index].iter().all(|earlier| earlier.audience != binding.audience);
-        require(is_unique, &key, "is already used by another binding of this issuer")?;
+        let hides = |earlier: &MqttBinding| {
+            earlier.audience == binding.audience
+                && earlier.require.iter().all(|(claim, value)| binding.require.get(claim) == Some(value))
+        };
+        let rule =
+            "is used by an earlier binding that takes all these tokens; put the stricter `require` first";
+        require(!mqtt[..index].iter().any(hides), &key, rule)?;
         let rule = "must differ from sso.client_id, or a person's ID token would be an MQTT password";
         require(sso.as_ref().is_none_or(|sso| sso.client_id != binding.audience), &key, rule)?;
     }
@@ -147,10 +152,10 @@ fn list<K, T>(
 }
 
 fn static_keys(jwks: &Json) -> Result<Arc<str>, InvalidKey> {
-    let form = || InvalidKey::new("jwks", r#"must be {"json": "…"} with the text of a JSON Web Key Set"#);
-    let text = jwks["json"].as_str().ok_or_else(form)?;
+    let form = || InvalidKey::new("jwks", r#"must be {"json": "…"} with a JWKS or JWK, or {"pem": "…"}"#);
+    let text = jwks["json"].as_str().or(jwks["pem"].as_str()).ok_or_else(form)?;
     require(text.len() <= JWKS_BYTES_MAX, "jwks", format_args!("must have at most {JWKS_BYTES_MAX} bytes"))?;
-    Ok(KeySet::parse(text.as_bytes()).map_err(|error| InvalidKey::new("jwks", error))?.to_json().into())
+    Ok(KeySet::parse_static(text).map_err(|error| InvalidKey::new("jwks", error))?.to_json().into())
 }
 
 fn binding(

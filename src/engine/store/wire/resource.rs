@@ -335,6 +335,7 @@ pub(super) fn token_to_wire(token: &ApiToken) -> pb::ApiToken {
             issuer: sso.person.issuer.to_string(),
             subject: sso.person.subject.to_string(),
             email: sso.person.email.to_string(),
+            name: sso.person.name.to_string(),
             is_login: sso.is_login,
             additional_roles: sso.additional_roles.iter().map(|role| role_to_wire(*role).into()).collect(),
         }),
@@ -369,7 +370,12 @@ pub(super) fn token_from_wire(token: pb::ApiToken) -> Result<ApiToken, WireError
 
 fn sso_from_wire(sso: pb::api_token::SsoOrigin) -> Result<SsoOrigin, WireError> {
     Ok(SsoOrigin {
-        person: Person { issuer: sso.issuer.into(), subject: sso.subject.into(), email: sso.email.into() },
+        person: Person {
+            issuer: sso.issuer.into(),
+            subject: sso.subject.into(),
+            email: sso.email.into(),
+            name: sso.name.into(),
+        },
         is_login: sso.is_login,
         additional_roles: sso.additional_roles.into_iter().map(role_from_wire).collect::<Result<_, _>>()?,
     })

@@ -17,7 +17,7 @@ fn at(seconds: u64) -> Timestamp {
 fn create(number: u64, issuer: &str, subject: &str, is_login: bool) -> Command {
     let mut hash = [0; 32];
     hash[..8].copy_from_slice(&number.to_be_bytes());
-    let person = Person { issuer: issuer.into(), subject: subject.into(), email: "".into() };
+    let person = Person { issuer: issuer.into(), subject: subject.into(), email: "".into(), name: "".into() };
     let token = ApiToken {
         id: TokenId::new(number.to_string()),
         name: "".into(),
