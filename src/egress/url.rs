@@ -25,7 +25,7 @@ impl fmt::Display for HostPort {
     }
 }
 
-/// A URL without a password.
+/// A URL. Unless it is a secret, it has no password.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(try_from = "String")]
 pub struct TargetUrl {
@@ -39,6 +39,20 @@ impl TryFrom<String> for TargetUrl {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
+        let url = Self::parse_secret(&text)?;
+        let user = url.uri.authority().and_then(|it| it.as_str().rsplit_once('@')).map(|(user, _)| user);
+        if user.is_some_and(|user| user.contains(':')) || url.parameter("password").is_some() {
+            return Err(
+                "must have no password, because it is shown: the target has a key for secrets".to_owned()
+            );
+        }
+        Ok(url)
+    }
+}
+
+impl TargetUrl {
+    /// Parses a URL that is never shown, and so may contain a password.
+    pub fn parse_secret(text: &str) -> Result<Self, String> {
         if text.len() > URL_BYTES_MAX {
             return Err(format!("must have at most {URL_BYTES_MAX} bytes"));
         }
@@ -57,31 +71,9 @@ impl TryFrom<String> for TargetUrl {
         };
         let address = HostPort { host: host.trim_matches(['[', ']']).to_ascii_lowercase(), port };
         let url = Self { user: user.map(decoded), address, uri: uri.clone() };
-        if user.is_some_and(|user| user.contains(':')) || url.parameter("password").is_some() {
-            return Err(
-                "must have no password, because it is shown: the target has a key for secrets".to_owned()
-            );
-        }
         if url.address.host.is_empty() { Err(form.to_owned()) } else { Ok(url) }
     }
-}
 
-fn usual_port(scheme: &str) -> u16 {
-    match scheme {
-        "http" => 80,
-        "postgres" | "postgresql" => 5432,
-        "mqtt" => 1883,
-        "mqtts" => 8883,
-        "kafka" => 9092,
-        _ => 443,
-    }
-}
-
-fn decoded(text: &str) -> String {
-    percent_decode_str(text).decode_utf8_lossy().into_owned()
-}
-
-impl TargetUrl {
     pub fn scheme(&self) -> &str {
         self.uri.scheme_str().unwrap_or_default()
     }
@@ -96,6 +88,11 @@ impl TargetUrl {
     /// The host and perhaps a port, as written.
     pub fn authority(&self) -> &str {
         self.uri.authority().and_then(|it| it.as_str().rsplit('@').next()).unwrap_or_default()
+    }
+
+    /// The scheme, host and port.
+    pub fn origin(&self) -> String {
+        format!("{}://{}", self.scheme(), self.authority())
     }
 
     /// The HTTP request target.
@@ -123,4 +120,19 @@ impl TargetUrl {
     pub fn parameter(&self, name: &str) -> Option<String> {
         self.parameters().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value)
     }
+}
+
+fn usual_port(scheme: &str) -> u16 {
+    match scheme {
+        "http" => 80,
+        "postgres" | "postgresql" => 5432,
+        "mqtt" => 1883,
+        "mqtts" => 8883,
+        "kafka" => 9092,
+        _ => 443,
+    }
+}
+
+fn decoded(text: &str) -> String {
+    percent_decode_str(text).decode_utf8_lossy().into_owned()
 }

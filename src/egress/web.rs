@@ -17,9 +17,12 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 use tokio::time::timeout;
 
-use crate::dial::{TargetDialer, TargetStream, tls_failure};
+use crate::dial::{TargetDialer, TargetStream, TargetTls, tls_failure};
+use crate::error::InvalidKey;
 use crate::failure::{Blame, SendFailure, root_cause, tls_cause};
 use crate::pool::{ConnectionPool, ConnectionTask};
+use crate::secrets::Secrets;
+use crate::settings::connection::{ProxyKeys, TlsKeys};
 use crate::url::{HostPort, TargetUrl};
 
 /// Limits for reading a response body. Beyond them, the rest is discarded and the connection is closed.
@@ -41,11 +44,10 @@ impl Connection {
 }
 
 /// An HTTP proxy.
-#[derive(Clone)]
-pub struct WebProxy {
-    pub address: HostPort,
+struct WebProxy {
+    address: HostPort,
     /// The value of `Proxy-Authorization`.
-    pub login: Option<HeaderValue>,
+    login: Option<HeaderValue>,
 }
 
 /// The header value for `USERNAME:PASSWORD`.
@@ -56,6 +58,43 @@ pub fn basic_login(login: &str) -> HeaderValue {
 /// Percent-encodes a name or value of a form.
 pub fn encoded(text: &str) -> String {
     utf8_percent_encode(text, ENCODED_IN_FORMS).to_string()
+}
+
+/// The connection settings of an output, issuer or authenticator. Every HTTP client is built from these.
+pub struct WebSettings<'a> {
+    pub dialer: &'a TargetDialer,
+    pub tls: &'a TlsKeys,
+    pub proxy: Option<&'a ProxyKeys>,
+    /// Supplies `tls.key` and `proxy.password`.
+    pub secrets: &'a Secrets,
+}
+
+impl WebSettings<'_> {
+    /// A client for the server that the settings describe.
+    pub fn client(&self, url: &TargetUrl, headers: HeaderMap) -> Result<WebClient, InvalidKey> {
+        self.related_client(url, headers, true)
+    }
+
+    /// A client for a related URL, such as a token endpoint. On another server, `tls.server_name` does not apply, and
+    /// the system's CAs are trusted too.
+    pub fn related_client(
+        &self,
+        url: &TargetUrl,
+        headers: HeaderMap,
+        is_same_server: bool,
+    ) -> Result<WebClient, InvalidKey> {
+        let tls = match url.scheme() {
+            "http" => None,
+            _ if is_same_server => Some(TargetTls::new(self.tls, self.secrets)?),
+            _ => Some(TargetTls::for_other_host(self.tls, self.secrets)?),
+        };
+        let proxy = self.proxy.map(|proxy| {
+            let login = proxy.username.as_ref().zip(self.secrets.get("proxy.password"));
+            let login = login.map(|(username, password)| basic_login(&format!("{username}:{password}")));
+            WebProxy { address: proxy.url.address.clone(), login }
+        });
+        Ok(WebClient::new(url, headers, TargetDialer { tls, ..self.dialer.clone() }, proxy))
+    }
 }
 
 /// A client of one URL.
@@ -83,12 +122,7 @@ pub struct WebAnswer {
 }
 
 impl WebClient {
-    pub fn new(
-        url: &TargetUrl,
-        mut headers: HeaderMap,
-        dialer: TargetDialer,
-        proxy: Option<WebProxy>,
-    ) -> Self {
+    fn new(url: &TargetUrl, mut headers: HeaderMap, dialer: TargetDialer, proxy: Option<WebProxy>) -> Self {
         headers.insert(header::HOST, HeaderValue::from_str(url.authority()).expect("it is part of a URL"));
         let program = HeaderValue::from_static(concat!("rookery/", env!("CARGO_PKG_VERSION")));
         headers.entry(header::USER_AGENT).or_insert(program);
@@ -148,6 +182,7 @@ impl WebClient {
         self.exchange(Connection::over(stream).await.map_err(failed)?, request()).await.map_err(failed)
     }
 
+    /// hyper-util's `Tunnel` is not used, because it hides the status with which a proxy refuses.
     async fn connect(&self) -> Result<Box<dyn TargetStream>, SendFailure> {
         let Some(proxy) = &self.proxy else { return self.dialer.connect(&self.address).await };
         let stream = Box::new(self.dialer.connect_plain(&proxy.address).await?);

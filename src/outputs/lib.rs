@@ -9,12 +9,13 @@
 //! * Scheduling: [`pace`] adapts to the target's speed, and [`turns`] shares the rendering threads between runners.
 //! * Management: [`service`] is the interface for the rest of the node, and [`error`] has its errors. [`supervisor`]
 //!   starts runners, [`host`] gives them access to the node, [`backlog`] sums their queues, and [`preview`] renders a
-//!   sample message.
+//!   sample message. [`advice`] recommends settings.
 //!
 //! Invariants: a message is acknowledged only when the target has accepted it, when it produces no record, or
 //! atomically with becoming a dead letter. At most one batch in flight has messages from a given partition. Secrets
 //! never appear in errors, logs or definitions.
 
+pub mod advice;
 pub mod backlog;
 pub mod budget;
 pub mod datum;

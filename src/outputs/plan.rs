@@ -14,6 +14,7 @@ use rookery_engine::domain::principal::SpaceId;
 use serde_json::Value as Json;
 
 use crate::definition::Definition;
+use crate::definition::secret_url::{SECRET_URL, fill_origin};
 use crate::definition::split::{binding, take_secrets, target_of};
 use crate::definition::target::TargetKeys;
 use crate::error::OutputError;
@@ -62,6 +63,9 @@ pub(crate) async fn plan(
     check_name(&name)?;
     check_size("output", &keys)?;
     let given = take_secrets(&mut keys)?;
+    let before = catalog.require_output(&space, &name).ok();
+    let stored: Json = before.and_then(|it| serde_json::from_str(&it.definition).ok()).unwrap_or_default();
+    fill_origin(&mut keys, &given, &stored)?;
     let mut definition = Definition::read(&keys, &space)?;
     let bytes_max = catalog.limits().output_queue_bytes_max;
     if definition.queue.bytes_max > bytes_max && keys.pointer("/queue/bytes").is_some() {
@@ -72,17 +76,19 @@ pub(crate) async fn plan(
         return Err(InvalidKey::new("queue.bytes", rule).into());
     }
     definition.queue.bytes_max = definition.queue.bytes_max.min(bytes_max);
-    let before = catalog.require_output(&space, &name).ok();
-    let stored: Json = before.and_then(|it| serde_json::from_str(&it.definition).ok()).unwrap_or_default();
     let warnings =
         definition.check_expressions(|| Definition::of_stored(&before?.definition, &space).ok())?;
     let (sealed, opened) = match before {
         Some(before) => (before.secrets.clone(), host.open(before).await),
         None => (BTreeMap::new(), Ok(Secrets::default())),
     };
+    // The binding has only the origin of a secret URL, but another path may belong to another tenant of that host.
+    let stored_url = opened.as_ref().ok().and_then(|secrets| secrets.0.get(SECRET_URL));
+    let is_same_url =
+        given.get(SECRET_URL).and_then(Option::as_ref).is_none_or(|url| Some(url) == stored_url);
+    let is_same_address = is_same_url && binding(&keys) == binding(&stored);
     let prefix = format!("{}.", definition.target.name());
-    let (secrets, changed_secrets) =
-        merge_secrets(&sealed, opened, given, binding(&keys) == binding(&stored), &prefix)?;
+    let (secrets, changed_secrets) = merge_secrets(&sealed, opened, given, is_same_address, &prefix)?;
     if let Some(secrets) = &secrets {
         targets::check(&definition.target, secrets).map_err(|it| it.within(definition.target.name()))?;
     }
@@ -122,10 +128,10 @@ async fn check_reach(host: &OutputHost, target: &TargetKeys, is_trusted: bool) -
             let rule = "needs a global admin, because its brokers name further addresses";
             return Err(OutputError::Denied(InvalidKey::new("kafka", rule)));
         }
-        TargetKeys::Http(http) if http.proxy.is_some() && !is_trusted => {
+        _ if target.proxy().is_some() && !is_trusted => {
             let rule =
                 "needs a global admin, because the node cannot check which addresses a proxy connects to";
-            return Err(OutputError::Denied(InvalidKey::new("http.proxy", rule)));
+            return Err(OutputError::Denied(InvalidKey::new("proxy", rule).within(target.name())));
         }
         TargetKeys::Kafka(_) => "brokers",
         _ => "url",
@@ -133,8 +139,8 @@ async fn check_reach(host: &OutputHost, target: &TargetKeys, is_trusted: bool) -
     let mut addresses: Vec<_> = target.addresses().into_iter().map(|address| (key, address)).collect();
     if let TargetKeys::Http(http) = target {
         addresses.extend(http.oauth.iter().map(|oauth| ("oauth.token_url", oauth.token_url.address.clone())));
-        addresses.extend(http.proxy.iter().map(|proxy| ("proxy.url", proxy.url.address.clone())));
     }
+    addresses.extend(target.proxy().map(|proxy| ("proxy.url", proxy.url.address.clone())));
     for (key, address) in addresses {
         let Ok(address) = address.host.parse() else { continue };
         let denied =

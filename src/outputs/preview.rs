@@ -19,6 +19,7 @@ use rookery_proto::rookery::outputs::v1::PreviewResponse;
 use serde_json::Value as Json;
 
 use crate::definition::Definition;
+use crate::definition::secret_url::fill_origin;
 use crate::definition::split::take_secrets;
 use crate::record::Renderer;
 
@@ -52,7 +53,8 @@ pub(crate) fn preview(catalog: &Catalog, question: PreviewInput) -> Result<Previ
     if payload.len() > PAYLOAD_BYTES_MAX {
         return Err(InvalidKey::new("payload", format!("must have at most {PAYLOAD_BYTES_MAX} bytes")));
     }
-    take_secrets(&mut keys)?;
+    let given = take_secrets(&mut keys)?;
+    fill_origin(&mut keys, &given, &Json::Null)?;
     let definition = Definition::read(&keys, &space)?;
     let (topic, device) = canonical(catalog, &space, &topic)?;
     if !catalog.takes(&space, &definition.intake, &topic) {

@@ -22,7 +22,12 @@ cases!(kafka_leaders in kafka_leaders {
     connections_outlive_a_refresh,
     sasl_session_expires,
 });
-cases!(connecting in connecting { pinned_certificates, oauth, proxy });
+cases!(kafka_settings in kafka_settings {
+    unsupported_compression,
+    timestamp_is_too_old,
+    broker_namespace_needs_a_key,
+});
+cases!(connecting in connecting { pinned_certificates, oauth, proxy, secret_url });
 
 cases!(tables in tables {
     unique_keys(postgres),

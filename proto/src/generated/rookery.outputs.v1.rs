@@ -204,6 +204,9 @@ pub mod output {
         pub oauth: ::core::option::Option<Oauth>,
         #[prost(message, optional, tag = "8")]
         pub proxy: ::core::option::Option<Proxy>,
+        /// A secret that replaces `url`. The server then sets `url` to its scheme, host and port.
+        #[prost(message, optional, tag = "9")]
+        pub secret_url: ::core::option::Option<::prost_types::Value>,
     }
     impl ::prost::Name for Http {
         const NAME: &'static str = "Http";
@@ -265,6 +268,8 @@ pub mod output {
         /// The `fields` that are written as integers rather than floats.
         #[prost(string, repeated, tag = "7")]
         pub integers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+        #[prost(message, optional, tag = "8")]
+        pub proxy: ::core::option::Option<Proxy>,
     }
     impl ::prost::Name for Influx {
         const NAME: &'static str = "Influx";
@@ -318,6 +323,9 @@ pub mod output {
         /// `snappy`, `gzip`, `lz4` or `none`.
         #[prost(string, tag = "6")]
         pub compression: ::prost::alloc::string::String,
+        /// A record's timestamp: when Rookery `received` the message (the default), or when it `sent` the record.
+        #[prost(string, tag = "7")]
+        pub timestamp: ::prost::alloc::string::String,
     }
     impl ::prost::Name for Kafka {
         const NAME: &'static str = "Kafka";
@@ -636,6 +644,9 @@ impl ::prost::Name for PreviewResponse {
 pub struct TestResponse {
     #[prost(message, repeated, tag = "1")]
     pub nodes: ::prost::alloc::vec::Vec<NodeTest>,
+    /// Recommended changes to the settings. They do not fail the test.
+    #[prost(string, repeated, tag = "2")]
+    pub advice: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for TestResponse {
     const NAME: &'static str = "TestResponse";

@@ -8,6 +8,7 @@ use rookery_engine::domain::output::Output;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::token::{ApiAction, ApiToken};
 use rookery_engine::message_properties;
+use rookery_outputs::advice;
 use rookery_outputs::dead_letters::DeadLetterAction;
 use rookery_outputs::definition::SOME_REGISTRY;
 use rookery_outputs::plan::{OutputPlan, WantedOutput};
@@ -207,7 +208,9 @@ impl OutputService for OutputApi {
 
     async fn test(&self, request: Request<pb::OutputName>) -> Result<Response<pb::TestResponse>, Status> {
         let (_, pb::OutputName { space_id, name }) = accept(request)?;
-        let question = question::Question::TestOutput(self.find(&space_id, &name)?.id.0);
+        let output = self.find(&space_id, &name)?;
+        let advice = advice::for_output(&output);
+        let question = question::Question::TestOutput(output.id.0);
         let take = |answer| if let answer::Answer::TestOutput(test) = answer { Some(test) } else { None };
         let answers = ask_all(&*self.backend.operators, &question, take).await;
         let responses = answers.responses.into_iter().map(|(node, test)| pb::NodeTest { node, ..test });
@@ -217,16 +220,18 @@ impl OutputService for OutputApi {
             step: "node".to_owned(),
             problem: "the node is not responding".to_owned(),
         });
-        Ok(Response::new(pb::TestResponse { nodes: responses.chain(silent).collect() }))
+        Ok(Response::new(pb::TestResponse { nodes: responses.chain(silent).collect(), advice }))
     }
 
     async fn test_draft(&self, request: Request<pb::Output>) -> Result<Response<pb::TestResponse>, Status> {
         let (call, request) = accept(request)?;
-        let test = self.backend.outputs.test_draft(self.plan(&call, request).await?).await;
+        let plan = self.plan(&call, request).await?;
+        let advice = advice::for_output(&plan.output);
+        let test = self.backend.outputs.test_draft(plan).await;
         let overview = self.backend.operators.overview();
         let own = overview.members.into_iter().find(|member| member.node_id == overview.own_id);
         let node = own.map(|member| member.name).unwrap_or_default();
-        Ok(Response::new(pb::TestResponse { nodes: vec![pb::NodeTest { node, ..test }] }))
+        Ok(Response::new(pb::TestResponse { nodes: vec![pb::NodeTest { node, ..test }], advice }))
     }
 
     async fn pause(&self, request: Request<pb::OutputName>) -> Result<Response<pb::Output>, Status> {

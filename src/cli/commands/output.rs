@@ -253,7 +253,11 @@ impl CommandContext {
         let request = self.name_output(output).await?;
         let answer = self.client.call(OUTPUTS, "Test", request).await?;
         self.print_flattened(TEST_COLUMNS, &entries(&answer, "nodes"))?;
-        match typed::<pb::TestResponse>(&answer)?.nodes.into_iter().find(|node| !node.ok) {
+        let pb::TestResponse { nodes, advice } = typed(&answer)?;
+        for text in advice {
+            note(&format!("note: {text}"));
+        }
+        match nodes.into_iter().find(|node| !node.ok) {
             Some(pb::NodeTest { node, step, problem, .. }) => {
                 Err(CliError::NotDone(format!("{node} fails at the step {step}: {problem}")))
             }

@@ -47,6 +47,7 @@ function targetInputs(inputs) {
   return {
     http: [
       url('http', 'https://hooks.example.com/iot'),
+      inputs.secret('http.secretUrl', { label: t('editor.secret_url'), hint: t('editor.secret_url_hint') }),
       inputs.select('http.method', { label: t('editor.method') }, ['POST', 'PUT', 'PATCH']),
       inputs.select('http.body', { label: t('editor.body') }, ['single', 'array', 'lines']),
       inputs.secret('http.headers.Authorization', { label: t('editor.authorization'), example: 'Bearer …' }),
@@ -72,7 +73,7 @@ function targetInputs(inputs) {
     kafka: [
       inputs.lines('kafka.brokers', { label: t('editor.brokers'), hint, example: 'kafka.example.com:9093' }),
       inputs.text('kafka.topic', { label: t('editor.kafka_topic') }),
-      inputs.text('kafka.key', { label: t('editor.key'), example: 'device.id' }),
+      inputs.text('kafka.key', { label: t('editor.key'), hint: t('editor.key_hint'), example: 'device.id' }),
       inputs.select('kafka.compression', { label: t('editor.compression') }, ['none', 'snappy', 'gzip', 'lz4']),
       inputs.select('kafka.sasl.mechanism', { label: 'SASL', example: t('editor.none') }, mechanisms),
       inputs.text('kafka.sasl.username', username),

@@ -1,7 +1,18 @@
-//! Detects output settings that release 0.3 cannot run. Any node may run an output, so these need data format 4.
+//! Detects output settings that an older release cannot run. Any node may run an output, so these need a newer format.
 
 use super::Definition;
 use super::target::TargetKeys;
+
+impl TargetKeys {
+    pub fn needs_format_5(&self) -> bool {
+        match self {
+            Self::Http(http) => http.secret_url.is_some(),
+            Self::Influx(influx) => influx.proxy.is_some(),
+            Self::Kafka(kafka) => kafka.timestamp.is_some(),
+            Self::Postgres(_) | Self::Mqtt(_) => false,
+        }
+    }
+}
 
 impl Definition {
     pub fn needs_format_4(&self) -> bool {

@@ -2,6 +2,7 @@
 //!
 //! Requests and the catalog use the same JSON, so there is one parser. [`split`] first extracts the secrets. [`keys`]
 //! declares the general settings, [`target`] those of each target, and [`oauth`] those for access tokens.
+//! [`secret_url`] hides a webhook's path and query.
 //! [`formats`] detects settings that an older release cannot run.
 //! [`flaws`] detects expressions that can never work.
 
@@ -9,6 +10,7 @@ mod flaws;
 mod formats;
 pub(crate) mod keys;
 pub(crate) mod oauth;
+pub(crate) mod secret_url;
 pub(crate) mod split;
 pub(crate) mod target;
 

@@ -4,12 +4,22 @@ use rookery_egress::error::InvalidKey;
 use rookery_egress::settings::secret_keys::{GivenSecrets, take_secrets_at};
 use serde_json::{Value as Json, json};
 
+use super::secret_url::SECRET_URL;
+
 /// The keys that name a target.
 pub(crate) const TARGETS: [&str; 5] = ["http", "postgres", "influx", "kafka", "mqtt"];
 
 /// The paths of the secrets within a target's settings, apart from headers.
-const SECRETS: [&str; 7] =
-    ["oauth.client_secret", "proxy.password", "password", "token", "signing_key", "sasl.password", "tls.key"];
+const SECRETS: [&str; 8] = [
+    "oauth.client_secret",
+    "proxy.password",
+    "password",
+    "token",
+    "signing_key",
+    "sasl.password",
+    "tls.key",
+    SECRET_URL,
+];
 
 /// The target's type and settings.
 pub(crate) fn target_of(keys: &Json) -> Option<(&'static str, &Json)> {
@@ -23,7 +33,7 @@ pub(crate) fn binding(keys: &Json) -> String {
     let mut binding =
         format!("{name} {} {} {}", target["url"], target["brokers"], target["tls"] == json!(false));
     // Only if present: the binding authenticates stored secrets, so it must not change for existing outputs.
-    for key in ["/oauth/token_url", "/proxy/url", "/tls/server_name"] {
+    for key in ["/oauth/token_url", "/proxy/url", "/tls/server_name", "/secret_url"] {
         binding.extend(target.pointer(key).map(|value| format!(" {key} {value}")));
     }
     binding

@@ -52,7 +52,9 @@ pub(crate) enum HttpMethod {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct HttpKeys {
+    /// Only the origin, if there is a `secret_url`.
     pub url: TargetUrl,
+    pub secret_url: SecretMark,
     /// A value that is not a string is the placeholder for a secret.
     #[serde(default)]
     pub headers: BTreeMap<String, Json>,
@@ -93,6 +95,7 @@ pub(crate) struct InfluxKeys {
     #[serde(default)]
     pub integers: Vec<String>,
     pub time: Option<String>,
+    pub proxy: Option<Box<ProxyKeys>>,
     #[serde(default)]
     pub tls: TlsKeys,
 }
@@ -116,6 +119,14 @@ pub(crate) enum KafkaCompression {
     Lz4,
 }
 
+/// Which time becomes a record's timestamp.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum KafkaTimestamp {
+    Received,
+    Sent,
+}
+
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(not(feature = "kafka"), allow(dead_code))]
@@ -135,6 +146,7 @@ pub(crate) struct KafkaKeys {
     /// The expression for the record key.
     pub key: Option<String>,
     pub compression: Option<KafkaCompression>,
+    pub timestamp: Option<KafkaTimestamp>,
     pub sasl: Option<SaslKeys>,
     #[serde(default)]
     pub tls: TlsKeys,
@@ -195,6 +207,13 @@ impl TargetKeys {
         }
     }
 
+    pub fn proxy(&self) -> Option<&ProxyKeys> {
+        match self {
+            Self::Http(HttpKeys { proxy, .. }) | Self::Influx(InfluxKeys { proxy, .. }) => proxy.as_deref(),
+            _ => None,
+        }
+    }
+
     /// The TLS settings; `None` if the target does not use TLS.
     pub fn tls(&self) -> Option<&TlsKeys> {
         let (url, tls) = self.url_and_tls();
@@ -208,6 +227,7 @@ impl TargetKeys {
     }
 
     fn check(&self) -> Result<(), InvalidKey> {
+        self.proxy().map_or(Ok(()), ProxyKeys::check)?;
         match self {
             Self::Http(http) => {
                 check_url(&http.url, ["https", "http"], &http.tls).and_then(|()| http.check())
@@ -236,7 +256,6 @@ fn check_field(fields: &BTreeMap<String, String>, key: &str, name: &str) -> Resu
 impl HttpKeys {
     fn check(&self) -> Result<(), InvalidKey> {
         self.oauth.iter().try_for_each(|oauth| oauth.check())?;
-        self.proxy.iter().try_for_each(|proxy| proxy.check())?;
         let has_authorization = self.headers.keys().any(|name| name.eq_ignore_ascii_case("authorization"));
         require(
             self.oauth.is_none() || !has_authorization,

@@ -104,6 +104,19 @@ fn each_new_key_of_a_target_needs_format_4() {
 }
 
 #[test]
+fn target_keys_that_release_0_4_lacks_need_format_5() {
+    for (name, key, value) in [
+        ("http", "secret_url", json!({ "keep": true })),
+        ("influx", "proxy", json!({ "url": "http://proxy:3128" })),
+        #[cfg(feature = "kafka")]
+        ("kafka", "timestamp", json!("received")),
+    ] {
+        assert!(!read(with_target(name, "tls", json!({}))).unwrap().target.needs_format_5(), "{name}");
+        assert!(read(with_target(name, key, value)).unwrap().target.needs_format_5(), "{name}.{key}");
+    }
+}
+
+#[test]
 fn invalid_keys_of_a_target_are_explained() {
     for (name, key, value, rule) in [
         ("http", "method", json!("GET"), "POST"),

@@ -10,11 +10,11 @@ use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderVa
 use hyper::{Method, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 use ring::hmac;
-use rookery_egress::dial::{TargetDialer, TargetTls};
+use rookery_egress::dial::TargetDialer;
 use rookery_egress::error::InvalidKey;
 use rookery_egress::failure::SendFailure;
 use rookery_egress::secrets::Secrets;
-use rookery_egress::web::{WebAnswer, WebClient, WebProxy, basic_login};
+use rookery_egress::web::{WebAnswer, WebClient, WebSettings};
 use rookery_engine::clock;
 use rookery_engine::domain::hex;
 use rookery_engine::mqtt::properties::{Properties, Property};
@@ -24,6 +24,7 @@ use super::contract::{BatchEntry, OutputTarget, SendFuture, SendReceipts};
 use super::oauth::OauthClient;
 use crate::definition::Definition;
 use crate::definition::keys::RecordFormat;
+use crate::definition::secret_url::{self, SECRET_URL};
 use crate::definition::target::{HttpBody, HttpKeys, HttpMethod};
 use crate::record::device_of;
 
@@ -84,25 +85,14 @@ impl HttpTarget {
         definition: &Definition,
         keys: &HttpKeys,
         secrets: &Secrets,
-        dialer: TargetDialer,
+        dialer: &TargetDialer,
     ) -> Result<Self, InvalidKey> {
-        let proxy = keys.proxy.as_ref().map(|proxy| {
-            let login = proxy.username.as_ref().zip(secrets.get("proxy.password"));
-            let login = login.map(|(username, password)| basic_login(&format!("{username}:{password}")));
-            WebProxy { address: proxy.url.address.clone(), login }
-        });
-        let mut oauth = None;
-        if let Some(grant) = &keys.oauth {
-            let tls = match grant.token_url.scheme() {
-                "http" => None,
-                _ if grant.token_url.address == keys.url.address => Some(TargetTls::new(&keys.tls, secrets)?),
-                _ => Some(TargetTls::for_other_host(&keys.tls, secrets)?),
-            };
-            oauth =
-                Some(OauthClient::new(grant, secrets, TargetDialer { tls, ..dialer.clone() }, proxy.clone()));
-        }
+        let web = WebSettings { dialer, tls: &keys.tls, proxy: keys.proxy.as_deref(), secrets };
+        let oauth =
+            keys.oauth.as_ref().map(|grant| OauthClient::new(grant, &web, &keys.url.address)).transpose()?;
+        let url = secrets.get(SECRET_URL).map(secret_url::parse).transpose()?;
         Ok(Self {
-            client: WebClient::new(&keys.url, headers(keys, secrets)?, dialer, proxy),
+            client: web.client(url.as_ref().unwrap_or(&keys.url), headers(keys, secrets)?)?,
             method: match keys.method {
                 None | Some(HttpMethod::Post) => Method::POST,
                 Some(HttpMethod::Put) => Method::PUT,

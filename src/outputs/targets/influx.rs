@@ -11,7 +11,7 @@ use rookery_egress::dial::TargetDialer;
 use rookery_egress::error::InvalidKey;
 use rookery_egress::failure::{Blame, SendFailure};
 use rookery_egress::secrets::Secrets;
-use rookery_egress::web::{WebAnswer, WebClient};
+use rookery_egress::web::{WebAnswer, WebClient, WebSettings};
 
 use super::contract::{BatchEntry, OutputTarget, SendFuture, SendReceipts};
 use crate::definition::target::InfluxKeys;
@@ -39,8 +39,9 @@ pub(super) fn headers(keys: &InfluxKeys, secrets: &Secrets) -> Result<HeaderMap,
 }
 
 impl InfluxTarget {
-    pub fn new(keys: &InfluxKeys, secrets: &Secrets, dialer: TargetDialer) -> Result<Self, InvalidKey> {
-        Ok(Self(WebClient::new(&keys.url, headers(keys, secrets)?, dialer, None)))
+    pub fn new(keys: &InfluxKeys, secrets: &Secrets, dialer: &TargetDialer) -> Result<Self, InvalidKey> {
+        let web = WebSettings { dialer, tls: &keys.tls, proxy: keys.proxy.as_deref(), secrets };
+        web.client(&keys.url, headers(keys, secrets)?).map(Self)
     }
 
     async fn write(&self, batch: &[BatchEntry<'_>]) -> Result<WebAnswer, SendFailure> {

@@ -65,10 +65,10 @@ pub(crate) fn open_with(
     let dialer = TargetDialer { tls, ..host.egress.dialer(output.is_trusted) };
     let target: Box<dyn OutputTarget> = match &definition.target {
         TargetKeys::Http(keys) => {
-            Box::new(http::HttpTarget::new(&definition, keys, &secrets, dialer).map_err(unreadable)?)
+            Box::new(http::HttpTarget::new(&definition, keys, &secrets, &dialer).map_err(unreadable)?)
         }
         TargetKeys::Influx(keys) => {
-            Box::new(influx::InfluxTarget::new(keys, &secrets, dialer).map_err(unreadable)?)
+            Box::new(influx::InfluxTarget::new(keys, &secrets, &dialer).map_err(unreadable)?)
         }
         TargetKeys::Postgres(keys) => {
             Box::new(postgres::PostgresTarget::new(host, &definition, keys, output.id, &secrets, dialer))

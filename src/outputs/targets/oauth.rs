@@ -7,10 +7,10 @@ use bytes::Bytes;
 use hyper::Method;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use parking_lot::Mutex;
-use rookery_egress::dial::TargetDialer;
+use rookery_egress::error::InvalidKey;
 use rookery_egress::failure::{Blame, SendFailure};
-use rookery_egress::secrets::Secrets;
-use rookery_egress::web::{WebClient, WebProxy, basic_login, encoded};
+use rookery_egress::url::HostPort;
+use rookery_egress::web::{WebClient, WebSettings, basic_login, encoded};
 use serde_json::Value as Json;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
@@ -39,9 +39,9 @@ pub(super) struct OauthClient {
 }
 
 impl OauthClient {
-    pub fn new(keys: &OauthKeys, secrets: &Secrets, dialer: TargetDialer, proxy: Option<WebProxy>) -> Self {
+    pub fn new(keys: &OauthKeys, web: &WebSettings<'_>, service: &HostPort) -> Result<Self, InvalidKey> {
         let id = encoded(&keys.client_id);
-        let secret = encoded(secrets.get("oauth.client_secret").unwrap_or_default());
+        let secret = encoded(web.secrets.get("oauth.client_secret").unwrap_or_default());
         let login = format!("{id}:{secret}");
         let mut headers = HeaderMap::from_iter([
             (CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded")),
@@ -54,12 +54,12 @@ impl OauthClient {
             CredentialsPlace::Header => drop(headers.insert(AUTHORIZATION, basic_login(&login))),
             CredentialsPlace::Body => form.push(format!("client_id={id}&client_secret={secret}")),
         }
-        Self {
-            client: WebClient::new(&keys.token_url, headers, dialer, proxy),
+        Ok(Self {
+            client: web.related_client(&keys.token_url, headers, keys.token_url.address == *service)?,
             form: form.join("&").into(),
             login: login.into(),
             grant: Mutex::default(),
-        }
+        })
     }
 
     /// The value of `Authorization`.

@@ -1,4 +1,4 @@
-"""Certificates, access tokens and proxies."""
+"""Certificates, access tokens, proxies and secret URLs."""
 
 import base64
 import json
@@ -97,21 +97,61 @@ def proxy(stage):
     server.start()
     server.wait_until(lambda: listens(port))
     plant = Plant(stage, Node(stage, settings={"ROOKERY_OUTPUTS__ALLOW_NETWORKS": f'["{HOST}/32"]'}).up())
-    plain = Receiver(stage)
+    plain, influx = Receiver(stage), Receiver(stage)
     secure = Receiver(stage, has_tls=True)
     anonymous = {"url": f"http://{HOST}:{port}"}
 
+    def influx_output(keys):
+        return {"fields": {"n": "json.n"}, "influx": {"url": influx.url, "measurement": "m", "proxy": keys}}
+
     def apply(keys):
         tls = {"ca": {"file": str(secure.ca)}}
-        plant.apply(plain=plain.output({"proxy": keys}), secure=secure.output({"proxy": keys, "tls": tls}))
+        webhooks = {"plain": plain.output({"proxy": keys}), "secure": secure.output({"proxy": keys, "tls": tls})}
+        plant.apply(influx=influx_output(keys), **webhooks)
 
     apply(anonymous)
     plant.client().publish({"n": 1})
-    for name in ("plain", "secure"):
+    for name in ("plain", "secure", "influx"):
         plant.until_problem("407", name)
     apply(anonymous | {"username": "site", "password": stage.secret("Zq7wKx9Lm2")})
     assert "tinyproxy" in plain.until_accepted(1)[0].headers["via"]
+    assert "tinyproxy" in influx.until_accepted(1)[0].headers["via"]
     assert "proxy-authorization" not in secure.until_accepted(1)[0].headers
     editor = plant.node.token("--role", "editor")
-    status, answer = plant.node.rest("PUT", f"{OUTPUTS}/own", plain.output({"proxy": anonymous}), editor)
-    assert status == 403 and "global admin" in answer["message"], answer
+    for output in (plain.output({"proxy": anonymous}), influx_output(anonymous)):
+        status, answer = plant.node.rest("PUT", f"{OUTPUTS}/own", output, editor)
+        assert status == 403 and "global admin" in answer["message"], answer
+
+
+def secret_url(stage):
+    # A chat service's token in the path had to be written in the fleet file, and viewers could read it.
+    token, keep = "Zq7wKx9Lm2", {"keep": True}
+    receiver = Receiver(stage, lambda request: (404, {}, f"Cannot POST {request.path}".encode()))
+    url = f"{receiver.url}/{token}?password={token}"
+    plant = Plant(stage)
+    node = plant.node
+    plant.apply(out={"http": {"url": stage.secret(url + "\n"), "headers": {"X-Key": stage.secret("sesame")}}})
+    plant.client().publish({"n": 1})
+    plant.until_problem("Cannot POST [secret]")
+    exported = node.attempt("export").stdout
+    assert token not in exported + node.run("output", "get", "out") + node.log.read_text()
+    same(node.json("output", "get", "out")["http"]["url"], f"http://{HOST}:{receiver.port}")
+    node.run("apply", "-f", stage.file("exported.yaml", exported))
+    plant.apply(out={"http": {"url": keep, "headers": {"X-Key": keep}}})
+    receiver.judge = lambda _: 200
+    same(receiver.until_accepted(1)[0].path, f"/hook/{token}?password={token}")
+
+    for http, rule in [
+        ({"url": f"http://{HOST}:{stage.port()}", "secret_url": keep}, "must be given again"),
+        ({"url": stage.secret(f"{receiver.url}/other"), "headers": {"X-Key": keep}}, "must be given again"),
+        ({"url": receiver.url, "secret_url": keep}, "must be omitted"),
+        ({"url": keep, "secret_url": keep}, "must be omitted"),
+        ({"url": stage.secret(token)}, "must be a URL"),
+        ({"url": stage.secret(url.replace("//", f"//site:{token}@"))}, "Authorization"),
+    ]:
+        error = node.run("apply", "-f", plant.fleet(out={"http": http}), code=1)
+        assert rule in error and token not in error, error
+    assert "none to keep" in node.run("apply", "-f", plant.fleet(new={"http": {"url": keep}}), code=1)
+    editor = node.token("--role", "editor")
+    status, answer = node.rest("PUT", f"{OUTPUTS}/own", {"http": {"secretUrl": {"value": url}}}, editor)
+    assert status == 403 and "private address" in answer["message"], answer

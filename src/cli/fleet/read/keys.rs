@@ -83,6 +83,12 @@ impl<'a> KeyReader<'a> {
                     format!("is a second target, in addition to {}", rival.name()),
                 );
             }
+            // `url: {env: …}` is short for `secret_url`, because `url` is a string in the API.
+            let is_secret_url = field.name() == "url" && matches!(node.content, Content::Map(_));
+            let field = known.iter().find(|it| is_secret_url && it.name() == "secret_url").unwrap_or(field);
+            if keys.contains_key(field.name()) {
+                self.errors.add(node.location, &path, "must be omitted if `url` is a secret");
+            }
             keys.extend(self.field(node, field, &path).map(|value| (field.name().to_owned(), value)));
         }
         Json::Object(keys)
@@ -93,7 +99,9 @@ impl<'a> KeyReader<'a> {
             ("decode", _) => self.decode(node, path),
             ("tls", _) => self.tls(node, path),
             ("jwks", _) => self.jwks(node, path),
-            ("password" | "token" | "signing_key" | "client_secret", _) => self.secret(node, path),
+            ("password" | "token" | "signing_key" | "client_secret" | "secret_url", _) => {
+                self.secret(node, path)
+            }
             (name, _) if field.is_map() => Some(self.map(node, name == "headers", path)),
             (_, Kind::Message(inner)) if field.is_list() => {
                 let nodes = node.into_list(path, self.errors).into_iter().enumerate();

@@ -27,7 +27,12 @@ pub(super) fn refusal(code: i16) -> SendFailure {
         87 => (Blame::Content, "InvalidRecord"),
         _ => (Blame::Target, "with an error"),
     };
-    SendFailure::new(blame, "topic", format_args!("Kafka answers {name} (code {code})"))
+    let hint = match code {
+        32 => "; if the topic limits the age of records, set `timestamp: sent`",
+        43 | 76 => "; try `compression: none` or `compression: gzip`",
+        _ => "",
+    };
+    SendFailure::new(blame, "topic", format_args!("Kafka answers {name} (code {code}){hint}"))
 }
 
 /// An unavailable partition outweighs refused content, because searching for a bad record would be pointless.

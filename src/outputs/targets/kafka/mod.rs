@@ -28,6 +28,7 @@ use futures::future::{join_all, try_join_all};
 use rookery_egress::dial::TargetDialer;
 use rookery_egress::failure::{Blame, SendFailure};
 use rookery_egress::secrets::Secrets;
+use rookery_engine::clock;
 use rookery_engine::domain::principal::SpaceId;
 
 use self::cluster::{KafkaCluster, KafkaRoutes};
@@ -37,7 +38,7 @@ use self::records::{KafkaBatch, partition_of};
 use self::wire::KafkaRequest;
 use super::contract::{BatchEntry, OutputTarget, SendFuture, SendReceipts};
 use crate::definition::Definition;
-use crate::definition::target::{KafkaCompression, KafkaKeys};
+use crate::definition::target::{KafkaCompression, KafkaKeys, KafkaTimestamp};
 use crate::record::device_of;
 
 /// Half of the largest record batch that a broker accepts by default.
@@ -46,6 +47,7 @@ const REQUEST_BYTES: usize = 512 * 1024;
 pub(super) struct KafkaTarget {
     cluster: KafkaCluster,
     compression: KafkaCompression,
+    timestamp: KafkaTimestamp,
     timeout: Duration,
     /// The default key of messages that no device has published.
     space: SpaceId,
@@ -72,6 +74,7 @@ impl KafkaTarget {
         Self {
             cluster: KafkaCluster::new(keys.topic.clone(), dialer, definition.target.addresses(), login),
             compression: keys.compression.unwrap_or(KafkaCompression::Snappy),
+            timestamp: keys.timestamp.unwrap_or(KafkaTimestamp::Received),
             timeout: definition.timeout,
             space: space.clone(),
         }
@@ -80,6 +83,7 @@ impl KafkaTarget {
     /// Splits a batch by broker ID, taking as much as fits into one request per broker.
     fn shares(&self, batch: &[BatchEntry<'_>], routes: &KafkaRoutes) -> BTreeMap<i32, Share> {
         let mut shares = BTreeMap::<i32, Share>::new();
+        let sent_at = (self.timestamp == KafkaTimestamp::Sent).then(clock::now);
         for (index, entry) in batch.iter().enumerate() {
             let key = match (&entry.record.key, device_of(entry.message)) {
                 (Some(key), _) => &key[..],
@@ -91,7 +95,8 @@ impl KafkaTarget {
             share.bytes += key.len() + entry.record.body.len();
             share.bytes += entry.record.id.len() + entry.message.topic.len() + entry.message.properties.len();
             if share.partitions.is_empty() || share.bytes <= REQUEST_BYTES {
-                share.partitions.entry(partition as i32).or_default().push(index, key, entry);
+                let at = sent_at.unwrap_or(entry.message.at);
+                share.partitions.entry(partition as i32).or_default().push(index, key, at, entry);
             }
         }
         shares

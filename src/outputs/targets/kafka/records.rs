@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 
 use bytes::BufMut as _;
+use rookery_engine::domain::timestamp::Timestamp;
 
 use crate::definition::target::KafkaCompression;
 use crate::record::user_properties;
@@ -42,9 +43,9 @@ fn put_sized(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 impl KafkaBatch {
-    pub fn push(&mut self, index: usize, key: &[u8], entry: &BatchEntry<'_>) {
+    pub fn push(&mut self, index: usize, key: &[u8], at: Timestamp, entry: &BatchEntry<'_>) {
         let BatchEntry { message, record, .. } = entry;
-        let at_ms = (message.at.nanoseconds / 1_000_000).cast_signed();
+        let at_ms = (at.nanoseconds / 1_000_000).cast_signed();
         if self.indices.is_empty() {
             self.first_ms = at_ms;
         }
