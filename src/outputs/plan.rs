@@ -43,6 +43,7 @@ pub struct OutputPlan {
     /// The flaws of expressions that were accepted nevertheless.
     pub warnings: Vec<InvalidKey>,
     pub(crate) needs_format_4: bool,
+    pub(crate) needs_format_5: bool,
     /// `None` keeps the stored secrets.
     pub(crate) secrets: Option<Secrets>,
 }
@@ -104,6 +105,7 @@ pub(crate) async fn plan(
     };
     let reads_client_id = definition.expressions().any(|(_, it)| it.variables.contains("client_id"));
     let needs_format_4 = definition.needs_format_4();
+    let needs_format_5 = definition.needs_format_5();
     let output = Output {
         id: before.map_or_else(|| Output::id_of(rand::random()), |it| it.id),
         space,
@@ -118,7 +120,15 @@ pub(crate) async fn plan(
         definition: keys.to_string().into(),
         secrets: before.filter(|_| secrets.is_none()).map(|it| it.secrets.clone()).unwrap_or_default(),
     };
-    Ok(OutputPlan { output, is_new: before.is_none(), warnings, differences, needs_format_4, secrets })
+    Ok(OutputPlan {
+        output,
+        is_new: before.is_none(),
+        warnings,
+        differences,
+        needs_format_4,
+        needs_format_5,
+        secrets,
+    })
 }
 
 /// Rejects forbidden targets early, as far as that is possible without a DNS lookup.

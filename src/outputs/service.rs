@@ -14,7 +14,7 @@ use rookery_engine::domain::catalog::{Catalog, Command, OutputChange, Rejection,
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::queue::QueueId;
 use rookery_engine::store::queues::QueueError;
-use rookery_engine::store::wire::FORMAT_4;
+use rookery_engine::store::wire::{FORMAT_4, FORMAT_5};
 use rookery_proto::rookery::node::v1::{OutputReports, output_reports};
 use rookery_proto::rookery::outputs::v1::{NodeTest, PreviewResponse};
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -131,7 +131,9 @@ impl Outputs {
             })
         };
         environment.catalog.until_writable(&put(output.clone())).await?;
-        if plan.needs_format_4 {
+        if plan.needs_format_5 {
+            environment.catalog.until_format("output settings that are new in release 0.5", FORMAT_5).await?;
+        } else if plan.needs_format_4 {
             environment.catalog.until_format("output settings that are new in release 0.4", FORMAT_4).await?;
         }
         if let Some(secrets) = plan.secrets.as_ref().filter(|_| is_real) {

@@ -15,6 +15,10 @@ impl TargetKeys {
 }
 
 impl Definition {
+    pub fn needs_format_5(&self) -> bool {
+        self.target.needs_format_5() || self.expressions().any(|(_, expression)| expression.format >= 5)
+    }
+
     pub fn needs_format_4(&self) -> bool {
         let has_new_target_key = match &self.target {
             TargetKeys::Http(http) => http.method.is_some() || http.oauth.is_some() || http.proxy.is_some(),
