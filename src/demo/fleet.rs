@@ -88,7 +88,7 @@ impl DemoFleet {
         let (registry_password, valve_password) = (generate::password(), generate::password());
         let (thermometer_certificate, thermometer_key, pem) = self_signed(data_dir, "thermometer")?;
 
-        let request = json!({"folder_id": "demo", "name": "greenhouse", "password": &*registry_password});
+        let request = json!({"folder_id": client.folder_id().await?, "name": "greenhouse", "password": &*registry_password});
         let registry = id_of(&client.change(REGISTRIES, "Create", request, false).await?);
         let request = json!({
             "registry_id": registry, "name": "thermometer",
@@ -129,7 +129,7 @@ impl DemoFleet {
 
     /// Example commands for the user to run in another terminal.
     pub fn commands_to_paste(&self, data_dir: &Path, mqtts: SocketAddr, api: SocketAddr) -> String {
-        let Self { registry, registry_password, thermometer, valve, valve_password, sprinkler, .. } = self;
+        let Self { registry, registry_password, thermometer, valve, valve_password, .. } = self;
         let Terminal { rookery, files, preparation } = Terminal::new(data_dir);
         let file =
             |path: &Path| files.join(path.strip_prefix(data_dir).unwrap_or(path)).display().to_string();
@@ -149,13 +149,15 @@ impl DemoFleet {
              \n  # the backend sends the valve a command\n  \
              mosquitto_pub {server} -u {registry} -P '{registry_password}' -q 1 -t '$devices/{valve}/commands/open' -m 40\n\
              \n  # queue a command until the sprinkler wakes, and print the reply\n  \
-             {rookery} command send {sprinkler} -m water --reply --wait 60s {node}\n\
+             {rookery} command send sprinkler -m water --reply --wait 60s {node}\n\
              \n  # make the sprinkler wake every 5 s; its twin is in sync once it has applied the config\n  \
-             {rookery} twin set {sprinkler} '{{\"interval\": 5}}' {node}\n  \
-             {rookery} twin get {sprinkler} {node}\n\
+             {rookery} twin set sprinkler '{{\"interval\": 5}}' {node}\n  \
+             {rookery} twin get sprinkler {node}\n\
+             \n  # with these variables, rookery needs no connection flags, as in the operator's commands above\n  \
+             export ROOKERY_DATA_DIR={data_dir} ROOKERY_ENDPOINT={api}\n\
              \n  # the management API\n  \
-             {rookery} device find --registry-id {registry} --where 'state.temperature > 22' {node}\n  \
-             {rookery} device list --registry-id {registry} {node}\n"
+             {rookery} device find --where 'state.temperature > 22' {node}\n  \
+             {rookery} device list {node}\n"
         )
     }
 }

@@ -142,7 +142,7 @@ fn client_arguments(config: &Config, api: SocketAddr) -> ClientArguments {
         ca_file: None,
         tls_name: None,
         data_dir: Some(config.node.data_dir.clone()),
-        folder_id: Some("demo".into()),
+        folder_id: None,
         format: Format::Text,
         retry: 3,
         stale: false,

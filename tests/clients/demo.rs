@@ -84,6 +84,15 @@ fn printed_lines_work_in_another_terminal() {
     let devices = pasted(last.trim());
     assert!(devices.contains("thermometer") && devices.contains("valve"), "{devices}");
 
+    // Regression: the fleet was in the folder `demo`, where the operator's commands did not look.
+    let variables = of("export ")[0].trim_start_matches("export ");
+    let commands = of("operator     rookery ");
+    assert_eq!(commands.len(), 2, "a twin and a command");
+    for command in commands {
+        pasted(&format!("env {variables} {}", command.trim_start_matches("operator")));
+    }
+    assert!(pasted(&format!("env {variables} rookery registry list")).contains("greenhouse"));
+
     let data = last.split_whitespace().skip_while(|word| *word != "--data-dir").nth(1);
     let data = Path::new(data.expect("the line names the data directory")).to_owned();
     assert!(data.exists());
