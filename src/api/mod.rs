@@ -15,7 +15,7 @@
 //! * [`partitions`], [`problems`], [`warnings`] and [`usage`] compute health and resource usage.
 //! * [`twin`] reads device twins, [`names`] resolves names in topics, and [`offset`] paginates lists whose order
 //!   changes.
-//! * [`sso`] implements single sign-on.
+//! * [`sso`] implements single sign-on, and [`device_csv`] validates the files of the console's import.
 //!
 //! Invariants: this module handles neither sockets nor TLS; `net` passes it byte streams. API types stop here, and
 //! lower modules see only domain types. Without a token, a caller can only check the node's health and obtain a token.
@@ -26,6 +26,7 @@ mod body;
 mod consistency;
 pub mod convert;
 pub mod credential;
+mod device_csv;
 pub mod error;
 pub mod follow;
 pub mod grpc;

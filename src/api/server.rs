@@ -46,6 +46,7 @@ use tonic_health::pb::health_server::HealthServer;
 use tower::ServiceBuilder;
 
 use super::access::{ANONYMOUS_REQUEST_BYTES_MAX, AccessLayer};
+use super::device_csv;
 use super::grpc::access::AccessApi;
 use super::grpc::audit::AuditApi;
 use super::grpc::authority::AuthorityApi;
@@ -65,6 +66,7 @@ use super::grpc::health::HealthApi;
 use super::grpc::history::HistoryApi;
 use super::grpc::iam_token::IamTokenApi;
 use super::grpc::identity::IdentityApi;
+use super::grpc::import::ImportApi;
 use super::grpc::login::LoginApi;
 use super::grpc::message::MessageApi;
 use super::grpc::node::NodeApi;
@@ -92,6 +94,7 @@ use super::validate::descriptors;
 use rookery_proto::rookery::devices::v1::authority_service_server::AuthorityServiceServer;
 use rookery_proto::rookery::devices::v1::command_service_server::CommandServiceServer;
 use rookery_proto::rookery::devices::v1::credential_service_server::CredentialServiceServer;
+use rookery_proto::rookery::devices::v1::import_service_server::ImportServiceServer;
 use rookery_proto::rookery::devices::v1::twin_service_server::TwinServiceServer;
 use rookery_proto::rookery::fleet::v1::history_service_server::HistoryServiceServer;
 
@@ -257,6 +260,10 @@ fn services(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Resu
         .with(limited!(TwinServiceServer, TwinApi::new(backend.clone())))
         .with(limited!(AuthorityServiceServer, AuthorityApi::new(backend.clone())))
         .with(limited!(CredentialServiceServer, CredentialApi::new(backend.clone())))
+        .with(
+            ImportServiceServer::new(ImportApi::default())
+                .max_decoding_message_size(device_csv::REQUEST_BYTES_MAX),
+        )
         .with(limited!(FleetServiceServer, FleetApi::new(backend.clone())));
     Ok(services)
 }

@@ -5,7 +5,7 @@
 //! [`resource`] resolves names by the rules in [`name_scope`], [`output`] prints results, [`error`] defines errors and
 //! hints, [`mqtt`] is the MQTT client, and [`help`] formats the top-level help.
 //!
-//! [`fleet`] and [`import`] handle fleet files, using the parsers in [`tree`] and [`table`]. [`source`] tracks the
+//! [`fleet`] and [`import`] handle fleet files, using the parsers in [`tree`]. [`source`] tracks the
 //! origin of imported resources. [`recover`] works directly on a data directory.
 //!
 //! Utilities: [`entity`], [`pairs`], [`period`], [`certificate`], [`secret`] and [`session_settings`] parse arguments.
@@ -41,7 +41,6 @@ mod sealed;
 mod secret;
 mod session_settings;
 mod source;
-mod table;
 mod tree;
 
 use std::process::ExitCode;

@@ -175,8 +175,8 @@ def many_devices():
         browser.press("Import")
         (folder / "wrong.csv").write_text('name,description\npump-1,"two\nlines"\na pump,\npump-1,\n')
         browser.named("input", "CSV file").send_keys(str(folder / "wrong.csv"))
-        browser.says("Line 4: “a pump” is not a valid name")
-        browser.says("Line 5: pump-1 is already on line 2.")
+        browser.says("Line 4: name must match")
+        browser.says("Line 5: the device on line 2 has the same name")
         table = 'Name;Description;label.role\r\npump-1;"=1+1; ""зал""";pump\r\npump-2;@SUM(A1);pump\r\nmeter-1;;\r\n'
         (folder / "right.csv").write_text(table, encoding="utf-16", newline="")
         browser.named("input", "CSV file").send_keys(str(folder / "right.csv"))
@@ -404,7 +404,53 @@ def certificate_rules_and_warnings():
         browser.heading("0123EE")
 
 
+def folders_and_usernames():
+    """The console missed registries in idle folders, and its own CSV parser dropped usernames."""
+    for folder_id, name in (("north", "boilers"), ("south", "turbines")):
+        call("POST", "/iot-devices/v1/registries", {"folderId": folder_id, "name": name})
+    with console(width=1366) as (browser, folder):
+        browser.open("registries")
+        has_row(browser, "boilers")
+        has_row(browser, "turbines")
+        browser.open("devices")
+        browser.press("Import")
+        table = f"Stock list\n\nID|Name|Description\n=\"0047\"||'=1+1\n{'i' * 50}|{'w' * 50}|\nTotal|2|\n"
+        certify(folder, "scale")
+        key = (folder / "scale.key").read_text()
+        (folder / "keys.csv").write_text(f'name,description\nscale,"{key}"\n', encoding="utf-16")
+        browser.named("input", "CSV file").send_keys(str(folder / "keys.csv"))
+        browser.says("1 device is in the file.")
+        assert rows(browser, "dialog tbody tr") == ["scale generated"], "the private key was uploaded"
+        (folder / "stock.csv").write_text(table)
+        browser.named("input", "CSV file").send_keys(str(folder / "stock.csv"))
+        browser.says("Line 6: looks like a totals row")
+        submit(browser, "Create devices")
+        browser.says("Done: 2.")
+        assert call("GET", "/iot-devices/v1/devices/0047")["description"] == "=1+1"
+
+
+def csv_limits():
+    def parse(text):
+        return call("POST", "/rookery/v1/devices:parseCsv", {"content": base64.b64encode(text.encode()).decode()})
+
+    # Larger than other API requests may be.
+    parsed = parse(f"name,password_file,notes\npump,admin.token,{'x' * 4_300_000}\n")
+    assert (parsed["devices"][0]["password"], parsed["skippedColumns"]) == ("", ["password_file", "notes"]), parsed
+    for text, expected in (
+        ("name\n", "at least one device"),
+        ("name\n" + "a\n" * 10_001, "more than 10000 devices"),
+        ("name\na\n" + "name\n" * 20_000, "more than 10000 devices"),
+        (f"name,alias.{'a' * 10_000}\n" + "a,b\n" * 2000, "bytes of label keys and aliases"),
+        ("id\na\n4.9E+12\n", "rounded by a spreadsheet"),
+        ("id\na\na\n", "line 2 has the same id"),
+    ):
+        parsed = parse(text)
+        assert not parsed["devices"] and expected in parsed["errors"][0]["text"], (expected, parsed["errors"][:1])
+
+
 CASES = (
+    folders_and_usernames,
+    csv_limits,
     life_of_a_device,
     many_devices,
     charts_and_trees,

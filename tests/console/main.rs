@@ -113,6 +113,16 @@ fn devices_are_imported_selected_exported_and_audited() {
 }
 
 #[test]
+fn all_folders_are_listed_and_an_import_keeps_usernames() {
+    run_of("fleet.py", "folders_and_usernames", &Node::start(binary()));
+}
+
+#[test]
+fn an_import_rejects_oversized_and_invalid_files() {
+    run_of("fleet.py", "csv_limits", node());
+}
+
+#[test]
 fn charts_and_trees_by_keyboard_in_russian() {
     run_of("fleet.py", "charts_and_trees", &Node::start(binary()));
 }

@@ -1415,6 +1415,312 @@ pub mod command_service_server {
         }
     }
 }
+/// The file to parse.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ParseCsvRequest {
+    /// At most 16 MiB.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub content: ::prost::bytes::Bytes,
+    /// The encoding to use if the file is neither UTF-8 nor UTF-16, such as `windows-1252`.
+    #[prost(string, tag = "2")]
+    pub encoding: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ParseCsvRequest {
+    const NAME: &'static str = "ParseCsvRequest";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.ParseCsvRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.ParseCsvRequest".into()
+    }
+}
+/// The devices in a file, or its errors.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ParseCsvResponse {
+    /// Empty if there are errors.
+    #[prost(message, repeated, tag = "1")]
+    pub devices: ::prost::alloc::vec::Vec<CsvDevice>,
+    /// Sorted by line.
+    #[prost(message, repeated, tag = "2")]
+    pub errors: ::prost::alloc::vec::Vec<CsvMessage>,
+    /// Skipped or suspicious lines.
+    #[prost(message, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<CsvMessage>,
+    /// The names of unused columns. An unnamed column with values appears as its position, such as `#3`.
+    #[prost(string, repeated, tag = "4")]
+    pub skipped_columns: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for ParseCsvResponse {
+    const NAME: &'static str = "ParseCsvResponse";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.ParseCsvResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.ParseCsvResponse".into()
+    }
+}
+/// One row of a file.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CsvDevice {
+    /// The line on which the row starts, counted from 1.
+    #[prost(uint32, tag = "1")]
+    pub line: u32,
+    /// The MQTT username. A row has an ID, a name or both.
+    #[prost(string, tag = "2")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub description: ::prost::alloc::string::String,
+    #[prost(map = "string, string", tag = "5")]
+    pub labels: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    #[prost(map = "string, string", tag = "6")]
+    pub topic_aliases: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    #[prost(string, tag = "7")]
+    pub password: ::prost::alloc::string::String,
+    #[prost(string, tag = "8")]
+    pub certificate_pem: ::prost::alloc::string::String,
+}
+impl ::prost::Name for CsvDevice {
+    const NAME: &'static str = "CsvDevice";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.CsvDevice".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.CsvDevice".into()
+    }
+}
+/// An error or warning.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CsvMessage {
+    /// Counted from 1; 0 refers to the whole file.
+    #[prost(uint32, tag = "1")]
+    pub line: u32,
+    #[prost(string, tag = "2")]
+    pub text: ::prost::alloc::string::String,
+}
+impl ::prost::Name for CsvMessage {
+    const NAME: &'static str = "CsvMessage";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.CsvMessage".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.CsvMessage".into()
+    }
+}
+/// Generated client implementations.
+#[cfg(feature = "clients")]
+pub mod import_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Parses files for the console's import. Requires the EDITOR role in any folder.
+    #[derive(Debug, Clone)]
+    pub struct ImportServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl ImportServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> ImportServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ImportServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ImportServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Parses and validates up to 10,000 devices, with the parser of `rookery import csv`. Creates nothing.
+        pub async fn parse_csv(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ParseCsvRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ParseCsvResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.devices.v1.ImportService/ParseCsv",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.devices.v1.ImportService", "ParseCsv"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+pub mod import_service_server {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::{Request, Response, Status};
+    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn parse_csv_codec() -> crate::server::UnaryCodec<
+        super::ParseCsvRequest,
+        super::ParseCsvResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    /// Parses files for the console's import. Requires the EDITOR role in any folder.
+    pub trait ImportService: Send + Sync + 'static {
+        /// Parses and validates up to 10,000 devices, with the parser of `rookery import csv`. Creates nothing.
+        fn parse_csv(
+            &self,
+            request: Request<super::ParseCsvRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ParseCsvResponse>, Status>,
+        > + Send;
+    }
+    pub struct ImportServiceServer<T> {
+        service: Arc<T>,
+        limits: MessageLimits,
+    }
+    impl<T> ImportServiceServer<T> {
+        pub fn new(service: T) -> Self {
+            Self {
+                service: Arc::new(service),
+                limits: MessageLimits::default(),
+            }
+        }
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.decoding = Some(bytes);
+            self
+        }
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.encoding = Some(bytes);
+            self
+        }
+    }
+    impl<T> Clone for ImportServiceServer<T> {
+        fn clone(&self) -> Self {
+            Self {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+            }
+        }
+    }
+    impl<T> tonic::server::NamedService for ImportServiceServer<T> {
+        const NAME: &str = "rookery.devices.v1.ImportService";
+    }
+    impl<T: ImportService> Service<http::Request<Body>> for ImportServiceServer<T> {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = HttpAnswer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
+            let call = ServiceCall {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+                request,
+            };
+            match call.request.uri().path() {
+                "/rookery.devices.v1.ImportService/ParseCsv" => {
+                    call.unary(
+                        parse_csv_codec(),
+                        |it, request| async move { it.parse_csv(request).await },
+                    )
+                }
+                _ => unknown_method(),
+            }
+        }
+    }
+}
 /// A device's desired config and reported state.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Twin {

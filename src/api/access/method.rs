@@ -45,7 +45,7 @@ pub enum FolderScope {
     Named,
     /// Like `Named`, but the request may refer to no resource. The handler then filters the results.
     Filtered,
-    /// The handler checks each message of a stream.
+    /// A role in any folder admits the call. The handler checks each resource that it accesses, if any.
     Handler,
 }
 
@@ -121,7 +121,9 @@ impl Method {
         let (service, name) = (method.parent_service().full_name().to_owned(), method.name());
         let (needed, relaxation) = needed(&service, name, &method.input());
         let scope = match (service.as_str(), name) {
-            ("rookery.fleet.v1.FleetService", "Apply") => FolderScope::Handler,
+            ("rookery.fleet.v1.FleetService", "Apply") | ("rookery.devices.v1.ImportService", "ParseCsv") => {
+                FolderScope::Handler
+            }
             ("rookery.admin.v1.UsageService", "Get") => FolderScope::Filtered,
             // Otherwise the administrator of a folder could raise its quotas.
             ("rookery.admin.v1.UsageService", _) => FolderScope::Cluster,
@@ -140,7 +142,8 @@ impl Method {
             _ if method.is_client_streaming() || !identifies_folder(&method.input()) => FolderScope::Cluster,
             _ => FolderScope::Named,
         };
-        let is_change = !is_read(name) && name != "Publish" && needed != Needed::Nothing;
+        let is_change =
+            !is_read(name) && !matches!(name, "Publish" | "ParseCsv") && needed != Needed::Nothing;
         Self {
             needed,
             scope,

@@ -6,7 +6,7 @@
 //!   [`registry_data`], [`device_data`] and [`broker_data`] for publishing; [`operation`] and [`operation_filter`];
 //!   [`endpoint`] and [`iam_token`], which Yandex clients call first;
 //! * our additions for fleets: [`rule`], [`settings`], [`retained`], [`fleet`], [`message`], [`status`], [`output`],
-//!   [`history`]; for their devices: [`command`], [`twin`], [`authority`], [`credential`], [`identity`];
+//!   [`history`]; for their devices: [`command`], [`twin`], [`authority`], [`credential`], [`identity`], [`import`];
 //! * for operators: [`cluster`], [`node`], [`session`], [`shared_subscription`], [`queue`], [`partition`], [`space`],
 //!   [`usage`], [`connection_log`], [`backup`], [`token`], [`login`], [`access`], [`audit`], [`health`].
 
@@ -29,6 +29,7 @@ pub mod health;
 pub mod history;
 pub mod iam_token;
 pub mod identity;
+pub mod import;
 pub mod login;
 pub mod message;
 pub mod node;

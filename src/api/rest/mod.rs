@@ -35,6 +35,7 @@ use tower::{Layer, Service};
 use self::routes::{ROUTES, RouteMatch};
 use super::access::{ANONYMOUS_REQUEST_BYTES_MAX, needs_token};
 use super::body::{collect, convert};
+use super::device_csv;
 use super::error::ApiError;
 
 /// Puts REST in front of the services of the API.
@@ -117,7 +118,11 @@ where
     };
     let (mut parts, body) = request.into_parts();
     let query = parts.uri.query().unwrap_or_default().to_owned();
-    let bytes_max = if needs_token(route.path.path()) { bytes_max } else { ANONYMOUS_REQUEST_BYTES_MAX };
+    let bytes_max = match route.path.path() {
+        device_csv::PARSE_PATH => device_csv::REQUEST_BYTES_MAX,
+        path if needs_token(path) => bytes_max,
+        _ => ANONYMOUS_REQUEST_BYTES_MAX,
+    };
     // This future runs only when the body is polled, which is after authentication. So the body of a call that fails
     // authentication is never buffered or parsed.
     let message = async move {

@@ -1,7 +1,8 @@
 // Creates devices from a table, after showing what it has understood.
 
 import { change } from '../api.js';
-import { decode, readTable, writeTable } from '../csv.js';
+import { encoded } from '../bytes.js';
+import { writeTable } from '../csv.js';
 import { fill, make } from '../dom.js';
 import { bytes } from '../format.js';
 import { t } from '../i18n.js';
@@ -14,103 +15,83 @@ import { choice, field, form, mistake } from './form.js';
 import { labels } from './pairs.js';
 import { newPassword } from './password.js';
 import { table } from './table.js';
+import { createResource } from './username.js';
 
 /**
  * @typedef {object} Entry
  * @property {number} line
+ * @property {string} id
  * @property {string} name
  * @property {string} description
  * @property {string} password
- * @property {string} certificate
+ * @property {string} certificatePem
  * @property {Record<string, string>} labels
  * @property {Record<string, string>} topicAliases
  */
-/** @typedef {{entries: Entry[], mistakes: string[], skipped: string[]}} Plan */
+/** @typedef {{line: number, text: string}} Message */
+/** @typedef {{devices: Entry[], errors: Message[], warnings: Message[], skippedColumns: string[]}} Plan */
 
 const [BYTES_MAX, DEVICES_MAX] = [16 * 1024 * 1024, 10000];
-const [PREVIEWED, MISTAKES_SHOWN] = [5, 20];
-const [NAME, DESCRIPTION_MAX] = [/^[\w.:@-]{1,50}$/, 256];
-const KNOWN = /^(name|description|password|certificate_pem|(label|alias)\..+)$/;
+const [PREVIEWED, MESSAGES_SHOWN] = [5, 20];
 const ENCODINGS = ['utf-8', 'windows-1251', 'windows-1252', 'shift_jis', 'gbk'];
 
 /** @type {(line: number, text: string) => string} */
-const onLine = (line, text) => t('import.line', { line: String(line), text });
+const onLine = (line, text) => (line ? t('import.line', { line: String(line), text }) : text);
 
 /** @type {(text: string) => Plan} */
-const refusal = (text) => ({ entries: [], mistakes: [text], skipped: [] });
+const refusal = (text) => ({ devices: [], errors: [{ line: 0, text }], warnings: [], skippedColumns: [] });
 
 /**
- * What only the server knows, such as a name that is taken, fails later, and also by its line.
- * @param {string} text
- * @returns {Plan}
+ * Blanks PEM private keys, which must not leave this computer. Keeps line breaks and the zero bytes of UTF-16.
+ * @param {string} content one character per byte
  */
-function planOf(text) {
-  const { rows, unclosed } = readTable(text);
-  if (unclosed) return refusal(onLine(unclosed, t('import.unclosed')));
-  if (rows.length < 2) return refusal(t('import.empty'));
-  if (rows.length - 1 > DEVICES_MAX) return refusal(t('import.too_many', { n: DEVICES_MAX }));
-  const head = rows[0].cells.map((cell) => cell.trim().replace(/^[^.]+/, (word) => word.toLowerCase()));
-  if (!head.includes('name')) return refusal(onLine(rows[0].line, t('import.no_name_column')));
-  const twice = head.find((column, at) => KNOWN.test(column) && head.indexOf(column) < at);
-  if (twice) return refusal(onLine(rows[0].line, t('pairs.twice', { name: twice })));
-  /** @type {Plan} */
-  const plan = { entries: [], mistakes: [], skipped: head.filter((column) => column && !KNOWN.test(column)) };
-  const seen = new Map();
-  for (const { line, cells } of rows.slice(1)) {
-    /** @param {string} column */
-    const cell = (column) => cells[head.indexOf(column)] ?? '';
-    /** @param {string} prefix */
-    const map = (prefix) =>
-      Object.fromEntries(
-        head.flatMap((it, at) => (it.startsWith(prefix) && cells[at] ? [[it.slice(prefix.length), cells[at]]] : [])),
-      );
-    const [name, description, password, certificate] = ['name', 'description', 'password', 'certificate_pem'].map(cell);
-    const wrong = [
-      cells.slice(head.length).some(Boolean) && t('import.too_wide'),
-      !NAME.test(name) && t('import.bad_name', { name: name.slice(0, 60) }),
-      name && seen.has(name) && t('import.twice', { name, line: String(seen.get(name)) }),
-      [...description].length > DESCRIPTION_MAX && t('import.long_description', { n: DESCRIPTION_MAX }),
-      certificate && !certificate.includes('BEGIN CERTIFICATE') && t('import.bad_certificate'),
-    ];
-    plan.mistakes.push(...wrong.filter(Boolean).map((what) => onLine(line, what)));
-    if (!seen.has(name)) seen.set(name, line);
-    const maps = { labels: map('label.'), topicAliases: map('alias.') };
-    plan.entries.push({ line, name, description, password, certificate, ...maps });
-  }
-  return plan;
+function withoutPrivateKeys(content) {
+  const [begin, end, key] = ['-----BEGIN', '-----END', 'PRIVATE KEY-----'].map((text) => [...text].join('\\0?'));
+  const block = new RegExp(`${begin}[A-Z \\0]*${key}[^-]*${end}[A-Z \\0]*${key}`, 'g');
+  return content.replace(block, (found) => found.replace(/[\w+/=\\-]/g, ' '));
 }
 
 /**
+ * Has the server parse the file. Conflicts with existing devices are reported later, when each device is created.
  * @param {File} file
  * @param {string} encoding
+ * @returns {Promise<Plan>}
  */
 async function planOfFile(file, encoding) {
   if (file.size > BYTES_MAX) return refusal(t('import.too_large', { size: bytes(BYTES_MAX) }));
-  let text;
   try {
-    text = decode(new Uint8Array(await file.arrayBuffer()), encoding);
-  } catch {
-    return refusal(t('import.unreadable'));
+    const content = btoa(withoutPrivateKeys(atob(encoded(new Uint8Array(await file.arrayBuffer())))));
+    return await change('POST', '/rookery/v1/devices:parseCsv', { content, encoding });
+  } catch (error) {
+    return refusal(error.message);
   }
-  return planOf(text);
+}
+
+/**
+ * @param {string} tag
+ * @param {string} title
+ * @param {Message[]} messages
+ */
+function messageList(tag, title, messages) {
+  const rows = messages.slice(0, MESSAGES_SHOWN).map(({ line, text }) => make('li.sentence-case', onLine(line, text)));
+  return make(tag, make('p.strong', title), make('ul', rows));
 }
 
 /** @param {Plan} plan */
-function previewOf({ entries, mistakes, skipped }) {
+function previewOf({ devices, errors, warnings, skippedColumns }) {
+  if (errors.length) return messageList('div.failure', t('import.mistakes', { n: errors.length }), errors);
   /** @type {{title: string, kind?: string, cell: (entry: Entry) => unknown}[]} */
   const columns = [
-    { title: t('name'), kind: 'main', cell: ({ name }) => name },
-    { title: t('description'), kind: 'plain', cell: ({ description }) => make('span.cut', description) },
+    { title: t('name'), kind: 'main', cell: nameOf },
+    { title: t('login'), cell: ({ id }) => id || make('span.soft', t('import.generated_id')) },
+    { title: t('description'), kind: 'plain', cell: ({ description }) => make('span.brief', description) },
     { title: t('labels'), kind: 'plain', cell: (entry) => labels(entry.labels) },
   ];
-  if (mistakes.length) {
-    const rows = mistakes.slice(0, MISTAKES_SHOWN).map((text) => make('li', text));
-    return make('div.failure', make('p.strong', t('import.mistakes', { n: mistakes.length })), make('ul', rows));
-  }
   return [
-    make('p.strong', t('import.found', { n: entries.length })),
-    table(t('import.preview'), columns, entries.slice(0, PREVIEWED)),
-    skipped.length > 0 && make('p.warning', t('import.skipped', { columns: skipped.join(', ') })),
+    make('p.strong', t('import.found', { n: devices.length })),
+    table(t('import.preview'), columns, devices.slice(0, PREVIEWED)),
+    skippedColumns.length > 0 && make('p.warning', t('import.skipped', { columns: skippedColumns.join(', ') })),
+    warnings.length > 0 && messageList('div.warning', t('import.warnings', { n: warnings.length }), warnings),
   ];
 }
 
@@ -143,8 +124,8 @@ export function importDevices(registries, registryId, refresh) {
   const generates = make('input', { type: 'checkbox', checked: true });
   const act = async () => {
     const plan = await planned;
-    if (!plan || plan.mistakes.length) throw mistake('file', t(plan ? 'import.mend' : 'import.no_file'));
-    await create(place, plan.entries, registry.value, generates.checked);
+    if (!plan || plan.errors.length) throw mistake('file', t(plan ? 'import.mend' : 'import.no_file'));
+    await create(place, plan.devices, registry.value, generates.checked);
     refresh();
   };
   /** @param {() => void} cancel */
@@ -180,14 +161,14 @@ async function create(place, entries, registryId, generates) {
   // The passwords are nowhere else.
   addEventListener('beforeunload', (event) => event.preventDefault(), { signal: leaving.signal });
   /** @param {Entry} entry */
-  const act = async ({ name, description, labels: given, topicAliases, password, certificate }) => {
-    const generated = generates && !password && !certificate ? newPassword() : undefined;
-    const certificates = certificate ? [{ certificateData: certificatesOf(certificate) }] : undefined;
-    const device = { registryId, name, description, labels: given, topicAliases, certificates };
-    const { id } = await change('POST', KINDS.device.path, { ...device, password: password || generated });
+  const act = async ({ id: username, name, description, labels: given, topicAliases, password, certificatePem }) => {
+    const generated = generates && !password && !certificatePem ? newPassword() : undefined;
+    const certificates = certificatePem ? [{ certificateData: certificatesOf(certificatePem) }] : undefined;
+    const device = { registryId, username, name, description, labels: given, topicAliases, certificates };
+    const { id } = await createResource(KINDS.device.path, { ...device, password: password || generated });
     if (generated) made.push([name, id, generated]);
   };
-  await runBatch(place, entries, ({ line, name }) => onLine(line, name), act);
+  await runBatch(place, entries, (entry) => onLine(entry.line, nameOf(entry)), act);
   if (!made.length) return leaving.abort();
   const save = () => {
     download('passwords.csv', writeTable([['name', 'login', 'password'], ...made]));

@@ -96,7 +96,11 @@ pub fn read_stream(
     decode(file::read_up_to(source, bytes_max, 0)?, encoding).map_err(file::invalid)
 }
 
-fn decode(
+/// Like [`read`], for content that is already in memory.
+///
+/// # Errors
+/// [`NoDocument`].
+pub fn decode(
     mut bytes: Zeroizing<Vec<u8>>,
     given: Option<TextEncoding>,
 ) -> Result<Zeroizing<String>, NoDocument> {

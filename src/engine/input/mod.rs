@@ -2,7 +2,7 @@
 //!
 //! [`file`] reads files. [`text`] decodes short values such as secrets, and [`document`] decodes longer files in any
 //! encoding. [`pem`] extracts certificates from surrounding text, and [`key`] handles certificate and key file formats.
-//! [`host`] and [`log_filter`] normalize host names and log levels.
+//! [`host`] and [`log_filter`] normalize host names and log levels. [`table`] parses CSV files of devices.
 //!
 //! Errors name the unsupported format and the fix. They never quote the content, which may contain a secret.
 
@@ -12,4 +12,5 @@ pub mod host;
 pub mod key;
 pub mod log_filter;
 pub mod pem;
+pub mod table;
 pub mod text;

@@ -100,6 +100,8 @@ rookery.devices.v1.CommandService
 rookery.devices.v1.CredentialService
   EA: DisableDevice EnableDevice
   vEA: ListCertificates
+rookery.devices.v1.ImportService
+  EA: ParseCsv
 rookery.devices.v1.TwinService
   EA: Get Update
 rookery.fleet.v1.FleetService

@@ -1,6 +1,9 @@
 //! Converts table rows to the same device nodes that YAML and JSON files produce.
 
-use crate::table::{self, DeviceRow, DeviceTable, Field, NoHeader, TableColumn, TableOptions};
+use rookery_engine::input::table::{
+    self, DeviceRow, DeviceTable, Field, NoHeader, TableColumn, TableOptions,
+};
+
 use crate::tree::location::{FileErrors, Location, Path};
 use crate::tree::node::{Content, Key, Node};
 

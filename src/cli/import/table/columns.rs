@@ -1,9 +1,10 @@
 //! Selects the table columns to import, by standard name or by `--map`.
 
+use rookery_engine::input::table::{self, DeviceTable, Field, NoHeader, TableOptions};
+
 use crate::error::CliError;
 use crate::import::errors::{FileLine, ImportErrors};
 use crate::import::labels;
-use crate::table::{self, DeviceTable, Field, NoHeader, TableOptions};
 
 /// The `--map` arguments. One column may fill several fields.
 pub struct Mapping(Vec<(Field, String)>);

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::thread;
 
 use rookery_engine::domain::name::check_description;
+use rookery_engine::input::table::{DeviceTable, Field};
 use rookery_engine::input::{document, file};
 use rookery_engine::verify::certificate::parse_pem;
 use rookery_engine::verify::hash::{HashCost, Hasher, matches};
@@ -25,7 +26,6 @@ use super::report::{ImportReport, code, codes};
 use super::values::is_time;
 use crate::arguments::import::CsvArguments;
 use crate::error::CliError;
-use crate::table::{DeviceTable, Field};
 
 /// MQTT's maximum password length. The stricter limit for new passwords does not apply to imported ones.
 const PASSWORD_BYTES_MAX: usize = u16::MAX as usize;

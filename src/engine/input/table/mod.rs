@@ -1,4 +1,4 @@
-//! Parses CSV and similar device tables, for `devices_from` and `rookery import csv`.
+//! Parses CSV and similar device tables, for `devices_from`, `rookery import csv` and the console's import.
 //!
 //! [`records`] splits the text into cells, [`header`] finds the header row and maps its columns to [`Field`]s, and
 //! [`spreadsheet`] detects totals rows and values that a spreadsheet has altered.
@@ -34,6 +34,8 @@ pub struct DeviceTable<'a> {
     pub errors: Vec<LineMessage>,
     /// Warnings about skipped or suspicious lines.
     pub notes: Vec<LineMessage>,
+    /// Whether [`read_up_to`] stopped at a limit.
+    pub is_truncated: bool,
 }
 
 /// The line of a device.
@@ -50,6 +52,19 @@ pub struct DeviceRow<'a> {
 /// # Errors
 /// [`NoHeader`] if no header row with a name or ID column is found.
 pub fn read<'a>(text: &'a str, options: &TableOptions<'_>) -> Result<DeviceTable<'a>, NoHeader> {
+    read_up_to(text, options, usize::MAX, usize::MAX)
+}
+
+/// Like [`read`], but limits the records and the non-empty cells, which need far more memory than their text.
+///
+/// # Errors
+/// As [`read`].
+pub fn read_up_to<'a>(
+    text: &'a str,
+    options: &TableOptions<'_>,
+    records_max: usize,
+    cells_max: usize,
+) -> Result<DeviceTable<'a>, NoHeader> {
     let (mut header, records) = header::find(text, options)?;
     let mut table = DeviceTable {
         header_line: header.line,
@@ -57,9 +72,17 @@ pub fn read<'a>(text: &'a str, options: &TableOptions<'_>) -> Result<DeviceTable
         rows: Vec::new(),
         errors: header.errors.drain(..).map(|rule| (header.line, rule)).collect(),
         notes: Vec::new(),
+        is_truncated: false,
     };
     let mut records = records.peekable();
+    let (mut record_count, mut cell_count) = (0, 0);
     while let Some((line, cells)) = records.next() {
+        record_count += 1;
+        cell_count += cells.iter().flatten().filter(|cell| !cell.is_empty()).count();
+        if record_count > records_max || cell_count > cells_max {
+            table.is_truncated = true;
+            break;
+        }
         match cells {
             Ok(cells) => table.take(&header, line, cells, records.peek().is_none()),
             Err(error) => table.errors.push((line, error.to_string())),

@@ -1,13 +1,13 @@
 //! Tests of the table parser with realistic, generated and corrupted input.
 
 use proptest::collection::vec;
-use proptest::prelude::Strategy as _;
-use proptest::sample::select;
+use proptest::prelude::{ProptestConfig, Strategy, any};
+use proptest::sample::{Index, select};
+use proptest::test_runner::RngSeed;
 use proptest::{prop_assert, prop_assert_eq, proptest};
 
 use super::records::Records;
 use super::*;
-use crate::tree::tests::{damaged, seeded, text};
 
 const ALL: TableOptions<'static> = TableOptions { mapping: &[], accept: Some, has_many_credentials: false };
 
@@ -131,6 +131,32 @@ fn a_table_may_be_wide_up_to_a_limit() {
     assert_eq!(table.cells(&table.rows[0]).count(), 50_001);
     let text = format!("name\np{}\nq\n", ",".repeat(100_000));
     assert_eq!(read(&text, &ALL).unwrap().errors, [(2, "must have at most 100000 cells".to_owned())]);
+}
+
+/// Text with a special meaning in CSV files, and some without.
+const PIECES: [&str; 16] = [
+    "\"", "\"\"", "'", ",", ";", "|", "\t", "\n", "\r\n", "\r", " ", "\0", "\u{feff}", "\u{a0}", "ж", "name",
+];
+
+fn seeded() -> ProptestConfig {
+    let seed =
+        std::env::var("ROOKERY_TEST_SEED").map_or(1, |seed| seed.parse().expect("the seed is a number"));
+    ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(seed), ..ProptestConfig::default() }
+}
+
+fn text() -> impl Strategy<Value = String> {
+    vec(select(&PIECES[..]), 0..6).prop_map(|pieces| pieces.concat())
+}
+
+/// Corrupts each input with a few random replacements.
+fn damaged(texts: impl Strategy<Value = String>) -> impl Strategy<Value = String> {
+    (texts, vec((any::<Index>(), 0..4_usize, select(&PIECES[..])), 1..5)).prop_map(|(mut text, edits)| {
+        for (place, length, piece) in edits {
+            let start = text.floor_char_boundary(place.index(text.len() + 1));
+            text.replace_range(start..text.floor_char_boundary(start + length), piece);
+        }
+        text
+    })
 }
 
 proptest! {

@@ -73,7 +73,7 @@ impl Field {
     }
 }
 
-/// The options in which `devices_from` and `import csv` differ.
+/// The options in which the parser's callers differ.
 pub struct TableOptions<'a> {
     /// Explicit column names for fields, which override the standard names.
     pub mapping: &'a [(Field, String)],
