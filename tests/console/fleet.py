@@ -228,13 +228,14 @@ def many_devices():
 
         browser.press("Audit log")
         browser.says("Page 1")
-        assert len(rows(browser, ".log > li")) == 50
+        assert len(rows(browser)) == 50
         browser.press("Next")
-        browser.says("changes in one call: create device × 60")
+        browser.says("create device × 60")
+        browser.says("61 changes in one call")
         browser.write("Resource", "pump-2")
         browser.write("Action", "create device" + Keys.ENTER)
-        browser.wait(lambda: len(rows(browser, ".log > li")) == 1, "one record")
-        browser.says("create device pump-2")
+        browser.wait(lambda: len(rows(browser)) == 1, "one record")
+        assert rows(browser, "td")[2:5] == ["create device", "pump-2", "OK"], rows(browser)
 
 
 def charts_and_trees():
@@ -427,6 +428,13 @@ def folders_and_usernames():
         submit(browser, "Create devices")
         browser.says("Done: 2.")
         assert call("GET", "/iot-devices/v1/devices/0047")["description"] == "=1+1"
+        submit(browser, "Done")
+        # One long name or ID made every row wrap.
+        has_row(browser, "www")
+        heights = browser.script("return [...document.querySelectorAll('main tr')].map((row) => row.offsetHeight)")
+        assert max(heights) < 50, heights
+        assert rows(browser, "#nav ul[aria-label=Fleet] a") == ["Devices", "Registries", "Broker namespaces"]
+        looks_right(browser)
 
 
 def csv_limits():

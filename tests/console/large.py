@@ -79,7 +79,7 @@ def pages(registry: str, device: str) -> list[tuple[str, str]]:
         (f"registries/{registry}", ".area text"),
         ("messages", ".feed li"),
         ("topics", ".tree ul summary"),
-        ("audit", ".log li"),
+        ("audit", "tbody tr"),
         *[(name, "h1") for name in ("brokers", "sessions", "groups", "outputs", "refused", "certificates")],
         ("cluster", ".nodes article"),
         ("access", "tbody tr"),

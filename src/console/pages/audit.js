@@ -11,6 +11,7 @@ import { deviceNames } from '../parts/names.js';
 import { failure } from '../parts/notice.js';
 import { pager } from '../parts/pager.js';
 import { keepingFocus } from '../parts/poll.js';
+import { empty, table } from '../parts/table.js';
 import { link, note } from '../router.js';
 
 /**
@@ -28,7 +29,7 @@ import { link, note } from '../router.js';
  * @property {number} code
  * @property {number} leftOut
  */
-/** @typedef {{first: Entry[], deeds: Map<string, number>, count: number, failed: number, node?: HTMLElement}} Call */
+/** @typedef {{first: Entry[], deeds: Map<string, number>, count: number, failed: number, isOpen?: boolean}} Call */
 /** @typedef {{token: string, skip: number}} Place A page may begin within an answer. */
 
 const [ROWS, READ_MAX, READS_MAX, FOLDED_SHOWN] = [50, 1000, 200, 10];
@@ -40,7 +41,7 @@ const START = { token: '', skip: 0 };
 /** @param {{query: URLSearchParams, signal: AbortSignal}} page */
 export async function audit({ query, signal }) {
   let wanted = Object.fromEntries(FILTERS.map((key) => [key, query.get(key) ?? '']));
-  const [list, foot] = [make('ul.log'), make('div')];
+  const [list, foot] = [make('div.stack.audit'), make('div')];
   let reading = new AbortController();
   /** @param {Place[]} trail */
   const show = async (trail) => {
@@ -50,8 +51,8 @@ export async function audit({ query, signal }) {
     const pages = readPage(wanted, trail.at(-1), both);
     /** @param {IteratorResult<Found, Found>} step */
     const draw = ({ value: { calls, next, silentNodes }, done }) => {
-      const rows = calls.map((call) => (call.node = callRow(call)));
-      fill(list, silent(silentNodes), rows, done && !rows.length && make('li.soft', t('audit.none')));
+      const content = calls.length ? table(t('nav.audit'), columns(), calls) : done && empty(t('audit.none'), '');
+      fill(list, silentNodes.length > 0 && make('ul', silent(silentNodes)), content);
       keepingFocus(() => fill(foot, done ? pager(trail, next, turn) : make('p.hint', t('audit.reading'))));
       if (done) nameDevices(list, both);
       return done;
@@ -94,7 +95,8 @@ export async function audit({ query, signal }) {
     make('p.lead', t('audit')),
     filters,
     wanted.requestId && make('p', t('audit.one_call'), ' ', make('a', { href: link('audit') }, t('audit.all_calls'))),
-    make('section.card', list, foot),
+    list,
+    foot,
   );
 }
 
@@ -186,33 +188,46 @@ async function nameDevices(list, signal) {
   for (const node of bare) node.textContent = names.get(node.title) ?? node.title;
 }
 
-/** @param {Entry} record */
-const what = (record) => [
-  deed(record.eventType),
-  ' ',
-  resource(record),
-  record.error && ` ${record.error}`,
-  record.leftOut > 0 && make('span.soft', ` ${t('audit.left_out', { n: record.leftOut })}`),
-];
+/** @param {Call} call */
+function subjectCell({ first: [{ subjectName, subjectId, person }] }) {
+  const identity = person && [person.issuer, person.subject, person.email].filter((it) => it && it !== subjectName);
+  const name = subjectName || subjectId || t('audit.unknown');
+  return make('span', name, identity && make('span.soft', ` (${identity.join(', ')})`));
+}
 
 /** @param {Call} call */
-function callRow({ first, deeds, count, failed, node }) {
-  const [{ at, subjectName, subjectId, person, address, requestId }] = first;
-  const identity = person && [person.issuer, person.subject, person.email].filter((it) => it && it !== subjectName);
-  const who = [make('span.strong', subjectName || subjectId || t('audit.unknown')), ' '];
-  if (identity) who.push(make('span.soft', `(${identity.join(', ')}) `));
-  const where = address && make('span.soft', ` ${address}`);
-  /** @param {HTMLElement} content */
-  const row = (content) => make(`li${failed ? '.warn' : ''}`, make('span.soft', when(at)), content);
-  if (count === 1) return row(make('span', who, what(first[0]), where));
-  const counted = [...deeds].map(([type, n]) => t('audit.times', { what: deed(type), n })).join(', ');
-  return row(
-    make(
-      'details',
-      { open: Boolean(node?.querySelector('details[open]')) },
-      make('summary', who, t('audit.folded', { n: count }), ': ', counted, where),
-      first.map((record) => make('p', what(record))),
-      count > first.length && make('a', { href: link('audit', { requestId }) }, t('audit.show_all', { n: count })),
+const actionCell = ({ deeds, count }) =>
+  [...deeds].map(([type, n]) => (count > 1 ? t('audit.times', { what: deed(type), n }) : deed(type))).join(', ');
+
+/** @param {Call} call */
+function resourceCell(call) {
+  const { first, count } = call;
+  if (count === 1) return first[0].resourceId && resource(first[0]);
+  const all = link('audit', { requestId: first[0].requestId });
+  return make(
+    'details',
+    { open: call.isOpen, ontoggle: (/** @type {ToggleEvent} */ event) => (call.isOpen = event.newState === 'open') },
+    make('summary', t('audit.folded', { n: count })),
+    first.map((record) =>
+      make('p', deed(record.eventType), ' ', resource(record), record.error && `: ${record.error}`),
     ),
+    count > first.length && make('a.link', { href: all }, t('audit.show_all', { n: count })),
   );
 }
+
+/** @param {Call} call */
+function resultCell({ first: [{ error, leftOut }], count, failed }) {
+  if (!failed) return t('audit.succeeded');
+  const omitted = leftOut > 0 && make('span.soft', ` ${t('audit.left_out', { n: leftOut })}`);
+  return make('span.failed', count > 1 ? t('batch.failed', { n: failed }) : error, omitted);
+}
+
+/** @returns {{title: string, kind?: string, cell: (call: Call) => unknown}[]} */
+const columns = () => [
+  { title: t('audit.time'), kind: 'plain.whole.soft', cell: ({ first }) => when(first[0].at) },
+  { title: t('audit.subject'), cell: subjectCell },
+  { title: t('action'), kind: 'plain.strong', cell: actionCell },
+  { title: t('audit.resource'), cell: resourceCell },
+  { title: t('audit.result'), cell: resultCell },
+  { title: t('audit.address'), cell: ({ first }) => first[0].address },
+];

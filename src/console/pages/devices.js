@@ -317,13 +317,13 @@ const deviceTable = (found, view) =>
         cell: (each) => [
           view.selection?.boxes.get(each),
           make(`span.dot.${each.online ? 'good' : 'off'}`),
-          make('a', { href: pageOf('device', each.id) }, nameOf(each)),
+          make('a.device-name', { href: pageOf('device', each.id), title: nameOf(each) }, nameOf(each)),
           each.disabled && make('span.label.bad', t('device.disabled')),
         ],
       },
       {
         ...view.sortable('PRESENCE'),
-        kind: 'plain',
+        kind: 'plain.whole',
         cell: ({ online, since, presenceUnknown }) => [
           t(presenceUnknown ? 'unknown' : online ? 'online' : since ? 'offline' : 'never'),
           since && make('span.soft', ' · ', howLong(since)),
@@ -338,7 +338,7 @@ const deviceTable = (found, view) =>
       {
         title: 'ID',
         kind: 'wide',
-        cell: ({ id }) => make('span.id', make('code', id), copyButton(id, t('copy_id', { id }))),
+        cell: ({ id }) => make('span.id', make('code.cut', { title: id }, id), copyButton(id, t('copy_id', { id }))),
       },
     ],
     found,

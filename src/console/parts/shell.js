@@ -28,25 +28,46 @@ function nextTheme(button) {
 
 const themeText = () => t(`theme.${document.documentElement.dataset.theme}`);
 
+/** The menu's groups, each with the pages that the caller may open. The first group has no heading. */
 function pages() {
-  return [
-    ['', 'overview', true],
-    ['devices', 'devices', true],
-    ['registries', 'registries', true],
-    ['brokers', 'brokers', true],
-    ['messages', 'messages', mayEdit()],
-    ['topics', 'topics', mayEdit()],
-    ['sessions', 'sessions', true],
-    ['groups', 'groups', true],
-    ['outputs', 'outputs', true],
-    ['refused', 'refused', maySeeCluster()],
-    ['certificates', 'certificates', true],
-    ['usage', 'usage', true],
-    ['cluster', 'cluster', maySeeCluster()],
-    ['access', 'access', mayAdminister()],
-    ['identities', 'identities', mayAdminister()],
-    ['audit', 'audit', mayAdminister()],
-  ].filter(([, , allowed]) => allowed);
+  const groups = {
+    '': [['', 'overview', true]],
+    fleet: [
+      ['devices', 'devices', true],
+      ['registries', 'registries', true],
+      ['brokers', 'brokers', true],
+    ],
+    data: [
+      ['messages', 'messages', mayEdit()],
+      ['topics', 'topics', mayEdit()],
+      ['outputs', 'outputs', true],
+    ],
+    clients: [
+      ['sessions', 'sessions', true],
+      ['groups', 'groups', true],
+      ['refused', 'refused', maySeeCluster()],
+    ],
+    security: [
+      ['certificates', 'certificates', true],
+      ['access', 'access', mayAdminister()],
+      ['identities', 'identities', mayAdminister()],
+      ['audit', 'audit', mayAdminister()],
+    ],
+    system: [
+      ['cluster', 'cluster', maySeeCluster()],
+      ['usage', 'usage', true],
+    ],
+  };
+  return Object.entries(groups).map(([group, entries]) => [group, entries.filter(([, , allowed]) => allowed)]);
+}
+
+/** @param {[string, [string, string, boolean][]]} group */
+function menuGroup([group, entries]) {
+  const title = group ? t(`nav.group.${group}`) : undefined;
+  const items = entries.map(([path, name]) =>
+    make('li', make('a', { href: `#/${path}`, 'data-page': path }, icon(name), t(`nav.${name}`))),
+  );
+  return make('li', title && make('p', { 'aria-hidden': 'true' }, title), make('ul', { 'aria-label': title }, items));
 }
 
 /** The language switch, also for the page that signs in. */
@@ -112,12 +133,7 @@ export function frame(shell) {
     mark();
   });
   const showCaller = () => {
-    fill(
-      links,
-      pages().map(([path, name]) =>
-        make('li', make('a', { href: `#/${path}`, 'data-page': path }, icon(name), t(`nav.${name}`))),
-      ),
-    );
+    fill(links, pages().map(menuGroup));
     fill(who, signedIn());
     mark();
   };
