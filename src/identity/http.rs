@@ -8,11 +8,10 @@ use bytes::Bytes;
 use hyper::Method;
 use hyper::header::{ACCEPT, HeaderMap, HeaderValue};
 use rookery_egress::Egress;
-use rookery_egress::dial::{TargetDialer, TargetTls};
 use rookery_egress::secrets::Secrets;
-use rookery_egress::settings::connection::TlsKeys;
+use rookery_egress::settings::connection::{ProxyKeys, TlsKeys};
 use rookery_egress::url::TargetUrl;
-use rookery_egress::web::WebClient;
+use rookery_egress::web::{WebClient, WebSettings};
 use rookery_engine::domain::identity::IdentityEndpoint;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -101,7 +100,8 @@ pub(crate) async fn within<T>(
 pub(crate) fn secure_url(endpoint: &IdentityEndpoint, text: &str) -> Result<TargetUrl, ProviderError> {
     let url = TargetUrl::try_from(text.to_owned()).map_err(ProviderError)?;
     let is_secure = url.scheme() == "https" || url.is_secure() && endpoint.url.starts_with("http://");
-    if is_secure { Ok(url) } else { Err(ProviderError::new("must use HTTPS")) }
+    let is_allowed = is_secure || endpoint.allows_plain_http && url.scheme() == "http";
+    if is_allowed { Ok(url) } else { Err(ProviderError::new("must use HTTPS")) }
 }
 
 /// A client of one URL of a source.
@@ -119,21 +119,23 @@ impl ProviderConnection {
         answer_bytes_max: usize,
     ) -> Result<Self, ProviderError> {
         // Fetching keys must keep working if only the OAuth client secret cannot be decrypted, as after a restore.
-        let secrets = match endpoint.certificate {
+        let proxy_username = endpoint.proxy.as_ref().and_then(|proxy| proxy.username.as_ref());
+        let secrets = match endpoint.certificate.as_ref().or(proxy_username) {
             Some(_) => open_secrets(egress, endpoint).await.map_err(ProviderError::new)?,
             None => Secrets::default(),
         };
         let url = secure_url(endpoint, url)?;
         let is_same_host = secure_url(endpoint, &endpoint.url)?.address.host == url.address.host;
-        let configure = if is_same_host { TargetTls::new } else { TargetTls::for_other_host };
-        let tls = (url.scheme() == "https").then(|| configure(&TlsKeys::from(endpoint), &secrets));
-        let dialer =
-            TargetDialer { tls: tls.transpose().map_err(ProviderError::new)?, ..egress.dialer(true) };
+        let proxy = endpoint.proxy.as_ref().map(ProxyKeys::try_from).transpose().map_err(ProviderError)?;
         headers.entry(ACCEPT).or_insert(HeaderValue::from_static("application/json"));
-        Ok(Self {
-            web: WebClient::new(&url, headers, dialer, None).reading_up_to(answer_bytes_max),
-            answer_bytes_max,
-        })
+        let settings = WebSettings {
+            dialer: &egress.dialer(true),
+            tls: &TlsKeys::from(endpoint),
+            proxy: proxy.as_ref(),
+            secrets: &secrets,
+        };
+        let web = settings.related_client(&url, headers, is_same_host).map_err(ProviderError::new)?;
+        Ok(Self { web: web.reading_up_to(answer_bytes_max), answer_bytes_max })
     }
 
     /// The caller sets the deadline.

@@ -28,6 +28,7 @@ cases!(kafka_settings in kafka_settings {
     broker_namespace_needs_a_key,
 });
 cases!(connecting in connecting { pinned_certificates, oauth, proxy, secret_url });
+cases!(identity_connections in identity_connections { proxy_and_plain_http, new_settings_wait_for_format_5 });
 
 cases!(tables in tables {
     unique_keys(postgres),

@@ -2,7 +2,7 @@
 /// An issuer. Its fields are the keys of a fleet file; docs/reference/identity.md describes them.
 ///
 /// A secret is sent as `{"value": "…"}` and shown as `{"set": true}`. Sending `{"set": true}` or `{"keep": true}`
-/// keeps the stored secret, unless `url` or `tls.server_name` changes.
+/// keeps the stored secret, unless `url`, `proxy.url` or `tls.server_name` changes.
 #[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct Issuer {
@@ -15,6 +15,7 @@ pub struct Issuer {
     #[prost(message, optional, tag = "3")]
     pub jwks: ::core::option::Option<::prost_types::Value>,
     /// `{"ca": {"pem": "…"}, "certificate": {"pem": "…"}, "key": SECRET, "server_name": "…"}`; each part is optional.
+    /// `false` allows an `<http://`> URL that is not on loopback.
     #[prost(message, optional, tag = "4")]
     pub tls: ::core::option::Option<::prost_types::Value>,
     #[prost(message, repeated, tag = "5")]
@@ -27,6 +28,8 @@ pub struct Issuer {
     /// Set by the server.
     #[prost(message, optional, tag = "8")]
     pub status: ::core::option::Option<issuer::Status>,
+    #[prost(message, optional, tag = "9")]
+    pub proxy: ::core::option::Option<HttpProxy>,
 }
 /// Nested message and enum types in `Issuer`.
 pub mod issuer {
@@ -172,6 +175,28 @@ impl ::prost::Name for Issuer {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.identity.v1.Issuer".into()
+    }
+}
+/// The HTTP proxy for all requests to an issuer or authenticator.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HttpProxy {
+    /// `<http://HOST:PORT`.>
+    #[prost(string, tag = "1")]
+    pub url: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub username: ::prost::alloc::string::String,
+    /// A secret.
+    #[prost(message, optional, tag = "3")]
+    pub password: ::core::option::Option<::prost_types::Value>,
+}
+impl ::prost::Name for HttpProxy {
+    const NAME: &'static str = "HttpProxy";
+    const PACKAGE: &'static str = "rookery.identity.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.identity.v1.HttpProxy".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.identity.v1.HttpProxy".into()
     }
 }
 /// Names an issuer.
@@ -684,6 +709,8 @@ pub struct Authenticator {
     /// Set by the server.
     #[prost(message, optional, tag = "12")]
     pub created_at: ::core::option::Option<::prost_types::Timestamp>,
+    #[prost(message, optional, tag = "13")]
+    pub proxy: ::core::option::Option<HttpProxy>,
 }
 impl ::prost::Name for Authenticator {
     const NAME: &'static str = "Authenticator";

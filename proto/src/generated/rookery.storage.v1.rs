@@ -1768,6 +1768,13 @@ pub struct IdentityEndpoint {
     pub server_name: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(message, repeated, tag = "5")]
     pub secrets: ::prost::alloc::vec::Vec<output::Secret>,
+    /// This field and the following ones need format 5.
+    #[prost(string, optional, tag = "6")]
+    pub proxy_url: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "7")]
+    pub proxy_username: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "8")]
+    pub allows_plain_http: bool,
 }
 impl ::prost::Name for IdentityEndpoint {
     const NAME: &'static str = "IdentityEndpoint";

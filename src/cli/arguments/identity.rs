@@ -17,6 +17,9 @@ pub enum IssuerCommand {
         /// The value of the `iss` claim; keys are found there by OIDC discovery
         #[arg(long)]
         url: String,
+        /// Allow an http:// URL that is not on loopback; use only on a trusted network
+        #[arg(long)]
+        no_tls: bool,
         /// Use the public keys in this JWKS, JWK or PEM file instead of discovery
         #[arg(long, value_name = "FILE")]
         jwks_file: Option<PathBuf>,
@@ -63,6 +66,9 @@ pub enum AuthenticatorCommand {
         /// URL to POST the credentials to
         #[arg(long)]
         url: String,
+        /// Allow an http:// URL that is not on loopback; use only on a trusted network
+        #[arg(long)]
+        no_tls: bool,
         /// File with the value of the Authorization header, or - for standard input
         #[arg(long, value_name = "FILE")]
         authorization_file: Option<PathBuf>,

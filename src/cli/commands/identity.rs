@@ -46,13 +46,16 @@ const AUTHENTICATOR_COLUMNS: &[Column] = &[
 impl CommandContext {
     pub async fn issuer(&mut self, command: &IssuerCommand) -> Result<(), CliError> {
         match command {
-            IssuerCommand::Create { name, url, jwks_file, audience, require, devices } => {
+            IssuerCommand::Create { name, url, no_tls, jwks_file, audience, require, devices } => {
                 let mut binding = self.admitted(devices).await?;
                 binding["audience"] = json!(audience);
                 binding["require"] = json!(pairs::parse("--require", require)?);
                 let mut request = json!({ "name": name, "url": url, "mqtt": [binding] });
                 if let Some(path) = jwks_file {
                     request["jwks"] = jwks_from_file(path).map_err(CliError::reading(path))?;
+                }
+                if *no_tls {
+                    request["tls"] = json!(false);
                 }
                 self.create_identity(ISSUERS, request).await
             }
@@ -82,7 +85,14 @@ impl CommandContext {
 
     pub async fn authenticator(&mut self, command: &AuthenticatorCommand) -> Result<(), CliError> {
         match command {
-            AuthenticatorCommand::Create { name, url, authorization_file, username_prefix, devices } => {
+            AuthenticatorCommand::Create {
+                name,
+                url,
+                no_tls,
+                authorization_file,
+                username_prefix,
+                devices,
+            } => {
                 let mut request = self.admitted(devices).await?;
                 request["name"] = json!(name);
                 request["url"] = json!(url);
@@ -90,6 +100,9 @@ impl CommandContext {
                 if let Some(path) = authorization_file {
                     request["headers"]["Authorization"] =
                         json!({ "value": *read_secret(path, "Authorization: ")? });
+                }
+                if *no_tls {
+                    request["tls"] = json!(false);
                 }
                 self.create_identity(AUTHENTICATORS, request).await
             }

@@ -75,6 +75,14 @@ class IdentityInputs extends Inputs {
     return [this.choose('admit', t('identity.admit'), policies), this.flag('adopt', t('identity.adopt'), false)];
   }
 
+  /** @returns {Input} */
+  plainHttp() {
+    const isAllowed = this.remaining.tls === false;
+    if (isAllowed) take(this.remaining, 'tls');
+    const { node, read } = this.flag('plainHttp', t('identity.plain_http'), isAllowed);
+    return { path: 'tls', node, read: () => (read() ? false : undefined) };
+  }
+
   ca() {
     return this.text('tls.ca.pem', { label: t('editor.ca'), hint: t('editor.ca_hint') }, 2);
   }
@@ -198,6 +206,7 @@ export function issuerForm(stored, all) {
   const common = [
     inputs.text('url', { ...texts('issuer_url'), example: 'https://login.example.com/realms/iot' }),
     inputs.ca(),
+    inputs.plainHttp(),
     inputs.text('jwks.json', texts('jwks'), 2),
     inputs.list('mqtt', 'binding', (binding) => bindingForm(binding, all)),
   ];
@@ -217,6 +226,7 @@ export function authenticatorForm(stored, all) {
     inputs.text('url', { label: 'URL', example: 'https://auth.example.com/mqtt' }),
     ...secrets.map((name) => inputs.secret(`headers.${name}`, { label: t('identity.header', { name }) })),
     inputs.ca(),
+    inputs.plainHttp(),
     inputs.space('registry', all),
     inputs.text('usernamePrefix', texts('prefix')),
     ...inputs.admission(),

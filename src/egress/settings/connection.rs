@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use hyper::header::{HeaderName, HeaderValue};
-use rookery_engine::domain::identity::IdentityEndpoint;
+use rookery_engine::domain::identity::{EndpointProxy, IdentityEndpoint};
 use rookery_engine::input::pem;
 use rustls_pki_types::ServerName;
 use serde::Deserialize;
@@ -90,6 +90,15 @@ pub struct ProxyKeys {
     pub url: TargetUrl,
     pub username: Option<String>,
     password: Option<IgnoredAny>,
+}
+
+impl TryFrom<&EndpointProxy> for ProxyKeys {
+    type Error = String;
+
+    fn try_from(proxy: &EndpointProxy) -> Result<Self, String> {
+        let EndpointProxy { url, username } = proxy.clone();
+        Ok(Self { url: url.try_into()?, password: username.as_ref().map(|_| IgnoredAny), username })
+    }
 }
 
 impl ProxyKeys {

@@ -29,7 +29,7 @@ pub type RequiredClaims = BTreeMap<SmolStr, SmolStr>;
 /// How to reach an issuer or an authentication service.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct IdentityEndpoint {
-    /// HTTPS, or HTTP on loopback. For an issuer it equals the `iss` claim, and with static keys it may be any text.
+    /// For an issuer it equals the `iss` claim, and with static keys it may be any text.
     pub url: SmolStr,
     /// Certificates in PEM to trust instead of the system's CAs.
     pub ca: Option<String>,
@@ -37,8 +37,28 @@ pub struct IdentityEndpoint {
     pub certificate: Option<String>,
     /// The name to verify instead of the URL's host.
     pub server_name: Option<String>,
-    /// Encrypted secrets, by their keys: [`CLIENT_SECRET`], `tls.key` and `headers.NAME`.
+    /// Encrypted secrets, by their keys: [`CLIENT_SECRET`], `tls.key`, `proxy.password` and `headers.NAME`.
     pub secrets: BTreeMap<SmolStr, Bytes>,
+    /// The HTTP proxy for all requests.
+    pub proxy: Option<EndpointProxy>,
+    /// Whether `tls: false` allows plain HTTP beyond loopback.
+    pub allows_plain_http: bool,
+}
+
+impl IdentityEndpoint {
+    /// Whether release 0.4 would ignore one of the settings.
+    pub fn needs_format_5(&self) -> bool {
+        self.proxy.is_some() || self.allows_plain_http
+    }
+}
+
+/// An HTTP proxy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EndpointProxy {
+    /// `http://HOST:PORT`.
+    pub url: String,
+    /// The matching password is the secret `proxy.password`.
+    pub username: Option<String>,
 }
 
 /// An OpenID provider, or any other service that signs JWTs.

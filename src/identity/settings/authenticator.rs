@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use rookery_egress::error::InvalidKey;
-use rookery_egress::settings::connection::{TlsKeys, check_headers};
+use rookery_egress::settings::connection::{ProxyKeys, TlsKeys, check_headers};
 use rookery_egress::settings::resource::{TIME_UNITS, time};
 use rookery_engine::domain::amount;
 use rookery_engine::domain::identity::HttpAuthenticator;
@@ -31,6 +31,7 @@ struct AuthenticatorKeys {
     /// A value that is not a string stands for a secret.
     headers: BTreeMap<String, Json>,
     tls: Option<TlsKeys>,
+    proxy: Option<ProxyKeys>,
     registry: String,
     username_prefix: String,
     admit: Option<AdmitPolicy>,
@@ -61,7 +62,7 @@ pub(super) fn read(
         name: name.into(),
         created_at: before.map_or(now, |it| it.created_at),
         revision: before.map_or(0, |it| it.revision) + 1,
-        endpoint: endpoint::read(&keys.url, keys.tls)?,
+        endpoint: endpoint::read(&keys.url, keys.tls, keys.proxy)?,
         headers: keys
             .headers
             .iter()

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rookery_egress::error::{InvalidKey, require};
-use rookery_egress::settings::connection::TlsKeys;
+use rookery_egress::settings::connection::{ProxyKeys, TlsKeys};
 use rookery_engine::domain::id::FolderId;
 use rookery_engine::domain::identity::{
     BoundIdentity, IdentityEndpoint, Issuer, JWKS_BYTES_MAX, MqttBinding, RoleMapping, SingleSignOn,
@@ -43,6 +43,7 @@ struct IssuerKeys {
     url: String,
     jwks: Option<Json>,
     tls: Option<TlsKeys>,
+    proxy: Option<ProxyKeys>,
     mqtt: Vec<BindingKeys>,
     sso: Option<SsoKeys>,
 }
@@ -101,16 +102,14 @@ pub(super) fn read(
     let keys: IssuerKeys = deserialize(keys)?;
     let endpoint = if keys.jwks.is_some() {
         require(keys.sso.is_none(), "jwks", "cannot be combined with `sso`, which needs OIDC discovery")?;
-        require(
-            keys.tls.is_none(),
-            "tls",
-            "has no effect with `jwks`, because the issuer is never contacted",
-        )?;
+        let rule = "has no effect with `jwks`, because the issuer is never contacted";
+        require(keys.tls.is_none(), "tls", rule)?;
+        require(keys.proxy.is_none(), "proxy", rule)?;
         IdentityEndpoint { url: text("url", &keys.url)?, ..IdentityEndpoint::default() }
     } else {
         let rule = "must be the value of the `iss` claim, without a query or /.well-known/…";
         require(!keys.url.contains('?') && !keys.url.contains("/.well-known/"), "url", rule)?;
-        endpoint::read(&keys.url, keys.tls)?
+        endpoint::read(&keys.url, keys.tls, keys.proxy)?
     };
     let sso = keys.sso.as_ref().map(sso).transpose().map_err(|error| error.within("sso"))?;
     let before = spaces.catalog.issuer(name);

@@ -17,6 +17,7 @@ use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Catalog, Command};
 use rookery_engine::domain::identity::{CLIENT_SECRET, IdentityEndpoint};
 use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::store::wire::FORMAT_5;
 use serde_json::Value as Json;
 
 use super::checks::SpaceResolver;
@@ -52,7 +53,7 @@ fn read(
     let WantedIdentity { kind, name, keys, preferred_spaces, .. } = wanted;
     check_name(name)?;
     check_size(kind.as_str(), keys)?;
-    let given = take_secrets_at(keys, &[CLIENT_SECRET, "tls.key"])?;
+    let given = take_secrets_at(keys, &[CLIENT_SECRET, "tls.key", "proxy.password"])?;
     let spaces = SpaceResolver { catalog, preferred: preferred_spaces };
     let mut resource = match kind {
         IdentityKind::Issuer => {
@@ -73,6 +74,13 @@ pub(crate) async fn plan(
 ) -> Result<IdentityPlan, SettingsError> {
     let (mut resource, given) = read(catalog, &mut wanted)?;
     egress.environment.catalog.until_writable(&resource.clone().put()).await?;
+    if resource.endpoint().needs_format_5() {
+        egress
+            .environment
+            .catalog
+            .until_format("identity settings that are new in release 0.5", FORMAT_5)
+            .await?;
+    }
     check_reach(egress, resource.endpoint()).await?;
     let before = wanted.kind.find(catalog, &wanted.name);
     let stored = before.as_ref().map(|it| it.endpoint().clone()).unwrap_or_default();
@@ -112,7 +120,15 @@ fn check_secrets(endpoint: &IdentityEndpoint, secrets: &Secrets) -> Result<(), I
 
 /// Rejects a literal address that the node would never dial. Host names are checked at each connection.
 async fn check_reach(egress: &Egress, endpoint: &IdentityEndpoint) -> Result<(), InvalidKey> {
-    let url = TargetUrl::try_from(endpoint.url.to_string()).ok();
-    let Some(address) = url.and_then(|url| url.address.host.parse().ok()) else { return Ok(()) };
-    egress.dialer(true).check(address).await.map_err(|why| InvalidKey::new("url", format!("{address} {why}")))
+    let proxy = endpoint.proxy.as_ref().map(|proxy| ("proxy.url", proxy.url.as_str()));
+    for (key, url) in [("url", endpoint.url.as_str())].into_iter().chain(proxy) {
+        let url = TargetUrl::try_from(url.to_owned()).ok();
+        let Some(address) = url.and_then(|url| url.address.host.parse().ok()) else { continue };
+        egress
+            .dialer(true)
+            .check(address)
+            .await
+            .map_err(|why| InvalidKey::new(key, format!("{address} {why}")))?;
+    }
+    Ok(())
 }

@@ -6,8 +6,8 @@ use super::sample;
 use crate::domain::catalog::{Catalog, Command, IdentityChange, Limit, Rejection};
 use crate::domain::id::FolderId;
 use crate::domain::identity::{
-    BoundIdentity, CLIENT_SECRET, DeviceAdmission, HttpAuthenticator, ISSUERS_MAX, IdentityEndpoint, Issuer,
-    IssuerDiscovery, MqttBinding, RoleMapping, SingleSignOn,
+    BoundIdentity, CLIENT_SECRET, DeviceAdmission, EndpointProxy, HttpAuthenticator, ISSUERS_MAX,
+    IdentityEndpoint, Issuer, IssuerDiscovery, MqttBinding, RoleMapping, SingleSignOn,
 };
 use crate::domain::timestamp::Timestamp;
 use crate::domain::token::{FolderGrant, Role};
@@ -20,6 +20,8 @@ fn endpoint(url: &str) -> IdentityEndpoint {
         certificate: Some("certificate".into()),
         server_name: Some("name".into()),
         secrets: [(CLIENT_SECRET.into(), "sealed".into())].into(),
+        proxy: Some(EndpointProxy { url: "proxy".into(), username: Some("username".into()) }),
+        allows_plain_http: true,
     }
 }
 

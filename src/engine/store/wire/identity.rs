@@ -14,8 +14,8 @@ use super::{WireError, required};
 use crate::domain::catalog::IdentityChange;
 use crate::domain::id::{BrokerId, RegistryId};
 use crate::domain::identity::{
-    BoundIdentity, DeviceAdmission, HttpAuthenticator, IdentityEndpoint, Issuer, IssuerDiscovery,
-    MqttBinding, RoleMapping, SingleSignOn,
+    BoundIdentity, DeviceAdmission, EndpointProxy, HttpAuthenticator, IdentityEndpoint, Issuer,
+    IssuerDiscovery, MqttBinding, RoleMapping, SingleSignOn,
 };
 use pb::identity_change::Change;
 use pb::issuer::binding::Identity;
@@ -204,17 +204,31 @@ fn endpoint_to_wire(endpoint: &IdentityEndpoint) -> pb::IdentityEndpoint {
         certificate: endpoint.certificate.clone(),
         server_name: endpoint.server_name.clone(),
         secrets: secrets_to_wire(&endpoint.secrets),
+        proxy_url: endpoint.proxy.as_ref().map(|proxy| proxy.url.clone()),
+        proxy_username: endpoint.proxy.as_ref().and_then(|proxy| proxy.username.clone()),
+        allows_plain_http: endpoint.allows_plain_http,
     }
 }
 
 fn endpoint_from_wire(endpoint: Option<pb::IdentityEndpoint>) -> Result<IdentityEndpoint, WireError> {
-    let pb::IdentityEndpoint { url, ca, certificate, server_name, secrets } = required(endpoint, "endpoint")?;
+    let pb::IdentityEndpoint {
+        url,
+        ca,
+        certificate,
+        server_name,
+        secrets,
+        proxy_url,
+        proxy_username,
+        allows_plain_http,
+    } = required(endpoint, "endpoint")?;
     Ok(IdentityEndpoint {
         url: url.into(),
         ca,
         certificate,
         server_name,
         secrets: secrets_from_wire(secrets),
+        proxy: proxy_url.map(|url| EndpointProxy { url, username: proxy_username }),
+        allows_plain_http,
     })
 }
 
