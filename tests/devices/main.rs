@@ -76,6 +76,19 @@ cases!(refusals {
 
 cases!(receivers { home_assistant, subscription_limits, expiry, random_client_ids });
 
+cases!(firmware {
+    embedded_tls_libraries,
+    record_sizes,
+    failed_handshakes_are_listed,
+    slow_handshakes_give_way,
+    rsa_beside_ecdsa,
+    one_server_key_per_cluster,
+    generated_client_certificates,
+    sleeping_and_dead_modems,
+});
+
+cases!(examples { arduino_sketch });
+
 cases!(faults { no_promise_is_broken, the_checker_finds_broken_promises });
 
 cases!(queues {

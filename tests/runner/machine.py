@@ -53,6 +53,13 @@ TOOLS = {
         }
     ),
     "curl": Tool({"curl": "curl"}),
+    "embedded-tls": Tool(
+        {
+            "libbearssl-dev": "/usr/include/bearssl.h",
+            "libmbedtls-dev": "/usr/include/mbedtls/ssl.h",
+            "libwolfssl-dev": "/usr/include/wolfssl/ssl.h",
+        }
+    ),
     "ext4": Tool({"e2fsprogs": "mkfs.ext4"}),
     "go": Tool({"golang-go": "go"}),
     "influxdb": Tool({"influxdb": "influxd"}),
@@ -71,6 +78,7 @@ TOOLS = {
     "python": Tool(pip="clients"),
     "python-linters": Tool(pip="lint"),
     "rustfmt": Tool(),
+    "sketch-libraries": Tool({"libcjson-dev": "/usr/include/cjson", "libmosquitto-dev": "/usr/include/mosquitto.h"}),
     "terminal": Tool({"bsdutils": "script"}),
     "tinyproxy": Tool({"tinyproxy-bin": "tinyproxy"}),
     "valgrind": Tool({"valgrind": "valgrind"}),
