@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use rookery_engine::actors::message::author;
 use rookery_engine::clock;
 use rookery_engine::domain::id::TokenId;
 use rookery_engine::domain::principal::Principal;
@@ -58,33 +59,61 @@ pub trait SessionOpener: Send + Sync {
     ) -> BoxFuture<'_, Result<DuplexStream, ApiError>>;
 }
 
-/// Looks up the timestamps of stored messages, because a PUBLISH packet carries none.
-pub struct StoredTimes {
+/// Looks up what a PUBLISH packet does not carry: names, and the time and publisher of a stored message.
+pub struct ViewMetadata {
     catalog: CatalogHandle,
     reader: Principal,
     begun: Timestamp,
 }
 
-impl StoredTimes {
+impl ViewMetadata {
     /// Call this just before `reader` subscribes.
     pub fn new(catalog: CatalogHandle, reader: Principal) -> Self {
         Self { catalog, reader, begun: clock::now() }
     }
 
-    /// If the message is its topic's stored message, sets its time to when it was stored.
+    /// Adds the publisher's name. If the message is its topic's stored message, sets its time to when it was stored.
     pub fn corrected(&self, mut message: pb::Message) -> pb::Message {
-        let stored_at = self.catalog.read(|catalog| {
-            let topic = resolve::canonical(&self.reader, &message.topic, catalog).ok()?;
-            let stored = catalog.stored_message(&self.reader.space(), topic.as_str())?;
+        self.catalog.read(|catalog| {
+            let Ok(topic) = resolve::canonical(&self.reader, &message.topic, catalog) else { return };
+            let space = self.reader.space();
+            let mut publisher = author::sole_publisher(&space, &topic);
             // Permanent topics store every message, and their messages may come without RETAIN.
-            let is_same = (message.retain || topic.is_permanent()) && stored.payload == message.payload;
-            is_same.then_some(stored.at)
+            if let Some(stored) = catalog.stored_message(&space, topic.as_str())
+                && (message.retain || topic.is_permanent())
+                && stored.payload == message.payload
+            {
+                message.at = Some(convert::timestamp(stored.at));
+                message.retain |= stored.at < self.begun;
+                publisher = author::of_stored(&space, &topic, stored.publisher.as_ref());
+            }
+            if message.publisher_id.is_empty() {
+                message.publisher_id = publisher.unwrap_or_default().to_owned();
+            }
+            if let Some(publisher) = catalog.principal(&message.publisher_id).filter(|it| it.space() == space)
+            {
+                message.publisher_name = catalog.name_of(&publisher).to_owned();
+            }
         });
-        if let Some(at) = stored_at {
-            message.at = Some(convert::timestamp(at));
-            message.retain |= at < self.begun;
-        }
         message
+    }
+}
+
+/// Selects the messages of a view by their publisher. An empty field matches all.
+#[derive(Debug, Default)]
+pub struct PublisherFilter {
+    pub publisher_id: String,
+    pub client_id: String,
+}
+
+impl PublisherFilter {
+    fn is_empty(&self) -> bool {
+        self.publisher_id.is_empty() && self.client_id.is_empty()
+    }
+
+    fn matches(&self, publisher_id: &str, client_id: &str) -> bool {
+        (self.publisher_id.is_empty() || self.publisher_id == publisher_id)
+            && (self.client_id.is_empty() || self.client_id == client_id)
     }
 }
 
@@ -159,7 +188,12 @@ impl Viewer {
     }
 
     /// Passes messages through `corrected` and forwards them, until the caller disconnects or the session ends.
-    pub async fn run(mut self, caller: ViewSender, corrected: impl Fn(pb::Message) -> pb::Message) {
+    pub async fn run(
+        mut self,
+        caller: ViewSender,
+        filter: PublisherFilter,
+        corrected: impl Fn(pb::Message) -> pb::Message,
+    ) {
         let ViewSender { sender, room } = caller;
         let mut second = interval(SECOND);
         second.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -180,14 +214,24 @@ impl Viewer {
                         continue;
                     }
                     // Skip decoding above the rate limit, so that a view of all topics stays cheap.
-                    if left == 0 {
+                    if left == 0 && filter.is_empty() {
                         left_out += 1;
                         continue;
                     }
                     let Ok(ServerPacket::Publish(publish, _)) = frame.decode(Version::V5) else {
                         continue;
                     };
-                    Some(corrected(convert::message::received(&publish)))
+                    let message = || corrected(convert::message::received(&publish));
+                    let is_selected = filter.is_empty() || match author::decode(publish.properties) {
+                        Some(author) => filter.matches(&author.login, &author.client_id),
+                        None => filter.matches(&message().publisher_id, ""),
+                    };
+                    // Other publishers count neither toward the rate limit nor as omitted.
+                    if !is_selected || left == 0 {
+                        left_out += u64::from(is_selected);
+                        continue;
+                    }
+                    Some(message())
                 }
             };
             let bytes = message.as_ref().map_or(0, prost::Message::encoded_len);
@@ -268,7 +312,7 @@ mod tests {
         let (near, mut session) = tokio::io::duplex(1024);
         let viewer = Viewer { stream: near, received: ReceiveBuffer::new(LIMITS) };
         let (caller, mut answers) = ViewSender::new();
-        let viewing = tokio::spawn(viewer.run(caller, |message| message));
+        let viewing = tokio::spawn(viewer.run(caller, PublisherFilter::default(), |message| message));
         let mut packet = Vec::new();
         let publish = PublishRef { topic: "a", payload: &[7; 20_000], ..PublishRef::default() };
         encode_publish(&mut packet, Version::V5, &publish).unwrap();

@@ -42,6 +42,8 @@ pub struct PreviewInput {
     /// Encoded MQTT 5 properties.
     pub properties: Bytes,
     pub payload: Bytes,
+    /// The name or ID of the publisher; may be empty.
+    pub publisher: String,
     /// The client ID of the publisher.
     pub client_id: String,
     /// Whether it is a retained message.
@@ -49,14 +51,20 @@ pub struct PreviewInput {
 }
 
 pub(crate) fn preview(catalog: &Catalog, question: PreviewInput) -> Result<PreviewResponse, InvalidKey> {
-    let PreviewInput { space, mut keys, topic, properties, payload, client_id, retained } = question;
+    let PreviewInput { space, mut keys, topic, properties, payload, publisher, client_id, retained } =
+        question;
     if payload.len() > PAYLOAD_BYTES_MAX {
         return Err(InvalidKey::new("payload", format!("must have at most {PAYLOAD_BYTES_MAX} bytes")));
     }
     let given = take_secrets(&mut keys)?;
     fill_origin(&mut keys, &given, &Json::Null)?;
     let definition = Definition::read(&keys, &space)?;
-    let (topic, device) = canonical(catalog, &space, &topic)?;
+    let publisher = publishing_device(catalog, &space, &publisher)?;
+    let (topic, owner) = canonical(catalog, &space, &topic, publisher.as_ref())?;
+    if owner.is_some() && publisher.is_some() && owner != publisher {
+        return Err(InvalidKey::new("publisher", "must be the device that the topic belongs to"));
+    }
+    let device = publisher.or(owner);
     if !catalog.takes(&space, &definition.intake, &topic) {
         let skipped = format!("the output does not take the topic {topic}");
         return Ok(PreviewResponse { skipped, ..PreviewResponse::default() });
@@ -77,16 +85,37 @@ pub(crate) fn preview(catalog: &Catalog, question: PreviewInput) -> Result<Previ
     })
 }
 
-/// The topic, and the device that would have published to it.
+/// The device with this name or ID. `None` if no publisher is given, or it is the registry or broker itself.
+fn publishing_device(catalog: &Catalog, space: &SpaceId, text: &str) -> Result<Option<DeviceId>, InvalidKey> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+    if let Some(publisher) = catalog.principal(text).filter(|it| it.space() == *space) {
+        return Ok(publisher.device().cloned());
+    }
+    if let SpaceId::Registry(registry) = space
+        && let Some(device) = catalog.device_by_name(registry, text)
+    {
+        return Ok(Some(device.id.clone()));
+    }
+    Err(InvalidKey::new(
+        "publisher",
+        format!("must be an existing device of the output's registry (got {text:?})"),
+    ))
+}
+
+/// The canonical topic, and its device if no other device may publish to it.
 fn canonical(
     catalog: &Catalog,
     space: &SpaceId,
     text: &str,
+    publisher: Option<&DeviceId>,
 ) -> Result<(CanonicalTopic, Option<DeviceId>), InvalidKey> {
     validate_topic_name(text).map_err(|error| InvalidKey::new("topic", error))?;
+    let own_id = publisher.map_or(SOME_DEVICE, DeviceId::as_str);
     let text = text
         .strip_prefix("$me/device/")
-        .map_or_else(|| text.to_owned(), |rest| format!("{DEVICES}/{SOME_DEVICE}/{rest}"));
+        .map_or_else(|| text.to_owned(), |rest| format!("{DEVICES}/{own_id}/{rest}"));
     let mut levels: Vec<&str> = text.splitn(3, '/').collect();
     if let (SpaceId::Registry(registry), [DEVICES | LIFECYCLE, device, _]) = (space, &mut levels[..])
         && let Some(named) = catalog.resolve_device(registry, device)

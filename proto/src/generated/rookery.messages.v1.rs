@@ -16,8 +16,8 @@ pub struct Message {
     /// When the message was stored, or else when it reached the live view. Output only.
     #[prost(message, optional, tag = "5")]
     pub at: ::core::option::Option<::prost_types::Timestamp>,
-    /// For a stored message, the device or registry that owns the permanent topic, or the publisher on a custom topic.
-    /// Output only.
+    /// The ID of the registry, device or broker that published the message; empty if it is unknown. For a permanent topic,
+    /// `ReadStored` gives the topic's owner instead. Output only.
     #[prost(string, tag = "6")]
     pub publisher_id: ::prost::alloc::string::String,
     /// The MQTT 5 Content Type property.
@@ -35,6 +35,12 @@ pub struct Message {
     /// Whether the payload is text in UTF-8.
     #[prost(bool, tag = "12")]
     pub is_text: bool,
+    /// The publisher's name. Set only in a live view.
+    #[prost(string, tag = "13")]
+    pub publisher_name: ::prost::alloc::string::String,
+    /// The publisher's client ID. Set only in a live view, for messages that MQTT clients publish while it is open.
+    #[prost(string, tag = "14")]
+    pub client_id: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Message {
     const NAME: &'static str = "Message";
@@ -120,6 +126,12 @@ pub struct FollowRequest {
     /// does not count as online, and no command counts as received.
     #[prost(string, tag = "4")]
     pub device_id: ::prost::alloc::string::String,
+    /// Only messages from the registry, device or broker with this ID.
+    #[prost(string, tag = "5")]
+    pub publisher_id: ::prost::alloc::string::String,
+    /// Only messages from clients with exactly this client ID.
+    #[prost(string, tag = "6")]
+    pub client_id: ::prost::alloc::string::String,
 }
 impl ::prost::Name for FollowRequest {
     const NAME: &'static str = "FollowRequest";

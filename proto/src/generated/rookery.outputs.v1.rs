@@ -602,6 +602,10 @@ pub struct PreviewRequest {
     pub content_type: ::prost::alloc::string::String,
     #[prost(bool, tag = "9")]
     pub retained: bool,
+    /// The name or ID of the publishing device, or the ID of the registry or broker. Needed for topics that several
+    /// devices may publish to.
+    #[prost(string, tag = "10")]
+    pub publisher: ::prost::alloc::string::String,
 }
 impl ::prost::Name for PreviewRequest {
     const NAME: &'static str = "PreviewRequest";

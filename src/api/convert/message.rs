@@ -1,6 +1,7 @@
 //! Converts MQTT messages to and from the API's `Message`.
 
 use bytes::Bytes;
+use rookery_engine::actors::message::author;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::StoredMessage;
 use rookery_engine::domain::principal::SpaceId;
@@ -60,12 +61,17 @@ pub fn queued(message: QueuedMessage) -> pb::Message {
 
 /// Converts a PUBLISH that a live view has just received.
 pub fn received(publish: &PublishRef<'_>) -> pb::Message {
+    let mut properties = message_properties::decode(publish.properties);
+    properties.user_properties.retain(|property| !author::is_marked(&property.name));
+    if let Some(author) = author::decode(publish.properties) {
+        (properties.publisher_id, properties.client_id) = (author.login.into(), author.client_id.into());
+    }
     pb::Message {
         topic: publish.topic.to_owned(),
         payload: Bytes::copy_from_slice(publish.payload),
         qos: publish.qos.bits().into(),
         retain: publish.retain,
         at: Some(timestamp(clock::now())),
-        ..message_properties::decode(publish.properties)
+        ..properties
     }
 }

@@ -25,7 +25,7 @@ use tonic::{Request, Response, Status};
 use super::call::{Backend, accept, not_found, run_blocking};
 use crate::api::convert;
 use crate::api::error::ApiError;
-use crate::api::follow::{StoredTimes, ViewSender, Viewer};
+use crate::api::follow::{PublisherFilter, ViewMetadata, ViewSender, Viewer};
 use crate::api::names;
 use crate::api::peer::Peer;
 use crate::api::validate::FieldViolation;
@@ -183,12 +183,13 @@ impl MessageService for MessageApi {
         }
         let left =
             call.caller.token.expires_at.map(|end| end.nanoseconds.saturating_sub(clock::now().nanoseconds));
-        let times = StoredTimes::new(self.backend.catalog.clone(), principal.clone());
+        let metadata = ViewMetadata::new(self.backend.catalog.clone(), principal.clone());
         let stream = self.backend.sessions.connect(principal, token, peer.0).await?;
         let viewer = Viewer::subscribe(stream, &client_id, &filters).await?;
+        let publishers = PublisherFilter { publisher_id: request.publisher_id, client_id: request.client_id };
         let (caller, answers) = ViewSender::new();
         tokio::spawn(async move {
-            let running = viewer.run(caller, move |message| times.corrected(message));
+            let running = viewer.run(caller, publishers, move |message| metadata.corrected(message));
             // Close the view when its token expires.
             let _has_ended =
                 tokio::time::timeout(left.map_or(Duration::MAX, Duration::from_nanos), running).await;

@@ -185,6 +185,7 @@ impl OutputService for OutputApi {
                 client_id,
                 content_type,
                 retained,
+                publisher,
             },
         ) = accept(request)?;
         let space = match (space_id.as_str(), &output) {
@@ -202,7 +203,8 @@ impl OutputService for OutputApi {
             message_properties::encode(&Message { user_properties, content_type, ..Message::default() })
                 .map_err(|error| ApiError::from(FieldViolation::new(error.field, error.rule)))?;
         let keys = keys_of(output).map_err(ApiError::from)?;
-        let question = PreviewInput { space, keys, topic, properties, payload, client_id, retained };
+        let question =
+            PreviewInput { space, keys, topic, properties, payload, publisher, client_id, retained };
         Ok(Response::new(self.backend.outputs.preview(question).await.map_err(ApiError::from)?))
     }
 

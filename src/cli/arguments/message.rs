@@ -84,7 +84,13 @@ pub struct FollowMessages {
     /// Topic filter. Optional for a device, where it defaults to the device's commands and config
     #[arg(short, long, value_name = "FILTER")]
     pub topic: Option<String>,
-    /// Print topic, QoS and properties with each message
+    /// Only messages from this registry, device or broker
+    #[arg(long, value_name = "NAME|ID")]
+    pub publisher: Option<String>,
+    /// Only messages from clients with exactly this client ID
+    #[arg(long, value_name = "ID")]
+    pub client_id: Option<String>,
+    /// Print topic, publisher, QoS and properties with each message
     #[arg(long)]
     pub details: bool,
     /// Exit after this many messages

@@ -129,6 +129,9 @@ pub struct PreviewArguments {
     /// File with the payload, which may be binary
     #[arg(long, value_name = "PATH", conflicts_with = "message")]
     pub message_file: Option<PathBuf>,
+    /// Device that publishes the message, for topics that several devices may use
+    #[arg(long, value_name = "NAME|ID")]
+    pub publisher: Option<String>,
     /// Client ID of the publisher
     #[arg(long, value_name = "ID")]
     pub client_id: Option<String>,

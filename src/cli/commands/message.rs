@@ -1,9 +1,11 @@
 //! `rookery message`.
 
 use std::fs;
+use std::io::IsTerminal as _;
 
 use clap::error::ErrorKind;
 use prost_reflect::{DynamicMessage, Value as Field};
+use rookery_engine::domain::plain_text;
 use rookery_engine::mqtt::packet::publish::PublishRef;
 use rookery_proto::rookery::messages::v1::Message;
 use serde_json::json;
@@ -22,7 +24,7 @@ use crate::mqtt::publish::{
 use crate::output::table::{Column, STORED_AT};
 use crate::output::value::{Spelling, Value};
 use crate::output::{counted, json, note, print_object, write_bytes};
-use crate::resource::{DEVICE, Pages};
+use crate::resource::{DEVICE, Pages, typed};
 
 const MESSAGES: &str = "rookery.messages.v1.MessageService";
 
@@ -183,12 +185,18 @@ impl CommandContext {
         if device.is_some() {
             self.refuse_older_server("the device to follow").await?;
         }
+        let publisher_id = self.id_if_given(ENTITIES, arguments.publisher.as_ref()).await?;
+        let client_id = arguments.client_id.clone().unwrap_or_default();
         let request = json!({
             "space_id": space, "device_id": device.unwrap_or_default(), "filter": filters[0], "more_filters": filters[1..],
+            "publisher_id": publisher_id, "client_id": client_id,
         });
         let mut answers = self.client.watch(MESSAGES, "Follow", request).await?;
         note("following");
         let print = Print::new(self.format, arguments.details, &filters);
+        // Scripts that read a pipe expect only the payload.
+        let names_publisher =
+            self.format == Format::Text && !arguments.details && std::io::stdout().is_terminal();
         let mut messages = 0;
         while arguments.count.is_none_or(|count| messages < count) {
             let answer = tokio::select! {
@@ -206,7 +214,14 @@ impl CommandContext {
             }
             let message = answer.get_field_by_name("message").filter(|_| answer.has_field_by_name("message"));
             let Some(message) = message.as_deref().and_then(Field::as_message) else { continue };
-            if !write_bytes(&self.shown(message, &print)?)? {
+            let fields: Message = typed(message)?;
+            let differs = |wanted: &str, found: &str| !wanted.is_empty() && wanted != found;
+            if differs(&publisher_id, &fields.publisher_id) || differs(&client_id, &fields.client_id) {
+                let problem = "the server runs an older release, which cannot filter by publisher";
+                return Err(CliError::NotDone(problem.to_owned()));
+            }
+            let prefix = if names_publisher { publisher_prefix(&fields) } else { String::new() };
+            if !write_bytes(&[prefix.into_bytes(), self.shown(message, &print)?].concat())? {
                 break;
             }
             messages += 1;
@@ -225,6 +240,16 @@ impl CommandContext {
             ..PublishRef::default()
         };
         Ok(print.message(&publish, more(message)?))
+    }
+}
+
+/// Formats the publisher as `[name client-id] `, as far as it is known.
+fn publisher_prefix(message: &Message) -> String {
+    let name =
+        if message.publisher_name.is_empty() { &message.publisher_id } else { &message.publisher_name };
+    match format!("{name} {}", message.client_id).trim() {
+        "" => String::new(),
+        publisher => format!("[{}] ", plain_text::one_line(publisher)),
     }
 }
 

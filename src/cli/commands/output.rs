@@ -221,6 +221,7 @@ impl CommandContext {
             message.user_properties.iter().map(|(name, value)| json!({ "name": name, "value": value }));
         request["user_properties"] = properties.collect();
         request["topic"] = json!(message.topic);
+        request["publisher"] = json!(message.publisher.as_deref().unwrap_or_default());
         request["client_id"] = json!(message.client_id.as_deref().unwrap_or_default());
         request["payload"] = json!(match &message.message_file {
             Some(path) => {

@@ -22,7 +22,7 @@ use crate::actors::address::post::post_always;
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::close::CloseReason;
 use crate::actors::message::route::SharedSubscriptionTarget;
-use crate::actors::message::{AssignedMessage, OutgoingMessage};
+use crate::actors::message::{AssignedMessage, OutgoingMessage, author};
 use crate::actors::routing::{fan_out, lookup};
 use crate::actors::shard::{Control, Shards};
 use crate::actors::space::Space;
@@ -42,7 +42,7 @@ use crate::domain::placement::home_of_topic;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::queue::QueueId;
 use crate::domain::resolve::{self, CustomSelection, TopicOptions};
-use crate::domain::session::{CloseCause, Session, SessionId};
+use crate::domain::session::{ClientName, CloseCause, Session, SessionId};
 use crate::domain::subscription::{Grant, SubscriptionOptions, split_shared};
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
@@ -71,7 +71,12 @@ pub struct Observer {
 impl ApplyObserver for Observer {
     fn applied(&self, catalog: &Catalog, index: u64, event: &Event) {
         match event {
-            Event::PermanentSet { space, topic, payload, properties, qos, origin, .. } => {
+            Event::PermanentSet { space, topic, payload, properties, qos, origin, publisher, .. } => {
+                let author = match origin.and_then(|session| catalog.session(session)) {
+                    Some(session) => Some(ClientName::new(&session.principal, &session.client_id)),
+                    None => author::of_stored(space, topic, publisher.as_ref())
+                        .map(|id| ClientName { login: id.into(), client_id: SmolStr::default() }),
+                };
                 let publisher = origin.filter(|session| self.is_own(*session)).map(OutboxSlot::from);
                 let properties = Properties::from_checked(properties);
                 let fewer = properties.without_unsendable();
@@ -81,7 +86,12 @@ impl ApplyObserver for Observer {
                     catalog,
                     space,
                     (topic, true),
-                    &OutgoingMessage { retain: topic.is_custom(), publisher, ..message },
+                    &OutgoingMessage {
+                        retain: topic.is_custom(),
+                        publisher,
+                        author: author.as_ref(),
+                        ..message
+                    },
                 );
             }
             Event::NamesChanged { registry } => self.forget_routes(&SpaceId::Registry(registry.clone())),
@@ -263,7 +273,7 @@ impl Observer {
                 catalog,
                 &pending.principal.space(),
                 (topic, *is_stored),
-                &OutgoingMessage { retain: *retain, ..message },
+                &OutgoingMessage { retain: *retain, author: Some(&pending.client()), ..message },
             );
         }
     }

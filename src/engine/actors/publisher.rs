@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
+use smol_str::SmolStr;
 use tokio::sync::oneshot;
 
 use crate::actors::environment::Environment;
@@ -27,6 +28,7 @@ use crate::domain::queue::QueuedMessage;
 use crate::domain::queue::command::QueueBatch;
 use crate::domain::queue::copies::{appends, each_partition, of_outputs, partitions_of};
 use crate::domain::resolve::PublishRefusal;
+use crate::domain::session::ClientName;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
 use crate::store::Urgency;
@@ -139,6 +141,8 @@ pub async fn publish(
     let receipt = PublishReceipt { is_delivered, is_stored };
     if !receipt.is_stored {
         let message = OutgoingMessage::new(&payload, Properties::from_checked(&properties), qos);
+        let author = ClientName::new(principal, &SmolStr::default());
+        let message = OutgoingMessage { author: Some(&author), ..message };
         deliver(environment, principal, route, &message, epoch).await?;
         // As for PUBACK, the route is known to be complete only if the node stayed in the same epoch.
         let is_same = self::epoch(environment).await == Some(epoch);

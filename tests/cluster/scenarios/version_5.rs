@@ -82,8 +82,7 @@ fn properties_reach_every_node_the_storage_and_the_api_byte_for_byte() {
             let follow = pb::FollowRequest {
                 space_id: site.registry.id().to_owned(),
                 filter: events.clone(),
-                more_filters: Vec::new(),
-                device_id: String::new(),
+                ..Default::default()
             };
             let mut view = messages(&cluster.api(1)).follow(follow).await.expect("it begins").into_inner();
 

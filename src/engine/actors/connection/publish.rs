@@ -166,6 +166,7 @@ impl LiveSession {
         }
         let message = OutgoingMessage {
             publisher: Some(slot),
+            author: Some(&self.client),
             received,
             tag,
             ..OutgoingMessage::new(packet.payload, packet.properties, packet.qos)

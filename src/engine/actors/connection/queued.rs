@@ -96,7 +96,8 @@ impl LiveSession {
         let mut missing = shard.queue_message(route, &message, &publisher, pending);
         if !route.direct.is_empty() {
             let message = OutgoingMessage::new(packet.payload, packet.properties, packet.qos);
-            let message = OutgoingMessage { publisher: Some(slot), tag, ..message };
+            let message =
+                OutgoingMessage { publisher: Some(slot), author: Some(&self.client), tag, ..message };
             missing += fan_out::deliver_once(
                 shard,
                 (&environment.spaces, &environment.catalog),
@@ -148,16 +149,16 @@ impl LiveSession {
         let message = QueuedMessage::new(shard.time(), route.topic.clone(), packet.qos, properties, payload);
         Arc::new(if route.has_outputs() {
             let message = environment.enveloped(message, &self.identity.principal);
-            if route.needs_client_id { message.with_client_id(&self.client_id) } else { message }
+            if route.needs_client_id { message.with_client_id(&self.client.client_id) } else { message }
         } else {
             message
         })
     }
 
     fn home(&mut self, partitions: u16) -> u16 {
-        *self.home.get_or_insert_with(|| match self.client_id.is_empty() {
+        *self.home.get_or_insert_with(|| match self.client.client_id.is_empty() {
             true => home(&self.identity.principal, &self.session_lease.id.to_string(), partitions),
-            false => home(&self.identity.principal, &self.client_id, partitions),
+            false => home(&self.identity.principal, &self.client.client_id, partitions),
         })
     }
 

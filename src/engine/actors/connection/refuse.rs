@@ -159,7 +159,7 @@ impl LiveSession {
     }
 
     fn attempt(&self, environment: &Environment, packet: &PublishRef<'_>) -> PublishAttempt {
-        environment.quota_disconnects.attempt(self.identity.principal.id(), &self.client_id, packet)
+        environment.quota_disconnects.attempt(self.identity.principal.id(), &self.client.client_id, packet)
     }
 
     /// Returns a callback, usable on any thread, that turns the result of storing a message into a [`Control`] for the

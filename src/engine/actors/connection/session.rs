@@ -21,7 +21,7 @@ use crate::actors::space_actor::SpaceActor;
 use crate::actors::space_actor::activity::{Activity, Reporter};
 use crate::domain::principal::Principal;
 use crate::domain::rate::Rate;
-use crate::domain::session::{SessionId, Will};
+use crate::domain::session::{ClientName, SessionId, Will};
 use crate::domain::stamp::Stamp;
 use crate::store::now_ns;
 
@@ -39,8 +39,8 @@ pub struct LiveSession {
     pub identity: ClientIdentity,
     /// Tracks whether the session is open in the catalog.
     pub session_lease: Arc<SessionLease>,
-    /// The client ID, possibly empty.
-    pub client_id: SmolStr,
+    /// The username and the client ID, which may be empty.
+    pub client: ClientName,
     pub space: Arc<Space>,
     pub space_actor: Addr<SpaceActor>,
     pub persistent: Option<PersistentAttachment>,
@@ -82,9 +82,9 @@ impl LiveSession {
     ) -> Self {
         let reporter = identity.device().map(|device| Reporter::new(device.clone(), space_actor.clone()));
         Self {
+            client: ClientName { login: identity.principal.id().into(), client_id },
             identity,
             session_lease,
-            client_id,
             space,
             space_actor,
             will,
@@ -107,8 +107,8 @@ impl LiveSession {
     /// Whether a newer session was opened with the same username and client ID. Never true for a device, whose older
     /// session is taken over instead.
     pub(super) fn is_superseded(&self) -> bool {
-        is_shared(&self.identity.principal, &self.client_id)
-            && !self.space.namesakes.is_newest(&self.client_id, self.session_lease.id)
+        is_shared(&self.identity.principal, &self.client.client_id)
+            && !self.space.namesakes.is_newest(&self.client.client_id, self.session_lease.id)
     }
 
     /// The publish rate limit of this device connection, or of the whole broker namespace (U-M11).

@@ -164,7 +164,7 @@ impl Forwarding {
             }
             let mut chunk = ChunkWriter::default();
             let number = chunk.route(route);
-            chunk.send(number, message, remote.granted);
+            chunk.send_to(remote, number, message);
             self.counters.messages_forwarded.fetch_add(1, Ordering::Relaxed);
             let sequence = self.send(remote.node_id, chunk.finish());
             tickets.extend(sequence.map(|sequence| Ticket { node_id: remote.node_id, sequence }));

@@ -246,7 +246,7 @@ impl NodeOutgoing {
             numbered = NumberedTopic { serial: self.serial, number };
             remote.numbered.set(numbered);
         }
-        self.chunk.send(numbered.number, message, remote.granted);
+        self.chunk.send_to(remote, numbered.number, message);
     }
 
     fn ship(&mut self, shared: &Forwarding) {

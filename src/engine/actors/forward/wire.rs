@@ -22,8 +22,8 @@
 //! Topics are length-prefixed, so no character in them acts as a delimiter.
 
 use crate::actors::address::slot::OutboxSlot;
-use crate::actors::message::route::Route;
-use crate::actors::message::{AssignedMessage, OutgoingMessage, OutgoingPayload};
+use crate::actors::message::route::{Remote, Route};
+use crate::actors::message::{AssignedMessage, OutgoingMessage, OutgoingPayload, author};
 use crate::domain::id::{BrokerId, IdError, RegistryId};
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::once::PublishTag;
@@ -115,6 +115,24 @@ impl ChunkWriter {
             self.bytes.extend_from_slice(&route.last_attached.to_be_bytes());
         }
         number
+    }
+
+    /// As [`Self::send`], and adds the author if the node needs it.
+    #[inline]
+    pub fn send_to(&mut self, remote: &Remote, number: u16, message: &OutgoingMessage<'_>) {
+        if remote.needs_author {
+            self.send_with_author(number, message, remote.granted);
+        } else {
+            self.send(number, message, remote.granted);
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn send_with_author(&mut self, number: u16, message: &OutgoingMessage<'_>, granted: Grant) {
+        let properties = author::prepended(message.author, message.properties);
+        let properties = Properties::from_checked(&properties);
+        self.send(number, &OutgoingMessage { properties, ..message.clone() }, granted);
     }
 
     /// Writes a message to topic `number`, with only the QoS and properties that subscribers with `granted` need.

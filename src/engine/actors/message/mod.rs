@@ -1,7 +1,8 @@
 //! An outgoing message, before it is encoded into packets.
 //!
-//! A [`route`] lists the message's destinations.
+//! A [`route`] lists the message's destinations, and [`author`] names its publisher for live views.
 
+pub mod author;
 pub mod route;
 
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use crate::actors::address::slot::OutboxSlot;
 use crate::domain::queue::QueueId;
 use crate::domain::queue::once::PublishTag;
+use crate::domain::session::ClientName;
 use crate::mqtt::frame::Frame;
 use crate::mqtt::packet::publish::PublishRef;
 use crate::mqtt::properties::Properties;
@@ -96,6 +98,8 @@ pub struct OutgoingMessage<'a> {
     pub retain: bool,
     /// The publisher's connection, if it is on this node.
     pub publisher: Option<OutboxSlot>,
+    /// The publisher's identity and client ID, which only live views receive.
+    pub author: Option<&'a ClientName>,
     /// The raw packet, if it can be forwarded unchanged.
     pub received: Option<ReceivedPacket<'a>>,
     /// The deduplication tag of a persistent session's QoS 2 publish.
@@ -107,7 +111,16 @@ impl<'a> OutgoingMessage<'a> {
     #[inline]
     pub fn new(payload: &'a [u8], properties: Properties<'a>, qos: QoS) -> Self {
         let payload = OutgoingPayload::new(payload);
-        Self { payload, properties, qos, retain: false, publisher: None, received: None, tag: None }
+        Self {
+            payload,
+            properties,
+            qos,
+            retain: false,
+            publisher: None,
+            author: None,
+            received: None,
+            tag: None,
+        }
     }
 }
 

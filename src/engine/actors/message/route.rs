@@ -110,6 +110,8 @@ pub struct PacketOptions {
     /// If set, these options apply only to this subscriber's own messages. Used when only some of its matching
     /// subscriptions have No Local.
     pub only_from: Option<OutboxSlot>,
+    /// Whether the subscriber is a live view, which also receives the [`super::author`].
+    pub is_view: bool,
 }
 
 impl PacketOptions {
@@ -125,6 +127,7 @@ impl PacketOptions {
             retain_as_published: false,
             no_local: false,
             only_from: None,
+            is_view: false,
         }
     }
 }
@@ -133,7 +136,7 @@ impl PacketOptions {
 #[derive(Debug)]
 pub(crate) struct NameTargets {
     pub name: Arc<str>,
-    /// Whether `name` equals the topic as published.
+    /// Whether `name` equals the topic as published. False for live views, whose packets are always re-encoded.
     pub is_as_published: bool,
     pub options: PacketOptions,
     pub shards: Vec<ShardTargets>,
@@ -185,6 +188,8 @@ pub struct Remote {
     pub node_id: u64,
     /// The union of the grants of the node's subscribers.
     pub granted: Grant,
+    /// Whether the node has a live view, and so needs the [`super::author`] of each message.
+    pub needs_author: bool,
     /// Caches the topic's number in the latest chunk (batch of messages) for this node.
     pub(crate) numbered: Cell<NumberedTopic>,
 }
@@ -199,7 +204,7 @@ pub(crate) struct NumberedTopic {
 
 impl Remote {
     pub fn new(node_id: u64, granted: Grant) -> Self {
-        Self { node_id, granted, numbered: Cell::default() }
+        Self { node_id, granted, needs_author: false, numbered: Cell::default() }
     }
 }
 
@@ -261,6 +266,15 @@ impl Route {
         let is_verbatim = group.takes_received(version.has_properties()) && !group.options.no_local;
         let is_verbatim = is_verbatim && self.queued.as_ref().is_none_or(|queued| !queued.has_outputs());
         (is_verbatim && self.is_local() && !self.is_logged).then_some(&group.shards)
+    }
+
+    /// Sends no authors to other nodes, some of which may run an older release.
+    #[cold]
+    pub(crate) fn omit_authors(&mut self) {
+        self.remotes.iter_mut().for_each(|remote| remote.needs_author = false);
+        if let Some(queued) = &mut self.queued {
+            queued.direct.omit_authors();
+        }
     }
 
     /// The space of the topic.

@@ -5,8 +5,8 @@
 use std::collections::HashMap;
 
 use crate::actors::forward::wire::{AssignedFrame, ChunkError, ChunkFrame, ChunkReader};
-use crate::actors::message::OutgoingMessage;
 use crate::actors::message::route::Route;
+use crate::actors::message::{OutgoingMessage, author};
 use crate::actors::routing::{fan_out, lookup};
 use crate::actors::shard::inbox::ShardBatch;
 use crate::actors::space::Space;
@@ -84,10 +84,12 @@ impl ChunkRouter {
                     unpacked.messages += 1;
                     if let Some(position) = topics.get(usize::from(topic)).copied().flatten() {
                         let (route, batches) = (&self.routes[position], &mut unpacked.batches);
-                        let fewer = properties.without_unsendable();
-                        let properties = fewer.as_deref().map_or(properties, Properties::from_checked);
                         let message = OutgoingMessage::new(payload, properties, qos);
-                        fan_out::collect(route.direct(qos), &message, batches, &mut self.scratch);
+                        if properties.are_sendable() {
+                            fan_out::collect(route.direct(qos), &message, batches, &mut self.scratch);
+                        } else {
+                            collect_sendable(route.direct(qos), &message, batches, &mut self.scratch);
+                        }
                     }
                 }
             }
@@ -147,6 +149,21 @@ impl ChunkRouter {
         self.positions.entry(space.id.clone()).or_default().insert(topic.into(), position);
         Some(position)
     }
+}
+
+/// Routes a message without the properties that clients must not receive, which include the [`author`].
+#[cold]
+#[inline(never)]
+fn collect_sendable(
+    route: &Route,
+    message: &OutgoingMessage<'_>,
+    batches: &mut [ShardBatch],
+    scratch: &mut Vec<u8>,
+) {
+    let (author, sendable) = (author::decode(message.properties), message.properties.without_unsendable());
+    let properties = sendable.as_deref().map_or(message.properties, Properties::from_checked);
+    let message = OutgoingMessage { properties, author: author.as_ref(), ..message.clone() };
+    fan_out::collect(route, &message, batches, scratch);
 }
 
 /// The topic, if it belongs to the space, as it always does when a correct node sends it.

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use crate::actors::address::slot::{LocalSlot, PendingSlot};
 use crate::actors::message::route::{NameTargets, PacketOptions, Route, ShardTargets};
-use crate::actors::message::{AssignedMessage, OutgoingMessage, ReceivedPacket};
+use crate::actors::message::{AssignedMessage, OutgoingMessage, ReceivedPacket, author};
 use crate::actors::shard::frame::{self, AcknowledgedFrame, SharedPayload};
 use crate::actors::shard::inbox::ShardBatch;
 use crate::actors::shard::{ShardState, Shards};
 use crate::actors::space::shared_subscriptions::ConnectedMember;
 use crate::actors::space::table::Spaces;
 use crate::mqtt::packet::burst::Burst;
+use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
 use crate::store::CatalogHandle;
 
@@ -36,6 +37,9 @@ impl<'a> Encoder<'a> {
         }
         let payload = self.plain.get_or_insert_with(|| {
             let NameTargets { name, options, .. } = self.targets;
+            if options.is_view {
+                return encode_for_view(scratch, self.targets, self.message);
+            }
             frame::encode_plain(scratch, name, self.message, options, retain(self.message, options))
         });
         (scratch, payload)
@@ -55,6 +59,25 @@ impl<'a> Encoder<'a> {
         frame.set_qos(qos);
         frame
     }
+}
+
+/// Encodes a message with its author. Live views always use QoS 0.
+#[cold]
+#[inline(never)]
+fn encode_for_view(
+    scratch: &mut Vec<u8>,
+    targets: &NameTargets,
+    message: &OutgoingMessage<'_>,
+) -> SharedPayload {
+    let properties = author::prepended(message.author, message.properties);
+    let message = OutgoingMessage { properties: Properties::from_checked(&properties), ..message.clone() };
+    frame::encode_plain(
+        scratch,
+        &targets.name,
+        &message,
+        &targets.options,
+        retain(&message, &targets.options),
+    )
 }
 
 /// The packet that a message came in, if these subscribers get the same bytes at this QoS.

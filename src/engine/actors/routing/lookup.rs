@@ -90,12 +90,17 @@ pub fn compute(
     labels: &LabelSource,
     topic: &str,
 ) -> Result<Route, PublishRefusal> {
+    let sends_authors = catalog.writes_format_5();
     catalog.read(|catalog| {
         let canonical = resolve::publish(principal, topic, &catalog.with_labels(labels))?;
         let retains = canonical.is_custom() && catalog.keeps_retained(&space.id);
         let mailbox = catalog.mailbox_use(&space.id, &canonical);
         let is_logged = canonical.is_permanent() || mailbox.is_some();
-        Ok(Route { retains, is_logged, mailbox, ..matching(space, canonical, topic, catalog) })
+        let mut route = Route { retains, is_logged, mailbox, ..matching(space, canonical, topic, catalog) };
+        if !sends_authors {
+            route.omit_authors();
+        }
+        Ok(route)
     })
 }
 
@@ -234,10 +239,10 @@ fn to_connections(
     let mut remotes = Vec::new();
     // Skip names that clients would reject. They can come from an alias, or from a node of an older release.
     for group in groups.iter().filter(|group| is_sendable(&group.name)) {
-        let here = on_this_node(&group.targets, space.own_node(), &mut remotes);
+        let here = on_this_node(&group.targets, space.own_node(), catalog, &mut remotes);
         by_options(here, &group.name, catalog, &mut names);
     }
-    names.iter_mut().for_each(|it| it.is_as_published = *it.name == *published_as);
+    names.iter_mut().for_each(|it| it.is_as_published = *it.name == *published_as && !it.options.is_view);
     let remotes = remotes.into_boxed_slice();
     let published_as = published_as.into();
     Route {
@@ -267,19 +272,27 @@ fn asked(session: Option<&Arc<Session>>, name: &str) -> Vec<SubscriptionOptions>
 fn on_this_node<'a>(
     targets: &'a [(SessionId, Grant)],
     own_node: Option<u32>,
+    catalog: &'a Catalog,
     remotes: &'a mut Vec<Remote>,
 ) -> impl Iterator<Item = (SessionId, Grant)> + 'a {
     targets.iter().copied().filter(move |(session, granted)| {
         let is_here = Some(session.node) == own_node;
         if !is_here {
             let node_id = u64::from(session.node);
-            match remotes.binary_search_by_key(&node_id, |remote| remote.node_id) {
-                Ok(at) => remotes[at].granted = remotes[at].granted.and(*granted),
-                Err(at) => remotes.insert(at, Remote::new(node_id, *granted)),
-            }
+            let at = remotes.binary_search_by_key(&node_id, |remote| remote.node_id).unwrap_or_else(|at| {
+                remotes.insert(at, Remote::new(node_id, *granted));
+                at
+            });
+            remotes[at].granted = remotes[at].granted.and(*granted);
+            remotes[at].needs_author |= is_view(*session, *granted, catalog);
         }
         is_here
     })
+}
+
+/// Whether a subscriber is a live view. Views use Retain As Published, which spares most sessions the lookup.
+pub(crate) fn is_view(session: SessionId, granted: Grant, catalog: &Catalog) -> bool {
+    granted.has_extra_options() && catalog.session(session).is_some_and(|session| session.is_view())
 }
 
 /// Subscribers by shard and granted QoS. A linear search is enough, because there is only one shard per thread.
@@ -301,7 +314,8 @@ fn by_options(
             continue;
         }
         let mut asked = asked(catalog.subscriber_of(session), name);
-        let for_all = options(granted, &asked);
+        let for_all =
+            PacketOptions { is_view: is_view(session, granted, catalog), ..options(granted, &asked) };
         // A session receives its own messages only through subscriptions without No Local.
         asked.retain(|asked| !asked.no_local);
         if let Some(qos) = asked.iter().map(|asked| asked.qos).max().filter(|_| for_all.no_local) {

@@ -98,6 +98,8 @@ pub enum Event {
         at: Timestamp,
         /// The publisher's session.
         origin: Option<SessionId>,
+        /// Set only if a device published the message to a custom topic.
+        publisher: Option<DeviceId>,
     },
     /// A session was opened, on any node.
     SessionOpened {

@@ -133,8 +133,18 @@ impl Catalog {
         if let Some(tag) = tag {
             Arc::make_mut(self.seen.entry(tag.publisher.session()).or_default()).insert(&tag);
         }
-        let SetPermanent { space, payload, properties, qos, at, origin, .. } = input;
-        events.push(Event::PermanentSet { space, topic, payload, properties, qos, index, at, origin });
+        let SetPermanent { space, payload, properties, qos, at, origin, publisher, .. } = input;
+        events.push(Event::PermanentSet {
+            space,
+            topic,
+            payload,
+            properties,
+            qos,
+            index,
+            at,
+            origin,
+            publisher,
+        });
         if let Some(item) = item {
             self.add_to_spool(item, None, events);
         }

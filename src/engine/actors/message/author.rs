@@ -1,0 +1,73 @@
+//! Tells live views who published a message.
+//!
+//! The *author* travels as a user property, but only to live views and to nodes that have one. The property's name
+//! starts with a control character. Clients cannot forge it, because such properties are rejected in a PUBLISH, and
+//! they never receive it, because a node removes such properties from forwarded messages.
+
+use crate::domain::address::CanonicalTopic;
+use crate::domain::id::DeviceId;
+use crate::domain::principal::SpaceId;
+use crate::domain::session::ClientName;
+use crate::mqtt::properties::{Properties, Property};
+
+const MARKER: char = '\u{1}';
+
+/// Encodes the property that names `author`, followed by the message's own properties.
+pub fn prepended(author: Option<&ClientName>, properties: Properties<'_>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    if let Some(ClientName { login, client_id }) = author {
+        let written = Property::UserProperty(&format!("{MARKER}{login}"), client_id).write(&mut bytes);
+        written.expect("IDs and client IDs fit into an MQTT string");
+    }
+    properties.parts().iter().for_each(|part| bytes.extend_from_slice(part));
+    bytes
+}
+
+/// Whether a user property with this name holds the author.
+pub fn is_marked(name: &str) -> bool {
+    name.starts_with(MARKER)
+}
+
+/// The author in a message's properties.
+pub fn decode(properties: Properties<'_>) -> Option<ClientName> {
+    properties.iter().find_map(|property| {
+        let Property::UserProperty(name, client_id) = property else { return None };
+        Some(ClientName { login: name.strip_prefix(MARKER)?.into(), client_id: client_id.into() })
+    })
+}
+
+/// The only identity that may publish to a built-in topic. `None` if several may.
+pub fn sole_publisher<'a>(space: &'a SpaceId, topic: &'a CanonicalTopic) -> Option<&'a str> {
+    if topic.kind()?.is_from_device() { topic.device().map(DeviceId::as_str) } else { Some(space.as_str()) }
+}
+
+/// The publisher of a stored message. The catalog records `device` only for custom topics.
+pub fn of_stored<'a>(
+    space: &'a SpaceId,
+    topic: &'a CanonicalTopic,
+    device: Option<&'a DeviceId>,
+) -> Option<&'a str> {
+    if topic.is_custom() {
+        Some(device.map_or(space.as_str(), DeviceId::as_str))
+    } else {
+        sole_publisher(space, topic)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_can_neither_send_nor_receive_the_author() {
+        let author = ClientName { login: "pump".into(), client_id: "esp/32".into() };
+        let mut own = Vec::new();
+        Property::UserProperty("pump", "forged").write(&mut own).unwrap();
+        assert_eq!(decode(Properties::from_checked(&own)), None);
+        let both = prepended(Some(&author), Properties::from_checked(&own));
+        let properties = Properties::check(&both).unwrap();
+        assert_eq!(decode(properties), Some(author));
+        assert!(!properties.are_sendable());
+        assert_eq!(properties.without_unsendable(), Some(own));
+    }
+}
