@@ -16,8 +16,8 @@ pub enum CloseReason {
     /// DISCONNECT received, and the will is to be published (MQTT5-3.14.4-3).
     #[error("client disconnected")]
     DisconnectedWithWill,
-    /// The client closed its stream without DISCONNECT. Logged with the same text as a normal disconnect.
-    #[error("client disconnected")]
+    /// The client closed its stream without DISCONNECT.
+    #[error("client disconnected without an MQTT DISCONNECT")]
     StreamEnded,
     /// The stream failed.
     #[error("connection lost")]
