@@ -3134,6 +3134,9 @@ pub struct Session {
     /// Absent if the session ends with its connection.
     #[prost(message, optional, tag = "12")]
     pub persistence: ::core::option::Option<Persistence>,
+    /// Set by `Get`, and by `List` with `order`. Absent if the session is offline, or its node did not respond.
+    #[prost(message, optional, tag = "13")]
+    pub traffic: ::core::option::Option<SessionTraffic>,
 }
 impl ::prost::Name for Session {
     const NAME: &'static str = "Session";
@@ -3143,6 +3146,37 @@ impl ::prost::Name for Session {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.admin.v1.Session".into()
+    }
+}
+/// What the server has received from and sent to a client since it connected. Messages are PUBLISH packets, including
+/// rejected ones. Bytes cover all MQTT packets, without TLS. Rates are moving averages over about ten seconds.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct SessionTraffic {
+    #[prost(uint64, tag = "1")]
+    pub messages_received: u64,
+    #[prost(uint64, tag = "2")]
+    pub messages_sent: u64,
+    #[prost(uint64, tag = "3")]
+    pub bytes_received: u64,
+    #[prost(uint64, tag = "4")]
+    pub bytes_sent: u64,
+    #[prost(double, tag = "5")]
+    pub messages_received_per_second: f64,
+    #[prost(double, tag = "6")]
+    pub messages_sent_per_second: f64,
+    #[prost(double, tag = "7")]
+    pub bytes_received_per_second: f64,
+    #[prost(double, tag = "8")]
+    pub bytes_sent_per_second: f64,
+}
+impl ::prost::Name for SessionTraffic {
+    const NAME: &'static str = "SessionTraffic";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.SessionTraffic".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.SessionTraffic".into()
     }
 }
 /// The state of a persistent session.
@@ -3247,6 +3281,66 @@ pub struct ListSessionsRequest {
     /// Lists offline persistent sessions instead of connected sessions. Cannot be combined with `node`.
     #[prost(bool, tag = "7")]
     pub offline: bool,
+    /// Lists the busiest connections, by their current rate and then by their total. There is only one page. Cannot be
+    /// combined with `offline`.
+    #[prost(enumeration = "list_sessions_request::Order", tag = "8")]
+    pub order: i32,
+    /// Only sessions with exactly this client ID.
+    #[prost(string, tag = "9")]
+    pub client_id: ::prost::alloc::string::String,
+    /// Only sessions in this folder.
+    #[prost(string, tag = "10")]
+    pub folder_id: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `ListSessionsRequest`.
+pub mod list_sessions_request {
+    /// A measure in `SessionTraffic`.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Order {
+        /// By session ID.
+        Unspecified = 0,
+        MessagesReceived = 1,
+        MessagesSent = 2,
+        BytesReceived = 3,
+        BytesSent = 4,
+    }
+    impl Order {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "ORDER_UNSPECIFIED",
+                Self::MessagesReceived => "MESSAGES_RECEIVED",
+                Self::MessagesSent => "MESSAGES_SENT",
+                Self::BytesReceived => "BYTES_RECEIVED",
+                Self::BytesSent => "BYTES_SENT",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "ORDER_UNSPECIFIED" => Some(Self::Unspecified),
+                "MESSAGES_RECEIVED" => Some(Self::MessagesReceived),
+                "MESSAGES_SENT" => Some(Self::MessagesSent),
+                "BYTES_RECEIVED" => Some(Self::BytesReceived),
+                "BYTES_SENT" => Some(Self::BytesSent),
+                _ => None,
+            }
+        }
+    }
 }
 impl ::prost::Name for ListSessionsRequest {
     const NAME: &'static str = "ListSessionsRequest";
@@ -3266,6 +3360,9 @@ pub struct ListSessionsResponse {
     /// Empty on the last page.
     #[prost(string, tag = "2")]
     pub next_page_token: ::prost::alloc::string::String,
+    /// With `order`, the nodes that did not respond or run an older release. Their sessions are missing.
+    #[prost(string, repeated, tag = "3")]
+    pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for ListSessionsResponse {
     const NAME: &'static str = "ListSessionsResponse";
@@ -3329,6 +3426,12 @@ pub struct SessionDetails {
     /// The connection's in-memory backlog. Absent if the session is offline, or its node did not respond.
     #[prost(message, optional, tag = "3")]
     pub queues: ::core::option::Option<SessionQueues>,
+    /// The client's keep-alive; 0 means disabled. Absent whenever `session.traffic` is.
+    #[prost(uint32, optional, tag = "4")]
+    pub keep_alive_s: ::core::option::Option<u32>,
+    /// Absent if the session is offline, or has no last will.
+    #[prost(message, optional, tag = "5")]
+    pub last_will: ::core::option::Option<LastWill>,
 }
 impl ::prost::Name for SessionDetails {
     const NAME: &'static str = "SessionDetails";
@@ -3338,6 +3441,31 @@ impl ::prost::Name for SessionDetails {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.admin.v1.SessionDetails".into()
+    }
+}
+/// A connection's last will. The payload is omitted, because viewers cannot read payloads.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LastWill {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub qos: u32,
+    #[prost(bool, tag = "3")]
+    pub retain: bool,
+    #[prost(uint64, tag = "4")]
+    pub payload_bytes: u64,
+    /// The MQTT 5 Will Delay Interval.
+    #[prost(uint32, tag = "5")]
+    pub delay_s: u32,
+}
+impl ::prost::Name for LastWill {
+    const NAME: &'static str = "LastWill";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.LastWill".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.LastWill".into()
     }
 }
 /// The in-memory backlog of a connection.
@@ -3667,7 +3795,7 @@ pub mod session_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Lists sessions, ordered by ID.
+        /// Lists sessions, ordered by ID or by traffic.
         pub async fn list(
             &mut self,
             request: impl tonic::IntoRequest<super::ListSessionsRequest>,
@@ -3692,7 +3820,7 @@ pub mod session_service_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.SessionService", "List"));
             self.inner.unary(req, path, codec).await
         }
-        /// Returns a session with its subscriptions and backlog.
+        /// Returns a session with its subscriptions, backlog, traffic and last will.
         pub async fn get(
             &mut self,
             request: impl tonic::IntoRequest<super::GetSessionRequest>,
@@ -3805,14 +3933,14 @@ pub mod session_service_server {
     /// Manages the cluster's sessions through any node. Reads require the VIEWER role, and changes require ADMIN. A
     /// persistent session and its connection have different IDs, and `session_id` accepts either.
     pub trait SessionService: Send + Sync + 'static {
-        /// Lists sessions, ordered by ID.
+        /// Lists sessions, ordered by ID or by traffic.
         fn list(
             &self,
             request: Request<super::ListSessionsRequest>,
         ) -> impl Future<
             Output = Result<Response<super::ListSessionsResponse>, Status>,
         > + Send;
-        /// Returns a session with its subscriptions and backlog.
+        /// Returns a session with its subscriptions, backlog, traffic and last will.
         fn get(
             &self,
             request: Request<super::GetSessionRequest>,

@@ -4,7 +4,7 @@
 pub struct Question {
     #[prost(
         oneof = "question::Question",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 140, 10, 20, 21, 22, 23, 24, 120, 30, 31, 32, 33, 34, 130, 35, 60"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 140, 10, 20, 21, 22, 23, 24, 120, 30, 31, 32, 33, 34, 130, 35, 60, 150, 151"
     )]
     pub question: ::core::option::Option<question::Question>,
 }
@@ -71,6 +71,11 @@ pub mod question {
         History(super::AskHistory),
         #[prost(message, tag = "60")]
         Clock(super::AskClock),
+        #[prost(message, tag = "150")]
+        Busiest(super::AskBusiest),
+        /// Gets the traffic of the connection with this ID. The response is `traffic`.
+        #[prost(string, tag = "151")]
+        SessionTraffic(::prost::alloc::string::String),
     }
 }
 impl ::prost::Name for Question {
@@ -349,7 +354,7 @@ pub struct Answer {
     pub refused_code: i32,
     #[prost(
         oneof = "answer::Answer",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 140, 10, 20, 21, 22, 23, 120, 30, 31, 32, 34, 130, 35, 60"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 140, 10, 20, 21, 22, 23, 120, 30, 31, 32, 34, 130, 35, 60, 150"
     )]
     pub answer: ::core::option::Option<answer::Answer>,
 }
@@ -404,6 +409,8 @@ pub mod answer {
         History(super::NodeHistory),
         #[prost(message, tag = "60")]
         Clock(super::NodeClock),
+        #[prost(message, tag = "150")]
+        Traffic(super::NodeTraffic),
     }
 }
 impl ::prost::Name for Answer {
@@ -733,5 +740,82 @@ impl ::prost::Name for NodeStep {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.node.v1.NodeStep".into()
+    }
+}
+/// The folders that a request is restricted to.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FolderList {
+    #[prost(string, repeated, tag = "1")]
+    pub ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for FolderList {
+    const NAME: &'static str = "FolderList";
+    const PACKAGE: &'static str = "rookery.node.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.node.v1.FolderList".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.node.v1.FolderList".into()
+    }
+}
+/// Requests the node's busiest connections. The response is `traffic`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AskBusiest {
+    /// The order, the page size, and the conditions other than node and folder.
+    #[prost(message, optional, tag = "1")]
+    pub request: ::core::option::Option<super::super::admin::v1::ListSessionsRequest>,
+    /// Absent for all folders.
+    #[prost(message, optional, tag = "2")]
+    pub folders: ::core::option::Option<FolderList>,
+}
+impl ::prost::Name for AskBusiest {
+    const NAME: &'static str = "AskBusiest";
+    const PACKAGE: &'static str = "rookery.node.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.node.v1.AskBusiest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.node.v1.AskBusiest".into()
+    }
+}
+/// The traffic of some of a node's connections.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NodeTraffic {
+    #[prost(message, repeated, tag = "1")]
+    pub connections: ::prost::alloc::vec::Vec<node_traffic::Connection>,
+}
+/// Nested message and enum types in `NodeTraffic`.
+pub mod node_traffic {
+    /// One connection.
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Connection {
+        #[prost(string, tag = "1")]
+        pub session_id: ::prost::alloc::string::String,
+        #[prost(message, optional, tag = "2")]
+        pub traffic: ::core::option::Option<
+            super::super::super::admin::v1::SessionTraffic,
+        >,
+        #[prost(uint32, tag = "3")]
+        pub keep_alive_s: u32,
+    }
+    impl ::prost::Name for Connection {
+        const NAME: &'static str = "Connection";
+        const PACKAGE: &'static str = "rookery.node.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.node.v1.NodeTraffic.Connection".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.node.v1.NodeTraffic.Connection".into()
+        }
+    }
+}
+impl ::prost::Name for NodeTraffic {
+    const NAME: &'static str = "NodeTraffic";
+    const PACKAGE: &'static str = "rookery.node.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.node.v1.NodeTraffic".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.node.v1.NodeTraffic".into()
     }
 }

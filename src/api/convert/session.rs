@@ -3,14 +3,20 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use rookery_engine::actors::shard::meter::ConnectionMeters;
 use rookery_engine::clock;
 use rookery_engine::domain::amount::FOREVER_S;
 use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::id::FolderId;
 use rookery_engine::domain::queue::ledger::{DropReason, QueueTotals};
 use rookery_engine::domain::queue::{QueueAddress, QueueReport};
 use rookery_engine::domain::session::{Persistence, Session, SessionId};
 use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::domain::token::{ApiAction, ApiToken};
 use rookery_proto::rookery::admin::v1 as pb;
+use rookery_proto::rookery::admin::v1::list_sessions_request::Order;
+use rookery_proto::rookery::node::v1::FolderList;
+use smol_str::SmolStr;
 
 use super::{entity_type, timestamp};
 use crate::api::operators::{Overview, member_name};
@@ -64,7 +70,21 @@ impl<'a> SessionParts<'a> {
             entity_name: self.catalog.name_of(&session.principal).to_owned(),
             mqtt_version: session.version.to_string(),
             persistence: self.persistence(queue),
+            traffic: None,
         }
+    }
+
+    /// The last will of the connection, if it has one.
+    pub fn last_will(&self) -> Option<pb::LastWill> {
+        let connection = self.connection?;
+        let will = &self.catalog.pending_will((connection.id, connection.epoch))?.will;
+        Some(pb::LastWill {
+            topic: will.topic.to_string(),
+            qos: will.qos.bits().into(),
+            retain: will.retain,
+            payload_bytes: will.payload.len() as u64,
+            delay_s: will.delay_s,
+        })
     }
 
     fn persistence(&self, queue: Option<&QueueReport>) -> Option<pb::Persistence> {
@@ -79,6 +99,50 @@ impl<'a> SessionParts<'a> {
             queue: queue.map(queue_state),
         })
     }
+}
+
+/// Converts a condition of a request, which matches everything if it is empty.
+pub fn non_empty(text: &str) -> Option<SmolStr> {
+    (!text.is_empty()).then(|| SmolStr::new(text))
+}
+
+/// The folders in which a token allows an action; `None` for all folders.
+pub fn allowed_folders(token: &ApiToken, action: ApiAction) -> Option<FolderList> {
+    let grants = token.grants.iter().filter(|grant| grant.role.allows(action));
+    (!token.allows(action))
+        .then(|| FolderList { ids: grants.map(|grant| grant.folder_id.to_string()).collect() })
+}
+
+/// Converts the result of [`allowed_folders`] on the node that receives it.
+pub fn folders_from_pb(folders: Option<&FolderList>) -> Option<Vec<FolderId>> {
+    folders.map(|folders| folders.ids.iter().map(|id| FolderId::new(id.as_str())).collect())
+}
+
+/// Converts a connection's counters and rates.
+pub fn traffic(ConnectionMeters { received, sent, .. }: &ConnectionMeters) -> pb::SessionTraffic {
+    pb::SessionTraffic {
+        messages_received: received.messages,
+        messages_sent: sent.messages,
+        bytes_received: received.bytes,
+        bytes_sent: sent.bytes,
+        messages_received_per_second: received.messages_per_second(),
+        messages_sent_per_second: sent.messages_per_second(),
+        bytes_received_per_second: received.bytes_per_second(),
+        bytes_sent_per_second: sent.bytes_per_second(),
+    }
+}
+
+/// The sort key of a connection: its rate in tenths, and then its total.
+pub fn traffic_rank(traffic: &pb::SessionTraffic, order: Order) -> (u64, u64) {
+    let (rate, total) = match order {
+        Order::Unspecified | Order::MessagesReceived => {
+            (traffic.messages_received_per_second, traffic.messages_received)
+        }
+        Order::MessagesSent => (traffic.messages_sent_per_second, traffic.messages_sent),
+        Order::BytesReceived => (traffic.bytes_received_per_second, traffic.bytes_received),
+        Order::BytesSent => (traffic.bytes_sent_per_second, traffic.bytes_sent),
+    };
+    ((rate * 10.0).round() as u64, total)
 }
 
 /// The dropped messages of a queue, by the name of their reason.

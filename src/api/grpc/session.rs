@@ -1,17 +1,21 @@
 //! `rookery.admin.v1.SessionService`.
 
+use std::cmp::Reverse;
+
 use rookery_engine::domain::catalog::{Catalog, PageRequest, SessionFilter};
 use rookery_engine::domain::queue::QueueAddress;
 use rookery_engine::domain::session::SessionId;
+use rookery_engine::domain::token::ApiAction;
+use rookery_proto::rookery::admin::v1::list_sessions_request::Order;
 use rookery_proto::rookery::admin::v1::{self as pb, session_service_server::SessionService};
-use rookery_proto::rookery::node::v1::{answer, question};
+use rookery_proto::rookery::node::v1::{AskBusiest, FolderList, answer, node_traffic, question};
 use smol_str::SmolStr;
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, Call, accept, run_blocking, space_of};
-use crate::api::convert::session::SessionParts;
+use crate::api::convert::session::{SessionParts, allowed_folders, folders_from_pb, non_empty, traffic_rank};
 use crate::api::error::ApiError;
-use crate::api::operators::{ask, find_member};
+use crate::api::operators::{ask, ask_all, find_member};
 use crate::api::queue_reports::QueueReports;
 
 /// Maximum number of sessions per page.
@@ -34,6 +38,50 @@ impl SessionApi {
             Ok(answer::Answer::SessionQueues(queues)) => Some(queues),
             _ => None,
         }
+    }
+
+    /// Fetches a connection's traffic. Errors become `None`, as in [`Self::outbox`].
+    async fn traffic(&self, connection: Option<SessionId>) -> Option<node_traffic::Connection> {
+        let question = question::Question::SessionTraffic(connection?.to_string());
+        connections_in(ask(&*self.backend.operators, connection?.node.into(), question).await.ok()?)?.pop()
+    }
+
+    /// Merges the busiest connections of all nodes.
+    async fn busiest(
+        &self,
+        request: pb::ListSessionsRequest,
+        folders: Option<FolderList>,
+        filter: &SessionFilter,
+        count: usize,
+    ) -> Result<pb::ListSessionsResponse, Status> {
+        if request.offline || !request.page_token.is_empty() {
+            return Err(Status::invalid_argument("order: cannot be combined with offline or page_token"));
+        }
+        let order = request.order();
+        let request = Some(pb::ListSessionsRequest { page_size: count as i64, ..request });
+        let question = question::Question::Busiest(AskBusiest { request, folders });
+        let answers = ask_all(&*self.backend.operators, &question, connections_in).await;
+        let (catalog, overview) = (self.backend.catalog.view(), self.backend.operators.overview());
+        let mut connections: Vec<_> = answers.responses.into_iter().flat_map(|(_, found)| found).collect();
+        connections.sort_by_key(|it| Reverse(it.traffic.map(|traffic| traffic_rank(&traffic, order))));
+        let sessions = connections.iter().filter_map(|connection| {
+            let session = SessionParts::find(&catalog, SessionId::parse(&connection.session_id)?)?;
+            filter
+                .selects(session.listed(), &catalog)
+                .then(|| pb::Session { traffic: connection.traffic, ..session.to_pb(&overview, None) })
+        });
+        Ok(pb::ListSessionsResponse {
+            sessions: sessions.take(count).collect(),
+            next_page_token: String::new(),
+            silent_nodes: answers.silent_nodes,
+        })
+    }
+}
+
+fn connections_in(answer: answer::Answer) -> Option<Vec<node_traffic::Connection>> {
+    match answer {
+        answer::Answer::Traffic(traffic) => Some(traffic.connections),
+        _ => None,
     }
 }
 
@@ -66,7 +114,7 @@ pub(super) fn filter(
     entity_id: &str,
 ) -> Result<SessionFilter, Status> {
     let space = (!space_id.is_empty()).then(|| space_of(catalog, space_id)).transpose()?;
-    let entity = (!entity_id.is_empty()).then(|| SmolStr::new(entity_id));
+    let entity = non_empty(entity_id);
     Ok(SessionFilter { space, entity, reader: Some(call.caller.token), ..SessionFilter::default() })
 }
 
@@ -87,12 +135,21 @@ impl SessionService for SessionApi {
         let page = PageRequest::parse(request.page_size, SESSIONS_PAGE_SIZE_MAX, &request.page_token)
             .map_err(ApiError::from)?;
         let catalog = self.backend.catalog.view();
+        let folders = match request.folder_id.as_str() {
+            "" => allowed_folders(&call.caller.token, ApiAction::Read),
+            id => Some(FolderList { ids: vec![id.to_owned()] }),
+        };
         let filter = SessionFilter {
+            client_id: non_empty(&request.client_id),
+            folders: folders_from_pb(folders.as_ref()),
             client_id_prefix: SmolStr::new(&request.client_id_prefix),
             node: node.map(|id| u32::try_from(id).unwrap_or(u32::MAX)),
             is_offline: request.offline,
             ..filter(&catalog, call, &request.space_id, &request.entity_id)?
         };
+        if request.order() != Order::Unspecified {
+            return self.busiest(request, folders, &filter, page.size).await.map(Response::new);
+        }
         let view = catalog.clone();
         let listing = run_blocking(move || match filter.is_offline {
             true => view.persistent_sessions(&filter, &page),
@@ -106,7 +163,11 @@ impl SessionService for SessionApi {
             Some(SessionParts::find(&catalog, session.id)?.to_pb(&overview, reports.found.get(&session.id)))
         });
         let next_page_token = found.next_token_text();
-        Ok(Response::new(pb::ListSessionsResponse { sessions: sessions.collect(), next_page_token }))
+        Ok(Response::new(pb::ListSessionsResponse {
+            sessions: sessions.collect(),
+            next_page_token,
+            silent_nodes: Vec::new(),
+        }))
     }
 
     async fn get(
@@ -116,7 +177,8 @@ impl SessionService for SessionApi {
         let (_, request) = accept(request)?;
         let catalog = self.backend.catalog.view();
         let session = find(&catalog, &request.session_id)?;
-        let (queues, reports) = tokio::join!(
+        let (metered, queues, reports) = tokio::join!(
+            self.traffic(session.connection.map(|it| it.id)),
             self.outbox(session.connection.map(|it| it.id)),
             QueueReports::of(&self.backend.queues, &catalog, std::iter::once(session.subscriber.id))
         );
@@ -131,7 +193,12 @@ impl SessionService for SessionApi {
         let queue = reports.found.get(&session.subscriber.id);
         Ok(Response::new(pb::SessionDetails {
             subscriptions: subscriptions.collect(),
-            session: Some(session.to_pb(&self.backend.operators.overview(), queue)),
+            session: Some(pb::Session {
+                traffic: metered.as_ref().and_then(|it| it.traffic),
+                ..session.to_pb(&self.backend.operators.overview(), queue)
+            }),
+            keep_alive_s: metered.map(|it| it.keep_alive_s),
+            last_will: session.last_will(),
             queues,
         }))
     }

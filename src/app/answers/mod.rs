@@ -3,6 +3,7 @@
 mod audit_log;
 mod connection_log;
 mod device_history;
+mod traffic;
 mod warnings;
 
 use std::cmp::Reverse;
@@ -241,6 +242,12 @@ impl NodeAnswers {
                 answer::Answer::SecretKeys(SecretKeys { keys })
             }
             question::Question::History(asked) => answer::Answer::History(self.history(asked).await?),
+            question::Question::Busiest(asked) => {
+                answer::Answer::Traffic(traffic::busiest(&self.environment, asked).await?)
+            }
+            question::Question::SessionTraffic(id) => {
+                answer::Answer::Traffic(traffic::of_connection(&self.environment, self.own_slot(&id)?).await?)
+            }
             question::Question::Kick(id) => {
                 let slot = self.own_slot(&id)?;
                 let shard = &self.environment.shards[usize::from(slot.shard)];

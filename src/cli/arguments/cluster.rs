@@ -211,6 +211,10 @@ pub enum SessionCommand {
         /// List the sessions with the largest backlogs in bytes, up to 1000
         #[arg(long, conflicts_with_all = ["space", "entity", "client_id", "node"])]
         by_backlog: bool,
+        /// List the busiest connections by their current rate, up to 1000
+        #[arg(long, value_enum, value_name = "MEASURE", num_args = 0..=1, default_missing_value = "messages-in")]
+        #[arg(conflicts_with_all = ["by_backlog", "offline"])]
+        by_traffic: Option<TrafficMeasure>,
         /// List offline persistent sessions and their queue sizes
         #[arg(long, conflicts_with_all = ["node", "by_backlog"])]
         offline: bool,
@@ -218,14 +222,14 @@ pub enum SessionCommand {
         #[command(flatten)]
         limit: LimitArgument,
     },
-    /// Show a session with its subscriptions and queues
+    /// Show a session with its subscriptions, queues, traffic, keep-alive and last will
     Show {
-        /// Session ID from `session list`
+        /// Session ID, device name or ID, or client ID
         id: String,
     },
     /// Disconnect clients. They can reconnect, and their persistent sessions are kept
     Kick {
-        /// Session IDs from `session list`
+        /// Session IDs, device names or IDs, or client IDs. A device loses all its connections
         #[arg(required = true)]
         ids: Vec<String>,
     },
@@ -237,6 +241,19 @@ pub enum SessionCommand {
         #[command(flatten)]
         confirmed: Confirmed,
     },
+}
+
+/// What `session list --by-traffic` sorts by.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub enum TrafficMeasure {
+    /// Messages from the client
+    MessagesIn,
+    /// Messages to the client
+    MessagesOut,
+    /// Bytes from the client
+    BytesIn,
+    /// Bytes to the client
+    BytesOut,
 }
 
 /// Show active registries and brokers, and trace message routes

@@ -4,7 +4,8 @@
 //! * resources: [`registry`] and [`broker`], which share [`space`]; [`device`], [`credential`], [`rule`], [`export`]
 //!   (data streams), [`message`], [`output`], [`authority`], [`identity`], [`certificates`];
 //! * device management: [`twin`], [`device_command`], [`search`];
-//! * clients: [`presence`] (connection diagnosis), [`logs`], [`session`], [`group`], [`queue`], [`warnings`];
+//! * clients: [`presence`] (connection diagnosis), [`logs`], [`session`] with [`session_lookup`], [`group`],
+//!   [`queue`], [`warnings`];
 //! * cluster state: [`health`], which [`status`], [`top`], [`wait`] and [`cluster`] use; [`usage`] (with quotas);
 //! * cluster changes: [`members`], [`leave`], [`rebalance`], [`partition`];
 //! * administration: [`backup`] and [`series`] (rotation), [`admin`] (operations and tokens), [`login`], [`audit`].
@@ -40,6 +41,7 @@ pub mod rule;
 mod search;
 mod series;
 pub mod session;
+mod session_lookup;
 mod space;
 mod status;
 mod top;

@@ -8,15 +8,15 @@ use super::CommandContext;
 use super::list::note_more;
 use super::queue::{OFFLINE_COLUMNS, note_unknown_queues};
 use crate::arguments::Format;
-use crate::arguments::cluster::{SessionCommand, SpaceCommand};
+use crate::arguments::cluster::{SessionCommand, SpaceCommand, TrafficMeasure};
 use crate::entity::{self, ENTITIES};
 use crate::error::CliError;
 use crate::output::table::{CONNECTED_AT, Column, ID, NAME};
 use crate::output::value::Value;
-use crate::output::{counted, print_facts, print_object, table, terminal, write};
-use crate::resource::{Pages, ResourceKind, typed};
+use crate::output::{counted, note, print_facts, print_object, table, terminal, write};
+use crate::resource::{Pages, ResourceKind, entries, typed};
 
-const SESSIONS: &str = "rookery.admin.v1.SessionService";
+pub(super) const SESSIONS: &str = "rookery.admin.v1.SessionService";
 pub(super) const SPACES: &str = "rookery.admin.v1.SpaceService";
 
 /// Maximum page size for sessions, shared subscriptions and topic spaces.
@@ -32,6 +32,19 @@ const SESSION_COLUMNS: &[Column] = &[
     Column::new("ADDRESS", "address").place(2),
     Column::new("SUBSCRIPTIONS", "subscriptions").place(5),
     CONNECTED_AT,
+];
+
+const TRAFFIC_COLUMNS: &[Column] = &[
+    Column::new("NAME", "entity_name"),
+    Column::new("CLIENT ID", "client_id"),
+    Column::new("MSG/S IN", "messages_received_per_second"),
+    Column::new("MSG/S OUT", "messages_sent_per_second"),
+    Column::new("BYTES/S IN", "bytes_received_per_second").place(1),
+    Column::new("BYTES/S OUT", "bytes_sent_per_second").place(1),
+    Column::new("MESSAGES IN", "messages_received").place(2),
+    Column::new("MESSAGES OUT", "messages_sent").place(2),
+    Column::new("NODE", "node").place(3),
+    ID.place(4),
 ];
 
 pub(super) const SPACE_COLUMNS: &[Column] = &[
@@ -57,7 +70,16 @@ impl CommandContext {
     pub async fn session(&mut self, command: &SessionCommand) -> Result<(), CliError> {
         match command {
             SessionCommand::List { by_backlog: true, limit, .. } => self.backlogs(limit.limit).await,
-            SessionCommand::List { space, entity, client_id, node, offline, limit, by_backlog: _ } => {
+            SessionCommand::List {
+                space,
+                entity,
+                client_id,
+                node,
+                offline,
+                limit,
+                by_traffic,
+                by_backlog: _,
+            } => {
                 let text = |given: &Option<String>| given.clone().unwrap_or_default();
                 let request = json!({
                     "space_id": self.id_if_given(entity::SPACES, space.as_ref()).await?,
@@ -66,6 +88,9 @@ impl CommandContext {
                     "node": text(node),
                     "offline": offline,
                 });
+                if let Some(measure) = by_traffic {
+                    return self.busiest_sessions(request, *measure, limit.limit).await;
+                }
                 let pages = Pages::of_service(SESSIONS, "List", "sessions", request);
                 match offline {
                     true => self.offline_sessions(pages, limit.limit).await,
@@ -73,12 +98,13 @@ impl CommandContext {
                 }
             }
             SessionCommand::Show { id } => {
+                let id = self.session_to_show(id).await?;
                 let answer = self.client.call(SESSIONS, "Get", json!({ "session_id": id })).await?;
                 note_unknown_queues(typed::<pb::SessionDetails>(&answer)?.session);
                 print_facts(self.format, &answer)
             }
             SessionCommand::Kick { ids } => {
-                for id in ids {
+                for id in self.sessions_to_kick(ids).await? {
                     self.client.call(SESSIONS, "Kick", json!({ "session_id": id })).await?;
                 }
                 print_object(self.format, &Value::Object(Vec::new()))
@@ -92,6 +118,34 @@ impl CommandContext {
                 print_object(self.format, &Value::Object(Vec::new()))
             }
         }
+    }
+
+    async fn busiest_sessions(
+        &mut self,
+        mut request: serde_json::Value,
+        measure: TrafficMeasure,
+        limit: u32,
+    ) -> Result<(), CliError> {
+        request["page_size"] = limit.min(PAGE_MAX).into();
+        request["order"] = json!(match measure {
+            TrafficMeasure::MessagesIn => "MESSAGES_RECEIVED",
+            TrafficMeasure::MessagesOut => "MESSAGES_SENT",
+            TrafficMeasure::BytesIn => "BYTES_RECEIVED",
+            TrafficMeasure::BytesOut => "BYTES_SENT",
+        });
+        let answer = self.client.call(SESSIONS, "List", request).await?;
+        let found: pb::ListSessionsResponse = typed(&answer)?;
+        if found.sessions.iter().any(|session| session.traffic.is_none()) {
+            return Err(CliError::NotDone(
+                "the server runs an older release without traffic counters".to_owned(),
+            ));
+        }
+        for node in found.silent_nodes {
+            note(&format!(
+                "note: {node} is not responding, or runs an older release: its sessions are missing"
+            ));
+        }
+        self.print_flattened(TRAFFIC_COLUMNS, &entries(&answer, "sessions"))
     }
 
     async fn offline_sessions(&mut self, pages: Pages, limit: u32) -> Result<(), CliError> {

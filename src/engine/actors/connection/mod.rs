@@ -139,6 +139,7 @@ impl ConnectionActor {
             shard.handle().counters.bytes_received.add(received as u64);
             if let Some(outbox) = shard.get(self.slot.into()) {
                 outbox.deadlines.last_read_tick = tick;
+                outbox.meters.received.add(tick, 0, received);
                 if let Some(presence) = &outbox.presence {
                     presence.received(received);
                 }
@@ -191,6 +192,10 @@ impl ConnectionActor {
             (&self.phase, shard.handle().counters.messages_received.get() - before)
         {
             session.space.traffic.note_messages(messages);
+            let tick = shard.tick();
+            if let Some(outbox) = shard.get(self.slot.into()) {
+                outbox.meters.received.add(tick, messages as u32, 0);
+            }
         }
         consumed
     }

@@ -257,6 +257,7 @@ impl ShardState {
         let full = outbox.output.pending_bytes() > limit;
         let target = LocalSlot { index, generation: outbox.generation };
         self.bytes += frame.bytes();
+        outbox.meters.buffered_messages += 1;
         self.handle().counters.messages_sent.add(1);
         self.sample_delivered(index);
         self.mark_dirty(index);

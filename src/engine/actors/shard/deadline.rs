@@ -20,6 +20,7 @@ impl ShardState {
         outbox.deadlines.handshake_ticks_max = 0;
         outbox.deadlines.last_read_tick = tick;
         outbox.deadlines.silence_ticks_max = ticks;
+        outbox.meters.keep_alive_s = keep_alive_s;
         // The next check was scheduled for the CONNECT deadline.
         self.schedule_check(target, if ticks == 0 { CHECK_TICKS_MAX } else { ticks.min(CHECK_TICKS_MAX) });
     }

@@ -79,6 +79,7 @@ impl ShardState {
         if let Some(payload) = payload {
             outbox.output.push_shared(Arc::clone(payload));
         }
+        outbox.meters.buffered_messages += 1;
         self.handle().counters.messages_sent.add(1);
         self.sample_delivered(target.index);
         self.mark_dirty(target.index);
@@ -99,6 +100,7 @@ impl ShardState {
         };
         outbox.output.push_copied(&mut self.pool, burst.bytes);
         self.bytes += bytes;
+        outbox.meters.buffered_messages += burst.count;
         self.handle().counters.messages_sent.add(u64::from(burst.count));
         self.sample_delivered(target.index);
         self.mark_dirty(target.index);

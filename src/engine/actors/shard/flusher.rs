@@ -167,6 +167,10 @@ fn apply(shard: &mut ShardState, control: Control) {
                 let _ = reply.send(outbox.inspect(tick));
             }
         }
+        Control::Meters(slots, reply) => {
+            // The requester may have stopped waiting.
+            let _ = reply.send(shard.meters(slots));
+        }
         Control::Memory(memory) => shard.fit_into_memory(memory),
         Control::Backlogs(count, reply) => {
             // The requester may have stopped waiting.
@@ -204,8 +208,10 @@ fn write_output(shard: &mut ShardState, index: u32) {
     let mut task = Context::from_waker(&waker);
     let mut written = 0;
     let result = output.write(&mut **link.transport.borrow_mut(), &mut shard.pool, &mut task, &mut written);
+    let tick = shard.tick();
     let outbox = shard.outbox_at(index);
     outbox.output = output;
+    outbox.meters.sent.add(tick, std::mem::take(&mut outbox.meters.buffered_messages), written);
     if let Some(presence) = &outbox.presence {
         presence.sent(written);
     }

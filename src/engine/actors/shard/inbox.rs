@@ -13,6 +13,7 @@ use tokio::sync::{Notify, oneshot};
 
 use super::counters::ShardCounters;
 use super::frame::{AcknowledgedFrame, MemberPacket, SharedPayload, encode_for_member};
+use super::meter::MeterPage;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::close::CloseReason;
 use crate::actors::forward::Ticket;
@@ -209,6 +210,8 @@ pub enum Control {
     Inspect(LocalSlot, oneshot::Sender<Inspection>),
     /// Asks for at most this many connections, the largest backlog first.
     Backlogs(usize, oneshot::Sender<Vec<(OutboxSlot, Inspection)>>),
+    /// Requests the traffic of the connections in a range of slots.
+    Meters(Range<u32>, oneshot::Sender<MeterPage>),
     /// The node has measured its memory.
     Memory(MemoryUse),
     /// A shard that could not take a batch has caught up: try again.

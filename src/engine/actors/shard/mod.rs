@@ -16,7 +16,7 @@
 //!   [`persistent_shared_subscriptions`] serve shared subscriptions without and with queues.
 //! - [`commands`] delivers device commands. [`pacing`] keeps a reconnecting fleet from stalling other clients.
 //! - [`deadline`] runs timeouts on a timer [`wheel`]. [`wills`] tracks last wills, and [`fence`] handles a lost lease.
-//! - [`counters`], [`sampler`] and [`backlog`] provide metrics, and [`shedding`] frees memory.
+//! - [`counters`], [`sampler`], [`meter`] and [`backlog`] provide metrics, and [`shedding`] frees memory.
 //!
 //! Invariants: a shard never waits for a client. It resolves no topics, and reads the catalog only to check device
 //! commands and the permissions of shared subscriptions. The path from a PUBLISH to an outbox on the same thread takes
@@ -39,6 +39,7 @@ pub mod frame;
 pub mod held;
 pub mod inbox;
 pub mod link;
+pub mod meter;
 mod numbering;
 pub mod outbox;
 mod pacing;

@@ -9,6 +9,7 @@ use super::frame::AcknowledgedFrame;
 use super::held::Held;
 use super::inbox::Inspection;
 use super::link::Link;
+use super::meter::ConnectionMeters;
 use super::publish_pace::PublishPace;
 use super::wheel::TICK_MS;
 use crate::actors::close::CloseReason;
@@ -228,6 +229,7 @@ pub struct Outbox {
     pub link: Option<Rc<Link>>,
     /// Counts the connection and its traffic for its topic space, once it has a session.
     pub presence: Option<Presence>,
+    pub meters: ConnectionMeters,
     /// Maximum number of QoS 1 and 2 messages in flight to the client (MQTT5-3.1.2.11.3).
     pub receive_maximum: u16,
     /// The largest packet that the client takes, in bytes (MQTT5-3.1.2-24).
@@ -259,6 +261,7 @@ impl Outbox {
             generation,
             link: None,
             presence: None,
+            meters: ConnectionMeters::default(),
             receive_maximum: u16::MAX,
             packet_bytes_max: u32::MAX,
             wants_problem_information: true,

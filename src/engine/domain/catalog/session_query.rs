@@ -9,6 +9,7 @@ use super::page::{Page, PageRequest, PageToken};
 use super::session_table::Sessions;
 use super::state::Catalog;
 use crate::domain::credential::CredentialReference;
+use crate::domain::id::FolderId;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::session::{Session, SessionId};
 use crate::domain::timestamp::Timestamp;
@@ -24,6 +25,10 @@ pub struct SessionFilter {
     /// The Raft ID of the session's node.
     pub node: Option<u32>,
     pub client_id_prefix: SmolStr,
+    /// The whole client ID.
+    pub client_id: Option<SmolStr>,
+    /// Restricts the list to these folders.
+    pub folders: Option<Vec<FolderId>>,
     /// Selects only offline persistent sessions.
     pub is_offline: bool,
     /// Restricts the list to folders that this token may read.
@@ -44,6 +49,10 @@ impl SessionFilter {
             && self.node.is_none_or(|node| session.id.node == node)
             && (!self.is_offline || catalog.persistence(session.id).is_some_and(|it| it.connection.is_none()))
             && session.client_id.starts_with(self.client_id_prefix.as_str())
+            && self.client_id.as_ref().is_none_or(|client_id| session.client_id == *client_id)
+            && self.folders.as_ref().is_none_or(|folders| {
+                catalog.folder_of(&session.principal).is_some_and(|folder| folders.contains(folder))
+            })
     }
 }
 

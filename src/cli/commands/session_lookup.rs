@@ -1,0 +1,128 @@
+//! Resolves a device or a client ID to session IDs, for `session show` and `session kick`.
+//!
+//! A session ID is tried first, then a device, then a client ID. Clients choose their own IDs, so a client ID must not
+//! be able to hide a device. Text that matches nothing is passed on as a session ID, for the server to reject.
+
+use rookery_engine::domain::session::SessionId;
+use rookery_proto::rookery::admin::v1 as pb;
+use serde_json::json;
+use tonic::Code;
+
+use super::CommandContext;
+use super::session::{PAGE_MAX, SESSIONS};
+use crate::entity;
+use crate::error::CliError;
+use crate::resource::{DEVICE, typed};
+
+impl CommandContext {
+    /// The one session that `text` refers to. A connection takes precedence over offline sessions.
+    pub(super) async fn session_to_show(&mut self, text: &str) -> Result<String, CliError> {
+        if text.is_empty() || SessionId::parse(text).is_some() {
+            return Ok(text.to_owned());
+        }
+        let device = self.device_id_if_known(text).await?;
+        for offline in [false, true] {
+            let found = self.sessions_named(text, device.as_deref(), json!({ "offline": offline })).await?;
+            if !found.is_empty() {
+                return only_session(text, &found);
+            }
+        }
+        match device {
+            Some(_) => Err(not_connected(text)),
+            None => Ok(text.to_owned()),
+        }
+    }
+
+    /// All connections of each device, and the one connection with each client ID in the selected folder.
+    pub(super) async fn sessions_to_kick(&mut self, texts: &[String]) -> Result<Vec<String>, CliError> {
+        let mut ids = Vec::new();
+        for text in texts {
+            let found = if text.is_empty() || SessionId::parse(text).is_some() {
+                vec![text.clone()]
+            } else if let Some(device) = self.device_id_if_known(text).await? {
+                let sessions = self.sessions_named(text, Some(&device), json!({})).await?;
+                if sessions.is_empty() {
+                    return Err(not_connected(text));
+                }
+                sessions.into_iter().map(|session| session.id).collect()
+            } else {
+                vec![self.client_in_folder(text).await?]
+            };
+            for id in found {
+                if !ids.contains(&id) {
+                    ids.push(id);
+                }
+            }
+        }
+        Ok(ids)
+    }
+
+    async fn client_in_folder(&mut self, client_id: &str) -> Result<String, CliError> {
+        let anywhere = self.sessions_named(client_id, None, json!({})).await?;
+        if anywhere.is_empty() {
+            return Ok(client_id.to_owned());
+        }
+        let folder = self.client.folder_id().await?;
+        let found = self.sessions_named(client_id, None, json!({ "folder_id": folder })).await?;
+        if found.is_empty() {
+            let sessions = described(&anywhere).join(", ");
+            return Err(CliError::NotDone(format!(
+                "the client {client_id:?} is connected outside folder {folder}; use --folder-id or its \
+                 session ID: {sessions}"
+            )));
+        }
+        only_session(client_id, &found)
+    }
+
+    async fn device_id_if_known(&mut self, text: &str) -> Result<Option<String>, CliError> {
+        match entity::id_of(&mut self.client, &[&DEVICE], text).await {
+            Ok(id) => Ok(Some(id)),
+            Err(error) if matches!(&error, CliError::NotFound { other_folders, .. } if !other_folders.is_empty()) => {
+                Err(error)
+            }
+            // A client ID need not be a valid device name.
+            Err(CliError::NotFound { .. } | CliError::Refused { code: Code::InvalidArgument, .. }) => {
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The sessions of `device`, or else those with the client ID `text`. `request` has further conditions.
+    async fn sessions_named(
+        &mut self,
+        text: &str,
+        device: Option<&str>,
+        mut request: serde_json::Value,
+    ) -> Result<Vec<pb::Session>, CliError> {
+        request["page_size"] = PAGE_MAX.into();
+        match device {
+            Some(id) => request["entity_id"] = id.into(),
+            // Older servers know only the prefix.
+            None => {
+                ["client_id", "client_id_prefix"].into_iter().for_each(|field| request[field] = text.into())
+            }
+        }
+        let mut found: pb::ListSessionsResponse = typed(&self.client.call(SESSIONS, "List", request).await?)?;
+        found.sessions.retain(|session| device.is_some() || session.client_id == text);
+        Ok(found.sessions)
+    }
+}
+
+fn not_connected(device: &str) -> CliError {
+    CliError::NotDone(format!("the device {device:?} is not connected; `rookery device why` explains why"))
+}
+
+fn described(sessions: &[pb::Session]) -> Vec<String> {
+    sessions
+        .iter()
+        .map(|it| format!("{} ({}, client ID {:?})", it.id, it.entity_name, it.client_id))
+        .collect()
+}
+
+fn only_session(text: &str, sessions: &[pb::Session]) -> Result<String, CliError> {
+    match sessions {
+        [session] => Ok(session.id.clone()),
+        _ => Err(CliError::Ambiguous { kind: "session", name: text.to_owned(), ids: described(sessions) }),
+    }
+}
