@@ -4,7 +4,7 @@
 //! verifies tokens; `binding` turns a token into an MQTT identity; `authenticator` calls a service, and `cache` holds
 //! its answers; `statistics` feeds metrics and warnings; `sources` holds one client per issuer and authenticator;
 //! `id_token` checks the claims of a single sign-on; `checks` implements `issuer test` and `authenticator test`.
-//! `suspects` keeps wrong passwords from crowding out other requests to a service.
+//! `suspects` keeps wrong passwords from crowding out other requests to a service. [`oauth`] parses login responses.
 //!
 //! Invariants: each source has its own limits, so a slow one delays only its own clients. No error contains a token, a
 //! password or the body of a response.
@@ -17,6 +17,7 @@ mod discovery;
 mod http;
 mod id_token;
 mod issuer;
+pub mod oauth;
 pub mod settings;
 mod sources;
 mod statistics;

@@ -42,4 +42,9 @@ mod turns;
 pub use error::OutputError;
 pub use service::Outputs;
 
+// The parsers of responses are public for the fuzz targets.
+#[cfg(feature = "kafka")]
+pub use targets::kafka::wire as kafka_wire;
+pub use targets::oauth::parse_token_response;
+
 const LOG_TARGET: &str = "rookery::outputs";

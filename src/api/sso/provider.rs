@@ -7,7 +7,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rookery_engine::domain::claims::Claims;
 use rookery_engine::domain::identity::{Issuer, SingleSignOn};
-use rookery_engine::domain::plain_text;
+use rookery_identity::oauth::{DeviceAuthorization, error_text};
 use rookery_identity::{Identities, IssuerClient, ProviderError, TokenFailure};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -17,28 +17,8 @@ use super::error::SsoError;
 use super::id_token;
 
 const DEVICE_CODE_GRANT: &str = "urn:ietf:params:oauth:grant-type:device_code";
-/// The polling interval if the issuer names none (RFC 8628, section 3.2).
-const INTERVAL_DEFAULT_S: u64 = 5;
-/// Maximum lifetime of a device flow.
-const DEVICE_FLOW_MAX_S: u64 = 30 * 60;
-/// How much of an issuer's error text is passed on.
-const ERROR_CHARACTERS_MAX: usize = 200;
 /// The request parameters that are removed from an issuer's error text.
 const SECRET_PARAMETERS: [&str; 3] = ["code", "code_verifier", "device_code"];
-
-/// The response of the device authorization endpoint.
-pub struct DeviceAuthorization {
-    /// Secret.
-    pub device_code: String,
-    /// The code that the person confirms.
-    pub user_code: String,
-    /// Where the person confirms the code.
-    pub verification_url: String,
-    /// The polling interval.
-    pub interval_s: u32,
-    /// The lifetime of both codes.
-    pub expires_in_s: u32,
-}
 
 /// The claims of a valid ID token, completed from the UserInfo endpoint if necessary.
 pub struct LoginClaims {
@@ -123,20 +103,7 @@ impl SsoProvider {
             ("code_challenge_method", "S256"),
         ];
         let response = self.post(endpoint, &form).await?;
-        let seconds = |name: &str, default| {
-            response[name].as_u64().unwrap_or(default).clamp(1, DEVICE_FLOW_MAX_S) as u32
-        };
-        // Google and Entra ID v1 use `verification_url`, from a draft of RFC 8628.
-        let url = text(&response, "verification_uri_complete")
-            .or_else(|_| text(&response, "verification_uri"))
-            .or_else(|error| response["verification_url"].as_str().ok_or(error))?;
-        Ok(DeviceAuthorization {
-            device_code: text(&response, "device_code")?.to_owned(),
-            user_code: plain_text::one_line(text(&response, "user_code")?).into_owned(),
-            verification_url: plain_text::one_line(url).into_owned(),
-            interval_s: seconds("interval", INTERVAL_DEFAULT_S),
-            expires_in_s: seconds("expires_in", DEVICE_FLOW_MAX_S),
-        })
+        Ok(DeviceAuthorization::parse(&response)?)
     }
 
     /// Exchanges an authorization code for the claims of a valid ID token.
@@ -220,17 +187,9 @@ impl SsoProvider {
 
 /// An OAuth error, shortened and without `secrets`, which some providers quote.
 pub fn refusal(code: &str, description: &str, secrets: &[&str]) -> SsoError {
-    let clean = |text: &str| -> String {
-        let secrets = secrets.iter().filter(|secret| !secret.is_empty());
-        let text = secrets.fold(text.to_owned(), |text, secret| text.replace(secret, "***"));
-        plain_text::one_line(&text).chars().take(ERROR_CHARACTERS_MAX).collect()
-    };
+    let clean = |text: &str| error_text(text, secrets);
     let detail = if description.is_empty() { String::new() } else { format!(" ({})", clean(description)) };
     SsoError::Refused { code: clean(code), detail }
-}
-
-fn text<'a>(response: &'a Value, name: &str) -> Result<&'a str, SsoError> {
-    response[name].as_str().ok_or_else(|| SsoError::Unavailable(format!("its response has no {name}")))
 }
 
 fn code_challenge(verifier: &str) -> String {

@@ -6,7 +6,7 @@ pub(crate) mod contract;
 mod http;
 mod influx;
 #[cfg(feature = "kafka")]
-mod kafka;
+pub(crate) mod kafka;
 pub(crate) mod oauth;
 mod postgres;
 

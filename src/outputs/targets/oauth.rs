@@ -95,15 +95,19 @@ impl OauthClient {
         let answer = self.client.request(Method::POST, HeaderMap::new(), self.form.clone()).await?;
         self.client.close_idle(Duration::ZERO);
         self.client.verdict(&answer)?;
-        let json: Json = serde_json::from_slice(&answer.body).unwrap_or_default();
-        let token = json["access_token"].as_str().filter(|token| !token.is_empty());
-        let header = token.and_then(|token| HeaderValue::try_from(format!("Bearer {token}")).ok());
-        let header =
-            header.ok_or_else(|| SendFailure::not_ready("login", "the answer has no valid access_token"))?;
-        // Some servers send the number as a string.
-        let expires_in = &json["expires_in"];
-        let seconds = expires_in.as_u64().or_else(|| expires_in.as_str()?.parse().ok());
-        let lifetime = Duration::from_secs(seconds.unwrap_or(LIFETIME_MAX_S).clamp(1, LIFETIME_MAX_S));
+        let (header, lifetime) = parse_token_response(&answer.body)
+            .ok_or_else(|| SendFailure::not_ready("login", "the answer has no valid access_token"))?;
         Ok(Grant { header: Ok(header), expires_at: started + lifetime.mul_f64(RENEWED_AFTER) })
     }
+}
+
+/// The value of `Authorization` and its lifetime, from the body of a successful token response.
+pub fn parse_token_response(body: &[u8]) -> Option<(HeaderValue, Duration)> {
+    let json: Json = serde_json::from_slice(body).ok()?;
+    let token = json["access_token"].as_str().filter(|token| !token.is_empty())?;
+    let header = HeaderValue::try_from(format!("Bearer {token}")).ok()?;
+    // Some servers send the number as a string.
+    let expires_in = &json["expires_in"];
+    let seconds = expires_in.as_u64().or_else(|| expires_in.as_str()?.parse().ok());
+    Some((header, Duration::from_secs(seconds.unwrap_or(LIFETIME_MAX_S).clamp(1, LIFETIME_MAX_S))))
 }

@@ -5,6 +5,8 @@ mod chunk;
 mod codec;
 mod identity_response;
 mod jwt;
+mod kafka_response;
+mod oauth_response;
 mod payload;
 mod property;
 mod snapshot;
@@ -16,12 +18,14 @@ use std::path::{Path, PathBuf};
 
 type Target = fn(&[u8]);
 
-const TARGETS: [(&str, Target); 10] = [
+const TARGETS: [(&str, Target); 12] = [
     ("address", |input| address::fuzz(&String::from_utf8_lossy(input))),
     ("chunk", chunk::fuzz),
     ("codec", codec::fuzz),
     ("identity_response", identity_response::fuzz),
     ("jwt", jwt::fuzz),
+    ("kafka_response", kafka_response::fuzz),
+    ("oauth_response", oauth_response::fuzz),
     ("payload", payload::fuzz),
     ("property", property::fuzz),
     ("snapshot", snapshot::fuzz),

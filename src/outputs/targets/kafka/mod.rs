@@ -18,7 +18,7 @@ mod cluster;
 mod connection;
 mod errors;
 mod records;
-mod wire;
+pub mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

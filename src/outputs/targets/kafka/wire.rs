@@ -16,7 +16,7 @@ const API_VERSIONS: i16 = 18;
 const SASL_AUTHENTICATE: i16 = 36;
 
 /// The requests of these versions are identical. From version 6 on, a broker answers before it throttles.
-pub(super) const PRODUCE_VERSIONS: RangeInclusive<i16> = 3..=8;
+pub const PRODUCE_VERSIONS: RangeInclusive<i16> = 3..=8;
 const ALL_IN_SYNC_REPLICAS: i16 = -1;
 const HOST_BYTES_MAX: usize = 255;
 
@@ -125,19 +125,19 @@ impl<'a> Reader<'a> {
 
 /// An error code, which is 0 for success, and the broker's explanation.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct KafkaStatus {
+pub struct KafkaStatus {
     pub code: i16,
     pub message: String,
 }
 
 /// The request versions that a broker accepts.
-pub(super) struct KafkaVersions {
+pub struct KafkaVersions {
     pub produce: RangeInclusive<i16>,
     /// The version to use. Version 1 reports the lifetime of the session.
     pub sasl_authenticate: i16,
 }
 
-pub(super) fn decode_api_versions(bytes: &[u8]) -> Option<KafkaVersions> {
+pub fn decode_api_versions(bytes: &[u8]) -> Option<KafkaVersions> {
     let mut reader = Reader(bytes);
     let _error = reader.i16()?;
     let versions = reader.array(|reader| Some((reader.i16()?, reader.i16()?..=reader.i16()?)))?;
@@ -148,7 +148,7 @@ pub(super) fn decode_api_versions(bytes: &[u8]) -> Option<KafkaVersions> {
     })
 }
 
-pub(super) fn decode_sasl_handshake(bytes: &[u8]) -> Option<KafkaStatus> {
+pub fn decode_sasl_handshake(bytes: &[u8]) -> Option<KafkaStatus> {
     let mut reader = Reader(bytes);
     let code = reader.i16()?;
     let mechanisms = reader.array(Reader::string)?;
@@ -158,7 +158,7 @@ pub(super) fn decode_sasl_handshake(bytes: &[u8]) -> Option<KafkaStatus> {
     })
 }
 
-pub(super) struct SaslResponse {
+pub struct SaslResponse {
     pub status: KafkaStatus,
     /// The broker's next SASL token.
     pub token: Vec<u8>,
@@ -166,7 +166,7 @@ pub(super) struct SaslResponse {
     pub session_lifetime: Option<Duration>,
 }
 
-pub(super) fn decode_sasl_authenticate(bytes: &[u8], version: i16) -> Option<SaslResponse> {
+pub fn decode_sasl_authenticate(bytes: &[u8], version: i16) -> Option<SaslResponse> {
     let mut reader = Reader(bytes);
     let status = KafkaStatus { code: reader.i16()?, message: reader.string()?.to_owned() };
     let length = reader.i32()?;
@@ -176,14 +176,14 @@ pub(super) fn decode_sasl_authenticate(bytes: &[u8], version: i16) -> Option<Sas
     Some(SaslResponse { status, token, session_lifetime })
 }
 
-pub(super) struct TopicMetadata {
+pub struct TopicMetadata {
     pub code: i16,
     pub brokers: BTreeMap<i32, HostPort>,
     /// For each partition, the ID of its leader.
     pub leaders: Vec<i32>,
 }
 
-pub(super) fn decode_metadata(bytes: &[u8]) -> Option<TopicMetadata> {
+pub fn decode_metadata(bytes: &[u8]) -> Option<TopicMetadata> {
     let mut reader = Reader(bytes);
     let _throttle_ms = reader.i32()?;
     let brokers = reader.array(|reader| {
@@ -217,13 +217,13 @@ pub(super) fn decode_metadata(bytes: &[u8]) -> Option<TopicMetadata> {
     Some(TopicMetadata { code, brokers: brokers.into_iter().collect(), leaders })
 }
 
-pub(super) struct ProduceResponse {
+pub struct ProduceResponse {
     pub partitions: BTreeMap<i32, KafkaStatus>,
     /// How long the producer must wait before its next request. The statuses hold regardless.
     pub throttle: Duration,
 }
 
-pub(super) fn decode_produce(bytes: &[u8], version: i16) -> Option<ProduceResponse> {
+pub fn decode_produce(bytes: &[u8], version: i16) -> Option<ProduceResponse> {
     let mut reader = Reader(bytes);
     reader.one_topic()?;
     let _name = reader.string()?;
