@@ -1,5 +1,5 @@
-//! Converts between protobuf messages and JSON with the same field names, for settings that `rookery-outputs`
-//! validates.
+//! Converts between protobuf messages and JSON with the same field names, for settings that `rookery-outputs` and
+//! `rookery-identity` validate.
 
 use prost::Name;
 use prost_reflect::{DeserializeOptions, DynamicMessage, MessageDescriptor, SerializeOptions};
