@@ -60,5 +60,18 @@ cases!(http_authentication {
     responses_decide,
     only_the_same_request_is_cached,
     a_service_checks_tokens_until_their_issuer_has_a_binding,
+    wrong_passwords_wait_behind_other_addresses,
     a_hanging_service_delays_no_other_client,
 });
+cases!(session_claims {
+    live_and_retained_messages,
+    queues_and_last_wills,
+    shared_subscriptions,
+    other_credentials,
+    before_format_5,
+});
+cases!(folders { colliding_names_and_ids, ambiguous_references });
+
+// Compatibility with providers.
+cases!(provider_setups { audiences, static_keys, discovery_url_and_withdrawn_keys, logins });
+cases!(keycloak { logins_tokens_and_rotation });

@@ -55,8 +55,8 @@ class MqttClient:
         until(lambda: packet in self.answers or self.disconnect is not None, "the packet is acknowledged")
         return packet in self.answers and not self.answers[packet].is_failure
 
-    def publish(self, topic="$me/device/events", payload=b"reading"):
-        return self.succeeded(self.paho.publish(topic, payload, 1).mid)
+    def publish(self, topic="$me/device/events", payload=b"reading", retain=False):
+        return self.succeeded(self.paho.publish(topic, payload, 1, retain).mid)
 
     def subscribe(self, topic):
         return self.succeeded(self.paho.subscribe(topic, 1)[1])
@@ -72,14 +72,14 @@ class MqttClient:
 class MqttFleet:
     """The device `local` has a password, and `listed` has no credentials."""
 
-    def __init__(self, stage, node=None, **sources):
+    def __init__(self, stage, node=None, data_format=5, **sources):
         self.stage, self.node, self.secrets = stage, node or Node(stage).up(), set()
         passwords = {"main": stage.secret(PASSWORD)}
         topics = ["users/{name}/#", "sites/{label.site}/#"]
         devices = [{"id": "local-id", "name": "local", "passwords": passwords}, {"name": "listed"}]
         self.registry = {"id": REGISTRY, "name": REGISTRY, "passwords": passwords, "devices": devices}
         self.registry["rules"] = [{"publish": topics, "subscribe": topics}]
-        until(lambda: self.get("cluster").get("format", 0) >= 4, "the cluster writes format 4")
+        until(lambda: self.get("cluster").get("format", 0) >= data_format, f"the cluster writes format {data_format}")
         self.apply(registries=[self.registry], **sources)
 
     def apply(self, *options, **content):

@@ -42,6 +42,7 @@ const provider = new Provider(url, {
 provider.on('server_error', (_, error) => console.error(error));
 provider.use(async (context, next) => {
   console.log(`request ${context.path}`);
+  console.log(`accept ${context.get('accept')}`);
   while (settings().held === context.path) await setTimeout(50);
   await next();
   // The built-in pages would load a font from the internet.

@@ -3,6 +3,7 @@
 import contextlib
 import http.server
 import json
+import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -18,7 +19,7 @@ from mqtt_fleet import (
     issuer,
 )
 from provider import PUBLIC_CLIENT_ID, Provider
-from stage import HOST, PATIENCE_S, same, until
+from stage import HOST, PATIENCE_S, Stage, same, until
 
 EXTERNAL, KEY, ALLOW = 'an "external" password', "Bearer the-key-of-the-service", {"result": "allow"}
 CONCURRENT_REQUESTS_MAX = 64
@@ -126,6 +127,32 @@ def a_service_checks_tokens_until_their_issuer_has_a_binding(stage):
     service.requests.clear()
     assert fleet.connect(service.password, "other").publish("users/app/a")
     same(service.requests, [])
+
+
+def wrong_passwords_wait_behind_other_addresses(stage: Stage) -> None:
+    # Retries from one address filled the queue, so that devices at other addresses timed out.
+    service = Service(stage)
+    fleet = MqttFleet(stage, authenticators=[service.authenticator()])
+
+    def send_connect(address: str, username: str, password: str) -> socket.socket:
+        fields = b"".join(len(it).to_bytes(2) + it.encode() for it in ("", username, password))
+        body = b"\0\4MQTT\4\xc2\0\0" + fields
+        client = stage.enter_context(socket.create_connection((HOST, fleet.node.ports["mqtt"]), PATIENCE_S, (address, 0)))
+        client.sendall(bytes([0x10, len(body)]) + body)
+        return client
+
+    same(send_connect("127.0.0.2", "old", "outdated").recv(4)[3], 4)
+    service.is_responding.clear()
+    for number in range(4 * CONCURRENT_REQUESTS_MAX):
+        send_connect("127.0.0.2", f"old-{number}", "outdated")
+    until(lambda: len(service.requests) > CONCURRENT_REQUESTS_MAX, "the service is saturated")
+    meter = send_connect(HOST, "meter", EXTERNAL)
+    # This round trip through the log gives the meter time to join the queue.
+    fleet.connect(PASSWORD, "local-id")
+    service.is_responding.set()
+    same(meter.recv(4)[3], 0)
+    position = [request["username"] for request in service.requests].index("meter")
+    assert position < 3 * CONCURRENT_REQUESTS_MAX, position
 
 
 def a_hanging_service_delays_no_other_client(stage):

@@ -115,7 +115,7 @@ def roles_and_audit(stage):
     node.run("token", "create", "nested", "--role", "viewer", token=script)
     assert "RESOURCE_EXHAUSTED" in node.run("token", "create", "fourth", "--role", "viewer", code=1)
     company.login("unverified-1")
-    company.refuses(company.authorize("visitor-1"), "missing claims: realm_access.roles", 403)
+    company.refuses(company.authorize("visitor-1"), 'groups is ["admins-elsewhere"]; realm_access.roles is missing', 403)
     company.refuses(company.authorize("unknown-1"), "unknown-1 has no role", 403)
     same((company.attempts("success"), company.attempts("denied")), (3, 2))
     assert "rookery_sso_logins 3" in node.metrics().replace("{}", "")
@@ -136,10 +136,11 @@ def roles_and_audit(stage):
     same(node.rest("POST", "/rookery/v1/logins:logout", {}, token=script)[0], 400)
     assert company.accepts(script) and not company.accepts(admin)
     person = {"issuer": "company", "subject": "admin-1", "email": "admin@example.com"}
-    same([token["name"] for token in node.json("token", "list") if token.get("person") == person], ["script", "nested"])
+    named = person | {"name": "admin@example.com"}
+    same([token["name"] for token in node.json("token", "list") if token.get("person") == named], ["script", "nested"])
     for subject in ("admin-1", "admin@example.com"):
         records = node.json("audit", "--subject", subject)
-        assert all(record["person"] == person for record in records), records
+        assert all(record["person"] == person | {"name": ""} for record in records), records
         actions = [record["event_type"].split(".")[-1] for record in reversed(records) if not record["code"]]
         same(actions, ["FinishBrowserLogin", "Create", "Create", "CreateDevice", "Logout"])
     for subject in ("visitor-1", "unknown-1"):

@@ -97,7 +97,7 @@ def invalid_id_tokens(stage):
         (signed(nonce=None), "`nonce`"),
         (signed(sub=None), "(sub)"),
         (signed(sub="line\nbreak"), "(sub)"),
-        (signed(padding="x" * 16_384), "too large"),
+        (signed(aud=None, client_id=CLIENT_ID), "(aud)"),
         (None, "no id_token"),
     ]:
         company.refuses(request_for(token), reason)

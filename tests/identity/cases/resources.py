@@ -47,10 +47,12 @@ def fleet_files(stage):
     assert "~ issuer company    sso.client_secret\n~ authenticator legacy    cache\n" in plan, plan
     same(node.json("apply", "-f", fleet.file())["changed"], 2)
 
-    # A namesake in another folder is ambiguous only if the file does not list the registry.
+    # A namesake in another folder is ambiguous only for a new reference to a registry that the file does not list.
     node.run("registry", "create", "plant", "--folder-id", "other")
     same(node.json("apply", "-f", fleet.file())["unchanged"], 5)
-    assert "several folders" in node.run("apply", "-f", fleet.file(registries=None), code=1)
+    same(node.json("apply", "-f", fleet.file(registries=None))["unchanged"], 4)
+    added = [fleet.legacy | {"name": "added", "username_prefix": "added-"}]
+    assert "several folders" in node.run("apply", "-f", fleet.file(registries=None, authenticators=added), code=1)
     assert 'used by issuer "factory"' in node.run("broker", "delete", "lab", code=1)
 
     node.run("apply", "-f", fleet.file(issuers=[]))
@@ -190,7 +192,7 @@ def commands(stage):
 
     header = stage.file("header", AUTHORIZATION)
     for kind, flags, shown in (
-        ("issuer", ["--url=urn:new", "--jwks-file=keys.json", "--audience=a"], "k1"),
+        ("issuer", ["--url=urn:new", "--jwks-file=keys.json", "--audience=a", "--require=org=acme"], "org: acme"),
         ("authenticator", ["--url", fleet.legacy["url"], "--authorization-file", header], "set: true"),
     ):
         create = [kind, "create", "new", "--registry-name=plant", "--admit=any", *flags]

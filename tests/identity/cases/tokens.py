@@ -91,7 +91,7 @@ def each_rejection_has_its_reason(stage):
         ("too-large", token(padding="x" * 16 * 1024)),
         ("issuer", token(iss=f"{provider.url}/")),
         ("audience", token(audience="other")),
-        ("ambiguous", token(audience=[AUDIENCE, "second"])),
+        ("ambiguous", token(audience=[AUDIENCE, PUBLIC_CLIENT_ID])),
         ("audience", token(audience=PUBLIC_CLIENT_ID, groups="staff")),
         ("name", token(None)),
         ("no-expiry", token(exp=None)),
@@ -125,7 +125,7 @@ def claims_become_labels(stage):
     first = connect("riga")
     [name] = fleet.devices().keys() - {"local", "listed"}
     assert first.publish("sites/riga/a") and connect("riga").publish(f"users/{name}/a")
-    assert connect("oslo").publish("sites/oslo/a") and not first.publish("sites/riga/a")
+    assert connect("oslo").publish("sites/oslo/a") and first.publish("sites/riga/a")
     for site in (None, "+", "#", "oslo/a", ["oslo"]):
         assert not connect(site).publish("sites/oslo/a"), site
         same(fleet.devices()[name]["labels"], {})
@@ -281,7 +281,7 @@ def a_broken_issuer_keeps_its_keys(stage):
         (discovery, {"issuer": f"{provider.url}/other"}, "must equal `url` exactly"),
         (discovery, {"jwks_uri": f"ftp://{HOST}:{provider.port}/jwks"}, "must use HTTPS"),
         (discovery, {"jwks_uri": f"{provider.url}/missing"}, "status 404"),
-        ("/jwks", {"keys": []}, "must contain a signing key"),
+        ("/jwks", {"keys": None}, "must be a JSON Web Key Set"),
         ("/jwks", {"padding": "x" * 300_000}, "larger than"),
     ]:
         provider.set(overrides={path: fields})

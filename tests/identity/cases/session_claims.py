@@ -1,0 +1,167 @@
+"""A claim grants permissions only to the connection that proved it.
+
+Claims used to be stored on the device, so all connections had those of the token that connected last."""
+
+import socket
+from typing import Any
+
+from cases.http_authentication import ALLOW, EXTERNAL, Service
+from mqtt_fleet import AUDIENCE, PASSWORD, REGISTRY, MqttClient, MqttFleet, issuer
+from nodes import Node
+from provider import Provider
+from stage import Stage, same, until
+
+BINDING = {"labels_from": {"site": "site"}, "adopt": True}
+SITES = ("riga", "oslo")
+
+
+class App:
+    """One user, whose tokens name different sites."""
+
+    def __init__(self, stage: Stage, **options: Any) -> None:
+        self.provider = Provider(stage)
+        self.fleet = MqttFleet(stage, issuers=[issuer(self.provider, BINDING)], **options)
+        self.backend = self.fleet.connect(PASSWORD, REGISTRY)
+
+    def connect(self, site: str | None, subject: str = "user", **options: Any) -> MqttClient:
+        return self.fleet.connect(self.provider.token(subject, AUDIENCE, site=site), **options)
+
+    def broadcast(self) -> None:
+        for site in SITES:
+            assert self.backend.publish(f"sites/{site}/news", site.encode())
+
+    def drain(self, *clients: MqttClient) -> list[list[str]]:
+        """What each client has received before a final message on the user's own topic."""
+        assert self.backend.publish("users/user/end", b"end")
+        for client in clients:
+            client.until_received(b"end")
+        received = [[payload.decode() for payload in client.received if payload != b"end"] for client in clients]
+        for client in clients:
+            client.received.clear()
+        return received
+
+
+def writable_sites(client: MqttClient) -> list[str]:
+    return [site for site in SITES if client.publish(f"sites/{site}/door")]
+
+
+def disconnect(client: MqttClient) -> None:
+    client.paho.disconnect()
+    client.until_disconnected()
+
+
+def live_and_retained_messages(stage: Stage) -> None:
+    app = App(stage)
+    tabs = [app.connect(site) for site in ("riga", None, "oslo")]
+    same([writable_sites(tab) for tab in tabs], [["riga"], [], ["oslo"]])
+    same(app.fleet.devices()["user"]["labels"], {"site": "oslo"})
+    same([tab.subscribe("sites/oslo/door") for tab in tabs], [False, False, True])
+    assert tabs[0].publish("sites/riga/state", b"riga retained", retain=True)
+    assert tabs[2].publish("sites/oslo/state", b"oslo retained", retain=True)
+    assert all(tab.subscribe("#") for tab in tabs)
+    app.broadcast()
+    same(app.drain(*tabs), [["riga retained", "riga"], [], ["oslo retained", "oslo"]])
+
+    # A backup is a snapshot, which must keep the claims of the retained message's publisher.
+    backup, old = stage.folder / "backup", app.fleet.node
+    old.run("backup", "create", backup)
+    old.stop()
+    app.fleet.node = Node(stage, "restored")
+    old.run("backup", "restore", backup, "--to", app.fleet.node.data)
+    app.fleet.node.up()
+    reader = app.connect("riga", session="phone")
+    app.connect("oslo")
+    assert reader.subscribe("#")
+    reader.until_received(b"riga retained")
+    same(reader.received, [b"riga retained"])
+
+
+def queues_and_last_wills(stage: Stage) -> None:
+    app = App(stage)
+    phone = app.connect("riga", session="phone")
+    assert phone.subscribe("#")
+    for site, queued in (("riga", ["riga"]), ("oslo", [])):
+        disconnect(phone)
+        app.connect("oslo")
+        app.broadcast()
+        phone = app.connect(site, session="phone")
+        same(app.drain(phone), [queued])
+    app.connect("riga")
+    app.broadcast()
+    same(app.drain(phone), [["oslo"]])
+
+    assert app.backend.subscribe("sites/+/status")
+    topics: list[str] = []
+    app.backend.paho.on_message = lambda _client, _data, message: topics.append(message.topic)
+    clients = [app.connect("riga", will=f"sites/{site}/status") for site in ("oslo", "riga")]
+    app.connect("oslo")
+    for client in clients:
+        client.paho.socket().shutdown(socket.SHUT_RDWR)
+        client.until_disconnected()
+    same(until(lambda: topics, "a last will"), ["sites/riga/status"])
+
+
+def shared_subscriptions(stage: Stage) -> None:
+    app = App(stage)
+    for sessions in ((None, None), ("first", "second")):
+        riga, oslo = (app.connect(site, session=session) for site, session in zip(SITES, sessions, strict=True))
+        assert riga.subscribe("$share/tabs/#")
+        app.broadcast()
+        same(app.drain(riga), [["riga"]])
+        # Members with different sites share only what both may read.
+        assert oslo.subscribe("$share/tabs/#")
+        app.broadcast()
+        assert app.backend.publish("users/user/inbox", b"common")
+        same(until(lambda a=riga, b=oslo: a.received + b.received, "the common message"), [b"common"])
+        oslo.received.clear()
+        riga.paho.unsubscribe("$share/tabs/#")
+        assert riga.subscribe("users/user/unused")
+        app.broadcast()
+        same([it for it in app.drain(oslo)[0] if it != "common"], ["oslo"])
+        oslo.paho.unsubscribe("$share/tabs/#")
+        assert oslo.subscribe("users/user/unused")
+
+
+def other_credentials(stage: Stage) -> None:
+    app, service = App(stage), Service(stage)
+    fleet, local = app.fleet, app.fleet.connect(PASSWORD, "local-id")
+    token = app.connect("riga", "local")
+    same((writable_sites(token), writable_sites(local)), (["riga"], []))
+    # An operator's label applies to the password, even after a token has repeated it.
+    fleet.node.run("device", "add-labels", "local", "--labels", "site=oslo")
+    app.connect("oslo", "local")
+    same((writable_sites(token), writable_sites(local)), (["riga"], ["oslo"]))
+
+    app.connect("riga")
+    fleet.apply(issuers=[issuer(app.provider)], authenticators=[service.authenticator(cache="0s")])
+    same((writable_sites(app.connect("riga")), fleet.devices()["user"]["labels"]), ([], {}))
+
+    meters = []
+    for labels in ({"site": "riga"}, {}, {"site": "oslo"}):
+        service.response = 200, ALLOW | {"labels": labels}
+        meters.append(fleet.connect(EXTERNAL, "meter"))
+    same([writable_sites(meter) for meter in meters], [["riga"], [], ["oslo"]])
+
+
+def before_format_5(stage: Stage) -> None:
+    hold = "ROOKERY_CLUSTER__HOLD_FORMAT"
+    node = Node(stage, settings={hold: "4"}).up()
+    app = App(stage, node=node, data_format=4)
+    # Nodes of the previous release know only the device's labels, and all nodes must decide alike.
+    phone = app.connect("oslo", session="phone")
+    app.connect("riga")
+    same(writable_sites(phone), ["riga"])
+    assert phone.subscribe("#")
+    disconnect(phone)
+    app.broadcast()
+    for new in (issuer(app.provider, {"require": {"a": "b"}}, {}), issuer(app.provider, discovery_url=app.provider.url)):
+        assert "format 5" in node.rest("PUT", "/rookery/v1/issuers/company", new)[1]["message"]
+
+    node.stop()
+    del node.environment[hold]
+    node.up()
+    until(lambda: app.fleet.get("cluster")["format"] >= 5, "the cluster writes format 5")
+    phone = app.connect("riga", session="phone")
+    phone.until_received(b"riga")
+    app.connect("oslo")
+    same(writable_sites(phone), ["riga"])
