@@ -7,7 +7,7 @@ use clap::error::{ContextKind, ContextValue};
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Run a node", &["serve", "demo", "doctor", "ready"]),
     ("Devices and topics", &["registry", "device", "broker", "twin", "command"]),
-    ("Messages", &["mqtt", "message", "output", "session", "group", "queue"]),
+    ("Messages", &["mqtt", "message", "output", "session", "trace", "group", "queue"]),
     ("Fleet files", &["apply", "export", "import"]),
     ("Monitoring and troubleshooting", &["status", "top", "usage", "refused", "space"]),
     ("Security", &["token", "login", "logout", "issuer", "authenticator", "certificate", "audit"]),

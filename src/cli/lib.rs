@@ -70,6 +70,7 @@ use self::arguments::presence::{RefusedArguments, StatusArguments};
 use self::arguments::queue::{PartitionCommand, QueuesCommand};
 use self::arguments::registry::RegistryCommand;
 use self::arguments::server::{DemoArguments, ReadyArguments, ServeArguments};
+use self::arguments::trace::TraceArguments;
 use self::arguments::twin::TwinCommand;
 use self::arguments::usage::{QuotaCommand, UsageArguments};
 use self::client::Client;
@@ -183,6 +184,7 @@ pub enum CliCommand {
     Import(ImportCommand),
     #[command(subcommand, visible_alias = "messages")]
     Message(MessageCommand),
+    Trace(TraceArguments),
     #[command(subcommand)]
     Mqtt(MqttCommand),
     /// Generate a shell completion script
@@ -300,6 +302,7 @@ async fn perform(cli: &Cli, formats: Formats) -> Result<(), CliError> {
         CliCommand::Twin(command) => session(cli, formats)?.twin(command).await,
         CliCommand::Command(command) => session(cli, formats)?.device_command(command).await,
         CliCommand::Certificate(command) => session(cli, formats)?.all_certificates(command).await,
+        CliCommand::Trace(arguments) => session(cli, formats)?.trace(arguments).await,
         CliCommand::Message(command) => session(cli, formats)?.message(command).await,
         CliCommand::Operation(command) => session(cli, formats)?.operation(command).await,
         CliCommand::Token(command) => session(cli, formats)?.token(command).await,

@@ -32,6 +32,14 @@ pub fn mailbox(text: &str) -> Result<u32, WrongPeriod> {
     parse(text).filter(|seconds| *seconds <= LIFETIME_MAX_S).ok_or(WrongPeriod("up to 30d such as 24h, or 0"))
 }
 
+/// The duration of a client trace.
+///
+/// # Errors
+/// [`WrongPeriod`].
+pub fn trace(text: &str) -> Result<u32, WrongPeriod> {
+    parse(text).filter(|seconds| (1..=3600).contains(seconds)).ok_or(WrongPeriod("from 1s to 1h"))
+}
+
 /// Formats a duration in its largest unit, rounded down: `2h`.
 pub fn roughly(seconds: u64) -> String {
     match seconds {

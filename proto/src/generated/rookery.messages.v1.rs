@@ -253,6 +253,232 @@ impl ::prost::Name for DeleteStoredResponse {
         "type.googleapis.com/rookery.messages.v1.DeleteStoredResponse".into()
     }
 }
+/// Selects the clients to trace. At least one condition is required, and all given conditions must hold.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TraceRequest {
+    /// The ID of the device, registry or broker that the client authenticates as.
+    #[prost(string, tag = "1")]
+    pub entity_id: ::prost::alloc::string::String,
+    /// The whole client ID.
+    #[prost(string, tag = "2")]
+    pub client_id: ::prost::alloc::string::String,
+    /// The client's IPv4 or IPv6 address, without a port.
+    #[prost(string, tag = "3")]
+    pub ip_address: ::prost::alloc::string::String,
+    /// The trace ends after this many seconds; 0 means 300.
+    #[prost(int64, tag = "4")]
+    pub duration_s: i64,
+}
+impl ::prost::Name for TraceRequest {
+    const NAME: &'static str = "TraceRequest";
+    const PACKAGE: &'static str = "rookery.messages.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.messages.v1.TraceRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.messages.v1.TraceRequest".into()
+    }
+}
+/// What happened since the previous response.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TraceResponse {
+    /// Oldest first.
+    #[prost(message, repeated, tag = "1")]
+    pub events: ::prost::alloc::vec::Vec<TraceEvent>,
+    /// The number of omitted events. A node records at most 1000 packets per second, and never waits for the caller.
+    #[prost(uint64, tag = "2")]
+    pub skipped: u64,
+    /// The nodes that currently do not respond, or run an older release. Their events are missing.
+    #[prost(string, repeated, tag = "3")]
+    pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for TraceResponse {
+    const NAME: &'static str = "TraceResponse";
+    const PACKAGE: &'static str = "rookery.messages.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.messages.v1.TraceResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.messages.v1.TraceResponse".into()
+    }
+}
+/// A packet, or another event of a connection. Topics, payloads and details are truncated to 1024 bytes.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TraceEvent {
+    #[prost(message, optional, tag = "1")]
+    pub at: ::core::option::Option<::prost_types::Timestamp>,
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    /// The client's identity. A rejected client has the identity that it claimed, or none if that does not exist.
+    #[prost(string, tag = "3")]
+    pub entity_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub entity_name: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub client_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub ip_address: ::prost::alloc::string::String,
+    #[prost(enumeration = "trace_event::Direction", tag = "7")]
+    pub direction: i32,
+    /// The MQTT packet type, such as `PUBLISH`. Otherwise `CLOSED` for the end of the connection, or `NOT_STORED` if an
+    /// earlier stored message or command was rejected after all, for example by a quota.
+    #[prost(string, tag = "8")]
+    pub r#type: ::prost::alloc::string::String,
+    /// Flags, packet ID, filters and reasons, in English. The wording may change.
+    #[prost(string, tag = "9")]
+    pub details: ::prost::alloc::string::String,
+    #[prost(string, tag = "10")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "11")]
+    pub payload: ::prost::bytes::Bytes,
+    /// The size of the whole payload.
+    #[prost(uint32, tag = "12")]
+    pub payload_bytes: u32,
+    /// Set for a PUBLISH from the client, and for a rejected CONNECT.
+    #[prost(message, optional, tag = "13")]
+    pub outcome: ::core::option::Option<TraceOutcome>,
+}
+/// Nested message and enum types in `TraceEvent`.
+pub mod trace_event {
+    /// The direction of a packet.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Direction {
+        /// The event is not a packet.
+        Unspecified = 0,
+        /// From the client.
+        In = 1,
+        /// To the client.
+        Out = 2,
+    }
+    impl Direction {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "DIRECTION_UNSPECIFIED",
+                Self::In => "IN",
+                Self::Out => "OUT",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "DIRECTION_UNSPECIFIED" => Some(Self::Unspecified),
+                "IN" => Some(Self::In),
+                "OUT" => Some(Self::Out),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for TraceEvent {
+    const NAME: &'static str = "TraceEvent";
+    const PACKAGE: &'static str = "rookery.messages.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.messages.v1.TraceEvent".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.messages.v1.TraceEvent".into()
+    }
+}
+/// What the server did with a packet.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TraceOutcome {
+    #[prost(enumeration = "trace_outcome::Kind", tag = "1")]
+    pub kind: i32,
+    /// Why the packet was rejected, or why a QoS 0 message was dropped for some recipients.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+    /// Recipients on all nodes, without live views. A shared subscription counts as one.
+    #[prost(uint32, tag = "3")]
+    pub sessions: u32,
+    /// The names of the outputs whose topics match. Their `when` conditions are evaluated later.
+    #[prost(string, repeated, tag = "4")]
+    pub outputs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the message was also submitted to be stored for its topic.
+    #[prost(bool, tag = "5")]
+    pub stored: bool,
+}
+/// Nested message and enum types in `TraceOutcome`.
+pub mod trace_outcome {
+    /// The type of outcome.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        Unspecified = 0,
+        /// See `reason`.
+        Rejected = 1,
+        /// Accepted, but no session or output receives the message.
+        Unmatched = 2,
+        /// Passed to `sessions` and `outputs`.
+        Routed = 3,
+        /// Passed to a device's command mailbox.
+        Command = 4,
+        /// A retransmission of a QoS 2 message, which is acknowledged but not delivered again.
+        Duplicate = 5,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "KIND_UNSPECIFIED",
+                Self::Rejected => "REJECTED",
+                Self::Unmatched => "UNMATCHED",
+                Self::Routed => "ROUTED",
+                Self::Command => "COMMAND",
+                Self::Duplicate => "DUPLICATE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "KIND_UNSPECIFIED" => Some(Self::Unspecified),
+                "REJECTED" => Some(Self::Rejected),
+                "UNMATCHED" => Some(Self::Unmatched),
+                "ROUTED" => Some(Self::Routed),
+                "COMMAND" => Some(Self::Command),
+                "DUPLICATE" => Some(Self::Duplicate),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for TraceOutcome {
+    const NAME: &'static str = "TraceOutcome";
+    const PACKAGE: &'static str = "rookery.messages.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.messages.v1.TraceOutcome".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.messages.v1.TraceOutcome".into()
+    }
+}
 /// Generated client implementations.
 #[cfg(feature = "clients")]
 pub mod message_service_client {
@@ -400,6 +626,32 @@ pub mod message_service_client {
                 .insert(GrpcMethod::new("rookery.messages.v1.MessageService", "Follow"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Streams the packets of the selected clients on all nodes, across reconnects, with the outcome of each publish. The
+        /// first response confirms that the trace has started. Covers only folders in which the caller is an editor.
+        pub async fn trace(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TraceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::TraceResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.messages.v1.MessageService/Trace",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.messages.v1.MessageService", "Trace"));
+            self.inner.server_streaming(req, path, codec).await
+        }
         /// Lists stored messages: the last message of each permanent topic, and retained messages on custom topics.
         pub async fn read_stored(
             &mut self,
@@ -506,6 +758,17 @@ pub mod message_service_server {
             &self,
             request: Request<super::FollowRequest>,
         ) -> impl Future<Output = Result<Response<Self::FollowStream>, Status>> + Send;
+        type TraceStream: tonic::codegen::tokio_stream::Stream<
+                Item = Result<super::TraceResponse, Status>,
+            >
+            + Send
+            + 'static;
+        /// Streams the packets of the selected clients on all nodes, across reconnects, with the outcome of each publish. The
+        /// first response confirms that the trace has started. Covers only folders in which the caller is an editor.
+        fn trace(
+            &self,
+            request: Request<super::TraceRequest>,
+        ) -> impl Future<Output = Result<Response<Self::TraceStream>, Status>> + Send;
         /// Lists stored messages: the last message of each permanent topic, and retained messages on custom topics.
         fn read_stored(
             &self,
@@ -577,6 +840,11 @@ pub mod message_service_server {
                 "/rookery.messages.v1.MessageService/Follow" => {
                     call.server_streaming(|it, request| async move {
                         it.follow(request).await
+                    })
+                }
+                "/rookery.messages.v1.MessageService/Trace" => {
+                    call.server_streaming(|it, request| async move {
+                        it.trace(request).await
                     })
                 }
                 "/rookery.messages.v1.MessageService/ReadStored" => {

@@ -4,7 +4,7 @@
 pub struct Question {
     #[prost(
         oneof = "question::Question",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 140, 10, 20, 21, 22, 23, 24, 120, 30, 31, 32, 33, 34, 130, 35, 60, 150, 151"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 140, 10, 20, 21, 22, 23, 24, 120, 30, 31, 32, 33, 34, 130, 35, 60, 150, 151, 152"
     )]
     pub question: ::core::option::Option<question::Question>,
 }
@@ -76,6 +76,8 @@ pub mod question {
         /// Gets the traffic of the connection with this ID. The response is `traffic`.
         #[prost(string, tag = "151")]
         SessionTraffic(::prost::alloc::string::String),
+        #[prost(message, tag = "152")]
+        Trace(super::PollTrace),
     }
 }
 impl ::prost::Name for Question {
@@ -354,7 +356,7 @@ pub struct Answer {
     pub refused_code: i32,
     #[prost(
         oneof = "answer::Answer",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 140, 10, 20, 21, 22, 23, 120, 30, 31, 32, 34, 130, 35, 60, 150"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 140, 10, 20, 21, 22, 23, 120, 30, 31, 32, 34, 130, 35, 60, 150, 152"
     )]
     pub answer: ::core::option::Option<answer::Answer>,
 }
@@ -411,6 +413,8 @@ pub mod answer {
         Clock(super::NodeClock),
         #[prost(message, tag = "150")]
         Traffic(super::NodeTraffic),
+        #[prost(message, tag = "152")]
+        Trace(super::NodeTrace),
     }
 }
 impl ::prost::Name for Answer {
@@ -817,5 +821,50 @@ impl ::prost::Name for NodeTraffic {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.node.v1.NodeTraffic".into()
+    }
+}
+/// Starts or extends a client trace, and fetches its new events. A trace that is no longer polled expires.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PollTrace {
+    /// A random ID.
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    #[prost(message, optional, tag = "2")]
+    pub request: ::core::option::Option<super::super::messages::v1::TraceRequest>,
+    /// Absent for all folders.
+    #[prost(message, optional, tag = "3")]
+    pub folders: ::core::option::Option<FolderList>,
+    /// Ends the trace.
+    #[prost(bool, tag = "4")]
+    pub is_last: bool,
+}
+impl ::prost::Name for PollTrace {
+    const NAME: &'static str = "PollTrace";
+    const PACKAGE: &'static str = "rookery.node.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.node.v1.PollTrace".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.node.v1.PollTrace".into()
+    }
+}
+/// The new events of a trace on one node.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NodeTrace {
+    /// Without `node`.
+    #[prost(message, repeated, tag = "1")]
+    pub events: ::prost::alloc::vec::Vec<super::super::messages::v1::TraceEvent>,
+    /// The number of events since the trace started on the node, including skipped ones.
+    #[prost(uint64, tag = "2")]
+    pub total: u64,
+}
+impl ::prost::Name for NodeTrace {
+    const NAME: &'static str = "NodeTrace";
+    const PACKAGE: &'static str = "rookery.node.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.node.v1.NodeTrace".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.node.v1.NodeTrace".into()
     }
 }

@@ -136,6 +136,7 @@ impl Method {
             )
             | ("rookery.fleet.v1.StatusService", "ListDevices" | "ListWarnings")
             | ("rookery.fleet.v1.HistoryService", _)
+            | ("rookery.messages.v1.MessageService", "Trace")
             | ("rookery.devices.v1.CredentialService", "ListCertificates") => FolderScope::Filtered,
             // Otherwise one folder could capture the devices of another.
             ("rookery.devices.v1.AuthorityService", "Add") => FolderScope::Cluster,

@@ -140,7 +140,7 @@ fn folder_of_operation(operation: &Operation, catalog: &Catalog) -> Option<Folde
 pub fn resource_of(request: &DynamicMessage) -> String {
     let names_resource = |name: &str| match name {
         "folder_id" => false,
-        "id" | "node" => true,
+        "id" | "node" | "ip_address" => true,
         name => name.ends_with("_id"),
     };
     // Search the fields in descriptor order.

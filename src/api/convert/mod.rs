@@ -3,7 +3,7 @@
 //! Reading order: [`attributes`] and [`credential`] convert shared fields. [`registry`], [`device`], [`broker`],
 //! [`settings`], [`rule`], [`authority`], [`token`], [`message`], [`session`] and [`shared_subscription`] convert one
 //! resource each. [`operation`] wraps results, and [`fleet`] converts fleet file objects. [`output`] and [`identity`]
-//! convert their settings to JSON with [`keys`].
+//! convert their settings to JSON with [`keys`]. [`trace`] converts client traces.
 
 pub mod attributes;
 pub mod authority;
@@ -22,6 +22,7 @@ pub mod session;
 pub mod settings;
 pub mod shared_subscription;
 pub mod token;
+pub mod trace;
 
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::domain::timestamp::Timestamp;

@@ -23,6 +23,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept, not_found, run_blocking};
+use super::client_trace::{self, TRACES_MAX, TraceItem};
 use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::follow::{PublisherFilter, ViewMetadata, ViewSender, Viewer};
@@ -45,11 +46,16 @@ const VIEWS_MAX: usize = 64;
 pub struct MessageApi {
     backend: Backend,
     views: Arc<Semaphore>,
+    traces: Arc<Semaphore>,
 }
 
 impl MessageApi {
     pub fn new(backend: Backend) -> Self {
-        Self { backend, views: Arc::new(Semaphore::new(VIEWS_MAX)) }
+        Self {
+            backend,
+            views: Arc::new(Semaphore::new(VIEWS_MAX)),
+            traces: Arc::new(Semaphore::new(TRACES_MAX)),
+        }
     }
 
     /// The registry or broker with this ID.
@@ -126,6 +132,7 @@ fn stored_filter(space: SpaceId, topics: &str, holder: &str) -> Result<StoredQue
 
 impl MessageService for MessageApi {
     type FollowStream = Pin<Box<dyn Stream<Item = Result<pb::FollowResponse, Status>> + Send>>;
+    type TraceStream = ReceiverStream<TraceItem>;
 
     async fn publish(
         &self,
@@ -197,6 +204,12 @@ impl MessageService for MessageApi {
         });
         let answers = ReceiverStream::new(answers).map(|answer| answer.map(|(answer, _room)| answer));
         Ok(Response::new(Box::pin(answers)))
+    }
+
+    async fn trace(&self, request: Request<pb::TraceRequest>) -> Result<Response<Self::TraceStream>, Status> {
+        let (call, request) = accept(request)?;
+        let responses = client_trace::start(&self.backend, &self.traces, call.caller.token, request)?;
+        Ok(Response::new(ReceiverStream::new(responses)))
     }
 
     async fn read_stored(

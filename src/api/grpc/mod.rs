@@ -8,7 +8,8 @@
 //! * our additions for fleets: [`rule`], [`settings`], [`retained`], [`fleet`], [`message`], [`status`], [`output`],
 //!   [`history`]; for their devices: [`command`], [`twin`], [`authority`], [`credential`], [`identity`], [`import`];
 //! * for operators: [`cluster`], [`node`], [`session`], [`shared_subscription`], [`queue`], [`partition`], [`space`],
-//!   [`usage`], [`connection_log`], [`backup`], [`token`], [`login`], [`access`], [`audit`], [`health`].
+//!   [`usage`], [`connection_log`], [`backup`], [`token`], [`login`], [`access`], [`audit`], [`health`],
+//!   [`client_trace`].
 
 pub mod access;
 pub mod audit;
@@ -17,6 +18,7 @@ pub mod backup;
 pub mod broker;
 pub mod broker_data;
 pub mod call;
+mod client_trace;
 pub mod cluster;
 pub mod command;
 pub mod connection_log;

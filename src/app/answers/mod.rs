@@ -1,6 +1,7 @@
 //! Handles requests that other nodes relay for an operator, or send from their own background tasks.
 
 mod audit_log;
+mod client_trace;
 mod connection_log;
 mod device_history;
 mod traffic;
@@ -247,6 +248,9 @@ impl NodeAnswers {
             }
             question::Question::SessionTraffic(id) => {
                 answer::Answer::Traffic(traffic::of_connection(&self.environment, self.own_slot(&id)?).await?)
+            }
+            question::Question::Trace(asked) => {
+                answer::Answer::Trace(client_trace::poll(&self.environment, asked).await?)
             }
             question::Question::Kick(id) => {
                 let slot = self.own_slot(&id)?;

@@ -7,7 +7,7 @@
 //! `--encoding`. Then one file per command group: [`twin`], [`device_command`], [`fleet`], [`import`], [`message`],
 //! [`mqtt`], [`cluster`], [`group`], [`queue`], [`output`], [`backup`], [`admin`] (operations and tokens), [`audit`].
 //! [`usage`] also has the quotas of folders.
-//! [`identity`] has issuers and authenticators.
+//! [`identity`] has issuers and authenticators, and [`trace`] has client traces.
 
 pub mod admin;
 pub mod audit;
@@ -33,6 +33,7 @@ pub mod rule;
 pub mod server;
 pub mod target;
 pub mod text;
+pub mod trace;
 pub mod twin;
 pub mod usage;
 

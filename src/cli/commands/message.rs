@@ -26,7 +26,7 @@ use crate::output::value::{Spelling, Value};
 use crate::output::{counted, json, note, print_object, write_bytes};
 use crate::resource::{DEVICE, Pages, typed};
 
-const MESSAGES: &str = "rookery.messages.v1.MessageService";
+pub(super) const MESSAGES: &str = "rookery.messages.v1.MessageService";
 
 /// Largest page of stored messages.
 const PAGE_MAX: u32 = 1000;

@@ -5,7 +5,7 @@
 //!   (data streams), [`message`], [`output`], [`authority`], [`identity`], [`certificates`];
 //! * device management: [`twin`], [`device_command`], [`search`];
 //! * clients: [`presence`] (connection diagnosis), [`logs`], [`session`] with [`session_lookup`], [`group`],
-//!   [`queue`], [`warnings`];
+//!   [`queue`], [`warnings`], [`trace`];
 //! * cluster state: [`health`], which [`status`], [`top`], [`wait`] and [`cluster`] use; [`usage`] (with quotas);
 //! * cluster changes: [`members`], [`leave`], [`rebalance`], [`partition`];
 //! * administration: [`backup`] and [`series`] (rotation), [`admin`] (operations and tokens), [`login`], [`audit`].
@@ -45,6 +45,7 @@ mod session_lookup;
 mod space;
 mod status;
 mod top;
+mod trace;
 mod twin;
 mod usage;
 mod wait;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use actix_rt::ArbiterHandle;
 
 use crate::actors::address::own_node::OwnNode;
+use crate::actors::client_trace::ClientTraces;
 use crate::actors::forward::Forwarding;
 use crate::actors::mailbox_pacing::MailboxPacing;
 use crate::actors::observer::Observer;
@@ -156,6 +157,7 @@ pub struct Environment {
     pub event_log: Arc<EventLog>,
     /// Decides whether the node admits clients.
     pub gate: Arc<ConnectGate>,
+    pub client_traces: ClientTraces,
     /// Generates the IDs of messages for outputs.
     ids: MessageIdGenerator,
 }
@@ -210,6 +212,7 @@ impl Environment {
             mailbox_pacing: Arc::default(),
             subscribe_times: Histogram::default(),
             event_log,
+            client_traces: ClientTraces::default(),
             ids: MessageIdGenerator::default(),
         }
     }

@@ -11,6 +11,7 @@
 //!
 //! [`publisher`] publishes on behalf of the API. [`refusal`] and [`close`] define why messages are rejected and
 //! connections closed. [`mailbox_pacing`] slows publishers of commands down to the speed of the device.
+//! [`client_trace`] records the packets of selected clients.
 //!
 //! Invariants:
 //!
@@ -29,6 +30,7 @@ pub mod space;
 // The path of a message.
 pub mod message;
 
+pub mod client_trace;
 pub mod forward;
 pub mod mailbox_pacing;
 pub mod shard;

@@ -125,7 +125,7 @@ rookery.identity.v1.AuthenticatorService
 rookery.identity.v1.IssuerService
   -: Delete Get List Put Test
 rookery.messages.v1.MessageService
-  EA: DeleteStored Follow ReadStored
+  EA: DeleteStored Follow ReadStored Trace
   dEA: Publish
 rookery.outputs.v1.OutputService
   EA: Delete DeleteDeadLetters ListDeadLetters Pause Preview Put Resume RetryDeadLetters Skip Test TestDraft

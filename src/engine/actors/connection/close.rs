@@ -55,6 +55,7 @@ impl ConnectionActor {
         // Stop enforcing the order of retained and live messages: reordering is better than losing them.
         session.logged.forget();
         let tail = self.link.tail.take();
+        self.link.with_tap(|tap| tap.skip_packets(&tail));
         let limits = FrameLimits { packet_bytes_max: self.packet_bytes_max };
         let mut rest = &tail[..];
         while let Ok(Some(frame)) = next_frame(rest, limits) {
@@ -81,6 +82,7 @@ impl ConnectionActor {
         let shard = shard::current();
         let mut shard = shard.borrow_mut();
         shard.return_commands(self.slot.into());
+        self.trace_rejection(None, reason);
         let mut after_will = None;
         match std::mem::replace(&mut self.phase, Phase::Closed) {
             Phase::Closed => return,
@@ -125,6 +127,7 @@ impl ConnectionActor {
             self.encode_reason(&mut shard, reason);
         }
         flusher::write_now(&mut shard, self.slot);
+        self.trace_close(reason);
         match after_will {
             Some((sent, leave)) => shard.remove_after_will(self.slot, sent, leave),
             None => shard.remove(self.slot),

@@ -7,6 +7,7 @@
 //! While the node has no lease, the CONNECT waits before each stage. If the node does not expect a lease or the CONNECT
 //! times out, the client gets return code 3 so that it tries another node.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,23 +57,25 @@ use crate::store::isolation;
 
 /// The state of a CONNECT that is being processed.
 pub struct Connecting {
-    client_id: SmolStr,
+    pub(super) client_id: SmolStr,
     /// The username, to explain a refusal.
-    login: SmolStr,
-    keep_alive_s: u16,
-    clean_start: bool,
+    pub(super) login: SmolStr,
+    pub(super) keep_alive_s: u16,
+    pub(super) clean_start: bool,
     /// How long the client wants its session to be kept.
-    session_expiry_s: u32,
+    pub(super) session_expiry_s: u32,
     /// The queue that a new persistent session gets.
     queue: QueueId,
-    will: Option<Will>,
+    pub(super) will: Option<Will>,
     /// Whether the last will and the request for a persistent session go to the Raft log. Requires data format 3.
     is_all_logged: bool,
     is_bridge: bool,
     /// The size of the CONNECT packet.
     bytes: usize,
-    identity: Option<ClientIdentity>,
+    pub(super) identity: Option<ClientIdentity>,
     span: Span,
+    /// Whether traces have been told of the rejection, which the close would otherwise repeat.
+    pub(super) is_rejection_traced: Cell<bool>,
     /// The requested session, which must be closed if the connection ends before CONNACK.
     pub(super) session_lease: Option<Arc<SessionLease>>,
     /// The actor that was asked for the session.
@@ -198,6 +201,7 @@ impl ConnectionActor {
             bytes: frame.len,
             identity: None,
             span: traces::connect(),
+            is_rejection_traced: Cell::new(false),
             session_lease: None,
             space_actor: None,
         }));
@@ -455,6 +459,7 @@ impl ConnectionActor {
             outbox.presence = Some(Presence::new(&space.traffic));
         }
         shard.handle().counters.connects_accepted.add(1);
+        self.trace_connect(&connecting, &identity.principal, &granted.client_id);
         self.accept(shard, &connecting, session_lease.id, &granted);
         if let Some(attachment) = granted.persistent
             && let Some(address) = QueueAddress::of(attachment.session)
@@ -518,6 +523,7 @@ impl ConnectionActor {
         let shown = Presented { login, client_id, certificate: transport.certificate().unwrap_or_default() };
         self.environment.event_log.refused(refusal, self.peer, &shown);
         self.environment.note_refused_login(refusal);
+        self.trace_rejection(refusal.known_entity.as_deref(), &refusal.reason);
         self.refuse(shard, refusal.code, Some(refusal.public_reason()))
     }
 

@@ -13,6 +13,7 @@
 //! - [`queued`] publishes to queues and delivers from them.
 //! - [`subscribe`] changes subscriptions, and [`retained`] sends the matching retained messages.
 //! - [`close`] ends the connection, and [`expiry`] does so when a JWT expires.
+//! - [`traced`] handles the packets of a connection while it is traced.
 //!
 //! Invariants: the actor writes to sockets through its shard only; its topic space is fixed when CONNECT is accepted.
 
@@ -32,6 +33,7 @@ mod session;
 mod stream;
 mod subscribe;
 mod topic_aliases;
+mod traced;
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -186,7 +188,11 @@ impl ConnectionActor {
     /// node has a lease, which is checked after they were read and before they have any effect.
     fn handle_packets(&mut self, shard: &mut ShardState, bytes: &[u8], context: &mut Context<Self>) -> usize {
         let before = shard.handle().counters.messages_received.get();
-        let consumed = self.handle_each(shard, bytes, context);
+        let consumed = if self.link.is_traced() {
+            self.handle_traced(shard, bytes, context)
+        } else {
+            self.handle_each(shard, bytes, context)
+        };
         // Update the space's counter only once per read, because threads share it.
         if let (Phase::Live(session), messages @ 1..) =
             (&self.phase, shard.handle().counters.messages_received.get() - before)
@@ -267,6 +273,7 @@ impl ConnectionActor {
     /// Requests the close. If one message is the reason, the messages before it are acknowledged first.
     #[cold]
     fn begin_close(&self, shard: &mut ShardState, reason: CloseReason) {
+        self.link.note_traced(|notes| notes.close = Some(reason.to_string()));
         if reason.is_refused_message() {
             shard.close_after_answers(self.slot.into(), reason);
         } else {
@@ -298,6 +305,10 @@ impl ConnectionActor {
 
     #[cold]
     fn number(&self, shard: &mut ShardState, bytes: &[u8], limits: FrameLimits) {
+        // A traced packet is handled alone. `handle_traced` calls this again, with the packets that follow it.
+        if self.link.note_traced(|notes| notes.needs_serials = true) {
+            return;
+        }
         shard
             .serials()
             .assign(self.slot.into(), queued::identifiers_ahead(bytes, self.link.version.get(), limits));

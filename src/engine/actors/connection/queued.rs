@@ -132,6 +132,9 @@ impl LiveSession {
             let message = self.queued(environment, shard, route, packet);
             shard.queue_for_outputs(route, &message, home, self.session_lease.epoch);
         } else {
+            shard.note_traced(OutboxSlot::from(self.session_lease.id).into(), |notes| {
+                notes.misses_outputs = true
+            });
             environment.queues.metrics().dropped_congested.fetch_add(1, Ordering::Relaxed);
         }
         true
@@ -203,6 +206,7 @@ impl LiveSession {
             return self.refuse(environment, shard, slot, packet, refusal);
         }
         shard.handle().counters.messages_received.add(1);
+        shard.note_traced(slot.into(), |notes| notes.rejection = Some(refusal.reason_string(packet.topic)));
         shard.handle().counters.publishes_refused.add(1);
         self.space.traffic.note_refusal();
         if self.persistent.is_none() {

@@ -119,6 +119,7 @@ impl LiveSession {
         packet: &PublishRef<'_>,
         refusal: MessageRefusal,
     ) -> Flow {
+        shard.note_traced(slot.into(), |notes| notes.rejection = Some(refusal.reason_string(packet.topic)));
         let is_bridge_state = is_bridge_state(packet.topic);
         let choice = || environment.catalog.read(|catalog| catalog.refused_publish(&self.space.id));
         let is_retransmission = || {

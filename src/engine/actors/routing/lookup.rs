@@ -263,7 +263,7 @@ fn to_connections(
 
 /// The options of a session's subscriptions that match the topic `name`. Plain matching is enough, because a message is
 /// always delivered under a name that the session's filters match.
-fn asked(session: Option<&Arc<Session>>, name: &str) -> Vec<SubscriptionOptions> {
+pub(crate) fn asked(session: Option<&Arc<Session>>, name: &str) -> Vec<SubscriptionOptions> {
     let subscriptions = session.into_iter().flat_map(|it| it.subscriptions.iter());
     subscriptions.filter(|(filter, _)| topic::matches(filter, name)).map(|(_, asked)| asked).collect()
 }

@@ -116,6 +116,16 @@ impl OutputBuffer {
         self.pending_bytes == 0
     }
 
+    /// The unwritten bytes after the first `offset`, in pieces.
+    pub fn unwritten_from(&self, offset: usize) -> impl Iterator<Item = &[u8]> {
+        let mut skipped = self.written + offset;
+        self.pieces.iter().map(Piece::as_slice).chain([self.tail.as_slice()]).map(move |piece| {
+            let start = skipped.min(piece.len());
+            skipped -= start;
+            &piece[start..]
+        })
+    }
+
     /// Reserves `bytes` in the last piece and returns that piece. The caller must append exactly that many bytes.
     #[inline]
     fn tail(&mut self, pool: &mut BufferPool, bytes: usize) -> &mut Vec<u8> {

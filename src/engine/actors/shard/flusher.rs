@@ -135,6 +135,7 @@ fn apply(shard: &mut ShardState, control: Control) {
         Control::RefusedAndClosed(pending, reason) => shard.refuse_by_closing(pending, reason),
         Control::Refused { pending, reason, text } => {
             shard.handle().counters.publishes_refused.add(1);
+            shard.trace_not_stored(pending.target, &text);
             shard.refuse(pending, reason, &text);
         }
         Control::AwaitWill(target, guard) => shard.hold_for_will(target, guard.into()),
@@ -171,6 +172,7 @@ fn apply(shard: &mut ShardState, control: Control) {
             // The requester may have stopped waiting.
             let _ = reply.send(shard.meters(slots));
         }
+        Control::Trace(target, trace, client) => shard.start_trace(target, trace, client),
         Control::Memory(memory) => shard.fit_into_memory(memory),
         Control::Backlogs(count, reply) => {
             // The requester may have stopped waiting.
@@ -203,6 +205,9 @@ fn write_output(shard: &mut ShardState, index: u32) {
     let outbox = shard.outbox_at(index);
     outbox.dirty = false;
     let Some(link) = outbox.link.clone() else { return };
+    if link.is_traced() {
+        outbox.trace_output(&link);
+    }
     let mut output = std::mem::take(&mut outbox.output);
     let waker = link.waker();
     let mut task = Context::from_waker(&waker);

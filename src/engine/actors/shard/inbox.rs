@@ -15,6 +15,8 @@ use super::counters::ShardCounters;
 use super::frame::{AcknowledgedFrame, MemberPacket, SharedPayload, encode_for_member};
 use super::meter::MeterPage;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
+use crate::actors::client_trace::ClientTrace;
+use crate::actors::client_trace::event::TracedClient;
 use crate::actors::close::CloseReason;
 use crate::actors::forward::Ticket;
 use crate::actors::message::AssignedMessage;
@@ -212,6 +214,8 @@ pub enum Control {
     Backlogs(usize, oneshot::Sender<Vec<(OutboxSlot, Inspection)>>),
     /// Requests the traffic of the connections in a range of slots.
     Meters(Range<u32>, oneshot::Sender<MeterPage>),
+    /// Start tracing the connection.
+    Trace(LocalSlot, Arc<ClientTrace>, Arc<TracedClient>),
     /// The node has measured its memory.
     Memory(MemoryUse),
     /// A shard that could not take a batch has caught up: try again.

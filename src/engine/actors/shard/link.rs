@@ -4,6 +4,7 @@ use std::cell::{Cell, Ref, RefCell};
 use std::task::Waker;
 
 use super::buffer::Transport;
+use crate::actors::client_trace::tap::{ConnectionTap, PacketNotes};
 use crate::actors::close::CloseReason;
 use crate::mqtt::version::Version;
 
@@ -64,6 +65,8 @@ pub struct Link {
     pub write_blocked: Cell<bool>,
     pub retained: Cell<BacklogState>,
     pub read_turn: Cell<ReadTurn>,
+    /// Set while the connection is traced.
+    pub tap: RefCell<Option<Box<ConnectionTap>>>,
 }
 
 impl Link {
@@ -85,7 +88,27 @@ impl Link {
             write_blocked: Cell::new(false),
             retained: Cell::new(BacklogState::Over),
             read_turn: Cell::new(ReadTurn::None),
+            tap: RefCell::new(None),
         }
+    }
+
+    #[inline]
+    pub fn is_traced(&self) -> bool {
+        self.tap.borrow().is_some()
+    }
+
+    /// Calls `act` if the connection is traced. Removes the tap once all its traces have ended.
+    #[cold]
+    pub fn with_tap<T>(&self, act: impl FnOnce(&mut ConnectionTap) -> T) -> Option<T> {
+        let mut tap = self.tap.borrow_mut();
+        // The notes of the current packet decide how the connection continues, so they must not be lost.
+        tap.take_if(|tap| tap.notes.is_none() && !tap.retain_running());
+        tap.as_deref_mut().map(act)
+    }
+
+    /// Calls `note` if the current packet is traced, and returns whether it is.
+    pub fn note_traced(&self, note: impl FnOnce(&mut PacketNotes)) -> bool {
+        self.with_tap(|tap| tap.notes.as_mut().map(note)).flatten().is_some()
     }
 
     /// Registers the waker of the connection's task.

@@ -17,6 +17,7 @@
 //! - [`commands`] delivers device commands. [`pacing`] keeps a reconnecting fleet from stalling other clients.
 //! - [`deadline`] runs timeouts on a timer [`wheel`]. [`wills`] tracks last wills, and [`fence`] handles a lost lease.
 //! - [`counters`], [`sampler`], [`meter`] and [`backlog`] provide metrics, and [`shedding`] frees memory.
+//! - [`taps`] traces the packets of selected connections.
 //!
 //! Invariants: a shard never waits for a client. It resolves no topics, and reads the catalog only to check device
 //! commands and the permissions of shared subscriptions. The path from a PUBLISH to an outbox on the same thread takes
@@ -50,6 +51,7 @@ mod sampler;
 mod session_feeds;
 mod shedding;
 pub mod state;
+mod taps;
 mod transfer;
 pub mod wheel;
 pub mod wills;
