@@ -60,8 +60,8 @@ pub(crate) async fn user_info(
 }
 
 async fn get_document(egress: &Egress, endpoint: &IdentityEndpoint) -> Result<Vec<u8>, ProviderError> {
-    let url = format!("{}/.well-known/openid-configuration", endpoint.url.trim_end_matches('/'));
-    get(egress, endpoint, &url, HeaderMap::new()).await
+    let standard = format!("{}/.well-known/openid-configuration", endpoint.url.trim_end_matches('/'));
+    get(egress, endpoint, endpoint.discovery_url.as_deref().unwrap_or(&standard), HeaderMap::new()).await
 }
 
 fn invalid(problem: impl Display) -> ProviderError {

@@ -99,7 +99,7 @@ pub(crate) async fn within<T>(
 /// Parses the URL of a source, or one from its discovery document, which must not downgrade HTTPS to HTTP.
 pub(crate) fn secure_url(endpoint: &IdentityEndpoint, text: &str) -> Result<TargetUrl, ProviderError> {
     let url = TargetUrl::try_from(text.to_owned()).map_err(ProviderError)?;
-    let is_secure = url.scheme() == "https" || url.is_secure() && endpoint.url.starts_with("http://");
+    let is_secure = url.scheme() == "https" || url.is_secure() && endpoint.address().starts_with("http://");
     let is_allowed = is_secure || endpoint.allows_plain_http && url.scheme() == "http";
     if is_allowed { Ok(url) } else { Err(ProviderError::new("must use HTTPS")) }
 }
@@ -125,7 +125,7 @@ impl ProviderConnection {
             None => Secrets::default(),
         };
         let url = secure_url(endpoint, url)?;
-        let is_same_host = secure_url(endpoint, &endpoint.url)?.address.host == url.address.host;
+        let is_same_host = secure_url(endpoint, endpoint.address())?.address.host == url.address.host;
         let proxy = endpoint.proxy.as_ref().map(ProxyKeys::try_from).transpose().map_err(ProviderError)?;
         headers.entry(ACCEPT).or_insert(HeaderValue::from_static("application/json"));
         let settings = WebSettings {

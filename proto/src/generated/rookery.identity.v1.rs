@@ -11,7 +11,7 @@ pub struct Issuer {
     /// Equals the `iss` claim.
     #[prost(string, tag = "2")]
     pub url: ::prost::alloc::string::String,
-    /// Static public keys: `{"json": "…"}` with the text of a JWKS. With static keys, `url` is never contacted.
+    /// Static public keys: `{"json": "…"}` with a JWKS or JWK, or `{"pem": "…"}`. `url` is then never contacted.
     #[prost(message, optional, tag = "3")]
     pub jwks: ::core::option::Option<::prost_types::Value>,
     /// `{"ca": {"pem": "…"}, "certificate": {"pem": "…"}, "key": SECRET, "server_name": "…"}`; each part is optional.
@@ -30,17 +30,20 @@ pub struct Issuer {
     pub status: ::core::option::Option<issuer::Status>,
     #[prost(message, optional, tag = "9")]
     pub proxy: ::core::option::Option<HttpProxy>,
+    /// The full URL of the discovery document, if it is not below `url`.
+    #[prost(string, tag = "10")]
+    pub discovery_url: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `Issuer`.
 pub mod issuer {
-    /// Lets the tokens for one audience connect over MQTT.
+    /// Lets the tokens for one audience connect over MQTT. The first binding that matches a token applies.
     #[derive(Clone, PartialEq, ::prost::Message)]
     #[prost(skip_debug)]
     pub struct Binding {
         /// The value that `aud` must equal or contain.
         #[prost(string, tag = "1")]
         pub audience: ::prost::alloc::string::String,
-        /// An ID or a unique name. Responses have the ID.
+        /// An ID or a name, optionally after `FOLDER/`. Responses have the ID.
         #[prost(string, tag = "2")]
         pub registry: ::prost::alloc::string::String,
         /// An ID or a unique name, instead of `registry`.
@@ -685,7 +688,7 @@ pub struct Authenticator {
     >,
     #[prost(message, optional, tag = "4")]
     pub tls: ::core::option::Option<::prost_types::Value>,
-    /// An ID or a unique name. Responses have the ID.
+    /// An ID or a name, optionally after `FOLDER/`. Responses have the ID.
     #[prost(string, tag = "5")]
     pub registry: ::prost::alloc::string::String,
     /// The authenticator with the longest prefix of a username is called.

@@ -1775,6 +1775,8 @@ pub struct IdentityEndpoint {
     pub proxy_username: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(bool, tag = "8")]
     pub allows_plain_http: bool,
+    #[prost(string, optional, tag = "9")]
+    pub discovery_url: ::core::option::Option<::prost::alloc::string::String>,
 }
 impl ::prost::Name for IdentityEndpoint {
     const NAME: &'static str = "IdentityEndpoint";

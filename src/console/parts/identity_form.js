@@ -205,6 +205,7 @@ export function issuerForm(stored, all) {
   ];
   const common = [
     inputs.text('url', { ...texts('issuer_url'), example: 'https://login.example.com/realms/iot' }),
+    inputs.text('discoveryUrl', texts('discovery_url')),
     inputs.ca(),
     inputs.plainHttp(),
     inputs.text('jwks.json', texts('jwks'), 2),

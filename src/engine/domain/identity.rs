@@ -31,6 +31,8 @@ pub type RequiredClaims = BTreeMap<SmolStr, SmolStr>;
 pub struct IdentityEndpoint {
     /// For an issuer it equals the `iss` claim, and with static keys it may be any text.
     pub url: SmolStr,
+    /// The full URL of an issuer's discovery document, if it is not below `url`. From format 5 on.
+    pub discovery_url: Option<SmolStr>,
     /// Certificates in PEM to trust instead of the system's CAs.
     pub ca: Option<String>,
     /// A client certificate in PEM. Its private key is the secret `tls.key`.
@@ -46,6 +48,11 @@ pub struct IdentityEndpoint {
 }
 
 impl IdentityEndpoint {
+    /// The URL that the node connects to, and that the TLS settings refer to.
+    pub fn address(&self) -> &str {
+        self.discovery_url.as_ref().unwrap_or(&self.url)
+    }
+
     /// Whether release 0.4 would ignore one of the settings.
     pub fn needs_format_5(&self) -> bool {
         self.proxy.is_some() || self.allows_plain_http
@@ -85,6 +92,11 @@ impl Issuer {
     pub fn keeps_logins_of(&self, earlier: &Self) -> bool {
         let (Some(new), Some(old)) = (&self.sso, &earlier.sso) else { return false };
         self.endpoint.url == earlier.endpoint.url && new.client_id == old.client_id && new.roles == old.roles
+    }
+
+    /// Whether several bindings have the same audience.
+    pub fn shares_an_audience(&self) -> bool {
+        self.mqtt.iter().map(|binding| &binding.audience).collect::<BTreeSet<_>>().len() < self.mqtt.len()
     }
 
     /// The first MQTT binding for an audience.

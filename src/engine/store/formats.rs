@@ -1,4 +1,4 @@
-//! Commands that need format 3 or 4. A node of an older release would skip such a command or apply it differently, so
+//! Commands that need a newer format. A node of an older release would skip such a command or apply it differently, so
 //! the command is refused until all members write that format.
 
 use super::catalog::CatalogHandle;
@@ -6,7 +6,7 @@ use super::error::StoreError;
 use super::wire::{FORMAT_4, FORMAT_5, SESSIONS_FORMAT};
 use crate::domain::authority::Authority;
 use crate::domain::catalog::{
-    Catalog, Change, Command, MailboxStep, ProvisioningChange, PutEntity, SessionSettings,
+    Catalog, Change, Command, IdentityChange, MailboxStep, ProvisioningChange, PutEntity, SessionSettings,
     SessionSettingsPatch, SetPermanent, UpdateBroker, UpdateRegistry,
 };
 use crate::domain::device_naming::NamingRule;
@@ -60,6 +60,11 @@ impl CatalogHandle {
 
     /// The feature of a command that the cluster cannot write yet, and the format that the feature needs.
     fn unwritable(&self, command: &Command) -> Option<(&'static str, u32)> {
+        if !self.writes_format_5()
+            && let Some(what) = of_fifth_format(command)
+        {
+            return Some((what, FORMAT_5));
+        }
         if self.writes_format_4() {
             return None;
         }
@@ -71,6 +76,15 @@ impl CatalogHandle {
         }
         self.read(|catalog| of_third_format(command, catalog)).map(|what| (what, SESSIONS_FORMAT))
     }
+}
+
+/// The feature of a command that needs format 5, as the subject of a sentence.
+fn of_fifth_format(command: &Command) -> Option<&'static str> {
+    let Command::ChangeIdentity(IdentityChange::PutIssuer(issuer)) = command else { return None };
+    if issuer.endpoint.discovery_url.is_some() {
+        return Some("issuers with discovery_url");
+    }
+    issuer.shares_an_audience().then_some("bindings that share an audience")
 }
 
 /// The feature of a command that needs format 4, as the subject of a sentence.

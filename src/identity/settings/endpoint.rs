@@ -55,6 +55,9 @@ pub(super) fn read(
 /// Adds an endpoint's settings to `keys`, with `{"set": true}` in place of each secret.
 pub(super) fn to_json(endpoint: &IdentityEndpoint, keys: &mut Json) {
     keys["url"] = json!(endpoint.url.as_str());
+    if let Some(url) = &endpoint.discovery_url {
+        keys["discovery_url"] = json!(url.as_str());
+    }
     for (key, pem) in [("ca", &endpoint.ca), ("certificate", &endpoint.certificate)] {
         if let Some(pem) = pem {
             keys["tls"][key] = json!({ "pem": pem });
@@ -81,7 +84,7 @@ pub(super) fn to_json(endpoint: &IdentityEndpoint, keys: &mut Json) {
 pub(crate) fn endpoint_binding(endpoint: &IdentityEndpoint) -> String {
     // Empty without a proxy: the binding authenticates stored secrets, so it must not change for existing endpoints.
     let proxy = endpoint.proxy.as_ref().map(|proxy| format!(" {}", proxy.url)).unwrap_or_default();
-    format!("identity {} {}{proxy}", endpoint.url, endpoint.server_name.as_deref().unwrap_or_default())
+    format!("identity {} {}{proxy}", endpoint.address(), endpoint.server_name.as_deref().unwrap_or_default())
 }
 
 /// Decrypts the secrets of an endpoint.

@@ -41,6 +41,7 @@ const ROLES: [Role; 6] = [
 #[serde(default, deny_unknown_fields)]
 struct IssuerKeys {
     url: String,
+    discovery_url: Option<String>,
     jwks: Option<Json>,
     tls: Option<TlsKeys>,
     proxy: Option<ProxyKeys>,
@@ -105,9 +106,16 @@ pub(super) fn read(
         let rule = "has no effect with `jwks`, because the issuer is never contacted";
         require(keys.tls.is_none(), "tls", rule)?;
         require(keys.proxy.is_none(), "proxy", rule)?;
+        require(keys.discovery_url.is_none(), "discovery_url", rule)?;
         IdentityEndpoint { url: text("url", &keys.url)?, ..IdentityEndpoint::default() }
+    } else if let Some(address) = &keys.discovery_url {
+        let endpoint = endpoint::read(address, keys.tls, keys.proxy).map_err(|error| {
+            if error.key == "url" { InvalidKey::new("discovery_url", error.rule) } else { error }
+        })?;
+        IdentityEndpoint { url: text("url", &keys.url)?, discovery_url: Some(address.into()), ..endpoint }
     } else {
-        let rule = "must be the value of the `iss` claim, without a query or /.well-known/…";
+        let rule =
+            "must be the value of the `iss` claim, without a query or /.well-known/…; see `discovery_url`";
         require(!keys.url.contains('?') && !keys.url.contains("/.well-known/"), "url", rule)?;
         endpoint::read(&keys.url, keys.tls, keys.proxy)?
     };

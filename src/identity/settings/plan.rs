@@ -46,7 +46,10 @@ pub struct IdentityPlan {
 }
 
 /// Validates the settings. The returned resource has the names of its secrets, but not their values.
-fn read(
+///
+/// # Errors
+/// The first invalid setting.
+pub fn read(
     catalog: &Catalog,
     wanted: &mut WantedIdentity,
 ) -> Result<(IdentityResource, GivenSecrets), InvalidKey> {
@@ -121,7 +124,8 @@ fn check_secrets(endpoint: &IdentityEndpoint, secrets: &Secrets) -> Result<(), I
 /// Rejects a literal address that the node would never dial. Host names are checked at each connection.
 async fn check_reach(egress: &Egress, endpoint: &IdentityEndpoint) -> Result<(), InvalidKey> {
     let proxy = endpoint.proxy.as_ref().map(|proxy| ("proxy.url", proxy.url.as_str()));
-    for (key, url) in [("url", endpoint.url.as_str())].into_iter().chain(proxy) {
+    let address_key = if endpoint.discovery_url.is_some() { "discovery_url" } else { "url" };
+    for (key, url) in [(address_key, endpoint.address())].into_iter().chain(proxy) {
         let url = TargetUrl::try_from(url.to_owned()).ok();
         let Some(address) = url.and_then(|url| url.address.host.parse().ok()) else { continue };
         egress

@@ -16,6 +16,7 @@ use crate::store::wire::{self, FORMAT_4};
 fn endpoint(url: &str) -> IdentityEndpoint {
     IdentityEndpoint {
         url: url.into(),
+        discovery_url: Some("discovery".into()),
         ca: Some("ca".into()),
         certificate: Some("certificate".into()),
         server_name: Some("name".into()),

@@ -200,6 +200,7 @@ pub(super) fn authenticator_from_wire(
 fn endpoint_to_wire(endpoint: &IdentityEndpoint) -> pb::IdentityEndpoint {
     pb::IdentityEndpoint {
         url: endpoint.url.to_string(),
+        discovery_url: endpoint.discovery_url.as_deref().map(Into::into),
         ca: endpoint.ca.clone(),
         certificate: endpoint.certificate.clone(),
         server_name: endpoint.server_name.clone(),
@@ -213,6 +214,7 @@ fn endpoint_to_wire(endpoint: &IdentityEndpoint) -> pb::IdentityEndpoint {
 fn endpoint_from_wire(endpoint: Option<pb::IdentityEndpoint>) -> Result<IdentityEndpoint, WireError> {
     let pb::IdentityEndpoint {
         url,
+        discovery_url,
         ca,
         certificate,
         server_name,
@@ -223,6 +225,7 @@ fn endpoint_from_wire(endpoint: Option<pb::IdentityEndpoint>) -> Result<Identity
     } = required(endpoint, "endpoint")?;
     Ok(IdentityEndpoint {
         url: url.into(),
+        discovery_url: discovery_url.map(Into::into),
         ca,
         certificate,
         server_name,
