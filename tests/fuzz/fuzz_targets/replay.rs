@@ -4,6 +4,7 @@ mod address;
 mod chunk;
 mod codec;
 mod identity_response;
+mod identity_settings;
 mod jwt;
 mod kafka_response;
 mod oauth_response;
@@ -18,11 +19,12 @@ use std::path::{Path, PathBuf};
 
 type Target = fn(&[u8]);
 
-const TARGETS: [(&str, Target); 12] = [
+const TARGETS: [(&str, Target); 13] = [
     ("address", |input| address::fuzz(&String::from_utf8_lossy(input))),
     ("chunk", chunk::fuzz),
     ("codec", codec::fuzz),
     ("identity_response", identity_response::fuzz),
+    ("identity_settings", identity_settings::fuzz),
     ("jwt", jwt::fuzz),
     ("kafka_response", kafka_response::fuzz),
     ("oauth_response", oauth_response::fuzz),
