@@ -26,6 +26,7 @@ import { sessions } from './pages/sessions.js';
 import { spacePage } from './pages/space.js';
 import { spaceList } from './pages/spaces.js';
 import { topics } from './pages/topics.js';
+import { trace } from './pages/trace.js';
 import { usage } from './pages/usage.js';
 import { frame, useTheme } from './parts/shell.js';
 import { go, start } from './router.js';
@@ -40,6 +41,7 @@ const PAGES = {
   messages,
   topics,
   sessions,
+  trace,
   groups: (page) => (page.id ? groupPage(page) : groups(page)),
   outputs: (page) => {
     if (page.query.has('edit')) return outputEditor(page);

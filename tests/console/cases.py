@@ -25,7 +25,7 @@ PLAN = json.load(sys.stdin)
 HOSTILE = '<img src=x onerror="window.ran=1">'
 
 PAGES = ["", *"devices registries brokers messages sessions groups outputs refused usage cluster access".split()]
-PAGES += ["topics", "certificates", "identities", "audit"]
+PAGES += ["topics", "certificates", "identities", "audit", "trace"]
 
 
 def call(verb, path, body=None, token=None):

@@ -26,7 +26,7 @@ import { setAccess } from '../parts/selection.js';
 import { sessionRows } from '../parts/session_rows.js';
 import { facts } from '../parts/table.js';
 import { twinCard } from '../parts/twin.js';
-import { show } from '../router.js';
+import { link, show } from '../router.js';
 
 const STATUS_EVERY_S = 5;
 // Of one live view.
@@ -53,6 +53,7 @@ export async function devicePage({ id, signal }) {
       'div.actions',
       send && make('button.button.primary', { onclick: () => send.click() }, t('command.send')),
       make('button.button', { onclick: () => publish('device', device, registry) }, t('publish')),
+      make('a.button', { href: link('trace', { entity: device.id }) }, t('nav.trace')),
       make('button.button', { onclick: () => edit('device', device) }, t('edit')),
       turn.button,
       make('button.button', { onclick: () => remove('device', device) }, t('delete')),
@@ -182,12 +183,13 @@ function messages(device, signal) {
     const filters = [`$devices/${device.id}/#`, `$registries/${device.registryId}/#`, ...free];
     const [filter, ...moreFilters] = filters.slice(0, FILTERS_MAX);
     const deviceId = direction === 'subscribe' ? device.id : undefined;
+    const publisherId = deviceId ? undefined : device.id;
     fill(
       body,
-      make('p.hint', t(deviceId ? 'device.feed_sent' : 'device.feed_shared')),
+      deviceId && make('p.hint', t('device.feed_sent')),
       filters.length > FILTERS_MAX &&
         make('p.warning', t('device.feed_cut', { topics: filters.slice(FILTERS_MAX).join(', ') })),
-      feed({ spaceId: device.registryId, filter, moreFilters, deviceId, signal: both }),
+      feed({ spaceId: device.registryId, filter, moreFilters, deviceId, publisherId, signal: both }),
     );
   };
   const watch = (direction) =>

@@ -4,8 +4,10 @@ import { get } from '../api.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
 import { nameOf, pathOf, spaces } from '../kinds.js';
+import { findEntity } from '../parts/entity_lookup.js';
 import { feed } from '../parts/feed.js';
 import { choice, field, form } from '../parts/form.js';
+import { failure } from '../parts/notice.js';
 import { publish } from '../parts/publish.js';
 import { empty } from '../parts/table.js';
 import { note } from '../router.js';
@@ -44,16 +46,17 @@ export async function messages({ query, signal }) {
   const first = all.has(query.get('space')) ? query.get('space') : all.keys().next().value;
   const list = make('div');
   let watching = new AbortController();
-  const watch = async ({ space, filter }) => {
+  const watch = async ({ space, filter, publisher = '', client }) => {
+    const publisherId = (await findEntity(publisher, 'publisher', signal, space))?.id;
     watching.abort();
     watching = new AbortController();
     const both = AbortSignal.any([signal, watching.signal]);
-    note('messages', { space, filter });
+    note('messages', { space, filter, publisher, client });
     list.replaceChildren();
     // Without names there are still messages.
     const names = isRegistry(space) ? await namesOf(space, both).catch(() => undefined) : undefined;
     const topics = filter || !isRegistry(space) ? { filter: filter || '#' } : await allTopics(space, both);
-    if (!both.aborted) fill(list, feed({ spaceId: space, ...topics, signal: both, names }));
+    if (!both.aborted) fill(list, feed({ spaceId: space, ...topics, publisherId, clientId: client, signal: both, names }));
   };
   const topic = make('input', {
     type: 'text',
@@ -67,7 +70,7 @@ export async function messages({ query, signal }) {
     first,
     {
       onchange: () => {
-        topic.value = '';
+        for (const input of controls.querySelectorAll('input')) input.value = '';
         watch({ space: select.value, filter: topic.value });
       },
     },
@@ -77,8 +80,11 @@ export async function messages({ query, signal }) {
     { action: t('messages.watch'), inline: true, act: async (values) => watch(values) },
     field({ label: t('messages.space'), name: 'space', control: select }),
     field({ label: t('messages.filter'), name: 'filter', control: topic }),
+    field({ label: t('publisher'), name: 'publisher', value: query.get('publisher'), placeholder: t('publisher.any') }),
+    field({ label: 'Client ID', name: 'client', value: query.get('client'), placeholder: t('publisher.any') }),
   );
-  await watch({ space: first, filter: topic.value });
+  controls.classList.add('four');
+  await watch(Object.fromEntries(new FormData(controls))).catch((error) => fill(list, failure(error)));
   return make(
     'section',
     head(make('button.button', { onclick: send }, t('publish'))),

@@ -1,12 +1,12 @@
 // Sessions: first those for whose clients most bytes wait. Two more views show those that are kept for later.
 
 import { get, staleSince } from '../api.js';
-import { mayEndSessions, maySeeCluster } from '../caller.js';
+import { mayEdit, mayEndSessions, maySeeCluster } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { bytes, number, when } from '../format.js';
 import { t } from '../i18n.js';
 import { pageOf } from '../kinds.js';
-import { segments } from '../parts/form.js';
+import { choice, segments } from '../parts/form.js';
 import { groupTable } from '../parts/groups.js';
 import { failure } from '../parts/notice.js';
 import { pager } from '../parts/pager.js';
@@ -14,18 +14,24 @@ import { live } from '../parts/poll.js';
 import { findKept, keptTable } from '../parts/queues.js';
 import { endButton, subscriptionsButton } from '../parts/session_rows.js';
 import { empty, table } from '../parts/table.js';
-import { note } from '../router.js';
+import { MEASURES, trafficColumns } from '../parts/traffic.js';
+import { link, note } from '../router.js';
 
 const EVERY_S = 5;
 const SHOWN = 100;
 const TYPING_MS = 150;
-const VIEWS = ['connected', 'offline', 'queues'];
+const VIEWS = ['connected', 'traffic', 'offline', 'queues'];
 
 export async function sessions({ query, signal }) {
   const place = make('div.stack');
   let prefix = query.get('client') ?? '';
   let view = VIEWS.find((known) => known === query.get('view')) ?? VIEWS[0];
   let trail = [''];
+  const order = choice(
+    MEASURES.map((measure) => [measure.order, `${t('traffic.order')}: ${measure.title}`]),
+    (MEASURES.find((measure) => measure.order === query.get('order')) ?? MEASURES[0]).order,
+    { 'aria-label': t('traffic.order'), onchange: () => again() },
+  );
   const lead = make('p.lead');
   let watching = new AbortController();
   const watch = async () => {
@@ -34,6 +40,12 @@ export async function sessions({ query, signal }) {
     const both = AbortSignal.any([signal, watching.signal]);
     const isLive = view === VIEWS[0];
     fill(lead, t(isLive ? 'sessions.lead' : `sessions.${view}.lead`));
+    order.hidden = view !== 'traffic';
+    if (view === 'traffic') {
+      const request = { order: order.value, clientIdPrefix: prefix, pageSize: SHOWN };
+      const busiest = () => get('/rookery/v1/sessions', request, both);
+      return live(EVERY_S, both, busiest, (answer) => fill(place, trafficRows(answer, request)));
+    }
     const pageToken = trail.at(-1);
     const read = () => (isLive ? found(prefix, pageToken, both) : findKept(view, { prefix, pageToken }, both));
     const draw = (answer) => (isLive ? rows(answer, prefix, watch) : kept(view, answer, prefix, watch));
@@ -42,7 +54,7 @@ export async function sessions({ query, signal }) {
   };
   const again = (wanted = ['']) => {
     trail = wanted;
-    note('sessions', { client: prefix, view: view === VIEWS[0] ? '' : view });
+    note('sessions', { client: prefix, view: view === VIEWS[0] ? '' : view, order: view === 'traffic' && order.value });
     return watch().catch((error) => error.name !== 'AbortError' && fill(place, failure(error)));
   };
   const views = segments({
@@ -72,7 +84,7 @@ export async function sessions({ query, signal }) {
       }, TYPING_MS);
     },
   });
-  return make('section', make('h1', t('nav.sessions')), lead, make('div.bar', search, views), place);
+  return make('section', make('h1', t('nav.sessions')), lead, make('div.bar', search, views, order), place);
 }
 
 const kept = (view, answer, prefix, refresh) => [
@@ -116,6 +128,32 @@ function rows({ entries, silentNodes }, prefix, ended) {
     table(t('nav.sessions'), columns, entries),
     silentNodes.length > 0 &&
       make('p.warning', t('silent_nodes', { nodes: silentNodes.join(', '), n: silentNodes.length })),
+  ];
+}
+
+/**
+ * @param {{sessions: object[], silentNodes: string[]}} answer
+ * @param {{order: string, clientIdPrefix: string}} request
+ */
+function trafficRows({ sessions: busiest, silentNodes }, { order, clientIdPrefix }) {
+  const traceLink = ({ entityId: entity, clientId: client, entityType }) => {
+    // A device may come back with another client ID.
+    const href = link('trace', { entity, client: entityType !== 'device' && client });
+    return make('a.button.small', { href }, t('nav.trace'));
+  };
+  const connection = ({ clientId, node }) => make('p.soft', clientId && `${clientId} · `, node);
+  const columns = [
+    { title: t('sessions.client'), kind: 'main', cell: ({ session }) => [clientOf(session), connection(session)] },
+    ...trafficColumns(order),
+    mayEdit() && { title: t('action'), kind: 'act', cell: ({ session }) => traceLink(session) },
+  ].filter(Boolean);
+  const entries = busiest.map((session) => ({ session }));
+  return [
+    silentNodes.length > 0 &&
+      make('p.warning', t('silent_nodes', { nodes: silentNodes.join(', '), n: silentNodes.length })),
+    entries.length
+      ? make('div.traffic', table(t('nav.sessions'), columns, entries))
+      : empty(t(clientIdPrefix ? 'sessions.none_found' : 'sessions.none')),
   ];
 }
 

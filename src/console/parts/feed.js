@@ -16,10 +16,11 @@ const DRAWN_EVERY_MS = 250;
 /**
  * A view of the messages of a registry or broker that match a filter. It ends with the signal. `names` has those of devices
  * by their ids, as far as they are known. With `deviceId` it shows what that device is sent.
+ * `publisherId` and `clientId` select one publisher.
  */
-export function feed({ spaceId, filter, moreFilters, deviceId, signal, names = new Map(), hiddenPrefixes = [] }) {
+export function feed({ signal, names = new Map(), hiddenPrefixes = [], ...query }) {
   const view = new Feed(names, hiddenPrefixes);
-  view.run({ spaceId, filter, moreFilters, deviceId }, signal);
+  view.run(query, signal);
   return view.node;
 }
 
@@ -32,7 +33,6 @@ class Feed {
 
   constructor(names, hiddenPrefixes) {
     this.hiddenPrefixes = hiddenPrefixes;
-    this.names = names;
     this.count = make('span.soft');
     this.pause = make(
       'button.button.small',
@@ -54,7 +54,7 @@ class Feed {
         this.tree.draw();
       },
     });
-    this.list = make(names.size ? 'ol.feed.named' : 'ol.feed', { 'aria-label': t('feed') });
+    this.list = make('ol.feed.named', { 'aria-label': t('feed') });
     this.trouble = make('div');
     const bar = make('div.bar.firm', this.count, views, this.pause, clear);
     this.node = make('div', bar, this.trouble, this.list, this.tree.node);
@@ -95,7 +95,7 @@ class Feed {
       ...this.waiting
         .splice(0)
         .reverse()
-        .map((message) => row(message, this.names, () => this.hold(true))),
+        .map((message) => row(message, () => this.hold(true))),
     );
     while (this.list.childElementCount > ROWS_MAX) this.list.lastElementChild.remove();
   }
@@ -109,9 +109,11 @@ class Feed {
 }
 
 /** One line; the rest is made when somebody opens it, who wants it to stay in its place. */
-function row(message, names, opened) {
-  const device = names.get(message.topic.match(/^\$devices\/([^/]+)/)?.[1]);
-  const topic = device ? message.topic.replace(/^\$devices\/[^/]+/, '…') : message.topic;
+function row(message, opened) {
+  const { publisherId, publisherName, clientId } = message;
+  const publisher = make('span.strong', publisherName || publisherId);
+  const own = `$devices/${publisherId}/`;
+  const topic = message.topic.startsWith(own) ? `…/${message.topic.slice(own.length)}` : message.topic;
   // It may be days old, which the time of day alone would hide.
   const age = message.retain && [make('span.label', t('feed.stored'), ' ', when(message.at)), ' '];
   const details = make(
@@ -119,7 +121,7 @@ function row(message, names, opened) {
     make(
       'summary',
       make('span.soft', message.at ? clock(message.at) : ''),
-      names.size > 0 && make('span.strong', device ?? ''),
+      make('span', { title: clientId }, publisher, ' ', make('span.soft', clientId)),
       make('code.topic', { title: message.topic }, topic),
       make('span.preview', age, preview(message)),
     ),

@@ -9,6 +9,7 @@ const PATHS = {
   brokers: 'M12 5v5M12 14v5M5 12h5M14 12h5M12 3a2 2 0 1 0 0 .01M12 10a2 2 0 1 0 0 4 2 2 0 0 0 0-4M3 12h.01M21 12h.01',
   messages: 'M4 5h16v11H9l-5 4z',
   sessions: 'M9 7H5a4 4 0 0 0 0 10h4M15 7h4a4 4 0 0 1 0 10h-4M8 12h8',
+  trace: 'M3 12h4l3-7 4 14 3-7h4',
   usage: 'M12 3a9 9 0 1 0 9 9h-9zM16 3.5A9 9 0 0 1 20.5 8H16z',
   groups: 'M3 12h15M8 12l5-7h5M8 12l5 7h5M21 5h.01M21 12h.01M21 19h.01',
   outputs: 'M3 8v8M3 12h9M9 9l3 3-3 3M15 7c0-2.500 6-2.500 6 0s-6 2.500-6 0v10c0 2.500 6 2.500 6 0V7',

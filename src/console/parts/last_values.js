@@ -10,7 +10,7 @@ import { keepFollowing } from './stream.js';
 import { table } from './table.js';
 
 /** @typedef {import('./readings.js').Message} Message */
-/** @typedef {{id: string, name?: string, registryId: string}} Device */
+/** @typedef {{id: string, name?: string, registryId: string, topicAliases?: Record<string, string>}} Device */
 /** @typedef {{topic: string, path: string, value: string | Node, message: Message}} Row */
 
 const TOPICS_MAX = 1000;
@@ -23,15 +23,14 @@ const EXPANDED_FIELDS_MAX = 16;
 const DRAWN_EVERY_MS = 500;
 
 /**
- * The custom topics that are the device's alone: on shared ones the values might be another's.
+ * The custom topics that the device may publish to.
  * @param {Device} device
  * @param {AbortSignal} signal
  */
-async function ownTopics({ id, name }, signal) {
+async function customTopics({ id }, signal) {
   /** @type {{publish: {pattern: string}[]}} */
   const { publish } = await get(`/rookery/v1/devices/${encodeURIComponent(id)}/rights`, {}, signal);
-  const patterns = [...new Set(publish.map(({ pattern }) => pattern))];
-  return patterns.filter((it) => it.split('/').some((level) => level === id || level === name)).slice(0, FILTERS_MAX);
+  return [...new Set(publish.map(({ pattern }) => pattern))].slice(0, FILTERS_MAX);
 }
 
 /** @type {{title: string, kind?: string, cell: (row: Row) => unknown}[]} */
@@ -122,7 +121,7 @@ export async function lastValues(device, signal) {
   const [own, spaceId] = [`$devices/${device.id}/`, device.registryId];
   const [stored, moreFilters] = await Promise.all([
     get('/rookery/v1/messages', { spaceId, publisherId: device.id, pageSize: TOPICS_MAX }, signal),
-    ownTopics(device, signal),
+    customTopics(device, signal),
   ]);
   /** @type {Map<string, Readings>} */
   const topics = new Map();
@@ -132,6 +131,8 @@ export async function lastValues(device, signal) {
     if (message.topic === `${own}config` || message.topic.startsWith(`${own}config/`)) return;
     // Each has a topic of its own, and stands beside its command.
     if (message.topic.startsWith(`${own}events/replies/`)) return;
+    // A wide filter repeats messages under their aliases.
+    if (Object.keys(device.topicAliases ?? {}).some((alias) => message.topic.startsWith(alias))) return;
     const topic = message.topic.startsWith(own) ? message.topic.slice(own.length) : message.topic;
     if (!topics.has(topic) && topics.size < TOPICS_MAX) topics.set(topic, new Readings());
     topics.get(topic)?.take(message);
@@ -160,7 +161,8 @@ export async function lastValues(device, signal) {
   draw();
   const drawing = setInterval(draw, DRAWN_EVERY_MS);
   signal.addEventListener('abort', () => clearInterval(drawing));
-  keepFollowing('/rookery/v1/messages:follow', { spaceId, filter: `${own}#`, moreFilters }, signal, {
+  const query = { spaceId, filter: `${own}#`, moreFilters, publisherId: device.id };
+  keepFollowing('/rookery/v1/messages:follow', query, signal, {
     begin: () => trouble.replaceChildren(),
     take: (/** @type {{message?: Message}[]} */ answers) => answers.forEach(({ message }) => message && take(message)),
     fail: (/** @type {Error} */ error) => fill(trouble, failure(error)),

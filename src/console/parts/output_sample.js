@@ -13,6 +13,8 @@ import { failure } from './notice.js';
  * @property {string} topic
  * @property {string} payload in Base64
  * @property {string} contentType
+ * @property {string} publisherId
+ * @property {string} clientId
  * @property {boolean} retain
  * @property {{name: string, value: string}[]} userProperties
  */
@@ -51,6 +53,7 @@ export function outputSample(source, preview, signal) {
     preview();
   };
   const topic = make('input', { type: 'text', placeholder: '$devices/pump-1/events', spellcheck: 'false', onkeydown });
+  const publisher = make('input', { type: 'text', spellcheck: 'false', onkeydown });
   const oninput = () => {
     if (captured) captured.payload = encodedText(payload.value);
     payload.placeholder = '';
@@ -61,6 +64,7 @@ export function outputSample(source, preview, signal) {
   const use = (message) => {
     captured = message;
     topic.value = message.topic;
+    publisher.value = message.publisherId;
     payload.value = textOf(decoded(message.payload)) ?? '';
     payload.placeholder = t('editor.binary', { size: bytes(sizeOf(message.payload)) });
     preview();
@@ -87,12 +91,15 @@ export function outputSample(source, preview, signal) {
 
   const nodes = [
     field({ label: t('topic'), name: 'topic', hint: t('output.preview_topic'), control: topic }),
+    field({ label: t('publisher'), name: 'publisher', hint: t('publisher.hint'), control: publisher }),
     field({ label: t('payload'), name: 'payload', control: payload }),
     make('div.actions.start', button, make('button.button', { onclick: preview }, t('editor.preview'))),
     status,
   ];
   const read = () => ({
     topic: topic.value,
+    publisher: publisher.value.trim(),
+    clientId: captured?.clientId,
     payload: captured?.payload ?? encodedText(payload.value),
     userProperties: captured?.userProperties,
     contentType: captured?.contentType,

@@ -41,10 +41,10 @@ const exampleOf = (filter) => filter.replace(/\/#$/, '').replace(/[+#]/g, 'examp
 /** @param {Output} output */
 export function previewOutput(output) {
   const place = make('div.stack', { role: 'status' });
-  /** @param {{topic: string, payload: string}} values */
-  const act = async ({ topic, payload }) => {
+  /** @param {{topic: string, publisher: string, payload: string}} values */
+  const act = async ({ topic, publisher, payload }) => {
     place.replaceChildren();
-    const message = { topic, payload: encodedText(payload) };
+    const message = { topic, publisher: publisher.trim(), payload: encodedText(payload) };
     fill(place, previewResult(await change('POST', `${outputPath(output)}:preview`, message, {})));
   };
   const topic = make('input', {
@@ -58,6 +58,7 @@ export function previewOutput(output) {
   const question = form(
     { action: t('output.preview_show'), act, cancel: undefined },
     field({ label: t('topic'), name: 'topic', hint: t('output.preview_topic'), control: topic }),
+    field({ label: t('publisher'), name: 'publisher', hint: t('publisher.hint') }),
     field({ label: t('payload'), name: 'payload', hint: undefined, control: payload }),
   );
   const content = make('div.stack.output', make('p.soft', t('output.preview_text')), question, place);

@@ -34,11 +34,11 @@ function asJson(text) {
 }
 
 /** The beginning of a payload on one line. */
-export function preview({ payload }) {
+export function preview({ payload, payloadBytes = sizeOf(payload) }) {
   // Four characters stand for three bytes.
   const data = decoded(payload.slice(0, 4 * PREVIEW));
   if (!data.length) return make('span.soft', t('payload.empty'));
-  return textOf(data)?.slice(0, PREVIEW) ?? make('span.soft', t('payload.binary', { size: bytes(sizeOf(payload)) }));
+  return textOf(data)?.slice(0, PREVIEW) ?? make('span.soft', t('payload.binary', { size: bytes(payloadBytes) }));
 }
 
 /** Everything about a message. */
@@ -66,6 +66,8 @@ export function messageDetails(message) {
     facts(
       [
         [t('topic'), message.topic && make('code', message.topic)],
+        [t('publisher'), message.publisherName],
+        ['Client ID', message.clientId],
         [t(message.retain ? 'message.published' : 'message.received'), message.at && exact(message.at)],
         [t('message.size'), bytes(data.length)],
         ['QoS', String(message.qos)],

@@ -7,6 +7,7 @@ import { t } from '../i18n.js';
 import { ask, openDialog } from './dialog.js';
 import { failure } from './notice.js';
 import { facts } from './table.js';
+import { trafficFacts } from './traffic.js';
 
 /** A button that shows the subscriptions of a session, and what waits for its client. */
 export function subscriptionsButton({ id, clientId, subscriptions: n }) {
@@ -15,7 +16,7 @@ export function subscriptionsButton({ id, clientId, subscriptions: n }) {
     [`QoS ${qos}`, noLocal && 'No Local', retainAsPublished && 'Retain As Published', identifier && `ID ${identifier}`]
       .filter(Boolean)
       .join(' · ');
-  const draw = ({ session, subscriptions, queues }) =>
+  const draw = ({ session, subscriptions, queues, keepAliveS, lastWill }) =>
     fill(
       place,
       make(
@@ -28,12 +29,15 @@ export function subscriptionsButton({ id, clientId, subscriptions: n }) {
         [t('address'), session.address],
         [t('node'), session.node],
         [t('session.persistent'), session.persistence && t('yes')],
+        [t('session.keep_alive'), keepAliveS],
+        [t('session.last_will'), lastWill && [make('code', lastWill.topic), ` · QoS ${lastWill.qos}`]],
+        ...trafficFacts(session.traffic),
         [t('group.in_flight'), queues && number(queues.inFlightMessages)],
         [t('sessions.waiting'), queues && number(queues.queuedMessages)],
       ]),
     );
   const open = () => {
-    openDialog(t('session.subscriptions_of', { client: clientId || id }), () => fill(place), { wide: true });
+    openDialog(t('session.title', { client: clientId || id }), () => fill(place), { wide: true });
     get(`/rookery/v1/sessions/${encodeURIComponent(id)}`).then(draw, (error) => fill(place, failure(error)));
   };
   return make('button.link', { onclick: open, 'data-key': id }, t('session.subscriptions', { n }));

@@ -44,6 +44,7 @@ function pages() {
     ],
     clients: [
       ['sessions', 'sessions', true],
+      ['trace', 'trace', mayEdit()],
       ['groups', 'groups', true],
       ['refused', 'refused', maySeeCluster()],
     ],
