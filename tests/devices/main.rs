@@ -192,3 +192,12 @@ cases!(sharing {
     who_may_see_and_set,
     three_nodes
 });
+
+cases!(tracing {
+    outcome_of_each_publish,
+    rejections_after_the_packet,
+    access_and_credentials,
+    a_flood_is_counted,
+    publishers_across_nodes,
+    console_finds_the_flooding_device,
+});
