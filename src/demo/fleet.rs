@@ -12,6 +12,8 @@ use serde_json::{Value as Json, json};
 
 use super::{DemoError, say};
 
+pub const FOLDER: &str = "demo";
+
 const REGISTRIES: &str = "yandex.cloud.iot.devices.v1.RegistryService";
 const DEVICES: &str = "yandex.cloud.iot.devices.v1.DeviceService";
 
@@ -88,7 +90,7 @@ impl DemoFleet {
         let (registry_password, valve_password) = (generate::password(), generate::password());
         let (thermometer_certificate, thermometer_key, pem) = self_signed(data_dir, "thermometer")?;
 
-        let request = json!({"folder_id": client.folder_id().await?, "name": "greenhouse", "password": &*registry_password});
+        let request = json!({"folder_id": FOLDER, "name": "greenhouse", "password": &*registry_password});
         let registry = id_of(&client.change(REGISTRIES, "Create", request, false).await?);
         let request = json!({
             "registry_id": registry, "name": "thermometer",
@@ -137,7 +139,7 @@ impl DemoFleet {
             format!("-h {} -p {} --cafile {}", mqtts.ip(), mqtts.port(), file(Path::new("pki/ca.pem")));
         let (certificate, key) = (file(&self.thermometer_certificate), file(&self.thermometer_key));
         let data_dir = data_dir.display();
-        let node = format!("--data-dir {data_dir} --endpoint {api}");
+        let node = format!("--data-dir {data_dir} --endpoint {api} --folder-id {FOLDER}");
         format!(
             "\nThe node stays up until Ctrl-C. Try in other terminals:\n{preparation}\
              \n  # the backend subscribes to the telemetry of all devices\n  \
@@ -153,8 +155,8 @@ impl DemoFleet {
              \n  # make the sprinkler wake every 5 s; its twin is in sync once it has applied the config\n  \
              {rookery} twin set sprinkler '{{\"interval\": 5}}' {node}\n  \
              {rookery} twin get sprinkler {node}\n\
-             \n  # with these variables, rookery needs no connection flags, as in the operator's commands above\n  \
-             export ROOKERY_DATA_DIR={data_dir} ROOKERY_ENDPOINT={api}\n\
+             \n  # with these variables, rookery needs none of these flags, as in the operator's commands above\n  \
+             export ROOKERY_DATA_DIR={data_dir} ROOKERY_ENDPOINT={api} ROOKERY_FOLDER_ID={FOLDER}\n\
              \n  # the management API\n  \
              {rookery} device find --where 'state.temperature > 22' {node}\n  \
              {rookery} device list {node}\n"

@@ -142,7 +142,7 @@ fn client_arguments(config: &Config, api: SocketAddr) -> ClientArguments {
         ca_file: None,
         tls_name: None,
         data_dir: Some(config.node.data_dir.clone()),
-        folder_id: None,
+        folder_id: Some(fleet::FOLDER.into()),
         format: Format::Text,
         retry: 3,
         stale: false,

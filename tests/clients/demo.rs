@@ -84,7 +84,7 @@ fn printed_lines_work_in_another_terminal() {
     let devices = pasted(last.trim());
     assert!(devices.contains("thermometer") && devices.contains("valve"), "{devices}");
 
-    // Regression: the fleet was in the folder `demo`, where the operator's commands did not look.
+    // Regression: the operator's commands did not find their device in the folder `demo`.
     let variables = of("export ")[0].trim_start_matches("export ");
     let commands = of("operator     rookery ");
     assert_eq!(commands.len(), 2, "a twin and a command");

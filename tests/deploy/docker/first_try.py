@@ -41,7 +41,7 @@ def demo():
     assert len(commands) == 8, printed
     shell("\n".join([*commands, "cp rookery-demo/pki/ca.pem ."]))
     assert "<title>" in shell("curl --fail --silent --location --cacert ca.pem https://localhost:8443/")
-    assert '"id"' in shell(f"{ROOKERY} registry list --format json")
+    assert '"id"' in shell(f"{ROOKERY} --folder-id demo registry list --format json")
     shell("docker stop rookery-demo")
 
 
