@@ -10,7 +10,7 @@ metadata:
     app.kubernetes.io/name: rookery
     app.kubernetes.io/version: 0.5.0
   annotations:
-    rookery/checksum: 0f682ea86228d78e
+    rookery/checksum: 25a261f74bd7bf4b
 spec:
   # The first attempts may find that the node has not ended yet.
   backoffLimit: 6
