@@ -20,7 +20,6 @@ use super::departure;
 use super::open::{STORAGE_DIRECTORY, Store};
 use super::queues::{QueueError, Queues, check_record};
 use super::replica::{View, hash_of, read_catalog};
-use super::wire::{FORMAT_4, SESSIONS_FORMAT};
 use crate::clock;
 use crate::domain::catalog::{Catalog, Record};
 
@@ -144,7 +143,7 @@ pub struct BackupContent {
 pub fn verify(path: &Path, formats: Formats) -> Result<BackupContent, BackupError> {
     let (mut content, mut messages) = (Catalog::new(), None);
     let facts = backup::verify(path, |body, queues| {
-        content = read_catalog(body, formats)?;
+        (content, _) = read_catalog(body, formats)?;
         messages = queues.map(|queues| check_queues(&content, queues)).transpose()?;
         Ok(())
     })?;
@@ -181,7 +180,7 @@ pub fn restore(
     let deadline = clock::now().plus_seconds(RECONNECT_TIME_S);
     let held = RefCell::new(BTreeMap::new());
     let check = |body: &mut dyn Read, queues: Option<&mut dyn BufRead>| {
-        let catalog = read_catalog(body, formats)?;
+        let (catalog, format) = read_catalog(body, formats)?;
         // Drop last wills, whose connections ended long ago. Keep sessions only if the backup has their queues.
         let rest = match queues {
             _ if catalog.partition_count() == 0 && !catalog.has_wills() => return Ok(None),
@@ -191,7 +190,6 @@ pub fn restore(
             None => catalog.without_sessions(),
         };
         held.replace(replicas(&rest));
-        let format = if rest.has_format_4() { FORMAT_4 } else { SESSIONS_FORMAT };
         Ok(Some(Box::new(View { catalog: rest, format }) as Box<dyn SnapshotView>))
     };
     let unpack =

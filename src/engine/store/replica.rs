@@ -128,7 +128,7 @@ impl Replica for CatalogReplica {
 
     fn restore(&self, source: &mut dyn std::io::Read) -> Result<(), RestoreError> {
         let previous = self.catalog.read().clone();
-        let restored =
+        let (restored, _) =
             wire::read_snapshot_sharing(source, self.formats.newest(), &previous).map_err(restore_error)?;
         let mut catalog = self.catalog.write();
         *catalog = restored;
@@ -140,11 +140,11 @@ impl Replica for CatalogReplica {
     }
 }
 
-/// Reads the catalog that a snapshot holds, if it has a format that this release reads.
+/// Reads a snapshot's catalog and format, if this release supports that format.
 pub(super) fn read_catalog(
     source: &mut dyn std::io::Read,
     formats: Formats,
-) -> Result<Catalog, RestoreError> {
+) -> Result<(Catalog, u32), RestoreError> {
     wire::read_snapshot(source, formats.newest()).map_err(restore_error)
 }
 

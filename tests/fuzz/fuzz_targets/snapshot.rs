@@ -25,10 +25,10 @@ pub fn fuzz(input: &[u8]) {
 }
 
 fn check(input: &[u8], format: u32) {
-    if let Ok(catalog) = read_snapshot(&mut { input }, format) {
+    if let Ok((catalog, _)) = read_snapshot(&mut { input }, format) {
         let mut written = Vec::new();
         write_snapshot(&catalog, format, &mut written).expect("a vector takes everything");
-        assert_eq!(read_snapshot(&mut written.as_slice(), format).ok(), Some(catalog));
+        assert_eq!(read_snapshot(&mut written.as_slice(), format).ok(), Some((catalog, format)));
     }
     if let Ok((command, _)) = decode_command(bytes::Bytes::copy_from_slice(input), format) {
         assert_eq!(

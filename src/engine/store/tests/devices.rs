@@ -132,6 +132,6 @@ fn every_command_reads_back_and_so_does_every_state_on_the_way() {
         state.apply(index, command, &mut Vec::new()).unwrap();
         let mut bytes = Vec::new();
         wire::write_snapshot(&state, 3, &mut bytes).unwrap();
-        assert_eq!(wire::read_snapshot(&mut &bytes[..], 3).unwrap(), state, "after entry {index}");
+        assert_eq!(wire::read_snapshot(&mut &bytes[..], 3).unwrap().0, state, "after entry {index}");
     }
 }

@@ -71,7 +71,7 @@ fn check_states(format: u32, labels: LabelSource) {
         state.apply(index, command, &mut Vec::new()).unwrap();
         let mut bytes = Vec::new();
         wire::write_snapshot(&state, format, &mut bytes).unwrap();
-        assert_eq!(wire::read_snapshot(&mut &bytes[..], format).unwrap(), state, "after entry {index}");
+        assert_eq!(wire::read_snapshot(&mut &bytes[..], format).unwrap().0, state, "after entry {index}");
     }
     assert_eq!((state.device("d8").unwrap().labels.get("site"), state.device("d9")), (Some("oslo"), None));
     for (late, index) in [admit("d9", "riga"), open].into_iter().zip(300..) {

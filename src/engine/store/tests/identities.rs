@@ -91,7 +91,7 @@ fn apply(catalog: &mut Catalog, change: IdentityChange) -> Result<(), Rejection>
     assert!(result.is_ok() || catalog.records().eq(before.records()));
     let mut bytes = Vec::new();
     wire::write_snapshot(catalog, FORMAT_4, &mut bytes).unwrap();
-    assert_eq!(&wire::read_snapshot(&mut &bytes[..], FORMAT_4).unwrap(), catalog);
+    assert_eq!(&wire::read_snapshot(&mut &bytes[..], FORMAT_4).unwrap().0, catalog);
     result
 }
 

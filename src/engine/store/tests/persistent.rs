@@ -32,7 +32,7 @@ use crate::mqtt::qos::QoS;
 use crate::store::isolation::exceeds_share;
 use crate::store::queues::destinations::{SubscriberIndex, pending_partitions};
 use crate::store::replica::state_hash;
-use crate::store::{CatalogHandle, FORMATS, Store, StoreError, StoreOptions, backup, wire};
+use crate::store::{CatalogHandle, Effects, FORMATS, NoPeers, Store, StoreError, StoreOptions, backup, wire};
 
 fn configure(expiry_s: u32) -> Change {
     let sessions = SessionSettingsPatch {
@@ -178,7 +178,7 @@ fn a_snapshot_holds_every_state_on_the_way_and_its_stamp() {
     let check = |state: &Catalog| {
         let mut bytes = Vec::new();
         wire::write_snapshot(state, 3, &mut bytes).unwrap();
-        let restored = wire::read_snapshot(&mut &bytes[..], 3).unwrap();
+        let restored = wire::read_snapshot(&mut &bytes[..], 3).unwrap().0;
         assert_eq!((&restored, state_hash(&restored)), (state, state_hash(state)));
     };
     for (command, index) in commands().into_iter().zip(200..) {
@@ -330,6 +330,14 @@ async fn a_restart_keeps_the_session_and_publishes_its_will_and_a_restored_backu
     let restored = other.path().join("data");
     std::fs::create_dir(&restored).unwrap();
     backup::restore(&file, &restored, None, FORMATS).unwrap();
+
+    // The restored snapshot was labelled format 4, so release 0.4.0 would open it and drop the newer fields.
+    let mut older = StoreOptions::new(restored.join(crate::store::STORAGE_DIRECTORY), "test");
+    older.node.reserve_bytes = Some(0);
+    older.node.release = Release { version: "test".to_owned(), formats: Formats::new(1, wire::FORMAT_4) };
+    let opened = crate::store::open(older, Arc::new(Recorder::default()), Effects::new(), Arc::new(NoPeers));
+    let error = opened.await.err().expect("an older release rejects the directory").to_string();
+    assert!(error.contains("format"), "{error}");
 
     for (directory, count) in [(directory.path(), 1), (&restored.join(crate::store::STORAGE_DIRECTORY), 0)] {
         let (store, recorder) = start(directory, FORMATS).await;

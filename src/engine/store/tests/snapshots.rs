@@ -22,7 +22,7 @@ fn written(catalog: &Catalog) -> Vec<u8> {
 }
 
 fn read(bytes: &[u8]) -> Result<Catalog, SnapshotError> {
-    read_snapshot(&mut { bytes }, 1)
+    read_snapshot(&mut { bytes }, 1).map(|(catalog, _)| catalog)
 }
 
 fn item(item: pb::snapshot_item::Item) -> Vec<u8> {

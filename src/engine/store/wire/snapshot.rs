@@ -129,11 +129,11 @@ pub(crate) fn encode_records(records: impl Iterator<Item = Record>, mut sink: im
 }
 
 /// Reads a catalog that [`write_snapshot`] wrote. Allocates only for the catalog and one item, even if a length field
-/// is corrupt. `newest` is the newest format that this release supports.
+/// is corrupt. `newest` is the newest format that this release supports. Also returns the snapshot's format.
 ///
 /// # Errors
 /// [`SnapshotError`] unless the bytes are exactly one whole snapshot of a known version.
-pub fn read_snapshot(source: &mut dyn Read, newest: u32) -> Result<Catalog, SnapshotError> {
+pub fn read_snapshot(source: &mut dyn Read, newest: u32) -> Result<(Catalog, u32), SnapshotError> {
     read_snapshot_sharing(source, newest, &Catalog::new())
 }
 
@@ -145,11 +145,11 @@ pub fn read_snapshot_sharing(
     source: &mut dyn Read,
     newest: u32,
     previous: &Catalog,
-) -> Result<Catalog, SnapshotError> {
+) -> Result<(Catalog, u32), SnapshotError> {
     let mut items = Items { source: std::io::BufReader::with_capacity(64 * 1024, source), position: 0 };
-    let stamp = match items.next_item()? {
+    let (stamp, format) = match items.next_item()? {
         Item::Header(header) if is_known(header.version, newest) => {
-            Stamp { term: header.term, index: header.applied_index, serial: header.serial }
+            (Stamp { term: header.term, index: header.applied_index, serial: header.serial }, header.version)
         }
         Item::Header(header) => {
             let (found, newest_known) = (header.version, newest);
@@ -168,7 +168,7 @@ pub fn read_snapshot_sharing(
     let catalog = Catalog::from_records(stamp, records.map(|record| previous.share_payload(record)));
     match failure {
         Some(failure) => Err(failure),
-        None => Ok(catalog?),
+        None => Ok((catalog?, format)),
     }
 }
 
