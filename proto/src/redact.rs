@@ -5,6 +5,7 @@ use std::fmt;
 
 use crate::rookery::admin::v1 as admin;
 use crate::rookery::cluster::v1 as cluster;
+use crate::rookery::devices::v1 as device_management;
 use crate::rookery::fleet::v1 as fleet;
 use crate::rookery::identity::v1 as identity;
 use crate::rookery::node::v1 as node;
@@ -40,6 +41,8 @@ redact!(
     admin::FinishCliLoginRequest,
     admin::LoginResult,
     cluster::JoinResponse,
+    device_management::CsvDevice,
+    device_management::ParseCsvRequest,
     fleet::Password,
     identity::Authenticator,
     identity::Issuer,

@@ -30,6 +30,8 @@ const MESSAGES_WITH_SECRETS: &[&str] = &[
     ".rookery.admin.v1.FinishCliLoginRequest",
     ".rookery.admin.v1.LoginResult",
     ".rookery.cluster.v1.JoinResponse",
+    ".rookery.devices.v1.CsvDevice",
+    ".rookery.devices.v1.ParseCsvRequest",
     ".rookery.fleet.v1.Password",
     ".rookery.identity.v1.Authenticator",
     ".rookery.identity.v1.Issuer",

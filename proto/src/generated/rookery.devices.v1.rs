@@ -1417,6 +1417,7 @@ pub mod command_service_server {
 }
 /// The file to parse.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
 pub struct ParseCsvRequest {
     /// At most 16 MiB.
     #[prost(bytes = "bytes", tag = "1")]
@@ -1463,6 +1464,7 @@ impl ::prost::Name for ParseCsvResponse {
 }
 /// One row of a file.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(skip_debug)]
 pub struct CsvDevice {
     /// The line on which the row starts, counted from 1.
     #[prost(uint32, tag = "1")]
