@@ -133,7 +133,8 @@ class Installer:
         return sorted({package for name in tools for package in self._missing[name]})
 
     def _execute(self, name: str, *commands: Command, directory: Path = ROOT) -> Result:
-        print(f"installing {name}", flush=True)
+        # A single write, because several installations run at once.
+        print(f"installing {name}\n", end="", flush=True)
         result = self._run(Job(name, commands, directory))
         if not result.has_passed:
             print(f"could not install {name}; from {result.log}:", *result.output.splitlines()[-10:], sep="\n  ")
