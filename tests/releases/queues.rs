@@ -76,7 +76,7 @@ struct Queued {
     properties: Vec<String>,
 }
 
-/// A QoS 2 message whose publisher has not sent PUBREL.
+/// A QoS 2 message with the packet ID of an open exchange: a retransmission, or a new message after a reboot.
 #[derive(Deserialize)]
 struct OpenExchange {
     login: Login,
