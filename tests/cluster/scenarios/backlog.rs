@@ -126,6 +126,15 @@ pub fn wait_until_spread(cluster: &Cluster, replicas: &[u64]) {
     });
 }
 
+/// Waits until three nodes lead a third of the partitions each. Until then, leadership may still return to a node that
+/// has just started.
+pub fn wait_until_leaders_settle(cluster: &Cluster) {
+    cluster.wait_until("each node leads a third of the partitions", || {
+        let nodes = rows(cluster, 0, &["partition", "list", "--by-node"]);
+        nodes.iter().map(|node| node["leads"].as_u64()).eq([Some(8); 3])
+    });
+}
+
 /// Waits until every partition is in order, with its replicas on exactly these nodes.
 pub fn wait_until_placed(cluster: &Cluster, nodes: &[usize]) {
     let is_placed = |partition: &Value| {

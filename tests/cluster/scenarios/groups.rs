@@ -11,6 +11,7 @@ use rookery_harness::{
 };
 
 use super::{
+    backlog::wait_until_leaders_settle,
     on_three_nodes,
     site::{Site, connect, others},
 };
@@ -97,6 +98,8 @@ fn the_share_of_a_silent_or_leaving_clean_member_goes_to_other_nodes() {
 #[test]
 fn a_persistent_group_loses_nothing_when_the_node_of_a_member_is_killed() {
     on_three_nodes(|cluster| {
+        // A change of leader would deliver the held messages again.
+        wait_until_leaders_settle(cluster);
         run(async {
             let site = Site::create(cluster).await;
             let persistent = || clean(&site).persistent(3600);
