@@ -24,6 +24,8 @@ PROGRAM = json.load(sys.stdin)["program"]
 PASSWORD = "Passw0rdForDevice"
 DEVICES, REGISTRIES = "/iot-devices/v1/devices", "/iot-devices/v1/registries"
 CONNECT, PUBLISH, SUBSCRIBE, DISCONNECT = 0x10, 0x32, 0x82, 0xE0
+# One suite, TLS_RSA_WITH_AES_128_CBC_SHA, and no extensions.
+TLS_1_0_HELLO = b"\x16\3\1\0\x2d\1\0\0\x29\3\1" + bytes(32) + b"\0\0\2\0\x2f\1\0"
 SHOWN = "return ['.presence', '.sentence', '.advice'].map((part) => document.querySelector(part).innerText)"
 
 # Limits that a device reaches with a few bytes.
@@ -45,6 +47,8 @@ LEFT_OUT = {
     "server-failed": "needs a bug",
     "taken-over": "the session of the other client is newer",
     "refused-credential-removed": "needs a removal in the middle of a login",
+    "refused-handshake-timeout": "takes a minute; tests/devices has it",
+    "refused-handshake-evicted": "needs a node at its connection limit; tests/devices has it",
     "refused-takeovers-too-often": "the winner is online, and the end of its session is newer",
     **dict.fromkeys(
         (
@@ -247,6 +251,23 @@ def come_from_a_page(device):
     device.dial("mqtts", context).upgrade("mqtt").send(bytes([0x82, 0x80 | len(hello), 0, 0, 0, 0]) + hello)
 
 
+def offer_only(device, suites):
+    context = device.node.trust()
+    context.maximum_version = ssl.TLSVersion.TLSv1_2
+    context.set_ciphers(suites)
+    device.was_here().dial("mqtts", context)
+
+
+def show_weak_certificate(device):
+    pem, key = (device.node.folder / f"{device.name}.{ending}" for ending in ("pem", "key"))
+    request = "req -x509 -newkey rsa:1024 -nodes -subj /CN=localhost"
+    subprocess.run(["openssl", *request.split(), "-keyout", key, "-out", pem], check=True, capture_output=True)
+    context = device.node.trust()
+    context.set_ciphers("DEFAULT:@SECLEVEL=0")
+    context.load_cert_chain(pem, key)
+    device.was_here().dial("mqtts", context)
+
+
 def crash(device):
     device.online().reaches("online since")
     until(lambda: device.status()["evidence"], lambda: "no record of the login")
@@ -294,6 +315,21 @@ REASONS = {
     "refused-bad-server-certificate": (
         "does not accept the server's certificate",
         lambda it: it.was_here().dial("mqtts", it.node.trust(), "other.example"),
+    ),
+    "refused-needs-rsa-certificate": (
+        "needs an RSA server certificate",
+        lambda it: offer_only(it, "ECDHE-RSA-AES128-GCM-SHA256"),
+    ),
+    "refused-no-common-cipher-suite": ("no supported cipher", lambda it: offer_only(it, "ECDHE-ECDSA-AES128-SHA256")),
+    "refused-old-tls-version": ("neither TLS 1.3 nor TLS 1.2", lambda it: it.was_here().dial("mqtts").send(TLS_1_0_HELLO)),
+    "refused-unusable-client-certificate": ("malformed, too large or unsupported", show_weak_certificate),
+    "refused-handshake-aborted": (
+        "aborted the TLS handshake",
+        lambda it: it.was_here().dial("mqtts").send(TLS_1_0_HELLO[:10]).sockets[-1].close(),
+    ),
+    "refused-invalid-handshake": (
+        "invalid TLS handshake message",
+        lambda it: it.was_here().dial("mqtts").send(b"\x16\3\1\0\5\1\0\0\1\0"),
     ),
     "refused-bad-websocket": ("invalid MQTT over WebSocket", lambda it: it.was_here().dial().upgrade("chat")),
     "refused-proxy-header": ("the PROXY header", lambda it: it.was_here().dial("mqtts").send(b"PROXY UNKNOWN\r\n")),
