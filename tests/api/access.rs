@@ -251,7 +251,9 @@ fn no_method_lets_a_role_in_one_folder_into_another() {
             ("device_id", device.clone()),
             ("entity_id", device),
         ]);
-        let open = ["AccessService", "IamTokenService", "ApiEndpointService", "LoginService"];
+        // ImportService only parses the uploaded file, and reads no resource.
+        let open =
+            ["AccessService", "IamTokenService", "ApiEndpointService", "LoginService", "ImportService"];
         let pool = DescriptorPool::decode(rookery_proto::FILE_DESCRIPTOR_SET).expect("good descriptors");
         let mut called = 0;
         for service in pool.services().filter(|service| !open.contains(&service.name())) {

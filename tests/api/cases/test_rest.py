@@ -68,7 +68,7 @@ class Rest(ApiTest):
     def test_own_services_answer_with_every_field(self):
         registry = self.create_registry()
         rules = json.loads(self.send("GET", f"/rookery/v1/registries/{registry.id}/rules"))
-        self.assertEqual(rules, {"registryId": registry.id, "rules": [], "revision": 0})
+        self.assertEqual(rules, {"registryId": registry.id, "rules": [], "revision": 0, "warnings": []})
         rule = {"devices": {}, "publish": ["dt/{name}/#"], "subscribe": [], "note": "telemetry"}
         changed = json.loads(
             self.send("PUT", f"/rookery/v1/registries/{registry.id}/rules", json.dumps({"rules": [rule], "revision": 0}))

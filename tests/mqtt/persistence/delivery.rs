@@ -91,8 +91,10 @@ fn a_queue_repeats_nothing_within_a_connection() {
         let mut writer = fixture.connect(Role::B).await;
         writer.publish("news", b"open").await;
         expect_texts(&mut client, ["open"]).await;
-        // The clean session tells the time.
-        expect_texts(&mut clean, ["open"; 3]).await;
+        // Two redeliveries to the clean session show that the interval has passed. A silent client gets only one.
+        expect_texts(&mut clean, ["open"; 2]).await;
+        clean.publish_unacknowledged("elsewhere", b"awake").await;
+        expect_texts(&mut clean, ["open"]).await;
         writer.publish("news", b"next").await;
         expect_texts(&mut client, ["next"]).await;
     });
