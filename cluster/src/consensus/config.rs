@@ -16,17 +16,17 @@ pub(crate) const ELECTION_TIMEOUT_MAX_MS: u64 = 1000;
 /// append within one heartbeat interval. A slower follower gets smaller appends.
 const PAYLOAD_ENTRIES_MAX: u64 = 64;
 
-/// Builds the Raft configuration. `kept_entries` entries stay in the log although a snapshot covers them.
-pub(crate) fn config(cluster_id: &str, kept_entries: u64) -> Result<Config, ClusterStartError> {
+/// Builds the Raft configuration.
+pub(crate) fn config(cluster_id: &str) -> Result<Config, ClusterStartError> {
     let config = Config {
         cluster_name: cluster_id.to_owned(),
         heartbeat_interval: HEARTBEAT_INTERVAL_MS,
         election_timeout_min: ELECTION_TIMEOUT_MIN_MS,
         election_timeout_max: ELECTION_TIMEOUT_MAX_MS,
         max_payload_entries: PAYLOAD_ENTRIES_MAX,
-        // The supervisor requests snapshots, because it also counts bytes and checks free disk space.
+        // The supervisor requests snapshots and purges, because it also counts bytes and checks free disk space.
         snapshot_policy: SnapshotPolicy::Never,
-        max_in_snapshot_log_to_keep: kept_entries,
+        max_in_snapshot_log_to_keep: u64::MAX,
         // Off until the election guard's first check.
         enable_elect: false,
         ..Config::default()

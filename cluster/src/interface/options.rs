@@ -37,12 +37,12 @@ pub struct NodeOptions {
     /// Bytes that must stay free on the file system; below them commands and snapshots are refused. `None` means
     /// the smaller of 64 MiB and 5 % of the file system; `Some(0)` switches the guard off.
     pub reserve_bytes: Option<u64>,
-    /// A snapshot is made after this many log entries. Default 50,000.
+    /// A snapshot is made after this many log entries, or later if the newest snapshot is large. Default 50,000.
     pub snapshot_entries: u64,
-    /// A snapshot is made after this many bytes of log. Default 64 MiB.
+    /// A snapshot is made after this many bytes of log, or later if the newest snapshot is large. Default 64 MiB.
     pub snapshot_log_bytes: u64,
-    /// Entries kept in the log although a snapshot covers them, so that a peer that lags a little needs no snapshot.
-    /// Default 256.
+    /// Entries kept in the log although a snapshot covers them, so that a peer that lags needs no snapshot. More are
+    /// kept behind a large snapshot, unless this is 0. Default 256.
     pub kept_entries: u64,
     /// Initial backoff before failed storage is reopened. Doubles up to `reopen_delay_max`. Default 100 ms.
     pub reopen_delay_min: Duration,

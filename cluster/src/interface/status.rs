@@ -58,6 +58,15 @@ impl fmt::Display for NodeState {
     }
 }
 
+/// The state of a requested snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SnapshotProgress {
+    /// The snapshot is on disk, and covers the log up to this index.
+    Written(u64),
+    /// The snapshot is being written, and will cover at least this index.
+    Pending(u64),
+}
+
 /// A snapshot of a node's status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeStatus {

@@ -137,6 +137,11 @@ impl Machine {
         registered.max(state.dedup.incarnation(node_id))
     }
 
+    /// Bytes of commands applied by this process.
+    pub(crate) fn applied_bytes(&self) -> u64 {
+        self.applied_bytes.load(Ordering::Relaxed)
+    }
+
     /// Bytes of commands applied since the newest snapshot.
     pub(crate) fn bytes_since_snapshot(&self) -> u64 {
         let applied = self.applied_bytes.load(Ordering::Relaxed);

@@ -90,7 +90,7 @@ async fn start_raft(
     machine: StateMachine,
 ) -> Result<Raft, ClusterStartError> {
     check_history(shared, log)?;
-    let config = config(&shared.local_member().cluster_id, shared.options.kept_entries)?;
+    let config = config(&shared.local_member().cluster_id)?;
     let node_id = shared.local_member().node_id;
     shared.elections.history.begin(log, node_id).await.map_err(raft_error)?;
     let clients = RaftClients { channels: shared.channels.clone() };

@@ -2,9 +2,10 @@
 //!
 //! [`starting`] opens the data directory and sets up the node's identity. The [`supervisor`] then runs one
 //! [`generation`] (a Raft core with its log) at a time, with background [`tasks`] such as the format [`upgrade`].
-//! [`raft_service`] handles RPCs from other nodes. [`shared`] holds the common state, and [`view`] publishes the status
-//! to the application.
+//! [`compaction`] schedules snapshots and purges, and [`raft_service`] handles RPCs from other nodes. [`shared`] holds
+//! the common state, and [`view`] publishes the status to the application.
 
+mod compaction;
 mod generation;
 mod raft_service;
 mod shared;
@@ -38,7 +39,7 @@ use crate::interface::lease::Lease;
 use crate::interface::options::NodeOptions;
 use crate::interface::peer::{ClusterMember, PeerService};
 use crate::interface::replica::{self, AnyReplica, Replica};
-use crate::interface::status::{NodeState, NodeStatus};
+use crate::interface::status::{NodeState, NodeStatus, SnapshotProgress};
 use crate::link::Links;
 use crate::liveness::Liveness;
 use crate::membership::foreign_clusters::ForeignClusters;
@@ -312,8 +313,29 @@ impl<R: Replica> ClusterNode<R> {
     /// # Errors
     /// See [`NodeSnapshotError`]; the previous snapshot and the log stay as they were.
     pub async fn snapshot_now(&self) -> Result<u64, NodeSnapshotError> {
+        self.snapshot_covering(self.shared.machine.applied_index()).await
+    }
+
+    /// As [`Self::snapshot_now`], but waits for at most `wait`. To continue waiting for a pending snapshot without
+    /// causing another one, pass its index as `min_index`.
+    ///
+    /// # Errors
+    /// As [`Self::snapshot_now`].
+    pub async fn snapshot_within(
+        &self,
+        min_index: Option<u64>,
+        wait: Duration,
+    ) -> Result<SnapshotProgress, NodeSnapshotError> {
+        let applied = self.shared.machine.applied_index();
+        let wanted = applied.map(|applied| min_index.map_or(applied, |index| index.min(applied)));
+        match tokio::time::timeout(wait, self.snapshot_covering(wanted)).await {
+            Ok(written) => written.map(SnapshotProgress::Written),
+            Err(_elapsed) => Ok(SnapshotProgress::Pending(wanted.unwrap_or(0))),
+        }
+    }
+
+    async fn snapshot_covering(&self, wanted: Option<u64>) -> Result<u64, NodeSnapshotError> {
         let shared = &self.shared;
-        let wanted = shared.machine.applied_index();
         let mut status = self.status();
         let Some(local_member) = shared.local_member.get() else {
             return Err(NodeSnapshotError::Unavailable { state: status.borrow().state });
@@ -338,7 +360,7 @@ impl<R: Replica> ClusterNode<R> {
                     | NodeState::Starting
                     | NodeState::Joining
             );
-            if down || self.requests.send(SupervisorRequest::Snapshot).await.is_err() {
+            if down || self.requests.send(SupervisorRequest::Snapshot(wanted)).await.is_err() {
                 return Err(NodeSnapshotError::Unavailable { state });
             }
             tokio::select! {

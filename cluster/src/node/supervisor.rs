@@ -1,4 +1,4 @@
-//! Supervises a node: publishes its status, triggers snapshots, and reopens its storage after a failure.
+//! Supervises a node: publishes its status, triggers snapshots and purges, and reopens its storage after a failure.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use crate::interface::error::{ClusterStartError, ProposeError, UnavailableReason};
 use crate::interface::status::NodeState;
+use crate::node::compaction::{LogMeasurements, PurgeSchedule};
 use crate::node::generation::Generation;
 use crate::node::shared::{ProcessResources, SharedNode};
 use crate::node::starting;
@@ -24,7 +25,8 @@ const DRAIN_MAX: Duration = Duration::from_secs(10);
 
 /// A request from the [`crate::ClusterNode`] handle.
 pub(crate) enum SupervisorRequest {
-    Snapshot,
+    /// Take a snapshot, unless the newest one covers this index.
+    Snapshot(Option<u64>),
     Shutdown,
     #[cfg(test)]
     FailNextWrite,
@@ -201,6 +203,7 @@ async fn watch_generation(
     let mut verified = shared.elections.history.watch_verified();
     let mut attempts = shared.local_member().snapshots.attempts();
     let mut snapshot_not_before = Instant::now();
+    let mut purges = PurgeSchedule::new(&measure_log(shared, generation), Instant::now());
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -215,7 +218,12 @@ async fn watch_generation(
         if let Err(error) = note_vote(shared, generation).and_then(|()| shared.assign_incarnation()) {
             return GenerationEnd::Failed(error.to_string());
         }
-        if snapshot_is_due(shared) && Instant::now() >= snapshot_not_before && shared.guard.check().is_ok() {
+        let (log, now) = (measure_log(shared, generation), Instant::now());
+        if let Some(index) = purges.next_purge(&log, shared.options.kept_entries, now) {
+            trigger_purge(generation, index).await;
+        }
+        if log.is_snapshot_due(&shared.options) && now >= snapshot_not_before && shared.guard.check().is_ok()
+        {
             trigger_snapshot(generation).await;
         }
         tokio::select! {
@@ -240,7 +248,12 @@ async fn watch_generation(
             _ = tick.tick() => { shared.guard.refresh(); }
             request = requests.recv() => match request {
                 None | Some(SupervisorRequest::Shutdown) => return GenerationEnd::Shutdown,
-                Some(SupervisorRequest::Snapshot) => trigger_snapshot(generation).await,
+                Some(SupervisorRequest::Snapshot(wanted)) => {
+                    let covered = shared.local_member().snapshots.current_index();
+                    if covered.is_none() || covered < wanted {
+                        trigger_snapshot(generation).await;
+                    }
+                }
                 #[cfg(test)]
                 Some(SupervisorRequest::FailNextWrite) => generation.log.fail_next_write(),
                 #[cfg(test)]
@@ -250,12 +263,29 @@ async fn watch_generation(
     }
 }
 
-/// Whether the log after the newest snapshot has grown enough for the next one.
-fn snapshot_is_due(shared: &SharedNode) -> bool {
-    let applied = shared.machine.applied_index().map_or(0, |index| index + 1);
-    let covered = shared.local_member().snapshots.current_index().map_or(0, |index| index + 1);
-    applied.saturating_sub(covered) >= shared.options.snapshot_entries
-        || shared.machine.bytes_since_snapshot() >= shared.options.snapshot_log_bytes
+fn measure_log(shared: &SharedNode, generation: &Generation) -> LogMeasurements {
+    let position = |index: Option<u64>| index.map_or(0, |index| index + 1);
+    let snapshots = &shared.local_member().snapshots;
+    let metrics = generation.metrics();
+    let metrics = metrics.borrow();
+    LogMeasurements {
+        applied_position: position(shared.machine.applied_index()),
+        snapshot_position: position(snapshots.current_index()),
+        purgeable_position: position(metrics.snapshot.map(|id| id.index)),
+        purged_position: position(metrics.purged.map(|id| id.index)),
+        applied_bytes: shared.machine.applied_bytes(),
+        bytes_since_snapshot: shared.machine.bytes_since_snapshot(),
+        snapshot_file_bytes: snapshots.current_bytes(),
+        free_bytes: shared.guard.free_bytes(),
+        total_bytes: shared.guard.total_bytes(),
+        has_peers: metrics.membership_config.membership().nodes().nth(1).is_some(),
+    }
+}
+
+async fn trigger_purge(generation: &Generation, index: u64) {
+    if let Err(fatal) = generation.raft.trigger().purge_log(index).await {
+        tracing::debug!(%fatal, "cannot purge the log: the Raft core has stopped");
+    }
 }
 
 async fn trigger_snapshot(generation: &Generation) {
@@ -305,7 +335,7 @@ async fn until_shutdown(requests: &mut mpsc::Receiver<SupervisorRequest>) {
     loop {
         match requests.recv().await {
             None | Some(SupervisorRequest::Shutdown) => return,
-            Some(SupervisorRequest::Snapshot) => {}
+            Some(SupervisorRequest::Snapshot(_)) => {}
             #[cfg(test)]
             Some(SupervisorRequest::Die) => return,
             #[cfg(test)]

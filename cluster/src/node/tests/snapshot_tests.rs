@@ -47,6 +47,30 @@ async fn held_at(machines: &mut Machines, step: SnapshotStep) -> Held {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_was_briefly_down_needs_no_snapshot() {
+    // A fixed number of entries stayed behind a snapshot of any size, so the node received the whole state.
+    let mut machines = Machines::three_that_keep(1).await;
+    let leader = machines.leader().await;
+    let (node_id, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    machines.kill(node_id).await;
+    for number in 0..10 {
+        machines.write(leader, number).await;
+    }
+    for node_id in [other, leader] {
+        machines.node(node_id).snapshot_now().await.unwrap();
+    }
+    machines.start(node_id).await;
+    machines.agreed(10).await;
+    assert_eq!(machines.node(node_id).shared.local_member().snapshots.current_index(), None);
+
+    // The log gives way when the disk fills up.
+    machines.set_free(other, 1024 * 1024);
+    let raft = machines.raft(other);
+    until("a short log", || raft.metrics().borrow().purged).await;
+    machines.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_killed_while_it_takes_in_a_snapshot_starts_again() {
     let mut machines = Machines::three_that_keep(0).await;
     for (round, step) in STEPS.into_iter().enumerate() {

@@ -101,6 +101,21 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_long_log_is_purged_in_several_writes() {
+        let last = crate::storage::log_store::raft_storage::PURGE_WRITE_ENTRIES_MAX + 10;
+        for (purged, left) in [(last - 1, vec![last]), (3 * last, vec![])] {
+            let dir = tempfile::tempdir().unwrap();
+            let log = dir.path().join("log");
+            let mut store = LogStore::open_alone(&log).unwrap();
+            store.blocking_append(entries(1, 0..last + 1)).await.unwrap();
+            store.purge(log_id(1, purged)).await.unwrap();
+            assert_eq!(store.purged(), Some(log_id(1, purged)));
+            store.close();
+            assert_eq!(held(&log, log_id(1, purged)).await, left);
+        }
+    }
+
+    #[tokio::test]
     async fn only_entries_covered_by_a_snapshot_are_purged() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("log");

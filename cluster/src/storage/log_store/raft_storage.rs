@@ -12,6 +12,9 @@ use crate::entries::raft::{Entry, LogId, StorageError, TypeConfig, Vote, index_b
 use crate::entries::record;
 use crate::storage::log_store::database::DatabaseError;
 
+/// Maximum number of entries that one write removes.
+pub(super) const PURGE_WRITE_ENTRIES_MAX: u64 = if cfg!(test) { 100 } else { 20_000 };
+
 impl RaftLogReader<TypeConfig> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
@@ -124,6 +127,21 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if !(self.inner.covers)(log_id.index) {
             return Err(write_error(&DatabaseError::Uncovered { index: log_id.index }));
         }
+        // A snapshot from the leader replaces the whole log, which can be too long for one write.
+        loop {
+            let first = self.inner.state.lock().first;
+            let step = first.map(|first| first + PURGE_WRITE_ENTRIES_MAX - 1).filter(|it| *it < log_id.index);
+            let Some(index) = step else { break };
+            let found = self.read(index, index + 1, usize::MAX).map_err(|error| read_error(&error))?;
+            let Some(entry) = found.first() else { break };
+            self.purge_in_one_write(entry.log_id).await?;
+        }
+        self.purge_in_one_write(log_id).await
+    }
+}
+
+impl LogStore {
+    async fn purge_in_one_write(&self, log_id: LogId) -> Result<(), StorageError> {
         let (start, end) = {
             let mut state = self.inner.state.lock();
             let next = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
@@ -146,9 +164,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         Ok(())
     }
-}
 
-impl LogStore {
     /// If the stored vote makes this node the leader, durably downgrades it to an uncommitted vote for itself.
     pub(crate) async fn relinquish(&self, node_id: u64) -> Result<(), StorageError> {
         match self.vote() {

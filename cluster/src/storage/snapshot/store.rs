@@ -42,6 +42,8 @@ pub(crate) struct SnapshotStore {
 #[derive(Default)]
 struct State {
     current: Option<(SnapshotMeta, SnapshotFile)>,
+    /// The size of the file in `current`.
+    current_bytes: u64,
     last_serial: u64,
 }
 
@@ -74,6 +76,7 @@ impl SnapshotStore {
         let invalid = |rule: String| ClusterStartError::SnapshotInvalid { path: path.clone(), rule };
         let verified = store.verify(&path).map_err(invalid)?;
         let meta = meta(&verified.header).map_err(|error| invalid(error.to_string()))?;
+        store.state.lock().current_bytes = std::fs::metadata(&path).map_err(io_error("read", &path))?.len();
         store.state.lock().current = Some((meta, SnapshotFile { path: path.clone() }));
         Ok((store, Some(verified)))
     }
@@ -103,7 +106,7 @@ impl SnapshotStore {
             cluster_id: cluster_id.to_owned(),
             node_id,
             guard,
-            state: Mutex::new(State { current: None, last_serial }),
+            state: Mutex::new(State { last_serial, ..State::default() }),
             attempts: watch::channel(Attempts::default()).0,
             closing: AtomicBool::new(false),
             closed: RwLock::new(false),
@@ -130,6 +133,11 @@ impl SnapshotStore {
     /// The index of [`Self::covered`].
     pub(crate) fn current_index(&self) -> Option<u64> {
         self.covered().map(|id| id.index)
+    }
+
+    /// The size of the newest snapshot; 0 if there is none.
+    pub(crate) fn current_bytes(&self) -> u64 {
+        self.state.lock().current_bytes
     }
 
     /// The file of the newest snapshot.
@@ -204,12 +212,14 @@ impl SnapshotStore {
     /// Gives a complete and synced file its final name and removes the snapshots that are no longer kept.
     fn publish(&self, temporary: &Path, name: Name, meta: SnapshotMeta) -> io::Result<Snapshot> {
         let path = self.path(name);
+        let bytes = std::fs::metadata(temporary)?.len();
         std::fs::rename(temporary, &path)?;
         sync_parent(&path)?;
         let file = SnapshotFile { path };
         let mut state = self.state.lock();
         if state.current.as_ref().is_none_or(|(current, _)| current.last_log_id <= meta.last_log_id) {
             state.current = Some((meta.clone(), file.clone()));
+            state.current_bytes = bytes;
         }
         drop(state);
         self.prune();

@@ -1,0 +1,175 @@
+//! Decides when the catalog takes a snapshot, and how much of the log stays behind that snapshot.
+//!
+//! Both follow from one *log budget*: the size of the newest snapshot, as far as the disk has room. A snapshot is due
+//! once the log has grown by the budget, so snapshots write no more than the log does, however large the catalog is.
+//! As much log stays behind a snapshot, so a returning peer needs a snapshot only if that is cheaper than the log.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::interface::options::NodeOptions;
+
+/// What a log entry counts besides its commands. Replaying an entry costs far more than its size suggests.
+const ENTRY_OVERHEAD_BYTES: u64 = 512;
+
+/// The log budget is at most this share of the file system, in percent.
+const BUDGET_PERCENT_MAX: u64 = 5;
+
+/// There is no log budget unless this share of the file system is free, in percent, besides room for two snapshots.
+/// The log thus gives way before the queues run short of space.
+const FREE_PERCENT_MIN: u64 = 25;
+
+/// The upper limit of [`FREE_PERCENT_MIN`], in bytes.
+const FREE_BYTES_ENOUGH: u64 = 8 << 30;
+
+/// Maximum entries per purge. The Raft core handles nothing else during a purge.
+const PURGE_STEP_ENTRIES: u64 = 10_000;
+
+/// The minimum time between two steps of a long purge.
+const PURGE_PAUSE: Duration = Duration::from_millis(100);
+
+/// The state of the log, the newest snapshot and the disk. A position is the index after the last entry.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct LogMeasurements {
+    pub(super) applied_position: u64,
+    pub(super) snapshot_position: u64,
+    /// The end of the newest snapshot that the Raft core knows. The core ignores a purge beyond it.
+    pub(super) purgeable_position: u64,
+    pub(super) purged_position: u64,
+    /// Bytes of all commands that this process has applied.
+    pub(super) applied_bytes: u64,
+    /// The part of `applied_bytes` that the newest snapshot does not cover.
+    pub(super) bytes_since_snapshot: u64,
+    pub(super) snapshot_file_bytes: u64,
+    pub(super) free_bytes: u64,
+    pub(super) total_bytes: u64,
+    /// Whether the cluster has other members.
+    pub(super) has_peers: bool,
+}
+
+impl LogMeasurements {
+    fn budget_bytes(&self) -> u64 {
+        let free_bytes_min = (self.total_bytes / 100 * FREE_PERCENT_MIN).min(FREE_BYTES_ENOUGH);
+        match self.free_bytes >= free_bytes_min + 2 * self.snapshot_file_bytes {
+            true => self.snapshot_file_bytes.min(self.total_bytes / 100 * BUDGET_PERCENT_MAX),
+            false => 0,
+        }
+    }
+
+    /// Whether the log after the newest snapshot has grown enough for the next one.
+    pub(super) fn is_snapshot_due(&self, options: &NodeOptions) -> bool {
+        let entries = self.applied_position.saturating_sub(self.snapshot_position);
+        (entries >= options.snapshot_entries || self.bytes_since_snapshot >= options.snapshot_log_bytes)
+            && entries * ENTRY_OVERHEAD_BYTES + self.bytes_since_snapshot >= self.budget_bytes()
+    }
+}
+
+/// Schedules the purges of one Raft core.
+pub(super) struct PurgeSchedule {
+    /// The measurements from when the newest snapshot was first seen.
+    at_snapshot: LogMeasurements,
+    /// The mean size of the commands in an entry, between the last two snapshots.
+    mean_command_bytes: u64,
+    /// Where the last requested purge ends.
+    requested_position: u64,
+    not_before: Instant,
+}
+
+impl PurgeSchedule {
+    pub(super) fn new(log: &LogMeasurements, now: Instant) -> Self {
+        let applied_bytes = log.applied_bytes.saturating_sub(log.bytes_since_snapshot);
+        let at_snapshot = LogMeasurements { applied_position: log.snapshot_position, applied_bytes, ..*log };
+        Self { at_snapshot, mean_command_bytes: 0, requested_position: 0, not_before: now }
+    }
+
+    /// The index up to which the log should be purged now, if any. `kept_entries` is [`NodeOptions::kept_entries`].
+    pub(super) fn next_purge(
+        &mut self,
+        log: &LogMeasurements,
+        kept_entries: u64,
+        now: Instant,
+    ) -> Option<u64> {
+        if log.snapshot_position != self.at_snapshot.snapshot_position {
+            let entries = log.applied_position.saturating_sub(self.at_snapshot.applied_position);
+            let bytes = log.applied_bytes.saturating_sub(self.at_snapshot.applied_bytes);
+            self.mean_command_bytes = bytes.checked_div(entries).unwrap_or(self.mean_command_bytes);
+            self.at_snapshot = *log;
+        }
+        let kept_entries = match log.has_peers && kept_entries > 0 {
+            true => kept_entries.max(log.budget_bytes() / (ENTRY_OVERHEAD_BYTES + self.mean_command_bytes)),
+            false => kept_entries,
+        };
+        let target = log.snapshot_position.saturating_sub(kept_entries).min(log.purgeable_position);
+        let is_purging = self.requested_position > log.purged_position;
+        if target <= log.purged_position || is_purging || now < self.not_before {
+            return None;
+        }
+        self.requested_position = target.min(log.purged_position + PURGE_STEP_ENTRIES);
+        if self.requested_position < target {
+            self.not_before = now + PURGE_PAUSE;
+        }
+        Some(self.requested_position - 1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+    const GIB: u64 = 1 << 30;
+
+    /// A catalog of 1 GiB on a large disk, with `entries` of 512 command bytes after its snapshot.
+    fn large_catalog(snapshot_position: u64, entries: u64) -> LogMeasurements {
+        LogMeasurements {
+            applied_position: snapshot_position + entries,
+            snapshot_position,
+            purgeable_position: snapshot_position,
+            purged_position: 0,
+            applied_bytes: (snapshot_position + entries) * 512,
+            bytes_since_snapshot: entries * 512,
+            snapshot_file_bytes: GIB,
+            free_bytes: 50 * GIB,
+            total_bytes: 100 * GIB,
+            has_peers: true,
+        }
+    }
+
+    /// Takes a snapshot at position 3,000,000, purges until nothing is due, and returns the number of entries kept.
+    fn kept(change: impl Fn(&mut LogMeasurements)) -> u64 {
+        let mut now = Instant::now();
+        let mut schedule = PurgeSchedule::new(&large_catalog(2_000_000, 0), now);
+        let mut log = large_catalog(3_000_000, 0);
+        change(&mut log);
+        while let Some(index) = schedule.next_purge(&log, 256, now) {
+            assert!(index < log.purged_position + PURGE_STEP_ENTRIES, "a purge blocks the Raft core");
+            now += PURGE_PAUSE;
+            assert_eq!(schedule.next_purge(&log, 256, now), None, "one purge at a time");
+            log.purged_position = index + 1;
+        }
+        log.snapshot_position - log.purged_position
+    }
+
+    #[test]
+    fn snapshots_are_due_in_proportion_to_their_size() {
+        // A catalog of any size was rewritten every 50,000 entries, so writes grew with the square of the fleet.
+        let options = NodeOptions::new("unused");
+        let is_due = |log: LogMeasurements| log.is_snapshot_due(&options);
+        assert!(!is_due(large_catalog(7, 1_000_000)) && is_due(large_catalog(7, 1 << 20)));
+        let small = |entries| LogMeasurements { snapshot_file_bytes: MIB, ..large_catalog(7, entries) };
+        assert!(!is_due(small(49_999)) && is_due(small(50_000)));
+        let crowded = |entries| LogMeasurements { free_bytes: 9 * GIB, ..large_catalog(7, entries) };
+        assert!(!is_due(crowded(49_999)) && is_due(crowded(50_000)));
+    }
+
+    #[test]
+    fn the_kept_log_follows_the_snapshot_size_and_the_disk() {
+        // Only 256 entries were kept, so every restart that overlapped a snapshot needed the whole catalog.
+        assert_eq!(kept(|_| {}), 1 << 20);
+        assert_eq!(kept(|log| log.snapshot_file_bytes = 1000), 256);
+        assert_eq!(kept(|log| log.has_peers = false), 256);
+        assert_eq!(kept(|log| log.free_bytes = 9 * GIB), 256);
+        assert_eq!(kept(|log| (log.free_bytes, log.total_bytes) = (8 * GIB, 10_000 * MIB)), 500 * 1024);
+    }
+}
