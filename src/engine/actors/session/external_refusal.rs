@@ -95,7 +95,7 @@ impl From<Rejection> for ExternalRefusal {
                 (Refusal::IdentityLimit, "the rate limit for new devices (per_minute) is reached")
             }
             Rejection::TooMany { .. } | Rejection::InvalidLabels(_) => {
-                (Refusal::IdentityLimit, "a quota of devices or labels is reached")
+                (Refusal::IdentityLimit, "quotas.devices_max or the limit of labels is reached")
             }
             Rejection::NotAdmitted(NotAdmitted::DeviceDisabled) => {
                 (Refusal::DeviceDisabled, "device is disabled")

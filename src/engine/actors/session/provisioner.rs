@@ -92,9 +92,10 @@ impl ProvisioningRefusal {
                 (Refusal::DeviceDisabled, "device is disabled")
             }
             Rejection::NotAdmitted(_) => (Refusal::RegistryDisabled, "registry is disabled"),
-            Rejection::TooMany { .. } => {
-                (Refusal::OnboardingLimit, "a quota of devices or certificates is reached")
-            }
+            Rejection::TooMany { .. } => (
+                Refusal::OnboardingLimit,
+                "quotas.devices_max or quotas.certificates_per_entity_max is reached",
+            ),
             _ => return Self::unknown(),
         };
         Self::new(why, reason)

@@ -170,7 +170,7 @@ fn not_opened(identity: &ClientIdentity, error: &StoreError) -> NotAttached {
             LoginRefusal::not_admitted(identity, *not_admitted)
         }
         StoreError::Rejected(Rejection::TooMany { limit: Limit::ClientsPerBroker, .. }) => {
-            unavailable(identity, "the broker has as many clients as its quota allows")
+            unavailable(identity, "the broker has as many clients as quotas.clients_per_broker_max allows")
         }
         StoreError::Rejected(Rejection::TooMany { limit: Limit::SessionsPerDevice, .. }) => unavailable(
             identity,

@@ -240,7 +240,7 @@ pub enum Limit {
 impl Limit {
     /// The error message for a change that would exceed this limit.
     fn explain(self, max: u64) -> String {
-        match self {
+        let text = match self {
             Self::FairShare(_) => format!(
                 "fair share exceeded: the remaining capacity for {self} is reserved for smaller users \
                  (see `rookery usage`)"
@@ -250,7 +250,34 @@ impl Limit {
             }
             Self::Memory => "a node is low on memory (see `rookery usage`)".to_owned(),
             _ => format!("{self} must be at most {max}"),
+        };
+        match self.setting() {
+            Some(setting) => format!("{text}; the setting is quotas.{setting}"),
+            None => text,
         }
+    }
+
+    /// The key in `[quotas]` that sets this limit, if there is one.
+    fn setting(self) -> Option<&'static str> {
+        Some(match self {
+            Self::Registries => "registries_max",
+            Self::Devices => "devices_max",
+            Self::Brokers => "brokers_max",
+            Self::CertificatesPerEntity => "certificates_per_entity_max",
+            Self::PasswordsPerEntity => "passwords_per_entity_max",
+            Self::PermanentTopicsPerEntity => "permanent_topics_per_entity_max",
+            Self::RetainedTopicsPerDevice => "retained_topics_per_device_max",
+            Self::PermanentBytes | Self::FairShare(SharedResource::StoredBytes) => "permanent_bytes_max",
+            Self::Tokens => "tokens_max",
+            Self::ClientsPerBroker => "clients_per_broker_max",
+            Self::SessionsPerDevice => "sessions_per_device_max",
+            Self::SessionsPerLogin => "sessions_per_login_max",
+            Self::OutputsPerSpace => "outputs_per_space_max",
+            Self::Outputs | Self::FairShare(SharedResource::Outputs) => "outputs_max",
+            Self::CommandsPerDevice => "commands_per_device_max",
+            Self::CommandBytes | Self::FairShare(SharedResource::CommandBytes) => "command_bytes_max",
+            _ => return None,
+        })
     }
 }
 
@@ -296,4 +323,28 @@ pub enum NotAdmitted {
     /// The device is disabled.
     #[error("device is disabled")]
     DeviceDisabled,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quota_error_names_its_setting() {
+        // A large fleet reached a default quota, and the error did not say which setting to raise.
+        let cases = [
+            (Limit::Devices, "quotas.devices_max"),
+            (Limit::PermanentBytes, "quotas.permanent_bytes_max"),
+            (Limit::CommandBytes, "quotas.command_bytes_max"),
+            // A single registry reaches its fair share just before the quota.
+            (Limit::FairShare(SharedResource::StoredBytes), "quotas.permanent_bytes_max"),
+            (Limit::FairShare(SharedResource::CommandBytes), "quotas.command_bytes_max"),
+        ];
+        for (limit, setting) in cases {
+            let text = Rejection::TooMany { limit, max: 7 }.to_string();
+            assert!(text.ends_with(setting), "{text}");
+        }
+        let of_folder = Rejection::TooMany { limit: Limit::FolderQuota(SharedResource::StoredBytes), max: 7 };
+        assert!(!of_folder.to_string().contains("quotas."));
+    }
 }
