@@ -46,6 +46,38 @@ fn shown(output: &Output) -> String {
     text(&output.stdout).replace('\r', "")
 }
 
+/// Import, export and backup printed nothing while they worked through a large fleet.
+#[test]
+fn long_commands_show_their_progress_on_a_terminal_only() {
+    let node = Node::start(binary());
+    let directory = janitor::new_directory("progress-");
+    let rows: Vec<String> = (0..600).map(|number| format!("meter-{number}")).collect();
+    std::fs::write(directory.join("d.csv"), format!("name\n{}\n", rows.join("\n"))).expect("it is writable");
+    std::fs::write(directory.join("payload"), vec![b'x'; 250_000]).expect("it is writable");
+    let broker = json(&node, &["broker", "create", "files"]);
+    for topic in ["a", "b", "c", "d", "e"] {
+        let (id, file) = (crate::id(&broker), directory.join("payload").display().to_string());
+        run(&node, &["message", "publish", &id, "-t", topic, "--file", &file, "--retain"]);
+    }
+    let seen = |command: &str| {
+        let output =
+            at_terminal(Some(&node), 80, &format!("cd {}; rookery {command}", directory.display()), "");
+        assert!(output.status.success(), "{command}: {}", shown(&output));
+        shown(&output)
+    };
+    let cases = [
+        ("import csv d.csv --out fleet", "writing 600 devices"),
+        ("apply -f fleet/fleet.yaml", "500 of 601 done"),
+        ("export --out all.yaml", "500 objects exported"),
+        ("backup create all.backup", "1 MiB received"),
+    ];
+    for (command, progress) in cases {
+        let seen = seen(command);
+        assert!(seen.contains(&format!("{progress}\x1b[K")), "{command}: {seen:?}");
+    }
+    assert!(!seen("backup create second.backup | cat").contains("MiB"));
+}
+
 #[test]
 fn tables_are_as_wide_as_the_terminal_and_whole_for_programs() {
     let node = Node::start(binary());

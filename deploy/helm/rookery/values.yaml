@@ -203,7 +203,7 @@ backup:
   existingClaim: ""
   # A Secret whose key backup.key (at least 32 bytes) encrypts the backups. Keep a copy: you cannot restore without it.
   keySecret: ""
-  # Checking a backup holds its content in memory.
+  # Restoring a backup holds its catalog in memory.
   resources:
     requests: {cpu: 100m, memory: 256Mi}
     limits: {memory: 2Gi}

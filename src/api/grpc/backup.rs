@@ -1,18 +1,28 @@
 //! `rookery.admin.v1.BackupService`.
 
 use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use rookery_proto::rookery::admin::v1::{self as pb, backup_service_server::BackupService};
 use tokio::fs::File;
 use tokio::io::AsyncReadExt as _;
+use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept};
+use super::call::{Backend, Call, accept};
+use crate::api::operators::Operators;
 
 /// Maximum size of one streamed chunk.
 const CHUNK_BYTES: usize = 256 * 1024;
+
+/// If the snapshot takes longer than this, the response starts without it, because only streams outlast the server's
+/// call timeout.
+const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(5);
+
+type BackupChunks = Pin<Box<dyn Stream<Item = Result<pb::BackupChunk, Status>> + Send>>;
 
 pub struct BackupApi {
     backend: Backend,
@@ -25,32 +35,40 @@ impl BackupApi {
 }
 
 impl BackupService for BackupApi {
-    type CreateStream = Pin<Box<dyn Stream<Item = Result<pb::BackupChunk, Status>> + Send>>;
+    type CreateStream = BackupChunks;
 
     async fn create(
         &self,
         request: Request<pb::CreateBackupRequest>,
     ) -> Result<Response<Self::CreateStream>, Status> {
         let (call, pb::CreateBackupRequest { queues }) = accept(request)?;
-        let (log_index, file) = self.backend.operators.backup().await.map_err(Status::unavailable)?;
-        tracing::info!(log_index, queues, subject = %call.caller.token.id, "Create backup");
-        let chunks =
-            stream::try_unfold((File::from_std(file), log_index), |(mut file, log_index)| async move {
-                let mut data = BytesMut::with_capacity(CHUNK_BYTES);
-                file.read_buf(&mut data)
-                    .await
-                    .map_err(|error| Status::unavailable(format!("the snapshot cannot be read: {error}")))?;
-                let chunk = pb::BackupChunk { data: data.freeze(), log_index };
-                Ok((!chunk.data.is_empty()).then_some((chunk, (file, 0))))
-            });
-        let rest = queues.then(|| self.backend.operators.queue_backup());
-        let rest = stream::try_unfold(rest, |mut rest| async move {
-            let Some(queues) = &mut rest else { return Ok(None) };
-            let next = queues.next().await.map_err(|error| Status::unavailable(error.to_string()))?;
-            Ok::<_, Status>(next.map(|bytes| (stream::iter(cut(bytes).map(Ok)), rest)))
-        });
-        Ok(Response::new(Box::pin(chunks.chain(rest.try_flatten()))))
+        let mut starting = Box::pin(start(Arc::clone(&self.backend.operators), call, queues));
+        Ok(Response::new(match timeout(RESPONSE_WAIT_MAX, &mut starting).await {
+            Ok(started) => started?,
+            Err(_elapsed) => Box::pin(stream::once(starting).try_flatten()),
+        }))
     }
+}
+
+/// Takes a snapshot, and returns the stream of the backup's chunks.
+async fn start(operators: Arc<dyn Operators>, call: Call, queues: bool) -> Result<BackupChunks, Status> {
+    let (log_index, file) = operators.backup().await.map_err(Status::unavailable)?;
+    tracing::info!(log_index, queues, subject = %call.caller.token.id, "Create backup");
+    let chunks = stream::try_unfold((File::from_std(file), log_index), |(mut file, log_index)| async move {
+        let mut data = BytesMut::with_capacity(CHUNK_BYTES);
+        file.read_buf(&mut data)
+            .await
+            .map_err(|error| Status::unavailable(format!("the snapshot cannot be read: {error}")))?;
+        let chunk = pb::BackupChunk { data: data.freeze(), log_index };
+        Ok((!chunk.data.is_empty()).then_some((chunk, (file, 0))))
+    });
+    let rest = queues.then(|| operators.queue_backup());
+    let rest = stream::try_unfold(rest, |mut rest| async move {
+        let Some(queues) = &mut rest else { return Ok(None) };
+        let next = queues.next().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        Ok::<_, Status>(next.map(|bytes| (stream::iter(cut(bytes).map(Ok)), rest)))
+    });
+    Ok(Box::pin(chunks.chain(rest.try_flatten())))
 }
 
 fn cut(mut bytes: Bytes) -> impl Iterator<Item = pb::BackupChunk> {

@@ -19,12 +19,15 @@ use super::{CommandContext, series};
 use crate::arguments::Format;
 use crate::arguments::backup::{CreateArguments, KeyArguments, RestoreArguments, VerifyArguments};
 use crate::error::{CliError, using};
+use crate::output::progress::ProgressLine;
 use crate::output::value::Value;
-use crate::output::{note, print_object};
+use crate::output::{grouped, note, print_object};
 use crate::sealed;
 
 /// A shorter secret can be guessed.
 const SECRET_BYTES_MIN: usize = 32;
+
+const MIB: usize = 1 << 20;
 
 const BACKUP: &str = "rookery.admin.v1.BackupService";
 
@@ -53,11 +56,22 @@ impl CommandContext {
         let secret = secret(&arguments.key)?;
         let unfinished = Unfinished::create(file, "unfinished")?;
         let mut chunks = self.client.watch(BACKUP, "Create", json!({ "queues": arguments.queues })).await?;
+        let (progress, mut bytes) = (ProgressLine::new(), 0);
         while let Some(chunk) = chunks.next().await? {
-            unfinished.write(&data(&chunk)?)?;
+            let data = data(&chunk)?;
+            unfinished.write(&data)?;
+            let before = bytes / MIB;
+            bytes += data.len();
+            if bytes / MIB > before {
+                progress.set(&format!("{} MiB received", grouped(bytes / MIB)));
+            }
+        }
+        if bytes >= MIB {
+            progress.set(&format!("verifying {} MiB", grouped(bytes / MIB)));
         }
         unfinished.file.sync_all().map_err(using(&unfinished.path))?;
-        let content = checked(&unfinished.path, self.formats)?;
+        let content = backup::verify_as_stream(&unfinished.path, self.formats);
+        let content = content.map_err(|error| CliError::NotDone(error.to_string()))?;
         if arguments.queues && content.queues.is_none() {
             return Err(CliError::NotDone(
                 "the node runs an older release that cannot back up queues".to_owned(),
@@ -73,6 +87,7 @@ impl CommandContext {
             owner.and_then(|owner| owner.take(&complete.path)).map_err(using(&complete.path))?;
         }
         fs::rename(&complete.path, file).map_err(using(file))?;
+        progress.clear();
         print(self.format, &content)
     }
 }

@@ -17,6 +17,7 @@ use crate::arguments::Format;
 use crate::arguments::fleet::ExportArguments;
 use crate::commands::CommandContext;
 use crate::error::CliError;
+use crate::output::progress::ProgressLine;
 use crate::output::settings::{mailbox_field, reject_expired_field, session_fields};
 use crate::output::value::{Spelling, Value};
 use crate::output::{json, write_bytes, yaml};
@@ -52,9 +53,14 @@ impl CommandContext {
         let request = pb::ExportRequest { folder_id, without_passwords: arguments.without_passwords };
         let mut objects = self.client.export(request).await?;
         let mut document = Document::new(matches!(self.format, Format::Json | Format::JsonRest));
+        let (progress, mut count) = (ProgressLine::new(), 0);
         while let Some(object) = objects.message().await.map_err(|status| self.client.failed(status))? {
             if let Some(object) = object.object {
                 document.add(object)?;
+            }
+            count += 1;
+            if arguments.out.is_some() {
+                progress.count("objects exported", count);
             }
             if document.text.len() >= CHUNK_BYTES && !output.write(&std::mem::take(&mut document.text))? {
                 return Ok(());

@@ -29,9 +29,13 @@ use self::report::{ImportReport, code, codes};
 use super::arguments::ClientArguments;
 use super::arguments::import::{Destination, ImportCommand, RegistryArguments};
 use super::error::CliError;
+use super::output::progress::ProgressLine;
 use super::output::value::Value;
-use super::output::{note, print_object};
+use super::output::{grouped, note, print_object};
 use super::source::{ImportSource, SourcePart};
+
+/// From this many devices, an import shows its progress.
+const MANY_DEVICES: usize = 500;
 
 /// Runs an import and prints a summary.
 ///
@@ -44,6 +48,10 @@ pub fn run(command: &ImportCommand, client: &ClientArguments) -> Result<(), CliE
         ImportCommand::Csv(arguments) => (table::import(arguments)?, &arguments.destination),
         ImportCommand::Mosquitto(arguments) => (mosquitto::import(arguments)?, &arguments.destination),
     };
+    let progress = ProgressLine::new();
+    if fleet.device_count() >= MANY_DEVICES {
+        progress.set(&format!("writing {} devices", grouped(fleet.device_count())));
+    }
     values::convert(&mut fleet, &mut report);
     name_sources(&mut fleet, command);
     report_credentials(&fleet, destination, &mut report);
@@ -52,6 +60,7 @@ pub fn run(command: &ImportCommand, client: &ClientArguments) -> Result<(), CliE
         fleet.generate_passwords();
     }
     let file = folder::write(&fleet, &report, destination)?;
+    progress.clear();
     let count = |name: &str, count: usize| (name.to_owned(), Value::Number(count.into()));
     let summary = Value::Object(vec![
         count("registries", fleet.registries.len()),

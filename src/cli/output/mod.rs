@@ -6,9 +6,11 @@
 //!
 //! Reading order: [`value`] represents a response as a tree, which [`table`], [`yaml`] and [`json`] print. [`terminal`]
 //! detects the terminal size, [`settings`] formats durations and sizes, and [`document`] parses twins.
+//! `progress` shows how far a long command has come.
 
 pub mod document;
 pub mod json;
+pub(crate) mod progress;
 pub mod settings;
 pub mod table;
 pub mod terminal;

@@ -15,13 +15,16 @@ use rookery_cluster::recovery::backup::{self, BackupFacts, RestoreTarget};
 use rookery_cluster::{
     ClusterStartError, FileOwner, Formats, NodeSnapshotError, Recovered, RestoreError, SnapshotView,
 };
+use sha2::{Digest as _, Sha256};
 
 use super::departure;
 use super::open::{STORAGE_DIRECTORY, Store};
 use super::queues::{QueueError, Queues, check_record};
-use super::replica::{View, hash_of, read_catalog};
+use super::replica::{View, hash_of, read_catalog, restore_error};
+use super::wire;
 use crate::clock;
-use crate::domain::catalog::{Catalog, Record};
+use crate::domain::catalog::{Catalog, PortableRecords, Record};
+use crate::domain::placement::Placement;
 
 /// The time that a restore allows for starting the nodes and for clients to reconnect.
 const RECONNECT_TIME_S: u64 = 3600;
@@ -94,11 +97,15 @@ impl QueueBackup {
 
 /// Maps each bootstrapped partition to one of its voters. A restored node stores the partition under that replica ID.
 fn replicas(catalog: &Catalog) -> BTreeMap<u32, u64> {
-    (0..).zip(catalog.placements()).filter_map(|(number, it)| Some((number, *it.voters.first()?))).collect()
+    replicas_in(catalog.placements())
+}
+
+fn replicas_in(placements: &[Placement]) -> BTreeMap<u32, u64> {
+    (0..).zip(placements).filter_map(|(number, it)| Some((number, *it.voters.first()?))).collect()
 }
 
 /// Validates the queues of a backup, and returns the number of queued messages.
-fn check_queues(catalog: &Catalog, source: &mut dyn BufRead) -> Result<u64, RestoreError> {
+fn check_queues(placements: &[Placement], source: &mut dyn BufRead) -> Result<u64, RestoreError> {
     let mut messages = BTreeMap::new();
     let whole = pieces::read(source, |piece| {
         let count = messages.entry(piece.partition).or_insert(0);
@@ -111,7 +118,7 @@ fn check_queues(catalog: &Catalog, source: &mut dyn BufRead) -> Result<u64, Rest
         Ok(())
     });
     let whole = whole.map_err(|error: io::Error| RestoreError::Invalid { rule: error.to_string() })?;
-    match replicas(catalog).into_keys().find(|partition| !whole.contains(partition)) {
+    match replicas_in(placements).into_keys().find(|partition| !whole.contains(partition)) {
         Some(partition) => Err(RestoreError::Invalid { rule: format!("partition {partition} is missing") }),
         None => Ok(messages.values().sum()),
     }
@@ -144,7 +151,7 @@ pub fn verify(path: &Path, formats: Formats) -> Result<BackupContent, BackupErro
     let (mut content, mut messages) = (Catalog::new(), None);
     let facts = backup::verify(path, |body, queues| {
         (content, _) = read_catalog(body, formats)?;
-        messages = queues.map(|queues| check_queues(&content, queues)).transpose()?;
+        messages = queues.map(|queues| check_queues(content.placements(), queues)).transpose()?;
         Ok(())
     })?;
     let sessions = (0..content.partition_count()).flat_map(|it| content.sessions_of_partition(it)).count();
@@ -161,6 +168,52 @@ pub fn verify(path: &Path, formats: Formats) -> Result<BackupContent, BackupErro
         queues,
         hash: hash_of(content.records().map(without_token_use)),
     })
+}
+
+/// As [`verify`], in constant memory. Checks the checksums and decodes every record, but does not check the records
+/// against each other, for example that each device has a registry.
+///
+/// # Errors
+/// If the backup is unreadable or invalid.
+pub fn verify_as_stream(path: &Path, formats: Formats) -> Result<BackupContent, BackupError> {
+    let (mut summary, mut messages) = (RecordSummary::default(), None);
+    let facts = backup::verify(path, |body, queues| {
+        wire::scan_snapshot(body, formats.newest(), |record| summary.add(record)).map_err(restore_error)?;
+        messages = queues.map(|queues| check_queues(&summary.placements, queues)).transpose()?;
+        Ok(())
+    })?;
+    let RecordSummary { registries, devices, brokers, stored_messages, sessions, hasher, .. } = summary;
+    let (queues, hash) = (messages.map(|messages| (sessions, messages)), hasher.finalize().into());
+    Ok(BackupContent { facts, registries, devices, brokers, stored_messages, queues, hash })
+}
+
+/// What [`verify_as_stream`] keeps of the records that it has read.
+#[derive(Default)]
+struct RecordSummary {
+    registries: usize,
+    devices: usize,
+    brokers: usize,
+    stored_messages: u64,
+    sessions: u64,
+    placements: Arc<Vec<Placement>>,
+    portable: PortableRecords,
+    hasher: Sha256,
+}
+
+impl RecordSummary {
+    fn add(&mut self, record: Record) {
+        match &record {
+            Record::Registry(_) => self.registries += 1,
+            Record::Device(_) => self.devices += 1,
+            Record::Broker(_) => self.brokers += 1,
+            Record::Message { .. } => self.stored_messages += 1,
+            Record::PersistentSession { .. } => self.sessions += 1,
+            Record::Partitions { placements, .. } => self.placements = Arc::clone(placements),
+            _ => {}
+        }
+        let records = self.portable.convert(record).map(without_token_use);
+        wire::encode_records(records, |bytes| self.hasher.update(bytes));
+    }
 }
 
 /// Restores a backup into the data directory of a new cluster's first node. All files get the directory's owner.
@@ -184,9 +237,8 @@ pub fn restore(
         // Drop last wills, whose connections ended long ago. Keep sessions only if the backup has their queues.
         let rest = match queues {
             _ if catalog.partition_count() == 0 && !catalog.has_wills() => return Ok(None),
-            Some(queues) => {
-                check_queues(&catalog, queues).map(|_| catalog.restored_with_sessions(deadline))?
-            }
+            Some(queues) => check_queues(catalog.placements(), queues)
+                .map(|_| catalog.restored_with_sessions(deadline))?,
             None => catalog.without_sessions(),
         };
         held.replace(replicas(&rest));

@@ -148,7 +148,7 @@ pub(super) fn read_catalog(
     wire::read_snapshot(source, formats.newest()).map_err(restore_error)
 }
 
-fn restore_error(error: SnapshotError) -> RestoreError {
+pub(super) fn restore_error(error: SnapshotError) -> RestoreError {
     match error {
         SnapshotError::Read(error) => RestoreError::Read(error),
         SnapshotError::UnknownVersion { found, newest_known } => {

@@ -4,6 +4,7 @@ mod columns;
 
 use std::collections::HashMap;
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use rookery_engine::domain::name::check_description;
@@ -26,6 +27,7 @@ use super::report::{ImportReport, code, codes};
 use super::values::is_time;
 use crate::arguments::import::CsvArguments;
 use crate::error::CliError;
+use crate::output::progress::ProgressLine;
 
 /// MQTT's maximum password length. The stricter limit for new passwords does not apply to imported ones.
 const PASSWORD_BYTES_MAX: usize = u16::MAX as usize;
@@ -276,10 +278,13 @@ fn hashed(
     let hasher = Hasher::new(HashCost::default()).map_err(|_| failed())?;
     let threads = thread::available_parallelism().map_or(1, usize::from);
     let parts = passwords.chunks(passwords.len().div_ceil(threads).max(1));
+    let (progress, done) = (ProgressLine::new(), AtomicUsize::new(0));
     let hash = |part: &[(usize, Zeroizing<String>)]| -> Option<Vec<(usize, String)>> {
         let hashes = part.iter().map(|(device, password)| {
             let same = earlier[*device].into_iter().flatten().find(|hash| matches(password.as_bytes(), hash));
-            Some((*device, same.cloned().or_else(|| hasher.hash(password.as_bytes()))?))
+            let hash = same.cloned().or_else(|| hasher.hash(password.as_bytes()))?;
+            progress.show("passwords hashed", done.fetch_add(1, Ordering::Relaxed) + 1, passwords.len());
+            Some((*device, hash))
         });
         hashes.collect()
     };

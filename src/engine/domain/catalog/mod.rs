@@ -10,7 +10,7 @@
 //!
 //! Reading order:
 //! * the state machine: [`entity`] and [`state`] define the data; [`apply`] dispatches a [`command`], which yields an
-//!   [`event`] or a [`rejection`]; [`record`] defines the contents of snapshots;
+//!   [`event`] or a [`rejection`]; [`record`] defines the contents of snapshots, and [`portable`] those of backups;
 //! * resources: [`registries`], [`devices`] and [`brokers`], with [`attributes`], [`entries`], [`aliases`],
 //!   [`credentials`] and [`rules`]; [`tokens`] with their [`login_index`]; [`put`] for fleet files; [`parts`] for
 //!   commands that exceed one log entry; [`operation`] and [`history`] record API changes;
@@ -74,6 +74,7 @@ mod parts;
 mod persistent;
 mod persistent_table;
 mod placement;
+mod portable;
 mod provisioning;
 mod provisioning_table;
 mod put;
@@ -127,6 +128,7 @@ pub use new_credentials::{NewCertificate, NewCredentials, NewPassword};
 pub use operation::{IdempotencyKey, IdempotencyRecord, Operation, OperationMetadata, OperationResponse};
 pub use output_table::OutputChange;
 pub use page::{Page, PageError, PageRequest, PageToken};
+pub use portable::PortableRecords;
 pub use provisioning_table::{NameRecord, Provisioned, ProvisioningChange, ProvisioningItem, PutAuthorities};
 pub use put_command::{Put, PutAttributes, PutCredentials, PutEntity, RegistryReference};
 pub use put_result::{Difference, PutChange, PutResult};

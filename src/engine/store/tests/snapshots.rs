@@ -9,11 +9,11 @@ use rookery_proto::rookery::storage::v1 as pb;
 
 use super::restart::Recorder;
 use super::sample;
-use crate::domain::catalog::{Catalog, Command, Record};
+use crate::domain::catalog::{Catalog, Command, PortableRecords, Record};
 use crate::domain::session::Session;
 use crate::store::FORMATS;
 use crate::store::replica::{CatalogReplica, state_hash};
-use crate::store::wire::{SnapshotError, read_snapshot, write_snapshot};
+use crate::store::wire::{SnapshotError, read_snapshot, scan_snapshot, write_snapshot};
 
 fn written(catalog: &Catalog) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -38,6 +38,17 @@ fn a_snapshot_holds_the_whole_state() {
         assert_eq!(state_hash(&restored), state_hash(&state));
         assert_eq!(written(&restored), bytes, "equal states have equal bytes");
     }
+}
+
+/// `backup create` loaded the whole catalog to compute its content hash, and ran out of memory.
+#[test]
+fn a_scan_yields_the_records_of_a_catalog_without_sessions() {
+    let state = sample::state();
+    let (mut portable, mut records) = (PortableRecords::default(), Vec::new());
+    let bytes = written(&state);
+    scan_snapshot(&mut bytes.as_slice(), 1, |record| records.extend(portable.convert(record))).unwrap();
+    assert_eq!(records, state.without_sessions().records().collect::<Vec<_>>());
+    assert!(scan_snapshot(&mut &bytes[..bytes.len() - 1], 1, drop).is_err());
 }
 
 /// A node that caught up from a snapshot held all stored messages twice, and ran out of memory.

@@ -30,8 +30,8 @@ mod session;
 mod snapshot;
 
 pub use command::{decode_command, encode_command};
-pub(super) use snapshot::encode_records;
 pub use snapshot::{SnapshotError, read_snapshot, read_snapshot_sharing, write_snapshot};
+pub(super) use snapshot::{encode_records, scan_snapshot};
 
 /// The first format with QoS 2, properties of messages, and options of subscriptions.
 pub const MQTT_5_FORMAT: u32 = 2;

@@ -146,17 +146,7 @@ pub fn read_snapshot_sharing(
     newest: u32,
     previous: &Catalog,
 ) -> Result<(Catalog, u32), SnapshotError> {
-    let mut items = Items { source: std::io::BufReader::with_capacity(64 * 1024, source), position: 0 };
-    let (stamp, format) = match items.next_item()? {
-        Item::Header(header) if is_known(header.version, newest) => {
-            (Stamp { term: header.term, index: header.applied_index, serial: header.serial }, header.version)
-        }
-        Item::Header(header) => {
-            let (found, newest_known) = (header.version, newest);
-            return Err(SnapshotError::UnknownVersion { found, newest_known });
-        }
-        _ => return Err(items.error(WireError::Missing { field: "header" })),
-    };
+    let (mut items, stamp, format) = Items::open(source, newest)?;
     let mut failure = None;
     let records = std::iter::from_fn(|| match items.next_record() {
         Ok(record) => record,
@@ -172,6 +162,23 @@ pub fn read_snapshot_sharing(
     }
 }
 
+/// Decodes a snapshot and passes each record to `visit`, in constant memory. Unlike [`read_snapshot`], this does not
+/// check the records against each other.
+///
+/// # Errors
+/// See [`read_snapshot`].
+pub(crate) fn scan_snapshot(
+    source: &mut dyn Read,
+    newest: u32,
+    mut visit: impl FnMut(Record),
+) -> Result<(), SnapshotError> {
+    let (mut items, _, _) = Items::open(source, newest)?;
+    while let Some(record) = items.next_record()? {
+        visit(record);
+    }
+    Ok(())
+}
+
 /// The items of a snapshot, one after the other.
 struct Items<'a> {
     source: std::io::BufReader<&'a mut dyn Read>,
@@ -179,7 +186,22 @@ struct Items<'a> {
     position: u64,
 }
 
-impl Items<'_> {
+impl<'a> Items<'a> {
+    /// Reads the header. Also returns the snapshot's position and format.
+    fn open(source: &'a mut dyn Read, newest: u32) -> Result<(Self, Stamp, u32), SnapshotError> {
+        let mut items = Items { source: std::io::BufReader::with_capacity(64 * 1024, source), position: 0 };
+        match items.next_item()? {
+            Item::Header(header) if is_known(header.version, newest) => {
+                let stamp = Stamp { term: header.term, index: header.applied_index, serial: header.serial };
+                Ok((items, stamp, header.version))
+            }
+            Item::Header(header) => {
+                Err(SnapshotError::UnknownVersion { found: header.version, newest_known: newest })
+            }
+            _ => Err(items.error(WireError::Missing { field: "header" })),
+        }
+    }
+
     /// The next record, or `None` after a valid end.
     fn next_record(&mut self) -> Result<Option<Record>, SnapshotError> {
         match self.next_item()? {

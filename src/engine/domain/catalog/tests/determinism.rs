@@ -433,5 +433,8 @@ proptest! {
         prop_assert_eq!(rebuilt.as_ref(), Ok(&fixture.catalog));
         let records = |catalog: &Catalog| catalog.records().collect::<Vec<_>>();
         prop_assert_eq!(records(&rebuilt.expect("checked")), records(&again.catalog));
+        let mut portable = crate::domain::catalog::PortableRecords::default();
+        let streamed: Vec<_> = fixture.catalog.records().flat_map(|record| portable.convert(record)).collect();
+        prop_assert_eq!(streamed, records(&fixture.catalog.without_sessions()));
     }
 }
