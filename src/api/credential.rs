@@ -6,6 +6,7 @@ use rookery_engine::domain::catalog::{NewCertificate, NewPassword};
 use rookery_engine::domain::credential::{Fingerprint, check_password};
 use rookery_engine::domain::id::PasswordId;
 use rookery_engine::verify::certificate::parse_pem;
+use rookery_engine::verify::hash::fast_hash;
 use rookery_engine::verify::password::PasswordVerifier;
 use zeroize::Zeroizing;
 
@@ -49,7 +50,8 @@ pub fn read_certificates<'a>(
         .collect()
 }
 
-/// Checks a new password (U-A6) and hashes it.
+/// Checks a new password (U-A6) and hashes it. With `prefers_fast_hash`, a password that has the form of a generated
+/// one gets a fast hash. All other passwords get Argon2id.
 ///
 /// # Errors
 /// A violation of `password`, or the refusal of an overloaded or closing hash pool.
@@ -57,10 +59,14 @@ pub async fn hash_password(
     verifier: &Arc<PasswordVerifier>,
     id: PasswordId,
     password: String,
+    prefers_fast_hash: bool,
 ) -> Result<NewPassword, ApiError> {
     let password = Zeroizing::new(password);
     check_password(&password).map_err(|error| FieldViolation::new("password", error))?;
-    let hash = verifier.hash(password).await?;
+    let hash = match prefers_fast_hash.then(|| fast_hash(&password)).flatten() {
+        Some(hash) => hash,
+        None => verifier.hash(password).await?,
+    };
     Ok(NewPassword { id, hash: Arc::from(hash) })
 }
 

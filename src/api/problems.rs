@@ -32,6 +32,8 @@ pub enum ProblemKind {
     ReplicaDiverged,
     /// The system clock differs from the cluster time.
     ClockOffset,
+    /// Password checks arrive faster than the node computes their hashes.
+    PasswordOverload,
     /// The node belongs to another cluster than the nodes of `--join`.
     ForeignCluster,
     /// A node of an older release reports a problem without a kind.
@@ -54,6 +56,7 @@ impl ProblemKind {
             Self::StorageDamaged => "storage_damaged",
             Self::ReplicaDiverged => "replica_diverged",
             Self::ClockOffset => "clock_offset",
+            Self::PasswordOverload => "password_overload",
             Self::ForeignCluster => "foreign_cluster",
             Self::Other => "other",
         }
@@ -61,8 +64,14 @@ impl ProblemKind {
 
     /// A problem of this kind.
     pub fn problem(self, message: impl Into<String>) -> pb::NodeProblem {
-        let is_warning =
-            matches!(self, Self::Lagging | Self::PeerUnreachable | Self::DiskSlow | Self::ClockOffset);
+        let is_warning = matches!(
+            self,
+            Self::Lagging
+                | Self::PeerUnreachable
+                | Self::DiskSlow
+                | Self::ClockOffset
+                | Self::PasswordOverload
+        );
         pb::NodeProblem { kind: self.as_str().to_owned(), message: message.into(), critical: !is_warning }
     }
 }
@@ -131,6 +140,7 @@ mod tests {
         let cases = [
             (voter(), None, 1),
             (with(ProblemKind::ClockOffset), Some("clock_offset"), 1),
+            (with(ProblemKind::PasswordOverload), Some("password_overload"), 1),
             (with(ProblemKind::PeerUnreachable), Some("peer_unreachable"), 0),
             (with(ProblemKind::DiskStalled), Some("disk_stalled"), 0),
             (pb::NodeStatus { role: "learner".to_owned(), ..voter() }, None, 0),

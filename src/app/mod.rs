@@ -320,7 +320,11 @@ fn answer_questions(
         audit_log,
         history: Arc::new(HistoryRecorder::open(&config.node.data_dir, Arc::clone(environment), store)),
         usage: Arc::new(ProcessUsage::start()),
-        monitor: Arc::new(NodeMonitor::new(Arc::clone(store), &config.node.data_dir)),
+        monitor: Arc::new(NodeMonitor::new(
+            Arc::clone(store),
+            &config.node.data_dir,
+            Arc::clone(environment.authenticator.verifier()),
+        )),
         sharing: Arc::new(SharingMonitor::new(
             Arc::clone(store),
             Arc::clone(environment),

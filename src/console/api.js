@@ -56,9 +56,10 @@ function address(path, query = {}) {
 }
 
 /** One call, which is not repeated after a new sign-in. */
-export async function request(verb, path, { query, body, signal, bearer = token, resourceId } = {}) {
+export async function request(verb, path, { query, body, signal, bearer = token, resourceId, hasGeneratedPassword } = {}) {
   const headers = { authorization: `Bearer ${bearer}`, 'extended-names': 'true' };
   if (resourceId) headers['resource-id'] = resourceId;
+  if (hasGeneratedPassword) headers['generated-password'] = 'true';
   // Old answers are better than none, and the page says that they are old.
   const allowsStale = verb === 'GET' && Boolean(staleSince);
   if (allowsStale) headers['allow-stale'] = 'true';
@@ -127,9 +128,13 @@ export async function callerOf(bearer) {
   return (await request('GET', '/rookery/v1/caller', { bearer })).json();
 }
 
-/** Changes something. The published services answer with a finished operation, of which only the result matters. */
-export async function change(verb, path, body, query, resourceId) {
-  const answer = await (await authorised(verb, path, { body, query, resourceId })).json();
+/**
+ * Changes something. The published services answer with a finished operation, of which only the result matters.
+ * @param {{resourceId?: string, hasGeneratedPassword?: boolean}} [options] set `hasGeneratedPassword` only for a
+ *   password from `newPassword`, because the server then stores a fast hash
+ */
+export async function change(verb, path, body, query, options) {
+  const answer = await (await authorised(verb, path, { body, query, ...options })).json();
   if (answer.error && answer.done) throw new ApiError(400, answer.error);
   return answer.done ? (answer.response ?? {}) : answer;
 }

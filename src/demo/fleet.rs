@@ -87,6 +87,7 @@ impl DemoFleet {
     /// Creates everything through the API.
     pub async fn create(client: &ClientArguments, data_dir: &Path) -> Result<Self, DemoError> {
         let mut client = Client::new(client)?;
+        client.sends_generated_passwords = true;
         let (registry_password, valve_password) = (generate::password(), generate::password());
         let (thermometer_certificate, thermometer_key, pem) = self_signed(data_dir, "thermometer")?;
 

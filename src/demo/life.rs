@@ -86,6 +86,7 @@ async fn add(
     area: &str,
 ) -> Result<MqttConnection, DemoError> {
     let password = generate::password();
+    api.sends_generated_passwords = true;
     let labels = json!({ "area": area });
     let id = fleet.add_device(api, json!({ "name": name, "labels": labels, "password": &*password })).await?;
     Ok(login(mqtts, &id, &password))

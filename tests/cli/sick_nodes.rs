@@ -185,6 +185,33 @@ fn failed_replicas_and_a_hanging_node_are_named_and_do_not_count() {
     subscribers.expect(&cluster.node(2), &["during"]);
 }
 
+/// A snapshot that took longer than 5 s was reported as UNAVAILABLE, and each retry wrote another one.
+#[test]
+fn a_slow_snapshot_is_awaited_and_written_once() {
+    let machine = Machine::healthy();
+    let node = start_on(&machine, &janitor::new_directory("slow-snapshot-").join("data"));
+    let effect = Effect::Slow(Duration::from_secs(4));
+    // A snapshot takes two fsyncs: one for the file and one for its directory.
+    machine.break_disk(DiskFault { operation: Operation::Fsync, effect, path: "raft/snapshots" });
+    let snapshots = || -> Vec<String> {
+        let files = fs::read_dir(node.data_directory().join("raft/snapshots")).expect("the directory exists");
+        files.map(|it| it.expect("it is readable").file_name().to_string_lossy().into_owned()).collect()
+    };
+    let answer = std::thread::scope(|scope| {
+        let command = scope.spawn(|| json(&node, &["node", "snapshot", "--retry", "1"]));
+        block_on(until("the snapshot begins", || !snapshots().is_empty()));
+        run(&node, &["registry", "create", "meanwhile"]);
+        command.join().expect("the command succeeds")
+    });
+    let index = answer["index"].as_u64().expect("it is a number");
+    assert_eq!(answer, serde_json::json!({ "index": index }));
+    assert_eq!(snapshots(), [format!("{index:020}-0000000001.snap")]);
+
+    // The response to a slow backup begins before its snapshot is complete.
+    let file = janitor::new_directory("slow-backup-").join("backup").display().to_string();
+    assert_eq!(json(&node, &["backup", "create", &file])["registries"], 1);
+}
+
 /// Partitions without any replica restarted empty, and the status was healthy.
 #[test]
 fn a_lost_partition_is_reported_until_an_operator_acknowledges_it() {

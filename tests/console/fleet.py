@@ -32,6 +32,13 @@ def call(verb, path, body=None):
         return json.load(answer)
 
 
+def exported_device(device):
+    request = urllib.request.Request(f"{PLAN['url']}/rookery/v1/fleet:export")
+    request.add_header("authorization", f"Bearer {PLAN['token']}")
+    with urllib.request.urlopen(request, context=ssl.create_default_context(cafile=PLAN["ca"])) as answer:
+        return next(line for line in answer.read().decode().splitlines() if f'"{device}"' in line)
+
+
 def rows(browser, selector="tbody tr"):
     """In one step, because live tables are drawn anew."""
     code = (
@@ -189,6 +196,7 @@ def many_devices():
         made, _ = read("passwords.csv")
         login = ["-h", "localhost", "-p", str(PLAN["mqtts"]), "--cafile", PLAN["ca"], "-u", made["login"]]
         subprocess.run(["mosquitto_pub", *login, "-P", made["password"], "-t", "$me/device/events", "-n"], check=True)
+        assert '"$rookery-sha256$' in exported_device(made["login"]), "a generated password has a fast hash"
         submit(browser, "Done")
 
         browser.press("Search and count by expression")

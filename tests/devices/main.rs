@@ -182,6 +182,8 @@ cases!(credentials {
     tokens,
 });
 
+cases!(passwords { only_generated_passwords_get_a_fast_hash, no_fast_hash_before_format_5, overload });
+
 cases!(folders { twins_and_commands, authorities_and_certificates, search_and_counts, history, reused_id });
 
 cases!(sharing {

@@ -1925,8 +1925,8 @@ impl ::prost::Name for NodeStatus {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeProblem {
     /// `unreachable`, `evicted`, `fenced`, `lagging`, `peer_unreachable`, `disk_slow`, `disk_stalled`, `disk_full`,
-    /// `storage_failed`, `storage_damaged`, `replica_diverged`, `clock_offset`, `foreign_cluster` or `other`. Later
-    /// releases may add kinds.
+    /// `storage_failed`, `storage_damaged`, `replica_diverged`, `clock_offset`, `password_overload`, `foreign_cluster` or
+    /// `other`. Later releases may add kinds.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     /// A human-readable description of the cause.
@@ -5580,6 +5580,12 @@ pub struct CreateSnapshotRequest {
     /// The node's name or Raft ID. Defaults to the node that receives the request.
     #[prost(string, tag = "1")]
     pub node: ::prost::alloc::string::String,
+    /// Responds with `pending` if the snapshot takes so long that the call would time out.
+    #[prost(bool, tag = "2")]
+    pub allow_pending: bool,
+    /// A snapshot that covers this log index is recent enough. Defaults to everything that the node has applied.
+    #[prost(uint64, tag = "3")]
+    pub min_index: u64,
 }
 impl ::prost::Name for CreateSnapshotRequest {
     const NAME: &'static str = "CreateSnapshotRequest";
@@ -5591,12 +5597,15 @@ impl ::prost::Name for CreateSnapshotRequest {
         "type.googleapis.com/rookery.admin.v1.CreateSnapshotRequest".into()
     }
 }
-/// The snapshot is on disk.
+/// The snapshot is on disk, unless `pending` is set.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateSnapshotResponse {
     /// The index of the last log entry in the snapshot.
     #[prost(uint64, tag = "1")]
     pub index: u64,
+    /// The snapshot is still being written. To wait for it, call again with `index` as `min_index`.
+    #[prost(bool, tag = "2")]
+    pub pending: bool,
 }
 impl ::prost::Name for CreateSnapshotResponse {
     const NAME: &'static str = "CreateSnapshotResponse";

@@ -1145,7 +1145,8 @@ pub struct Password {
     /// Identifies the password within its registry, device or broker.
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
-    /// An Argon2id hash in PHC string format. May be empty in a dry run, or if the password already exists.
+    /// An Argon2id hash in PHC string format, a Mosquitto hash, or the `$rookery-sha256$` hash of a generated password.
+    /// May be empty in a dry run, or if the password already exists.
     #[prost(string, tag = "2")]
     pub hash: ::prost::alloc::string::String,
 }
@@ -1218,6 +1219,9 @@ pub struct ApplyResponse {
     /// The IDs of the added passwords.
     #[prost(string, repeated, tag = "8")]
     pub new_passwords: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// With `new_passwords`: whether the cluster can store `$rookery-sha256$` hashes, which need data format 5.
+    #[prost(bool, tag = "48")]
+    pub accepts_fast_hashes: bool,
     /// Fingerprints of certificates that were not added, because the device has since renewed them.
     #[prost(string, repeated, tag = "120")]
     pub superseded_certificates: ::prost::alloc::vec::Vec<

@@ -337,7 +337,14 @@ impl ::prost::Name for Undrain {
 }
 /// Asks for a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CreateSnapshot {}
+pub struct CreateSnapshot {
+    /// Whether the caller understands `Answer.pending_snapshot_index`.
+    #[prost(bool, tag = "1")]
+    pub allow_pending: bool,
+    /// A snapshot that covers this log index is recent enough. 0 means everything that the node has applied.
+    #[prost(uint64, tag = "2")]
+    pub min_index: u64,
+}
 impl ::prost::Name for CreateSnapshot {
     const NAME: &'static str = "CreateSnapshot";
     const PACKAGE: &'static str = "rookery.node.v1";
@@ -356,7 +363,7 @@ pub struct Answer {
     pub refused_code: i32,
     #[prost(
         oneof = "answer::Answer",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 140, 10, 20, 21, 22, 23, 120, 30, 31, 32, 34, 130, 35, 60, 150, 152"
+        tags = "1, 2, 3, 4, 62, 5, 6, 7, 8, 140, 10, 20, 21, 22, 23, 120, 30, 31, 32, 34, 130, 35, 60, 150, 152"
     )]
     pub answer: ::core::option::Option<answer::Answer>,
 }
@@ -373,6 +380,9 @@ pub mod answer {
         /// Index of the snapshot.
         #[prost(uint64, tag = "4")]
         SnapshotIndex(u64),
+        /// The snapshot is still being written. Ask again with this as `min_index`.
+        #[prost(uint64, tag = "62")]
+        PendingSnapshotIndex(u64),
         #[prost(message, tag = "5")]
         SessionQueues(super::super::super::admin::v1::SessionQueues),
         /// The error: `NOT_FOUND`, `INVALID_ARGUMENT` or `UNAVAILABLE`, then a colon and the reason. The prefix gives the

@@ -66,7 +66,7 @@ impl BrokerService for BrokerApi {
         let log_options =
             request.log_options.map(log_options_of_broker).transpose().map_err(ApiError::from)?;
         let texts = request.certificates.iter().map(|certificate| certificate.certificate_data.as_str());
-        let credentials = self.backend.new_credentials(texts, request.password).await?;
+        let credentials = self.backend.new_credentials(&call, texts, request.password).await?;
         let change = Change::CreateBroker(CreateBroker {
             id,
             folder_id: FolderId::new(request.folder_id),

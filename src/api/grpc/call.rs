@@ -64,6 +64,8 @@ pub struct Backend {
 pub struct Call {
     /// The caller.
     pub caller: Caller,
+    /// Whether the caller states that the password in the request is randomly generated.
+    pub has_generated_password: bool,
     idempotency_key: Option<IdempotencyKey>,
     /// The caller's gRPC timeout, if any.
     timeout: Option<Duration>,
@@ -94,7 +96,9 @@ pub fn accept_for<M: prost::Message + Name>(
     let alphabet = if needed == Alphabet::Extended { needed } else { asked };
     check_in(alphabet, &message).map_err(ApiError::Invalid)?;
     let idempotency_key = idempotency_key(&metadata, method).map_err(ApiError::from)?;
-    Ok((Call { caller: caller.clone(), idempotency_key, timeout: deadline(metadata.as_ref()) }, message))
+    let has_generated_password = metadata.get("generated-password").is_some_and(|value| value == "true");
+    let timeout = deadline(metadata.as_ref());
+    Ok((Call { caller: caller.clone(), has_generated_password, idempotency_key, timeout }, message))
 }
 
 impl Call {

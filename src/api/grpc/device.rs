@@ -107,7 +107,7 @@ impl DeviceService for DeviceApi {
         let (call, request) = accept(request)?;
         let labels = labels(&request.labels).map_err(ApiError::from)?;
         let texts = request.certificates.iter().map(|certificate| certificate.certificate_data.as_str());
-        let credentials = self.backend.new_credentials(texts, request.password).await?;
+        let credentials = self.backend.new_credentials(&call, texts, request.password).await?;
         let change = Change::CreateDevice(CreateDevice {
             id,
             registry_id: RegistryId::new(request.registry_id),

@@ -1,5 +1,8 @@
 //! `rookery.admin.v1.NodeService`.
 
+use std::time::Duration;
+
+use rookery_engine::clock;
 use rookery_engine::store::Evacuation;
 use rookery_proto::rookery::admin::v1::{self as pb, node_service_server::NodeService};
 use rookery_proto::rookery::node::v1::{CreateSnapshot, Details, Undrain, answer, question};
@@ -9,6 +12,9 @@ use super::call::{Backend, accept};
 use super::cluster::role;
 use crate::api::error::ApiError;
 use crate::api::operators::{MemberChange, ask, find_member, member_name};
+
+/// How long a call with `allow_pending` waits for a snapshot. Well below the server's call timeout.
+const PENDING_AFTER: Duration = Duration::from_secs(5);
 
 pub struct NodeApi {
     backend: Backend,
@@ -116,9 +122,20 @@ impl NodeService for NodeApi {
         request: Request<pb::CreateSnapshotRequest>,
     ) -> Result<Response<pb::CreateSnapshotResponse>, Status> {
         let (_, request) = accept(request)?;
-        match self.ask(&request.node, question::Question::CreateSnapshot(CreateSnapshot {})).await? {
-            answer::Answer::SnapshotIndex(index) => Ok(Response::new(pb::CreateSnapshotResponse { index })),
-            _ => Err(mismatch()),
+        let (begun, mut min_index) = (clock::monotonic(), request.min_index);
+        loop {
+            let question =
+                question::Question::CreateSnapshot(CreateSnapshot { allow_pending: true, min_index });
+            let (index, pending) = match self.ask(&request.node, question).await? {
+                answer::Answer::SnapshotIndex(index) => (index, false),
+                answer::Answer::PendingSnapshotIndex(index) => (index, true),
+                _ => return Err(mismatch()),
+            };
+            // Without `allow_pending`, the server's call timeout ends the loop.
+            if !pending || request.allow_pending && begun.elapsed() >= PENDING_AFTER {
+                return Ok(Response::new(pb::CreateSnapshotResponse { index, pending }));
+            }
+            min_index = index;
         }
     }
 

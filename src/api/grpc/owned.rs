@@ -1,6 +1,8 @@
 //! Handler code that registries, devices and brokers share: credentials and operations.
 
-use rookery_engine::domain::catalog::{Catalog, Change, NewCredentials, Owner, PageRequest, Rejection};
+use rookery_engine::domain::catalog::{
+    Catalog, Change, NewCredentials, NewPassword, Owner, PageRequest, Rejection,
+};
 use rookery_engine::domain::credential::{Certificate, Fingerprint, Password};
 use rookery_engine::domain::id::PasswordId;
 use rookery_engine::domain::token::ApiAction;
@@ -26,16 +28,20 @@ impl Backend {
     /// A violation of `certificates` or `password`.
     pub async fn new_credentials<'a>(
         &self,
+        call: &Call,
         certificates: impl ExactSizeIterator<Item = &'a str>,
         password: String,
     ) -> Result<NewCredentials, ApiError> {
         let certificates = read_certificates(certificates)?;
-        let password = if password.is_empty() {
-            None
-        } else {
-            Some(hash_password(&self.passwords, PasswordId::new(fresh_id()), password).await?)
-        };
+        let password =
+            if password.is_empty() { None } else { Some(self.new_password(call, password).await?) };
         Ok(NewCredentials { certificates, password })
+    }
+
+    /// Validates and hashes a password. Nodes that do not know format 5 cannot verify a fast hash.
+    async fn new_password(&self, call: &Call, password: String) -> Result<NewPassword, ApiError> {
+        let prefers_fast_hash = call.has_generated_password && self.catalog.writes_format_5();
+        hash_password(&self.passwords, PasswordId::new(fresh_id()), password, prefers_fast_hash).await
     }
 
     /// All certificates of an entity in the order in which they were added, converted by `show`.
@@ -107,7 +113,7 @@ impl Backend {
         owner: Owner,
         password: String,
     ) -> Result<Response<pb::Operation>, Status> {
-        let password = hash_password(&self.passwords, PasswordId::new(fresh_id()), password).await?;
+        let password = self.new_password(&call, password).await?;
         self.mutate(call, Change::AddPassword { owner, password }).await
     }
 

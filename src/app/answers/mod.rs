@@ -27,7 +27,7 @@ use rookery_engine::domain::hex;
 use rookery_engine::domain::queue::QueueId;
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::observe::audit_log::AuditLog;
-use rookery_engine::store::{MemberRole, Release, Store};
+use rookery_engine::store::{MemberRole, Release, SnapshotProgress, Store};
 use rookery_identity::Identities;
 use rookery_outputs::Outputs;
 use rookery_proto::rookery::admin::v1::{
@@ -35,7 +35,8 @@ use rookery_proto::rookery::admin::v1::{
 };
 
 use rookery_proto::rookery::node::v1::{
-    Answer, AskHistory, Backlog, Backlogs, Done, NodeHistory, Question, SecretKeys, answer, question,
+    Answer, AskHistory, Backlog, Backlogs, CreateSnapshot, Done, NodeHistory, Question, SecretKeys, answer,
+    question,
 };
 use tokio::time::timeout;
 use tonic::{Code, Status};
@@ -56,6 +57,9 @@ use crate::logging;
 
 /// How long a shard may take to inspect one of its connections.
 const INSPECTION_MAX: Duration = Duration::from_secs(2);
+
+/// How long one request waits for a snapshot. Requests between nodes time out after 5 s.
+const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Maximum sessions in a backlog response.
 const BACKLOGS_MAX: usize = 1000;
@@ -192,10 +196,7 @@ impl NodeAnswers {
                 self.conditions.drain.end();
                 answer::Answer::Done(Done {})
             }
-            question::Question::CreateSnapshot(_) => {
-                let made = self.store.snapshot_now().await;
-                answer::Answer::SnapshotIndex(made.map_err(unavailable)?)
-            }
+            question::Question::CreateSnapshot(asked) => self.snapshot(asked).await?,
             question::Question::LogFilter(filter) => {
                 logging::set_filter(&filter).map_err(|error| Status::invalid_argument(error.to_string()))?;
                 tracing::info!(filter, "the log filter was changed");
@@ -258,6 +259,17 @@ impl NodeAnswers {
                 shard.control(Control::Close(slot.into(), CloseReason::Kicked));
                 answer::Answer::Done(Done {})
             }
+        })
+    }
+
+    async fn snapshot(&self, asked: CreateSnapshot) -> Result<answer::Answer, Status> {
+        if !asked.allow_pending {
+            return Ok(answer::Answer::SnapshotIndex(self.store.snapshot_now().await.map_err(unavailable)?));
+        }
+        let min_index = Some(asked.min_index).filter(|index| *index > 0);
+        Ok(match self.store.snapshot_within(min_index, SNAPSHOT_WAIT_MAX).await.map_err(unavailable)? {
+            SnapshotProgress::Written(index) => answer::Answer::SnapshotIndex(index),
+            SnapshotProgress::Pending(index) => answer::Answer::PendingSnapshotIndex(index),
         })
     }
 

@@ -103,6 +103,12 @@ fn password_samples(verifier: &PasswordVerifier) -> Vec<Sample> {
             "Recently verified passwords, which need no hashing",
             remembered,
         ),
+        Sample::counter("password_hashes", "Slow hashes computed to check passwords", verifier.slow_hashes()),
+        Sample::counter(
+            "password_checks_abandoned",
+            "Password checks skipped because the client left or timed out",
+            verifier.abandoned(),
+        ),
     ]
 }
 

@@ -9,6 +9,7 @@ use rookery_engine::actors::session::fence;
 use rookery_engine::clock;
 use rookery_engine::domain::cluster_time::describe_offset;
 use rookery_engine::store::{NodeState, Store};
+use rookery_engine::verify::password::PasswordVerifier;
 use rookery_proto::rookery::admin::v1::NodeProblem;
 
 use super::{disk, serving};
@@ -18,11 +19,12 @@ use crate::api::problems::ProblemKind;
 pub struct NodeMonitor {
     store: Arc<Store>,
     data_dir: PathBuf,
+    passwords: Arc<PasswordVerifier>,
 }
 
 impl NodeMonitor {
-    pub fn new(store: Arc<Store>, data_dir: &Path) -> Self {
-        Self { store, data_dir: data_dir.to_owned() }
+    pub fn new(store: Arc<Store>, data_dir: &Path, passwords: Arc<PasswordVerifier>) -> Self {
+        Self { store, data_dir: data_dir.to_owned(), passwords }
     }
 
     /// The current fsync latency of the slower log.
@@ -64,7 +66,18 @@ impl NodeMonitor {
         add(ProblemKind::DiskSlow, disk_health.slow());
         add(ProblemKind::PeerUnreachable, self.unreachable_peers());
         add(ProblemKind::ClockOffset, clock::offset_ms().and_then(describe_offset));
+        add(ProblemKind::PasswordOverload, self.password_overload());
         checks
+    }
+
+    fn password_overload(&self) -> Option<String> {
+        let overload = self.passwords.overload(clock::monotonic())?;
+        Some(format!(
+            "password checks are overloaded: {} are waiting, the oldest for {} s; generated passwords and \
+             certificates need no slow hash",
+            overload.waiting,
+            overload.longest_wait.as_secs()
+        ))
     }
 
     fn fenced(&self) -> Option<String> {

@@ -88,6 +88,8 @@ pub struct Client {
     caller: Option<Box<CallerDetails>>,
     /// Whether the command changes nothing, and may therefore find names outside the default folder.
     pub is_read_only: bool,
+    /// Whether the passwords in requests come from the generator, so that the server may store a fast hash.
+    pub sends_generated_passwords: bool,
     attempts: u32,
     /// The ID to request for the resource that this command creates.
     resource_id: Option<MetadataValue<Ascii>>,
@@ -130,6 +132,7 @@ impl Client {
             given_folder: arguments.folder_id.clone(),
             caller: None,
             is_read_only: false,
+            sends_generated_passwords: false,
             attempts: arguments.retry,
             resource_id: None,
             literal_id: None,
@@ -271,6 +274,9 @@ impl Client {
         request.metadata_mut().insert("extended-names", MetadataValue::from_static("true"));
         if let Some(id) = &self.resource_id {
             request.metadata_mut().insert("resource-id", id.clone());
+        }
+        if self.sends_generated_passwords {
+            request.metadata_mut().insert("generated-password", MetadataValue::from_static("true"));
         }
         if self.stale {
             request.metadata_mut().insert("allow-stale", MetadataValue::from_static("true"));

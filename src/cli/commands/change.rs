@@ -202,6 +202,7 @@ impl CommandContext {
         let password = secret::obtain(&credentials.password)?;
         if let Some(password) = &password {
             request.insert("password".to_owned(), json!(password.text.as_str()));
+            self.client.sends_generated_passwords = password.generated;
         }
         let name =
             request.get("name").and_then(Json::as_str).or(credentials.id.as_deref()).unwrap_or_default();

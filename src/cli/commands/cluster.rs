@@ -142,7 +142,7 @@ impl CommandContext {
             NodeCommand::Evacuate(arguments) => self.evacuate(arguments).await,
             NodeCommand::Rejoin(_) => Ok(()),
             NodeCommand::Undrain(node) => self.node_call("Undrain", node).await,
-            NodeCommand::Snapshot(node) => self.node_call("CreateSnapshot", node).await,
+            NodeCommand::Snapshot(node) => self.snapshot(name(node)).await,
             NodeCommand::LogLevel { filter, node } => {
                 let request = json!({ "node": node.as_deref().unwrap_or_default(), "filter": filter });
                 self.client.call(NODE, "SetLogFilter", request).await?;
@@ -154,6 +154,26 @@ impl CommandContext {
     async fn node_call(&mut self, method: &str, node: &OptionalNode) -> Result<(), CliError> {
         let answer = self.client.call(NODE, method, json!({ "node": name(node) })).await?;
         print_facts(self.format, &answer)
+    }
+
+    /// Takes a snapshot, and waits for it however long it takes.
+    async fn snapshot(&mut self, node: &str) -> Result<(), CliError> {
+        let mut min_index = 0;
+        loop {
+            let request = json!({ "node": node, "allow_pending": true, "min_index": min_index });
+            let answer = self.client.call(NODE, "CreateSnapshot", request).await?;
+            let mut facts = Value::facts(&answer, self.format.spelling())?;
+            if facts.get("pending") != Some(&Value::Bool(true)) {
+                if let Value::Object(fields) = &mut facts {
+                    fields.retain(|(name, _)| name != "pending");
+                }
+                return print_object(self.format, &facts);
+            }
+            if min_index == 0 && terminal::is_watched() {
+                note("the node is still writing the snapshot");
+            }
+            min_index = answer.get_field_by_name("index").and_then(|index| index.as_u64()).unwrap_or(0);
+        }
     }
 
     async fn serves(&mut self, node: &str) -> Result<bool, CliError> {

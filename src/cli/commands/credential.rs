@@ -93,6 +93,7 @@ impl CommandContext {
                 };
                 let id = kind.id_of(&mut self.client, &owner.reference()).await?;
                 let request = json!({ kind.id_field: id, "password": password.text.as_str() });
+                self.client.sends_generated_passwords = password.generated;
                 let result = self.client.change(kind.service, "AddPassword", request, wait.no_wait).await?;
                 self.print_with_password(&result, Some(&password))
             }

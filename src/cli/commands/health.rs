@@ -50,6 +50,14 @@ pub(super) fn wrong_clocks(status: &Value) -> impl Iterator<Item = String> {
     })
 }
 
+/// One message for each node that cannot keep up with password checks.
+pub(super) fn password_overloads(status: &Value) -> impl Iterator<Item = String> {
+    nodes(status).iter().filter_map(|node| {
+        let problem = list(node, "problems").iter().find(|it| it.text("kind") == "password_overload")?;
+        Some(format!("{}: {}", node.text("name"), problem.text("message")))
+    })
+}
+
 /// Describes the partitions that have lost all their data, unless that is acknowledged.
 pub(super) fn total_loss(status: &Value) -> Option<String> {
     describe_losses(status, true, "lost all replicas, with all sessions and queued messages")

@@ -148,7 +148,7 @@ impl Summary<'_> {
         complaints.chain(self.outputs.problems.iter().cloned()).collect()
     }
 
-    /// Warnings about expiring server certificates and clock offsets.
+    /// Warnings about expiring server certificates, clock offsets and password overload.
     fn warnings(&self) -> Vec<String> {
         let now = clock::now().nanoseconds;
         let soon = Timestamp::from_nanoseconds(now.saturating_add(CERTIFICATE_SOON_NS)).rfc3339();
@@ -161,7 +161,8 @@ impl Summary<'_> {
             let day = time.get(..10).filter(|_| *time < soon)?;
             Some(format!("{}: the server's certificate {verb} on {day}", node.text("name")))
         };
-        nodes(self.status).iter().filter_map(ends).chain(health::wrong_clocks(self.status)).collect()
+        let of_nodes = health::wrong_clocks(self.status).chain(health::password_overloads(self.status));
+        nodes(self.status).iter().filter_map(ends).chain(of_nodes).collect()
     }
 
     fn serving(&self) -> usize {

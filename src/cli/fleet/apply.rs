@@ -8,13 +8,14 @@ use pb::fleet_object::Object as Message;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::read::{self, FleetFile, Object};
-use super::results::{self, ApplyResults, ProgressLine, Supplement};
+use super::results::{self, ApplyResults, Supplement};
 use super::{imported, report, secrets};
 use crate::arguments::fleet::ApplyArguments;
 use crate::client::folder::DEFAULT_FOLDER;
 use crate::commands::CommandContext;
 use crate::error::CliError;
 use crate::output::note;
+use crate::output::progress::ProgressLine;
 
 /// Exit code of a dry run that found changes.
 const WOULD_CHANGE: u8 = 3;
@@ -165,7 +166,8 @@ fn prepare(
         let logins = planned.changes.iter().filter_map(|answer| Some((answer.object?, answer.id.as_str())));
         secrets::write(path, passwords, objects, &logins.collect())?;
     }
-    Ok(Supplement { hashes: secrets::hash(passwords, &ProgressLine::new())?, new_ids })
+    let hashes = secrets::hash(passwords, planned.accepts_fast_hashes, &ProgressLine::new())?;
+    Ok(Supplement { hashes, new_ids })
 }
 
 /// Selects the objects for the real run: all changed objects, and every registry and broker, because devices and

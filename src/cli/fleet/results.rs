@@ -1,7 +1,6 @@
 //! Streams a fleet file's objects to `FleetService.Apply` and collects the results.
 
 use std::collections::HashMap;
-use std::io::{Write as _, stderr};
 use std::sync::Arc;
 
 use futures::stream;
@@ -13,29 +12,8 @@ use rookery_proto::rookery::fleet::v1 as pb;
 use super::read::{FleetFile, Object, Path};
 use crate::client::Client;
 use crate::error::CliError;
-use crate::output::{grouped, note, terminal};
-
-/// Steps between two updates of the progress line.
-const STEPS: usize = 500;
-
-/// A progress line on a terminal.
-pub(super) struct ProgressLine {
-    is_watched: bool,
-}
-
-impl ProgressLine {
-    pub(super) fn new() -> Self {
-        Self { is_watched: terminal::is_watched() }
-    }
-
-    pub(super) fn show(&self, what: &str, done: usize, all: usize) {
-        if self.is_watched && all > STEPS && (done.is_multiple_of(STEPS) || done == all) {
-            let end = if done == all { "\r\x1b[K" } else { "" };
-            // Nothing can be done when standard error is closed.
-            let _ = write!(stderr().lock(), "\r{} of {} {what}{end}", grouped(done), grouped(all));
-        }
-    }
-}
+use crate::output::note;
+use crate::output::progress::ProgressLine;
 
 /// The result for an object in the file, or for a pruned resource.
 #[derive(Debug, Clone)]
@@ -58,6 +36,8 @@ pub(super) struct ApplyResults {
     pub(super) changes: Vec<ObjectResult>,
     /// The number of objects that already match the file.
     pub(super) unchanged: usize,
+    /// Whether the cluster can store fast hashes of generated passwords.
+    pub(super) accepts_fast_hashes: bool,
     /// Why the server ended the call early.
     pub(super) ended: Option<CliError>,
 }
@@ -118,6 +98,7 @@ pub(super) async fn call(
             warn_of_expressions(fleet, &objects[object], &answer);
             warn_of_superseded(fleet, &objects[object], &answer.superseded_certificates);
         }
+        answers.accepts_fast_hashes |= answer.accepts_fast_hashes;
         match (answer.change(), answer.error) {
             (_, Some(error)) => refusals.push(RejectedObject {
                 object,

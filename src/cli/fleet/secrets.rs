@@ -8,12 +8,13 @@ use std::path::Path as FilePath;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rookery_engine::input::file;
-use rookery_engine::verify::hash::{HashCost, Hasher};
+use rookery_engine::verify::hash::{HashCost, Hasher, fast_hash};
 use zeroize::Zeroizing;
 
 use super::read::{FleetFile, Object, PasswordLocation, PasswordReference, Path};
-use super::results::{ApplyResults, Hashes, ProgressLine};
+use super::results::{ApplyResults, Hashes};
 use crate::error::CliError;
+use crate::output::progress::ProgressLine;
 
 /// Bits of a file's mode that give access to group or others.
 const OTHERS: u32 = 0o077;
@@ -81,15 +82,23 @@ fn blame(fleet: &mut FleetFile, password: &PasswordReference, rule: impl std::fm
     fleet.errors.add(password.location, &Path::Key(&path, &password.id), rule);
 }
 
-/// Hashes the passwords on all cores. Each hash deliberately takes about 20 ms.
-pub(super) fn hash(passwords: &[MissingPassword], progress: &ProgressLine) -> Result<Hashes, CliError> {
+/// Hashes the passwords on all cores. Generated passwords get a fast hash if the cluster accepts one. All other hashes
+/// deliberately take tens of milliseconds.
+pub(super) fn hash(
+    passwords: &[MissingPassword],
+    accepts_fast_hashes: bool,
+    progress: &ProgressLine,
+) -> Result<Hashes, CliError> {
     let failed = || CliError::NotDone("a password cannot be hashed on this machine".to_owned());
     let hasher = Hasher::new(HashCost::default()).map_err(|_| failed())?;
     let (next, done) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let work = || {
         let mut hashes = Vec::new();
         while let Some(password) = passwords.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let hash = hasher.hash(password.text.as_bytes())?;
+            let hash = match password.is_generated && accepts_fast_hashes {
+                true => fast_hash(&password.text)?,
+                false => hasher.hash(password.text.as_bytes())?,
+            };
             hashes.push((password.object, password.id.clone(), hash));
             progress.show("passwords hashed", done.fetch_add(1, Ordering::Relaxed) + 1, passwords.len());
         }

@@ -75,7 +75,7 @@ function create(kind) {
           cancel: close,
           act: async (values) => {
             const password = newPassword();
-            const made = await createResource(KINDS[kind].path, { ...values, password });
+            const made = await createResource(KINDS[kind].path, { ...values, generatedPassword: password });
             fill(
               place,
               make('p', t(`new_${kind}.made`)),

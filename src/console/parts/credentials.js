@@ -94,7 +94,8 @@ async function addPassword(kind, entity, added) {
     const place = make('div');
     const act = async () => {
       const password = newPassword();
-      await change('POST', pathOf(kind, entity.id, '/passwords'), { password });
+      const path = pathOf(kind, entity.id, '/passwords');
+      await change('POST', path, { password }, undefined, { hasGeneratedPassword: true });
       fill(
         place,
         secret(entity.id, password),

@@ -165,7 +165,8 @@ async function create(place, entries, registryId, generates) {
     const generated = generates && !password && !certificatePem ? newPassword() : undefined;
     const certificates = certificatePem ? [{ certificateData: certificatesOf(certificatePem) }] : undefined;
     const device = { registryId, username, name, description, labels: given, topicAliases, certificates };
-    const { id } = await createResource(KINDS.device.path, { ...device, password: password || generated });
+    const secrets = { password: password || undefined, generatedPassword: generated };
+    const { id } = await createResource(KINDS.device.path, { ...device, ...secrets });
     if (generated) made.push([name, id, generated]);
   };
   await runBatch(place, entries, (entry) => onLine(entry.line, nameOf(entry)), act);

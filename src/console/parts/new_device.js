@@ -15,7 +15,8 @@ import { createResource, usernameField } from './username.js';
 export async function createDevice({ registryId, name, username, certificate }) {
   const password = certificate ? undefined : newPassword();
   const certificates = certificate ? [{ certificateData: certificatesOf(certificate) }] : undefined;
-  const device = await createResource(KINDS.device.path, { registryId, name, username, password, certificates });
+  const values = { registryId, name, username, generatedPassword: password, certificates };
+  const device = await createResource(KINDS.device.path, values);
   return { device, password };
 }
 

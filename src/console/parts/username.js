@@ -11,11 +11,13 @@ export const usernameField = (value = '') =>
 /**
  * Creates a resource. Without a username, the server generates the ID.
  * @param {string} path
- * @param {{username?: string} & Record<string, unknown>} values
+ * @param {{username?: string, generatedPassword?: string} & Record<string, unknown>} values `generatedPassword` comes
+ *   from `newPassword`, and `password` from a person
  */
-export function createResource(path, { username = '', ...body }) {
+export function createResource(path, { username = '', generatedPassword, ...body }) {
   const id = username.trim();
   // Checked here because the browser reports an invalid header as a network failure.
   if (id && !/^[A-Za-z0-9][\w.:@-]*$/.test(id)) throw mistake('username', t('username.invalid'));
-  return change('POST', path, body, undefined, id);
+  if (generatedPassword) body.password = generatedPassword;
+  return change('POST', path, body, undefined, { resourceId: id, hasGeneratedPassword: Boolean(generatedPassword) });
 }

@@ -15,6 +15,7 @@ use crate::domain::principal::SpaceId;
 use crate::domain::queue::WEEK_S;
 use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::rule::Rule;
+use crate::verify::hash;
 
 /// The largest stored payload before format 3. With its topic and properties, it must fit into one unsplit command.
 const WHOLE_PAYLOAD_BYTES_MAX: usize = 480 * 1024;
@@ -80,6 +81,11 @@ impl CatalogHandle {
 
 /// The feature of a command that needs format 5, as the subject of a sentence.
 fn of_fifth_format(command: &Command) -> Option<&'static str> {
+    if let Command::Put(put) = command
+        && put.credentials.passwords.iter().any(|password| hash::is_fast(&password.hash))
+    {
+        return Some("password hashes of the form $rookery-sha256$");
+    }
     let Command::ChangeIdentity(IdentityChange::PutIssuer(issuer)) = command else { return None };
     if issuer.endpoint.discovery_url.is_some() {
         return Some("issuers with discovery_url");

@@ -59,8 +59,8 @@ pub use replica::ApplyObserver;
 pub use rookery_cluster::{
     AskError, Barrier, BoxFuture, ClusterEvent, ClusterMember, EffectGuard, Effects, FileOwner, Formats,
     FoundingVeto, Lease, LeaseState, LinkLoad, LinkSource, Links, MemberRole, MembershipError, NoPeers,
-    NodeState, NodeStatus, PeerOptions, PeerService, ReadError, Recovered, Release, SharedSecret, Urgency,
-    node_name, now_ns,
+    NodeState, NodeStatus, PeerOptions, PeerService, ReadError, Recovered, Release, SharedSecret,
+    SnapshotProgress, Urgency, node_name, now_ns,
 };
 pub use sessions::{ChangedSubscriptions, OpenedSession};
 

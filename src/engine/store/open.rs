@@ -8,6 +8,7 @@ use std::time::Duration;
 use rookery_cluster::partitions::PartitionOptions;
 use rookery_cluster::{
     Barrier, ClusterNode, Effects, Lease, Links, NodeOptions, NodeSnapshotError, NodeStatus, PeerService,
+    SnapshotProgress,
 };
 use tokio::sync::watch;
 
@@ -230,6 +231,18 @@ impl Store {
     /// If the snapshot cannot be written. No data is lost.
     pub async fn snapshot_now(&self) -> Result<u64, NodeSnapshotError> {
         self.node.snapshot_now().await
+    }
+
+    /// As [`Self::snapshot_now`], but waits for at most `wait`. A snapshot that covers `min_index` is recent enough.
+    ///
+    /// # Errors
+    /// If the snapshot cannot be written. No data is lost.
+    pub async fn snapshot_within(
+        &self,
+        min_index: Option<u64>,
+        wait: Duration,
+    ) -> Result<SnapshotProgress, NodeSnapshotError> {
+        self.node.snapshot_within(min_index, wait).await
     }
 
     /// Rejects new changes, commits the pending ones, and releases the data directory.

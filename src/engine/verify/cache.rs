@@ -1,51 +1,48 @@
 //! Caches verified passwords, so that a reconnecting fleet does not cost one slow hash per device.
 //!
-//! An entry is the HMAC-SHA-256 of the username, stored hash and password, under a random per-process key. Passwords
-//! cannot be recovered from it, and a changed or deleted password no longer matches any entry. Wrong passwords are not
-//! cached.
+//! An entry is a truncated HMAC-SHA-256 of the username, stored hash and password, under a random per-process key. A
+//! changed or deleted password no longer matches any entry, so entries need no expiry. Wrong passwords are not cached.
 
-use std::collections::{HashMap, VecDeque};
-use std::time::{Duration, Instant};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use ring::hmac;
 
+/// Maximum number of entries that one eviction examines while it holds the lock.
+const EVICTION_STEPS_MAX: usize = 32;
+
 /// Bounds of the cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CacheSettings {
-    /// Maximum number of entries; one takes about 150 bytes. Default 100,000. At the limit the least recently used
-    /// entry is evicted (second-chance order). 0 turns the cache off.
-    pub entries_max: usize,
-    /// An entry expires this long after its last use. Default 24 h.
-    pub idle: Duration,
+    /// The cache holds one entry per identity, plus this many for second and replaced passwords. Default 100,000. At
+    /// the limit, an entry that was not used recently is evicted (the clock algorithm).
+    pub spare_entries: usize,
 }
 
 impl Default for CacheSettings {
     fn default() -> Self {
-        Self { entries_max: 100_000, idle: Duration::from_secs(24 * 60 * 60) }
+        Self { spare_entries: 100_000 }
     }
 }
 
-type Tag = [u8; 32];
+type Tag = [u8; 16];
 
 /// The verified credentials of this process.
 pub struct VerifiedCache {
     settings: CacheSettings,
     key: hmac::Key,
+    identities: AtomicUsize,
     entries: Mutex<CacheEntries>,
 }
 
 #[derive(Default)]
 struct CacheEntries {
-    by_tag: HashMap<Tag, CacheEntry>,
-    /// Every tag of `by_tag`, once; candidates for eviction are at the front.
-    order: VecDeque<Tag>,
-}
-
-struct CacheEntry {
-    last_use: Instant,
-    /// The second-chance flag: whether the entry was used since it was last considered for eviction.
-    used: bool,
+    /// Whether each entry was used since the clock hand last passed it. A hash table would stall all connection threads
+    /// whenever it grows.
+    used: BTreeMap<Tag, bool>,
+    /// Where the next eviction starts.
+    hand: Tag,
 }
 
 impl VerifiedCache {
@@ -54,46 +51,46 @@ impl VerifiedCache {
         let mut secret = zeroize::Zeroizing::new([0; 32]);
         rand::Rng::fill_bytes(&mut rand::rng(), secret.as_mut());
         let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_ref());
-        Self { settings, key, entries: Mutex::default() }
+        Self { settings, key, identities: AtomicUsize::new(0), entries: Mutex::default() }
     }
 
-    /// Whether this password was verified against this stored hash for this username. Takes well under a microsecond.
-    /// The lookup uses a keyed digest, so its timing reveals nothing about the password.
-    pub fn contains(&self, login: &str, stored: &str, password: &[u8], now: Instant) -> bool {
+    /// Sizes the cache for this many registries, devices and brokers.
+    pub fn set_identities(&self, identities: usize) {
+        self.identities.store(identities, Ordering::Relaxed);
+    }
+
+    /// Whether this password was verified against this stored hash for this username. Takes about a microsecond. The
+    /// lookup uses a keyed digest, so its timing reveals nothing about the password.
+    pub fn contains(&self, login: &str, stored: &str, password: &[u8]) -> bool {
         let tag = self.tag(login, stored, password);
         let mut entries = self.entries.lock();
-        let Some(entry) = entries.by_tag.get_mut(&tag) else {
+        let Some(used) = entries.used.get_mut(&tag) else {
             return false;
         };
-        if now.saturating_duration_since(entry.last_use) > self.settings.idle {
-            return false;
-        }
-        entry.last_use = now;
-        entry.used = true;
+        *used = true;
         true
     }
 
     /// Remembers a successful verification.
-    pub fn insert(&self, login: &str, stored: &str, password: &[u8], now: Instant) {
-        if self.settings.entries_max == 0 {
-            return;
-        }
+    pub fn insert(&self, login: &str, stored: &str, password: &[u8]) {
+        let entries_max = self.identities.load(Ordering::Relaxed) + self.settings.spare_entries;
         let tag = self.tag(login, stored, password);
         let mut entries = self.entries.lock();
-        if let Some(entry) = entries.by_tag.get_mut(&tag) {
-            entry.last_use = now;
+        if entries.used.contains_key(&tag) {
             return;
         }
-        while entries.by_tag.len() >= self.settings.entries_max {
-            entries.evict_one();
+        // Up to two evictions, so that the cache shrinks gradually after devices were deleted.
+        for _ in 0..2 {
+            if entries.used.len() >= entries_max {
+                entries.evict_one();
+            }
         }
-        entries.by_tag.insert(tag, CacheEntry { last_use: now, used: false });
-        entries.order.push_back(tag);
+        entries.used.insert(tag, false);
     }
 
-    /// The number of entries, including expired ones.
+    /// The number of entries.
     pub fn len(&self) -> usize {
-        self.entries.lock().by_tag.len()
+        self.entries.lock().used.len()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -108,27 +105,24 @@ impl VerifiedCache {
         context.update(login.as_bytes());
         context.update(stored.as_bytes());
         context.update(password);
-        let mut tag = [0; 32];
-        tag.copy_from_slice(context.sign().as_ref());
-        tag
+        *context.sign().as_ref().first_chunk().expect("SHA-256 has 32 bytes")
     }
 }
 
 impl CacheEntries {
-    /// Evicts the first entry whose `used` flag is clear. Terminates, because skipping an entry clears its flag.
+    /// Evicts the first unused entry after the hand, or the last entry examined. Clears the flags of those it passes.
     fn evict_one(&mut self) {
-        while let Some(tag) = self.order.pop_front() {
-            match self.by_tag.get_mut(&tag) {
-                Some(entry) if entry.used => {
-                    entry.used = false;
-                    self.order.push_back(tag);
-                }
-                _ => {
-                    self.by_tag.remove(&tag);
-                    return;
-                }
+        for _ in 0..EVICTION_STEPS_MAX {
+            let after = (std::ops::Bound::Excluded(self.hand), std::ops::Bound::Unbounded);
+            let next = self.used.range(after).next().or_else(|| self.used.first_key_value());
+            let Some((&tag, &was_used)) = next else { return };
+            self.hand = tag;
+            if !was_used {
+                break;
             }
+            self.used.insert(tag, false);
         }
+        self.used.remove(&self.hand);
     }
 }
 
@@ -142,40 +136,47 @@ impl std::fmt::Debug for VerifiedCache {
 mod tests {
     use super::*;
 
-    fn cache(entries_max: usize) -> VerifiedCache {
-        VerifiedCache::new(CacheSettings { entries_max, idle: Duration::from_secs(60) })
+    fn cache(spare_entries: usize) -> VerifiedCache {
+        VerifiedCache::new(CacheSettings { spare_entries })
     }
 
     #[test]
     fn only_the_exact_triple_is_remembered() {
-        let (cache, now) = (cache(10), Instant::now());
-        cache.insert("are1", "$hash", b"secret", now);
-        assert!(cache.contains("are1", "$hash", b"secret", now));
-        assert!(!cache.contains("are2", "$hash", b"secret", now));
-        assert!(!cache.contains("are1", "$hash2", b"secret", now), "a changed password is another entry");
-        assert!(!cache.contains("are1", "$hash", b"Secret", now));
-        assert!(!cache.contains("are1$", "hash", b"secret", now), "the fields cannot run together");
+        let cache = cache(10);
+        cache.insert("are1", "$hash", b"secret");
+        assert!(cache.contains("are1", "$hash", b"secret"));
+        assert!(!cache.contains("are2", "$hash", b"secret"));
+        assert!(!cache.contains("are1", "$hash2", b"secret"), "a changed password is another entry");
+        assert!(!cache.contains("are1", "$hash", b"Secret"));
+        assert!(!cache.contains("are1$", "hash", b"secret"), "the fields cannot run together");
     }
 
     #[test]
-    fn entries_expire_when_idle_and_are_renewed_by_use() {
-        let (cache, start) = (cache(10), Instant::now());
-        let after = |seconds| start + Duration::from_secs(seconds);
-        cache.insert("are1", "$hash", b"secret", start);
-        assert!(cache.contains("are1", "$hash", b"secret", after(59)));
-        assert!(cache.contains("are1", "$hash", b"secret", after(118)));
-        assert!(!cache.contains("are1", "$hash", b"secret", after(179)));
+    fn the_cache_grows_and_shrinks_with_the_fleet() {
+        // The size was fixed, so in a larger fleet each device was evicted before it connected again.
+        let cache = cache(2);
+        cache.set_identities(100);
+        let devices: Vec<String> = (0..100).map(|number| format!("meter-{number}")).collect();
+        for device in &devices {
+            cache.insert(device, "$", b"1");
+        }
+        assert!(devices.iter().all(|device| cache.contains(device, "$", b"1")));
+        cache.set_identities(3);
+        for device in &devices {
+            cache.insert(device, "$", b"2");
+        }
+        assert_eq!(cache.len(), 5);
     }
 
     #[test]
     fn at_the_limit_an_unused_entry_goes_first() {
-        let (cache, now) = (cache(2), Instant::now());
-        cache.insert("a", "$", b"1", now);
-        cache.insert("b", "$", b"1", now);
-        assert!(cache.contains("a", "$", b"1", now));
-        cache.insert("c", "$", b"1", now);
+        let cache = cache(2);
+        cache.insert("a", "$", b"1");
+        cache.insert("b", "$", b"1");
+        assert!(cache.contains("a", "$", b"1"));
+        cache.insert("c", "$", b"1");
         assert_eq!(cache.len(), 2);
-        assert!(cache.contains("a", "$", b"1", now) && cache.contains("c", "$", b"1", now));
-        assert!(!cache.contains("b", "$", b"1", now));
+        assert!(cache.contains("a", "$", b"1") && cache.contains("c", "$", b"1"));
+        assert!(!cache.contains("b", "$", b"1"));
     }
 }

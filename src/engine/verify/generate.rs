@@ -7,7 +7,7 @@ use zeroize::Zeroizing;
 /// in shells, URLs, YAML and C strings.
 const ALPHABET: &[u8] = b"abcdefghijkmnopqrstuvwxyzABCDEFGHJKLMNPQRSTUVWXYZ23456789-_.";
 
-/// 24 characters from an alphabet of 60 give 141 bits of entropy.
+/// 24 characters from an alphabet of 60 give 141 bits of entropy. [`super::hash::fast_hash`] relies on that.
 const CHARACTERS: usize = 24;
 
 /// A random password that satisfies the password policy with all four character groups.
@@ -18,15 +18,23 @@ pub fn password() -> Zeroizing<String> {
         for _ in 0..CHARACTERS {
             text.push(char::from(ALPHABET[random.random_range(0..ALPHABET.len())]));
         }
-        let all_groups = text.bytes().any(|byte| byte.is_ascii_lowercase())
-            && text.bytes().any(|byte| byte.is_ascii_uppercase())
-            && text.bytes().any(|byte| byte.is_ascii_digit())
-            && text.bytes().any(|byte| byte.is_ascii_punctuation());
-        // A leading '-' looks like a flag. About half of all candidates pass.
-        if all_groups && !text.starts_with('-') {
+        // About half of all candidates pass.
+        if has_generated_form(&text) {
             return text;
         }
     }
+}
+
+/// Whether [`password`] could have returned this text. A person can choose such a text too, so this check alone does
+/// not show that a password is random.
+pub fn has_generated_form(text: &str) -> bool {
+    let groups =
+        [u8::is_ascii_lowercase, u8::is_ascii_uppercase, u8::is_ascii_digit, u8::is_ascii_punctuation];
+    text.len() == CHARACTERS
+        && text.bytes().all(|byte| ALPHABET.contains(&byte))
+        && groups.iter().all(|is_in_group| text.as_bytes().iter().any(is_in_group))
+        // A leading '-' looks like a flag.
+        && !text.starts_with('-')
 }
 
 #[cfg(test)]
@@ -39,5 +47,13 @@ mod tests {
         assert_ne!(first, second);
         assert_eq!(first.len(), CHARACTERS);
         assert!(first.bytes().any(|byte| byte.is_ascii_punctuation()));
+    }
+
+    #[test]
+    fn other_passwords_do_not_have_the_generated_form() {
+        assert!(has_generated_form("aB3-aB3-aB3-aB3-aB3-aB3-"));
+        for text in ["aB3-aB3-aB3-aB3-", "Correct-Horse-Battery-10", "abc-abc-abc-abc-abc-abc-", ""] {
+            assert!(!has_generated_form(text), "{text}");
+        }
     }
 }

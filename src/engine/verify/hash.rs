@@ -1,16 +1,19 @@
-//! Hashes new passwords with Argon2id, in PHC string format. [`super::stored`] parses these and imported hashes.
+//! Hashes new passwords. [`super::stored`] parses these and imported hashes.
 //!
-//! Slow on purpose (about 20 ms with the default cost): compute it on the threads of [`super::pool`],
-//! never on one that serves connections.
+//! A password that a person chose gets Argon2id, which is slow on purpose (tens of milliseconds with the default cost).
+//! Compute it on the threads of [`super::pool`], never on one that serves connections. A password that Rookery
+//! generated cannot be guessed at any speed, and gets a [`fast_hash`].
 
 use argon2::password_hash::PasswordHasher;
 use argon2::{Algorithm, Argon2, Params, Version};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use rand::Rng as _;
+use ring::hmac;
 use thiserror::Error;
 
-use super::stored::{MEMORY_KIB_MAX, PASSES_MAX, StoredHash};
+use super::generate::has_generated_form;
+use super::stored::{FAST_PREFIX, MEMORY_KIB_MAX, PASSES_MAX, StoredHash};
 
 /// Bytes of salt (RFC 9106 recommends 16).
 const SALT_BYTES: usize = 16;
@@ -80,6 +83,22 @@ impl Hasher {
     }
 }
 
+/// The salted HMAC-SHA-256 of a password that the caller knows to come from Rookery's generator. Returns `None` if the
+/// generator cannot have produced the password. Only a cluster that writes format 5 can store the result.
+pub fn fast_hash(generated: &str) -> Option<String> {
+    has_generated_form(generated).then(|| {
+        let mut salt = [0; SALT_BYTES];
+        rand::rng().fill_bytes(&mut salt);
+        let output = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &salt), generated.as_bytes());
+        format!("{FAST_PREFIX}{}${}", STANDARD_NO_PAD.encode(salt), STANDARD_NO_PAD.encode(output))
+    })
+}
+
+/// Whether a stored hash is a [`fast_hash`].
+pub fn is_fast(stored: &str) -> bool {
+    stored.starts_with(FAST_PREFIX)
+}
+
 /// Verifies a password with the stored hash's own algorithm and cost. An invalid or too expensive hash never matches.
 pub fn matches(password: &[u8], stored: &str) -> bool {
     StoredHash::parse(stored).is_ok_and(|hash| hash.matches(password))
@@ -106,6 +125,16 @@ mod tests {
         assert!(first.starts_with("$argon2id$v=19$m=8,t=1,p=1$"), "{first}");
         assert!(matches(b"Passw0rdForDevice", &first));
         assert!(!matches(b"Passw0rdForDevicf", &first));
+    }
+
+    #[test]
+    fn a_fast_hash_is_salted_and_only_for_generated_passwords() {
+        let password = crate::verify::generate::password();
+        let (first, second) = (fast_hash(&password).unwrap(), fast_hash(&password).unwrap());
+        assert_ne!(first, second);
+        assert!(is_fast(&first) && matches(password.as_bytes(), &first));
+        assert!(!matches(&password.as_bytes()[1..], &first));
+        assert_eq!(fast_hash("Passw0rdForDevice"), None);
     }
 
     #[test]

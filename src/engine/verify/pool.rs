@@ -1,18 +1,28 @@
 //! A dedicated thread pool for password hashing.
 //!
-//! There are two bounded queues. Jobs from addresses with recent failures (see [`super::throttle`]) run only while the
-//! other queue is empty, so guessing delays a legitimate client by at most one running hash. A full queue rejects jobs
-//! with [`PoolError::Busy`]. Cancelled jobs are skipped.
+//! There are three bounded queues. Checks from addresses with recent failures (see [`super::throttle`]) run only while
+//! no other check waits, so guessing delays a legitimate client by at most one running hash. New passwords take turns
+//! with checks. A full queue rejects jobs with [`PoolError::Busy`], and a cancelled job leaves its queue at once.
+//!
+//! A long queue of checks is served newest first. In order of arrival, every hash would be spent on a client that is
+//! about to time out.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 use thiserror::Error;
 use tokio::sync::oneshot;
 
 const LOG_TARGET: &str = "rookery::verify::pool";
+
+/// A queue with more checks than this per thread is long. Hashing that many passwords takes a second or two.
+const LONG_QUEUE_PER_THREAD: usize = 32;
+
+/// A long queue counts as overload once a check has waited this long. Shorter waits are normal in a burst.
+const OVERLOAD_WAIT: Duration = Duration::from_secs(2);
 
 /// The reputation of a client's address, which selects the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +38,7 @@ pub enum Requester {
 pub struct PoolSettings {
     /// Threads, at least 1. Default: one per two cores.
     pub threads: usize,
-    /// Maximum number of waiting jobs in each of the two queues. Default 10,000.
+    /// Maximum number of waiting jobs in each queue. Default 10,000.
     pub queue_max: usize,
 }
 
@@ -53,7 +63,23 @@ pub enum PoolError {
     Closing,
 }
 
-type Work = Box<dyn FnOnce() + Send>;
+/// Password checks arrive faster than the pool computes them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PoolOverload {
+    /// The number of waiting checks.
+    pub waiting: usize,
+    /// How long the oldest of them has waited.
+    pub longest_wait: Duration,
+}
+
+struct HashJob {
+    /// When a check arrived; `None` for a new password.
+    since: Option<Instant>,
+    work: Box<dyn FnOnce() + Send>,
+}
+
+/// Jobs by their number, which is their order of arrival.
+type JobQueue = BTreeMap<u64, HashJob>;
 
 /// A fixed number of threads. Dropping the pool discards waiting jobs and waits for the running ones.
 pub struct HashPool {
@@ -65,13 +91,28 @@ struct Shared {
     queues: Mutex<Queues>,
     wake: Condvar,
     queue_max: usize,
+    /// A queue of checks with more jobs than this is served newest first.
+    long_queue: usize,
 }
 
 #[derive(Default)]
 struct Queues {
-    good: VecDeque<Work>,
-    suspect: VecDeque<Work>,
+    good: JobQueue,
+    suspect: JobQueue,
+    new_passwords: JobQueue,
+    last_number: u64,
+    /// Whether a new password goes before a check next time.
+    is_turn_of_new_passwords: bool,
+    /// The number of checks that were cancelled while they waited.
+    abandoned: u64,
     closing: bool,
+}
+
+/// Removes a job from its queue on drop, unless a thread has taken the job.
+struct QueuedJob<'a> {
+    shared: &'a Shared,
+    requester: Option<Requester>,
+    number: u64,
 }
 
 impl HashPool {
@@ -81,6 +122,7 @@ impl HashPool {
             queues: Mutex::default(),
             wake: Condvar::new(),
             queue_max: settings.queue_max,
+            long_queue: LONG_QUEUE_PER_THREAD * settings.threads.max(1),
         });
         let mut pool = Self { shared, threads: Vec::new() };
         for number in 0..settings.threads.max(1) {
@@ -94,52 +136,116 @@ impl HashPool {
     /// The number of queued jobs.
     pub fn waiting(&self) -> usize {
         let queues = self.shared.queues.lock();
-        queues.good.len() + queues.suspect.len()
+        queues.good.len() + queues.suspect.len() + queues.new_passwords.len()
     }
 
-    /// Computes `job` on one of the threads. Dropping the returned future before the job has begun cancels it.
+    /// The total number of checks that were cancelled before they began.
+    pub fn abandoned(&self) -> u64 {
+        self.shared.queues.lock().abandoned
+    }
+
+    /// The current overload, if any.
+    pub fn overload(&self, now: Instant) -> Option<PoolOverload> {
+        let queues = self.shared.queues.lock();
+        let waiting = queues.good.len() + queues.suspect.len();
+        let oldest =
+            [&queues.good, &queues.suspect].into_iter().filter_map(|it| it.values().next()?.since).min()?;
+        let longest_wait = now.saturating_duration_since(oldest);
+        (waiting > self.shared.long_queue && longest_wait >= OVERLOAD_WAIT)
+            .then_some(PoolOverload { waiting, longest_wait })
+    }
+
+    /// Computes a password check on one of the threads. Dropping the future before the job has begun cancels the job.
     pub async fn run<T: Send + 'static>(
         &self,
         requester: Requester,
+        now: Instant,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, PoolError> {
+        self.submit(Some(requester), Some(now), job).await
+    }
+
+    /// As [`Self::run`], for hashing a new password. These jobs run in order, and a flood of checks cannot starve them.
+    pub async fn run_in_order<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, PoolError> {
+        self.submit(None, None, job).await
+    }
+
+    async fn submit<T: Send + 'static>(
+        &self,
+        requester: Option<Requester>,
+        since: Option<Instant>,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, PoolError> {
         let (answer, result) = oneshot::channel();
         let work = Box::new(move || {
-            if !answer.is_closed() {
-                // The requester may go away while the job runs; the result is not needed then.
-                let _ = answer.send(job());
-            }
+            // The requester may go away while the job runs; the result is not needed then.
+            let _ = answer.send(job());
         });
-        self.shared.enqueue(requester, work)?;
+        let _queued = self.shared.enqueue(requester, HashJob { since, work })?;
         result.await.map_err(|_| PoolError::Closing)
     }
 }
 
+impl Queues {
+    /// The queue of a requester's checks, or of new passwords.
+    fn of(&mut self, requester: Option<Requester>) -> &mut JobQueue {
+        match requester {
+            Some(Requester::Good) => &mut self.good,
+            Some(Requester::Suspect) => &mut self.suspect,
+            None => &mut self.new_passwords,
+        }
+    }
+
+    fn take_next(&mut self, long_queue: usize) -> Option<HashJob> {
+        let checks = if self.good.is_empty() { &mut self.suspect } else { &mut self.good };
+        let is_new_password =
+            !self.new_passwords.is_empty() && (self.is_turn_of_new_passwords || checks.is_empty());
+        self.is_turn_of_new_passwords = !is_new_password;
+        let next = if is_new_password {
+            self.new_passwords.pop_first()
+        } else if checks.len() > long_queue {
+            checks.pop_last()
+        } else {
+            checks.pop_first()
+        };
+        next.map(|(_, job)| job)
+    }
+}
+
+impl Drop for QueuedJob<'_> {
+    fn drop(&mut self) {
+        let mut queues = self.shared.queues.lock();
+        let cancelled = queues.of(self.requester).remove(&self.number);
+        queues.abandoned += u64::from(cancelled.is_some() && self.requester.is_some());
+    }
+}
+
 impl Shared {
-    fn enqueue(&self, requester: Requester, work: Work) -> Result<(), PoolError> {
+    fn enqueue(&self, requester: Option<Requester>, job: HashJob) -> Result<QueuedJob<'_>, PoolError> {
         let mut queues = self.queues.lock();
         if queues.closing {
             return Err(PoolError::Closing);
         }
-        let queue = match requester {
-            Requester::Good => &mut queues.good,
-            Requester::Suspect => &mut queues.suspect,
-        };
-        if queue.len() >= self.queue_max {
+        if queues.of(requester).len() >= self.queue_max {
             return Err(PoolError::Busy { queue_max: self.queue_max });
         }
-        queue.push_back(work);
+        queues.last_number += 1;
+        let number = queues.last_number;
+        queues.of(requester).insert(number, job);
         drop(queues);
         self.wake.notify_one();
-        Ok(())
+        Ok(QueuedJob { shared: self, requester, number })
     }
 
     /// The loop of one thread.
     fn work(&self) {
         let mut queues = self.queues.lock();
         while !queues.closing {
-            match queues.good.pop_front().or_else(|| queues.suspect.pop_front()) {
-                Some(work) => parking_lot::MutexGuard::unlocked(&mut queues, || {
+            match queues.take_next(self.long_queue) {
+                Some(HashJob { work, .. }) => parking_lot::MutexGuard::unlocked(&mut queues, || {
                     // A panic must not end the thread. The caller sees it as a closed result channel.
                     if std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)).is_err() {
                         tracing::error!(target: LOG_TARGET, "a password job panicked");
@@ -158,6 +264,7 @@ impl Drop for HashPool {
             queues.closing = true;
             queues.good.clear();
             queues.suspect.clear();
+            queues.new_passwords.clear();
         }
         self.shared.wake.notify_all();
         for thread in self.threads.drain(..) {
@@ -170,5 +277,66 @@ impl Drop for HashPool {
 impl std::fmt::Debug for HashPool {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("HashPool").field("threads", &self.threads.len()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use futures::FutureExt as _;
+    use futures::future::join_all;
+
+    use super::*;
+
+    /// A pool whose only thread is busy until the returned sender is dropped.
+    fn blocked_pool(queue_max: usize) -> (HashPool, mpsc::Sender<()>) {
+        let pool = HashPool::start(PoolSettings { threads: 1, queue_max }).unwrap();
+        let ((release, hold), (begun, running)) = (mpsc::channel(), mpsc::channel());
+        let work = Box::new(move || {
+            begun.send(()).unwrap();
+            hold.recv().ok();
+        });
+        let queued = pool.shared.enqueue(Some(Requester::Good), HashJob { since: None, work }).unwrap();
+        running.recv().unwrap();
+        drop(queued);
+        (pool, release)
+    }
+
+    #[tokio::test]
+    async fn a_long_queue_is_served_newest_first_and_reported() {
+        // Under overload, each hash was spent on the oldest client, which was about to give up. Nothing was reported.
+        let (pool, release) = blocked_pool(100);
+        let (now, order) = (Instant::now(), Arc::new(Mutex::new(Vec::new())));
+        let note = |number| {
+            let order = Arc::clone(&order);
+            move || order.lock().push(number)
+        };
+        let count = LONG_QUEUE_PER_THREAD + 2;
+        let mut checks: Vec<_> =
+            (0..count).map(|it| pool.run(Requester::Good, now, note(it)).boxed()).collect();
+        checks.extend([100, 101].map(|it| pool.run_in_order(note(it)).boxed()));
+        for (number, check) in checks.iter_mut().enumerate() {
+            let is_long = number > LONG_QUEUE_PER_THREAD;
+            assert_eq!(pool.overload(now + OVERLOAD_WAIT).is_some(), is_long, "{number}");
+            assert_eq!(check.now_or_never(), None);
+        }
+        assert_eq!(pool.overload(now), None, "a burst is not overload");
+        drop(release);
+        assert!(join_all(checks).await.iter().all(Result::is_ok));
+        assert_eq!(order.lock()[..6], [100, count - 1, 101, count - 2, 0, 1]);
+        assert_eq!(pool.overload(now + OVERLOAD_WAIT), None);
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_check_frees_its_place() {
+        // Cancelled checks stayed in the queue, and filled it.
+        let (pool, release) = blocked_pool(1);
+        for _ in 0..3 {
+            assert_eq!(pool.run(Requester::Good, Instant::now(), || ()).now_or_never(), None);
+        }
+        assert_eq!((pool.waiting(), pool.abandoned()), (0, 3));
+        drop(release);
+        assert_eq!(pool.run(Requester::Good, Instant::now(), || 7).await, Ok(7));
     }
 }

@@ -9,7 +9,7 @@ use argon2::{Algorithm, Argon2, Params, Version};
 use base64::Engine as _;
 use base64::alphabet;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use ring::pbkdf2;
+use ring::{hmac, pbkdf2};
 use subtle::ConstantTimeEq as _;
 use thiserror::Error;
 
@@ -19,6 +19,9 @@ pub const MEMORY_KIB_MAX: u32 = 64 * 1024;
 pub const PASSES_MAX: u32 = 16;
 const LANES_MAX: u32 = 4;
 const ITERATIONS_MAX: u32 = 600_000;
+
+/// The start of a [fast hash](super::hash::fast_hash).
+pub(super) const FAST_PREFIX: &str = "$rookery-sha256$";
 
 /// The valid output lengths. A short output could match by chance, and an empty one would match every password.
 const OUTPUT_BYTES: RangeInclusive<usize> = 16..=64;
@@ -65,10 +68,13 @@ enum Function {
     Argon2id(Params),
     /// PBKDF2-HMAC-SHA-512, with this many iterations.
     Pbkdf2(NonZeroU32),
+    /// HMAC-SHA-256, with the salt as its key.
+    Fast,
 }
 
 impl StoredHash {
-    /// Reads `$argon2id$v=19$m=…,t=…,p=…$SALT$OUTPUT` and `$7$ITERATIONS$SALT$OUTPUT`.
+    /// Reads `$argon2id$v=19$m=…,t=…,p=…$SALT$OUTPUT`, `$7$ITERATIONS$SALT$OUTPUT` and
+    /// `$rookery-sha256$SALT$OUTPUT`.
     ///
     /// # Errors
     /// [`StoredHashError`].
@@ -80,13 +86,15 @@ impl StoredHash {
         let (function, salt, output) = match parts[..] {
             ["", "argon2id", "v=19", cost, salt, output] => (argon2id(cost)?, salt, output),
             ["", "7", iterations, salt, output] => (pbkdf2(iterations)?, salt, output),
-            ["", "argon2id" | "7", ..] => return Err(StoredHashError::Damaged),
+            ["", "rookery-sha256", salt, output] => (Function::Fast, salt, output),
+            ["", "argon2id" | "7" | "rookery-sha256", ..] => return Err(StoredHashError::Damaged),
             ["", "6", ..] => return Err(StoredHashError::OneRound),
             _ => return Err(StoredHashError::UnknownForm),
         };
         let bytes = |digits| BASE64.decode(digits).map_err(|_| StoredHashError::Damaged);
         let (salt, output) = (bytes(salt)?, bytes(output)?);
-        if salt.len() < argon2::MIN_SALT_LEN || !OUTPUT_BYTES.contains(&output.len()) {
+        let is_cut = matches!(function, Function::Fast) && output.len() != ring::digest::SHA256_OUTPUT_LEN;
+        if is_cut || salt.len() < argon2::MIN_SALT_LEN || !OUTPUT_BYTES.contains(&output.len()) {
             return Err(StoredHashError::Damaged);
         }
         Ok(Self { function, salt, output })
@@ -105,6 +113,17 @@ impl StoredHash {
                 let function = pbkdf2::PBKDF2_HMAC_SHA512;
                 pbkdf2::verify(function, *iterations, &self.salt, password, &self.output).is_ok()
             }
+            Function::Fast => {
+                hmac::verify(&hmac::Key::new(hmac::HMAC_SHA256, &self.salt), password, &self.output).is_ok()
+            }
+        }
+    }
+
+    /// The number of 1 KiB blocks that Argon2id computes for one verification; 0 for other functions.
+    pub(super) fn argon2_blocks(&self) -> u32 {
+        match &self.function {
+            Function::Argon2id(params) => params.m_cost() * params.t_cost(),
+            Function::Pbkdf2(_) | Function::Fast => 0,
         }
     }
 }
@@ -152,6 +171,17 @@ mod tests {
             let stored = StoredHash::parse(text).map_err(|error| error.to_string()).unwrap();
             assert!(stored.matches(PASSWORD), "{text}");
             assert!(!stored.matches(b"Passw0rdForDevicf") && !stored.matches(b""), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_fast_hash_is_hmac_sha_256_with_the_salt_as_key() {
+        // Computed with Python's `hmac` module.
+        let text = "$rookery-sha256$AAECAwQFBgcICQoLDA0ODw$DNNbWsJdnoFJ+bfICPQA8djuNM17CO3vduDTHY6VuTg";
+        let stored = StoredHash::parse(text).map_err(|error| error.to_string()).unwrap();
+        assert!(stored.matches(PASSWORD) && !stored.matches(b"Passw0rdForDevicf") && !stored.matches(b""));
+        for cut in [&text[..text.len() - 3], FAST_PREFIX] {
+            assert_eq!(StoredHash::parse(cut).err(), Some(StoredHashError::Damaged), "{cut}");
         }
     }
 

@@ -363,6 +363,8 @@ impl Apply {
                     details: result.differences.iter().map(ToString::to_string).collect(),
                     id: result.id.to_string(),
                     new_passwords: result.new_passwords().map(ToString::to_string).collect(),
+                    accepts_fast_hashes: result.new_passwords().next().is_some()
+                        && self.shared.catalog.writes_format_5(),
                     superseded_certificates,
                     ..pb::ApplyResponse::default()
                 };

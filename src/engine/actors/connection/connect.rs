@@ -8,6 +8,7 @@
 //! times out, the client gets return code 3 so that it tries another node.
 
 use std::cell::Cell;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ use super::publish::receive_maximum;
 use super::refuse::{announced_packet_bytes, is_bridge_state};
 use super::session::{LiveSession, PersistentAttachment};
 use super::topic_aliases::TOPIC_ALIAS_MAX;
-use super::{ConnectionActor, Flow, Phase};
+use super::{ConnectionActor, Flow, Phase, departure};
 use crate::actors::address::post::offer;
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::close::CloseReason;
@@ -309,7 +310,7 @@ impl ConnectionActor {
     }
 
     fn verify(&mut self, shard: &mut ShardState, attempt: LoginAttempt, context: &mut Context<Self>) -> Flow {
-        match self.environment.authenticator.decide(attempt) {
+        match self.environment.authenticator.decide(attempt, departure::watch(Rc::clone(&self.link))) {
             LoginVerdict::Now(decision) => self.decided(shard, decision, context),
             LoginVerdict::Later(pending) => {
                 let done = pending.into_actor(self).map(|decision, actor, context| {

@@ -7,7 +7,8 @@
 //! Reading order:
 //!
 //! - [`accept`] starts the actor, and [`stream`] reads the socket.
-//! - [`connect`] interprets the [`connect_fields`] and opens the [`session`].
+//! - [`connect`] interprets the [`connect_fields`] and opens the [`session`]. [`departure`] notices a client that
+//!   leaves meanwhile.
 //! - [`publish`] handles messages, with [`topic_aliases`], [`incoming`] (QoS 2) and [`order`] (of retained and live
 //!   messages). [`refuse`] rejects messages, and [`mailbox`] handles device commands and replies.
 //! - [`queued`] publishes to queues and delivers from them.
@@ -21,6 +22,7 @@ mod accept;
 mod close;
 mod connect;
 mod connect_fields;
+mod departure;
 mod expiry;
 mod incoming;
 mod mailbox;

@@ -312,6 +312,27 @@ async fn a_full_queue_of_the_password_threads_answers_return_code_3() {
 }
 
 #[actix_rt::test]
+async fn a_client_has_left_if_its_stream_ends_without_pipelined_packets() {
+    // The socket was not read during a password check, so hashes were spent on clients that had given up.
+    let _world = World::new().await;
+    tokio::time::pause();
+    let pipelined = publish("a", b"x", QoS::AtMostOnce);
+    let cases: [(&[u8], bool, bool); 4] =
+        [(&[], true, true), (&[0xe0, 0], false, true), (&[], false, false), (&pipelined, true, false)];
+    for (sent, closes, has_left) in cases {
+        let (mut near, far) = tokio::io::duplex(4096);
+        let link = Rc::new(Link::new(Box::new(far)));
+        near.write_all(sent).await.expect("there is room");
+        if closes {
+            near.shutdown().await.expect("the stream is open");
+        }
+        let watched = tokio::time::timeout(Duration::from_secs(2), departure::watch(Rc::clone(&link))).await;
+        assert_eq!(watched.is_ok(), has_left, "{sent:?}, closes: {closes}");
+        assert_eq!(*link.tail.borrow(), sent, "no byte is lost");
+    }
+}
+
+#[actix_rt::test]
 async fn a_panic_in_one_connection_ends_that_one_only_and_fires_its_will() {
     let world = World::new().await;
     let mut witness = world.subscriber("wills/#", QoS::AtMostOnce).await;

@@ -1,16 +1,17 @@
 //! Authenticates the client of a CONNECT.
 //!
-//! A password takes precedence over a certificate. Certificates and recently verified passwords are checked
-//! immediately, while password hashing runs on the verifier's threads. Before rejecting a client, the node catches up
-//! with its cluster and checks again, because a rejected device may not retry for a long time.
+//! A password takes precedence over a certificate. Certificates, generated passwords and cached passwords are checked
+//! immediately, while slow hashes run on the verifier's threads. Before rejecting a client, the node catches up with
+//! its cluster and checks again, because a rejected device may not retry for a long time.
 //!
 //! A password that is not a local one may be a JWT, or be checked by an authentication service ([`super::external`]).
 
 use std::future::Future;
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Weak};
 
+use futures::future::{Either, select};
 use smol_str::SmolStr;
 use zeroize::Zeroizing;
 
@@ -182,6 +183,11 @@ fn wrong(why: Refusal, known_entity: Option<&str>) -> LoginRefusal {
     refusal(Reason::BadUserNameOrPassword, WRONG_LOGIN, why, known_entity)
 }
 
+/// The refusal for a password that was not checked because the verifier is busy.
+fn overloaded(reason: &'static str, known_entity: Option<&str>) -> LoginRefusal {
+    refusal(Reason::ServerUnavailable, reason, Refusal::ServerUnavailable, known_entity)
+}
+
 /// Whether a token was rejected without a verified signature. Anyone can forge such a token, so its rejection must cost
 /// a password hash even if the username has no password. Otherwise timing would reveal which usernames exist.
 fn is_unverified_token(decision: &LoginDecision) -> bool {
@@ -223,8 +229,18 @@ impl Authenticator {
         self.external.resolver.get_or_init(|| resolver);
     }
 
-    /// Authenticates a client, immediately if possible.
-    pub fn decide(&self, attempt: LoginAttempt) -> LoginVerdict {
+    /// The password verifier.
+    pub fn verifier(&self) -> &Arc<PasswordVerifier> {
+        &self.verifier
+    }
+
+    /// Authenticates a client, immediately if possible. `departure` completes if the client leaves, and is polled only
+    /// while the client waits for a slow hash.
+    pub fn decide(
+        &self,
+        attempt: LoginAttempt,
+        departure: impl Future<Output = ()> + 'static,
+    ) -> LoginVerdict {
         if let Some(login) = attempt.token {
             return self.by_newest_state(move |this| this.by_token(&login));
         }
@@ -234,6 +250,7 @@ impl Authenticator {
                 password,
                 attempt.client_id,
                 attempt.peer,
+                departure,
             ),
             // No password: the certificate decides alone, and the username is ignored (U-A8).
             None => match attempt.certificate {
@@ -359,15 +376,17 @@ impl Authenticator {
         password: Zeroizing<Vec<u8>>,
         client_id: SmolStr,
         peer: SocketAddr,
+        departure: impl Future<Output = ()> + 'static,
     ) -> LoginVerdict {
         let candidates = self.candidates(&login);
-        let now = clock::monotonic();
-        if let Some(index) = self.verifier.check_cached(&login, &candidates.hashes(), &password, now) {
+        if let Some(index) = self.verifier.check_quickly(&login, &candidates.hashes(), &password) {
             return self.by_newest_state(move |this| this.right_password(&candidates, index));
         }
+        let (registries, devices, brokers) = self.catalog.read(Catalog::counts);
+        self.verifier.set_identities(registries + devices + brokers);
         let this = self.clone();
         LoginVerdict::Later(Box::pin(async move {
-            this.verify(login, password, &client_id, peer, candidates).await
+            this.verify(login, password, &client_id, peer, candidates, departure).await
         }))
     }
 
@@ -378,6 +397,7 @@ impl Authenticator {
         client_id: &str,
         peer: SocketAddr,
         mut candidates: Candidates,
+        departure: impl Future<Output = ()>,
     ) -> LoginDecision {
         let requester = self.throttle.requester(peer.ip(), clock::monotonic());
         let request = PasswordRequest {
@@ -399,12 +419,17 @@ impl Authenticator {
         {
             return decision;
         }
-        let begun = clock::monotonic();
+        let mut departure = pin!(departure);
         loop {
             let hashes = candidates.hashes();
+            let now = clock::monotonic();
             let checked =
-                self.verifier.verify(login.clone(), hashes.clone(), password.clone(), requester, begun);
-            let verdict = match checked.await {
+                self.verifier.verify(login.clone(), hashes.clone(), password.clone(), requester, now);
+            let Either::Left((checked, _)) = select(pin!(checked), departure.as_mut()).await else {
+                let reason = "the client left while its password check was queued";
+                return Err(overloaded(reason, candidates.principal.as_ref().map(Principal::id)));
+            };
+            let verdict = match checked {
                 Ok(Some(index)) => {
                     self.throttle.succeeded(&login, peer.ip());
                     self.by_newest_state(move |this| this.right_password(&candidates, index))
@@ -439,13 +464,7 @@ impl Authenticator {
                     }));
                 }
                 Err(PoolError::Busy { .. } | PoolError::Closing) => {
-                    let code = Reason::ServerUnavailable;
-                    return Err(refusal(
-                        code,
-                        "too many passwords are being checked",
-                        Refusal::ServerUnavailable,
-                        None,
-                    ));
+                    return Err(overloaded("too many passwords are being checked", None));
                 }
             };
             return match verdict {
