@@ -25,6 +25,16 @@ pub enum ClusterStartError {
         /// The data directory.
         path: PathBuf,
     },
+    /// The data directory is a copy, and the original node is running.
+    #[error(
+        "node {name} is already running at {address}, and this data directory is a copy of its own; stop that node first, or use `rookery cluster recover` to make the copy a separate cluster"
+    )]
+    AlreadyRunning {
+        /// The node's name in the cluster.
+        name: String,
+        /// The peer address of the original.
+        address: std::net::SocketAddr,
+    },
     /// The identity file exists but is invalid.
     #[error("identity file {} is not valid: {rule}", path.display())]
     IdentityInvalid {

@@ -7,6 +7,7 @@
 //! On a member, [`service`] forwards change requests to the leader, which checks the [`rules`] and performs them
 //! ([`change`], [`transfer`]). The [`controller`] makes the automatic changes. [`address_discovery`] finds members
 //! after all addresses have changed, and [`foreign_clusters`] detects `join` addresses that belong to another cluster.
+//! A copy of a data directory does not start while its [`original`] runs.
 
 mod address_discovery;
 mod bootstrap;
@@ -16,6 +17,7 @@ mod dial;
 pub mod foreign_clusters;
 mod introduction;
 mod obtain;
+mod original;
 mod proof;
 mod rules;
 mod service;

@@ -116,11 +116,13 @@ async fn begin(
     log: &LogStore,
     number: u64,
 ) -> Result<NodeTasks, ClusterStartError> {
-    let voters = raft.with_raft_state(|state| {
-        let effective = state.membership_state.effective();
-        effective.voter_ids().collect::<BTreeSet<u64>>()
-    });
-    let voters = voters.await.map_err(raft_error)?;
+    let members = raft.with_raft_state(|state| state.membership_state.effective().membership().clone());
+    let members = members.await.map_err(raft_error)?;
+    // No call reaches another member before `attach` has published the addresses.
+    if let (Some(membership), Some(credentials)) = (&shared.membership, &shared.local_member().credentials) {
+        membership.refuse_copy(credentials.identity(), &members).await?;
+    }
+    let voters: BTreeSet<u64> = members.voter_ids().collect();
     shared.attach(raft, number);
     let is_only_voter = voters == BTreeSet::from([shared.local_member().node_id]);
     if is_only_voter {

@@ -78,7 +78,8 @@ async fn connect(address: &str, source: Option<IpAddr>) -> io::Result<TcpStream>
     Err(failure)
 }
 
-async fn connect_to(address: SocketAddr, source: Option<IpAddr>) -> io::Result<TcpStream> {
+/// Opens a TCP connection.
+pub(crate) async fn connect_to(address: SocketAddr, source: Option<IpAddr>) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     if let Some(source) = source.filter(|source| source.is_ipv4() == address.is_ipv4()) {
         socket.bind(SocketAddr::new(source, 0))?;

@@ -2,13 +2,19 @@
 
 use std::net::TcpListener;
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::membership_tests::{self, Peer, listener, settings, start_release};
-use super::testbed::{Machines, until};
+use super::disk_tests::Counter;
+use super::membership_tests::{self, Peer, listener, settings, start_release, three};
+use super::testbed::{Machines, copy_files, until};
+use crate::interface::effects::Effects;
+use crate::interface::error::ClusterStartError;
 use crate::interface::formats::Formats;
-use crate::interface::options::PeerOptions;
+use crate::interface::options::{NodeOptions, PeerOptions};
+use crate::interface::peer::NoPeers;
+use crate::node::ClusterNode;
 
 /// Regression test: after all addresses changed, nodes kept dialling the old ones and never elected a leader.
 #[tokio::test(flavor = "multi_thread")]
@@ -32,6 +38,43 @@ async fn members_that_swapped_addresses_find_each_other() {
     };
     until("new addresses in the log", is_known).await;
     machines.shutdown().await;
+}
+
+/// A copy of a running node's volume, started at another address, took over the node's ID and evicted the original.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_starts_at_a_new_address_only_after_the_original_has_stopped() {
+    let (mut peers, dirs) = three().await;
+    until_all_serve_and_reach_each_other(&Vec::from_iter(&peers)).await;
+    let original = peers.pop().unwrap();
+    let (epoch, address) = (original.node.lease().epoch(), original.node.peer_address().unwrap());
+    let copy = tempfile::tempdir().unwrap();
+    copy_files(dirs[2].path(), copy.path());
+
+    let options =
+        NodeOptions { peers: Some(settings(listener().0, &[], None)), ..NodeOptions::new(copy.path()) };
+    let started =
+        ClusterNode::start(options, Arc::new(Counter::default()), Effects::new(), Arc::new(NoPeers)).await;
+    let Err(ClusterStartError::AlreadyRunning { name, address: found }) = started else {
+        panic!("the copy was not refused: {:?}", started.err());
+    };
+    assert_eq!((name.as_str(), found), ("c", address));
+    original.propose().await;
+    assert_eq!(original.node.lease().epoch(), epoch);
+
+    original.node.die().await;
+    let moved = start_release("c", copy.path(), settings(listener().0, &[], None), Formats::new(1, 1)).await;
+    until_all_serve_and_reach_each_other(&[&peers[0], &peers[1], &moved]).await;
+
+    // Under a new name for the same socket, a node finds only itself at its recorded address.
+    let address = moved.node.peer_address().unwrap();
+    moved.end().await;
+    let socket = super::testbed::bind(&address.to_string());
+    let renamed =
+        PeerOptions { advertise: format!("localhost:{}", address.port()), ..settings(socket, &[], None) };
+    peers.push(start_release("c", copy.path(), renamed, Formats::new(1, 1)).await);
+    for peer in peers {
+        peer.end().await;
+    }
 }
 
 /// Simulates a pod's stale DNS entry: `localhost:PORT` accepts connections but never responds.
