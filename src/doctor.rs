@@ -20,7 +20,7 @@ use rookery_cli::output::{print_object, terminal, write};
 use rookery_engine::clock;
 use rookery_engine::domain::cluster_time::{EARLIEST_S, OFFSET_MAX_MS, describe_offset};
 use rookery_engine::store::clock_file::SavedClock;
-use rookery_engine::store::{STORAGE_DIRECTORY, foreign_cluster};
+use rookery_engine::store::{DiskReserve, STORAGE_DIRECTORY, foreign_cluster};
 use rustix::process::{Resource, getrlimit};
 
 use crate::config::{self, Config, Sources};
@@ -108,7 +108,7 @@ fn examine(config: &Config) -> Vec<CheckResult> {
         finding("configuration", CheckStatus::Good, "all settings are valid"),
         descriptors(),
         data_directory(data_dir),
-        free_space(data_dir),
+        free_space(config),
         sync_time(data_dir),
         certificate(config),
     ];
@@ -182,25 +182,43 @@ fn existing(path: &Path) -> &Path {
     path.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new("."))
 }
 
-fn free_space(path: &Path) -> CheckResult {
+fn free_space(config: &Config) -> CheckResult {
     let name = "disk space";
-    match rustix::fs::statvfs(existing(path)) {
-        Ok(disk) => {
-            let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-            let text = format!("{} MiB free", free / 1024 / 1024);
-            let enough = free >= FREE_WANTED;
-            finding(
-                name,
-                if enough { CheckStatus::Good } else { CheckStatus::Warning },
-                if enough {
-                    text
-                } else {
-                    format!("{text}; log and snapshots need room for twice the state")
-                },
-            )
-        }
-        Err(error) => finding(name, CheckStatus::Problem, format!("{}: {error}", path.display())),
+    let path = &config.node.data_dir;
+    let disk = match rustix::fs::statvfs(existing(path)) {
+        Ok(disk) => disk,
+        Err(error) => return finding(name, CheckStatus::Problem, format!("{}: {error}", path.display())),
+    };
+    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+    let total = disk.f_blocks.saturating_mul(disk.f_frsize);
+    let reserve = DiskReserve::new(total, None, config.queues.disk_reserve_bytes, snapshot_bytes(path));
+    let text = format!("{} MiB free", free >> 20);
+    let shortage = |what: &str, needed: u64| {
+        let node =
+            config.node.name.as_ref().map_or_else(|| "this node".to_owned(), |it| format!("node {it}"));
+        format!("{text}; {node} has no room for {what}, because {} MiB must stay free", needed >> 20)
+    };
+    if free < reserve.catalog_bytes {
+        finding(name, CheckStatus::Problem, shortage("changes", reserve.catalog_bytes))
+    } else if free < reserve.queue_bytes && config.queues.storage.stores {
+        let shortage = shortage("queued messages", reserve.queue_bytes);
+        finding(name, CheckStatus::Problem, format!("{shortage} (queues.disk_reserve_bytes)"))
+    } else if free < FREE_WANTED {
+        finding(
+            name,
+            CheckStatus::Warning,
+            format!("{text}; log and snapshots need room for twice the state"),
+        )
+    } else {
+        finding(name, CheckStatus::Good, text)
     }
+}
+
+/// The size of the largest snapshot of the catalog.
+fn snapshot_bytes(data_dir: &Path) -> u64 {
+    let files =
+        fs::read_dir(data_dir.join(STORAGE_DIRECTORY).join("snapshots")).into_iter().flatten().flatten();
+    files.filter_map(|file| Some(file.metadata().ok()?.len())).max().unwrap_or(0)
 }
 
 fn sync_time(path: &Path) -> CheckResult {

@@ -51,7 +51,7 @@ mod storage;
 mod transport;
 
 pub use interface::barrier::Barrier;
-pub use interface::disk_space::{DiskProbe, DiskSpace};
+pub use interface::disk_space::{DiskProbe, DiskReserve, DiskSpace};
 pub use interface::effects::{EffectGuard, Effects};
 pub use interface::error::{
     AskError, ClusterStartError, CommandOutcome, NodeSnapshotError, ProposeError, UnavailableReason,

@@ -22,7 +22,7 @@ pub enum ProblemKind {
     DiskSlow,
     /// A write does not complete.
     DiskStalled,
-    /// Free space is below the reserve.
+    /// Free space is below the reserve of the catalog, or of the queues.
     DiskFull,
     /// A read or write failed.
     StorageFailed,

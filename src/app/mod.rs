@@ -277,6 +277,7 @@ fn store_options(
     options.node.keeps_name = keeps_name;
     options.limits = config.quotas.clone();
     options.storage = config.queues.storage.clone();
+    options.queue_reserve_bytes = config.queues.disk_reserve_bytes;
     options.move_bytes_per_second = config.queues.move_bytes_per_second;
     options.verify_interval = config.queues.verify_interval;
     options.node.commit_interval = config.queues.commit_interval;
@@ -363,7 +364,7 @@ fn watch(
     service.spawn(task::essential("fence", fencing).boxed());
     service.spawn(task::essential("memory", Arc::clone(&conditions.sharing).watch_memory()).boxed());
     service.spawn(task::essential("fair shares", Arc::clone(&conditions.sharing).watch_shares()).boxed());
-    service.spawn(task::optional("disk warnings", disk::watch(store.status())).boxed());
+    service.spawn(task::optional("disk warnings", disk::watch(store.status(), store.queues())).boxed());
     let is_new = !origin.is_member;
     let warnings = foreign_cluster::log_changes(Arc::clone(store), config.clone(), origin);
     service.spawn(task::optional("membership warnings", warnings).boxed());

@@ -179,6 +179,8 @@ pub struct QueueConfig {
     pub partitions: u16,
     /// The settings that decide which replicas this node stores.
     pub storage: StorageSettings,
+    /// The free disk space below which the node has no room for queued messages; `None` computes it.
+    pub disk_reserve_bytes: Option<u64>,
     /// The rate limit for incoming replica transfers.
     pub move_bytes_per_second: u64,
     /// How long a busy node collects messages for one commit.

@@ -231,6 +231,8 @@ settings! {
         replicas: u8 = StorageSettings::default().replicas, 3..=5;
         /// Rebuild the node's replicas elsewhere after it has been offline for this long; 0: never.
         replace_after_s: u64 = StorageSettings::default().replace_after_s, ANY;
+        /// The free disk space below which the node has no room for queued messages; 0: what the node needs.
+        disk_reserve_bytes: u64 = 0, ANY;
         /// Rate limit for incoming replica transfers. The minimum lets a chunk arrive before its request times out.
         move_bytes_per_second_max: u64 = 50 * 1024 * 1024, 1024 * 1024..=u64::MAX;
         /// How long a busy node collects queued and stored messages for one commit; 0: never wait.

@@ -103,6 +103,7 @@ impl ProblemList {
         QueueConfig {
             partitions: queues.partitions,
             storage,
+            disk_reserve_bytes: Some(queues.disk_reserve_bytes).filter(|bytes| *bytes > 0),
             commit_interval,
             move_bytes_per_second,
             verify_interval,

@@ -41,6 +41,6 @@ cases!(directories { written_by_the_previous_release, deleted_on_a_single_node }
 
 cases!(scrub { rebuild_waits_for_a_majority, single_node_replaces_log_and_snapshot });
 
-cases!(space { backlog_on_a_small_disk });
+cases!(space { backlog_on_a_small_disk, backlog_outgrows_one_disk, configured_reserve });
 
 cases!(sharing { noisy_neighbor_at_full_size, only_registry_at_full_size });

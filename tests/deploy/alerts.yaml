@@ -29,6 +29,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'rookery_node_problems{instance="sick", kind="disk_stalled"}', values: 1+0x20}
+      - {series: 'rookery_node_problems{instance="crowded", kind="disk_full"}', values: 1+0x20}
       - {series: 'rookery_node_problems{instance="sick", kind="disk_slow"}', values: 1+0x20}
       - {series: 'rookery_node_problems{instance="sick", kind="peer_unreachable"}', values: 1+0x20}
       - {series: 'rookery_clock_offset_seconds{instance="sick"}', values: 60+0x20}
@@ -42,7 +43,7 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 18m
         exp_samples:
-          - {labels: '{alertname="RookeryStorageUnhealthy"}', value: 1}
+          - {labels: '{alertname="RookeryStorageUnhealthy"}', value: 2}
           - {labels: '{alertname="RookeryDiskSlow"}', value: 1}
           - {labels: '{alertname="RookeryPeerUnreachable"}', value: 1}
           - {labels: '{alertname="RookeryClockOffset"}', value: 1}

@@ -184,7 +184,7 @@ impl<R: Replica> ClusterNode<R> {
             PartitionOptions { commit_interval: self.shared.options.commit_interval, ..options },
             data_dir,
             Arc::clone(disk_probe),
-            self.shared.guard.reserve_bytes(),
+            &self.shared.guard,
             self.shared.channels.clone(),
         );
         *self.partition_thread.lock() = Some(thread.map_err(io_error("start the partitions of", data_dir))?);

@@ -41,7 +41,7 @@ pub(super) enum ReplicaEvent {
     Followed(u64),
     /// Whether the log contains the committed entry that a heartbeat reported.
     Checked(pb::Lead, bool),
-    /// Asks whether the node of a replica is reachable.
+    /// Asks whether a replica is reachable and not paused.
     IsReachable(u64, oneshot::Sender<bool>),
     /// Asks for a snapshot.
     Export(SnapshotAnswer),

@@ -12,6 +12,7 @@ use rookery_proto::rookery::cluster::v1::{FrameItem, ReplicaRecord};
 use tokio::task::JoinSet;
 
 use super::adapters::{CallingReplica, ReplicaEvent, ReplicaMachine, ReplicaSender};
+use super::disk_room::{self, DiskPressure};
 use super::environment::Tree;
 use super::log::{ReplicaLog, SharedLog};
 use super::owner::{PartitionLayout, PartitionOwner, ReplicaSet, node_of};
@@ -27,6 +28,7 @@ pub(super) struct HostContext {
     pub(super) owner: Box<dyn PartitionOwner>,
     pub(super) peers: PartitionPeers,
     pub(super) layout: PartitionLayout,
+    pub(super) disk_pressure: DiskPressure,
     /// The node is about to stop.
     pub(super) is_leaving: bool,
     /// A heartbeat must be sent in this turn, because the interval has passed or leadership has changed.
@@ -84,6 +86,11 @@ impl ReplicaCore {
 
     pub(super) fn applied(&self) -> Option<LogId> {
         self.record.applied.map(convert::log_id)
+    }
+
+    /// Whether a replica of this partition takes no entries for lack of disk space.
+    pub(super) fn is_paused(&self, peers: &PartitionPeers, replica: u64) -> bool {
+        disk_room::is_paused(&self.placed, peers, replica)
     }
 
     pub(super) fn records(&self) -> MachineRecords {

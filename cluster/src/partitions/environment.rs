@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rookery_proto::rookery::cluster::v1::PartitionFrame;
 
-use crate::interface::disk_space::DiskSpace;
+use crate::interface::disk_space::{DiskReserve, DiskSpace};
 
 /// The environment of one node, real or simulated.
 pub trait PartitionEnvironment: Send + Sync + 'static {
@@ -37,6 +37,11 @@ pub trait PartitionEnvironment: Send + Sync + 'static {
 
     /// Free and total disk space, if available.
     fn space(&self) -> Option<DiskSpace>;
+
+    /// The part of `space` that must stay free.
+    fn reserve(&self, space: DiskSpace) -> DiskReserve {
+        DiskReserve::new(space.total_bytes, None, None, 0)
+    }
 
     /// Runs a blocking job in the background.
     fn run(&self, job: Box<dyn FnOnce() + Send>);

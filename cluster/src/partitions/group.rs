@@ -11,6 +11,7 @@ use rookery_proto::rookery::cluster::v1::{self as pb, Empty};
 use super::adapters::{CallingReplica, ReplicaEvent, SnapshotAnswer};
 use super::applied;
 use super::core::{HostContext, ReplicaCore};
+use super::disk_room::ReplicaPause;
 use super::election::ReplicaElection;
 use super::leadership::Leadership;
 use super::owner::node_of;
@@ -29,6 +30,7 @@ pub(super) struct Group {
     pub(super) leadership: Option<Leadership>,
     pub(super) receiver: SnapshotReceiver,
     pub(super) verifier: Verifier,
+    pub(super) pause: ReplicaPause,
     /// Pending snapshot requests, one for each follower that needs a snapshot.
     pub(super) wanted_snapshots: Vec<SnapshotAnswer>,
     election: ReplicaElection,
@@ -52,6 +54,7 @@ impl Group {
             leadership: None,
             receiver: SnapshotReceiver::default(),
             verifier: Verifier::default(),
+            pause: ReplicaPause::default(),
             wanted_snapshots: Vec::new(),
             election: ReplicaElection::new(&core),
             flushed: None,
@@ -135,7 +138,8 @@ impl Group {
                 }
             }
             ReplicaEvent::IsReachable(replica, answer) => {
-                let _ended = answer.send(host.peers.is_reachable(node_of(replica)));
+                let is_paused = self.core.is_paused(&host.peers, replica);
+                let _ended = answer.send(host.peers.is_reachable(node_of(replica)) && !is_paused);
             }
             ReplicaEvent::Export(answer) => self.wanted_snapshots.push(answer),
             ReplicaEvent::Install(record, done) => {
@@ -200,6 +204,7 @@ impl Group {
         let peers = &mut host.peers;
         let now = tokio::time::Instant::now();
         match body {
+            _ if self.pause.ignores(&self.core, &body) => {}
             Body::Append(pb::PartitionAppend { vote, .. }) | Body::Piece(pb::SnapshotPiece { vote, .. })
                 if !self.election.may_follow(&self.core, peers, raft::leader_vote(vote)) =>
             {
@@ -289,6 +294,12 @@ impl Group {
             return;
         }
         self.needed_from = lead.needed_from;
+        if self.pause.is_paused() {
+            if let Some(bytes) = lead.backlog_bytes {
+                self.pause.compare(&self.core, peers, bytes, self.receiver.is_receiving());
+            }
+            return;
+        }
         let is_known = self.confirmed == Some(lead) && self.core.log.vote() == vote;
         if is_known || self.is_checking || self.contradicts(vote, committed.iter()) {
             return;
@@ -308,6 +319,7 @@ impl Group {
 
     pub(super) fn tick(&mut self, host: &mut HostContext) {
         let now = host.peers.now;
+        self.pause.tick(&self.core, host);
         self.election.note_vote(self.core.log.vote(), now);
         // A core that waits for its disk cannot learn that it was deposed.
         let known_term = host.peers.leader(self.core.partition).map_or(0, |leader| leader.term);

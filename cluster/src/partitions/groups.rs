@@ -78,6 +78,8 @@ pub(super) struct Groups {
     exports: Exports,
     verify: VerifyOptions,
     digest_throttle: DigestThrottle,
+    /// The position of the replica whose backlog may be measured in this tick.
+    next_measured: usize,
 }
 
 impl Groups {
@@ -113,6 +115,7 @@ impl Groups {
             exports: Exports::default(),
             verify: options.verify.clone(),
             digest_throttle: DigestThrottle::default(),
+            next_measured: 0,
         }
     }
 
@@ -306,8 +309,8 @@ impl Groups {
         for group in self.groups.values() {
             heartbeat.digests.extend(group.verifier.report(group.core.replica));
             if let Some(leadership) = group.leadership.as_ref().filter(|leadership| leadership.is_announced) {
-                heartbeat.leads.push(leadership.lead(&group.core, &host.peers));
-                heartbeat.behind.extend(Leadership::behind(&group.core));
+                heartbeat.leads.push(leadership.lead(&group.core, &host.peers, group.pause.backlog_bytes()));
+                heartbeat.behind.extend(Leadership::behind(&group.core, &host.peers));
             }
         }
         let ends = self.storage.ends();
@@ -408,10 +411,27 @@ impl Groups {
             wanting[at].begin_snapshots(host)?;
         }
         self.tick_verifiers(host);
+        self.tick_pauses(host)?;
         if self.groups.values().any(|group| group.has_diverged) {
             self.place(host)?;
         }
         Ok(())
+    }
+
+    /// Measures one backlog for the paused replicas, and replaces one outdated replica with an empty one.
+    fn tick_pauses(&mut self, host: &mut HostContext) -> io::Result<()> {
+        self.next_measured = (self.next_measured + 1) % self.groups.len().max(1);
+        if let Some(group) = self.groups.values_mut().nth(self.next_measured) {
+            group.pause.measure(&group.core, host, group.leadership.is_some());
+        }
+        let Some((partition, group)) = self.groups.extract_if(.., |_, it| it.pause.is_outdated).next() else {
+            return Ok(());
+        };
+        tracing::info!(partition, "deleting a paused replica to free the space of its consumed messages");
+        self.storage.log.clear(group.core.replica);
+        group.delete(host);
+        self.checkpoints.is_dirty = true;
+        self.place(host)
     }
 
     fn tick_verifiers(&mut self, host: &mut HostContext) {

@@ -48,7 +48,7 @@ pub(super) struct SubmittedCommands {
 
 pub(super) struct Gauges {
     pending_bytes: [AtomicUsize; PARTITIONS_MAX],
-    /// One bit for each partition with a replica on a full disk.
+    /// One bit for each partition that has no majority of voters with disk space.
     pub(super) full: AtomicU64,
     /// See [`Partitions::disk_room`].
     pub(super) disk_room: [AtomicU64; PARTITIONS_MAX],
@@ -65,7 +65,7 @@ pub enum PartitionLoad {
     Free,
     /// Too many commands are pending.
     Congested,
-    /// The disk of a replica is full.
+    /// No majority of the voters has disk space.
     Full,
 }
 
@@ -86,8 +86,23 @@ pub struct PartitionStatus {
     pub damage: Option<String>,
     /// The reachable nodes that report damaged files.
     pub damaged_nodes: Vec<u64>,
+    /// This node's disk, if the node holds replicas.
+    pub disk: Option<QueueDisk>,
     /// Whether shutdown should wait for pending commands or a leadership transfer.
     pub is_needed: bool,
+}
+
+/// The disk space for one node's replicas.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct QueueDisk {
+    /// The free space, less what a lagging compaction needs.
+    pub available_bytes: u64,
+    /// See [`crate::DiskReserve::queue_bytes`].
+    pub reserve_bytes: u64,
+    /// Whether any replica takes no entries for lack of space.
+    pub has_paused_replicas: bool,
+    /// Whether every partition has a majority with more room, so that this disk limits nothing.
+    pub is_in_minority: bool,
 }
 
 /// A replica that has entries.
@@ -252,7 +267,7 @@ impl Partitions {
         if pending_bytes > PENDING_BYTES_MAX { PartitionLoad::Congested } else { PartitionLoad::Free }
     }
 
-    /// How many more bytes fit on the fullest disk that holds a replica of the partition; `u64::MAX` if unknown.
+    /// How many more bytes fit on the disks of a majority of the partition's voters; `u64::MAX` if unknown.
     #[must_use]
     pub fn disk_room(&self, partition: u16) -> u64 {
         self.gauges.disk_room[usize::from(partition)].load(Ordering::Relaxed)
@@ -262,6 +277,12 @@ impl Partitions {
     #[must_use]
     pub fn status(&self) -> PartitionStatus {
         self.gauges.status.borrow().clone()
+    }
+
+    /// This node's disk, if the node holds replicas. Cheaper than [`Self::status`].
+    #[must_use]
+    pub fn disk(&self) -> Option<QueueDisk> {
+        self.gauges.status.borrow().disk
     }
 
     /// The fsync latency of the shared log, and the time since the host loop last ran. A hanging read blocks the loop.

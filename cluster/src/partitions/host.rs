@@ -25,6 +25,7 @@ use super::applied::LEADER_ORIGIN;
 use super::client::PartitionClient;
 use super::core::HostContext;
 use super::damage::{DamageWatch, own_partitions};
+use super::disk_room::{self, DiskPressure};
 use super::environment::PartitionEnvironment;
 use super::groups::{self, Groups, StorageEvent};
 use super::handle::{HeldReplica, HostCall, PartitionInbox, PartitionStatus};
@@ -34,7 +35,7 @@ use super::peers::{PartitionPeers, item, node_item};
 use super::round::CommitRound;
 use super::storage::OpenedStorage;
 use crate::entries::convert;
-use crate::interface::disk_space::DiskSpace;
+use crate::interface::disk_space::{DiskReserve, DiskSpace};
 use crate::interface::group_commit::CommitDecision;
 use crate::interface::health::SyncLatency;
 
@@ -83,7 +84,7 @@ struct Host {
     /// Each background job holds a clone, so the reference count shows whether any is running.
     jobs: Arc<()>,
     has_served: bool,
-    space: Option<DiskSpace>,
+    space: Option<(DiskSpace, DiskReserve)>,
     started_at: Instant,
     next_tick: Instant,
     ticks: u64,
@@ -105,7 +106,14 @@ pub async fn run(
     let mut host = Host {
         inbox,
         options,
-        context: HostContext { owner, peers, layout, is_leaving: false, is_heartbeat_due: false },
+        context: HostContext {
+            owner,
+            peers,
+            layout,
+            disk_pressure: DiskPressure::None,
+            is_leaving: false,
+            is_heartbeat_due: false,
+        },
         client,
         commands_due: None,
         round: CommitRound::Idle,
@@ -390,11 +398,11 @@ impl Host {
         let now = self.context.peers.now;
         self.next_tick = now + TICK;
         if self.ticks.is_multiple_of(TICKS_PER_HEARTBEAT) {
-            self.space = self.context.peers.environment.space();
+            self.measure_space();
             self.context.is_heartbeat_due = true;
         }
         if self.ticks.is_multiple_of(TICKS_PER_PRUNE) {
-            let disk_bytes = self.space.map_or(u64::MAX, |space| space.total_bytes);
+            let disk_bytes = self.space.map_or(u64::MAX, |(space, _)| space.total_bytes);
             self.with_groups(|groups, context| groups.prune(context, disk_bytes));
             let nodes = self.nodes();
             self.context.peers.retain(|node_id| nodes.contains(&node_id));
@@ -411,6 +419,15 @@ impl Host {
             self.open_if_needed();
         }
         self.publish();
+    }
+
+    fn measure_space(&mut self) {
+        let HostContext { peers, disk_pressure, .. } = &mut self.context;
+        self.space = peers.environment.space().map(|space| (space, peers.environment.reserve(space)));
+        let next = self.space.map(|(space, reserve)| disk_pressure.next(space.free_bytes, reserve));
+        *disk_pressure = next.unwrap_or_default();
+        let reserve_bytes = self.space.map_or(0, |(_, reserve)| reserve.queue_bytes);
+        self.options.metrics.disk_reserve_bytes.store(reserve_bytes, Ordering::Relaxed);
     }
 
     fn open_if_needed(&mut self) {
@@ -447,12 +464,20 @@ impl Host {
                 NodeHeartbeat { knows_held, ..NodeHeartbeat::default() }
             }
         };
-        let is_full = self.space.is_some_and(|it| it.free_bytes < it.full_threshold_bytes());
-        let room_bytes = self.space.map(|it| it.free_bytes.saturating_sub(it.full_threshold_bytes()));
+        let is_full = self.context.disk_pressure >= DiskPressure::Full;
+        let pauses_replicas = self.context.disk_pressure >= DiskPressure::Pausing;
+        let room_bytes =
+            self.space.map(|(space, reserve)| space.free_bytes.saturating_sub(reserve.queue_bytes));
         let is_damaged = self.damage.description().is_some();
         let sync_ms = self.context.peers.own_latency.current().as_millis() as u64;
-        let heartbeat =
-            node_item(Body::Heartbeat(NodeHeartbeat { is_full, room_bytes, is_damaged, sync_ms, ..said }));
+        let heartbeat = node_item(Body::Heartbeat(NodeHeartbeat {
+            is_full,
+            room_bytes,
+            pauses_replicas,
+            is_damaged,
+            sync_ms,
+            ..said
+        }));
         for node_id in self.nodes() {
             self.context.peers.send(node_id, heartbeat.clone());
         }
@@ -461,13 +486,13 @@ impl Host {
     fn publish(&self) {
         let peers = &self.context.peers;
         let mut full = 0;
+        let mut least_room_bytes = u64::MAX;
         let mut leaders = Vec::new();
         for (partition, set) in (0_u16..).zip(&self.context.layout.partitions) {
-            full |=
-                u64::from(set.replicas.iter().any(|replica| peers.is_full(node_of(*replica)))) << partition;
-            let room = set.replicas.iter().filter_map(|replica| peers.disk_room(node_of(*replica))).min();
-            self.inbox.gauges.disk_room[usize::from(partition)]
-                .store(room.unwrap_or(u64::MAX), Ordering::Relaxed);
+            let room = disk_room::of_majority(set, peers);
+            full |= u64::from(!room.accepts_messages) << partition;
+            least_room_bytes = least_room_bytes.min(room.bytes);
+            self.inbox.gauges.disk_room[usize::from(partition)].store(room.bytes, Ordering::Relaxed);
             leaders.push(peers.leader(partition).map(|leader| node_of(leader.replica)));
         }
         self.inbox.gauges.full.store(full, Ordering::Relaxed);
@@ -480,8 +505,18 @@ impl Host {
         let damage = self.damage.description().map(str::to_owned);
         let damaged_nodes =
             peers.heartbeats().filter(|(_, it)| it.is_damaged).map(|(node, _)| node).collect();
-        let status =
-            PartitionStatus { leaders, behind, held, searched, failure, damage, damaged_nodes, is_needed };
+        let disk = self.space.and_then(|space| disk_room::own_disk(&self.context, space, least_room_bytes));
+        let status = PartitionStatus {
+            leaders,
+            behind,
+            held,
+            searched,
+            failure,
+            damage,
+            damaged_nodes,
+            disk,
+            is_needed,
+        };
         self.inbox.gauges.status.send_replace(status);
     }
 }

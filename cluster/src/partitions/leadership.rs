@@ -186,26 +186,36 @@ impl Leadership {
         core.voters().iter().all(|set| heard(set) > set.len() / 2)
     }
 
-    /// The first entry that any replica needs, ignoring unreachable replicas that need a snapshot anyway.
+    /// The first entry that any replica needs, ignoring unreachable and paused replicas that need a snapshot anyway.
     pub(super) fn needed_from(core: &ReplicaCore, peers: &PartitionPeers) -> u64 {
         let begin = core.log.begin();
-        let counts = |(replica, from): &(u64, u64)| *from >= begin || peers.is_reachable(node_of(*replica));
+        let counts = |(replica, from): &(u64, u64)| {
+            *from >= begin || peers.is_reachable(node_of(*replica)) && !core.is_paused(peers, *replica)
+        };
         needed(core).into_iter().filter(counts).map(|(_, from)| from).min().unwrap_or(0)
     }
 
-    pub(super) fn lead(&self, core: &ReplicaCore, peers: &PartitionPeers) -> Lead {
+    pub(super) fn lead(
+        &self,
+        core: &ReplicaCore,
+        peers: &PartitionPeers,
+        backlog_bytes: Option<u64>,
+    ) -> Lead {
         Lead {
             partition: core.partition.into(),
             vote: Some(convert::vote_message(&self.vote)),
             committed: core.record.applied,
             needed_from: Self::needed_from(core, peers),
+            backlog_bytes,
         }
     }
 
-    /// The voters that lack more than the last few entries.
-    pub(super) fn behind(core: &ReplicaCore) -> Vec<u64> {
+    /// The voters that are paused, or lack more than the last few entries.
+    pub(super) fn behind(core: &ReplicaCore, peers: &PartitionPeers) -> Vec<u64> {
         let needed = needed(core);
-        let is_behind = |voter: &u64| *voter != core.replica && !is_current(core, needed.get(voter));
+        let is_behind = |voter: &u64| {
+            *voter != core.replica && (!is_current(core, needed.get(voter)) || core.is_paused(peers, *voter))
+        };
         core.voters().into_iter().flatten().filter(is_behind).collect()
     }
 
@@ -216,6 +226,7 @@ impl Leadership {
             let node_id = node_of(*replica);
             is_current(core, needed.get(replica))
                 && host.peers.is_reachable(node_id)
+                && !core.is_paused(&host.peers, *replica)
                 && host.layout.serving.contains(&node_id)
         };
         core.placed.wanted.iter().copied().filter(is_ready).collect()
@@ -242,8 +253,10 @@ impl Leadership {
         let candidates = Self::transfer_candidates(core, host);
         let is_preferred_ready = !candidates.is_empty() && candidates.first() == core.placed.wanted.first();
         self.preferred_since = is_preferred_ready.then(|| self.preferred_since.unwrap_or(now));
-        let must_transfer =
-            host.is_leaving || host.layout.epoch.is_none() || !core.placed.wanted.contains(&core.replica);
+        let must_transfer = host.is_leaving
+            || host.layout.epoch.is_none()
+            || !core.placed.wanted.contains(&core.replica)
+            || core.is_paused(&host.peers, core.replica);
         // Rebalancing is not worth an election on a slow disk.
         let is_fast = |replica: &u64| host.peers.sync_latency(node_of(*replica)) < SLOW_SYNC;
         let should_transfer = candidates.first().is_some_and(is_fast)

@@ -8,7 +8,7 @@
 //!   [`groups`] holds the replicas with their [`storage`], [`checkpoint`]s, snapshot [`intake`] and [`export`];
 //!   a [`round`] times their log writes;
 //! * one replica: [`group`] combines a Raft [`core`] with [`election`], [`leadership`] and a [`snapshot_receiver`];
-//! * between replicas: [`verify`] compares their digests;
+//! * between replicas: [`verify`] compares their digests, and [`disk_room`] pauses a replica on a full disk;
 //! * disaster recovery: a new group starts from a [`survivor`], which may come from a [`backup`];
 //! * damaged files: the [`scrub`] finds them, [`damage`] chooses between a rebuild and a [`salvage`], and
 //!   [`storage_metrics`] counts;
@@ -27,6 +27,7 @@ mod checkpoint;
 mod client;
 mod core;
 mod damage;
+mod disk_room;
 mod election;
 mod environment;
 mod export;
@@ -58,6 +59,7 @@ mod verify;
 pub use environment::{PartitionEnvironment, SalvageSource, Scan, SegmentFiles, Tree, TreeWrite};
 pub use handle::{
     HeldReplica, PARTITIONS_MAX, PartitionInbox, PartitionLoad, PartitionStatus, Partitions, PendingRequest,
+    QueueDisk,
 };
 pub use host::run;
 pub use options::{PartitionOptions, VerifyMetrics, VerifyOptions};

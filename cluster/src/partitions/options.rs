@@ -16,6 +16,8 @@ pub struct PartitionOptions {
     pub segment_bytes: u64,
     /// A checkpoint begins after this many bytes. Default 32 MiB. A small disk lowers this and the segment size.
     pub checkpoint_bytes: u64,
+    /// Overrides the default of [`crate::DiskReserve::queue_bytes`].
+    pub disk_reserve_bytes: Option<u64>,
     /// The rate limit for incoming snapshots. Default: no limit.
     pub move_bytes_per_second: u64,
     /// See [`crate::NodeOptions::commit_interval`], which a node copies here.
@@ -35,6 +37,7 @@ impl Default for PartitionOptions {
         PartitionOptions {
             segment_bytes: 8 << 20,
             checkpoint_bytes: 32 << 20,
+            disk_reserve_bytes: None,
             move_bytes_per_second: u64::MAX,
             commit_interval: COMMIT_INTERVAL,
             sync_observer: Arc::new(|_| {}),

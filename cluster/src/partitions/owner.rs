@@ -46,6 +46,8 @@ pub struct ReplicaSet {
     pub point: u128,
     /// The target voters. The first founds the partition and is its preferred leader.
     pub wanted: Vec<u64>,
+    /// The voters as the owner has last recorded them. Empty until the partition is founded.
+    pub voters: Vec<u64>,
     /// All replicas that may hold data, at most one per node. Unlisted replicas are deleted.
     pub replicas: Vec<u64>,
     /// Whether the owner has recorded that the partition exists. Commands are accepted only afterwards.
@@ -133,6 +135,11 @@ pub trait PartitionOwner: Send + 'static {
 
     /// Bytes of memory that saving all partitions would free.
     fn unsaved_bytes(&self) -> usize;
+
+    /// The size of the data in an open state machine, in a unit that is the same on all replicas.
+    fn backlog_bytes(&self, _partition: u16) -> Option<u64> {
+        None
+    }
 
     /// Reports a leadership change. A new leader has applied everything that earlier leaders committed. A former leader
     /// must drop its pending requests.

@@ -160,6 +160,11 @@ impl PartitionPeers {
         self.is_reachable(node_id) && self.peers.get(&node_id).is_some_and(|peer| peer.heartbeat.is_full)
     }
 
+    pub(super) fn pauses_replicas(&self, node_id: u64) -> bool {
+        self.peers.get(&node_id).is_some_and(|peer| peer.heartbeat.pauses_replicas)
+            && self.is_reachable(node_id)
+    }
+
     pub(super) fn disk_room(&self, node_id: u64) -> Option<u64> {
         self.peers.get(&node_id).filter(|_| self.is_reachable(node_id))?.heartbeat.room_bytes
     }

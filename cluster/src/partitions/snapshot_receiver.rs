@@ -90,6 +90,11 @@ impl SnapshotReceiver {
         bytes
     }
 
+    /// Whether a part of a snapshot is on disk.
+    pub(super) fn is_receiving(&self) -> bool {
+        self.arriving.as_ref().is_some_and(|it| it.stage == Stage::Receiving)
+    }
+
     pub(super) fn needs_flush(&self) -> bool {
         self.arriving.as_ref().is_some_and(|it| it.stage == Stage::Whole)
     }

@@ -11,7 +11,9 @@ pub struct StorageMetrics {
     pub repairs: AtomicU64,
     /// Bytes that the scrub has verified.
     pub scrubbed_bytes: AtomicU64,
-    /// The size of the tables that the next compaction has to rewrite.
+    /// The free space below which the node has no room for messages.
+    pub disk_reserve_bytes: AtomicU64,
+    /// The disk space that is set aside for merging the flushed tables.
     pub uncompacted_bytes: AtomicU64,
     /// Whether a compaction is waiting for free disk space.
     pub is_compaction_postponed: AtomicBool,

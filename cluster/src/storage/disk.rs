@@ -4,13 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::interface::disk_space::DiskProbe;
-
-/// Default reserve: at most this many bytes.
-const RESERVE_BYTES_MAX: u64 = 64 * 1024 * 1024;
-
-/// Default reserve: at most this share of the file system, in percent.
-const RESERVE_PERCENT: u64 = 5;
+use crate::interface::disk_space::{DiskProbe, DiskReserve};
 
 /// Within this margin above the reserve, free space is measured for every command.
 const NEAR_BYTES: u64 = 16 * 1024 * 1024;
@@ -29,6 +23,8 @@ pub(crate) struct DiskGuard {
     probe: Arc<dyn DiskProbe>,
     path: PathBuf,
     reserve_bytes: u64,
+    /// The size of the newest snapshot. The queues leave as much room for the next one.
+    pub(crate) snapshot_bytes: Arc<AtomicU64>,
     free_bytes: AtomicU64,
     total_bytes: AtomicU64,
 }
@@ -48,11 +44,11 @@ impl DiskGuard {
         reserve_bytes: Option<u64>,
     ) -> std::io::Result<DiskGuard> {
         let space = probe.measure(path)?;
-        let default_reserve = RESERVE_BYTES_MAX.min(space.total_bytes / 100 * RESERVE_PERCENT);
         Ok(DiskGuard {
             probe,
             path: path.to_owned(),
-            reserve_bytes: reserve_bytes.unwrap_or(default_reserve),
+            reserve_bytes: DiskReserve::new(space.total_bytes, reserve_bytes, None, 0).catalog_bytes,
+            snapshot_bytes: Arc::default(),
             free_bytes: AtomicU64::new(space.free_bytes),
             total_bytes: AtomicU64::new(space.total_bytes),
         })

@@ -7292,7 +7292,7 @@ pub struct Usage {
     /// The whole cluster.
     #[prost(message, optional, tag = "1")]
     pub used: ::core::option::Option<ResourceAmounts>,
-    /// `queue_bytes` is an estimate: the current backlog plus the room on the fullest disk.
+    /// `queue_bytes` is an estimate: the current backlog plus the room on a majority of the disks.
     #[prost(message, optional, tag = "2")]
     pub limits: ::core::option::Option<ResourceAmounts>,
     /// The folders, ordered by their largest share of any one resource, descending.

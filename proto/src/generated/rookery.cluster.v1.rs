@@ -2053,6 +2053,9 @@ pub struct NodeHeartbeat {
     /// How many more bytes the disk takes before it is full. Absent if unknown, as from release 0.3.
     #[prost(uint64, optional, tag = "130")]
     pub room_bytes: ::core::option::Option<u64>,
+    /// The sender has so little disk space that its replicas take no entries, unless their partition needs them.
+    #[prost(bool, tag = "131")]
+    pub pauses_replicas: bool,
     /// All partitions that the sender leads.
     #[prost(message, repeated, tag = "2")]
     pub leads: ::prost::alloc::vec::Vec<Lead>,
@@ -2115,6 +2118,9 @@ pub struct Lead {
     /// The first entry that a replica still needs.
     #[prost(uint64, tag = "4")]
     pub needed_from: u64,
+    /// The size of the partition's queues. Present only while a replica is paused.
+    #[prost(uint64, optional, tag = "130")]
+    pub backlog_bytes: ::core::option::Option<u64>,
 }
 impl ::prost::Name for Lead {
     const NAME: &'static str = "Lead";

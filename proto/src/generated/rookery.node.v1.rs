@@ -134,7 +134,7 @@ pub struct NodeUsage {
     /// The backlog in the partitions that the node leads, by the ID of its registry or broker.
     #[prost(map = "string, uint64", tag = "1")]
     pub queue_bytes: ::std::collections::HashMap<::prost::alloc::string::String, u64>,
-    /// How many more bytes fit on the fullest disk with a partition. Absent if unknown.
+    /// How many more bytes a majority can store in each partition. Absent if unknown.
     #[prost(uint64, optional, tag = "2")]
     pub disk_room_bytes: ::core::option::Option<u64>,
     /// Used space on the node's own file system.

@@ -103,7 +103,7 @@ fn of_leaders(metrics: &QueueMetrics) -> [Sample; 6] {
     ]
 }
 
-fn of_storage(metrics: &QueueMetrics) -> [Sample; 4] {
+fn of_storage(metrics: &QueueMetrics) -> [Sample; 5] {
     let storage = &metrics.storage;
     [
         Sample::gauge(
@@ -125,6 +125,11 @@ fn of_storage(metrics: &QueueMetrics) -> [Sample; 4] {
             "queue_compaction_postponed",
             "1 while a compaction is waiting for free disk space",
             storage.is_compaction_postponed.load(Ordering::Relaxed).into(),
+        ),
+        Sample::gauge(
+            "queue_disk_reserve_bytes",
+            "Free space below which this node has no room for queued messages",
+            read(&storage.disk_reserve_bytes),
         ),
     ]
 }

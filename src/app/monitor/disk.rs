@@ -1,16 +1,21 @@
-//! Logs a full disk. The node then rejects changes but keeps serving, so operators might not notice otherwise.
+//! Logs a full disk. The node then rejects changes or stores no messages but keeps serving, so operators might not
+//! notice otherwise.
 
 use std::time::Duration;
 
 use rookery_engine::store::NodeStatus;
+use rookery_engine::store::queues::{QueueDisk, Queues};
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// Log filters name this target, so it does not follow the module path.
 const LOG_TARGET: &str = "rookery::app::disk";
 
 /// Limits the check rate: the status changes with every commit, but the free space rarely does.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The queues' disk space is checked at least this often, because it is not part of the status.
+const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Describes the shortage if the free disk space is below the reserve.
 pub fn shortage(status: &NodeStatus) -> Option<String> {
@@ -23,6 +28,29 @@ fn shortage_of(free: u64, reserve: u64) -> Option<String> {
     })
 }
 
+/// Describes the shortage if the disk has no room for queued messages.
+pub fn queue_shortage(disk: QueueDisk) -> Option<String> {
+    let QueueDisk { available_bytes, reserve_bytes, has_paused_replicas, .. } = disk;
+    (available_bytes < reserve_bytes).then(|| {
+        let consequence = if has_paused_replicas {
+            "this node's replicas are paused"
+        } else {
+            "messages are queued only while a majority of their replicas has room"
+        };
+        format!(
+            "the disk is too full for queues: {} available, {} must stay free (queues.disk_reserve_bytes); {consequence}",
+            mib(available_bytes),
+            mib(reserve_bytes)
+        )
+    })
+}
+
+/// Whether a disk has recovered. That requires 10% more than the reserve, so that a disk at the limit does not flood
+/// the log.
+fn has_recovered(free: u64, reserve: u64) -> bool {
+    free >= reserve.saturating_add(reserve / 10)
+}
+
 fn mib(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
 }
@@ -32,15 +60,14 @@ fn mib(bytes: u64) -> String {
 struct DiskWarning(bool);
 
 impl DiskWarning {
-    /// The message to log, if any: `Err` when the disk becomes full, and `Ok` when it recovers. Recovery requires 10%
-    /// more than the reserve, so that a disk at the limit does not flood the log.
+    /// The message to log, if any: `Err` when the disk becomes full, and `Ok` when it recovers.
     fn next(&mut self, free: u64, reserve: u64) -> Option<Result<String, String>> {
         match shortage_of(free, reserve) {
             Some(shortage) if !self.0 => {
                 self.0 = true;
                 Some(Err(shortage))
             }
-            None if self.0 && free >= reserve.saturating_add(reserve / 10) => {
+            None if self.0 && has_recovered(free, reserve) => {
                 self.0 = false;
                 Some(Ok(format!("the disk has room again: {} free", mib(free))))
             }
@@ -49,21 +76,48 @@ impl DiskWarning {
     }
 }
 
+/// The shortage for queues that has been logged, by whether replicas were paused.
+#[derive(Debug, Default)]
+struct QueueDiskWarning(Option<bool>);
+
+impl QueueDiskWarning {
+    /// As [`DiskWarning::next`]. A shortage is logged a second time when it pauses replicas.
+    fn next(&mut self, disk: QueueDisk) -> Option<Result<String, String>> {
+        match queue_shortage(disk) {
+            Some(shortage) if self.0 < Some(disk.has_paused_replicas) => {
+                self.0 = Some(disk.has_paused_replicas);
+                Some(Err(shortage))
+            }
+            None if self.0.is_some() && has_recovered(disk.available_bytes, disk.reserve_bytes) => {
+                self.0 = None;
+                Some(Ok(format!(
+                    "the disk has room for queues again: {} available",
+                    mib(disk.available_bytes)
+                )))
+            }
+            _ => None,
+        }
+    }
+}
+
 /// Logs when the disk becomes full, and when it recovers. Returns when the storage is closed.
-pub async fn watch(mut status: watch::Receiver<NodeStatus>) {
+pub async fn watch(mut status: watch::Receiver<NodeStatus>, queues: Queues) {
     let mut warning = DiskWarning::default();
+    let mut queue_warning = QueueDiskWarning::default();
     loop {
         let (free, reserve) = {
             let status = status.borrow_and_update();
             (status.disk_free_bytes, status.disk_reserve_bytes)
         };
-        match warning.next(free, reserve) {
-            Some(Err(shortage)) => tracing::error!(target: LOG_TARGET, "{shortage}"),
-            Some(Ok(relief)) => tracing::info!(target: LOG_TARGET, "{relief}"),
-            None => {}
+        let of_queues = queues.disk().and_then(|disk| queue_warning.next(disk));
+        for message in warning.next(free, reserve).into_iter().chain(of_queues) {
+            match message {
+                Err(shortage) => tracing::error!(target: LOG_TARGET, "{shortage}"),
+                Ok(relief) => tracing::info!(target: LOG_TARGET, "{relief}"),
+            }
         }
         sleep(CHECK_INTERVAL).await;
-        if status.changed().await.is_err() {
+        if let Ok(Err(_closed)) = timeout(QUEUE_CHECK_INTERVAL, status.changed()).await {
             return;
         }
     }

@@ -55,7 +55,7 @@ impl NodeMonitor {
         let mut checks = Vec::new();
         let mut add = |kind, message| checks.push((kind, message));
         add(ProblemKind::Fenced, self.fenced());
-        add(ProblemKind::DiskFull, disk::shortage(&status));
+        add(ProblemKind::DiskFull, disk::shortage(&status).or_else(|| disk::queue_shortage(queues.disk()?)));
         add(ProblemKind::StorageFailed, catalog_failure(NodeState::StorageFailed));
         add(ProblemKind::StorageFailed, queue_failure);
         add(ProblemKind::StorageDamaged, damage);

@@ -79,6 +79,9 @@ impl SharingMonitor {
         let status = self.store.status().borrow().clone();
         let storage = &self.environment.queues.metrics().storage;
         let known = |value: u64| Some(value).filter(|it| *it < u64::MAX);
+        // Fair shares follow the disks of a majority, so a fuller disk in the minority reports no use.
+        let is_in_minority = self.environment.queues.disk().is_some_and(|disk| disk.is_in_minority);
+        let if_limiting = |bytes: u64| if is_in_minority { 0 } else { bytes };
         NodeUsage {
             queue_bytes: self
                 .queue_bytes
@@ -87,11 +90,11 @@ impl SharingMonitor {
                 .map(|(id, bytes)| (id.as_str().to_owned(), *bytes))
                 .collect(),
             disk_room_bytes: known(self.environment.queues.disk_room(u64::MAX)),
-            disk_used_bytes: status.disk_total_bytes.saturating_sub(status.disk_free_bytes),
+            disk_used_bytes: if_limiting(status.disk_total_bytes.saturating_sub(status.disk_free_bytes)),
             connections_max: self.environment.spaces.connections_max.get().copied().unwrap_or_default(),
             memory_used_bytes: memory.used_bytes,
             memory_limit_bytes: known(memory.limit_bytes),
-            compaction_bytes: storage.uncompacted_bytes.load(Ordering::Relaxed),
+            compaction_bytes: if_limiting(storage.uncompacted_bytes.load(Ordering::Relaxed)),
         }
     }
 

@@ -57,9 +57,9 @@ pub use planner::replica_hosts;
 pub use recovery::PartitionRecovery;
 pub use replica::ApplyObserver;
 pub use rookery_cluster::{
-    AskError, Barrier, BoxFuture, ClusterEvent, ClusterMember, EffectGuard, Effects, FileOwner, Formats,
-    FoundingVeto, Lease, LeaseState, LinkLoad, LinkSource, Links, MemberRole, MembershipError, NoPeers,
-    NodeState, NodeStatus, PeerOptions, PeerService, ReadError, Recovered, Release, SharedSecret,
+    AskError, Barrier, BoxFuture, ClusterEvent, ClusterMember, DiskReserve, EffectGuard, Effects, FileOwner,
+    Formats, FoundingVeto, Lease, LeaseState, LinkLoad, LinkSource, Links, MemberRole, MembershipError,
+    NoPeers, NodeState, NodeStatus, PeerOptions, PeerService, ReadError, Recovered, Release, SharedSecret,
     SnapshotProgress, Urgency, node_name, now_ns,
 };
 pub use sessions::{ChangedSubscriptions, OpenedSession};

@@ -38,6 +38,8 @@ pub struct StoreOptions {
     pub limits: CatalogLimits,
     /// This node's settings for hosting queue replicas.
     pub storage: StorageSettings,
+    /// The free disk space below which this node has no room for queued messages; `None` computes it.
+    pub queue_reserve_bytes: Option<u64>,
     /// The rate limit for replicas that move to this node.
     pub move_bytes_per_second: u64,
     /// The pause between two comparisons of the replicas of a partition; `None` compares only on request.
@@ -64,6 +66,7 @@ impl StoreOptions {
             node,
             limits,
             storage,
+            queue_reserve_bytes: None,
             move_bytes_per_second: u64::MAX,
             verify_interval: None,
             sync_times,
@@ -77,6 +80,7 @@ pub struct Store {
     pub(super) node: ClusterNode<CatalogReplica>,
     catalog: CatalogHandle,
     queues: Queues,
+    queue_reserve_bytes: Option<u64>,
     move_bytes_per_second: u64,
     verify_interval: Option<Duration>,
     effects: Arc<Effects>,
@@ -126,6 +130,7 @@ pub async fn open(
     let sync_times = options.sync_times;
     Ok(Store {
         queues,
+        queue_reserve_bytes: options.queue_reserve_bytes,
         move_bytes_per_second: options.move_bytes_per_second,
         verify_interval: options.verify_interval,
         node,
@@ -170,6 +175,7 @@ impl Store {
         let (owner, options) = self.queues.owner(directory, signals);
         let mut options = PartitionOptions { move_bytes_per_second: self.move_bytes_per_second, ..options };
         let proposer = self.node.proposer();
+        options.disk_reserve_bytes = self.queue_reserve_bytes;
         options.verify.interval = self.verify_interval;
         options.verify.is_supported = Arc::new(move || proposer.format() >= FORMAT_4);
         Ok(self.node.start_partitions(owner, options)?)

@@ -29,7 +29,7 @@ pub async fn publish_until(writer: &mut Client, topic: &str, wanted: Outcome) ->
 
 /// Fills a disk of 256 MiB and waits until a writer of MQTT 5 is refused; returns how many probes were queued before.
 pub async fn fill(disk: &SmallDisk, writer: &mut Client, topic: &str) -> usize {
-    // Less than 15 % is free, and more than the reserve of the catalog.
+    // Less than the reserve of the queues is free, and more than that of the catalog.
     disk.fill(28 << 20);
     publish_until(writer, topic, Outcome::Refused(QUOTA_EXCEEDED)).await
 }

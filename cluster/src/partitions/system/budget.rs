@@ -1,7 +1,8 @@
 //! How much disk space compactions may use.
 //!
-//! A node refuses new messages below 15 % or 4 GiB of free space. Checkpoints and tables are sized so that a regular
-//! compaction fits between that threshold and the catalog's reserve. A compaction that nears the reserve is aborted.
+//! A node has no room for new messages once its free space is below its [`DiskReserve`]. Checkpoints and tables are
+//! sized so that a regular compaction fits between that threshold and the catalog's reserve. A compaction that nears
+//! the catalog's reserve is aborted.
 
 use std::io;
 use std::panic::RefUnwindSafe;
@@ -12,15 +13,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
 use parking_lot::Mutex;
 
-use crate::interface::disk_space::{DiskProbe, DiskSpace};
+use crate::interface::disk_space::{
+    DiskProbe, DiskReserve, DiskSpace, TABLE_BYTES_MAX, TABLES_PER_CHECKPOINT,
+};
 use crate::partitions::storage_metrics::StorageMetrics;
 
-/// A table is fsynced in one piece, and fsyncs of the log wait for the disk meanwhile.
-const TABLE_BYTES_MAX: u64 = 16 << 20;
-const TABLE_BYTES_MIN: u64 = 1 << 20;
-/// Tables are smaller on a disk that would hold fewer than this many.
-const TABLES_PER_DISK_MIN: u64 = 256;
-const TABLES_PER_CHECKPOINT: u64 = 2;
 /// A compaction measures the free space each time it has written this much. A smaller compaction always runs, so that
 /// a full disk gets its space back after a purge.
 pub(super) const UNCHECKED_BYTES: u64 = 512 * 1024;
@@ -36,6 +33,10 @@ pub(super) struct SpaceBudget {
     path: PathBuf,
     probe: Arc<dyn DiskProbe>,
     reserve_bytes: u64,
+    /// The configured reserve of the queues.
+    queue_reserve_bytes: Option<u64>,
+    /// The size of the catalog's newest snapshot.
+    snapshot_bytes: Arc<AtomicU64>,
     output: Arc<CompactionOutput>,
     pub(super) metrics: Arc<StorageMetrics>,
 }
@@ -68,7 +69,33 @@ impl SpaceBudget {
         reserve_bytes: u64,
         metrics: Arc<StorageMetrics>,
     ) -> SpaceBudget {
-        SpaceBudget { path: path.to_owned(), probe, reserve_bytes, output: Arc::default(), metrics }
+        SpaceBudget {
+            path: path.to_owned(),
+            probe,
+            reserve_bytes,
+            queue_reserve_bytes: None,
+            snapshot_bytes: Arc::default(),
+            output: Arc::default(),
+            metrics,
+        }
+    }
+
+    pub(super) fn with_queue_reserve(
+        self,
+        configured: Option<u64>,
+        snapshot_bytes: Arc<AtomicU64>,
+    ) -> SpaceBudget {
+        SpaceBudget { queue_reserve_bytes: configured, snapshot_bytes, ..self }
+    }
+
+    pub(super) fn reserve(&self, space: DiskSpace) -> DiskReserve {
+        let snapshot_bytes = self.snapshot_bytes.load(Ordering::Relaxed);
+        DiskReserve::new(
+            space.total_bytes,
+            Some(self.reserve_bytes),
+            self.queue_reserve_bytes,
+            snapshot_bytes,
+        )
     }
 
     fn measure(&self) -> Option<DiskSpace> {
@@ -91,7 +118,7 @@ impl SpaceBudget {
     /// The space below the full threshold that compaction may use. Counting more output than this as free would let
     /// messages into the catalog's reserve while a compaction hangs.
     fn headroom_bytes(&self, space: DiskSpace) -> u64 {
-        self.room_in(DiskSpace { free_bytes: space.full_threshold_bytes(), ..space })
+        self.room_in(DiskSpace { free_bytes: self.reserve(space).queue_bytes, ..space })
     }
 
     fn uncompacted_bytes(&self) -> u64 {
@@ -119,7 +146,7 @@ impl SpaceBudget {
 
     /// The target size of a table.
     pub(super) fn table_bytes(&self) -> u64 {
-        self.measure().map_or(TABLE_BYTES_MAX, table_bytes_for)
+        self.measure().map_or(TABLE_BYTES_MAX, |space| self.reserve(space).table_bytes)
     }
 
     /// The largest checkpoint that suits this disk.
@@ -133,7 +160,7 @@ impl SpaceBudget {
     }
 
     fn room_in(&self, space: DiskSpace) -> u64 {
-        let checkpoint_bytes = TABLES_PER_CHECKPOINT * table_bytes_for(space);
+        let checkpoint_bytes = TABLES_PER_CHECKPOINT * self.reserve(space).table_bytes;
         space.free_bytes.saturating_sub(self.reserve_bytes).saturating_sub(checkpoint_bytes)
     }
 
@@ -141,10 +168,6 @@ impl SpaceBudget {
     pub(super) fn space_check(&self) -> SpaceCheck {
         SpaceCheck { budget: self.clone(), unchecked_bytes: 0 }
     }
-}
-
-fn table_bytes_for(space: DiskSpace) -> u64 {
-    (space.total_bytes / TABLES_PER_DISK_MIN).clamp(TABLE_BYTES_MIN, TABLE_BYTES_MAX)
 }
 
 impl Factory for SpaceBudget {

@@ -25,8 +25,9 @@ use super::handle::PartitionInbox;
 use super::host;
 use super::options::PartitionOptions;
 use super::owner::PartitionOwner;
-use crate::interface::disk_space::{DiskProbe, DiskSpace, StatvfsProbe};
+use crate::interface::disk_space::{DiskProbe, DiskReserve, DiskSpace, StatvfsProbe};
 use crate::interface::system_clock::time_of_day_ms;
+use crate::storage::disk::DiskGuard;
 use crate::transport::Channels;
 
 /// How long a stop waits for a flush or compaction. Interrupting one is as safe as a crash.
@@ -40,17 +41,18 @@ struct System {
 }
 
 /// Starts the thread of a node's partitions, whose files are in `queues` below `data_dir`. Compactions leave
-/// `reserve_bytes` to the catalog.
+/// the reserve of `guard` to the catalog.
 pub(crate) fn start(
     inbox: PartitionInbox,
     owner: Box<dyn PartitionOwner>,
     mut options: PartitionOptions,
     data_dir: &Path,
     disk_probe: Arc<dyn DiskProbe>,
-    reserve_bytes: u64,
+    guard: &DiskGuard,
     channels: Channels,
 ) -> io::Result<JoinHandle<()>> {
-    let budget = SpaceBudget::new(data_dir, disk_probe, reserve_bytes, Arc::clone(&options.metrics));
+    let budget = SpaceBudget::new(data_dir, disk_probe, guard.reserve_bytes(), Arc::clone(&options.metrics))
+        .with_queue_reserve(options.disk_reserve_bytes, Arc::clone(&guard.snapshot_bytes));
     options.checkpoint_bytes = options.checkpoint_bytes.min(budget.checkpoint_bytes());
     options.segment_bytes = options.segment_bytes.min(budget.table_bytes());
     let files = QueueFiles { data_dir: data_dir.to_owned(), budget };
@@ -90,6 +92,10 @@ impl PartitionEnvironment for System {
 
     fn space(&self) -> Option<DiskSpace> {
         self.files.budget.space_for_messages()
+    }
+
+    fn reserve(&self, space: DiskSpace) -> DiskReserve {
+        self.files.budget.reserve(space)
     }
 
     fn run(&self, job: Box<dyn FnOnce() + Send>) {

@@ -42,8 +42,6 @@ pub(crate) struct SnapshotStore {
 #[derive(Default)]
 struct State {
     current: Option<(SnapshotMeta, SnapshotFile)>,
-    /// The size of the file in `current`.
-    current_bytes: u64,
     last_serial: u64,
 }
 
@@ -76,7 +74,8 @@ impl SnapshotStore {
         let invalid = |rule: String| ClusterStartError::SnapshotInvalid { path: path.clone(), rule };
         let verified = store.verify(&path).map_err(invalid)?;
         let meta = meta(&verified.header).map_err(|error| invalid(error.to_string()))?;
-        store.state.lock().current_bytes = std::fs::metadata(&path).map_err(io_error("read", &path))?.len();
+        let bytes = std::fs::metadata(&path).map_err(io_error("read", &path))?.len();
+        store.guard.snapshot_bytes.store(bytes, Ordering::Relaxed);
         store.state.lock().current = Some((meta, SnapshotFile { path: path.clone() }));
         Ok((store, Some(verified)))
     }
@@ -106,7 +105,7 @@ impl SnapshotStore {
             cluster_id: cluster_id.to_owned(),
             node_id,
             guard,
-            state: Mutex::new(State { last_serial, ..State::default() }),
+            state: Mutex::new(State { current: None, last_serial }),
             attempts: watch::channel(Attempts::default()).0,
             closing: AtomicBool::new(false),
             closed: RwLock::new(false),
@@ -137,7 +136,7 @@ impl SnapshotStore {
 
     /// The size of the newest snapshot; 0 if there is none.
     pub(crate) fn current_bytes(&self) -> u64 {
-        self.state.lock().current_bytes
+        self.guard.snapshot_bytes.load(Ordering::Relaxed)
     }
 
     /// The file of the newest snapshot.
@@ -219,7 +218,7 @@ impl SnapshotStore {
         let mut state = self.state.lock();
         if state.current.as_ref().is_none_or(|(current, _)| current.last_log_id <= meta.last_log_id) {
             state.current = Some((meta.clone(), file.clone()));
-            state.current_bytes = bytes;
+            self.guard.snapshot_bytes.store(bytes, Ordering::Relaxed);
         }
         drop(state);
         self.prune();

@@ -160,7 +160,7 @@ groups:
           summary: "{{ $value }} partitions lost a majority of their replicas, and possibly messages"
           action: "rookery cluster status says what was lost. Clear the report with rookery partition acknowledge-loss."
       - alert: RookeryStorageUnhealthy
-        expr: rookery_node_problems{kind=~"disk_stalled|storage_failed|storage_damaged|replica_diverged"} > 0
+        expr: rookery_node_problems{kind=~"disk_full|disk_stalled|storage_failed|storage_damaged|replica_diverged"} > 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -192,15 +192,15 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} partitions refuse new messages for lack of disk space"
-          action: "Enlarge the volumes, or let the largest queues of rookery queue list drain, or purge them."
+          summary: "{{ $value }} partitions refuse new messages, because no majority of their replicas has disk space"
+          action: "rookery cluster status names the nodes. Enlarge their volumes, or drain or purge the largest queues of rookery queue list."
       - alert: RookeryQueueDiskFillsUp
         expr: rookery_disk_free_bytes < 0.3 * rookery_disk_size_bytes and rookery_partitions > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "the disk of {{ $labels.instance }} is more than 70 % full"
-          action: "Enlarge the volume before queues refuse messages. rookery queue list shows what waits."
+          action: "Enlarge the volume before the node has no room for its replicas. rookery queue list shows the largest queues."
       - alert: RookeryQueuesNeedMoreNodes
         # Even the best node is slow, or short of space. A single bad node has its own alerts.
         expr: >-

@@ -39,7 +39,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use rookery_cluster::Urgency;
 use rookery_cluster::partitions::backup::BackupPiece;
-pub use rookery_cluster::partitions::{PartitionLoad, PendingRequest};
+pub use rookery_cluster::partitions::{PartitionLoad, PendingRequest, QueueDisk};
 use rookery_cluster::partitions::{PartitionOptions, PartitionOwner, PartitionStatus, Partitions};
 use tokio::sync::oneshot;
 
@@ -151,7 +151,7 @@ impl Queues {
         allowance.load(|| self.partitions.disk_room(partition)).max(self.load(partition))
     }
 
-    /// How many more bytes fit on the fullest disk of the partitions in this bit set; `u64::MAX` if unknown.
+    /// How many more bytes a majority can store in each partition of this bit set; `u64::MAX` if unknown.
     pub fn disk_room(&self, partitions: u64) -> u64 {
         each_partition(partitions)
             .map(|partition| self.partitions.disk_room(partition))
@@ -346,6 +346,11 @@ impl Queues {
             is_full: self.load(partition) == PartitionLoad::Full,
         };
         (0..).zip(self.partitions.status().leaders).map(view).collect()
+    }
+
+    /// The disk space for this node's replicas; `None` if the node holds none.
+    pub fn disk(&self) -> Option<QueueDisk> {
+        self.partitions.disk()
     }
 
     /// Why the replicas of this node do not run.

@@ -287,6 +287,7 @@ impl PartitionOwner for QueueOwner {
         let set = |placement: &Placement| ReplicaSet {
             point: placement.version.entry(),
             wanted: placement.wanted.clone(),
+            voters: placement.voters.clone(),
             replicas: placement.replicas.clone(),
             is_founded: placement.is_founded(),
             is_settled: placement.is_settled,
@@ -365,6 +366,11 @@ impl PartitionOwner for QueueOwner {
 
     fn unsaved_bytes(&self) -> usize {
         self.replicas.values().map(|replica| replica.saved.machine.unsaved_bytes()).sum()
+    }
+
+    fn backlog_bytes(&self, partition: u16) -> Option<u64> {
+        let queues = self.replicas.get(&partition)?.saved.machine.queues();
+        Some(queues.map(|(_, queue)| queue.state.bytes()).sum())
     }
 
     fn set_leads(&mut self, partition: u16, leads: bool) {

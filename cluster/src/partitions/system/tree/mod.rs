@@ -122,9 +122,10 @@ impl LsmTree {
         self.tree.get_version_history_lock().maintenance(&self.path, watermark)
     }
 
+    /// The fixed reserve covers a regular compaction, but flushed tables pile up while compaction lags. Merging them
+    /// takes their size again, and at most as much for the next level, which the library otherwise compacts first.
     fn next_compaction_bytes(&self) -> u64 {
-        let sizes: Vec<u64> = self.tree.current_version().iter_levels().map(|level| level.size()).collect();
-        levels::next_compaction_bytes(&sizes, self.budget.table_bytes())
+        2 * self.tree.current_version().iter_levels().next().map_or(0, |flushed| flushed.size())
     }
 
     fn can_add_run(&self) -> bool {

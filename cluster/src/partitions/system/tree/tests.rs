@@ -436,8 +436,8 @@ fn messages_get_no_space_from_the_reserve_during_a_compaction() {
     let directory = tempfile::tempdir().unwrap();
     drop(write_last_level(directory.path(), 8));
     let disk = TestDisk::new(32 * MIB);
-    let full_bytes = disk.measure(directory.path()).unwrap().full_threshold_bytes();
     let (tree, samples) = sample_compaction(directory.path(), &disk, 8 * MIB);
+    let full_bytes = tree.budget.reserve(disk.measure(directory.path()).unwrap()).queue_bytes;
     let least_left = samples.iter().map(|it| it.on_disk - (it.for_messages - full_bytes)).min();
     assert_eq!(least_left, Some(RESERVE_BYTES + tree.budget.checkpoint_bytes()));
 }

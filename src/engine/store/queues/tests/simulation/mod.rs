@@ -15,6 +15,7 @@ mod connection;
 mod consumer;
 mod digests;
 mod faults;
+mod full_disk;
 mod group_commit;
 mod liveness;
 mod meter;

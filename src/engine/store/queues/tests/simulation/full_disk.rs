@@ -1,0 +1,105 @@
+//! Disks without room: one harms no more than a dead node, and a majority refuses messages but lets queues drain.
+
+use std::sync::Arc;
+
+use rookery_cluster::partitions::{PartitionLoad, PartitionStatus, node_of};
+
+use super::clients::{Clients, PARTITIONS};
+use super::connection::Applied;
+use super::world::World;
+use super::{digests, place_on, until};
+use crate::domain::queue::command::{QueueBatch, QueueCommand};
+use crate::domain::queue::{QueueAddress, QueuedMessage};
+use crate::mqtt::qos::QoS;
+
+/// A node that holds no replica.
+const OBSERVER: u32 = 5;
+const PAYLOAD_BYTES: usize = 40_000;
+
+async fn three_replicas() -> (World, Clients) {
+    let mut world = World::new(0, None);
+    let clients = Clients::new(&mut world);
+    place_on(&mut world, [1, 2, 3]).await;
+    until(&mut world, |world| leads(world, 3)).await;
+    (world, clients)
+}
+
+fn set_full(world: &mut World, id: u32, is_full: bool) {
+    world.node(id).process.as_ref().unwrap().port.lock().is_full = is_full;
+}
+
+fn status(world: &World, id: u32) -> PartitionStatus {
+    world.nodes[&id].process.as_ref().unwrap().partitions.status()
+}
+
+fn leads(world: &World, id: u32) -> bool {
+    status(world, OBSERVER).leaders.contains(&Some(id.into()))
+}
+
+fn all_have_load(world: &World, load: PartitionLoad) -> bool {
+    let (process, _) = world.serving(OBSERVER).unwrap();
+    (0..PARTITIONS).all(|partition| process.queues.load(partition) == load)
+}
+
+fn disk_bytes(world: &World, id: u32) -> usize {
+    let (log, tree) = world.nodes[&id].disk.bytes();
+    log + tree
+}
+
+/// Appends a message to the first session's queue, and waits until it is committed.
+async fn append(world: &mut World, payload_bytes: usize) {
+    let session = world.catalog.all_persistent_sessions().next().unwrap().id;
+    let QueueAddress { partition, queue } = QueueAddress::of(session).unwrap();
+    let payload = vec![1; payload_bytes].into();
+    let message = QueuedMessage::new(world.now(), "t".into(), QoS::AtLeastOnce, "".into(), payload);
+    let commands = vec![QueueCommand::Append(vec![queue], Arc::new(message))];
+    let (process, epoch) = world.serving(OBSERVER).unwrap();
+    let batch = QueueBatch { stamp: world.catalog.stamp(), commands };
+    let applied = Applied::submit(&process.queues, partition, epoch, &batch);
+    until(world, |_| applied.is_done()).await;
+}
+
+/// One full disk of three made every partition refuse messages, although they were accepted once that node was dead.
+#[tokio::test(start_paused = true)]
+async fn a_node_without_room_falls_behind_and_catches_up_later() {
+    let (mut world, _clients) = three_replicas().await;
+    set_full(&mut world, 3, true);
+    until(&mut world, |world| !leads(world, 3) && !status(world, OBSERVER).leaders.contains(&None)).await;
+    assert!(all_have_load(&world, PartitionLoad::Free));
+    assert!(world.serving(OBSERVER).unwrap().0.queues.disk_room(u64::MAX) > 0, "fair shares have room");
+    let disks =
+        [1, 3].map(|id| status(&world, id).disk.map(|it| (it.has_paused_replicas, it.is_in_minority)));
+    assert_eq!(disks, [Some((false, false)), Some((true, true))]);
+
+    let before = disk_bytes(&world, 3);
+    for _ in 0..5 {
+        append(&mut world, PAYLOAD_BYTES).await;
+    }
+    assert!(disk_bytes(&world, 3) < before + PAYLOAD_BYTES, "{}", world.describe());
+    assert!(status(&world, OBSERVER).behind.iter().any(|replica| node_of(*replica) == 3));
+
+    set_full(&mut world, 3, false);
+    until(&mut world, |world| leads(world, 3) && status(world, OBSERVER).behind.is_empty()).await;
+    assert!(digests::are_equal(&mut world).await);
+}
+
+/// Acknowledgements are entries too, so a replica that the majority needs must take entries even without room.
+#[tokio::test(start_paused = true)]
+async fn without_a_majority_with_room_messages_are_refused_and_commands_still_commit() {
+    for is_second_dead in [false, true] {
+        let (mut world, _clients) = three_replicas().await;
+        set_full(&mut world, 3, true);
+        until(&mut world, |world| !leads(world, 3)).await;
+        append(&mut world, 10).await;
+        if is_second_dead {
+            world.crash(2);
+        } else {
+            set_full(&mut world, 2, true);
+        }
+        until(&mut world, |world| all_have_load(world, PartitionLoad::Full)).await;
+        append(&mut world, 10).await;
+
+        set_full(&mut world, 3, false);
+        until(&mut world, |world| all_have_load(world, PartitionLoad::Free)).await;
+    }
+}
