@@ -12,6 +12,11 @@ pub const ALL_STORAGE: &str = "/raft/";
 const CATALOG_LOG: &str = "/raft/log";
 const QUEUES: &str = "/raft/queues";
 
+/// The size of a node's own file system. A node on such a disk pauses its replicas below 49 MiB of free space, and its
+/// catalog refuses changes below 25 MiB.
+pub const DISK_MEBIBYTES: u32 = 512;
+const CROWDED_FREE_BYTES: u64 = 44 << 20;
+
 /// Longer than any default expiry.
 pub const YEAR_S: i64 = 365 * 24 * 3600;
 
@@ -20,6 +25,8 @@ pub const YEAR_S: i64 = 365 * 24 * 3600;
 pub enum Sickness {
     /// Its disk is slow, hangs or fails.
     Disk(DiskFault),
+    /// Other files fill its disk. The node must have a file system of [`DISK_MEBIBYTES`].
+    CrowdedDisk,
     /// Its time of day steps by this many seconds.
     Clock(i64),
     /// It crashes, and restarts with a damaged file in this directory of its queues.
@@ -71,7 +78,7 @@ impl Sickness {
         for damage in [Damage::Truncated, Damage::BitFlipped, Damage::Deleted] {
             all.extend(["log", "state/tables"].map(|directory| Self::Damaged(damage, directory)));
         }
-        all.extend([Self::BrokenLink, Self::OneWayLink, Self::Mute, Self::Deaf]);
+        all.extend([Self::BrokenLink, Self::OneWayLink, Self::Mute, Self::Deaf, Self::CrowdedDisk]);
         all
     }
 
@@ -82,6 +89,11 @@ impl Sickness {
         let others = (0..cluster.size()).filter(|other| *other != node);
         match self {
             Self::Disk(fault) => cluster.machine(node).break_disk(fault),
+            Self::CrowdedDisk => {
+                cluster
+                    .with_disk(node, |disk| disk.leave_free(CROWDED_FREE_BYTES))
+                    .expect("the node has its own disk");
+            }
             Self::Clock(seconds) => cluster.machine(node).set_clock_offset(seconds),
             Self::Damaged(damage, directory) => damage.inflict(cluster, node, directory),
             Self::BrokenLink => network.cut_both(node, next),

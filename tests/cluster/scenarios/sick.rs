@@ -12,7 +12,7 @@ use std::{
 
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 use rookery_harness::{
-    cluster::{Cluster, Options, name, network::Way},
+    cluster::{Cluster, Options, disk::SmallDisk, name, network::Way},
     machine::{DiskFault, Effect, Operation},
     runtime::{WAIT, let_time_pass, run},
 };
@@ -25,7 +25,7 @@ use super::{
 };
 use crate::{
     history::What,
-    nemesis::sickness::{ALL_STORAGE, Sickness, YEAR_S},
+    nemesis::sickness::{ALL_STORAGE, DISK_MEBIBYTES, Sickness, YEAR_S},
     workload::{Workload, probe::Probe},
 };
 
@@ -34,7 +34,8 @@ const FAULT_DURATION: Duration = Duration::from_secs(20);
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The faults of the default run. They hit the catalog's leader.
-const BASIC_FAULTS: [Sickness; 3] = [
+const BASIC_FAULTS: &[Sickness] = &[
+    Sickness::CrowdedDisk,
     Sickness::Clock(YEAR_S),
     Sickness::Disk(DiskFault { operation: Operation::Fsync, effect: Effect::Hangs, path: ALL_STORAGE }),
     Sickness::BrokenLink,
@@ -44,19 +45,23 @@ const BASIC_FAULTS: [Sickness; 3] = [
 fn one_sick_node_harms_nothing_else() {
     let nodes = usize::try_from(variable("ROOKERY_CLUSTER_NODES", 3)).expect("a small number");
     let total = Duration::from_secs(variable("ROOKERY_CLUSTER_SECONDS", 0));
-    let options = Options { learners: nodes.saturating_sub(3), ..Options::three(Way::of_nature()) };
+    let disk_mebibytes = SmallDisk::mount(1).map(|_| DISK_MEBIBYTES);
+    let is_possible = |sickness: &Sickness| disk_mebibytes.is_some() || *sickness != Sickness::CrowdedDisk;
+    let options =
+        Options { learners: nodes.saturating_sub(3), disk_mebibytes, ..Options::three(Way::of_nature()) };
     on_own_nodes(options, |cluster| {
         let seed = seed();
         let probe = run(Probe::create(cluster));
         let workload = run(Workload::start(Arc::clone(cluster), seed));
         wait_until_recovered(cluster);
         if total.is_zero() {
-            for sickness in BASIC_FAULTS {
+            for sickness in BASIC_FAULTS.iter().copied().filter(is_possible) {
                 endure(&workload, &probe, sickness, cluster.leader(0));
             }
         }
         let mut random = StdRng::seed_from_u64(seed);
         let mut faults = Sickness::all();
+        faults.retain(is_possible);
         faults.shuffle(&mut random);
         let started = Instant::now();
         for &sickness in faults.iter().cycle().take_while(|_| started.elapsed() < total) {
@@ -110,6 +115,7 @@ fn expect_truthful_status(cluster: &Cluster, sickness: Sickness, affected: &[usi
         Sickness::Disk(DiskFault { operation: Operation::Read, .. }) | Sickness::Damaged(..) => return,
         Sickness::Disk(DiskFault { effect: Effect::Slow(_), .. }) => (&["disk"], false),
         Sickness::Disk(_) => (&["disk", "storage"], true),
+        Sickness::CrowdedDisk => (&["disk_full"], true),
         Sickness::Clock(_) => (&["clock"], false),
         Sickness::BrokenLink | Sickness::OneWayLink | Sickness::Mute | Sickness::Deaf => {
             (&["unreachable"], true)

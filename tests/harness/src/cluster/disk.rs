@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File},
-    io::Write,
+    io::{self, Read as _, Write},
     path::{Path, PathBuf},
     process::Command,
 };
@@ -44,6 +44,16 @@ impl SmallDisk {
         }
         let bytes = file.metadata().expect("it has a size").len();
         file.set_len(bytes.saturating_sub(left)).expect("it can be made shorter");
+    }
+
+    /// As [`Self::fill`], but does not take the last free byte on the way.
+    pub fn leave_free(&self, left: u64) {
+        let df = Command::new("df").args(["--output=avail", "-B1"]).arg(&self.0).output().expect("df runs");
+        let free =
+            String::from_utf8_lossy(&df.stdout).split_whitespace().last().and_then(|it| it.parse().ok());
+        let bytes = u64::saturating_sub(free.expect("df prints the free space"), left);
+        let mut file = File::create(self.0.join(FILLER)).expect("a file can be created");
+        io::copy(&mut io::repeat(0).take(bytes), &mut file).expect("the space is free");
     }
 
     /// Deletes the filler file.
