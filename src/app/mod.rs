@@ -6,7 +6,8 @@
 //!
 //! Reading order, following a node's life cycle:
 //! * Startup: [`setup`] prepares files and runtimes, [`trust`] fetches the cluster's CA and token, [`parts`] bundles
-//!   the components, [`time_sync`] obtains the cluster time, and [`listeners`] opens the ports.
+//!   the components, [`time_sync`] obtains the cluster time, the [`pause_recorder`] records downtime, and
+//!   [`listeners`] opens the ports.
 //! * Serving: [`backends`] implements the API. [`questions`] sends requests to peers, and [`answers`] handles them.
 //! * Monitoring: [`monitor`], [`metrics`] and the [`history`] behind the console's charts.
 //! * Reloading, draining and shutdown: [`lifecycle`].
@@ -19,6 +20,7 @@ mod listeners;
 mod metrics;
 mod monitor;
 mod parts;
+mod pause_recorder;
 mod questions;
 mod setup;
 mod time_sync;
@@ -209,6 +211,7 @@ pub async fn start(
     let node = (&store, &environment, &drain);
     let conditions = answer_questions(&peers, release, node, token, audit_log, config)?;
     watch(&service, &store, &environment, &conditions, config, origin);
+    conditions.time.until_ready().await;
 
     let parts = parts::ListenerParts {
         environment: &environment,
@@ -331,7 +334,7 @@ fn answer_questions(
             Arc::clone(environment),
             config.node.memory_bytes_max,
         )),
-        time: Arc::new(TimeSync::new(Arc::clone(store), &config.node.data_dir)),
+        time: Arc::new(TimeSync::new(Arc::clone(store), &config.node.data_dir, release.formats.newest())),
         drain: Arc::clone(drain),
         rebalancer: Arc::new(rebalancer),
         replicas,

@@ -4,6 +4,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -12,18 +13,23 @@ use rookery_engine::clock;
 use rookery_engine::domain::cluster_time::{
     BootTime, ClockPoll, ClockReading, ClusterTime, OFFSET_MAX_MS, describe_offset,
 };
+use rookery_engine::domain::running_time::Pause;
+use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::store::clock_file::SavedClock;
 use rookery_engine::store::{MemberRole, Store};
 use rookery_proto::rookery::node::v1::{AskClock, NodeClock, answer, question};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
+use super::pause_recorder::PauseRecorder;
 use super::questions::ask_node;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The interval until the time is known. The node serves no clients meanwhile.
+/// The interval until the time and any downtime are known. The node serves no clients meanwhile.
 const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
+/// A limit for [`TimeSync::until_ready`], in case the disk hangs.
+const START_WAIT: Duration = Duration::from_secs(10);
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
 enum VoterClock {
@@ -38,32 +44,67 @@ pub struct TimeSync {
     store: Arc<Store>,
     data_dir: PathBuf,
     saved_ns: i64,
+    newest_format: u32,
+    /// See [`PauseRecorder::served_at`].
+    served_ns: AtomicI64,
+    has_polled: watch::Sender<bool>,
     save_now: Notify,
 }
 
 impl TimeSync {
-    /// Loads the last saved cluster time from the data directory.
-    pub fn new(store: Arc<Store>, data_dir: &Path) -> Self {
+    /// Loads the last saved cluster time from the data directory. `newest_format` is the newest that the node may write.
+    pub fn new(store: Arc<Store>, data_dir: &Path, newest_format: u32) -> Self {
         let saved_ns = SavedClock::read(data_dir).map_or(0, |saved| saved.cluster_ns);
-        Self { store, data_dir: data_dir.to_owned(), saved_ns, save_now: Notify::new() }
+        Self {
+            store,
+            data_dir: data_dir.to_owned(),
+            saved_ns,
+            newest_format,
+            served_ns: AtomicI64::new(saved_ns),
+            has_polled: watch::Sender::new(false),
+            save_now: Notify::new(),
+        }
     }
 
     /// This node's clocks.
     pub fn read(&self) -> NodeClock {
-        NodeClock { system_ns: clock::system_ns(), cluster_ns: clock::cluster_ns(), saved_ns: self.saved_ns }
+        NodeClock {
+            system_ns: clock::system_ns(),
+            cluster_ns: clock::cluster_ns(),
+            saved_ns: self.saved_ns,
+            served_ns: Some(self.served_ns.load(Ordering::Relaxed)),
+        }
+    }
+
+    /// Waits until the listeners may open. A single node has its lease from the start, so the lease cannot keep clients
+    /// out until the time is known and the downtime is recorded.
+    pub async fn until_ready(&self) {
+        if self.store.lease().is_valid() {
+            let mut has_polled = self.has_polled.subscribe();
+            let _is_late = timeout(START_WAIT, has_polled.wait_for(|it| *it)).await.is_err();
+        }
     }
 
     /// Learns the cluster time, lets the node serve, and keeps correcting the time for as long as the node runs.
     pub async fn run(self: Arc<Self>) {
         let mut time = ClusterTime::default();
+        let mut pauses = PauseRecorder::new(Arc::clone(&self.store), self.newest_format, date(self.saved_ns));
         let mut was_off = false;
         loop {
             let poll = self.poll().await;
-            let Some(boot_time_ns) = poll.and_then(|poll| time.update(&poll, clock::uptime_ns())) else {
+            let update = poll.and_then(|poll| Some((time.update(&poll, clock::uptime_ns())?, poll)));
+            let Some((boot_time_ns, poll)) = update else {
                 sleep(FIRST_POLL_INTERVAL).await;
                 continue;
             };
-            self.adopt(boot_time_ns);
+            let was_resuming = pauses.is_resuming();
+            let has_stepped = adopt(boot_time_ns, &mut pauses).await;
+            pauses.after_poll(&poll).await;
+            self.served_ns.store(pauses.served_at().nanoseconds.cast_signed(), Ordering::Relaxed);
+            self.has_polled.send_replace(true);
+            if has_stepped || was_resuming != pauses.is_resuming() {
+                self.save_now.notify_one();
+            }
             let offset = clock::offset_ms().and_then(describe_offset);
             if offset.is_some() != was_off {
                 was_off = offset.is_some();
@@ -73,7 +114,7 @@ impl TimeSync {
                     None => tracing::info!("the system clock agrees with the cluster time again"),
                 }
             }
-            sleep(POLL_INTERVAL).await;
+            sleep(if pauses.is_resuming() { FIRST_POLL_INTERVAL } else { POLL_INTERVAL }).await;
         }
     }
 
@@ -81,7 +122,8 @@ impl TimeSync {
     pub async fn keep_saved(self: Arc<Self>) {
         loop {
             let _elapsed = timeout(SAVE_INTERVAL, self.save_now.notified()).await;
-            let Some((cluster_ns, offset_ms)) = clock::cluster_ns().zip(clock::offset_ms()) else { continue };
+            let Some(offset_ms) = clock::offset_ms() else { continue };
+            let cluster_ns = self.served_ns.load(Ordering::Relaxed);
             let data_dir = self.data_dir.clone();
             let saving =
                 tokio::task::spawn_blocking(move || SavedClock { cluster_ns, offset_ms }.write(&data_dir));
@@ -89,22 +131,6 @@ impl TimeSync {
                 tracing::debug!(%error, "cannot save the cluster time");
             }
         }
-    }
-
-    fn adopt(&self, boot_time_ns: i64) {
-        let before_ns = clock::cluster_ns();
-        clock::set_boot_time(boot_time_ns);
-        match before_ns
-            .zip(clock::cluster_ns())
-            .map(|(before, after)| after.saturating_sub(before) / 1_000_000)
-        {
-            None => self.store.lease().release(),
-            Some(step_ms) if step_ms.unsigned_abs() >= OFFSET_MAX_MS => {
-                tracing::warn!(step_ms, "the cluster time has stepped to follow the clocks of the voters");
-            }
-            Some(_) => return,
-        }
-        self.save_now.notify_one();
     }
 
     /// `None` while this node knows no voters.
@@ -129,8 +155,8 @@ impl TimeSync {
                 VoterClock::Silent => continue,
             }
             silent -= 1;
-            // One running voter is enough to start, so a voter that hangs does not delay this node.
-            if own.cluster.is_none() && answers.iter().any(|it| it.cluster.is_some()) {
+            // One serving voter is enough to start, so a voter that hangs does not delay this node.
+            if own.cluster.is_none() && answers.iter().any(|it| it.is_serving(asked_ns)) {
                 break;
             }
         }
@@ -162,5 +188,26 @@ fn reading(clocks: NodeClock, asked_ns: i64) -> ClockReading {
         system: boot_time(clocks.system_ns),
         cluster: clocks.cluster_ns.map(boot_time),
         saved_ns: clocks.saved_ns,
+        served_at: date(clocks.served_ns.or(clocks.cluster_ns).unwrap_or(clocks.saved_ns)),
     }
+}
+
+/// Sets the cluster time, and returns whether it has stepped.
+async fn adopt(boot_time_ns: i64, pauses: &mut PauseRecorder) -> bool {
+    let after_ns = boot_time_ns.saturating_add(clock::uptime_ns());
+    let before_ns = clock::cluster_ns().unwrap_or(after_ns);
+    let step_ms = after_ns.saturating_sub(before_ns) / 1_000_000;
+    let is_step = step_ms.unsigned_abs() >= OFFSET_MAX_MS;
+    if is_step && step_ms > 0 {
+        pauses.before_step(Pause { from: date(before_ns), to: date(after_ns) }).await;
+    }
+    clock::set_boot_time(boot_time_ns);
+    if is_step {
+        tracing::warn!(step_ms, "the cluster time has stepped to follow the clocks of the voters");
+    }
+    is_step
+}
+
+fn date(nanoseconds: i64) -> Timestamp {
+    Timestamp::from_nanoseconds(nanoseconds.max(0).cast_unsigned())
 }

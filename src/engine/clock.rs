@@ -1,8 +1,8 @@
 //! The only source of time, except for the monotonic lease clock (`store::now_ns`).
 //!
 //! In a node, [`now`] is the cluster time: the machine's uptime plus a *boot time* on which the voters' clocks agree
-//! (`domain::cluster_time`). So a step of the system clock does not move it. In other processes, and until a node has
-//! learned the cluster time, it is the system clock.
+//! (`domain::cluster_time`). So a step of one clock among several does not move it. In other processes, and until a
+//! node has learned the cluster time, it is the system clock.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use rookery_harness::client::Client;
 use rookery_harness::cluster::{Cluster, Options, name, network::Way};
@@ -87,6 +87,16 @@ fn start_on(machine: &Machine, data: &Path) -> Node {
     Node::launch(launch)
 }
 
+fn offset_to_1970_s() -> i64 {
+    -UNIX_EPOCH.elapsed().expect("1970 has passed").as_secs().cast_signed()
+}
+
+fn until_clock_is_followed(node: &Node) {
+    block_on(until("the node follows its clock", || {
+        ops::metric(node, "rookery_clock_offset_seconds") == Some(0.0)
+    }));
+}
+
 /// One wrong clock ended all offline sessions, or emptied the queues that its node led.
 #[test]
 fn neither_the_leaders_clock_nor_that_of_a_starting_node_expires_anything() {
@@ -118,16 +128,89 @@ fn neither_the_leaders_clock_nor_that_of_a_starting_node_expires_anything() {
     subscribers.expect(&cluster.node(sick), &["before", "ahead", "started behind", "started ahead"]);
 }
 
+/// A single node ignored a correction for 15 minutes, and then expired its sessions.
 #[test]
-fn a_single_node_ignores_and_reports_a_step_of_its_clock() {
+fn a_single_node_follows_steps_of_its_clock_and_keeps_its_queues() {
     let machine = Machine::healthy();
     let node = start_on(&machine, &janitor::new_directory("clock-"));
     let subscribers = Subscribers::create(&node, &json(&node, &CREATE_BROKER));
     subscribers.publish(&node, "before");
-    machine.set_clock_offset(10 * DAY_S);
+    for (days, payload) in [(10, "ahead"), (0, "back"), (30, "ahead again")] {
+        machine.set_clock_offset(days * DAY_S);
+        until_clock_is_followed(&node);
+        subscribers.publish(&node, payload);
+    }
+    block_on(let_time_pass(EXPIRY_ROUND));
+    subscribers.expect(&node, &["before", "ahead", "back", "ahead again"]);
+}
+
+/// The first start after a holiday deleted all sessions, and all messages in their queues.
+#[test]
+fn downtime_expires_nothing_but_running_time_does() {
+    let (machine, data) = (Machine::healthy(), janitor::new_directory("holiday-"));
+    let node = start_on(&machine, &data);
+    let subscribers = Subscribers::create(&node, &json(&node, &CREATE_BROKER));
+    subscribers.publish(&node, "before");
+    node.terminate();
+    node.wait();
+
+    machine.set_clock_offset(8 * DAY_S);
+    let node = start_on(&machine, &data);
+    subscribers.publish(&node, "after");
+    block_on(let_time_pass(EXPIRY_ROUND));
+    let dropped = || ops::metric(&node, "rookery_queue_dropped_total{reason=\"age\"}");
+    assert_eq!(dropped(), Some(0.0));
+
+    run(&node, &["broker", "update", "plant", "--device-queue", "age=1s"]);
+    block_on(until("the messages are dropped", || dropped() == Some(2.0 * SESSIONS as f64)));
+    run(&node, &["broker", "update", "plant", "--session-expiry", "1s"]);
+    block_on(until("the sessions expire", || ops::metric(&node, "rookery_sessions_offline") == Some(0.0)));
+}
+
+/// A cluster that booted in the past deleted its sessions and messages as soon as NTP set the clocks.
+#[test]
+fn a_cluster_keeps_its_queues_across_downtime_and_boots_in_the_past() {
+    let (cluster, subscribers) = cluster_with_subscribers();
+    subscribers.publish(&cluster.node(0), "before");
+    let boots = [(8 * DAY_S, 8, "holiday"), (offset_to_1970_s(), 16, "1970"), (0, 24, "behind")];
+    for (at_boot_s, corrected_days, payload) in boots {
+        (0..3).for_each(|node| cluster.kill(node));
+        for node in 0..3 {
+            cluster.machine(node).set_clock_offset(at_boot_s);
+            cluster.restart(node);
+        }
+        cluster.wait_until_all_ready();
+        subscribers.publish(&cluster.node(0), payload);
+        (0..3).for_each(|node| cluster.machine(node).set_clock_offset(corrected_days * DAY_S));
+        (0..3).for_each(|node| until_clock_is_followed(&cluster.node(node)));
+    }
+    block_on(let_time_pass(EXPIRY_ROUND));
+    subscribers.expect(&cluster.node(1), &["before", "holiday", "1970", "behind"]);
+}
+
+/// The node that kept running expired the sessions as soon as the cluster had a quorum again.
+#[test]
+fn a_long_loss_of_quorum_expires_nothing() {
+    let (cluster, subscribers) = cluster_with_subscribers();
+    subscribers.publish(&cluster.node(0), "before");
+    cluster.run(0, &["broker", "update", "plant", "--session-expiry", "1m", "--device-queue", "age=1m"]);
+    (1..3).for_each(|node| cluster.kill(node));
+    block_on(let_time_pass(Duration::from_secs(75)));
+    cluster.heal();
+    block_on(let_time_pass(EXPIRY_ROUND));
+    subscribers.expect(&cluster.node(0), &["before"]);
+}
+
+#[test]
+fn a_single_node_ignores_and_reports_a_clock_that_is_not_set() {
+    let machine = Machine::healthy();
+    let node = start_on(&machine, &janitor::new_directory("clock-"));
+    let subscribers = Subscribers::create(&node, &json(&node, &CREATE_BROKER));
+    subscribers.publish(&node, "before");
+    machine.set_clock_offset(offset_to_1970_s());
     block_on(until("the doctor reports the offset", || {
         let doctor = bare(&["doctor"]).env("ROOKERY_DATA_DIR", node.data_directory()).output();
-        text(&doctor.expect("the program starts").stdout).contains("864000 s ahead of the cluster time")
+        text(&doctor.expect("the program starts").stdout).contains("s behind the cluster time")
     }));
     block_on(let_time_pass(EXPIRY_ROUND));
     assert!(run(&node, &["status"]).contains("the system clock is"));

@@ -160,6 +160,7 @@ cases!(factories {
     name_fields_and_patterns,
     invalid_and_changed_rules,
     another_machine_is_no_renewal,
+    a_new_host_name_is_a_renewal,
     before_and_after_format_4,
     string_types,
     the_cause_of_a_refusal_is_named,

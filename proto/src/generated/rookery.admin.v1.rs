@@ -3191,8 +3191,8 @@ pub struct Persistence {
     /// Absent while the client is connected.
     #[prost(message, optional, tag = "3")]
     pub offline_since: ::core::option::Option<::prost_types::Timestamp>,
-    /// When the session expires unless the client reconnects. Absent if the client is connected, or the session never
-    /// expires.
+    /// When the session expires at the earliest, unless the client reconnects. Downtime and clock steps postpone it.
+    /// Absent if the client is connected, or the session never expires.
     #[prost(message, optional, tag = "4")]
     pub expires_at: ::core::option::Option<::prost_types::Timestamp>,
     /// The partition that stores the session's queue.

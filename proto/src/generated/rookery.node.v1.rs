@@ -298,6 +298,9 @@ pub struct NodeClock {
     /// The cluster time that the node last saved before it started; 0 if there is none.
     #[prost(sfixed64, tag = "3")]
     pub saved_ns: i64,
+    /// When the node last served clients; 0 if it never has. Absent before release 0.5.0.
+    #[prost(sfixed64, optional, tag = "4")]
+    pub served_ns: ::core::option::Option<i64>,
 }
 impl ::prost::Name for NodeClock {
     const NAME: &'static str = "NodeClock";

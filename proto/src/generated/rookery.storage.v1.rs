@@ -1276,6 +1276,9 @@ pub struct Applicant {
     /// Certificate fields that identify the machine, with their values. From format 4 on.
     #[prost(message, repeated, tag = "120")]
     pub identifiers: ::prost::alloc::vec::Vec<Pair>,
+    /// Whether a matching serial number outweighs the other identifiers. From format 5 on.
+    #[prost(bool, tag = "121")]
+    pub prefers_serial_numbers: bool,
 }
 impl ::prost::Name for Applicant {
     const NAME: &'static str = "Applicant";
@@ -2148,6 +2151,9 @@ pub struct PersistentSession {
     /// The session's QoS 2 publishes that the catalog has already stored.
     #[prost(message, optional, tag = "7")]
     pub seen: ::core::option::Option<SeenSerials>,
+    /// `left_at` in running time, once pauses have postponed the expiry. From format 5 on.
+    #[prost(fixed64, optional, tag = "170")]
+    pub postponed_from: ::core::option::Option<u64>,
 }
 impl ::prost::Name for PersistentSession {
     const NAME: &'static str = "PersistentSession";
@@ -2157,6 +2163,24 @@ impl ::prost::Name for PersistentSession {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.storage.v1.PersistentSession".into()
+    }
+}
+/// A period that does not count toward the expiry of sessions or the age limit of queues, in nanoseconds since 1970.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Pause {
+    #[prost(fixed64, tag = "1")]
+    pub from: u64,
+    #[prost(fixed64, tag = "2")]
+    pub to: u64,
+}
+impl ::prost::Name for Pause {
+    const NAME: &'static str = "Pause";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.Pause".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.Pause".into()
     }
 }
 /// The half-open range `start..end`.
@@ -2644,7 +2668,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Body",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 150, 55, 130, 60, 61"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 150, 55, 130, 60, 61, 170, 171"
     )]
     pub body: ::core::option::Option<command::Body>,
 }
@@ -2719,6 +2743,12 @@ pub mod command {
         /// From format 4 on.
         #[prost(message, tag = "61")]
         AcknowledgeLosses(super::PartitionStamps),
+        /// From format 5 on.
+        #[prost(message, tag = "170")]
+        AddPause(super::Pause),
+        /// Ignored unless the last pause ends where this period does. From format 5 on.
+        #[prost(message, tag = "171")]
+        RemovePause(super::Pause),
     }
 }
 impl ::prost::Name for Command {
@@ -4747,7 +4777,7 @@ impl ::prost::Name for QueueAnswer {
 pub struct SnapshotItem {
     #[prost(
         oneof = "snapshot_item::Item",
-        tags = "1, 2, 3, 61, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 150, 151, 152, 130, 60"
+        tags = "1, 2, 3, 61, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 150, 151, 152, 130, 60, 170"
     )]
     pub item: ::core::option::Option<snapshot_item::Item>,
 }
@@ -4837,6 +4867,9 @@ pub mod snapshot_item {
         /// From format 4 on.
         #[prost(message, tag = "60")]
         DataLoss(super::DataLoss),
+        /// From format 5 on.
+        #[prost(message, tag = "170")]
+        Pause(super::Pause),
     }
 }
 impl ::prost::Name for SnapshotItem {

@@ -94,7 +94,7 @@ impl<'a> SessionParts<'a> {
             session_id: id.to_string(),
             expiry_s: persistence.expiry_s,
             offline_since: left_at(persistence).map(timestamp),
-            expires_at: expires_at(persistence).map(timestamp),
+            expires_at: expires_at(self.catalog, persistence).map(timestamp),
             partition: QueueAddress::of(id)?.partition.into(),
             queue: queue.map(queue_state),
         })
@@ -167,10 +167,12 @@ pub fn queue_state(report: &QueueReport) -> pb::QueueState {
     }
 }
 
-/// When an offline session expires; `None` if it is connected or never expires.
-pub fn expires_at(persistence: &Persistence) -> Option<Timestamp> {
+/// When an offline session expires at the earliest; `None` if it is connected or never expires. The date includes
+/// pauses once the session has outlived its original date.
+pub fn expires_at(catalog: &Catalog, persistence: &Persistence) -> Option<Timestamp> {
     let left_at = left_at(persistence).filter(|_| persistence.expiry_s != FOREVER_S)?;
-    Some(left_at.plus_seconds(persistence.expiry_s.into()))
+    let postponed = persistence.postponed_until().map(|until| catalog.running_time().date_of(until));
+    Some(postponed.unwrap_or(left_at.plus_seconds(persistence.expiry_s.into())))
 }
 
 /// The disconnect time. Defaults to now, because after a node failure the catalog records the time slightly later.

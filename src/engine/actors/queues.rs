@@ -62,6 +62,10 @@ impl QueueDirectory for NodeDirectory {
         clock::now()
     }
 
+    fn may_expire(&self) -> bool {
+        self.catalog.may_expire()
+    }
+
     fn report_taken(&self, reports: Vec<(u16, Stamp)>) {
         self.catalog.spool_taken_async(reports, drop);
     }

@@ -91,6 +91,8 @@ pub struct Applicant {
     pub name: SmolStr,
     /// Other certificate fields that identify the machine. Always empty before format 4.
     pub identifiers: FieldValues,
+    /// Whether a matching serial number outweighs the other identifiers. Always false before format 5.
+    pub prefers_serial_numbers: bool,
     /// The device ID to use if a new device is created.
     pub fresh_id: DeviceId,
 }

@@ -2,10 +2,14 @@
 //!
 //! The cluster time advances with the node's uptime. It is corrected only when a majority of all voters' clocks is
 //! ahead of it, or a majority is behind it, and only as far as that whole majority agrees. When all voters answer, that
-//! is their median. When some are silent, a wrong clock still cannot move it without a correct one.
+//! is their median. When some are silent, a wrong clock still cannot move it without a correct one. The only
+//! voter is its own majority, so it follows its clock at once. A clock that is not set moves nothing.
 //!
 //! Clocks are compared as *boot times*: what a clock shows minus this node's uptime, in nanoseconds. That value stays
 //! constant while time passes, so readings need not be simultaneous.
+
+use super::running_time::Pause;
+use super::timestamp::Timestamp;
 
 const SECOND_NS: i64 = 1_000_000_000;
 
@@ -16,9 +20,6 @@ pub const EARLIEST_S: u64 = 1_767_225_600;
 /// A system clock that is at least this far from the cluster time is reported.
 pub const OFFSET_MAX_MS: u64 = 5000;
 const OFFSET_MAX_NS: u64 = OFFSET_MAX_MS * 1_000_000;
-
-/// How long the only voter ignores a step of its clock. A step that lasts is taken for a correction.
-const STEP_IGNORED_NS: i64 = 15 * 60 * SECOND_NS;
 
 /// The boot time according to one clock. It is a range, because the clock was read at some point during a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +47,18 @@ pub struct ClockReading {
     pub cluster: Option<BootTime>,
     /// The cluster time saved by the node's previous run, in nanoseconds since 1970; 0 if there is none.
     pub saved_ns: i64,
+    /// When the node last served clients, in this run or an earlier one; 0 if it never has.
+    pub served_at: Timestamp,
+}
+
+impl ClockReading {
+    /// Whether the node has served within the last seconds.
+    pub fn is_serving(&self, uptime_ns: i64) -> bool {
+        let idle_ns = |it: BootTime| {
+            it.latest.saturating_add(uptime_ns).saturating_sub_unsigned(self.served_at.nanoseconds)
+        };
+        self.cluster.is_some_and(|it| idle_ns(it) < OFFSET_MAX_NS.cast_signed())
+    }
 }
 
 /// The result of polling the voters once. Voters whose release has no cluster time are excluded.
@@ -63,12 +76,19 @@ pub struct ClockPoll {
     pub has_quorum: bool,
 }
 
+impl ClockPoll {
+    /// The period up to `now` in which none of the responding nodes has served, if it is long enough to matter.
+    pub fn downtime(&self, now: Timestamp) -> Option<Pause> {
+        let from = self.answers.iter().map(|it| it.served_at).fold(self.own.served_at, Timestamp::max);
+        let is_long = now.nanoseconds.saturating_sub(from.nanoseconds) >= OFFSET_MAX_NS;
+        (is_long && from != Timestamp::default()).then_some(Pause { from, to: now })
+    }
+}
+
 /// A node's estimate of the cluster time.
 #[derive(Debug, Default)]
 pub struct ClusterTime {
     boot_time: Option<i64>,
-    /// A step that is being ignored: the boot time that it implies, and the uptime at which it was first seen.
-    step: Option<(i64, i64)>,
 }
 
 impl ClusterTime {
@@ -78,35 +98,28 @@ impl ClusterTime {
         let clocks: Vec<BootTime> = voting.map(|reading| reading.system).collect();
         let voters = clocks.len() + poll.silent;
         let current = self.boot_time.or_else(|| initial(poll, uptime_ns))?;
-        let corrected = if poll.answers.is_empty() && poll.silent == 0 {
-            self.follow_own_clock(current, poll.own.system, uptime_ns)
+        let range = if poll.answers.is_empty() && poll.silent == 0 {
+            Some(poll.own.system)
         } else if voters == 1 {
-            // A learner follows the only voter's cluster time, even while that voter ignores a clock step.
-            poll.answers.iter().find_map(|it| it.cluster).map_or(current, |it| it.nearest_to(current))
+            // A learner follows the only voter's cluster time, even while that voter's clock is not set.
+            poll.answers.iter().find_map(|it| it.cluster)
         } else {
-            majority_range(clocks, voters / 2 + 1).map_or(current, |range| range.nearest_to(current))
+            majority_range(clocks, voters / 2 + 1)
         };
-        self.boot_time = Some(corrected);
+        let corrected = range.map(|range| range.nearest_to(current));
+        let corrected = corrected.filter(|it| is_set(*it, uptime_ns) || !is_set(current, uptime_ns));
+        self.boot_time = corrected.or(Some(current));
         self.boot_time
-    }
-
-    fn follow_own_clock(&mut self, current: i64, system: BootTime, uptime_ns: i64) -> i64 {
-        let target = system.nearest_to(current);
-        let is_set =
-            |boot_time: i64| boot_time.saturating_add(uptime_ns) / SECOND_NS >= EARLIEST_S.cast_signed();
-        let same_step = self.step.take().filter(|(known, _)| known.abs_diff(target) < OFFSET_MAX_NS);
-        let since_ns = same_step.map_or(uptime_ns, |(_, since_ns)| since_ns);
-        let has_lasted = uptime_ns - since_ns >= STEP_IGNORED_NS && is_set(target);
-        if target.abs_diff(current) < OFFSET_MAX_NS || !is_set(current) || has_lasted {
-            return target;
-        }
-        self.step = Some((target, since_ns));
-        current
     }
 }
 
+fn is_set(boot_time: i64, uptime_ns: i64) -> bool {
+    boot_time.saturating_add(uptime_ns) / SECOND_NS >= EARLIEST_S.cast_signed()
+}
+
 /// The boot time to start from: that of a running voter, or else the earliest plausible clock, which expires nothing
-/// too soon. A clock is implausible if it is behind a cluster time that was already reached.
+/// too soon. A clock is implausible if it is behind a cluster time that was already reached. If no clock is set, the time
+/// continues from the one that was saved.
 fn initial(poll: &ClockPoll, uptime_ns: i64) -> Option<i64> {
     let running = poll.answers.iter().filter_map(|reading| reading.cluster);
     if let Some(adopted) = running.map(|it| it.nearest_to(poll.own.system.latest)).min() {
@@ -116,10 +129,12 @@ fn initial(poll: &ClockPoll, uptime_ns: i64) -> Option<i64> {
         return None;
     }
     let readings = || poll.answers.iter().chain([&poll.own]);
-    let reached_ns = readings().map(|it| it.saved_ns).fold(EARLIEST_S.cast_signed() * SECOND_NS, i64::max);
-    let floor = reached_ns - uptime_ns - OFFSET_MAX_NS.cast_signed();
+    let saved = readings().map(|it| it.saved_ns).max()? - uptime_ns;
+    let floor = saved.max(EARLIEST_S.cast_signed() * SECOND_NS - uptime_ns) - OFFSET_MAX_NS.cast_signed();
     let clocks = || readings().map(|it| it.system.latest);
-    clocks().filter(|clock| *clock >= floor).min().or_else(|| clocks().max())
+    let latest = clocks().max()?;
+    let fallback = if is_set(latest, uptime_ns) { latest } else { latest.max(saved) };
+    Some(clocks().filter(|clock| *clock >= floor).min().unwrap_or(fallback))
 }
 
 /// The boot times that no majority of clocks contradicts; `None` with fewer clocks than a majority.
@@ -145,9 +160,19 @@ mod tests {
 
     const TRUE: i64 = 1_900_000_000 * SECOND_NS;
     const DAY: i64 = 86_400 * SECOND_NS;
+    const SAVED: i64 = TRUE - DAY / 24;
+
+    fn date(nanoseconds: i64) -> Timestamp {
+        Timestamp::from_nanoseconds(nanoseconds.cast_unsigned())
+    }
 
     fn reading(error: i64) -> ClockReading {
-        ClockReading { system: BootTime::new(TRUE + error, 0, 0), cluster: None, saved_ns: TRUE - DAY / 24 }
+        ClockReading {
+            system: BootTime::new(TRUE + error, 0, 0),
+            cluster: None,
+            saved_ns: SAVED,
+            served_at: date(SAVED),
+        }
     }
 
     /// `errors[0]` is the error of this node's clock.
@@ -163,7 +188,7 @@ mod tests {
     }
 
     fn running() -> ClusterTime {
-        ClusterTime { boot_time: Some(TRUE), step: None }
+        ClusterTime { boot_time: Some(TRUE) }
     }
 
     #[test]
@@ -207,24 +232,44 @@ mod tests {
         assert_eq!(ClusterTime::default().update(&learner, 0), Some(TRUE));
     }
 
+    /// A single node ignored NTP for 15 minutes after each boot.
     #[test]
-    fn a_single_node_follows_a_step_only_after_it_has_lasted() {
-        for step in [DAY, -DAY] {
-            let mut time = running();
-            let mut error_at =
-                |minute: i64, error| time.update(&poll(&[error], 0), minute * 60 * SECOND_NS).unwrap() - TRUE;
-            assert_eq!([error_at(0, step), error_at(14, step), error_at(15, 0)], [0; 3]);
-            assert_eq!([error_at(16, 2 * step), error_at(20, step), error_at(34, step)], [0; 3]);
-            assert_eq!(error_at(35, step), step);
-            assert_eq!(error_at(36, step + SECOND_NS), step + SECOND_NS, "a small correction");
+    fn a_single_node_follows_a_step_at_once() {
+        let mut time = running();
+        for error in [DAY, -DAY, SECOND_NS, 0] {
+            assert_eq!(time.update(&poll(&[error], 0), 0), Some(TRUE + error));
+        }
+    }
+
+    /// Nodes that booted in 1970 took that date for the disconnect time of their sessions.
+    #[test]
+    fn unset_clocks_leave_the_time_where_it_was_saved() {
+        for voters in [1, 3] {
+            let (unset, set) = (poll(&vec![-TRUE; voters], 0), poll(&vec![0; voters], 0));
+            let mut time = ClusterTime::default();
+            assert_eq!([0, 1].map(|uptime| time.update(&unset, uptime)), [Some(SAVED); 2]);
+            assert_eq!(time.update(&set, 2), Some(TRUE));
+            assert_eq!(time.update(&unset, DAY), Some(TRUE));
         }
     }
 
     #[test]
-    fn a_single_node_follows_at_once_when_its_clock_is_first_set_and_never_back() {
+    fn a_new_node_uses_its_clock_until_the_clock_is_set() {
         let mut time = ClusterTime::default();
-        assert_eq!(time.update(&poll(&[-TRUE], 0), 0), Some(0));
+        let new = ClockPoll { own: ClockReading { saved_ns: 0, ..reading(-TRUE) }, ..poll(&[0], 0) };
+        assert_eq!(time.update(&new, 0), Some(0));
         assert_eq!(time.update(&poll(&[0], 0), 1), Some(TRUE));
-        assert_eq!([2, DAY].map(|uptime| time.update(&poll(&[-TRUE], 0), uptime)), [Some(TRUE); 2]);
+    }
+
+    #[test]
+    fn the_cluster_was_down_only_while_no_node_served() {
+        let downtime = |own, other| {
+            let [own, other] = [own, other].map(|it| ClockReading { served_at: date(it), ..reading(0) });
+            ClockPoll { own, answers: vec![other], ..poll(&[0], 1) }.downtime(date(TRUE))
+        };
+        assert_eq!(downtime(TRUE - DAY, SAVED), Some(Pause { from: date(SAVED), to: date(TRUE) }));
+        assert_eq!(downtime(TRUE - DAY, TRUE - SECOND_NS), None, "a rolling restart");
+        assert_eq!(downtime(TRUE + DAY, SAVED), None, "the clocks are behind");
+        assert_eq!(downtime(0, 0), None, "a new cluster");
     }
 }

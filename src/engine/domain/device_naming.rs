@@ -108,14 +108,29 @@ impl FieldValues {
         self.0.iter().filter(move |(known, _)| *known == field).map(|(_, value)| value.as_str())
     }
 
-    /// Whether the identifiers belong to different machines: both have some field, but no value of it in common.
+    /// Whether the identifiers belong to different machines. If both have a serial number of the same kind, the serial
+    /// numbers decide alone, because host names and URIs can change.
     ///
     /// The replicated state machine calls this, so the result must never change.
     pub fn conflict_with(&self, other: &Self) -> bool {
-        NameField::ALL.into_iter().any(|field| {
-            let [ours, theirs] = [self, other].map(|values| values.of(field).collect::<BTreeSet<_>>());
-            !ours.is_empty() && !theirs.is_empty() && ours.is_disjoint(&theirs)
-        })
+        let serials = [NameField::SerialNumber, NameField::SanHardwareSerial];
+        match serials.map(|field| self.differ_in(other, field)) {
+            [None, None] => self.differ_in_any_field(other),
+            differences => differences.contains(&Some(true)),
+        }
+    }
+
+    /// Whether both have some field, but no value of it in common. In format 4, this rule alone tells machines apart.
+    ///
+    /// The replicated state machine calls this, so the result must never change.
+    pub fn differ_in_any_field(&self, other: &Self) -> bool {
+        NameField::ALL.into_iter().any(|field| self.differ_in(other, field) == Some(true))
+    }
+
+    /// `None` unless both have the field.
+    fn differ_in(&self, other: &Self, field: NameField) -> Option<bool> {
+        let [ours, theirs] = [self, other].map(|values| values.of(field).collect::<BTreeSet<_>>());
+        (!ours.is_empty() && !theirs.is_empty()).then(|| ours.is_disjoint(&theirs))
     }
 }
 
@@ -194,7 +209,7 @@ fn compile(pattern: &str) -> Result<Regex, NamingError> {
 
 #[cfg(test)]
 mod tests {
-    use super::NameField::{CommonName, SanDns, SanUri, SerialNumber};
+    use super::NameField::{CommonName, SanDns, SanHardwareSerial, SanUri, SerialNumber};
     use super::*;
 
     fn values(list: &[(NameField, &str)]) -> FieldValues {
@@ -234,6 +249,23 @@ mod tests {
             let [old, new] =
                 [old, new].map(|it| NamingRule::default().machine_identifiers(&values(&[it]), "pump"));
             assert_eq!(old.conflict_with(&new), is_conflict, "{old:?} {new:?}");
+        }
+    }
+
+    /// A new host name made a machine with the same serial number count as another machine.
+    #[test]
+    fn serial_numbers_outweigh_other_fields() {
+        let old = values(&[(SerialNumber, "1"), (SanHardwareSerial, "0a"), (SanDns, "hall-1")]);
+        for (new, is_conflict) in [
+            (&[(SerialNumber, "1"), (SanDns, "hall-2")], false),
+            (&[(SanHardwareSerial, "0a"), (SanDns, "hall-2")], false),
+            (&[(SerialNumber, "2"), (SanDns, "hall-1")], true),
+            (&[(SerialNumber, "1"), (SanHardwareSerial, "0b")], true),
+            (&[(SerialNumber, "2"), (SanHardwareSerial, "0a")], true),
+            (&[(SanUri, "urn:dev:1"), (SanDns, "hall-2")], true),
+        ] {
+            assert_eq!(old.conflict_with(&values(new)), is_conflict, "{new:?}");
+            assert!(old.differ_in_any_field(&values(new)), "{new:?}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Business rules as pure code: IDs, principals, topics, permissions, credentials and the catalog.
 //!
 //! Reading order:
-//! * identity and time: [`id`], [`principal`], [`timestamp`], [`cluster_time`], [`stamp`];
+//! * identity and time: [`id`], [`principal`], [`timestamp`], [`cluster_time`], [`running_time`], [`stamp`];
 //! * topics: [`kind`] and [`address`] define the canonical form, and [`resolve`] converts to it using [`names`] and
 //!   [`alias`];
 //! * authorization: [`permission`] decides, using the [`rights`] that each topic [`rule`] grants; [`refused_publish`]
@@ -51,6 +51,7 @@ pub mod queue;
 pub mod resolve;
 pub mod rights;
 pub mod rule;
+pub mod running_time;
 pub mod session;
 pub mod subscription;
 

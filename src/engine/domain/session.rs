@@ -17,6 +17,7 @@ use smol_str::SmolStr;
 use super::connection_event::End;
 use super::credential::CredentialReference;
 use super::principal::Principal;
+use super::running_time::RunningInstant;
 use super::stamp::Stamp;
 use super::subscription::{Grant, Subscriptions};
 use super::timestamp::Timestamp;
@@ -123,14 +124,21 @@ pub struct Persistence {
     pub attached: Stamp,
     /// When the client went offline. After a node failure or a revocation, the catalog's next tick sets this.
     pub left_at: Option<Timestamp>,
+    /// [`Self::left_at`] in running time. A tick sets this when pauses keep the session beyond [`Self::expires_at`].
+    pub postponed_from: Option<RunningInstant>,
     /// When each subscription was created, in the order of [`Session::subscriptions`].
     pub subscribed: Box<[Stamp]>,
 }
 
 impl Persistence {
-    /// When the session expires unless the client reconnects; `None` while the client is connected.
+    /// The earliest date at which the session expires; `None` while the client is connected.
     pub fn expires_at(&self) -> Option<Timestamp> {
         self.left_at.map(|at| at.plus_seconds(self.expiry_s.into()))
+    }
+
+    /// When a postponed session expires.
+    pub fn postponed_until(&self) -> Option<RunningInstant> {
+        self.postponed_from.map(|from| from.plus_seconds(self.expiry_s))
     }
 }
 

@@ -1,4 +1,5 @@
-//! The last cluster time that a node knew. After a restart of the whole cluster it exposes clocks that are behind.
+//! The cluster time at which a node last served. After a restart of the whole cluster, it shows when the downtime began
+//! and exposes clocks that are behind.
 //!
 //! The file is only a hint: it is not fsynced, and one that is missing or damaged is ignored.
 

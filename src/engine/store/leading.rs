@@ -56,6 +56,10 @@ impl LeaderDuties {
     async fn tick(&self) {
         let mut due = self.catalog.waits().due.subscribe();
         loop {
+            if !self.catalog.may_expire() {
+                sleep(POLL_INTERVAL).await;
+                continue;
+            }
             let now = clock::now();
             let left_ns = due.borrow_and_update().map(|at| at.nanoseconds.saturating_sub(now.nanoseconds));
             // The sender lives as long as the catalog.

@@ -8,6 +8,7 @@
 //!   and [`cluster`] add methods, and [`error`] has the errors. [`waits`] notifies callers of applied changes.
 //! * Checks before a proposal: [`formats`] rejects commands that older nodes cannot apply, and the [`memory_guard`]
 //!   rejects growth while memory is low.
+//! * Time: [`pauses`] keeps downtime and clock steps from expiring sessions and messages.
 //! * Startup: [`duty`] retries startup changes such as [`limits`], and [`certificates`] is a one-time migration.
 //! * [`queues`] is the other replicated state: the messages of persistent sessions, shared subscriptions and outputs.
 //!   [`isolation`] limits the effects of a stopped partition, and [`verification`] compares replicas on request.
@@ -38,6 +39,7 @@ mod limits;
 mod losses;
 pub mod memory_guard;
 pub mod open;
+mod pauses;
 mod planner;
 pub mod queues;
 mod recovery;

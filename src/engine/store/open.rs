@@ -47,7 +47,7 @@ pub struct StoreOptions {
     /// The fsync latency of the catalog's log.
     pub sync_times: Arc<Histogram>,
     /// Whether the lease of a node with peers is held back until the caller has set the cluster time and calls
-    /// [`Lease::release`].
+    /// [`Lease::release`]. Expiry then waits for [`CatalogHandle::allow_expiry`], also on a single node.
     pub waits_for_time: bool,
 }
 
@@ -116,6 +116,7 @@ pub async fn open(
         node.lease().hold("the node has not learned the cluster time yet");
     }
     let catalog = CatalogHandle::new(replica, node.proposer(), node.reader(), node.lease());
+    catalog.allow_expiry(!options.waits_for_time);
     let limits = ConfiguredLimits::put(&catalog, node.lease(), options.limits, node.lease().is_valid()).await;
     let certificates = certificates::start_cleaning(&catalog, node.status());
     let queues = Queues::new(node.partitions());

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
@@ -24,6 +25,8 @@ pub(super) struct Waits {
     pub(super) commands: Arc<Callbacks<CommandId, Arc<MailboxCommand>>>,
     /// The catalog's next timer deadline.
     pub(super) due: watch::Sender<Option<Timestamp>>,
+    /// Whether this node's timers wait for a pause to be recorded.
+    pub(super) is_expiry_held: AtomicBool,
     /// Signals that the placement of partitions may need to change.
     pub(super) placement: watch::Sender<()>,
     /// Signals that an output may have changed.

@@ -13,7 +13,7 @@ from nodes import Node
 from peers import VERSIONS
 from plant import REGISTRY
 from rest import FAILED_PRECONDITION, INVALID_ARGUMENT, YANDEX
-from stage import same
+from stage import same, until
 
 from cases.onboarding import check_refused, factory
 
@@ -103,6 +103,27 @@ def another_machine_is_no_renewal(stage):
     renewed = machine(ca, "1", -1, organization="Renamed")
     fleet.connect(renewed)
     same(fleet.fingerprints(device), [renewed.fingerprint])
+
+
+def a_new_host_name_is_a_renewal(stage):
+    """A machine with the same serial number was locked out when its next certificate had another DNS name."""
+    fleet, ca = factory(stage, Node(stage, settings={HOLD_FORMAT: "4"}).up())
+
+    def issue(serial, host, begins):
+        names = [x509.DNSName(f"{host}.plant.example")]
+        return ca.issue("TX-100", subject=subject("TX-100", serial), alternative_names=names, begins=begins)
+
+    fleet.connect(issue("1", "hall-1", -9))
+    moved = issue("1", "hall-2", -5)
+    # A node of the previous release would reject the entry.
+    check_refused(fleet, moved, "refused-other-machine")
+    del fleet.node.environment[HOLD_FORMAT]
+    fleet.restart()
+    until(lambda: fleet.api.get("cluster")["format"] >= 5, "the format switches")
+    fleet.connect(moved)
+    check_refused(fleet, issue("2", "hall-2", -1), "refused-other-machine")
+    fleet.restart()
+    same(fleet.fingerprints(fleet.id_of("TX-100")), [moved.fingerprint])
 
 
 def before_and_after_format_4(stage):

@@ -72,7 +72,7 @@ async fn kept_sessions(backend: &Backend, catalog: &Catalog, device: &Device) ->
         Some(PersistentSessionFacts {
             client_id: session.client_id.to_string(),
             is_offline: persistence.connection.is_none(),
-            expires_at: convert::session::expires_at(persistence),
+            expires_at: convert::session::expires_at(catalog, persistence),
             queue: reports.found.get(&session.id).map(|report| QueueFacts {
                 waiting: report.messages,
                 dropped: report.last_dropped_at.map(|at| (report.dropped, at)),

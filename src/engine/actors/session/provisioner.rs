@@ -127,6 +127,7 @@ impl Provisioner {
             // An older node would ignore the identifiers when it applies the command.
             applicant.identifiers = FieldValues::default();
         }
+        applicant.prefers_serial_numbers = self.catalog.writes_format_5();
         let refused = |rejection: &Rejection| {
             let named = |it: &Catalog| Some(it.device_by_name(&registry, &applicant.name)?.id.clone());
             ProvisioningRefusal {
@@ -239,6 +240,7 @@ fn checked(
         not_before_s: facts.not_before_s,
         name,
         identifiers,
+        prefers_serial_numbers: false,
         fresh_id: DeviceId::new(fresh_id()),
     };
     Ok((registry.clone(), applicant))

@@ -52,6 +52,7 @@ impl Catalog {
             Command::ChangeOutput(change) => self.change_output(change, events)?,
             Command::ChangeIdentity(change) => self.change_identity(change, events)?,
             Command::Tick { now } => self.tick(position, now, events),
+            Command::ChangePauses(change) => self.running_time.change(change),
             Command::SpoolTaken(reports) => self.take_spool(&reports, events),
             Command::DiscardSpooled(stamps) => self.discard_spooled(&stamps, events),
             Command::Place(changes) => self.place(changes, events),

@@ -35,6 +35,7 @@ use crate::domain::queue::once::PublishTag;
 use crate::domain::quota::CatalogLimits;
 use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::rule::Rule;
+use crate::domain::running_time::PauseChange;
 use crate::domain::session::{DisplacementCandidate, SessionId, Will};
 use crate::domain::stamp::Stamp;
 use crate::domain::subscription::SubscriptionOptions;
@@ -92,6 +93,8 @@ pub enum Command {
         /// The time of the catalog's leader.
         now: Timestamp,
     },
+    /// Changes the periods that do not count toward expiry. From format 5 on.
+    ChangePauses(PauseChange),
     /// Records how far each partition has consumed the spool.
     SpoolTaken(Vec<(u16, Stamp)>),
     /// Removes spool items that every partition with an affected queue has consumed. From format 4 on.

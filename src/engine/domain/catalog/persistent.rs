@@ -57,7 +57,7 @@ impl Catalog {
 
     /// When the next tick is needed: to expire a session, command or login, publish a last will, or start a timer.
     pub fn next_due(&self) -> Option<Timestamp> {
-        let (session, will) = (self.persistent.first_due(), self.wills.first_due());
+        let (session, will) = (self.persistent.first_due(&self.running_time), self.wills.first_due());
         session
             .map(|(at, _)| at)
             .into_iter()
@@ -73,10 +73,14 @@ impl Catalog {
             // need a disconnect time.
             if let Some((_, key)) = self.wills.first_due().filter(|(at, _)| *at <= now) {
                 self.advance_will(key, position, now, events);
-            } else if let Some((_, id)) = self.persistent.first_due().filter(|(at, _)| *at <= now) {
+            } else if let Some((_, id)) =
+                self.persistent.first_due(&self.running_time).filter(|(at, _)| *at <= now)
+            {
                 self.persistent.change(id, |it| it.left_at = it.left_at.or(Some(now)));
                 if self.has_expired(id, now) {
                     self.end_persistent(id, CloseCause::Closed, events);
+                } else {
+                    self.postpone(id, now);
                 }
             } else if !self.advance_commands(now, events) && !self.expire_login(now, events) {
                 break;
@@ -84,8 +88,22 @@ impl Catalog {
         }
     }
 
+    /// Whether the client has been offline for the session's expiry interval, in running time.
     fn has_expired(&self, id: SessionId, now: Timestamp) -> bool {
-        self.persistence(id).and_then(|it| it.expires_at()).is_some_and(|at| at <= now)
+        let end = self.persistence(id).and_then(|it| {
+            let postponed = it.postponed_until().map(|until| self.running_time.date_of(until));
+            postponed.or_else(|| Some(self.running_time.deadline(it.left_at?, it.expiry_s)))
+        });
+        end.is_some_and(|at| at <= now)
+    }
+
+    /// Switches a session that has outlived its expiry date to running time, so that later pauses need not touch it.
+    fn postpone(&mut self, id: SessionId, now: Timestamp) {
+        self.persistent.change(id, |it| {
+            if it.expires_at().is_some_and(|at| at <= now) {
+                it.postponed_from = it.left_at.map(|at| self.running_time.at(at));
+            }
+        });
     }
 
     /// Whether a connecting client resumes its existing session, `known`.
@@ -143,8 +161,14 @@ impl Catalog {
             subscribed = state.subscribed.clone();
         }
         let (session, attached) = (Arc::new(session), self.next_stamp());
-        let state =
-            Persistence { expiry_s, connection: Some(connection.id), attached, left_at: None, subscribed };
+        let state = Persistence {
+            expiry_s,
+            connection: Some(connection.id),
+            attached,
+            left_at: None,
+            postponed_from: None,
+            subscribed,
+        };
         self.persistent.insert(Arc::clone(&session), Arc::new(state));
         // The index records whether each subscriber supports properties, so a new MQTT version requires reindexing.
         // So do different claims, which change the permissions.

@@ -7,6 +7,7 @@ use smol_str::SmolStr;
 
 use super::session_table::{Sessions, count_down};
 use crate::domain::principal::Principal;
+use crate::domain::running_time::{RunningInstant, RunningTime};
 use crate::domain::session::{Persistence, Session, SessionId};
 use crate::domain::timestamp::Timestamp;
 
@@ -19,6 +20,8 @@ pub(super) struct PersistentSessions {
     by_connection: OrdMap<SessionId, SessionId>,
     /// Offline sessions, by expiry time. A session without a disconnect time is due at once, so that a tick sets one.
     due: OrdSet<(Timestamp, SessionId)>,
+    /// The offline sessions that have left `due` because of pauses, by the running time at which they expire.
+    postponed: OrdSet<(RunningInstant, SessionId)>,
     /// Offline sessions, by username and disconnect time.
     offline: OrdSet<(SmolStr, Timestamp, SessionId)>,
     /// Session counts by registry or broker username. A device has so few sessions that they are counted on demand.
@@ -52,7 +55,7 @@ impl PersistentSessions {
     }
 
     pub(super) fn offline_count(&self) -> usize {
-        self.due.len()
+        self.offline.len()
     }
 
     /// The offline sessions of an identity with their disconnect times, oldest first, starting at `from`.
@@ -66,8 +69,9 @@ impl PersistentSessions {
         later.take_while(move |(login, ..)| login == principal.id()).map(|(_, since, id)| (*since, *id))
     }
 
-    pub(super) fn first_due(&self) -> Option<(Timestamp, SessionId)> {
-        self.due.get_min().copied()
+    pub(super) fn first_due(&self, running_time: &RunningTime) -> Option<(Timestamp, SessionId)> {
+        let postponed = self.postponed.get_min().map(|(until, id)| (running_time.date_of(*until), *id));
+        self.due.get_min().copied().into_iter().chain(postponed).min()
     }
 
     /// Adds a session, whose ID must be unused.
@@ -107,7 +111,10 @@ impl PersistentSessions {
         if let Some(connection) = state.connection {
             self.by_connection.insert(connection, session.id);
         } else {
-            self.due.insert((state.expires_at().unwrap_or_default(), session.id));
+            match state.postponed_until() {
+                Some(until) => drop(self.postponed.insert((until, session.id))),
+                None => drop(self.due.insert((state.expires_at().unwrap_or_default(), session.id))),
+            }
             self.offline.insert(offline_key(session, state));
         }
     }
@@ -116,7 +123,10 @@ impl PersistentSessions {
         if let Some(connection) = state.connection {
             self.by_connection.remove(&connection);
         } else {
-            self.due.remove(&(state.expires_at().unwrap_or_default(), session.id));
+            match state.postponed_until() {
+                Some(until) => drop(self.postponed.remove(&(until, session.id))),
+                None => drop(self.due.remove(&(state.expires_at().unwrap_or_default(), session.id))),
+            }
             self.offline.remove(&offline_key(session, state));
         }
     }

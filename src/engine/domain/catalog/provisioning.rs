@@ -148,7 +148,11 @@ impl Catalog {
         }
         let begins = Some(applicant.not_before_s);
         if let Some(provisioned) = &record.provisioned {
-            if provisioned.identifiers.conflict_with(&applicant.identifiers) {
+            let is_other_machine = match applicant.prefers_serial_numbers {
+                true => provisioned.identifiers.conflict_with(&applicant.identifiers),
+                false => provisioned.identifiers.differ_in_any_field(&applicant.identifiers),
+            };
+            if is_other_machine {
                 return Err(ProvisioningError::OtherMachine);
             }
             let is_renewal = begins > record.not_before_s;

@@ -22,6 +22,7 @@ use crate::domain::placement::{DataLoss, Placement, StorageSettings};
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::once::Seen;
 use crate::domain::quota::CatalogLimits;
+use crate::domain::running_time::{Pause, PauseChange};
 use crate::domain::session::{Persistence, Session};
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
@@ -92,6 +93,8 @@ pub enum Record {
         /// When the evacuation expires.
         until: Timestamp,
     },
+    /// A period that does not count toward expiry.
+    Pause(Pause),
     /// An unacknowledged data loss.
     DataLoss(DataLoss),
     /// A node's replica settings.
@@ -217,6 +220,7 @@ impl Catalog {
             .chain(self.evacuations().map(|(node, until)| Record::Evacuation { node, until }))
             .chain(self.data_losses().copied().map(Record::DataLoss))
             .chain(self.storage_settings().map(|(node, it)| Record::Storage { node, settings: it.clone() }))
+            .chain(self.running_time.pauses().iter().copied().map(Record::Pause))
             .chain(sessions)
             .chain(self.shared_subscriptions().cloned().map(Record::Group))
             .chain(self.outputs().cloned().map(Record::Output))
@@ -316,6 +320,7 @@ impl Catalog {
             Record::Partitions { taken, placements } => {
                 (self.spool.taken, self.placements) = (taken, placements)
             }
+            Record::Pause(pause) => self.running_time.change(PauseChange::Add(pause)),
             Record::DataLoss(loss) => drop(self.losses.insert(loss.partition, loss)),
             Record::Evacuation { node, until } => drop(self.evacuations.insert(node, until)),
             Record::Storage { node, settings } => drop(self.storage.insert(node, settings)),

@@ -32,6 +32,7 @@ use crate::domain::placement::{DataLoss, Placement, StorageSettings};
 use crate::domain::principal::Principal;
 use crate::domain::queue::once::Seen;
 use crate::domain::quota::CatalogLimits;
+use crate::domain::running_time::RunningTime;
 use crate::domain::session::SessionId;
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
@@ -79,6 +80,7 @@ pub struct Catalog {
     pub(super) certificates_are_clean: bool,
     /// See [`Self::has_format_4`].
     pub(super) has_format_4: bool,
+    pub(super) running_time: RunningTime,
     pub(super) index: Indices,
 }
 
@@ -168,6 +170,11 @@ impl Catalog {
         self.stamp
     }
 
+    /// The time that counts toward the expiry of sessions and the age limit of queues.
+    pub fn running_time(&self) -> &RunningTime {
+        &self.running_time
+    }
+
     /// The limits in force.
     pub fn limits(&self) -> &CatalogLimits {
         &self.limits
@@ -196,6 +203,7 @@ impl Catalog {
             losses: OrdMap::new(),
             storage: OrdMap::new(),
             parts: OrdMap::new(),
+            running_time: RunningTime::default(),
             certificates_are_clean: false,
             ..self.without_carriers()
         }
@@ -208,7 +216,7 @@ impl Catalog {
         let mut restored = Self { wills: WillTable::default(), losses: OrdMap::new(), ..self.clone() };
         for (session, state) in self.persistent.iter() {
             if state.expires_at().is_some_and(|at| at <= deadline) {
-                restored.persistent.change(session.id, |state| state.left_at = None);
+                restored.persistent.change(session.id, |it| (it.left_at, it.postponed_from) = (None, None));
             }
         }
         restored

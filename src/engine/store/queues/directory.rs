@@ -33,6 +33,11 @@ pub trait QueueDirectory: Send + 'static {
     /// The time of day.
     fn now(&self) -> Timestamp;
 
+    /// Whether the time and the catalog's pauses are reliable enough to drop messages because of their age.
+    fn may_expire(&self) -> bool {
+        true
+    }
+
     /// A unique term for the messages of outputs; `None` while the cluster's format cannot start one.
     fn new_output_term(&self) -> Option<u64> {
         None

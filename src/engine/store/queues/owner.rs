@@ -34,6 +34,7 @@ use crate::domain::queue::ledger::DropReason;
 use crate::domain::queue::partition::QueueEffect;
 use crate::domain::queue::state::Queue;
 use crate::domain::queue::{QueueAddress, QueueId, QueueLimits, invariants};
+use crate::domain::running_time::Pause;
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 use crate::store::node_name;
@@ -95,6 +96,9 @@ pub(super) struct QueueOwner {
     next_to_count: u16,
     counted_at: Duration,
     backlog_budget: BacklogBudget,
+    /// The two values on which the timers for age limits are based.
+    may_expire: bool,
+    last_pause: Option<Pause>,
 }
 
 impl QueueOwner {
@@ -106,6 +110,8 @@ impl QueueOwner {
         Self {
             directory,
             signals,
+            may_expire: true,
+            last_pause: None,
             drops: DropLog::new(Arc::clone(&metrics)),
             metrics,
             replicas: BTreeMap::new(),
@@ -411,6 +417,10 @@ impl PartitionOwner for QueueOwner {
         let mut copies = SpooledCopies::new();
         let mut is_busy = false;
         let directory = &*self.directory;
+        let may_expire = directory.may_expire();
+        if !std::mem::replace(&mut self.may_expire, may_expire) && may_expire {
+            self.replicas.values_mut().for_each(Replica::mark_all_ready);
+        }
         let now = self.directory.now();
         self.backlog_budget.renew(elapsed);
         for (&partition, Replica { saved, leader }) in &mut self.replicas {
@@ -436,6 +446,7 @@ impl PartitionOwner for QueueOwner {
                 pinned_groups: &self.pinned_groups,
                 elapsed,
                 now,
+                may_expire,
                 spent_bytes: 0,
             };
             // Each task gets the whole budget, so that no task starves another.
@@ -459,6 +470,10 @@ impl PartitionOwner for QueueOwner {
         }
         if elapsed - self.checked_at >= GAUGE_INTERVAL {
             let catalog = self.directory.view();
+            let last_pause = catalog.running_time().pauses().last().copied();
+            if std::mem::replace(&mut self.last_pause, last_pause) != last_pause {
+                self.replicas.values_mut().for_each(Replica::mark_all_ready);
+            }
             if self.count(elapsed, &catalog) {
                 self.checked_at = elapsed;
                 self.check(&catalog);

@@ -101,10 +101,20 @@ impl Trimmer {
             });
         }
         self.tolerated.remove(&id);
-        if age_limit(oldest_at, limits) > now {
-            return Ok(MaintenanceStep::CheckAt(age_limit(oldest_at, limits)));
+        if !turn.may_expire {
+            return Ok(MaintenanceStep::Idle);
         }
-        drop_oldest(checked, TrimReason::Age, turn, |_, message| age_limit(message.at, limits) <= now)
+        // Pauses only postpone the limit, so the common case does not need them.
+        let earliest = oldest_at.plus_seconds(limits.age_max_s.into());
+        if earliest > now {
+            return Ok(MaintenanceStep::CheckAt(earliest));
+        }
+        let running_time = turn.catalog().running_time();
+        let age_limit = |published_at| running_time.deadline(published_at, limits.age_max_s);
+        if age_limit(oldest_at) > now {
+            return Ok(MaintenanceStep::CheckAt(age_limit(oldest_at)));
+        }
+        drop_oldest(checked, TrimReason::Age, turn, |_, message| age_limit(message.at) <= now)
     }
 
     /// The messages of a full queue that have had time to be acknowledged, if those exceed the limit. Otherwise the
@@ -179,10 +189,6 @@ impl Trimmer {
     }
 }
 
-fn age_limit(published_at: Timestamp, limits: QueueLimits) -> Timestamp {
-    published_at.plus_seconds(limits.age_max_s.into())
-}
-
 /// Proposes to drop messages from the head for as long as `is_dropped` holds.
 fn drop_oldest(
     checked: CheckedQueue<'_>,
@@ -210,7 +216,8 @@ fn drop_oldest(
         is_dropped
     })?;
     let Some(last) = discard.ranges.last().cloned() else {
-        return Ok(MaintenanceStep::CheckAt(age_limit(discard.oldest_at, limits)));
+        let age_limit = turn.catalog().running_time().deadline(discard.oldest_at, limits.age_max_s);
+        return Ok(MaintenanceStep::CheckAt(age_limit));
     };
     let changes = if turn.has_ledgers() {
         std::iter::once(discard.into()).chain(record_missed(checked, &dropped, turn.catalog())).collect()

@@ -67,6 +67,8 @@ pub(super) struct LeaderTurn<'a> {
     pub(super) pinned_groups: &'a BTreeSet<QueueId>,
     pub(super) elapsed: Duration,
     pub(super) now: Timestamp,
+    /// See [`QueueDirectory::may_expire`]. All queues are checked again when this becomes true.
+    pub(super) may_expire: bool,
     pub(super) spent_bytes: usize,
 }
 

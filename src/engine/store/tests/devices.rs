@@ -85,6 +85,7 @@ fn provisioning() -> Vec<Command> {
         not_before_s: -5,
         name: "pump".into(),
         identifiers: FieldValues::default(),
+        prefers_serial_numbers: false,
         fresh_id: DeviceId::new("d9"),
     };
     vec![

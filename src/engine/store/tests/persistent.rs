@@ -25,6 +25,7 @@ use crate::domain::principal::SpaceId;
 use crate::domain::queue::once::PublishTag;
 use crate::domain::queue::{QueueAddress, QueueId, QueueLimits, WEEK_S};
 use crate::domain::quota::CatalogLimits;
+use crate::domain::running_time::{Pause, PauseChange};
 use crate::domain::session::{SessionId, Will};
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
@@ -193,6 +194,32 @@ fn a_snapshot_holds_every_state_on_the_way_and_its_stamp() {
     assert_eq!(state.shared_subscription_count(), 1);
     let orphans = state.records().filter(|record| !matches!(record, Record::Partitions { .. }));
     assert!(Catalog::from_records(0, orphans).is_err(), "a session needs its partition");
+}
+
+#[test]
+fn pauses_and_postponed_sessions_read_back() {
+    let mut state = sample::state();
+    for (command, index) in commands().into_iter().zip(200..) {
+        state.apply(index, command, &mut Vec::new()).unwrap();
+    }
+    let offline = |state: &Catalog| {
+        let mut all = state.all_persistent_sessions().filter_map(|it| state.persistence(it.id));
+        all.find(|it| it.left_at.is_some()).cloned().expect("a session is offline")
+    };
+    let from = offline(&state).left_at.unwrap();
+    let pause = Pause { from, to: from.plus_seconds(2000) };
+    let now = from.plus_seconds(1000);
+    let changes = [PauseChange::Add(pause), PauseChange::Remove(Pause { from: now, ..pause })];
+    for (command, index) in
+        changes.map(Command::ChangePauses).into_iter().chain([Command::Tick { now }]).zip(300..)
+    {
+        assert_eq!(sample::decode_up_to(wire::encode_command(&command, 5), 5).as_ref(), Ok(&command));
+        state.apply(index, command, &mut Vec::new()).unwrap();
+    }
+    assert!(offline(&state).postponed_from.is_some());
+    let mut bytes = Vec::new();
+    wire::write_snapshot(&state, 5, &mut bytes).unwrap();
+    assert_eq!(wire::read_snapshot(&mut &bytes[..], 5).unwrap().0, state);
 }
 
 struct NoSubscribers;

@@ -12,6 +12,7 @@ use super::outputs::{output_change_from_wire, output_change_to_wire};
 use super::partitions::{
     changes_from_wire, changes_to_wire, stamps_from_wire, stamps_to_wire, storage_from_wire, storage_to_wire,
 };
+use super::persistent::{pause_from_wire, pause_to_wire};
 use super::persistent::{stamp_from_wire, stamp_to_wire};
 use super::provisioning::{provisioning_change_from_wire, provisioning_change_to_wire};
 use super::put::{put_from_wire, put_to_wire};
@@ -31,6 +32,7 @@ use crate::domain::catalog::{
     TokenCondition,
 };
 use crate::domain::id::{DeviceId, OperationId, TokenId};
+use crate::domain::running_time::PauseChange;
 use crate::domain::session::SessionId;
 use pb::clean_certificates::text::Place;
 use pb::command::Body;
@@ -73,6 +75,8 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
             Body::TokenUsed(pb::TokenUse { id: id.to_string(), at: at.nanoseconds })
         }
         Command::Tick { now } => Body::Tick(now.nanoseconds),
+        Command::ChangePauses(PauseChange::Add(pause)) => Body::AddPause(pause_to_wire(*pause)),
+        Command::ChangePauses(PauseChange::Remove(pause)) => Body::RemovePause(pause_to_wire(*pause)),
         Command::SpoolTaken(reports) => Body::SpoolTaken(stamps_to_wire(reports)),
         Command::DiscardSpooled(stamps) => Body::DiscardSpooled(pb::SpoolStamps {
             stamps: stamps.iter().copied().map(stamp_to_wire).collect(),
@@ -135,6 +139,8 @@ fn command_from_wire(body: Body) -> Result<Command, WireError> {
         }
         Body::TokenUsed(used) => Command::TokenUsed { id: TokenId::new(used.id), at: time(used.at) },
         Body::Tick(now) => Command::Tick { now: time(now) },
+        Body::AddPause(pause) => Command::ChangePauses(PauseChange::Add(pause_from_wire(pause))),
+        Body::RemovePause(pause) => Command::ChangePauses(PauseChange::Remove(pause_from_wire(pause))),
         Body::SpoolTaken(reports) => Command::SpoolTaken(stamps_from_wire(reports)?),
         Body::DiscardSpooled(pb::SpoolStamps { stamps }) => {
             let stamps = stamps.into_iter().map(Some).map(stamp_from_wire);

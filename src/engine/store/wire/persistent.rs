@@ -14,6 +14,7 @@ use crate::domain::catalog::{
 };
 use crate::domain::queue::once::Seen;
 use crate::domain::queue::{QueueId, QueueLimits};
+use crate::domain::running_time::{Pause, RunningInstant};
 use crate::domain::session::{DisplacementCandidate, Persistence, Session, SessionId, Will};
 use crate::domain::stamp::Stamp;
 use crate::domain::subscription::Subscriptions;
@@ -139,6 +140,7 @@ pub(super) fn persistent_to_wire(
         connection: state.connection.map(id_to_wire),
         attached: Some(stamp_to_wire(state.attached)),
         left_at: state.left_at.map(|at| at.nanoseconds),
+        postponed_from: state.postponed_from.map(|from| from.0),
         subscribed: state.subscribed.iter().copied().map(stamp_to_wire).collect(),
         seen: seen.map(seen_to_wire),
     }
@@ -154,10 +156,19 @@ pub(super) fn persistent_from_wire(stored: pb::PersistentSession) -> Result<Reco
         connection: optional_id(stored.connection)?,
         attached: stamp_from_wire(stored.attached)?,
         left_at: stored.left_at.map(time),
+        postponed_from: stored.postponed_from.map(RunningInstant),
         subscribed: stored.subscribed.into_iter().map(Some).map(stamp_from_wire).collect::<Result<_, _>>()?,
     };
     let seen = stored.seen.map(seen_from_wire).transpose()?.map(Arc::new);
     Ok(Record::PersistentSession { session: Arc::new(session), state: Arc::new(state), seen })
+}
+
+pub(super) fn pause_to_wire(pause: Pause) -> pb::Pause {
+    pb::Pause { from: pause.from.nanoseconds, to: pause.to.nanoseconds }
+}
+
+pub(super) fn pause_from_wire(pause: pb::Pause) -> Pause {
+    Pause { from: time(pause.from), to: time(pause.to) }
 }
 
 pub(super) fn shared_subscription_to_wire(group: &SharedSubscription) -> pb::Group {

@@ -91,6 +91,7 @@ pub(super) fn provisioning_change_to_wire(
             name: applicant.name.to_string(),
             fresh_id: applicant.fresh_id.to_string(),
             identifiers: identifiers_to_wire(&applicant.identifiers),
+            prefers_serial_numbers: applicant.prefers_serial_numbers,
         }),
     };
     pb::OnboardingChange { registry_id: registry.to_string(), step: Some(step) }
@@ -111,6 +112,7 @@ pub(super) fn provisioning_change_from_wire(wire: pb::OnboardingChange) -> Resul
             name: applicant.name.into(),
             fresh_id: DeviceId::new(applicant.fresh_id),
             identifiers: identifiers_from_wire(applicant.identifiers)?,
+            prefers_serial_numbers: applicant.prefers_serial_numbers,
         })),
     };
     Ok(Command::ChangeOnboarding(RegistryId::new(wire.registry_id), change))

@@ -20,8 +20,8 @@ use super::partitions::{
     spooled_to_wire, storage_from_wire, storage_to_wire,
 };
 use super::persistent::{
-    pending_will_from_wire, pending_will_to_wire, persistent_from_wire, persistent_to_wire,
-    shared_subscription_from_wire, shared_subscription_to_wire,
+    pause_from_wire, pause_to_wire, pending_will_from_wire, pending_will_to_wire, persistent_from_wire,
+    persistent_to_wire, shared_subscription_from_wire, shared_subscription_to_wire,
 };
 use super::provisioning::{provisioning_item_from_wire, provisioning_item_to_wire};
 use super::quotas::{quotas_from_wire, quotas_to_wire};
@@ -292,6 +292,7 @@ fn record_to_wire(record: &Record) -> Item {
         Record::Part(part) => Item::Part(part_to_wire(part)),
         Record::Partitions { taken, placements } => Item::Partitions(partitions_to_wire(taken, placements)),
         Record::Storage { node, settings } => Item::Storage(storage_to_wire(*node, Some(settings))),
+        Record::Pause(pause) => Item::Pause(pause_to_wire(*pause)),
         Record::DataLoss(loss) => Item::DataLoss(loss_to_wire(loss)),
         Record::Evacuation { node, until } => {
             Item::Evacuation(pb::Evacuation { node: *node, until: Some(until.nanoseconds) })
@@ -360,6 +361,7 @@ fn record_from_wire(item: Item) -> Result<Record, WireError> {
             node: it.node,
             settings: storage_from_wire(required(it.settings, "settings")?)?,
         },
+        Item::Pause(pause) => Record::Pause(pause_from_wire(pause)),
         Item::DataLoss(loss) => Record::DataLoss(loss_from_wire(loss)?),
         Item::Evacuation(it) => {
             Record::Evacuation { node: it.node, until: time(required(it.until, "until")?) }

@@ -9,6 +9,7 @@ mod mailbox;
 mod outputs;
 mod paging;
 mod partitions;
+mod pauses;
 mod persistent;
 mod provisioning;
 mod put;

@@ -7,7 +7,7 @@ use crate::domain::catalog::{
     AttributesPatch, Catalog, Change, Command, ProvisioningChange, Rejection, UpdateDevice,
 };
 use crate::domain::credential::Certificate;
-use crate::domain::device_naming::{FieldValues, NamingRule};
+use crate::domain::device_naming::{FieldValues, NameField, NamingRule};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::labels::Labels;
 use crate::domain::timestamp::Timestamp;
@@ -46,6 +46,7 @@ pub(super) fn admit(registry: &str, name: &str, number: u8) -> Command {
         not_before_s: number.into(),
         name: name.into(),
         identifiers: FieldValues::default(),
+        prefers_serial_numbers: false,
         fresh_id: DeviceId::new(name),
     };
     Command::ChangeOnboarding(RegistryId::new(registry), ProvisioningChange::Admit(Box::new(applicant)))
@@ -57,6 +58,28 @@ fn refusal(fixture: &mut Fixture, command: Command) -> Option<ProvisioningError>
         Err(Rejection::ProvisioningError(why)) => Some(why),
         Err(other) => panic!("unexpected {other:?}"),
     }
+}
+
+/// A renewal with a new host name was refused. An entry of format 4 must still be refused when the log is replayed.
+#[test]
+fn the_entry_decides_whether_a_serial_number_outweighs_a_new_host_name() {
+    let admit_host = |number, host: &str, prefers_serial_numbers| {
+        let mut command = admit("r", "pump", number);
+        if let Command::ChangeOnboarding(_, ProvisioningChange::Admit(applicant)) = &mut command {
+            applicant.identifiers.0 =
+                vec![(NameField::SerialNumber, "1".into()), (NameField::SanDns, host.into())];
+            applicant.prefers_serial_numbers = prefers_serial_numbers;
+        }
+        command
+    };
+    let mut fixture = Fixture::new();
+    fixture.apply(add_authority("r")).expect("a first authority");
+    let commands =
+        [admit_host(1, "hall-1", false), admit_host(2, "hall-2", false), admit_host(2, "hall-2", true)];
+    assert_eq!(
+        commands.map(|it| refusal(&mut fixture, it)),
+        [None, Some(ProvisioningError::OtherMachine), None]
+    );
 }
 
 #[test]

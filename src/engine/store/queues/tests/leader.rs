@@ -85,6 +85,7 @@ fn check_after(mut commands: Vec<QueueCommand>, check: impl FnOnce(CheckedQueue<
         pinned_groups: &BTreeSet::new(),
         elapsed: Duration::ZERO,
         now: start.plus_seconds(WEEK_S.into()),
+        may_expire: true,
         spent_bytes: 0,
     };
     check(CheckedQueue { id: ID, queue, limits: QueueLimits::DEVICE, session: None }, &mut turn);
