@@ -1,6 +1,10 @@
 //! Faults of one node that keeps running: its disk, clock, files or links.
 
-use std::{fs, path::PathBuf, time::Duration};
+use std::{
+    fs,
+    path::PathBuf,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use rookery_harness::{
     cluster::Cluster,
@@ -29,6 +33,8 @@ pub enum Sickness {
     CrowdedDisk,
     /// Its time of day steps by this many seconds.
     Clock(i64),
+    /// It crashes, and restarts with a clock that is this many seconds behind, or shows 1970 if that is later.
+    BootsInThePast(u64),
     /// It crashes, and restarts with a damaged file in this directory of its queues.
     Damaged(Damage, &'static str),
     /// It cannot talk to the next node. Both reach all other nodes.
@@ -78,6 +84,7 @@ impl Sickness {
         for damage in [Damage::Truncated, Damage::BitFlipped, Damage::Deleted] {
             all.extend(["log", "state/tables"].map(|directory| Self::Damaged(damage, directory)));
         }
+        all.extend([Self::BootsInThePast(8 * 24 * 3600), Self::BootsInThePast(u64::MAX)]);
         all.extend([Self::BrokenLink, Self::OneWayLink, Self::Mute, Self::Deaf, Self::CrowdedDisk]);
         all
     }
@@ -95,6 +102,12 @@ impl Sickness {
                     .expect("the node has its own disk");
             }
             Self::Clock(seconds) => cluster.machine(node).set_clock_offset(seconds),
+            Self::BootsInThePast(seconds) => {
+                let since_1970_s = UNIX_EPOCH.elapsed().expect("1970 has passed").as_secs();
+                cluster.kill(node);
+                cluster.machine(node).set_clock_offset(-seconds.min(since_1970_s).cast_signed());
+                cluster.restart(node);
+            }
             Self::Damaged(damage, directory) => damage.inflict(cluster, node, directory),
             Self::BrokenLink => network.cut_both(node, next),
             Self::OneWayLink => network.cut(node, next),

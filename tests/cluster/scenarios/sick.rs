@@ -37,6 +37,7 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 const BASIC_FAULTS: &[Sickness] = &[
     Sickness::CrowdedDisk,
     Sickness::Clock(YEAR_S),
+    Sickness::BootsInThePast(u64::MAX),
     Sickness::Disk(DiskFault { operation: Operation::Fsync, effect: Effect::Hangs, path: ALL_STORAGE }),
     Sickness::BrokenLink,
 ];
@@ -116,7 +117,7 @@ fn expect_truthful_status(cluster: &Cluster, sickness: Sickness, affected: &[usi
         Sickness::Disk(DiskFault { effect: Effect::Slow(_), .. }) => (&["disk"], false),
         Sickness::Disk(_) => (&["disk", "storage"], true),
         Sickness::CrowdedDisk => (&["disk_full"], true),
-        Sickness::Clock(_) => (&["clock"], false),
+        Sickness::Clock(_) | Sickness::BootsInThePast(_) => (&["clock"], false),
         Sickness::BrokenLink | Sickness::OneWayLink | Sickness::Mute | Sickness::Deaf => {
             (&["unreachable"], true)
         }
