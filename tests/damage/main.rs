@@ -43,4 +43,6 @@ cases!(scrub { rebuild_waits_for_a_majority, single_node_replaces_log_and_snapsh
 
 cases!(space { backlog_on_a_small_disk, backlog_outgrows_one_disk, configured_reserve });
 
+cases!(gateway { power_cuts_and_late_clocks });
+
 cases!(sharing { noisy_neighbor_at_full_size, only_registry_at_full_size });
