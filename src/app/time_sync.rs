@@ -52,7 +52,7 @@ pub struct TimeSync {
 }
 
 impl TimeSync {
-    /// Loads the last saved cluster time from the data directory. `newest_format` is the newest that the node may write.
+    /// Loads the last saved cluster time. `newest_format` is the newest data format that the node may write.
     pub fn new(store: Arc<Store>, data_dir: &Path, newest_format: u32) -> Self {
         let saved_ns = SavedClock::read(data_dir).map_or(0, |saved| saved.cluster_ns);
         Self {

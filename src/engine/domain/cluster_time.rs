@@ -118,8 +118,8 @@ fn is_set(boot_time: i64, uptime_ns: i64) -> bool {
 }
 
 /// The boot time to start from: that of a running voter, or else the earliest plausible clock, which expires nothing
-/// too soon. A clock is implausible if it is behind a cluster time that was already reached. If no clock is set, the time
-/// continues from the one that was saved.
+/// too soon. A clock is implausible if it is behind a cluster time that was already reached. If no clock is set, the
+/// time continues from the one that was saved.
 fn initial(poll: &ClockPoll, uptime_ns: i64) -> Option<i64> {
     let running = poll.answers.iter().filter_map(|reading| reading.cluster);
     if let Some(adopted) = running.map(|it| it.nearest_to(poll.own.system.latest)).min() {

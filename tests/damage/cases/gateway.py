@@ -80,8 +80,7 @@ def power_cuts_and_late_clocks(stage):
     backends = []
     # The clock at each boot and after NTP: in 1970, at the last shutdown, at the firmware's date, and correct at once.
     unset = 30 - int(time.time())
-    boots = [(unset, 8 * DAY_S), (8 * DAY_S, 20 * DAY_S), (0, 21 * DAY_S), (30 * DAY_S, 30 * DAY_S), (unset, 40 * DAY_S)]
-    for at_boot_s, corrected_s in boots:
+    for at_boot_s, corrected_days in [(unset, 8), (8 * DAY_S, 20), (0, 21), (30 * DAY_S, 30), (unset, 40)]:
         backends.append(connect("backend"))
         publisher = connect()
         publish(publisher)
@@ -98,7 +97,7 @@ def power_cuts_and_late_clocks(stage):
         node.up()
         publisher = connect()
         publish(publisher)
-        gateway.set_clock(corrected_s)
+        gateway.set_clock(corrected_days * DAY_S)
         until(lambda: node.metric("clock_offset_seconds") == 0, "the node follows its clock")
         publish(publisher)
 
