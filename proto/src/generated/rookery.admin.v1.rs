@@ -1952,7 +1952,7 @@ pub struct StateHash {
     /// 64 hexadecimal digits.
     #[prost(string, tag = "1")]
     pub hash: ::prost::alloc::string::String,
-    /// The log index of the last command that the hash covers.
+    /// The log index of the last command that the hash covers. A large catalog is hashed only at intervals.
     #[prost(uint64, tag = "2")]
     pub index: u64,
 }

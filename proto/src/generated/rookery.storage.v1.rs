@@ -4777,7 +4777,7 @@ impl ::prost::Name for QueueAnswer {
 pub struct SnapshotItem {
     #[prost(
         oneof = "snapshot_item::Item",
-        tags = "1, 2, 3, 61, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 150, 151, 152, 130, 60, 170"
+        tags = "1, 2, 3, 61, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 150, 151, 152, 130, 60, 170, 180"
     )]
     pub item: ::core::option::Option<snapshot_item::Item>,
 }
@@ -4870,6 +4870,9 @@ pub mod snapshot_item {
         /// From format 5 on.
         #[prost(message, tag = "170")]
         Pause(super::Pause),
+        /// From format 5 on.
+        #[prost(message, tag = "180")]
+        ExpiryCap(super::ExpiryCap),
     }
 }
 impl ::prost::Name for SnapshotItem {
@@ -4922,6 +4925,30 @@ impl ::prost::Name for SnapshotEnd {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.storage.v1.SnapshotEnd".into()
+    }
+}
+/// A lowered session expiry that is not yet written to all persistent sessions of a topic space.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExpiryCap {
+    #[prost(message, optional, tag = "1")]
+    pub space: ::core::option::Option<Space>,
+    #[prost(uint32, tag = "2")]
+    pub expiry_s: u32,
+    /// The cap applies to sessions whose latest connection is no newer than this.
+    #[prost(message, optional, tag = "3")]
+    pub since: ::core::option::Option<CatalogStamp>,
+    /// Sessions with lower IDs are done.
+    #[prost(message, optional, tag = "4")]
+    pub next: ::core::option::Option<SessionId>,
+}
+impl ::prost::Name for ExpiryCap {
+    const NAME: &'static str = "ExpiryCap";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.ExpiryCap".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.ExpiryCap".into()
     }
 }
 /// A certificate of an entity.

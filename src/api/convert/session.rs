@@ -89,7 +89,7 @@ impl<'a> SessionParts<'a> {
 
     fn persistence(&self, queue: Option<&QueueReport>) -> Option<pb::Persistence> {
         let id = self.persistent?.id;
-        let persistence = self.catalog.persistence(id)?;
+        let persistence = &self.catalog.capped_persistence(id)?;
         Some(pb::Persistence {
             session_id: id.to_string(),
             expiry_s: persistence.expiry_s,

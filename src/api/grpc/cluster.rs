@@ -155,7 +155,7 @@ impl ClusterService for ClusterApi {
     async fn get_fleet(&self, request: Request<pb::GetFleetRequest>) -> Result<Response<pb::Fleet>, Status> {
         accept(request)?;
         let catalog = self.backend.catalog.view();
-        // This scans all sessions, so keep it off the runtime threads, which also renew leases.
+        // This visits every space, so keep it off the runtime threads, which also renew leases.
         let counting = tokio::task::spawn_blocking(move || (catalog.counts(), catalog.online()));
         let (total, online) = counting.await.map_err(|_| Status::internal("counting failed"))?;
         let stale_since = self.backend.operators.stale_since();

@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::join_all;
-use parking_lot::Mutex;
 use prost::Message as _;
 use prost_types::Timestamp;
 use rookery_egress::Egress;
@@ -64,9 +63,6 @@ const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Maximum sessions in a backlog response.
 const BACKLOGS_MAX: usize = 1000;
 
-/// How long a status request waits for the state hash of a large catalog.
-const HASH_WAIT_MAX: Duration = Duration::from_secs(1);
-
 /// The node's components other than storage and the message path.
 #[derive(Clone)]
 pub struct NodeConditions {
@@ -106,10 +102,6 @@ pub struct NodeAnswers {
     environment: Arc<Environment>,
     conditions: NodeConditions,
     started: Instant,
-    /// The latest state hash. Locked while the next one is computed, so that only one computation runs at a time.
-    hash: Arc<tokio::sync::Mutex<Option<StateHash>>>,
-    /// The newest state hash, for calls that cannot wait for the next one.
-    last_hash: Arc<Mutex<StateHash>>,
 }
 
 impl NodeAnswers {
@@ -126,8 +118,6 @@ impl NodeAnswers {
             environment: Arc::clone(environment),
             conditions: conditions.clone(),
             started: clock::monotonic(),
-            hash: Arc::default(),
-            last_hash: Arc::default(),
         }
     }
 
@@ -332,7 +322,8 @@ impl NodeAnswers {
     }
 
     async fn details(&self) -> NodeDetails {
-        let state_hash = self.state_hash().await;
+        let latest = self.environment.catalog.state_hash().await;
+        let state_hash = latest.map(|it| StateHash { hash: hex::encode(&it.hash), index: it.index });
         let status = self.store.status().borrow().clone();
         let lease = self.store.lease();
         let serving = lease.is_valid();
@@ -365,7 +356,7 @@ impl NodeAnswers {
             uptime_s: clock::monotonic().duration_since(self.started).as_secs(),
             version: self.release.version.clone(),
             newest_format: self.release.formats.newest(),
-            state_hash: Some(state_hash),
+            state_hash: Some(state_hash.unwrap_or_default()),
             messages_received: counted.messages_received,
             messages_sent: counted.messages_sent,
             certificate_expires_at: Some(expires).filter(|expires| expires.seconds > 0),
@@ -404,28 +395,5 @@ impl NodeAnswers {
                 }
             })
             .collect()
-    }
-
-    /// The hash of the current state. If another call is computing it, or that takes long, returns the previous hash,
-    /// which carries its log index.
-    async fn state_hash(&self) -> StateHash {
-        let Ok(mut known) = Arc::clone(&self.hash).try_lock_owned() else {
-            return self.last_hash.lock().clone();
-        };
-        let view = self.environment.catalog.comparable_view();
-        if let Some(known) = known.as_ref().filter(|known| known.index == view.applied_index()) {
-            return known.clone();
-        }
-        let last = Arc::clone(&self.last_hash);
-        let computing = tokio::task::spawn_blocking(move || {
-            let hash = rookery_engine::store::replica::state_hash(&view);
-            let hash = hex::encode(&hash);
-            let computed = StateHash { hash, index: view.applied_index() };
-            *last.lock() = computed.clone();
-            *known = Some(computed);
-        });
-        // A panic while hashing is a defect; the rest of the status is still worth showing.
-        let _ = timeout(HASH_WAIT_MAX, computing).await;
-        self.last_hash.lock().clone()
     }
 }

@@ -120,10 +120,8 @@ impl HistorySampler {
 
     fn backlogs(&self, catalog: &Catalog) -> SpaceBacklogs {
         let metrics = self.queues.metrics();
-        let (of_clients, of_outputs) = (metrics.waiting.lock().clone(), metrics.outputs.lock().clone());
-        let of_clients = of_clients.iter().flat_map(|it| it.iter()).filter_map(|(address, messages, _)| {
-            Some((catalog.queue_owner(*address)?.principal.space(), *messages))
-        });
+        let of_clients = metrics.queued_by_space().into_iter().map(|(space, it)| (space, it.messages));
+        let of_outputs = metrics.outputs.lock().clone();
         let of_outputs = catalog
             .outputs()
             .filter_map(|output| Some((output.space.clone(), of_outputs.get(&output.id)?.messages)));

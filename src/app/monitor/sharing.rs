@@ -17,7 +17,6 @@ use rookery_engine::domain::fairness::{SharedResource, UsageLedger};
 use rookery_engine::domain::memory::MemoryUse;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::store::Store;
-use rookery_engine::store::queues::WaitingQueues;
 use rookery_proto::rookery::node::v1::{AskUsage, NodeUsage, answer, question};
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::sleep;
@@ -40,9 +39,6 @@ const STORED_BYTES_FACTOR: u64 = 2;
 const CONNECTION_BYTES: u64 = 16 * 1024;
 const SESSION_BYTES: u64 = 2048;
 const SUBSCRIPTION_BYTES: u64 = 1024;
-
-/// The backlog of one partition by space, with the list that it was counted from.
-type PartitionBacklog = (WaitingQueues, HashMap<SpaceId, u64>);
 
 /// Enforces fair shares of memory and queue disk space on this node.
 pub struct SharingMonitor {
@@ -132,11 +128,10 @@ impl SharingMonitor {
 
     /// Keeps the limits of every registry and broker current for as long as the node runs.
     pub async fn watch_shares(self: Arc<Self>) -> Result<(), JoinError> {
-        let mut counted = Vec::new();
         loop {
             let peers = self.poll_peers().await;
             let monitor = Arc::clone(&self);
-            counted = spawn_blocking(move || monitor.update(peers, counted)).await?;
+            spawn_blocking(move || monitor.update(peers)).await?;
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -157,44 +152,26 @@ impl SharingMonitor {
         }
     }
 
-    fn update(
-        &self,
-        mut reports: Vec<(String, NodeUsage)>,
-        counted: Vec<PartitionBacklog>,
-    ) -> Vec<PartitionBacklog> {
+    fn update(&self, mut reports: Vec<(String, NodeUsage)>) {
         let catalog = self.environment.catalog.view();
         *self.peer_memory.lock() = reports.iter().map(|(_, node)| memory_of(node)).collect();
-        let counted = self.count_queues(&catalog, counted);
+        self.count_queues(&catalog);
         reports.push((String::new(), self.report()));
         self.limit_queues(&catalog, &ResourceUsage::new(SharedResource::QueueBytes, &catalog, &reports));
         self.environment.catalog.memory().set_reserves(self.memory_reserves(&catalog));
         *self.reports.lock() = Arc::new(reports);
-        counted
     }
 
-    /// Adds up the partitions that this node leads. A partition that has not changed is not counted again.
-    fn count_queues(&self, catalog: &Catalog, mut before: Vec<PartitionBacklog>) -> Vec<PartitionBacklog> {
+    /// Adds up the partitions that this node leads.
+    fn count_queues(&self, catalog: &Catalog) {
         let metrics = self.environment.queues.metrics();
-        let partitions = metrics.waiting.lock().clone();
-        let count = |queues: WaitingQueues| {
-            if let Some(unchanged) = before.iter().position(|(known, _)| Arc::ptr_eq(known, &queues)) {
-                return before.swap_remove(unchanged);
-            }
-            let owned = queues.iter().filter_map(|(address, _, bytes)| {
-                Some((catalog.queue_owner(*address)?.principal.space(), *bytes))
-            });
-            let by_space = sum_by_space(owned);
-            (queues, by_space)
-        };
-        let counted: Vec<PartitionBacklog> = partitions.into_iter().map(count).collect();
         let outputs = metrics.outputs.lock().clone();
         let of_outputs = outputs
             .iter()
             .filter_map(|(id, backlog)| Some((catalog.output_of_queue(*id)?.space.clone(), backlog.bytes)));
-        let of_clients = counted.iter().flat_map(|(_, by_space)| by_space.clone());
+        let of_clients = metrics.queued_by_space().into_iter().map(|(space, it)| (space, it.stored_bytes));
         let total = sum_by_space(of_clients.chain(of_outputs));
         *self.queue_bytes.lock() = total;
-        counted
     }
 
     fn limit_queues(&self, catalog: &Catalog, usage: &ResourceUsage) {

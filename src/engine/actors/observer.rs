@@ -204,8 +204,8 @@ impl Observer {
         message: &OutgoingMessage<'_>,
     ) {
         let Some(space) = self.spaces.find(space) else { return };
-        let Some(route) = lookup::matching_here(&space, topic, catalog) else { return };
-        let route = if is_stored { route.without_queues() } else { route.direct(message.qos) };
+        let is_queued = is_stored || message.qos != QoS::AtMostOnce;
+        let Some(route) = &lookup::matching_here(&space, topic, is_queued, catalog) else { return };
         fan_out::deliver_on_this_node(&self.shards, route, message);
         // Every node picks the same member of a shared subscription, and only that member's node delivers.
         let turn = catalog.applied_index() as usize

@@ -16,7 +16,8 @@
 //! * external authentication: an [`identity`] source supplies [`claims`], which map to an [`external_identity`], whose
 //!   session has an [`external_credential`] with a [`label_source`];
 //! * reporting and formatting: [`monitoring`], [`lifecycle`], [`connection_event`], [`missing_rule`], [`plain_text`],
-//!   [`amount`], [`hex`].
+//!   [`amount`], [`hex`];
+//! * for tests: [`visits`] counts the work that must not grow with the fleet.
 //!
 //! "Format N" in comments is the cluster's data format version. "Broker" is a broker namespace, and an "entity" is a
 //! registry, device or broker.
@@ -82,4 +83,7 @@ pub mod cluster_time;
 pub mod connection_event;
 pub mod missing_rule;
 
+#[cfg(test)]
+pub(crate) mod sleeping_fleet;
+pub(crate) mod visits;
 pub mod window;

@@ -18,9 +18,10 @@ use rookery_cluster::{
 use sha2::{Digest as _, Sha256};
 
 use super::departure;
+use super::hashing::hash_of;
 use super::open::{STORAGE_DIRECTORY, Store};
 use super::queues::{QueueError, Queues, check_record};
-use super::replica::{View, hash_of, read_catalog, restore_error};
+use super::replica::{View, read_catalog, restore_error};
 use super::wire;
 use crate::clock;
 use crate::domain::catalog::{Catalog, PortableRecords, Record};

@@ -10,8 +10,9 @@ use tracing::Instrument as _;
 
 use super::duty;
 use super::error::StoreError;
+use super::hashing::IndexedHash;
 use super::memory_guard::MemoryGuard;
-use super::replica::{CatalogReplica, state_hash};
+use super::replica::CatalogReplica;
 use super::waits::Waits;
 use super::wire;
 use crate::clock;
@@ -41,6 +42,9 @@ const LEADER_WAIT: Duration = Duration::from_secs(10);
 
 /// A node that is fenced for longer than this is isolated rather than waiting for an election, so changes fail fast.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(30);
+
+/// How long a request waits for the state hash before it gets the previous one.
+const HASH_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Delay before a change is proposed again after there was no leader.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -171,10 +175,14 @@ impl CatalogHandle {
         self.replica.between_entries(read)
     }
 
-    /// The hash of the state and the index of the last command in it. Takes long for a large state.
-    pub fn state_hash(&self) -> (u64, [u8; 32]) {
-        let view = self.comparable_view();
-        (view.applied_index(), state_hash(&view))
+    /// The latest state hash; `None` until the first one is computed. The hash of a small catalog is current, unless
+    /// another call is computing it. A large catalog is hashed only at intervals.
+    pub async fn state_hash(&self) -> Option<IndexedHash> {
+        let hasher = &self.replica.hasher;
+        if self.read(|catalog| hasher.is_due_on_request(catalog)) {
+            let _is_late = tokio::time::timeout(HASH_WAIT_MAX, hasher.start(self.comparable_view())).await;
+        }
+        hasher.latest()
     }
 
     /// The commit latency of commands submitted through [`Self::propose`].

@@ -6,6 +6,7 @@
 //! Reading order:
 //! * The catalog: [`replica`] is the state machine, and [`catalog`] its handle. [`sessions`], [`fleet`], [`devices`]
 //!   and [`cluster`] add methods, and [`error`] has the errors. [`waits`] notifies callers of applied changes.
+//!   [`hashing`] provides the state hash.
 //! * Checks before a proposal: [`formats`] rejects commands that older nodes cannot apply, and the [`memory_guard`]
 //!   rejects growth while memory is low.
 //! * Time: [`pauses`] keeps downtime and clock steps from expiring sessions and messages.
@@ -33,6 +34,7 @@ mod evacuation;
 mod fleet;
 pub mod foreign_cluster;
 mod formats;
+mod hashing;
 pub mod isolation;
 mod leading;
 mod limits;
@@ -54,6 +56,7 @@ pub use catalog::{CatalogHandle, MutationContext, fresh_id};
 pub use cluster::recover;
 pub use error::{OpenError, StoreError};
 pub use evacuation::Evacuation;
+pub use hashing::IndexedHash;
 pub use open::{STORAGE_DIRECTORY, Store, StoreOptions, open};
 pub use planner::replica_hosts;
 pub use recovery::PartitionRecovery;

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use rookery_cluster::{Formats, NodeChange, Replica, RestoreError, SnapshotView};
-use sha2::{Digest as _, Sha256};
 
+use super::hashing::{StateHasher, is_agreed_index};
 use super::waits::Waits;
 use super::wire::{self, SnapshotError};
-use crate::domain::catalog::{Catalog, Event, LogPosition, Outcome, Record, Rejection};
+use crate::domain::catalog::{Catalog, Event, LogPosition, Outcome, Rejection};
 
 /// Receives the events that applied commands produce.
 ///
@@ -35,6 +35,7 @@ pub struct CatalogReplica {
     /// The Raft term of the entry that is being applied.
     term: AtomicU64,
     pub(super) waits: Waits,
+    pub(super) hasher: Arc<StateHasher>,
 }
 
 impl CatalogReplica {
@@ -46,6 +47,7 @@ impl CatalogReplica {
             formats,
             term: AtomicU64::new(0),
             waits: Waits::default(),
+            hasher: Arc::default(),
         }
     }
 
@@ -69,6 +71,13 @@ impl CatalogReplica {
         over.into_iter().for_each(|done| done());
     }
 
+    /// Ends a log entry. `previous` is the catalog's index before the entry.
+    fn hash_if_agreed(&self, previous: u64) {
+        if let Some(view) = self.read(|catalog| is_agreed_index(previous, catalog).then(|| catalog.clone())) {
+            drop(self.hasher.start(view));
+        }
+    }
+
     fn apply_one(&self, position: LogPosition, bytes: &Bytes) -> Result<Outcome, Rejection> {
         let index = position.index;
         let (command, format) = match wire::decode_command(bytes.clone(), self.formats.newest()) {
@@ -85,6 +94,9 @@ impl CatalogReplica {
             catalog.enter_format_4();
         }
         let result = catalog.apply(position, command, &mut events);
+        if format < wire::FORMAT_5 {
+            catalog.finish_expiry_caps();
+        }
         self.announce(catalog, &events);
         match result {
             Ok(Outcome::Parts(parts)) => self.apply_one(position, &parts.concat().into()),
@@ -102,11 +114,14 @@ impl Replica for CatalogReplica {
 
     fn apply(&self, index: u64, commands: &[Bytes]) -> Vec<Self::Response> {
         let _applying = self.applying.lock();
+        let previous = self.read(Catalog::applied_index);
         // One lock per command: readers get their turn in between.
-        (0..)
+        let responses = (0..)
             .zip(commands)
             .map(|(offset, command)| self.apply_one(LogPosition { index, offset }, command))
-            .collect()
+            .collect();
+        self.hash_if_agreed(previous);
+        responses
     }
 
     fn node_changed(&self, index: u64, change: NodeChange) {
@@ -117,9 +132,11 @@ impl Replica for CatalogReplica {
         let node = u32::try_from(node_id).expect("identifiers of nodes are counted from 1");
         let mut events = Vec::new();
         let mut catalog = self.catalog.write();
+        let previous = catalog.applied_index();
         catalog.enter(self.term.load(Ordering::Relaxed), index);
         catalog.node_changed(index, node, epoch, &mut events);
         self.announce(catalog, &events);
+        self.hash_if_agreed(previous);
     }
 
     fn view(&self, format: u32) -> Box<dyn SnapshotView> {
@@ -167,16 +184,4 @@ impl SnapshotView for View {
     fn write(&self, sink: &mut dyn std::io::Write) -> std::io::Result<()> {
         wire::write_snapshot(&self.catalog, self.format, sink)
     }
-}
-
-/// SHA-256 over the catalog's records, equal on all nodes that have applied the same commands. Takes linear time, so
-/// call it on a clone rather than under the lock.
-pub fn state_hash(catalog: &Catalog) -> [u8; 32] {
-    hash_of(catalog.records())
-}
-
-pub(super) fn hash_of(records: impl Iterator<Item = Record>) -> [u8; 32] {
-    let mut hasher = Sha256::new();
-    wire::encode_records(records, |bytes| hasher.update(bytes));
-    hasher.finalize().into()
 }

@@ -69,11 +69,18 @@ impl CatalogHandle {
     }
 
     /// Proposes to change a session's subscriptions, without waiting. See [`Self::set_permanent_async`] for `on_done`.
+    /// A change that would have no effect is answered at once, without a log entry.
     pub fn change_subscriptions_async(
         &self,
         change: ChangeSubscriptions,
         on_done: impl FnOnce(Result<ChangedSubscriptions, StoreError>) + Send + 'static,
     ) {
+        // The caller still waits for this index, because other nodes may not know the session or its connection yet.
+        if let Some(index) = self.read(|it| it.is_mere_resubscription(&change).then(|| it.applied_index())) {
+            let codes = change.added.iter().map(|(_, options)| SubackCode::Granted(options.qos)).collect();
+            let position = LogPosition { index, offset: u32::MAX };
+            return on_done(Ok(ChangedSubscriptions { position, codes, spooled: None }));
+        }
         let command = Command::ChangeSubscriptions(change);
         if let Err(error) = self.check_memory(&command) {
             return on_done(Err(error));

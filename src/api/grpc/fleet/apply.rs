@@ -37,7 +37,7 @@ use super::target::PutTarget;
 use crate::api::convert::fleet::{Context, Parts};
 use crate::api::convert::identity::{wanted_authenticator, wanted_issuer};
 use crate::api::error::ApiError;
-use crate::api::grpc::call::Backend;
+use crate::api::grpc::call::{Backend, run_blocking};
 use crate::api::validate::FieldViolation;
 use rookery_engine::domain::token::ApiAction;
 
@@ -435,19 +435,21 @@ impl Apply {
     /// Removes unlisted devices and outputs from the file's registries and brokers, and unlisted issuers and
     /// authenticators. Returns the number removed.
     async fn prune(&mut self) -> Result<usize, Status> {
-        let surplus = self.shared.machine.read(|catalog| {
+        let catalog = self.shared.machine.read(Catalog::clone);
+        let (registries, listed) = (std::mem::take(&mut self.registries), std::mem::take(&mut self.devices));
+        // This visits every device of the registries, so it must hold neither the catalog's lock nor a runtime thread.
+        let surplus = run_blocking(move || {
             let all = PageRequest::first(usize::MAX);
-            let registries = self.registries.iter().map(RegistryId::new);
+            let registries = registries.iter().map(RegistryId::new);
             let devices = registries.flat_map(|registry| catalog.devices_of_registry(&registry, &all).items);
             // Keep devices that a CA, an issuer or an authenticator created, because fleet files do not list them.
             let is_provisioned = |device: &Device| {
                 catalog.provisioned(&device.id).is_some_and(|it| it.is_created)
                     || catalog.external_owner(&device.id).is_some_and(|it| it.is_created)
             };
-            devices
-                .filter(|it| !self.devices.contains(it.id.as_str()) && !is_provisioned(it))
-                .collect::<Vec<_>>()
-        });
+            devices.filter(|it| !listed.contains(it.id.as_str()) && !is_provisioned(it)).collect::<Vec<_>>()
+        })
+        .await?;
         let outputs = self.outputs.surplus().await?;
         let identities = self.identities.surplus(&self.options)?;
         let count = surplus.len() + outputs.len() + identities.len();

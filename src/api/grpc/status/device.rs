@@ -68,7 +68,7 @@ async fn kept_sessions(backend: &Backend, catalog: &Catalog, device: &Device) ->
     let sessions = catalog.persistent_sessions(&filter, &PageRequest::first(SESSIONS_MAX)).items;
     let reports = QueueReports::of(&backend.queues, catalog, sessions.iter().map(|session| session.id)).await;
     let kept = sessions.iter().filter_map(|session| {
-        let persistence = catalog.persistence(session.id)?;
+        let persistence = &catalog.capped_persistence(session.id)?;
         Some(PersistentSessionFacts {
             client_id: session.client_id.to_string(),
             is_offline: persistence.connection.is_none(),

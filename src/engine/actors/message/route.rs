@@ -44,8 +44,9 @@ pub struct Route {
     /// Set if the topic has queues: for persistent QoS 1 or 2 subscriptions, persistent shared subscriptions or
     /// outputs. The other fields then apply only to QoS 0 messages.
     pub(crate) queued: Option<Box<QueuedRoute>>,
-    /// The Raft index at which a subscribing persistent session last connected, or 0. Other nodes skip newer
-    /// connections, whose client may have received the message before it moved there.
+    /// The Raft index at which the newest connection of a subscribing persistent session began; 1 if all are offline,
+    /// and 0 if there are none. Other nodes skip newer connections, whose client may have received the message before
+    /// it moved there.
     pub(crate) last_attached: u64,
 }
 

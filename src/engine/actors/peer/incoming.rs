@@ -126,8 +126,7 @@ impl ChunkRouter {
         if route.last_attached <= last_attached {
             return position;
         }
-        let earlier =
-            catalog.read(|catalog| lookup::matching_as_of(space, &route.topic, last_attached, catalog));
+        let earlier = lookup::matching_as_of(space, &route.topic, last_attached, catalog);
         self.routes.push(earlier);
         self.routes.len() - 1
     }
@@ -139,7 +138,7 @@ impl ChunkRouter {
             return Some(position);
         }
         let canonical = canonical(&space.id, topic)?;
-        let route = catalog.read(|catalog| lookup::matching(space, canonical, topic, catalog));
+        let route = lookup::matching(space, canonical, topic, catalog);
         if let Some(position) = known {
             self.routes[position] = route;
             return Some(position);

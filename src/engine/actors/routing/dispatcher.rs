@@ -93,7 +93,7 @@ impl Dispatcher {
 
     /// The route of a canonical topic.
     pub fn route(&self, space: &Space, topic: &CanonicalTopic) -> Route {
-        self.catalog.read(|catalog| lookup::matching(space, topic.clone(), topic.as_str(), catalog))
+        lookup::matching(space, topic.clone(), topic.as_str(), &self.catalog)
     }
 
     /// Proposes a message that is to be stored for its topic. `done` is called, on any thread, when the message is

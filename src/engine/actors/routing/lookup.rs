@@ -6,6 +6,7 @@
 use std::cell::RefCell;
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -35,6 +36,9 @@ use crate::store::CatalogHandle;
 
 /// The size of a thread's route cache. A full cache is cleared.
 const CACHED_ROUTES_MAX: usize = 16_384;
+
+/// A route with more subscribers of one name is computed from a view of the catalog, so that log entries need not wait.
+const LOCKED_SUBSCRIBERS_MAX: usize = 512;
 
 thread_local! {
     static CACHE: RefCell<HashMap<RouteKey, Rc<Route>>> = RefCell::new(HashMap::new());
@@ -91,41 +95,101 @@ pub fn compute(
     topic: &str,
 ) -> Result<Route, PublishRefusal> {
     let sends_authors = catalog.writes_format_5();
-    catalog.read(|catalog| {
+    let (begun, retains, mailbox) = catalog.read(|catalog| {
         let canonical = resolve::publish(principal, topic, &catalog.with_labels(labels))?;
         let retains = canonical.is_custom() && catalog.keeps_retained(&space.id);
         let mailbox = catalog.mailbox_use(&space.id, &canonical);
-        let is_logged = canonical.is_permanent() || mailbox.is_some();
-        let mut route = Route { retains, is_logged, mailbox, ..matching(space, canonical, topic, catalog) };
-        if !sends_authors {
-            route.omit_authors();
-        }
-        Ok(route)
-    })
+        Ok::<_, PublishRefusal>((begin(space, canonical, topic, catalog), retains, mailbox))
+    })?;
+    let mut route = finish(space, topic, begun);
+    route.is_logged |= mailbox.is_some();
+    (route.retains, route.mailbox) = (retains, mailbox);
+    if !sends_authors {
+        route.omit_authors();
+    }
+    Ok(route)
 }
 
-/// The route of a canonical topic, for messages without RETAIN; the caller holds the catalog's lock.
-pub fn matching(space: &Space, topic: CanonicalTopic, published_as: &str, catalog: &Catalog) -> Route {
+/// The route of a canonical topic, for messages without RETAIN.
+pub fn matching(space: &Space, topic: CanonicalTopic, published_as: &str, catalog: &CatalogHandle) -> Route {
+    finish(space, published_as, catalog.read(|catalog| begin(space, topic, published_as, catalog)))
+}
+
+/// The subscribers of a topic with the catalog that they belong to, for computing a route without the catalog's lock.
+struct DeferredRoute {
+    topic: CanonicalTopic,
+    epochs: SpaceEpochs,
+    found: Matches<SessionId>,
+    catalog: Catalog,
+}
+
+/// The part of a lookup that needs the catalog's lock. Yields the route itself unless there are many subscribers.
+#[inline]
+fn begin(
+    space: &Space,
+    topic: CanonicalTopic,
+    published_as: &str,
+    catalog: &Catalog,
+) -> ControlFlow<Route, Box<DeferredRoute>> {
     // Read the epochs before the index, so that a concurrent change makes the route look stale rather than current.
     let epochs = space.epochs();
     let found = space.matches(&topic, catalog);
-    to_subscribers((space, epochs), topic, published_as, &found, catalog)
+    if found.groups.iter().any(|group| group.targets.len() > LOCKED_SUBSCRIBERS_MAX) {
+        return ControlFlow::Continue(Box::new(DeferredRoute {
+            topic,
+            epochs,
+            found,
+            catalog: catalog.clone(),
+        }));
+    }
+    ControlFlow::Break(to_subscribers((space, epochs), topic, published_as, &found, catalog))
 }
 
-/// As [`matching`], for a message that each node delivers itself. `None` if no subscriber can be on this one.
-pub fn matching_here(space: &Space, topic: &CanonicalTopic, catalog: &Catalog) -> Option<Route> {
-    let (epochs, found) = (space.epochs(), space.matches(topic, catalog));
+#[inline]
+fn finish(space: &Space, published_as: &str, begun: ControlFlow<Route, Box<DeferredRoute>>) -> Route {
+    match begun {
+        ControlFlow::Break(route) => route,
+        ControlFlow::Continue(deferred) => {
+            let DeferredRoute { topic, epochs, found, catalog } = *deferred;
+            to_subscribers((space, epochs), topic, published_as, &found, &catalog)
+        }
+    }
+}
+
+/// The route to the connections that get a message which each node delivers itself. If the message `is_queued`,
+/// subscriptions with a queue get it from there instead. `None` if no subscriber can be on this node. The caller holds
+/// the catalog's lock.
+pub fn matching_here(
+    space: &Space,
+    topic: &CanonicalTopic,
+    is_queued: bool,
+    catalog: &Catalog,
+) -> Option<Route> {
+    let (epochs, mut found) = (space.epochs(), space.matches(topic, catalog));
+    if is_queued {
+        for group in &mut found.groups {
+            group.targets.retain(|(session, granted)| !copies::is_queued(*session, *granted));
+        }
+    }
     let mut nodes = found.groups.iter().flat_map(|group| &group.targets).map(|(session, _)| session.node);
     // Persistent sessions and shared subscriptions have node 0, wherever they are connected.
     let may_be_here = nodes.any(|node| node == 0 || Some(node) == space.own_node());
-    may_be_here.then(|| to_subscribers((space, epochs), topic.clone(), topic.as_str(), &found, catalog))
+    may_be_here.then(|| {
+        let online = without_offline(&found, catalog);
+        to_online((space, epochs), topic, topic.as_str(), (&online, |_, _| true), u64::MAX, catalog)
+    })
 }
 
 /// As [`matching`], but omits connections that attached to a persistent session after Raft index `last_attached`.
 #[cold]
-pub fn matching_as_of(space: &Space, topic: &CanonicalTopic, last_attached: u64, catalog: &Catalog) -> Route {
-    let (epochs, found) = (space.epochs(), space.matches(topic, catalog));
-    with_queues((space, epochs), topic, topic.as_str(), &found, last_attached, catalog)
+pub fn matching_as_of(
+    space: &Space,
+    topic: &CanonicalTopic,
+    last_attached: u64,
+    catalog: &CatalogHandle,
+) -> Route {
+    let (epochs, found, catalog) = catalog.read(|it| (space.epochs(), space.matches(topic, it), it.clone()));
+    with_queues((space, epochs), topic, topic.as_str(), &found, last_attached, &catalog)
 }
 
 #[inline]
@@ -161,27 +225,16 @@ fn with_queues(
     attached_max: u64,
     catalog: &Catalog,
 ) -> Route {
-    let persistent = found.groups.iter().flat_map(|group| &group.targets).filter(|(it, _)| it.node == 0);
+    let online = without_offline(found, catalog);
+    let persistent = online.iter().flat_map(|group| &group.targets).filter(|(it, _)| it.node == 0);
     let attached = persistent.filter_map(|(it, _)| Some(catalog.persistence(*it)?.attached.index));
-    let last_attached = attached.max().unwrap_or(0);
-    // Builds the route to the connections of the subscribers that `passes` selects.
-    let connected = |passes: fn(SessionId, Grant) -> bool| {
-        let connection = |&(session, granted): &(SessionId, Grant)| {
-            if session.node != 0 {
-                return Some((session, granted));
-            }
-            let state = catalog.persistence(session).filter(|it| it.attached.index <= attached_max)?;
-            let connection = catalog.session(state.connection?)?;
-            Some((connection.id, granted.for_version(connection.version)))
-        };
-        let group = |group: &NameGroup<SessionId>| {
-            let targets = group.targets.iter().filter(|(session, granted)| passes(*session, *granted));
-            NameGroup { name: Arc::clone(&group.name), targets: targets.filter_map(connection).collect() }
-        };
-        let groups: Vec<_> = found.groups.iter().map(group).collect();
-        let route = to_connections(space, topic.clone(), published_as, &groups, catalog);
-        let groups = shared_subscription_targets(space.0, published_as, found, passes);
-        Route { groups, last_attached, ..route }
+    // With 0, other nodes would not skip the new connections of sessions that are offline here.
+    let mut first_subscribers = found.groups.iter().filter_map(|group| group.targets.first());
+    let has_persistent = first_subscribers.any(|(it, _)| it.node == 0 && !it.is_shared_subscription());
+    let last_attached = attached.max().unwrap_or(has_persistent.into());
+    let connected = |passes: Selects| Route {
+        last_attached,
+        ..to_online(space, topic, published_as, (&online, passes), attached_max, catalog)
     };
     let mut copies = copies::copies(topic.as_str(), found, |session, granted, name| {
         granted.has_extra_options().then(|| asked(catalog.session(session), name))
@@ -205,15 +258,52 @@ fn with_queues(
     Route { queued, ..connected(|_, _| true) }
 }
 
+/// Decides whether a subscriber is on a route.
+type Selects = fn(SessionId, Grant) -> bool;
+
+fn without_offline(found: &Matches<SessionId>, catalog: &Catalog) -> Vec<NameGroup<SessionId>> {
+    let online = |group: &NameGroup<SessionId>| NameGroup {
+        name: Arc::clone(&group.name),
+        targets: catalog.without_offline(&group.targets),
+    };
+    found.groups.iter().map(online).collect()
+}
+
+/// The route to the connections of the subscribers that `passes` selects.
+fn to_online(
+    space: (&Space, SpaceEpochs),
+    topic: &CanonicalTopic,
+    published_as: &str,
+    (online, passes): (&[NameGroup<SessionId>], Selects),
+    attached_max: u64,
+    catalog: &Catalog,
+) -> Route {
+    let connection = |&(session, granted): &(SessionId, Grant)| {
+        if session.node != 0 {
+            return Some((session, granted));
+        }
+        let state = catalog.persistence(session).filter(|it| it.attached.index <= attached_max)?;
+        let connection = catalog.session(state.connection?)?;
+        Some((connection.id, granted.for_version(connection.version)))
+    };
+    let group = |group: &NameGroup<SessionId>| {
+        let targets = group.targets.iter().filter(|(session, granted)| passes(*session, *granted));
+        NameGroup { name: Arc::clone(&group.name), targets: targets.filter_map(connection).collect() }
+    };
+    let groups: Vec<_> = online.iter().map(group).collect();
+    let route = to_connections(space, topic.clone(), published_as, &groups, catalog);
+    Route { groups: shared_subscription_targets(space.0, published_as, online, passes), ..route }
+}
+
 /// The shared subscriptions that `passes` selects and that have a connected member.
 fn shared_subscription_targets(
     space: &Space,
     published_as: &str,
-    found: &Matches<SessionId>,
-    passes: fn(SessionId, Grant) -> bool,
+    found: &[NameGroup<SessionId>],
+    passes: Selects,
 ) -> Box<[SharedSubscriptionTarget]> {
     let mut targets = Vec::new();
-    for NameGroup { name, targets: all } in found.groups.iter().filter(|it| is_sendable(&it.name)) {
+    for NameGroup { name, targets: all } in found.iter().filter(|it| is_sendable(&it.name)) {
         let ids = all.iter().filter(|(id, granted)| id.is_shared_subscription() && passes(*id, *granted));
         let groups =
             ids.filter_map(|(id, _)| space.groups.get(QueueId::of(*id))).filter(|it| !it.members.is_empty());
@@ -355,5 +445,67 @@ fn options(granted: Grant, asked: &[SubscriptionOptions]) -> PacketOptions {
         no_local: asked.iter().any(|asked| asked.no_local),
         retain_as_published: asked.iter().any(|asked| asked.retain_as_published),
         ..PacketOptions::new(version, identifiers)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::actors::address::own_node::OwnNode;
+    use crate::domain::resolve::TopicOptions;
+    use crate::domain::sleeping_fleet::{self, BROADCAST, NODE, SleepingFleet, broadcast_topic, connection};
+    use crate::domain::visits;
+
+    fn indexed(fleet: &SleepingFleet) -> Space {
+        let own_node = OwnNode::default();
+        own_node.set(NODE);
+        let space = Space::new(sleeping_fleet::space(), own_node, Arc::default());
+        for session in fleet.catalog.all_persistent_sessions() {
+            let (filter, granted) = session.grants().next().unwrap();
+            let interest = resolve::granted(&session.principal, filter, TopicOptions::default()).unwrap();
+            space.change(session.id, &[], &[(interest, granted)]);
+        }
+        space
+    }
+
+    fn slots(route: &Route) -> Vec<LocalSlot> {
+        let shards = route.names.iter().flat_map(|name| &name.shards);
+        shards.flat_map(|shard| &shard.by_qos).flat_map(|(_, slots)| slots.iter().copied()).collect()
+    }
+
+    /// A broadcast looked up every offline session under the catalog's lock, on every node.
+    #[test]
+    fn a_broadcast_looks_up_no_offline_session() {
+        let awake = [LocalSlot::from(OutboxSlot::from(connection(3)))];
+        for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
+            let work = [10, LOCKED_SUBSCRIBERS_MAX + 1].map(|devices| {
+                let mut fleet = SleepingFleet::new(devices as u32, qos);
+                let space = indexed(&fleet);
+                let route =
+                    |it: &Catalog| finish(&space, BROADCAST, begin(&space, broadcast_topic(), BROADCAST, it));
+                assert_eq!(route(&fleet.catalog).last_attached, 1);
+                fleet.wake(3, 0);
+                let catalog = &fleet.catalog;
+                let begun = begin(&space, broadcast_topic(), BROADCAST, catalog);
+                assert_eq!(
+                    begun.is_continue(),
+                    devices > LOCKED_SUBSCRIBERS_MAX,
+                    "finished without the lock"
+                );
+
+                let (of_publisher, route) = visits::during(|| route(catalog));
+                assert_eq!((slots(&route), route.last_attached), (awake.to_vec(), catalog.applied_index()));
+                let (of_observer, stored) =
+                    visits::during(|| matching_here(&space, &route.topic, true, catalog));
+                if qos == QoS::AtMostOnce {
+                    assert!(route.queued.is_none() && slots(&stored.unwrap()) == awake);
+                } else {
+                    assert!(stored.is_none() && slots(route.without_queues()).is_empty());
+                    assert_eq!(copies::partitions_of(&route.queued.unwrap().copies, 0), 0b11);
+                }
+                (of_publisher, of_observer)
+            });
+            assert_eq!(work[0], work[1]);
+        }
     }
 }

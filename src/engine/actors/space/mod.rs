@@ -259,11 +259,36 @@ impl Space {
     /// Takes the requested snapshot, right after the session's subscriptions have changed. For the observer only.
     pub fn keep_snapshot(&self, session: SessionId, catalog: &Catalog) {
         if let Some(snapshot) = self.snapshots.lock().get(&session) {
-            // Keep only the first change after the request. Omit the sessions, or the next CONNECT would have to copy
-            // parts of their copy-on-write tables.
+            // Keep only the first change after the request.
             snapshot.get_or_init(|| {
-                catalog.has_stored_messages(&self.id).then(|| Box::new(catalog.without_sessions()))
+                catalog.has_stored_messages(&self.id).then(|| Box::new(catalog.for_stored_messages()))
             });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::sleeping_fleet::{BROADCAST, SleepingFleet, connection, space};
+    use crate::domain::visits;
+    use crate::mqtt::qos::QoS;
+
+    /// Every SUBSCRIBE to a config or state visited all commands of the cluster, under the catalog's write lock.
+    #[test]
+    fn the_snapshot_for_a_subscribe_visits_no_commands_of_other_devices() {
+        let work = [10, 100].map(|devices| {
+            let mut fleet = SleepingFleet::new(devices, QoS::AtMostOnce);
+            (0..devices).for_each(|device| fleet.send_command(device));
+            fleet.broadcast("on".into());
+            let space = Space::new(space(), OwnNode::default(), Arc::default());
+            let snapshot = space.snapshot_at_change(connection(0));
+            let (work, ()) = visits::during(|| space.keep_snapshot(connection(0), &fleet.catalog));
+            fleet.broadcast("off".into());
+            let kept = snapshot.get().unwrap().as_ref().unwrap();
+            assert_eq!(kept.stored_message(&space.id, BROADCAST).unwrap().payload, "on");
+            work
+        });
+        assert_eq!(work[0], work[1]);
     }
 }

@@ -1,5 +1,5 @@
 //! Applies SUBSCRIBE and UNSUBSCRIBE through the Raft log. SUBACK waits until the change is in effect on all serving
-//! nodes.
+//! nodes. Repeating a persistent session's subscription needs no log entry, unless stored messages must be sent.
 //!
 //! A subscription begins when its entry is applied here: under the catalog's write lock the observer puts it into the
 //! index, and keeps a snapshot of the catalog for the stored messages. A permanent message is applied, and delivered
@@ -210,7 +210,10 @@ impl SpaceActor {
         }
         let mut interests = self.interests(&session, &request);
         limit_shared(known, &request.requests, &mut interests, services.settings.subscriptions_max);
-        let selects_stored = interests.iter().flatten().any(|interest| interest.stored().is_some());
+        let selects_stored = request.requests.iter().zip(&interests).any(|(asked, interest)| {
+            let is_queued = session.id != id && asked.options.qos != QoS::AtMostOnce;
+            !is_queued && interest.as_ref().is_ok_and(|interest| interest.stored().is_some())
+        });
         let refused: Vec<Option<SubscriptionFault>> =
             interests.iter().map(|interest| interest.as_ref().err().copied()).collect();
         if !refused.contains(&None) {

@@ -130,9 +130,7 @@ impl Catalog {
     ) {
         let Some(after) = self.session_settings(&space).filter(|after| *after != before) else { return };
         if after.expiry_s < before.expiry_s {
-            for id in self.persistent.sessions.of_space(&space) {
-                self.persistent.change(id, |it| it.expiry_s = it.expiry_s.min(after.expiry_s));
-            }
+            self.cap_expiry(&space, after.expiry_s);
         }
         events.push(Event::SessionSettingsChanged { space });
     }

@@ -13,10 +13,9 @@ const STALLED_AFTER_S: u64 = 5;
 const BACKLOG_MAX_S: u64 = 30;
 
 impl Catalog {
-    /// The devices that accept no further command, with the number of pending commands. Visits every mailbox.
+    /// The devices that accept no further command, with the number of pending commands.
     pub fn full_mailboxes(&self) -> impl Iterator<Item = (&DeviceId, usize)> {
-        let max = self.limits.commands_per_device_max.max(1);
-        self.mailboxes.pending_counts().filter(move |(_, count)| *count as u64 >= max)
+        self.mailboxes.with_pending(self.limits.commands_per_device_max)
     }
 
     /// Whether a publisher should wait before proposing a command. `proposed` counts this node's commands for the

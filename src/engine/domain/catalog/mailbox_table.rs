@@ -7,6 +7,7 @@ use imbl::{OrdMap, OrdSet};
 use crate::domain::device_command::{CommandId, MailboxCommand};
 use crate::domain::id::DeviceId;
 use crate::domain::timestamp::Timestamp;
+use crate::domain::visits;
 
 /// A time-ordered index of commands, with their count and quota bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -106,6 +107,9 @@ pub(super) struct Mailboxes {
     pub(super) open: CommandSchedule,
     /// Finished commands, by finish time.
     pub(super) done: CommandSchedule,
+    /// The devices with more than one pending command, by that number. A whole fleet often has one command each, which
+    /// is not worth the memory of an index.
+    crowded: OrdSet<(u64, DeviceId)>,
 }
 
 impl Mailboxes {
@@ -130,13 +134,19 @@ impl Mailboxes {
         self.of(device).iter().rfind(|command| command.id == id)
     }
 
-    pub(super) fn pending_counts(&self) -> impl Iterator<Item = (&DeviceId, usize)> {
-        self.by_device.iter().map(|(device, mailbox)| (device, mailbox.pending().count()))
+    /// The devices that have pending commands, and at least `min`, with that number.
+    pub(super) fn with_pending(&self, min: u64) -> impl Iterator<Item = (&DeviceId, usize)> {
+        let crowded = self.crowded.range((min, DeviceId::new(""))..);
+        let crowded = crowded.map(|(count, device)| (device, *count as usize));
+        let all = (min <= 1).then_some(&self.by_device).into_iter().flatten().inspect(|_| visits::note());
+        crowded
+            .chain(all.filter(|(_, mailbox)| mailbox.pending().count() == 1).map(|(device, _)| (device, 1)))
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&DeviceId, &Arc<MailboxCommand>)> {
         self.by_device
             .iter()
+            .inspect(|_| visits::note())
             .flat_map(|(device, mailbox)| mailbox.commands.iter().map(move |it| (device, it)))
     }
 
@@ -159,7 +169,14 @@ impl Mailboxes {
         let pending_before = mailbox.pending_share();
         let finished_before = mailbox.finished;
         change(mailbox);
-        self.open.replace(device, &pending_before, &mailbox.pending_share());
+        let pending = mailbox.pending_share();
+        if pending.count != pending_before.count {
+            if pending_before.count > 1 {
+                self.crowded.remove(&(pending_before.count, device.clone()));
+            }
+            self.crowded.extend((pending.count > 1).then(|| (pending.count, device.clone())));
+        }
+        self.open.replace(device, &pending_before, &pending);
         self.done.replace(device, &finished_before, &mailbox.finished);
         if mailbox.commands.is_empty() {
             self.by_device.remove(device);
@@ -199,6 +216,11 @@ mod tests {
             assert!(mailboxes.pending(&device).eq(all.clone().filter(|it| !it.is_done())));
             assert_eq!(mailboxes.finished_count(&device), finished.clone().count() as u64);
             assert_eq!(mailboxes.oldest_finished(&device), finished.min());
+            let pending = mailboxes.pending(&device).count();
+            for min in 1..4 {
+                let expected = (pending as u64 >= min).then_some((&device, pending));
+                assert!(mailboxes.with_pending(min).eq(expected));
+            }
             let mut restored = Mailboxes::default();
             all.for_each(|command| restored.put(&device, command));
             assert_eq!(restored, mailboxes);

@@ -17,7 +17,8 @@
 //! * clients: [`admission`], [`sessions`] in their [`session_table`], [`monitoring`], and stored [`messages`], with
 //!   [`retained`] and [`backfill`] for new subscribers;
 //! * state that outlives connections: [`persistent`] sessions in their [`persistent_table`], with [`session_settings`]
-//!   and [`displacement`] at the quota; shared subscriptions ([`shared_subscriptions`]); last [`wills`];
+//!   and [`displacement`] at the quota; [`expiry_caps`] after a lowered setting; [`resubscription`] without a log
+//!   entry; shared subscriptions ([`shared_subscriptions`]); last [`wills`];
 //! * queues: the [`spool`] passes messages to partitions; [`placement`] tracks their replicas, and [`losses`] their
 //!   data losses;
 //! * device commands: the [`mailbox`] ([`mailbox_table`]) stores them, [`handover`] assigns them to connections, and
@@ -50,6 +51,7 @@ mod device_search;
 mod devices;
 mod displacement;
 mod entries;
+mod expiry_caps;
 mod external;
 mod external_table;
 mod handover;
@@ -83,6 +85,7 @@ mod put_result;
 mod query;
 mod reference;
 mod registries;
+mod resubscription;
 mod retained;
 mod rules;
 mod session_labels;
@@ -128,6 +131,7 @@ pub use new_credentials::{NewCertificate, NewCredentials, NewPassword};
 pub use operation::{IdempotencyKey, IdempotencyRecord, Operation, OperationMetadata, OperationResponse};
 pub use output_table::OutputChange;
 pub use page::{Page, PageError, PageRequest, PageToken};
+pub use persistent_table::ExpiryCap;
 pub use portable::PortableRecords;
 pub use provisioning_table::{NameRecord, Provisioned, ProvisioningChange, ProvisioningItem, PutAuthorities};
 pub use put_command::{Put, PutAttributes, PutCredentials, PutEntity, RegistryReference};

@@ -63,11 +63,13 @@ impl Catalog {
             .into_iter()
             .chain(will.map(|(at, _)| at))
             .chain(self.next_command_due())
+            .chain(self.has_expiry_caps().then(Timestamp::default))
             .chain(self.index.logins.first_to_expire().map(|(at, _)| *at))
             .min()
     }
 
     pub(super) fn tick(&mut self, position: LogPosition, now: Timestamp, events: &mut Vec<Event>) {
+        self.advance_expiry_caps();
         for _ in 0..TICK_ITEMS_MAX {
             // Last wills come first, because subscribers are waiting. A failed node also leaves many sessions that only
             // need a disconnect time.
@@ -90,7 +92,7 @@ impl Catalog {
 
     /// Whether the client has been offline for the session's expiry interval, in running time.
     fn has_expired(&self, id: SessionId, now: Timestamp) -> bool {
-        let end = self.persistence(id).and_then(|it| {
+        let end = self.capped_persistence(id).and_then(|it| {
             let postponed = it.postponed_until().map(|until| self.running_time.date_of(until));
             postponed.or_else(|| Some(self.running_time.deadline(it.left_at?, it.expiry_s)))
         });
@@ -109,7 +111,7 @@ impl Catalog {
     /// Whether a connecting client resumes its existing session, `known`.
     pub(super) fn resumes(&self, known: SessionId, request: &SessionRequest, now: Timestamp) -> bool {
         // A session with expiry 0 ends with the connection that is about to be taken over.
-        let outlasts = self.persistence(known).is_some_and(|it| it.expiry_s > 0);
+        let outlasts = self.capped_persistence(known).is_some_and(|it| it.expiry_s > 0);
         !request.clean_start && outlasts && !self.has_expired(known, now)
     }
 
@@ -186,7 +188,7 @@ impl Catalog {
     /// Marks a persistent session as offline, or ends it if its expiry is 0. `at` is the disconnect time, if known.
     pub(super) fn detach(&mut self, id: SessionId, at: Option<Timestamp>, events: &mut Vec<Event>) {
         self.persistent.change(id, |it| (it.connection, it.left_at) = (None, at));
-        if self.persistence(id).is_some_and(|it| it.expiry_s == 0) {
+        if self.capped_persistence(id).is_some_and(|it| it.expiry_s == 0) {
             self.end_persistent(id, CloseCause::Closed, events);
         } else if let Some(session) = self.persistent.sessions.get(id).cloned() {
             self.attachment_changed(session, events);

@@ -6,10 +6,22 @@ use imbl::{OrdMap, OrdSet};
 use smol_str::SmolStr;
 
 use super::session_table::{Sessions, count_down};
-use crate::domain::principal::Principal;
+use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::running_time::{RunningInstant, RunningTime};
 use crate::domain::session::{Persistence, Session, SessionId};
+use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
+use crate::domain::visits;
+
+/// A lowered session expiry that is not yet written to all sessions of a space.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ExpiryCap {
+    pub expiry_s: u32,
+    /// When the setting was lowered. Sessions whose latest connection is newer already follow the setting.
+    pub since: Stamp,
+    /// Sessions with lower IDs are done.
+    pub next: SessionId,
+}
 
 /// All persistent sessions of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -26,11 +38,23 @@ pub(super) struct PersistentSessions {
     offline: OrdSet<(SmolStr, Timestamp, SessionId)>,
     /// Session counts by registry or broker username. A device has so few sessions that they are counted on demand.
     counts: OrdMap<SmolStr, u64>,
+    /// The unfinished expiry caps of each space, oldest first. No list is empty.
+    pub(super) caps: OrdMap<SpaceId, Vec<ExpiryCap>>,
 }
 
 impl PersistentSessions {
     pub(super) fn state(&self, id: SessionId) -> Option<&Arc<Persistence>> {
+        visits::note();
         self.states.get(&id)
+    }
+
+    /// The sessions that have a connection, in the order of their connections.
+    pub(super) fn connected(&self) -> impl Iterator<Item = SessionId> {
+        self.by_connection.values().copied().inspect(|_| visits::note())
+    }
+
+    pub(super) fn connected_count(&self) -> usize {
+        self.by_connection.len()
     }
 
     /// All sessions in order.

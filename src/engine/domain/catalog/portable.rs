@@ -40,6 +40,8 @@ impl PortableRecords {
             | Record::DataLoss(_)
             | Record::Storage { .. }
             | Record::PersistentSession { .. }
+            | Record::ExpiryCap { .. }
+            | Record::Pause(_)
             | Record::Group(_)
             | Record::Will(_)
             | Record::LastWill(_)

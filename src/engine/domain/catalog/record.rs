@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::command::CommandPart;
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, Resource, StoredMessage};
 use super::operation::{IdempotencyRecord, Operation};
+use super::persistent_table::ExpiryCap;
 use super::provisioning_table::ProvisioningItem;
 use super::rejection::Rejection;
 use super::shared_subscription_table::SharedSubscription;
@@ -27,6 +28,9 @@ use crate::domain::session::{Persistence, Session};
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 use crate::domain::token::ApiToken;
+
+/// The payload size that takes about as long to encode and hash as one small record.
+const BYTES_PER_RECORD: u64 = 2048;
 
 /// One item of the state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,6 +113,11 @@ pub enum Record {
         state: Arc<Persistence>,
         /// The session's QoS 2 messages that the catalog has stored, for deduplication.
         seen: Option<Arc<Seen>>,
+    },
+    /// A lowered session expiry that some sessions of the space do not have yet.
+    ExpiryCap {
+        space: SpaceId,
+        cap: ExpiryCap,
     },
     /// A shared subscription.
     Group(Arc<SharedSubscription>),
@@ -199,6 +208,21 @@ impl Catalog {
             .chain(self.records_of_fleets())
     }
 
+    /// Estimates the effort of encoding and hashing [`Self::records`], in records, without visiting them. Payloads
+    /// count by their size.
+    pub fn record_weight(&self) -> u64 {
+        let (messages, message_bytes) = self.stored_message_totals();
+        let (pending, finished) = (&self.mailboxes.open, &self.mailboxes.done);
+        let tables = [
+            self.registries.len() + self.devices.len() + self.brokers.len() + self.credentials.len(),
+            self.operations.len() + self.idempotency.len() + self.tokens.len() + self.monitoring.len(),
+            self.sessions.count() + self.persistent.sessions.count(),
+            self.wills.table.len() + self.spool.entries.len(),
+        ];
+        let records = tables.iter().sum::<usize>() as u64 + messages + pending.count + finished.count;
+        records + (message_bytes + pending.bytes + finished.bytes + self.spool.bytes) / BYTES_PER_RECORD
+    }
+
     fn records_of_fleets(&self) -> impl Iterator<Item = Record> {
         let (commands, items) = (self.mailboxes.iter(), self.provisioning.items());
         commands
@@ -214,6 +238,9 @@ impl Catalog {
             state: Arc::clone(state),
             seen: self.seen.get(&session.id).cloned(),
         });
+        let caps = self.persistent.caps.iter().flat_map(|(space, caps)| {
+            caps.iter().map(|cap| Record::ExpiryCap { space: space.clone(), cap: *cap })
+        });
         let spooled = self.spool.entries.iter();
         partitions
             .into_iter()
@@ -222,6 +249,7 @@ impl Catalog {
             .chain(self.storage_settings().map(|(node, it)| Record::Storage { node, settings: it.clone() }))
             .chain(self.running_time.pauses().iter().copied().map(Record::Pause))
             .chain(sessions)
+            .chain(caps)
             .chain(self.shared_subscriptions().cloned().map(Record::Group))
             .chain(self.outputs().cloned().map(Record::Output))
             .chain(self.wills.iter().cloned().map(Record::Will))
@@ -327,6 +355,7 @@ impl Catalog {
             Record::PersistentSession { session, state, seen } => {
                 self.insert_persistent(session, state, seen)?
             }
+            Record::ExpiryCap { space, cap } => self.persistent.caps.entry(space).or_default().push(cap),
             Record::Group(group) => self.insert_shared_subscription(group)?,
             Record::Output(output) => self.insert_output(output)?,
             Record::Issuer(issuer) => self.insert_issuer(issuer)?,

@@ -1,6 +1,5 @@
 //! Read-only queries for sessions.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use smol_str::SmolStr;
@@ -8,7 +7,6 @@ use smol_str::SmolStr;
 use super::page::{Page, PageRequest, PageToken};
 use super::session_table::Sessions;
 use super::state::Catalog;
-use crate::domain::credential::CredentialReference;
 use crate::domain::id::FolderId;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::session::{Session, SessionId};
@@ -137,20 +135,39 @@ impl Catalog {
         }
     }
 
-    /// The numbers of registries, devices and brokers that have a connection, not counting live views. Scans all
-    /// sessions, so call this on a clone of the catalog, outside the lock.
+    /// The numbers of registries, devices and brokers that have a connection, not counting live views. Visits every
+    /// space that has a connection.
     pub fn online(&self) -> (usize, usize, usize) {
-        let own = self.sessions.iter().filter(|it| !matches!(it.credential, CredentialReference::Token(_)));
-        let principals: HashSet<&Principal> = own.map(|session| &session.principal).collect();
         let (mut registries, mut devices, mut brokers) = (0, 0, 0);
-        for principal in principals {
-            match principal {
-                Principal::Registry(_) => registries += 1,
-                Principal::Device { .. } => devices += 1,
-                Principal::Broker(_) => brokers += 1,
+        for (space, _) in self.sessions.spaces(None) {
+            match space {
+                SpaceId::Registry(id) => {
+                    registries += usize::from(self.sessions.has_client(&Principal::Registry(id.clone())));
+                    devices += self.sessions.devices_online(id) as usize;
+                }
+                SpaceId::Broker(id) => {
+                    brokers += usize::from(self.sessions.has_client(&Principal::Broker(id.clone())));
+                }
             }
         }
         (registries, devices, brokers)
+    }
+
+    /// A sorted list of subscribers without the persistent sessions that are offline. The number of lookups is that of
+    /// the listed persistent sessions or of the cluster's connected ones, whichever is lower.
+    pub fn without_offline<T: Copy>(&self, subscribers: &[(SessionId, T)]) -> Vec<(SessionId, T)> {
+        let end = subscribers.partition_point(|(id, _)| id.node == 0 && !id.is_shared_subscription());
+        let (persistent, others) = subscribers.split_at(end);
+        let mut online: Vec<_> = if persistent.len() <= self.persistent.connected_count() {
+            let is_connected = |id| self.persistence(id).is_some_and(|it| it.connection.is_some());
+            persistent.iter().copied().filter(|(id, _)| is_connected(*id)).collect()
+        } else {
+            let position = |id| persistent.binary_search_by_key(&id, |(listed, _)| *listed).ok();
+            self.persistent.connected().filter_map(position).map(|position| persistent[position]).collect()
+        };
+        online.sort_unstable_by_key(|(id, _)| *id);
+        online.extend_from_slice(others);
+        online
     }
 
     /// The number of connections in a topic space.

@@ -15,6 +15,7 @@ use crate::domain::credential::CredentialReference;
 use crate::domain::id::{RegistryId, TokenId};
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::session::{Session, SessionId};
+use crate::domain::visits;
 
 /// All sessions of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -55,17 +56,22 @@ impl Sessions {
     }
 
     pub(super) fn get(&self, id: SessionId) -> Option<&Arc<Session>> {
+        visits::note();
         self.table.get(&id)
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.table.len()
     }
 
     /// All sessions in order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<Session>> {
-        self.table.values()
+        self.table.values().inspect(|_| visits::note())
     }
 
     /// The sessions from `first` to `last` in order.
     pub(super) fn range(&self, first: SessionId, last: SessionId) -> impl Iterator<Item = &Arc<Session>> {
-        self.table.range(first..=last).map(|(_, session)| session)
+        self.table.range(first..=last).map(|(_, session)| session).inspect(|_| visits::note())
     }
 
     /// A device's only session with this non-empty client ID. Returns `None` for registries and brokers, which may have
@@ -100,6 +106,13 @@ impl Sessions {
         self.sorted(same_hash.map(|(.., id)| *id), |found| found == principal)
     }
 
+    /// Whether a registry, device or broker itself has a session that is not a live view.
+    pub(super) fn has_client(&self, principal: &Principal) -> bool {
+        let (space, entity) = (hash(&principal.space()), hash(principal.id()));
+        let same_hash = self.by_owner.range((space, entity, 0, FIRST)..=(space, entity, u32::MAX, LAST));
+        same_hash.filter_map(|(.., id)| self.get(*id)).any(|it| it.principal == *principal && !it.is_view())
+    }
+
     /// The sessions that an API token has opened, in order.
     pub(super) fn of_token(&self, token: &TokenId) -> Vec<SessionId> {
         let range = (token.clone(), FIRST)..=(token.clone(), LAST);
@@ -119,7 +132,7 @@ impl Sessions {
         ids: impl Iterator<Item = SessionId>,
         check: impl Fn(&Principal) -> bool,
     ) -> Vec<SessionId> {
-        let passes = |id: &SessionId| self.table.get(id).is_some_and(|session| check(&session.principal));
+        let passes = |id: &SessionId| self.get(*id).is_some_and(|session| check(&session.principal));
         let mut found: Vec<SessionId> = ids.filter(passes).collect();
         found.sort_unstable();
         found

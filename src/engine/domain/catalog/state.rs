@@ -209,12 +209,30 @@ impl Catalog {
         }
     }
 
+    /// A copy for reading stored messages and resolving topics, made in constant time. The copy omits the tables that
+    /// change with every connection, because a change to a table that is shared with a copy has to duplicate a part.
+    #[must_use]
+    pub fn for_stored_messages(&self) -> Self {
+        Self {
+            stamp: self.stamp,
+            registries: self.registries.clone(),
+            devices: self.devices.clone(),
+            brokers: self.brokers.clone(),
+            rules: self.rules.clone(),
+            messages: self.messages.clone(),
+            has_format_4: self.has_format_4,
+            index: self.index.clone(),
+            ..Self::default()
+        }
+    }
+
     /// The state that a restore with queues starts from. It has no wills and no losses of the old cluster. The expiry
     /// restarts for sessions that would expire by `deadline`, because their clients had no cluster to return to.
     #[must_use]
     pub fn restored_with_sessions(&self, deadline: Timestamp) -> Self {
         let mut restored = Self { wills: WillTable::default(), losses: OrdMap::new(), ..self.clone() };
-        for (session, state) in self.persistent.iter() {
+        restored.finish_expiry_caps();
+        for (session, state) in restored.persistent.clone().iter() {
             if state.expires_at().is_some_and(|at| at <= deadline) {
                 restored.persistent.change(session.id, |it| (it.left_at, it.postponed_from) = (None, None));
             }

@@ -58,34 +58,77 @@ pub fn name_of(topic: &str, name: &str) -> Bytes {
     if name == topic { Bytes::new() } else { Bytes::copy_from_slice(name.as_bytes()) }
 }
 
-/// The copies of a message on `topic`, sorted by partition. `options` returns the options of the subscriptions through
-/// which a session receives a name, or `None` if the grant alone determines the form.
+/// The copies of a message on `topic`, sorted by partition. See [`CopySet::add`] for `options`.
 pub fn copies(
     topic: &str,
     found: &Matches<SessionId>,
-    mut options: impl FnMut(SessionId, Grant, &str) -> Option<Vec<SubscriptionOptions>>,
+    options: impl Fn(SessionId, Grant, &str) -> Option<Vec<SubscriptionOptions>>,
 ) -> Vec<QueueCopy> {
-    let mut sorted: BTreeMap<(u16, CopyForm), Vec<QueueId>> = BTreeMap::new();
-    for group in found.groups.iter().filter(|group| is_sendable(&group.name)) {
-        let name = name_of(topic, &group.name);
-        for &(session, granted) in
-            group.targets.iter().filter(|(session, granted)| is_queued(*session, *granted))
-        {
-            let Some(QueueAddress { partition, queue }) = QueueAddress::of(session) else { continue };
-            let mut add = |form| sorted.entry((partition, form)).or_default().push(queue);
-            let Some(mut options) = options(session, granted, &group.name) else {
-                add(CopyForm { qos: granted.qos(), name: name.clone(), ..CopyForm::default() });
-                continue;
-            };
-            let has_no_local = options.iter().any(|options| options.no_local);
-            form(&name, &options, has_no_local.then_some((session, false))).into_iter().for_each(&mut add);
-            if has_no_local {
-                options.retain(|options| !options.no_local);
-                form(&name, &options, Some((session, true))).into_iter().for_each(add);
+    let mut all = CopySet::default();
+    for group in &found.groups {
+        all.add(topic, &group.name, &group.targets, &options);
+    }
+    all.into_copies()
+}
+
+/// Collects the copies of one message from any number of its subscribers at a time.
+#[derive(Debug, Default)]
+pub struct CopySet(BTreeMap<(u16, CopyForm), Vec<QueueId>>);
+
+impl CopySet {
+    /// Adds the queues of subscribers that receive the message as `name`. `options` returns the options of the
+    /// subscriptions through which a session receives a name, or `None` if the grant alone determines the form.
+    pub fn add(
+        &mut self,
+        topic: &str,
+        name: &str,
+        subscribers: &[(SessionId, Grant)],
+        options: impl Fn(SessionId, Grant, &str) -> Option<Vec<SubscriptionOptions>>,
+    ) {
+        let form_name = name_of(topic, name);
+        for (partition, subscribers) in by_partition(name, subscribers) {
+            // Nearly all subscribers of a broadcast have no options, and need no search for their form.
+            let mut plain = [(QoS::AtLeastOnce, Vec::new()), (QoS::ExactlyOnce, Vec::new())];
+            for &(session, granted) in subscribers.iter().filter(|(id, granted)| is_queued(*id, *granted)) {
+                let queue = QueueId::of(session);
+                let Some(mut options) = options(session, granted, name) else {
+                    plain[usize::from(granted.qos() == QoS::ExactlyOnce)].1.push(queue);
+                    continue;
+                };
+                let mut add = |form| self.0.entry((partition, form)).or_default().push(queue);
+                let has_no_local = options.iter().any(|options| options.no_local);
+                let is_own = has_no_local.then_some((session, false));
+                form(&form_name, &options, is_own).into_iter().for_each(&mut add);
+                if has_no_local {
+                    options.retain(|options| !options.no_local);
+                    form(&form_name, &options, Some((session, true))).into_iter().for_each(add);
+                }
+            }
+            for (qos, queues) in plain.into_iter().filter(|(_, queues)| !queues.is_empty()) {
+                let form = CopyForm { qos, name: form_name.clone(), ..CopyForm::default() };
+                self.0.entry((partition, form)).or_default().extend(queues);
             }
         }
     }
-    sorted.into_iter().map(|((partition, form), queues)| QueueCopy { partition, queues, form }).collect()
+
+    /// The copies, sorted by partition.
+    pub fn into_copies(self) -> Vec<QueueCopy> {
+        self.0.into_iter().map(|((partition, form), queues)| QueueCopy { partition, queues, form }).collect()
+    }
+}
+
+/// Splits the sorted subscribers of a name by the partition of their queues, or [`EVERY_PARTITION`]. Omits connections,
+/// which have no queue, and yields nothing for a name that clients would reject.
+pub fn by_partition<'a>(
+    name: &str,
+    subscribers: &'a [(SessionId, Grant)],
+) -> impl Iterator<Item = (u16, &'a [(SessionId, Grant)])> + use<'a> {
+    let mut rest = if is_sendable(name) { subscribers } else { &[] };
+    std::iter::from_fn(move || {
+        let partition = QueueAddress::of(rest.first()?.0)?.partition;
+        let end = rest.partition_point(|(id, _)| id.node == 0 && id.shard == partition);
+        Some((partition, rest.split_off(..end)?))
+    })
 }
 
 fn form(

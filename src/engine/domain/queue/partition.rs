@@ -14,6 +14,7 @@ use super::state::{Queue, QueueState, SavedMessages};
 use super::{QueueId, QueuePosition, QueuedMessage, SESSION_IDENTIFIERS};
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
+use crate::domain::visits;
 
 /// The memory overhead of one message, and of each queue's reference to the message.
 const MESSAGE_OVERHEAD_BYTES: usize = 256;
@@ -81,12 +82,18 @@ impl Partition {
 
     /// A queue, unless it has never had a message or a connection.
     pub fn queue(&self, id: QueueId) -> Option<&Queue> {
+        visits::note();
         self.queues.get(&id).map(|queue| &**queue)
     }
 
     /// All queues in order.
     pub fn queues(&self) -> impl Iterator<Item = (QueueId, &Queue)> {
-        self.queues.iter().map(|(id, queue)| (*id, &**queue))
+        self.queues_from(QueueId(0))
+    }
+
+    /// The queues from `first` on, in order.
+    pub fn queues_from(&self, first: QueueId) -> impl Iterator<Item = (QueueId, &Queue)> {
+        self.queues.range(first..).map(|(id, queue)| (*id, &**queue)).inspect(|_| visits::note())
     }
 
     /// An upper estimate of the memory that a checkpoint frees. Acknowledgements do not lower the estimate.

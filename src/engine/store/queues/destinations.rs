@@ -3,17 +3,21 @@
 //! An item goes only to subscriptions that are older than the item. Any node can therefore tell that a partition does
 //! not need an item, without asking that partition.
 
+use std::ops::Range;
+use std::sync::Arc;
+
 use super::directory::QueueDirectory;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::{Catalog, SpoolItem};
 use crate::domain::id::DeviceId;
-use crate::domain::index::Matches;
+use crate::domain::index::{Matches, NameGroup};
 use crate::domain::placement::home_of_message;
 use crate::domain::principal::SpaceId;
-use crate::domain::queue::QueueAddress;
-use crate::domain::queue::copies::{self, QueueCopy};
-use crate::domain::session::SessionId;
+use crate::domain::queue::copies::{self, CopySet, QueueCopy};
+use crate::domain::queue::{QueueAddress, QueueId};
+use crate::domain::session::{EVERY_PARTITION, SessionId};
 use crate::domain::stamp::Stamp;
+use crate::domain::subscription::{Grant, SubscriptionOptions};
 use crate::mqtt::qos::QoS;
 use crate::mqtt::topic;
 
@@ -29,48 +33,165 @@ impl SubscriberIndex for dyn QueueDirectory {
     }
 }
 
-/// The queues of matching outputs, and of matching subscriptions that began no later than `stamp`.
-fn copies_of_topic(
-    catalog: &Catalog,
-    index: &(impl SubscriberIndex + ?Sized),
-    space: &SpaceId,
-    topic: &str,
-    stamp: Stamp,
-) -> Vec<QueueCopy> {
-    let canonical = match space {
-        SpaceId::Registry(registry) if topic.starts_with('$') => CanonicalTopic::parse(topic, registry).ok(),
-        _ => Some(CanonicalTopic::custom(topic)),
-    };
-    let Some(canonical) = canonical else { return Vec::new() };
-    let subscribers = index.subscribers(space, &canonical, catalog);
-    let mut copies = copies::copies(topic, &subscribers, |session, _, name| {
-        let older = catalog.subscribed_since(session).filter(|(_, _, since)| *since <= stamp);
-        let matching = older.filter(|(filter, ..)| topic::matches(filter, name));
-        Some(matching.map(|(_, options, _)| options).collect())
-    });
-    copies::add_outputs(&mut copies, catalog.outputs_matching(space, &canonical));
-    copies
+/// The subscribers and outputs of one message.
+pub(super) struct Destinations {
+    /// Only subscriptions that began no later than this get the message.
+    pub(super) stamp: Stamp,
+    topic: Arc<str>,
+    /// The partition in which shared subscriptions and outputs get the message.
+    home: u16,
+    subscribers: Matches<SessionId>,
+    outputs: Vec<QueueId>,
 }
 
-/// The queues that get the message of a spool item.
-pub(super) fn copies_of_item(
-    catalog: &Catalog,
-    index: &(impl SubscriberIndex + ?Sized),
-    stamp: Stamp,
-    item: &SpoolItem,
-) -> Vec<QueueCopy> {
-    match item {
-        SpoolItem::Message { space, topic, qos, is_stored, is_will, .. } => {
-            let all = copies_of_topic(catalog, index, space, topic, stamp);
-            // A command, and a will with QoS 0, go straight to the sessions that are connected.
-            let is_queued = *is_stored || *is_will && *qos != QoS::AtMostOnce;
-            if is_queued { all } else { copies::of_outputs(&all).to_vec() }
+/// A message whose destinations are wanted.
+#[derive(Clone, Copy)]
+struct Published<'a> {
+    space: &'a SpaceId,
+    topic: &'a str,
+    publisher: Option<&'a DeviceId>,
+    /// Whether the queues of subscribers get the message. Outputs always do.
+    is_queued: bool,
+}
+
+impl Destinations {
+    /// `None` if the item carries no message.
+    pub(super) fn of_item(
+        catalog: &Catalog,
+        index: &(impl SubscriberIndex + ?Sized),
+        stamp: Stamp,
+        item: &SpoolItem,
+    ) -> Option<Self> {
+        match item {
+            SpoolItem::Message { space, topic, qos, is_stored, is_will, publisher, .. } => {
+                // A command, and a will with QoS 0, go straight to the sessions that are connected.
+                let is_queued = *is_stored || *is_will && *qos != QoS::AtMostOnce;
+                let message = Published { space, topic, publisher: publisher.as_ref(), is_queued };
+                Self::of_message(catalog, index, stamp, message)
+            }
+            SpoolItem::Lifecycle(event) => {
+                let (space, topic) = (&SpaceId::Registry(event.registry.clone()), event.topic());
+                let publisher = Some(&event.device);
+                let message = Published { space, topic: topic.as_str(), publisher, is_queued: true };
+                Self::of_message(catalog, index, stamp, message)
+            }
+            SpoolItem::Subscribed { .. } | SpoolItem::Fence { .. } => None,
         }
-        SpoolItem::Lifecycle(event) => {
-            let space = SpaceId::Registry(event.registry.clone());
-            copies_of_topic(catalog, index, &space, event.topic().as_str(), stamp)
+    }
+
+    fn of_message(
+        catalog: &Catalog,
+        index: &(impl SubscriberIndex + ?Sized),
+        stamp: Stamp,
+        Published { space, topic, publisher, is_queued }: Published<'_>,
+    ) -> Option<Self> {
+        let canonical = match space {
+            SpaceId::Registry(registry) if topic.starts_with('$') => {
+                CanonicalTopic::parse(topic, registry).ok()?
+            }
+            _ => CanonicalTopic::custom(topic),
+        };
+        Some(Self {
+            stamp,
+            topic: topic.into(),
+            home: home_of_message(publisher, topic.as_bytes(), catalog.partition_count()),
+            subscribers: if is_queued {
+                index.subscribers(space, &canonical, catalog)
+            } else {
+                Matches::new()
+            },
+            outputs: catalog.outputs_matching(space, &canonical),
+        })
+    }
+
+    /// The options of the subscriptions through which a session gets the message as `name`.
+    fn options(
+        &self,
+        catalog: &Catalog,
+        session: SessionId,
+        name: &str,
+    ) -> impl Iterator<Item = SubscriptionOptions> {
+        let older = catalog.subscribed_since(session).filter(|(_, _, since)| *since <= self.stamp);
+        older.filter(move |(filter, ..)| topic::matches(filter, name)).map(|(_, options, _)| options)
+    }
+
+    /// The subscribers with queues, in slices: the partition, the position of the name, and the range in its group.
+    fn slices(&self) -> impl Iterator<Item = (u16, usize, Range<usize>)> {
+        self.subscribers.groups.iter().enumerate().flat_map(move |(position, group)| {
+            copies::by_partition(&group.name, &group.targets).scan(0, move |end, (partition, subscribers)| {
+                let start = std::mem::replace(end, *end + subscribers.len());
+                Some((
+                    if partition == EVERY_PARTITION { self.home } else { partition },
+                    position,
+                    start..*end,
+                ))
+            })
+        })
+    }
+
+    /// The partitions that get the message, one bit each. Looks up subscribers only until it finds one per partition.
+    fn partitions(&self, catalog: &Catalog) -> u64 {
+        let mut affected = u64::from(!self.outputs.is_empty()) << self.home;
+        for (partition, position, range) in self.slices() {
+            let NameGroup { name, targets } = &self.subscribers.groups[position];
+            let gets_copy = |&(session, granted): &(SessionId, Grant)| {
+                copies::is_queued(session, granted)
+                    && self.options(catalog, session, name).any(|options| options.qos != QoS::AtMostOnce)
+            };
+            if affected >> partition & 1 == 0 && targets[range].iter().any(gets_copy) {
+                affected |= 1 << partition;
+            }
         }
-        SpoolItem::Subscribed { .. } | SpoolItem::Fence { .. } => Vec::new(),
+        affected
+    }
+}
+
+/// Finds the queues of a message in one partition. Each subscriber costs a lookup in the catalog, so the leader spreads
+/// a broadcast over several turns.
+pub(super) struct QueueSearch {
+    pub(super) destinations: Arc<Destinations>,
+    partition: u16,
+    /// The subscribers that are not looked up yet: the position of the name, and the range in its group.
+    remaining: Vec<(usize, Range<usize>)>,
+    found: CopySet,
+}
+
+impl QueueSearch {
+    pub(super) fn new(destinations: Arc<Destinations>, partition: u16) -> Self {
+        let here = destinations.slices().filter(|(of_slice, ..)| *of_slice == partition);
+        let remaining = here.map(|(_, position, range)| (position, range)).collect();
+        Self { destinations, partition, remaining, found: CopySet::default() }
+    }
+
+    /// Looks up at most `max` subscribers, and returns their number. Each call may bring a newer catalog: a
+    /// subscription that has ended since then needs no copy.
+    pub(super) fn advance(&mut self, catalog: &Catalog, max: usize) -> usize {
+        let destinations = &*self.destinations;
+        let options = |session, _, name: &str| Some(destinations.options(catalog, session, name).collect());
+        let mut count = 0;
+        while count < max
+            && let Some((position, range)) = self.remaining.pop()
+        {
+            let NameGroup { name, targets } = &destinations.subscribers.groups[position];
+            let end = range.start + range.len().min(max - count);
+            self.found.add(&destinations.topic, name, &targets[range.start..end], options);
+            count += end - range.start;
+            self.remaining.extend((end < range.end).then_some((position, end..range.end)));
+        }
+        count
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.remaining.is_empty()
+    }
+
+    /// The copies of the message in the partition.
+    pub(super) fn into_copies(self) -> Vec<QueueCopy> {
+        let mut copies = self.found.into_copies();
+        if self.partition == self.destinations.home {
+            copies::add_outputs(&mut copies, self.destinations.outputs.clone());
+        }
+        copies
     }
 }
 
@@ -82,20 +203,17 @@ pub fn partitions_of_topic(
     topic: &str,
     publisher: Option<&DeviceId>,
 ) -> u64 {
-    let home = home_of_message(publisher, topic.as_bytes(), catalog.partition_count());
-    copies::partitions_of(&copies_of_topic(catalog, index, space, topic, catalog.stamp()), home)
+    let message = Published { space, topic, publisher, is_queued: true };
+    Destinations::of_message(catalog, index, catalog.stamp(), message).map_or(0, |it| it.partitions(catalog))
 }
 
 /// The partitions that the item with this stamp affects and that have not consumed the item yet, one bit each.
 pub fn pending_partitions(catalog: &Catalog, index: &impl SubscriberIndex, stamp: Stamp) -> u64 {
     let Some(item) = catalog.spooled(stamp) else { return 0 };
-    let of_message = |publisher: Option<&DeviceId>, topic: &str| {
-        let home = home_of_message(publisher, topic.as_bytes(), catalog.partition_count());
-        copies::partitions_of(&copies_of_item(catalog, index, stamp, item), home)
-    };
     let affected = match item {
-        SpoolItem::Message { topic, publisher, .. } => of_message(publisher.as_ref(), topic),
-        SpoolItem::Lifecycle(event) => of_message(Some(&event.device), event.topic().as_str()),
+        SpoolItem::Message { .. } | SpoolItem::Lifecycle(_) => {
+            Destinations::of_item(catalog, index, stamp, item).map_or(0, |it| it.partitions(catalog))
+        }
         SpoolItem::Subscribed { session, .. } => QueueAddress::of(*session).map_or(0, |it| 1 << it.partition),
         SpoolItem::Fence { .. } => u64::MAX,
     };

@@ -21,8 +21,6 @@ use crate::store::wire::queue_request::{QueueAnswer, QueueRequest};
 const WAITING_MAX: usize = 1024;
 /// A peek ends with the message that reaches this size.
 const PEEKED_BYTES: u32 = 1 << 20;
-/// A queue counts as troubled for this long after an unintended drop.
-const RECENT_DROP_S: u64 = 3600;
 
 #[derive(Default)]
 pub(super) struct Inspections {
@@ -49,7 +47,7 @@ impl Inspections {
     pub(super) fn answer(
         &mut self,
         turn: &mut LeaderTurn<'_>,
-        statistics: &BacklogStatistics,
+        statistics: &mut BacklogStatistics,
     ) -> io::Result<bool> {
         let machine = &turn.saved.machine;
         let is_done = |purge: &mut PendingPurge| {
@@ -109,8 +107,13 @@ impl Inspections {
 /// The `count` queues with the highest scores, highest first.
 fn top(scores: impl Iterator<Item = (u64, QueueId)>, count: u32) -> impl Iterator<Item = QueueId> {
     let mut scores: Vec<_> = scores.map(|(score, id)| (Reverse(score), id)).collect();
+    let count = count as usize;
+    if count < scores.len() {
+        scores.select_nth_unstable(count);
+        scores.truncate(count);
+    }
     scores.sort_unstable();
-    scores.into_iter().take(count as usize).map(|(_, id)| id)
+    scores.into_iter().map(|(_, id)| id)
 }
 
 /// The change that drops all messages of a queue.
@@ -172,14 +175,14 @@ fn peek(id: QueueId, count: u64, turn: &mut LeaderTurn<'_>) -> io::Result<QueueA
 }
 
 /// The stalled sessions with the most messages, and the sessions and shared subscriptions with the latest drops.
-fn troubled(count: u32, turn: &LeaderTurn<'_>, statistics: &BacklogStatistics) -> Vec<QueueReport> {
+fn troubled(count: u32, turn: &LeaderTurn<'_>, statistics: &mut BacklogStatistics) -> Vec<QueueReport> {
     let machine = &turn.saved.machine;
+    let drops = statistics.recent_drops(machine, turn.now);
     let stalled =
         statistics.stalled(turn.now).filter_map(|id| Some((machine.queue(id)?.state.messages(), id)));
-    let dropping = machine.queues().filter_map(|(id, queue)| {
-        let at = queue.state.last_dropped_at.filter(|at| at.plus_seconds(RECENT_DROP_S) > turn.now)?;
-        turn.catalog().output_of_queue(id).is_none().then_some((at.nanoseconds, id))
-    });
+    let dropping = drops
+        .into_iter()
+        .filter_map(|(id, at)| turn.catalog().output_of_queue(id).is_none().then_some((at.nanoseconds, id)));
     let queues: BTreeSet<QueueId> = top(stalled, count).chain(top(dropping, count)).collect();
     queues.into_iter().map(|id| report(id, turn, statistics)).collect()
 }

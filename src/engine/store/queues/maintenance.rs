@@ -7,14 +7,20 @@ use std::ops::Range;
 
 use super::refill::Refiller;
 use super::requeue::Requeuer;
+use super::scan::QueueScan;
 use super::trimming::Trimmer;
-use super::turn::{CATALOG_RETRY_S, CheckedQueue, LeaderTurn, MaintenanceStep};
+use super::turn::{BUDGET_BYTES, CATALOG_RETRY_S, CheckedQueue, LeaderTurn, MaintenanceStep, STEP_BYTES};
 use crate::domain::queue::command::{QueueChange, QueueCommand};
 use crate::domain::queue::{QueueAddress, QueueId, QueuePosition};
 use crate::domain::timestamp::Timestamp;
 
+/// The number of queues that a check of all queues adds per turn: half of what the budget of a turn covers.
+const SCANNED_PER_TURN: usize = BUDGET_BYTES / STEP_BYTES / 2;
+
 #[derive(Default)]
 pub(super) struct Maintenance {
+    /// The rest of a check of all queues.
+    scan: QueueScan,
     /// The queues to check, in order and as a set.
     ready: VecDeque<QueueId>,
     is_ready: BTreeSet<QueueId>,
@@ -35,6 +41,10 @@ impl Maintenance {
         }
     }
 
+    pub(super) fn mark_all_ready(&mut self) {
+        self.scan = QueueScan::ALL;
+    }
+
     fn set_timer(&mut self, id: QueueId, at: Timestamp) {
         if self.timer_of.get(&id).is_none_or(|known| at < *known) {
             self.clear_timer(id);
@@ -53,6 +63,9 @@ impl Maintenance {
     pub(super) fn run(&mut self, turn: &mut LeaderTurn<'_>) -> io::Result<bool> {
         while let Some(&(_, id)) = self.timers.first().filter(|(at, _)| *at <= turn.now) {
             self.clear_timer(id);
+            self.mark_ready(id);
+        }
+        for id in self.scan.advance(&turn.saved.machine, SCANNED_PER_TURN) {
             self.mark_ready(id);
         }
         while let Some(id) = self.ready.pop_front_if(|_| turn.step()) {
@@ -82,7 +95,7 @@ impl Maintenance {
                 None => self.set_timer(id, turn.now.plus_seconds(CATALOG_RETRY_S)),
             }
         }
-        Ok(!self.ready.is_empty())
+        Ok(!self.ready.is_empty() || self.scan.is_running())
     }
 
     fn check(&mut self, checked: CheckedQueue<'_>, turn: &mut LeaderTurn<'_>) -> io::Result<()> {

@@ -1,13 +1,14 @@
 //! The metrics of queues.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use rookery_cluster::partitions::{StorageMetrics, VerifyMetrics};
 
-use super::statistics::WaitingQueues;
+use super::statistics::{AmountsBySpace, QueuedAmount};
+use crate::domain::principal::SpaceId;
 use crate::domain::queue::QueueId;
 use crate::domain::queue::ledger::DropReason;
 use crate::domain::timestamp::Timestamp;
@@ -22,9 +23,8 @@ pub struct QueueMetrics {
     pub queued_bytes: AtomicU64,
     /// The age of the oldest message. For a queue that is being consumed, this may be the age of the previous message.
     pub oldest_seconds: AtomicU64,
-    /// The non-empty queues, by partition. The reader looks up their owners, to keep that work off the partitions'
-    /// thread.
-    pub waiting: Mutex<Vec<WaitingQueues>>,
+    /// One item per partition. The reader adds them up, to keep that work off the partitions' thread.
+    pub(super) by_space: Mutex<Vec<AmountsBySpace>>,
     /// Messages, bytes and age for each shared subscription that has queues.
     pub groups: Mutex<BTreeMap<QueueId, QueueBacklog>>,
     /// Messages, bytes and age for the queue and the dead-letter queue of each output.
@@ -48,6 +48,16 @@ pub struct QueueMetrics {
 }
 
 impl QueueMetrics {
+    /// What is queued for the sessions and shared subscriptions of each space that has messages. Updated once a second.
+    pub fn queued_by_space(&self) -> HashMap<SpaceId, QueuedAmount> {
+        let partitions = self.by_space.lock().clone();
+        let mut sums = HashMap::<SpaceId, QueuedAmount>::new();
+        for (space, amount) in partitions.iter().flat_map(|it| it.iter()) {
+            *sums.entry(SpaceId::clone(space)).or_default() += *amount;
+        }
+        sums
+    }
+
     /// Counts dropped messages.
     pub fn count_drop(&self, reason: DropReason, messages: u64) {
         self.dropped[reason as usize].fetch_add(messages, Ordering::Relaxed);

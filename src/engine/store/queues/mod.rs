@@ -5,7 +5,7 @@
 //! leader serves [`feeds`], [`assigners`] and [`readers`], consumes the [`spool`], does [`maintenance`] and answers
 //! [`inspection`] requests. The [`directory`] is the leader's view of the catalog. [`statistics`], [`metrics`] and
 //! [`drops`] keep statistics. [`destinations`] finds the queues of a spool item. Replicas are compared by their
-//! [`digest`]. Maintenance consists of [`trimming`], [`requeue`] and [`refill`].
+//! [`digest`]. Maintenance consists of [`trimming`], [`requeue`] and [`refill`]. A [`scan`] visits all queues.
 //! An [`allowance`] limits the disk space that one registry or broker takes.
 //!
 //! Invariants: applying a command reads no catalog, clock or disk; the catalog never waits for a partition; a message
@@ -26,6 +26,7 @@ mod readers;
 mod refill;
 mod requeue;
 mod saved;
+mod scan;
 mod spool;
 mod statistics;
 mod terms;
@@ -48,7 +49,7 @@ pub use self::directory::{QueueDirectory, QueueSignals};
 pub use self::metrics::{QueueBacklog, QueueMetrics};
 use self::owner::QueueOwner;
 pub(super) use self::saved::check_record;
-pub use self::statistics::WaitingQueues;
+pub use self::statistics::QueuedAmount;
 use super::wire::queue::encode_batch;
 pub use super::wire::queue_request::{Fetch, QueueRead};
 use super::wire::queue_request::{QueueAnswer, QueueRequest};

@@ -24,7 +24,7 @@ use super::metrics::{QueueBacklog, QueueMetrics};
 use super::readers::Readers;
 use super::requeue::wastes_disk;
 use super::saved::{self, SavedPartition, damaged};
-use super::spool::{SpoolReader, SpooledCopies};
+use super::spool::{SpoolReader, SpooledDestinations};
 use super::statistics::BacklogStatistics;
 use super::terms::OutputTerm;
 use super::turn::{BacklogBudget, LeaderTurn};
@@ -46,7 +46,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const URGENT_REPORT_INTERVAL: Duration = Duration::from_millis(20);
 /// How often the gauges are set.
 const GAUGE_INTERVAL: Duration = Duration::from_secs(1);
-/// After this many queues, counting the remaining partitions is deferred to the next turn.
+/// After this many queues, the rest of the counting is deferred to the next turn.
 const COUNTED_AT_ONCE: usize = 4096;
 
 #[derive(Default)]
@@ -72,7 +72,7 @@ impl Replica {
     fn mark_all_ready(&mut self) {
         if let Some(leader) = &mut self.leader {
             leader.spool.has_more = true;
-            self.saved.machine.queues().for_each(|(id, _)| leader.maintenance.mark_ready(id));
+            leader.maintenance.mark_all_ready();
         }
     }
 }
@@ -194,13 +194,17 @@ impl QueueOwner {
         let mut visited = 0;
         let now = self.directory.now();
         for (&partition, Replica { saved, leader }) in self.replicas.range_mut(self.next_to_count..) {
-            if visited >= COUNTED_AT_ONCE || self.counted_at == elapsed {
+            let Some(Leader { statistics, .. }) = leader else { continue };
+            let has_budget = visited < COUNTED_AT_ONCE && self.counted_at != elapsed;
+            if has_budget {
+                visited +=
+                    statistics.count((partition, &saved.machine), catalog, now, COUNTED_AT_ONCE - visited);
+            }
+            if !has_budget || statistics.is_counting() {
                 self.next_to_count = partition;
                 self.counted_at = elapsed;
                 return false;
             }
-            visited +=
-                leader.as_mut().map_or(0, |it| it.statistics.renew(partition, &saved.machine, catalog, now));
         }
         self.next_to_count = 0;
         self.counted_at = elapsed;
@@ -211,17 +215,17 @@ impl QueueOwner {
     fn check(&mut self, catalog: &Catalog) {
         let now = self.directory.now();
         let mut all = QueueBacklog::default();
-        let mut waiting = Vec::new();
+        let mut by_space = Vec::new();
         for (partition, Replica { saved, leader }) in &mut self.replicas {
             let Some(leader) = leader else { continue };
             leader.reported = catalog.spool_taken(*partition);
             leader.assigners.prune(saved, catalog);
             leader.readers.prune(catalog);
             let statistics = &leader.statistics;
-            all.add(statistics.messages, statistics.bytes, statistics.oldest_at, now);
-            waiting.push(Arc::clone(&statistics.waiting));
+            all.add(statistics.messages, statistics.bytes, statistics.oldest_at(), now);
+            by_space.push(Arc::clone(&statistics.by_space));
         }
-        *self.metrics.waiting.lock() = waiting;
+        *self.metrics.by_space.lock() = by_space;
         self.settled.values_mut().for_each(|(_, is_reported)| *is_reported = false);
         self.metrics.queued_messages.store(all.messages, Ordering::Relaxed);
         self.metrics.queued_bytes.store(all.bytes, Ordering::Relaxed);
@@ -339,7 +343,7 @@ impl PartitionOwner for QueueOwner {
                 changed.push(queue);
             }
             let Some(leader) = leader else { return };
-            leader.statistics.is_current = false;
+            leader.statistics.mark_changed(queue);
             leader.maintenance.mark_ready(queue);
             leader.feeds.mark_ready(queue);
             leader.assigners.mark_ready(queue);
@@ -381,7 +385,8 @@ impl PartitionOwner for QueueOwner {
 
     fn set_leads(&mut self, partition: u16, leads: bool) {
         if let Some(replica) = self.replicas.get_mut(&partition) {
-            replica.leader = leads.then(Leader::default);
+            replica.leader =
+                leads.then(|| Leader { statistics: BacklogStatistics::uncounted(), ..Leader::default() });
             replica.mark_all_ready();
         }
     }
@@ -414,7 +419,7 @@ impl PartitionOwner for QueueOwner {
 
     fn turn(&mut self, elapsed: Duration, actions: &mut dyn PartitionActions) -> io::Result<bool> {
         let catalog = OnceCell::new();
-        let mut copies = SpooledCopies::new();
+        let mut destinations = SpooledDestinations::new();
         let mut is_busy = false;
         let directory = &*self.directory;
         let may_expire = directory.may_expire();
@@ -456,7 +461,7 @@ impl PartitionOwner for QueueOwner {
             turn.spent_bytes = 0;
             is_busy |= readers.serve(turn)?;
             turn.spent_bytes = 0;
-            is_busy |= spool.read(turn, &mut copies);
+            is_busy |= spool.read(turn, &mut destinations);
             turn.spent_bytes = 0;
             is_busy |= maintenance.run(turn)?;
             turn.spent_bytes = 0;

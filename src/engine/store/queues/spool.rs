@@ -5,14 +5,13 @@
 //! log entry.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::destinations;
+use super::destinations::{Destinations, QueueSearch};
 use super::refill::start_backfill;
-use super::turn::LeaderTurn;
+use super::turn::{BUDGET_BYTES, LeaderTurn};
 use crate::domain::catalog::SpoolItem;
 use crate::domain::id::DeviceId;
 use crate::domain::placement::home_of_message;
@@ -26,8 +25,11 @@ use crate::domain::stamp::Stamp;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
 
-/// The destination queues of the items read in this turn, cached for all leaders on the node.
-pub(super) type SpooledCopies = BTreeMap<Stamp, Rc<Vec<QueueCopy>>>;
+/// The budget cost of looking up one subscriber in the catalog.
+const LOOKUP_BYTES: usize = 256;
+
+/// The destinations of the items read in this turn, cached for all leaders on the node.
+pub(super) type SpooledDestinations = BTreeMap<Stamp, Option<Arc<Destinations>>>;
 
 #[derive(Default)]
 pub(super) struct SpoolReader {
@@ -39,6 +41,8 @@ pub(super) struct SpoolReader {
     /// The last item that a client may wait for.
     pub(super) awaited: Stamp,
     ids: MessageIdGenerator,
+    /// The search for the queues of the item after `seen`, if the previous turn could not finish it.
+    search: Option<QueueSearch>,
 }
 
 impl SpoolReader {
@@ -48,7 +52,7 @@ impl SpoolReader {
     }
 
     /// Consumes the next items. Returns whether more could be consumed right away.
-    pub(super) fn read(&mut self, turn: &mut LeaderTurn<'_>, known: &mut SpooledCopies) -> bool {
+    pub(super) fn read(&mut self, turn: &mut LeaderTurn<'_>, known: &mut SpooledDestinations) -> bool {
         let applied = turn.saved.machine.state.taken;
         // Propose one batch at a time, which bounds the uncommitted data.
         if !self.has_more || applied < self.proposed {
@@ -58,7 +62,11 @@ impl SpoolReader {
         self.seen = self.seen.max(applied).max(catalog.spool_taken(turn.partition));
         let mut commands = Vec::new();
         let mut items = catalog.spool_after(self.seen).peekable();
-        while let Some((stamp, item)) = items.next_if(|_| turn.step()) {
+        while let Some(&(stamp, item)) = items.peek()
+            && turn.step()
+            && let Some(copies) = self.find_copies(stamp, item, turn, known)
+        {
+            items.next();
             self.seen = stamp;
             if let SpoolItem::Message { is_will: true, .. }
             | SpoolItem::Message { retain: true, .. }
@@ -66,9 +74,11 @@ impl SpoolReader {
             {
                 self.awaited = stamp;
             }
-            take(stamp, item, turn, known, &self.ids, &mut commands);
+            take(stamp, item, turn, &copies, &self.ids, &mut commands);
         }
         self.has_more = items.peek().is_some();
+        // The item of an unfinished search may have been discarded.
+        self.search.take_if(|_| !self.has_more);
         if commands.is_empty() {
             return self.has_more;
         }
@@ -77,13 +87,36 @@ impl SpoolReader {
         turn.propose(catalog.stamp(), commands);
         false
     }
+
+    /// The copies of an item's message in this partition, or `None` if the search must continue in the next turn.
+    fn find_copies(
+        &mut self,
+        stamp: Stamp,
+        item: &SpoolItem,
+        turn: &mut LeaderTurn<'_>,
+        known: &mut SpooledDestinations,
+    ) -> Option<Vec<QueueCopy>> {
+        let catalog = turn.catalog();
+        let search = self.search.take().filter(|search| search.destinations.stamp == stamp).or_else(|| {
+            let find = || Destinations::of_item(catalog, turn.directory, stamp, item).map(Arc::new);
+            Some(QueueSearch::new(known.entry(stamp).or_insert_with(find).clone()?, turn.partition))
+        });
+        let Some(mut search) = search else { return Some(Vec::new()) };
+        let affordable = BUDGET_BYTES.saturating_sub(turn.spent_bytes) / LOOKUP_BYTES;
+        turn.spent_bytes += search.advance(catalog, affordable.max(1)) * LOOKUP_BYTES;
+        if search.is_done() {
+            return Some(search.into_copies());
+        }
+        self.search = Some(search);
+        None
+    }
 }
 
 fn take(
     stamp: Stamp,
     item: &SpoolItem,
     turn: &mut LeaderTurn<'_>,
-    known: &mut SpooledCopies,
+    copies: &[QueueCopy],
     ids: &MessageIdGenerator,
     commands: &mut Vec<QueueCommand>,
 ) {
@@ -111,7 +144,6 @@ fn take(
             client_id,
             ..
         } => {
-            let copies = cached_copies(stamp, item, turn, known);
             let message = || {
                 let fewer = Properties::from_checked(properties).without_unsendable();
                 let properties = fewer.map_or_else(|| properties.clone(), Bytes::from);
@@ -122,13 +154,12 @@ fn take(
                 }
             };
             let from = SpooledBy { device: publisher.as_ref(), session: *origin, topic, client_id };
-            commands.extend(append(&copies, from, message, ids, turn));
+            commands.extend(append(copies, from, message, ids, turn));
         }
         SpoolItem::Lifecycle(event) => {
             let topic = event.topic();
             let now = turn.now;
             let topic = topic.as_str();
-            let copies = cached_copies(stamp, item, turn, known);
             let message = || {
                 let at = event.at.unwrap_or(now);
                 let topic = Bytes::copy_from_slice(topic.as_bytes());
@@ -138,7 +169,7 @@ fn take(
             let client_id = event.client.as_ref().map(|(client_id, _)| client_id);
             let client_id = &turn.catalog().client_id_for_outputs(&space, client_id);
             let from = SpooledBy { device: Some(&event.device), session: None, topic, client_id };
-            commands.extend(append(&copies, from, message, ids, turn));
+            commands.extend(append(copies, from, message, ids, turn));
         }
     }
 }
@@ -173,14 +204,4 @@ fn append(
     let commands: Vec<_> = copies::appends(copies, turn.partition, home, &published, from.session).collect();
     turn.spent_bytes += appended_bytes(&commands);
     commands
-}
-
-fn cached_copies(
-    stamp: Stamp,
-    item: &SpoolItem,
-    turn: &LeaderTurn<'_>,
-    known: &mut SpooledCopies,
-) -> Rc<Vec<QueueCopy>> {
-    let find = || Rc::new(destinations::copies_of_item(turn.catalog(), turn.directory, stamp, item));
-    Rc::clone(known.entry(stamp).or_insert_with(find))
 }

@@ -4,6 +4,7 @@ mod certificates;
 mod commands;
 mod devices;
 mod external;
+mod fleet_size;
 mod identities;
 mod memory;
 mod persistent;

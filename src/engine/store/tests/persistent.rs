@@ -30,9 +30,9 @@ use crate::domain::session::{SessionId, Will};
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
+use crate::store::hashing::state_hash;
 use crate::store::isolation::exceeds_share;
 use crate::store::queues::destinations::{SubscriberIndex, pending_partitions};
-use crate::store::replica::state_hash;
 use crate::store::{CatalogHandle, Effects, FORMATS, NoPeers, Store, StoreError, StoreOptions, backup, wire};
 
 fn configure(expiry_s: u32) -> Change {

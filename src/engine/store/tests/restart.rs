@@ -15,7 +15,8 @@ use crate::domain::catalog::{
 };
 use crate::domain::id::FolderId;
 use crate::domain::token::{FolderGrant, Role};
-use crate::store::replica::{CatalogReplica, state_hash};
+use crate::store::hashing::state_hash;
+use crate::store::replica::CatalogReplica;
 use crate::store::{
     ApplyObserver, CatalogHandle, Effects, MutationContext, NoPeers, Store, StoreError, StoreOptions, open,
 };

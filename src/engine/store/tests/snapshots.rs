@@ -12,7 +12,8 @@ use super::sample;
 use crate::domain::catalog::{Catalog, Command, PortableRecords, Record};
 use crate::domain::session::Session;
 use crate::store::FORMATS;
-use crate::store::replica::{CatalogReplica, state_hash};
+use crate::store::hashing::state_hash;
+use crate::store::replica::CatalogReplica;
 use crate::store::wire::{SnapshotError, read_snapshot, scan_snapshot, write_snapshot};
 
 fn written(catalog: &Catalog) -> Vec<u8> {

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use rookery_proto::rookery::storage::v1 as pb;
 
 use super::exchanges::{seen_from_wire, seen_to_wire};
-use super::resource::{own, qos_from_wire, time};
+use super::resource::{own, qos_from_wire, space_from_wire, space_to_wire, time};
 use super::session::{id_from_wire, id_to_wire, session_from_wire, session_to_wire};
 use super::{WireError, required};
 use crate::domain::catalog::{
-    PendingWill, QueueLimitsPatch, Record, SessionRequest, SessionSettings, SessionSettingsPatch,
+    ExpiryCap, PendingWill, QueueLimitsPatch, Record, SessionRequest, SessionSettings, SessionSettingsPatch,
     SharedSubscription, WillStage,
 };
+use crate::domain::principal::SpaceId;
 use crate::domain::queue::once::Seen;
 use crate::domain::queue::{QueueId, QueueLimits};
 use crate::domain::running_time::{Pause, RunningInstant};
@@ -36,6 +37,21 @@ pub(super) fn optional_id(id: Option<pb::SessionId>) -> Result<Option<SessionId>
 
 pub(super) fn partition_from_wire(number: u32) -> Result<u16, WireError> {
     u16::try_from(number).map_err(|_| WireError::Malformed { field: "partition" })
+}
+
+pub(super) fn expiry_cap_to_wire(space: &SpaceId, cap: ExpiryCap) -> pb::ExpiryCap {
+    pb::ExpiryCap {
+        space: Some(space_to_wire(space)),
+        expiry_s: cap.expiry_s,
+        since: Some(stamp_to_wire(cap.since)),
+        next: Some(id_to_wire(cap.next)),
+    }
+}
+
+pub(super) fn expiry_cap_from_wire(stored: pb::ExpiryCap) -> Result<Record, WireError> {
+    let pb::ExpiryCap { space, expiry_s, since, next } = stored;
+    let cap = ExpiryCap { expiry_s, since: stamp_from_wire(since)?, next: id_from_wire(next)? };
+    Ok(Record::ExpiryCap { space: space_from_wire(space)?, cap })
 }
 
 /// Omits default settings, so that data from older formats keeps its encoding.

@@ -20,8 +20,9 @@ use super::partitions::{
     spooled_to_wire, storage_from_wire, storage_to_wire,
 };
 use super::persistent::{
-    pause_from_wire, pause_to_wire, pending_will_from_wire, pending_will_to_wire, persistent_from_wire,
-    persistent_to_wire, shared_subscription_from_wire, shared_subscription_to_wire,
+    expiry_cap_from_wire, expiry_cap_to_wire, pause_from_wire, pause_to_wire, pending_will_from_wire,
+    pending_will_to_wire, persistent_from_wire, persistent_to_wire, shared_subscription_from_wire,
+    shared_subscription_to_wire,
 };
 use super::provisioning::{provisioning_item_from_wire, provisioning_item_to_wire};
 use super::quotas::{quotas_from_wire, quotas_to_wire};
@@ -300,6 +301,7 @@ fn record_to_wire(record: &Record) -> Item {
         Record::PersistentSession { session, state, seen } => {
             Item::PersistentSession(persistent_to_wire(session, state, seen.as_deref()))
         }
+        Record::ExpiryCap { space, cap } => Item::ExpiryCap(expiry_cap_to_wire(space, *cap)),
         Record::Group(group) => Item::Group(shared_subscription_to_wire(group)),
         Record::Output(output) => Item::Output(output_to_wire(output)),
         Record::Issuer(issuer) => Item::Issuer(issuer_to_wire(issuer)),
@@ -367,6 +369,7 @@ fn record_from_wire(item: Item) -> Result<Record, WireError> {
             Record::Evacuation { node: it.node, until: time(required(it.until, "until")?) }
         }
         Item::PersistentSession(session) => persistent_from_wire(session)?,
+        Item::ExpiryCap(cap) => expiry_cap_from_wire(cap)?,
         Item::Group(group) => Record::Group(Arc::new(shared_subscription_from_wire(group)?)),
         Item::Output(output) => Record::Output(output_from_wire(output)?),
         Item::Issuer(issuer) => Record::Issuer(issuer_from_wire(issuer)?),

@@ -194,3 +194,25 @@ async fn after_a_snapshot_indices_and_connections_are_those_of_the_new_state() {
     assert_eq!(client.read(&mut [0; 8]).await.expect("a closed stream"), 0, "its session is not there");
     until("its end is in the log", || world.sessions() == 0).await;
 }
+
+/// A resumed session that repeated a subscription paid a log entry, and invalidated all routes of its space.
+#[actix_rt::test]
+async fn repeating_a_subscription_of_a_persistent_session_bypasses_the_log() {
+    let world = World::with(VerifierSettings::default(), None, store::FORMATS).await;
+    let (mut client, far) = tokio::io::duplex(4096);
+    world.accept(Box::new(far));
+    let mut packet = Vec::new();
+    encode_connect(
+        &mut packet,
+        &ConnectRef { client_id: "c", clean_session: false, ..ConnectRef::default() },
+    )
+    .expect("encodes");
+    client.write_all(&packet).await.expect("the server reads");
+    assert_eq!(read(&mut client, 4).await, [0x20, 2, 0, 0], "CONNACK 0");
+    let space = world.environment.spaces.space(&SpaceId::Broker(BrokerId::new("broker")));
+    for (qos, is_logged) in [(QoS::AtLeastOnce, true), (QoS::AtLeastOnce, false), (QoS::AtMostOnce, true)] {
+        let before = space.epochs().index;
+        subscribe(&mut client, "a/#", qos).await;
+        assert_eq!(space.epochs().index != before, is_logged, "{qos:?}");
+    }
+}

@@ -4,6 +4,7 @@ mod alias_cases;
 mod determinism;
 mod device_search;
 mod entries;
+mod fleet_size;
 mod logins;
 mod mailbox;
 mod outputs;

@@ -1,0 +1,123 @@
+//! Tests that the work of a command or query does not grow with the fleet.
+
+use crate::domain::catalog::expiry_caps::CAPPED_AT_ONCE;
+use crate::domain::catalog::{Catalog, ChangeSubscriptions, Command};
+use crate::domain::sleeping_fleet::{BROADCAST, EXPIRY_S, SleepingFleet, at};
+use crate::domain::visits;
+use crate::mqtt::qos::QoS;
+
+/// The smallest fleet whose sessions are capped by ticks.
+const LARGE: u32 = CAPPED_AT_ONCE as u32 + 1;
+
+fn expiry_s(fleet: &SleepingFleet, device: usize) -> u32 {
+    fleet.catalog.capped_persistence(fleet.sessions[device]).unwrap().expiry_s
+}
+
+/// Ticks until nothing is due, and returns the most visits of one tick.
+fn tick_until_idle(fleet: &mut SleepingFleet, seconds: u32) -> u64 {
+    let mut most = 0;
+    while fleet.catalog.next_due().is_some_and(|due| due <= at(seconds)) {
+        most = most.max(visits::during(|| fleet.apply(Command::Tick { now: at(seconds) })).0);
+    }
+    most
+}
+
+/// Lowering the session expiry rewrote every session in one log entry, which got all nodes fenced.
+#[test]
+fn lowering_the_expiry_takes_bounded_entries_and_survives_a_snapshot() {
+    let work = [LARGE, 2 * LARGE].map(|devices| {
+        let mut fleet = SleepingFleet::new(devices, QoS::AtLeastOnce);
+        let (of_change, ()) = visits::during(|| fleet.apply(fleet.expiry_change(10)));
+        let mut at_once = fleet.catalog.clone();
+        at_once.finish_expiry_caps();
+        assert!((0..devices as usize).all(|device| expiry_s(&fleet, device) == 10));
+
+        let (of_first_tick, ()) = visits::during(|| fleet.apply(Command::Tick { now: at(1) }));
+        let restored = Catalog::from_records(fleet.catalog.stamp(), fleet.catalog.records()).unwrap();
+        assert!(restored == fleet.catalog && restored.has_expiry_caps());
+        fleet.catalog = restored;
+        assert!(tick_until_idle(&mut fleet, 1) <= of_first_tick);
+        assert!(fleet.catalog.records().eq(at_once.records()));
+        assert_eq!(fleet.catalog.next_due(), Some(at(10)));
+        (of_change, of_first_tick)
+    });
+    assert_eq!(work[0], work[1]);
+}
+
+#[test]
+fn a_lowered_expiry_holds_before_the_ticks_reach_a_session_and_after_it_is_raised_again() {
+    let mut lowered = SleepingFleet::new(LARGE, QoS::AtLeastOnce);
+    lowered.wake(2, 0);
+    let mut disabled = lowered.clone();
+
+    lowered.apply(lowered.expiry_change(10));
+    lowered.apply(lowered.expiry_change(EXPIRY_S));
+    assert_eq!(lowered.wake(0, 9), lowered.sessions[0]);
+    assert_ne!(lowered.wake(1, 10), lowered.sessions[1], "the session has expired");
+    lowered.apply(lowered.expiry_change(500));
+    assert_eq!([0, 2, 3].map(|device| expiry_s(&lowered, device)), [500, 10, 10]);
+    tick_until_idle(&mut lowered, 10);
+    assert_eq!([0, 2].map(|device| expiry_s(&lowered, device)), [500, 10]);
+    assert_eq!(lowered.catalog.all_persistent_sessions().count(), 3);
+
+    disabled.apply(disabled.expiry_change(0));
+    disabled.sleep(2, 0);
+    assert!(disabled.catalog.session(disabled.sessions[2]).is_none());
+    disabled.apply(disabled.expiry_change(EXPIRY_S));
+    let fresh = disabled.wake(0, 0);
+    disabled.sleep(0, 0);
+    tick_until_idle(&mut disabled, 0);
+    assert!(disabled.catalog.all_persistent_sessions().map(|it| it.id).eq([fresh]));
+    assert_ne!(fresh, disabled.sessions[0]);
+}
+
+/// Every `status` visited all mailboxes, and the console's overview all connections.
+#[test]
+fn the_status_visits_neither_every_mailbox_nor_every_connection() {
+    let work = [10, 100].map(|devices| {
+        let mut fleet = SleepingFleet::new(devices, QoS::AtLeastOnce);
+        for device in 0..devices {
+            fleet.wake(device, 0);
+            fleet.send_command(device);
+        }
+        let max = fleet.catalog.limits().commands_per_device_max;
+        (1..max).for_each(|_| fleet.send_command(3));
+        let catalog = &fleet.catalog;
+        let (work, ()) = visits::during(|| {
+            let full: Vec<_> =
+                catalog.full_mailboxes().map(|(id, count)| (id.as_str(), count as u64)).collect();
+            assert_eq!(full, [("d3", max)]);
+            assert_eq!(catalog.online(), (0, devices as usize, 0));
+        });
+        work
+    });
+    assert_eq!(work[0], work[1]);
+}
+
+/// A device that repeated its subscriptions after every CONNECT paid a log entry for each.
+#[test]
+fn only_a_subscribe_without_any_effect_needs_no_log_entry() {
+    let mut fleet = SleepingFleet::new(1, QoS::AtLeastOnce);
+    let same = SleepingFleet::subscription(0, BROADCAST, QoS::AtLeastOnce);
+    assert!(!fleet.catalog.is_mere_resubscription(&same), "the connection has ended");
+    fleet.wake(0, 0);
+    let shared = SleepingFleet::subscription(0, "$share/g/$registries/r/commands", QoS::AtLeastOnce);
+    fleet.apply(Command::ChangeSubscriptions(shared.clone()));
+    assert!(fleet.catalog.is_mere_resubscription(&same));
+    let mut applied = fleet.clone();
+    applied.apply(Command::ChangeSubscriptions(same.clone()));
+    assert!(applied.catalog.records().eq(fleet.catalog.records()));
+
+    for other in [
+        shared,
+        SleepingFleet::subscription(0, BROADCAST, QoS::ExactlyOnce),
+        SleepingFleet::subscription(0, "$registries/r/commands", QoS::AtLeastOnce),
+        ChangeSubscriptions { wants_stored: vec![true], ..same.clone() },
+        ChangeSubscriptions { removed: vec![BROADCAST.into()], ..same.clone() },
+        ChangeSubscriptions { epoch: same.epoch + 1, ..same.clone() },
+    ] {
+        assert!(!fleet.catalog.is_mere_resubscription(&other), "{other:?}");
+    }
+    fleet.send_command(0);
+    assert!(!fleet.catalog.is_mere_resubscription(&same), "a command waits");
+}

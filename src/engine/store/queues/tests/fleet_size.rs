@@ -1,0 +1,230 @@
+//! Tests that the work of a partition leader's turn does not grow with the fleet.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rookery_cluster::partitions::simulation::MemoryDisk;
+use rookery_cluster::partitions::{MachineRecords, PartitionActions, RequestOrigin};
+
+use crate::domain::address::CanonicalTopic;
+use crate::domain::catalog::{BackfillSettings, Catalog};
+use crate::domain::index::Matches;
+use crate::domain::principal::SpaceId;
+use crate::domain::queue::command::{QueueBatch, QueueChange, QueueCommand};
+use crate::domain::queue::partition::Partition;
+use crate::domain::queue::{QueueId, QueuedMessage};
+use crate::domain::session::SessionId;
+use crate::domain::sleeping_fleet::{BROADCAST, SleepingFleet, at, space};
+use crate::domain::stamp::Stamp;
+use crate::domain::timestamp::Timestamp;
+use crate::domain::visits;
+use crate::mqtt::qos::QoS;
+use crate::store::queues::destinations::{SubscriberIndex, partitions_of_topic};
+use crate::store::queues::maintenance::Maintenance;
+use crate::store::queues::saved::SavedPartition;
+use crate::store::queues::spool::SpoolReader;
+use crate::store::queues::statistics::BacklogStatistics;
+use crate::store::queues::turn::{BUDGET_BYTES, LeaderTurn};
+use crate::store::queues::{QueueDirectory, QueuedAmount};
+use crate::store::wire::queue::decode_batch;
+
+/// A node whose catalog does not change.
+struct FleetNode(Catalog, Matches<SessionId>);
+
+impl FleetNode {
+    fn new(fleet: &SleepingFleet) -> Self {
+        Self(fleet.catalog.clone(), fleet.subscribers())
+    }
+
+    /// The queues of partition 0.
+    fn queues(&self) -> Vec<QueueId> {
+        self.0.sessions_of_partition(0).map(QueueId::of).collect()
+    }
+}
+
+impl SubscriberIndex for FleetNode {
+    fn subscribers(&self, _: &SpaceId, _: &CanonicalTopic, _: &Catalog) -> Matches<SessionId> {
+        let mut found = Matches::new();
+        found.groups.clone_from(&self.1.groups);
+        found
+    }
+}
+
+impl QueueDirectory for FleetNode {
+    fn served_epoch(&mut self) -> Option<(u32, u64)> {
+        None
+    }
+
+    fn view(&self) -> Catalog {
+        self.0.clone()
+    }
+
+    fn matches(&self, space: &SpaceId, topic: &CanonicalTopic, catalog: &Catalog) -> Matches<SessionId> {
+        self.subscribers(space, topic, catalog)
+    }
+
+    fn settings(&self) -> BackfillSettings {
+        BackfillSettings::default()
+    }
+
+    fn now(&self) -> Timestamp {
+        at(0)
+    }
+
+    fn report_taken(&self, _: Vec<(u16, Stamp)>) {}
+
+    fn report_settled(&self, _: Vec<(u16, Stamp)>) {}
+}
+
+#[derive(Default)]
+struct Proposals(Vec<QueueCommand>);
+
+impl PartitionActions for Proposals {
+    fn propose(&mut self, _: u16, batch: Bytes) {
+        self.0.extend(decode_batch(batch).unwrap().commands);
+    }
+
+    fn answer(&mut self, _: RequestOrigin, _: Bytes) {}
+
+    fn has_room(&self, _: u64) -> bool {
+        true
+    }
+}
+
+fn empty_partition() -> SavedPartition {
+    SavedPartition::open(MachineRecords::new(MemoryDisk::default().open().1, 1)).unwrap()
+}
+
+/// Runs turns of partition 0 while `work` has more to do. Returns the most visits of one turn, and the proposals.
+fn run_turns(
+    node: &FleetNode,
+    saved: &SavedPartition,
+    spent_bytes: usize,
+    mut work: impl FnMut(&mut LeaderTurn<'_>) -> bool,
+) -> (u64, Vec<QueueCommand>) {
+    let (mut most, mut proposals) = (0, Proposals::default());
+    loop {
+        let mut turn = LeaderTurn {
+            partition: 0,
+            saved,
+            directory: node,
+            actions: &mut proposals,
+            catalog: &OnceCell::new(),
+            group_limits: &BTreeMap::new(),
+            pinned_groups: &BTreeSet::new(),
+            elapsed: Duration::ZERO,
+            now: at(0),
+            may_expire: true,
+            spent_bytes,
+        };
+        let (visited, has_more) = visits::during(|| work(&mut turn));
+        most = most.max(visited);
+        if !has_more {
+            return (most, proposals.0);
+        }
+    }
+}
+
+fn append(queues: Vec<QueueId>, seconds: u32) -> QueueCommand {
+    let message = QueuedMessage::new(at(seconds), "t".into(), QoS::AtLeastOnce, Bytes::new(), "on".into());
+    QueueCommand::Append(queues, Arc::new(message))
+}
+
+fn apply(machine: &mut Partition, statistics: &mut BacklogStatistics, command: QueueCommand) {
+    let batch = QueueBatch { stamp: Stamp::default(), commands: vec![command] };
+    machine.apply(None, batch, |id, _| statistics.mark_changed(id));
+}
+
+/// A stored broadcast made each node look up every subscriber in one turn, which stopped its partitions' heartbeats.
+#[test]
+fn a_stored_broadcast_reaches_every_queue_in_bounded_turns() {
+    let work = [100, 400].map(|devices| {
+        let mut fleet = SleepingFleet::new(devices, QoS::AtLeastOnce);
+        fleet.broadcast("on".into());
+        let node = FleetNode::new(&fleet);
+        let mut reader = SpoolReader::default();
+        reader.has_more = true;
+        // Leave a budget for only a few lookups.
+        let (of_turn, commands) = run_turns(&node, &empty_partition(), BUDGET_BYTES - 4096, |turn| {
+            reader.read(turn, &mut BTreeMap::new())
+        });
+        let [QueueCommand::Append(queues, _), QueueCommand::Taken(taken)] = &commands[..] else {
+            panic!("{commands:?}")
+        };
+        assert_eq!((queues, Some(*taken)), (&node.queues(), fleet.catalog.newest_spooled()));
+
+        let (of_publisher, partitions) =
+            visits::during(|| partitions_of_topic(&fleet.catalog, &node, &space(), BROADCAST, None));
+        assert_eq!(partitions, 0b11);
+        (of_turn, of_publisher)
+    });
+    assert_eq!(work[0], work[1]);
+}
+
+/// A changed setting, or a new leader, visited every queue of every partition in one turn.
+#[test]
+fn a_check_of_all_queues_reaches_each_in_bounded_turns() {
+    let node = FleetNode::new(&SleepingFleet::new(1, QoS::AtLeastOnce));
+    let work = [1_000, 3_000].map(|count| {
+        // The queues have no sessions, so the check deletes each.
+        let mut saved = empty_partition();
+        let queues = (1_000..1_000 + count).map(QueueId).collect();
+        apply(&mut saved.machine, &mut BacklogStatistics::default(), append(queues, 0));
+        let mut maintenance = Maintenance::default();
+        maintenance.mark_all_ready();
+        let (of_turn, deletions) = run_turns(&node, &saved, 0, |turn| maintenance.run(turn).unwrap());
+        assert_eq!(deletions.len() as u64, count);
+        of_turn
+    });
+    assert_eq!(work[0], work[1]);
+}
+
+/// One changed queue made the leader count its whole partition again, and look up the owner of every waiting queue.
+#[test]
+fn backlog_totals_follow_changes_without_visiting_other_queues() {
+    const SLICE: usize = 8;
+    let work = [40, 400].map(|devices| {
+        let node = FleetNode::new(&SleepingFleet::new(devices, QoS::AtLeastOnce));
+        let (queues, mut machine) = (node.queues(), Partition::default());
+        apply(&mut machine, &mut BacklogStatistics::default(), append(vec![queues[0]], 1));
+        apply(&mut machine, &mut BacklogStatistics::default(), append(queues.clone(), 2));
+        let count = |statistics: &mut BacklogStatistics, machine: &Partition| {
+            loop {
+                assert!(statistics.count((0, machine), &node.0, at(9), SLICE) <= SLICE);
+                if !statistics.is_counting() {
+                    break;
+                }
+            }
+        };
+        let check = |statistics: &BacklogStatistics, machine: &Partition, oldest_s: Option<u32>| {
+            let messages = machine.queues().map(|(_, queue)| queue.state.messages()).sum();
+            let bytes = machine.queues().map(|(_, queue)| queue.state.bytes()).sum();
+            assert_eq!((statistics.messages, statistics.bytes), (messages, bytes));
+            let amount = (messages > 0).then_some(QueuedAmount { messages, stored_bytes: bytes });
+            assert_eq!(statistics.by_space.get(&space()).copied(), amount);
+            assert_eq!(statistics.oldest_at(), oldest_s.map(at));
+        };
+        let mut statistics = BacklogStatistics::uncounted();
+        count(&mut statistics, &machine);
+        check(&statistics, &machine, Some(1));
+
+        apply(&mut machine, &mut statistics, QueueCommand::Change(queues[0], QueueChange::Drop));
+        apply(&mut machine, &mut statistics, append(vec![queues[1]], 3));
+        let (work, ()) = visits::during(|| {
+            count(&mut statistics, &machine);
+            assert!(statistics.recent_drops(&machine, at(9)).is_empty());
+        });
+        check(&statistics, &machine, Some(2));
+
+        for id in queues {
+            apply(&mut machine, &mut statistics, QueueCommand::Change(id, QueueChange::Drop));
+        }
+        count(&mut statistics, &machine);
+        check(&statistics, &machine, None);
+        work
+    });
+    assert_eq!(work[0], work[1]);
+}
