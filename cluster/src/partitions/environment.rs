@@ -116,7 +116,7 @@ pub trait Tree: Send + Sync {
     /// Makes all earlier writes durable.
     fn flush(&self) -> io::Result<()>;
     /// Compacts the tables, and reclaims space if much of it is garbage. `removed_bytes` counts the deletions since the
-    /// last call. Blocks.
+    /// last call. Damage is not an error here, and is reported by [`Self::check`]. Blocks.
     fn compact(&self, removed_bytes: u64) -> io::Result<()>;
     /// How many flushes are waiting to be compacted. This and the following defaults suit a tree without files.
     fn uncompacted_runs(&self) -> usize {
@@ -134,7 +134,7 @@ pub trait Tree: Send + Sync {
     fn verify_manifest(&self) -> io::Result<()> {
         Ok(())
     }
-    /// Fails if any earlier read has found damage.
+    /// Fails if any earlier read or compaction has found damage.
     fn check(&self) -> io::Result<()> {
         Ok(())
     }
@@ -143,4 +143,12 @@ pub trait Tree: Send + Sync {
 /// The error for corrupt data.
 pub(super) fn damaged(what: impl std::fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.to_string())
+}
+
+/// For housekeeping that no replica depends on: damage gives the default value. [`Tree::check`] reports that damage.
+pub(super) fn skip_damage<T: Default>(result: io::Result<T>) -> io::Result<T> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(T::default()),
+        other => other,
+    }
 }

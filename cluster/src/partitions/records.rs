@@ -20,7 +20,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use rookery_proto::rookery::cluster::v1::{ReplicaRecord, TreeRecord};
 
-use super::environment::{Scan, Tree, TreeWrite, damaged};
+use super::environment::{Scan, Tree, TreeWrite, damaged, skip_damage};
 
 /// The kind of a key that holds a replica's record.
 pub(super) const REPLICA: u8 = b'r';
@@ -248,7 +248,7 @@ fn garbage_between(tree: &dyn Tree, from: &[u8], to: &[u8]) -> io::Result<Vec<(B
 }
 
 /// Deletes garbage and compacts. The ranges must have been listed before a completed flush. Otherwise a crash could
-/// bring back a state machine that still needs them. Blocks.
+/// bring back a state machine that still needs them. A damaged range remains garbage from the damage on. Blocks.
 pub(super) fn collect_garbage(tree: &dyn Tree, ranges: &[(Bytes, Bytes)]) -> io::Result<()> {
     let mut writes = Vec::new();
     let mut unflushed = 0;
@@ -256,7 +256,7 @@ pub(super) fn collect_garbage(tree: &dyn Tree, ranges: &[(Bytes, Bytes)]) -> io:
     for (from, to) in ranges {
         let note = std::iter::once(Ok((Bytes::from(garbage(from, to).0), Bytes::new())));
         for found in tree.scan(from, to).chain(note) {
-            let (key, value) = found?;
+            let Some((key, value)) = skip_damage(found.map(Some))? else { break };
             removed_bytes += (key.len() + value.len()) as u64;
             writes.push((key.to_vec(), None));
             if writes.len() == REMOVED_AT_ONCE {

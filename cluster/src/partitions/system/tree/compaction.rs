@@ -2,7 +2,8 @@
 //!
 //! Leveled compaction merges levels only as they grow, so drained queues would keep their space. Garbage is therefore
 //! counted, and reclaimed by a major compaction if a second copy of the live data fits. Otherwise the tree is rewritten
-//! one table at a time. A compaction without room is postponed, and never fails the storage.
+//! one table at a time. A compaction without room is postponed, and never fails the storage. Nor does
+//! one that reads a damaged block.
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -10,11 +11,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::{fs, io};
 
+use lsm_tree::compaction::PullDown;
 use lsm_tree::file::TABLES_FOLDER;
 use lsm_tree::{AbstractTree as _, AnyTree, InternalValue, KeyRange, Table};
 
 use super::live_items::{self, TableUsage};
-use super::{LsmTree, levels};
+use super::plan::{self, CompactionScope, NextCompaction};
+use super::{LsmTree, errors, levels};
 use crate::partitions::environment::Tree as _;
 use crate::partitions::records;
 use crate::partitions::system::budget::{OutOfRoom, UNCHECKED_BYTES};
@@ -41,6 +44,7 @@ pub(super) struct CompactionProgress {
     leveled_lacked: Option<u64>,
     /// Set if the last attempt to reclaim space had to leave garbage behind.
     unreclaimed: Option<Unreclaimed>,
+    pub(super) scope: CompactionScope,
 }
 
 #[derive(Clone, Copy)]
@@ -96,7 +100,7 @@ impl LsmTree {
             progress.garbage_bytes += removed_bytes;
             self.write(vec![records::garbage_count(progress.garbage_bytes)]);
         }
-        if self.is_reclaim_due(progress) {
+        if progress.scope == CompactionScope::All && self.is_reclaim_due(progress) {
             if self.can_add_run() {
                 self.flush_memtable()?;
             }
@@ -150,9 +154,16 @@ impl LsmTree {
             return Ok(());
         }
         progress.leveled_lacked = None;
-        let strategy = Arc::new(levels::strategy(self.budget.table_bytes()));
+        let table_bytes = self.budget.table_bytes();
+        let strategy = Arc::new(levels::strategy(table_bytes));
         for _ in 0..LEVELED_STEPS_MAX {
-            let outcome = self.step(|| self.tree.compact(strategy.clone(), self.watermark()))?;
+            let outcome = match plan::next_compaction(&self.tree, table_bytes, progress.scope) {
+                NextCompaction::Leveled => {
+                    self.step(|| self.tree.compact(strategy.clone(), self.watermark()))?
+                }
+                NextCompaction::MergeFlushed => self.step(|| self.merge_flushed())?,
+                NextCompaction::Wait => break,
+            };
             if outcome == StepOutcome::OutOfRoom {
                 progress.leveled_lacked = Some(self.budget.room_bytes());
             }
@@ -161,6 +172,13 @@ impl LsmTree {
             }
         }
         Ok(())
+    }
+
+    /// Replaces the tables of level 0 by one table in the same level.
+    fn merge_flushed(&self) -> lsm_tree::Result<()> {
+        // Reads take the new table for the most recent one, so no flush may come in between.
+        let _no_flush = self.tree.get_flush_lock();
+        self.tree.compact(Arc::new(PullDown(0, 0)), self.watermark())
     }
 
     /// Returns the bytes of garbage that are left.
@@ -209,6 +227,14 @@ impl LsmTree {
     fn rewrite_piece(&self, range: &KeyRange) -> lsm_tree::Result<()> {
         // Reads take the new table for the most recent one, so no flush may come in between.
         let _no_flush = self.tree.get_flush_lock();
+        if self.add_live_items(range)? {
+            self.tree.drop_range(range.min().clone()..=range.max().clone())?;
+        }
+        Ok(())
+    }
+
+    /// The first half of [`Self::rewrite_piece`]. Returns whether the new table was added.
+    pub(super) fn add_live_items(&self, range: &KeyRange) -> lsm_tree::Result<bool> {
         let version = self.tree.current_version();
         let all: Vec<&Table> = version.iter_tables().collect();
         let is_within = |table: &Table| range.contains_range(&table.metadata.key_range);
@@ -218,7 +244,7 @@ impl LsmTree {
         let bytes: u64 = replaced.iter().map(|table| table.metadata.file_size).sum();
         if replaced.is_empty() || bytes > PIECE_BYTES_MAX.min(self.budget.room_bytes()) || !self.can_add_run()
         {
-            return Ok(());
+            return Ok(false);
         }
 
         let beyond = [&range.max()[..], &[0]].concat();
@@ -233,13 +259,15 @@ impl LsmTree {
                 space_check.admit(&item.key.user_key, &item.value)?;
                 Ok(item)
             });
-        let Some((written, _)) = self.tree.flush_to_tables(items.chain([Ok(last)]))? else { return Ok(()) };
+        let Some((written, _)) = self.tree.flush_to_tables(items.chain([Ok(last)]))? else {
+            return Ok(false);
+        };
         if written.iter().any(is_within) {
             // The items compressed worse than before, and took more than one table.
             return Err(io::Error::other(OutOfRoom).into());
         }
         self.tree.register_tables(&written, None, None, &[], self.watermark())?;
-        self.tree.drop_range(range.min().clone()..=range.max().clone())
+        Ok(true)
     }
 
     /// Runs one compaction, and deletes the files that it has replaced or abandoned.
@@ -257,6 +285,10 @@ impl LsmTree {
             {
                 self.remove_abandoned_tables(first_new_table)?;
                 return Ok(StepOutcome::OutOfRoom);
+            }
+            Err(error) if errors::may_be_damage(&error) => {
+                self.remove_abandoned_tables(first_new_table)?;
+                return Err(error);
             }
             result => result?,
         }

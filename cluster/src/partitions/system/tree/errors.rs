@@ -43,7 +43,9 @@ impl TreeErrors {
     }
 
     fn note<'a>(&self, error: lsm_tree::Error, suspects: impl Iterator<Item = &'a Table>) -> io::Error {
-        if let Err(known) = self.check() {
+        if may_be_damage(&error)
+            && let Err(known) = self.check()
+        {
             return known;
         }
         let error = explain(error, &self.tree.tree_config().path, suspects.map(TableFile::from));
@@ -54,20 +56,27 @@ impl TreeErrors {
     }
 }
 
+/// Whether the content of a file can be the cause of `error`.
+pub(super) fn may_be_damage(error: &lsm_tree::Error) -> bool {
+    use io::ErrorKind::{InvalidData, InvalidInput, NotFound, UnexpectedEof};
+
+    let lsm_tree::Error::Io(error) = error else { return true };
+    matches!(error.kind(), InvalidData | InvalidInput | NotFound | UnexpectedEof)
+}
+
 /// If damage can be the cause of `error`, looks for the damaged file among `suspects`.
 pub(super) fn explain(
     error: lsm_tree::Error,
     directory: &Path,
     mut suspects: impl Iterator<Item = TableFile>,
 ) -> io::Error {
-    use io::ErrorKind::{InvalidData, InvalidInput, NotFound, UnexpectedEof};
-
+    let is_suspicious = may_be_damage(&error);
     let directory = directory.display();
     let error = match error {
         lsm_tree::Error::Io(error) => io::Error::new(error.kind(), format!("{directory}: {error}")),
         other => damaged(format_args!("a file in {directory} is damaged: {other}")),
     };
-    if !matches!(error.kind(), InvalidData | InvalidInput | NotFound | UnexpectedEof) {
+    if !is_suspicious {
         return error;
     }
     suspects.find_map(|table| table.verify().err()).unwrap_or(error)

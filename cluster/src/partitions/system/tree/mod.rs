@@ -1,12 +1,15 @@
 //! The partitions' state, in `lsm-tree`. The shared log is the tree's write-ahead log, so nothing is written twice.
 //!
-//! [`compaction`] merges tables and reclaims space, with the help of [`live_items`]. [`errors`] finds the file behind a
-//! failed read, and [`readable`] copies what is left of a damaged tree.
+//! [`compaction`] merges tables and reclaims space, with the help of [`plan`] and [`live_items`]. [`errors`] finds the
+//! file behind a failed read, and [`readable`] copies what is left of a damaged tree.
 
 mod compaction;
 mod errors;
 mod levels;
 mod live_items;
+#[cfg(test)]
+mod model_tests;
+mod plan;
 mod readable;
 #[cfg(test)]
 mod tests;
@@ -17,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use lsm_tree::config::{BlockSizePolicy, CompressionPolicy};
+use lsm_tree::config::{BlockSizePolicy, CompressionPolicy, PartitioningPolicy, PinningPolicy};
 use lsm_tree::{
     AbstractTree as _, AnyTree, Cache, CompressionType, Config, Guard as _, InternalValue, Memtable,
     SequenceNumberCounter, UserKey, ValueType,
@@ -90,6 +93,11 @@ impl LsmTree {
             .use_cache(Arc::new(Cache::with_capacity_bytes(CACHE_BYTES)))
             .data_block_size_policy(BlockSizePolicy::all(BLOCK_BYTES))
             .data_block_compression_policy(CompressionPolicy::all(COMPRESSION))
+            // The filter or index of a table with small records has megabytes. The cache would not keep such a block.
+            .filter_block_partitioning_policy(PartitioningPolicy::all(true))
+            .index_block_partitioning_policy(PartitioningPolicy::all(true))
+            // Affects only the unpartitioned filters that earlier releases wrote.
+            .filter_block_pinning_policy(PinningPolicy::all(true))
             .with_compaction_filter_factory(Some(Arc::new(budget.clone())));
         let tree = config.open().map_err(|error| errors::explain(error, path, tables.into_iter()))?;
         sequence.set(tree.get_highest_seqno().map_or(1, |highest| highest + 1));
@@ -135,6 +143,8 @@ impl LsmTree {
     fn flush_memtable(&self) -> lsm_tree::Result<()> {
         let flushing = self.tree.get_flush_lock();
         if !self.can_add_run() {
+            // If damage has stopped the compactions, free space would not help.
+            self.errors.check()?;
             let problem = "too many tables are waiting for a compaction; free some disk space";
             return Err(io::Error::new(io::ErrorKind::StorageFull, problem).into());
         }
@@ -187,8 +197,15 @@ impl Tree for LsmTree {
     }
 
     fn compact(&self, removed_bytes: u64) -> io::Result<()> {
-        compaction::with_low_priority(|| self.run_compactions(removed_bytes))?
-            .map_err(|error| self.errors.of_job(error))
+        let result = compaction::with_low_priority(|| self.run_compactions(removed_bytes))?;
+        match result.map_err(|error| self.errors.of_job(error)) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                tracing::warn!(%error, "compaction is limited until the damaged file is replaced");
+                self.progress.lock().scope.narrow();
+                Ok(())
+            }
+            other => other,
+        }
     }
 
     fn uncompacted_runs(&self) -> usize {

@@ -1,3 +1,4 @@
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
@@ -211,7 +212,7 @@ fn a_compaction_without_room_is_postponed_and_leaves_no_files() {
     let tree = disk.open(directory.path()).unwrap();
     write(&tree, 0..240);
     tree.compact(0).unwrap();
-    (0..4).for_each(|_| write(&tree, [0, 239].into_iter()));
+    (0..4).for_each(|_| write(&tree, (0..16).chain([239])));
     disk.leave_free(directory.path(), 4 * MIB + MIB / 2);
     let before = files_bytes(directory.path());
     let is_postponed = || tree.budget.metrics.is_compaction_postponed.load(Ordering::Relaxed);
@@ -308,9 +309,9 @@ fn a_flipped_bit_in_any_byte_of_the_manifest_or_of_a_footer_is_damage() {
     }
 }
 
-/// The sender of a snapshot only logs a failed read, and used to retry forever.
+/// A digest only logs a failed read, so the tree must remember the damage.
 #[test]
-fn damage_that_a_read_has_found_fails_the_storage() {
+fn damage_that_a_read_has_found_is_reported() {
     let directory = tempfile::tempdir().unwrap();
     let tree = open(directory.path()).unwrap();
     write(&tree, 0..9);
@@ -319,6 +320,86 @@ fn damage_that_a_read_has_found_fails_the_storage() {
     tree.check().unwrap();
     assert_names_damaged_file(&tree.get(&key(4)).unwrap_err(), &path);
     assert_names_damaged_file(&tree.check().unwrap_err(), &path);
+}
+
+/// Flushes a few bytes at both ends of the key range, as each checkpoint does.
+fn trickle(tree: &LsmTree, number: u32) {
+    let keys = [vec![0], key(1_000_000 + number), vec![u8::MAX]];
+    tree.write(keys.into_iter().map(|key| (key, Some(value(number).slice(..100)))).collect());
+    tree.flush().unwrap();
+}
+
+/// Every fourth flush, however small, used to rewrite the whole backlog.
+#[test]
+fn small_flushes_do_not_rewrite_the_backlog() {
+    let directory = tempfile::tempdir().unwrap();
+    let tree = write_last_level(directory.path(), 3);
+    let backlog = tree.tables();
+    let mut written = BTreeMap::new();
+    for number in 0..60 {
+        trickle(&tree, number);
+        tree.compact(0).unwrap();
+        written.extend(
+            tree.tree.current_version().iter_tables().map(|table| (table.id(), table.metadata.file_size)),
+        );
+        assert!(tree.uncompacted_runs() < 8);
+    }
+    written.retain(|table, _| !backlog.contains(table));
+    assert!(written.values().sum::<u64>() < MIB / 4, "{written:?}");
+    assert_eq!(count(&tree).unwrap(), 3 * VALUES_PER_MIB as usize + 60);
+    assert_eq!(tree.get(&[0]).unwrap().unwrap(), value(59).slice(..100));
+}
+
+/// A compaction or a garbage collection that read a damaged block used to fail the storage of all partitions.
+#[test]
+fn a_damaged_block_stops_neither_writes_nor_other_reads() {
+    let directory = tempfile::tempdir().unwrap();
+    let tree = write_last_level(directory.path(), 2);
+    let path = directory.path().join("tables/0");
+    FileDamage::BitFlipped.apply(&path);
+    tree.compact(100 * MIB).unwrap();
+    assert_names_damaged_file(&tree.check().unwrap_err(), &path);
+    let files = files_below(&directory.path().join("tables"));
+    assert_eq!(files.len(), tree.tables().len(), "the abandoned output is deleted");
+
+    let ranges = [(60, 70), (100, 110)].map(|(from, to)| (key(from).into(), key(to).into()));
+    records::collect_garbage(&tree, &ranges).unwrap();
+    assert_eq!(tree.get(&key(100)).unwrap(), None);
+    for number in 0..20 {
+        trickle(&tree, number);
+        tree.compact(100 * MIB).unwrap();
+        assert!(tree.uncompacted_runs() < 8);
+    }
+    assert_eq!(tree.get(&key(127)).unwrap().unwrap(), value(127));
+    assert_names_damaged_file(&count(&tree).unwrap_err(), &path);
+    let full = tree.errors.of_job(io::Error::from(io::ErrorKind::StorageFull).into());
+    assert_eq!(full.kind(), io::ErrorKind::StorageFull, "a passing error does not become damage");
+}
+
+/// Each point read used to load the table's whole Bloom filter, which was too large for the cache.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_point_read_loads_only_a_part_of_the_filter() {
+    let read_bytes = || -> u64 {
+        let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
+        counters.lines().find_map(|line| line.strip_prefix("rchar: ")).unwrap().parse().unwrap()
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let tree = open(directory.path()).unwrap();
+    // The filter takes ten bits for each key, or 125 kB.
+    tree.write((0..100_000).map(|number| (key(2 * number), Some("small".into()))).collect());
+    tree.flush().unwrap();
+    tree.compact(0).unwrap();
+    drop(tree);
+
+    let before = read_bytes();
+    let tree = open(directory.path()).unwrap();
+    assert_eq!(tree.get(&key(100_000)).unwrap().unwrap(), "small");
+    assert_eq!(tree.get(&key(150_001)).unwrap(), None);
+    let bytes = read_bytes() - before;
+    assert!(bytes < 64 * 1024, "{bytes}");
+    // These keys include the last of a filter partition and the first of the next.
+    assert!((0..4000).all(|number| tree.get(&key(2 * number)).unwrap().is_some()));
 }
 
 /// Stops a compaction whenever it measures the disk, until the test drops the sender that it receives.
