@@ -284,6 +284,7 @@ fn store_options(
     options.move_bytes_per_second = config.queues.move_bytes_per_second;
     options.verify_interval = config.queues.verify_interval;
     options.node.commit_interval = config.queues.commit_interval;
+    options.node.scrub_interval = config.queues.scrub_interval;
     options.node.release = release.clone();
     options.node.peers = peers;
     options.waits_for_time = true;

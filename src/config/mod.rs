@@ -187,6 +187,8 @@ pub struct QueueConfig {
     pub commit_interval: Duration,
     /// The pause between two comparisons of the replicas of a partition; `None` compares only on request.
     pub verify_interval: Option<Duration>,
+    /// The pause between two checks of the files for damage.
+    pub scrub_interval: Duration,
 }
 
 /// The `[outputs]` section.

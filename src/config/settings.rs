@@ -239,6 +239,8 @@ settings! {
         commit_interval_ms: u64 = 17, 0..=50;
         /// The pause between two comparisons of the replicas of a partition; 0: compare only on request.
         verify_interval_s: u64 = 6 * 3600, ANY;
+        /// The pause between two checks of the queue files and the newest catalog snapshot for damage.
+        scrub_interval_s: u64 = 86_400, 1..=365 * 86_400;
         /// Number of partitions, for tests and benchmarks. Fixed once the first persistent session or output exists.
         partitions: u16 = PARTITIONS, 1..=PARTITIONS_MAX as u64;
     }

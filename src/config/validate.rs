@@ -107,6 +107,7 @@ impl ProblemList {
             commit_interval,
             move_bytes_per_second,
             verify_interval,
+            scrub_interval: Duration::from_secs(queues.scrub_interval_s),
         }
     }
 

@@ -39,6 +39,8 @@ cases!(matrix {
 
 cases!(directories { written_by_the_previous_release, deleted_on_a_single_node });
 
+cases!(blocks { one_block_stops_one_partition });
+
 cases!(scrub { rebuild_waits_for_a_majority, single_node_replaces_log_and_snapshot });
 
 cases!(space { backlog_on_a_small_disk, backlog_outgrows_one_disk, configured_reserve });

@@ -26,8 +26,8 @@ def truncate(path):
     os.truncate(path, middle_of(path))
 
 
-def flip_bit(path):
-    at = middle_of(path)
+def flip_bit(path, at=None):
+    at = middle_of(path) if at is None else at
     with path.open("r+b") as file:
         byte = os.pread(file.fileno(), 1, at) or b"\0"
         os.pwrite(file.fileno(), bytes([byte[0] ^ 1]), at)
@@ -100,13 +100,13 @@ class StoredData:
         client.publish(self.batches, topic="batches", retain=True)
         client.paho.disconnect()
 
-    def fill_tables(self):
+    def fill_tables(self, session="passing"):
         """Passes enough data through both logs that their oldest entries exist only in tables."""
         oldest = [files(node, "raft/queues/log/*")[0] for node in self.nodes]
-        client = self.connect(self.nodes[0], "passing").subscribe("passing")
+        client = self.connect(self.nodes[0], session).subscribe(session)
         client.publish(*[LARGE] * 36, b"", topic="large", retain=True)
         for count in range(1, 10):
-            client.publish(*[LARGE] * 4, topic="passing")
+            client.publish(*[LARGE] * 4, topic=session)
             until(lambda count=count: len(client.received) >= 4 * count, "the messages are consumed")
         client.paho.disconnect()
         until(lambda: not any(it.exists() for it in oldest), "a checkpoint replaces the first segment")

@@ -58,6 +58,8 @@ pub(crate) struct PreVoteResults {
     sets: Vec<BTreeSet<u64>>,
     /// The responses by voter, including this node's own.
     answers: BTreeMap<u64, PreVoteResponse>,
+    /// Voters that cannot serve as the leader, and so yield to any other voter with an equal log.
+    yielding: BTreeSet<u64>,
 }
 
 /// Whether and how a node may campaign.
@@ -92,6 +94,7 @@ impl Voters {
             own_id: self.node_id,
             sets: self.sets(),
             answers: BTreeMap::from([(self.node_id, own)]),
+            yielding: BTreeSet::new(),
         };
         let others: BTreeSet<u64> =
             results.sets.iter().flatten().copied().filter(|node_id| *node_id != self.node_id).collect();
@@ -161,7 +164,12 @@ impl PreVoteResults {
         sets: Vec<BTreeSet<u64>>,
         answers: BTreeMap<u64, PreVoteResponse>,
     ) -> PreVoteResults {
-        PreVoteResults { own_id, sets, answers }
+        PreVoteResults { own_id, sets, answers, yielding: BTreeSet::new() }
+    }
+
+    /// Marks the voters that cannot serve as the leader. Such a voter campaigns only to pass its longer log on.
+    pub(crate) fn with_yielding(self, yields: impl Fn(u64) -> bool) -> PreVoteResults {
+        PreVoteResults { yielding: self.voters().filter(|voter| yields(*voter)).collect(), ..self }
     }
 
     fn is_quorum(&self, counts: impl Fn(&PreVoteResponse) -> bool) -> bool {
@@ -204,8 +212,8 @@ impl PreVoteResults {
     /// Whether this node is the best candidate among the voters that responded. With equal logs the highest ID
     /// wins, so that the voters do not compete.
     fn is_first(&self) -> bool {
-        let own = (self.own().last, self.own_id);
-        self.answers.iter().all(|(node_id, answer)| (answer.last, *node_id) <= own)
+        let rank = |voter: u64| (self.answers[&voter].last, !self.yielding.contains(&voter), voter);
+        self.voters().all(|voter| rank(voter) <= rank(self.own_id))
     }
 
     /// Whether and how this node may campaign, given that a quorum has had no leader for `leaderless`.
@@ -215,7 +223,9 @@ impl PreVoteResults {
         // campaigning.
         let is_second = if self.is_certain() { self.has_longer_log_elsewhere() } else { !self.is_first() };
         let gives_way = is_second && leaderless < WAIT_MAX * 2;
-        if !is_voter || !self.reaches_quorum() || gives_way {
+        let is_useful = !self.yielding.contains(&self.own_id)
+            || self.is_first() && self.yielding.len() < self.answers.len();
+        if !is_voter || !self.reaches_quorum() || gives_way || !is_useful {
             Candidacy::None
         } else if self.is_certain() {
             if self.is_first() { Candidacy::First } else { Candidacy::Ordinary }
@@ -248,11 +258,20 @@ mod tests {
             let last = Some(LogId::new(CommittedLeaderId::new(1, 1), *index));
             (*node_id, PreVoteResponse { last, term: *index, is_unverified: !is_log_verified })
         };
-        PreVoteResults {
-            own_id: answers[0].0,
-            sets: vec![BTreeSet::from([1, 2, 3])],
-            answers: answers.iter().map(answer).collect(),
-        }
+        PreVoteResults::new(
+            answers[0].0,
+            vec![BTreeSet::from([1, 2, 3])],
+            answers.iter().map(answer).collect(),
+        )
+    }
+
+    #[test]
+    fn a_yielding_voter_campaigns_only_with_the_longest_log() {
+        let candidacy = |answers: &[_]| results(answers).with_yielding(|voter| voter > 1).candidacy(SOON);
+        assert_eq!(candidacy(&[(1, 7, true), (2, 7, true)]), Candidacy::First);
+        assert_eq!(candidacy(&[(2, 7, true), (1, 7, true)]), Candidacy::None);
+        assert_eq!(candidacy(&[(2, 8, true), (1, 7, true)]), Candidacy::First);
+        assert_eq!(candidacy(&[(2, 8, true), (3, 7, true)]), Candidacy::None, "nobody could take over");
     }
 
     #[test]

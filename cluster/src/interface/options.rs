@@ -13,6 +13,8 @@ use crate::interface::disk_space::{DiskProbe, StatvfsProbe};
 use crate::interface::formats::Release;
 use crate::interface::group_commit::COMMIT_INTERVAL;
 
+pub(crate) const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+
 /// Settings of a [`crate::ClusterNode`]. [`NodeOptions::new`] fills in the defaults named here.
 pub struct NodeOptions {
     /// The directory this node owns. It is created when missing and locked against other processes.
@@ -27,6 +29,8 @@ pub struct NodeOptions {
     pub peers: Option<PeerOptions>,
     /// How long deferrable commands may wait for a group commit. Default [`COMMIT_INTERVAL`].
     pub commit_interval: Duration,
+    /// The pause between two verifications of the partitions' files and of the newest snapshot. Default one day.
+    pub scrub_interval: Duration,
     /// Maximum number of queued commands. Further commands fail with `Overloaded`. Default 200,000.
     pub queue_commands_max: usize,
     /// Maximum total size of queued commands. Further commands fail with `Overloaded`. Default 64 MiB.
@@ -191,6 +195,7 @@ impl NodeOptions {
             release: Release::default(),
             peers: None,
             commit_interval: COMMIT_INTERVAL,
+            scrub_interval: SCRUB_INTERVAL,
             queue_commands_max: 200_000,
             queue_bytes_max: 64 * 1024 * 1024,
             command_bytes_max: 512 * 1024,

@@ -177,11 +177,15 @@ impl<R: Replica> ClusterNode<R> {
         options: PartitionOptions,
     ) -> Result<(), ClusterStartError> {
         let Some(inbox) = self.shared.partition_inbox.lock().take() else { return Ok(()) };
-        let NodeOptions { data_dir, disk_probe, .. } = &self.shared.options;
+        let NodeOptions { data_dir, disk_probe, commit_interval, scrub_interval, .. } = &self.shared.options;
         let thread = partitions::system::start(
             inbox,
             owner,
-            PartitionOptions { commit_interval: self.shared.options.commit_interval, ..options },
+            PartitionOptions {
+                commit_interval: *commit_interval,
+                scrub_interval: *scrub_interval,
+                ..options
+            },
             data_dir,
             Arc::clone(disk_probe),
             &self.shared.guard,

@@ -116,7 +116,8 @@ pub(crate) async fn start(
     tasks.spawn(task::optional("leader disk watch", step_aside(Arc::clone(shared))).boxed());
     tasks.spawn(task::optional("format upgrade", upgrade::run(Arc::clone(shared))).boxed());
     let snapshots = Arc::clone(&shared.local_member().snapshots);
-    tasks.spawn(task::optional("snapshot scrub", scrub::run(snapshots, raft.clone())).boxed());
+    let scrubbing = scrub::run(snapshots, raft.clone(), shared.options.scrub_interval);
+    tasks.spawn(task::optional("snapshot scrub", scrubbing).boxed());
     let proposer = shared.system_proposer();
     let propose: Propose = Arc::new(move |change| {
         let proposer = proposer.clone();

@@ -45,6 +45,8 @@ pub(super) enum ReplicaEvent {
     IsReachable(u64, oneshot::Sender<bool>),
     /// Asks for a snapshot.
     Export(SnapshotAnswer),
+    /// Reading that snapshot has found damage.
+    Damaged(io::Error),
     /// The core has accepted the snapshot that has arrived.
     Install(ReplicaRecord, oneshot::Sender<()>),
     /// The core has installed or rejected the snapshot, and replies with this vote.
@@ -124,8 +126,7 @@ impl ReplicaClient {
     /// Sends the current state, which is at least as new as the snapshot openraft asked for. Returns the receiver's
     /// vote.
     async fn send_snapshot(&self, vote: Vote) -> Option<Vote> {
-        // A snapshot for an unreachable node would pin table files, and a damaged block in it would stop this node's
-        // replicas just when the majority needs them.
+        // A snapshot for an unreachable node would pin table files.
         while !self.events.ask(|answer| ReplicaEvent::IsReachable(self.target, answer)).await.ok()? {
             tokio::time::sleep(RETRY_DELAY).await;
         }
@@ -133,9 +134,11 @@ impl ReplicaClient {
         let vote = Some(convert::vote_message(&vote));
         let mut scan = scan.peekable();
         for number in 0.. {
-            let unread =
-                |error: &io::Error| tracing::error!(%error, "a snapshot of a partition cannot be read");
-            let (records, is_last) = records::next_piece(&mut scan).inspect_err(unread).ok()?;
+            let unread = |error: io::Error| match error.kind() {
+                io::ErrorKind::InvalidData => self.events.send(ReplicaEvent::Damaged(error)),
+                _ => tracing::error!(%error, "a snapshot of a partition cannot be read"),
+            };
+            let (records, is_last) = records::next_piece(&mut scan).map_err(unread).ok()?;
             let replica = Some(replica.clone());
             let piece = pb::SnapshotPiece { vote, transfer, number, replica, records, is_last };
             match self.call(Body::Piece(piece)).await.ok()? {

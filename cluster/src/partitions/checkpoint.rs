@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::core::HostContext;
-use super::environment::{PartitionEnvironment, Tree};
+use super::environment::{PartitionEnvironment, Tree, skip_damage};
 use super::group::Group;
 use super::log::Written;
 use super::records;
@@ -133,7 +133,7 @@ impl Checkpoints {
         }
         let Stage::Saving(from) = self.stage else { return Ok(false) };
         if let Some((partition, group)) = groups.range_mut(from..).next() {
-            group.core.save(&mut *host.owner)?;
+            group.core.save(&mut *host.owner).or_else(|error| group.confine(error, host))?;
             self.stage = Stage::Saving(partition + 1);
             return Ok(true);
         }
@@ -141,8 +141,8 @@ impl Checkpoints {
         groups.values_mut().for_each(Group::flush_begins);
         let tree = Arc::clone(&self.tree);
         jobs.run(move || {
-            let garbage = records::list_garbage(&*tree)?;
-            records::back_up_replica_records(&*tree)?;
+            let garbage = skip_damage(records::list_garbage(&*tree))?;
+            skip_damage(records::back_up_replica_records(&*tree))?;
             tree.flush().map(|()| JobDone::Flushed(garbage))
         });
         Ok(false)

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 
 use super::adapters::{CallingReplica, ReplicaEvent, ReplicaMachine, ReplicaSender};
 use super::disk_room::{self, DiskPressure};
-use super::environment::Tree;
+use super::environment::{Tree, damaged};
 use super::log::{ReplicaLog, SharedLog};
 use super::owner::{PartitionLayout, PartitionOwner, ReplicaSet, node_of};
 use super::peers::PartitionPeers;
@@ -56,6 +56,10 @@ pub(super) struct ReplicaCore {
     pub(super) record: ReplicaRecord,
     /// The last entry whose effect is in the tree, flushed or not.
     pub(super) saved: Option<LogId>,
+    /// The damage that this replica has read. Its log is intact, so it still follows and votes, but it does not lead.
+    pub(super) damage: Option<String>,
+    /// False after the state machine has failed to open, apply or save. Entries are then logged, but not applied.
+    pub(super) has_machine: bool,
     /// Pending calls to the core. Aborted with the replica, because openraft logs an error for each call that outlives
     /// its core.
     calls: Mutex<JoinSet<()>>,
@@ -81,7 +85,20 @@ impl ReplicaCore {
         let partition = events.partition;
         let tree = Arc::clone(tree);
         let calls = Mutex::default();
-        Ok(ReplicaCore { partition, replica, placed, raft, log, tree, events, record, saved, calls })
+        Ok(ReplicaCore {
+            partition,
+            replica,
+            placed,
+            raft,
+            log,
+            tree,
+            events,
+            record,
+            saved,
+            damage: None,
+            has_machine: false,
+            calls,
+        })
     }
 
     pub(super) fn applied(&self) -> Option<LogId> {
@@ -97,12 +114,23 @@ impl ReplicaCore {
         MachineRecords::new(Arc::clone(&self.tree), self.record.prefix)
     }
 
-    /// Writes all applied changes to the tree.
+    /// Loads the state machine from the tree.
+    pub(super) fn open_machine(&mut self, owner: &mut dyn PartitionOwner) -> io::Result<()> {
+        let opened = owner.open(self.partition, self.records());
+        self.has_machine = opened.is_ok();
+        opened
+    }
+
+    /// Writes all applied changes to the tree. A state machine that fails to save has forgotten what it had changed.
     pub(super) fn save(&mut self, owner: &mut dyn PartitionOwner) -> io::Result<()> {
         debug_assert!(self.saved <= self.applied(), "only applied entries are saved");
+        if !self.has_machine {
+            return Err(damaged(self.damage.as_deref().unwrap_or("the state of a replica is unreadable")));
+        }
         if self.saved != self.applied() {
+            let changes = owner.save(self.partition).inspect_err(|_| self.has_machine = false)?;
             let record = records::replica_record(REPLICA, self.replica, Some(&self.record));
-            self.records().change(owner.save(self.partition)?, vec![record]);
+            self.records().change(changes, vec![record]);
             self.saved = self.applied();
         }
         Ok(())

@@ -1,7 +1,8 @@
 //! Decides what a node does about damaged files.
 //!
-//! Damage that a regular read finds stops the node's replicas until the files are replaced or the process restarts.
-//! Damage that only the scrub has found is reported, and stops the replicas when they can be replaced.
+//! Damage that is found while the storage is open is a *finding*. The node reports it and keeps running until its files
+//! can be replaced; only a replica that needs the damaged data stops serving ([`super::group::Group::confine`]). Damage
+//! that keeps the storage from opening stops all replicas until the files are replaced or the process restarts.
 
 use std::io;
 use std::sync::Arc;
@@ -60,7 +61,9 @@ impl StorageRepair {
 pub(super) struct DamageWatch {
     /// Present while the storage is open.
     scrub: Option<Scrub>,
-    /// The damage that has stopped the replicas.
+    /// The first damage that any other read of the open storage has found, and when.
+    read_finding: Option<(String, Instant)>,
+    /// The damage that has stopped all replicas.
     stopped_by: Option<String>,
     /// The number of repairs before that damage. A later repair has replaced the files, even if opening then failed.
     repairs_before: u64,
@@ -78,16 +81,25 @@ impl DamageWatch {
     }
 
     fn finding(&self) -> Option<&(String, Instant)> {
-        self.scrub.as_ref()?.finding.as_ref()
+        self.scrub.as_ref()?.finding.as_ref().or(self.read_finding.as_ref())
+    }
+
+    /// Records damage that a replica, a digest or a compaction has read.
+    pub(super) fn note_read(&mut self, damage: Option<String>, now: Instant) {
+        if let Some(error) = damage.filter(|_| self.read_finding.is_none()) {
+            tracing::error!(%error, "a read has found damage in the files of the queues");
+            self.read_finding = Some((error, now));
+        }
     }
 
     pub(super) fn note_opened(&mut self, storage: &OpenedStorage, options: &PartitionOptions, now: Instant) {
-        self.scrub = Some(Scrub::new(storage, Arc::clone(&options.metrics), now));
+        self.scrub = Some(Scrub::new(storage, options, now));
         self.stopped_by = None;
     }
 
     pub(super) fn note_failure(&mut self, error: &io::Error, options: &PartitionOptions) {
         self.scrub = None;
+        self.read_finding = None;
         let repairs = options.metrics.repairs.load(Ordering::Relaxed);
         if error.kind() == io::ErrorKind::InvalidData {
             self.stopped_by = Some(error.to_string());
@@ -108,7 +120,7 @@ impl DamageWatch {
         let now = host.peers.now;
         let Some(scrub) = &mut self.scrub else { return Ok(()) };
         scrub.tick(&*host.peers.environment, token, now)?;
-        match &scrub.finding {
+        match self.finding() {
             Some((finding, since)) if now - *since >= ANNOUNCE_TIME && is_dispensable(host) => {
                 Err(damaged(finding))
             }
@@ -116,7 +128,7 @@ impl DamageWatch {
         }
     }
 
-    /// Fails if the next layout starts a recovery from files that the scrub has found damaged.
+    /// Fails if the next layout starts a recovery from files that are known to be damaged.
     pub(super) fn check_layout(&self, current: &PartitionLayout, next: &PartitionLayout) -> io::Result<()> {
         let Some((finding, _)) = self.finding() else { return Ok(()) };
         let starts_recovery = current.partitions.iter().zip(&next.partitions).any(|(before, after)| {
@@ -173,16 +185,18 @@ fn is_held(host: &HostContext, replica: u64) -> bool {
     host.peers.heartbeats().any(|(_, heartbeat)| heartbeat.held.iter().any(|held| held.replica == replica))
 }
 
-/// Whether every partition keeps a majority of current replicas without this node. Of several damaged nodes, the one
-/// with the lowest ID goes first.
+/// Whether every partition keeps a majority of current replicas without this node, one of which can send snapshots.
+/// Of several damaged nodes, the one with the lowest ID goes first.
 fn is_dispensable(host: &HostContext) -> bool {
     let own_id = host.peers.own_id;
     let is_behind =
         |replica| host.peers.heartbeats().any(|(_, heartbeat)| heartbeat.behind.contains(&replica));
     let is_current = |replica| node_of(replica) != own_id && is_held(host, replica) && !is_behind(replica);
     let has_majority = |set: &ReplicaSet| {
+        let current = || set.wanted.iter().filter(|replica| is_current(**replica));
         set.is_settled
-            && 2 * set.wanted.iter().filter(|replica| is_current(**replica)).count() > set.wanted.len()
+            && 2 * current().count() > set.wanted.len()
+            && current().any(|replica| !host.peers.is_damaged(*replica))
     };
     !host.peers.heartbeats().any(|(node_id, heartbeat)| node_id < own_id && heartbeat.is_damaged)
         && own_partitions(host)

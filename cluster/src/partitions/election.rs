@@ -287,6 +287,7 @@ impl ReplicaElection {
         send_pre_votes(core, peers, &all);
         // Do not defer to an unfit replica with a longer log, unless the quorum needs that replica.
         let results = fit_quorum.unwrap_or_else(|| self.pre_vote_results(core, voters, now, |_| true));
+        let results = results.with_yielding(|replica| peers.is_damaged(replica));
         if !results.reaches_quorum() {
             self.leaderless_since = None;
             return;

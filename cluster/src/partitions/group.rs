@@ -49,8 +49,7 @@ pub(super) struct Group {
 
 impl Group {
     pub(super) fn new(core: ReplicaCore, host: &mut HostContext) -> io::Result<Group> {
-        host.owner.open(core.partition, core.records())?;
-        Ok(Group {
+        let mut group = Group {
             leadership: None,
             receiver: SnapshotReceiver::default(),
             verifier: Verifier::default(),
@@ -64,7 +63,27 @@ impl Group {
             is_checking: false,
             has_diverged: false,
             core,
-        })
+        };
+        group.core.open_machine(&mut *host.owner).or_else(|error| group.confine(error, host))?;
+        Ok(group)
+    }
+
+    /// If `error` reports damage, only this replica stops serving. Any other error is returned, and closes the storage.
+    pub(super) fn confine(&mut self, error: io::Error, host: &mut HostContext) -> io::Result<()> {
+        if error.kind() != io::ErrorKind::InvalidData {
+            return Err(error);
+        }
+        let partition = self.core.partition;
+        if self.core.damage.is_none() {
+            tracing::error!(partition, %error, "a replica has read damaged data, and stops serving its partition");
+            self.core.damage = Some(error.to_string());
+            host.is_heartbeat_due = true;
+        }
+        self.step_down(host);
+        if !self.core.has_machine {
+            host.owner.close(partition);
+        }
+        Ok(())
     }
 
     /// Stops the replica and keeps its data.
@@ -122,7 +141,12 @@ impl Group {
                 }
             }
             ReplicaEvent::Apply(entries, done) => {
-                entries.iter().try_for_each(|entry| self.apply(entry, host))?;
+                for entry in &entries {
+                    if self.core.has_machine {
+                        self.apply(entry, host).or_else(|error| self.confine(error, host))?;
+                    }
+                    self.core.log.note_applied(entry.log_id.index);
+                }
                 let _ended = done.send(());
             }
             ReplicaEvent::Answer(caller, body) => self.core.answer(&mut host.peers, caller, body),
@@ -141,11 +165,16 @@ impl Group {
                 let is_paused = self.core.is_paused(&host.peers, replica);
                 let _ended = answer.send(host.peers.is_reachable(node_of(replica)) && !is_paused);
             }
-            ReplicaEvent::Export(answer) => self.wanted_snapshots.push(answer),
+            ReplicaEvent::Export(answer) => {
+                self.wanted_snapshots.retain(|earlier| !earlier.is_closed());
+                self.wanted_snapshots.push(answer);
+            }
+            ReplicaEvent::Damaged(error) => self.confine(error, host)?,
             ReplicaEvent::Install(record, done) => {
                 self.receiver.install(&mut self.core, record);
                 self.verifier = Verifier::default();
-                host.owner.open(self.core.partition, self.core.records())?;
+                self.core.damage = None;
+                self.core.open_machine(&mut *host.owner).or_else(|error| self.confine(error, host))?;
                 tracing::info!(partition = self.core.partition, "a replica has been sent its partition");
                 let _ended = done.send(());
             }
@@ -172,8 +201,8 @@ impl Group {
             if leads {
                 peers.send(progress.node_id, item(partition, NO_CALL, Body::Applied(progress)));
             }
-        })?;
-        self.core.log.note_applied(entry.log_id.index);
+        })
+        .inspect_err(|_| self.core.has_machine = false)?;
         if matches!(&entry.payload, EntryPayload::Normal(commands) if commands.starts_digest) {
             self.verifier.begin(&mut self.core, host)?;
         }
@@ -184,7 +213,7 @@ impl Group {
             {
                 leadership.note_applied()
             }
-            (EntryPayload::Blank, None) => {
+            (EntryPayload::Blank, None) if self.core.damage.is_none() => {
                 let vote = self.core.log.vote();
                 let is_own =
                     vote.leader_id.node_id == self.core.replica && vote.leader_id == entry.log_id.leader_id;
@@ -336,6 +365,10 @@ impl Group {
             self.election.note_leading(now);
             return leadership.tick(&self.core, host);
         }
+        if self.core.damage.is_some() && self.core.placed.replicas == [self.core.replica] {
+            // No leader will ever say so, and the entries would keep the whole shared log on disk.
+            self.needed_from = u64::MAX;
+        }
         let vote = self.core.log.vote().leader_id;
         let own = KnownLeader { term: vote.term, replica: vote.node_id };
         let is_followed =
@@ -347,7 +380,7 @@ impl Group {
     }
 
     pub(super) fn is_flushed(&self) -> bool {
-        self.flushed == self.core.applied()
+        self.flushed == if self.core.has_machine { self.core.applied() } else { self.core.saved }
     }
 
     pub(super) fn flush_begins(&mut self) {

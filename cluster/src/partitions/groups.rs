@@ -17,13 +17,14 @@ use tokio::time::Instant;
 use super::adapters::{CallingReplica, ReplicaEvent, ReplicaSender};
 use super::checkpoint::{Checkpoints, JobDone, Jobs};
 use super::core::{HostContext, ReplicaCore};
+use super::environment::damaged;
 use super::export::Exports;
 use super::group::Group;
 use super::intake::PieceIntake;
 use super::leadership::Leadership;
 use super::options::{PartitionOptions, VerifyOptions};
-use super::owner::{RequestOrigin, node_of};
-use super::peers::item;
+use super::owner::{PartitionReadError, RequestOrigin, node_of};
+use super::peers::{Interruption, item};
 use super::storage::OpenedStorage;
 use super::survivor::Survivor;
 use super::verify::{DigestThrottle, VerifyBudget};
@@ -54,6 +55,7 @@ pub(super) enum StorageEvent {
 struct OpenCall {
     node_id: u64,
     since: Instant,
+    is_sent: bool,
     answer: oneshot::Sender<Body>,
 }
 
@@ -224,9 +226,10 @@ impl Groups {
                 };
                 self.serial += 1;
                 let node_id = node_of(target);
-                self.calls.insert(self.serial, OpenCall { node_id, since: host.peers.now, answer });
                 // A call to a silent node stays pending. It fails when the node responds again, and the core retries.
-                if host.peers.is_reachable(node_id) {
+                let is_sent = host.peers.is_reachable(node_id);
+                self.calls.insert(self.serial, OpenCall { node_id, since: host.peers.now, is_sent, answer });
+                if is_sent {
                     group.core.send(&mut host.peers, target, self.serial, body);
                 }
             }
@@ -294,13 +297,28 @@ impl Groups {
         }
     }
 
-    /// Fails all pending RPCs to a node after a frame was lost, so that the cores retry.
-    pub(super) fn retry_pending(&mut self, node_id: u64) {
-        self.calls.retain(|_, call| call.node_id != node_id);
+    /// Fails the pending RPCs to a node that will get no response, so that the cores retry.
+    pub(super) fn retry_pending(&mut self, node_id: u64, interruption: Interruption) {
+        let is_only_late = interruption == Interruption::Silence;
+        self.calls.retain(|_, call| call.node_id != node_id || is_only_late && call.is_sent);
     }
 
     pub(super) fn leadership(&mut self, partition: u16) -> Option<&mut Leadership> {
         self.groups.get_mut(&partition)?.announced()
+    }
+
+    /// Passes a state machine's error to its replica.
+    pub(super) fn confine(&mut self, error: PartitionReadError, host: &mut HostContext) -> io::Result<()> {
+        match self.groups.get_mut(&error.partition) {
+            Some(group) => group.confine(error.cause, host),
+            None => Err(error.cause),
+        }
+    }
+
+    /// Describes damage that a replica, a digest or a compaction has read.
+    pub(super) fn damage(&self) -> Option<String> {
+        let of_tree = self.storage.tree.check().err().map(|error| error.to_string());
+        of_tree.or_else(|| self.groups.values().find_map(|group| group.core.damage.clone()))
     }
 
     /// The part of this node's heartbeat that describes its replicas.
@@ -317,7 +335,9 @@ impl Groups {
         for (partition, set) in (0..).zip(&host.layout.partitions) {
             heartbeat.held.extend(set.replicas.iter().filter_map(|&replica| {
                 let last = Some(convert::log_id_message(ends.get(&replica)?));
-                Some(HeldReplica { partition, replica, last })
+                let group = self.groups.get(&(partition as u16)).filter(|it| it.core.replica == replica);
+                let is_damaged = group.is_some_and(|it| it.core.damage.is_some());
+                Some(HeldReplica { partition, replica, last, is_damaged })
             }));
         }
         heartbeat
@@ -331,9 +351,13 @@ impl Groups {
         host: &mut HostContext,
     ) -> io::Result<()> {
         let led = self.groups.get_mut(&requester.partition).filter(|group| group.leadership.is_some());
-        let Some(Group { core, .. }) = led else { return Ok(()) };
+        let Some(group) = led else { return Ok(()) };
+        let core = &mut group.core;
         let begin = || core.save(&mut *host.owner).and_then(|()| core.records().all());
-        let piece = self.exports.answer(requester.partition, request, host.peers.now, begin)?;
+        let piece = match self.exports.answer(requester.partition, request, host.peers.now, begin) {
+            Ok(piece) => piece,
+            Err(error) => return group.confine(error, host),
+        };
         host.peers.send(requester.node_id, item(requester.partition, requester.call, Body::Answer(piece)));
         Ok(())
     }
@@ -404,11 +428,14 @@ impl Groups {
         self.groups.values_mut().for_each(|group| group.tick(host));
         // Start one snapshot per tick: an evacuation requests all at once, and each saves a state machine on this
         // thread. Pick at random, so that a receiver that keeps refusing cannot starve the others.
-        let mut wanting: Vec<_> =
-            self.groups.values_mut().filter(|it| !it.wanted_snapshots.is_empty()).collect();
+        let mut wanting: Vec<_> = self
+            .groups
+            .values_mut()
+            .filter(|it| !it.wanted_snapshots.is_empty() && it.core.damage.is_none())
+            .collect();
         if !wanting.is_empty() {
             let at = host.peers.environment.random() as usize % wanting.len();
-            wanting[at].begin_snapshots(host)?;
+            wanting[at].begin_snapshots(host).or_else(|error| wanting[at].confine(error, host))?;
         }
         self.tick_verifiers(host);
         self.tick_pauses(host)?;
@@ -462,9 +489,14 @@ impl Groups {
         self.exports.prune(now);
         self.storage.log.drop_unneeded();
         let (bytes, entries) = self.storage.log.size();
-        let is_tight = bytes > KEPT_BYTES_MAX.min(disk_bytes / KEPT_DISK_DIVISOR)
-            || entries > KEPT_ENTRIES_MAX
-            || host.peers.is_full(host.peers.own_id);
+        let is_long =
+            bytes > KEPT_BYTES_MAX.min(disk_bytes / KEPT_DISK_DIVISOR) || entries > KEPT_ENTRIES_MAX;
+        // The entries of a replica that cannot be saved keep all later segments. The repair needs free disk space.
+        let mut unsaved = self.groups.values().filter(|group| is_long && !group.core.has_machine);
+        if let Some(damage) = unsaved.find_map(|group| group.core.damage.as_ref()) {
+            return Err(damaged(damage));
+        }
+        let is_tight = is_long || host.peers.is_full(host.peers.own_id);
         self.groups.values().for_each(|group| group.purge(is_tight));
         self.groups
             .values()

@@ -82,7 +82,7 @@ pub struct PartitionStatus {
     pub searched: Vec<u64>,
     /// Why this node's replicas do not run.
     pub failure: Option<String>,
-    /// Names a damaged file of this node. The replicas still run if only the scrub has read the damaged part.
+    /// Names a damaged file of this node. Replicas that have not read the damaged part still serve.
     pub damage: Option<String>,
     /// The reachable nodes that report damaged files.
     pub damaged_nodes: Vec<u64>,
@@ -114,6 +114,8 @@ pub struct HeldReplica {
     pub replica: u64,
     /// The node that holds the replica. Differs from the node in the Raft ID after recovery as a new cluster.
     pub node_id: u64,
+    /// Whether the replica has read damaged data, and therefore cannot lead.
+    pub is_damaged: bool,
 }
 
 /// An unanswered request, which is resent to each new leader. Drop this guard to cancel the request.

@@ -31,7 +31,7 @@ use super::groups::{self, Groups, StorageEvent};
 use super::handle::{HeldReplica, HostCall, PartitionInbox, PartitionStatus};
 use super::options::PartitionOptions;
 use super::owner::{PartitionActions, PartitionLayout, PartitionOwner, RequestOrigin, node_of};
-use super::peers::{PartitionPeers, item, node_item};
+use super::peers::{Interruption, PartitionPeers, item, node_item};
 use super::round::CommitRound;
 use super::storage::OpenedStorage;
 use crate::entries::convert;
@@ -251,8 +251,8 @@ impl Host {
             // Without a layout, the node does not know its own ID. The sender will detect the lost frame.
             Event::Call(HostCall::Frame { .. }) if self.context.layout.partitions.is_empty() => {}
             Event::Call(HostCall::Frame { node_id, frame, .. }) => {
-                if self.context.peers.note_frame(node_id, frame.serial) {
-                    self.retry_pending(node_id);
+                if let Some(interruption) = self.context.peers.note_frame(node_id, frame.serial) {
+                    self.retry_pending(node_id, interruption);
                 }
                 frame.items.into_iter().for_each(|item| self.receive(node_id, item));
             }
@@ -276,10 +276,10 @@ impl Host {
         }
     }
 
-    fn retry_pending(&mut self, node_id: u64) {
+    fn retry_pending(&mut self, node_id: u64, interruption: Interruption) {
         self.client.retry_pending(node_id);
         if let Storage::Open(groups) = &mut self.storage {
-            groups.retry_pending(node_id);
+            groups.retry_pending(node_id, interruption);
         }
     }
 
@@ -297,7 +297,7 @@ impl Host {
                 context.peers.note_heartbeat(node_id, heartbeat, &context.layout);
                 self.client.check_leaders();
             }
-            Some(Body::Missed(_)) => self.retry_pending(node_id),
+            Some(Body::Missed(_)) => self.retry_pending(node_id, Interruption::Loss),
             Some(Body::Applied(progress)) => self.client.applied(partition, &progress),
             Some(Body::Answer(answer)) => self.client.answered(partition, call, answer),
             // A follower drops proposals and requests. The sender retries when it learns of the new leader.
@@ -351,7 +351,8 @@ impl Host {
         let elapsed = self.context.peers.now - self.started_at;
         let delays_entries = self.round.delays_entries(self.context.peers.now);
         let acted = self.with_groups(|groups, context| {
-            let is_busy = context.owner.turn(elapsed, &mut Actions { groups, peers: &mut context.peers })?;
+            let turned = context.owner.turn(elapsed, &mut Actions { groups, peers: &mut context.peers });
+            let is_busy = turned.or_else(|error| groups.confine(error, context).map(|()| true))?;
             Ok((!delays_entries && groups.write_entries(context)) | is_busy)
         });
         has_work |= acted.unwrap_or(false);
@@ -412,6 +413,9 @@ impl Host {
         }
         self.ticks += 1;
         self.with_groups(Groups::tick);
+        if let Storage::Open(groups) = &self.storage {
+            self.damage.note_read(groups.damage(), now);
+        }
         if let Err(error) = self.damage.tick(&self.context, &self.options, &self.jobs) {
             self.fail(error);
         }
@@ -530,7 +534,12 @@ fn reported_replicas(peers: &PartitionPeers) -> (Vec<u64>, Vec<HeldReplica>, Vec
         behind.extend(&heartbeat.behind);
         searched.extend(heartbeat.knows_held.then_some(node_id));
         held.extend(heartbeat.held.iter().map(|it| {
-            let replica = HeldReplica { partition: it.partition as u16, replica: it.replica, node_id };
+            let replica = HeldReplica {
+                partition: it.partition as u16,
+                replica: it.replica,
+                node_id,
+                is_damaged: it.is_damaged,
+            };
             (Reverse(it.last.map(convert::log_id)), replica)
         }));
     }

@@ -240,6 +240,7 @@ impl Leadership {
             *candidate != core.replica
                 && !host.is_unfit(*candidate)
                 && host.peers.is_running(*candidate)
+                && !host.peers.is_damaged(*candidate)
                 && voters.iter().all(|set| set.contains(candidate))
         });
         candidates

@@ -64,8 +64,8 @@ pub use handle::{
 pub use host::run;
 pub use options::{PartitionOptions, VerifyMetrics, VerifyOptions};
 pub use owner::{
-    CommandOrigin, DigestScan, NodeEpoch, PartitionActions, PartitionLayout, PartitionOwner, ReplicaSet,
-    RequestOrigin, node_of,
+    CommandOrigin, DigestScan, NodeEpoch, PartitionActions, PartitionLayout, PartitionOwner,
+    PartitionReadError, ReplicaSet, RequestOrigin, node_of,
 };
 pub use records::{MachineRecords, RecordChanges};
 pub use salvage::{MachineRemains, SalvageMachine, SalvagedCommand};

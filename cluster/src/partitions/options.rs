@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::salvage::SalvageMachine;
 use super::storage_metrics::StorageMetrics;
 use crate::interface::group_commit::COMMIT_INTERVAL;
-use crate::interface::options::SyncObserver;
+use crate::interface::options::{SCRUB_INTERVAL, SyncObserver};
 
 /// The settings of a node's partitions.
 #[derive(Clone)]
@@ -22,6 +22,8 @@ pub struct PartitionOptions {
     pub move_bytes_per_second: u64,
     /// See [`crate::NodeOptions::commit_interval`], which a node copies here.
     pub commit_interval: Duration,
+    /// See [`crate::NodeOptions::scrub_interval`], which a node copies here.
+    pub scrub_interval: Duration,
     /// Called with the duration of each log write, including the fsync.
     pub sync_observer: SyncObserver,
     /// Repairs a state machine whose only replica is damaged. By default, such a recovery fails.
@@ -40,6 +42,7 @@ impl Default for PartitionOptions {
             disk_reserve_bytes: None,
             move_bytes_per_second: u64::MAX,
             commit_interval: COMMIT_INTERVAL,
+            scrub_interval: SCRUB_INTERVAL,
             sync_observer: Arc::new(|_| {}),
             salvage_machine: Arc::new(|_| Err(std::io::ErrorKind::Unsupported.into())),
             metrics: Arc::default(),

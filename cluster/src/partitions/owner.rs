@@ -77,6 +77,16 @@ pub struct RequestOrigin {
     pub(super) call: u64,
 }
 
+/// A failed read during [`PartitionOwner::turn`].
+#[derive(Debug, thiserror::Error)]
+#[error("partition {partition}: {cause}")]
+pub struct PartitionReadError {
+    /// The partition whose records were read.
+    pub partition: u16,
+    /// The error of the read.
+    pub cause: io::Error,
+}
+
 /// The actions available during [`PartitionOwner::turn`].
 pub trait PartitionActions {
     /// Proposes a command to a partition that this node leads. Order is preserved. When leadership ends, the most
@@ -90,8 +100,9 @@ pub trait PartitionActions {
     fn has_room(&self, node_id: u64) -> bool;
 }
 
-/// The state machines of all replicas on a node. All calls come from one thread. An error closes and reopens the
-/// storage; [`io::ErrorKind::InvalidData`] marks the storage as damaged.
+/// The state machines of all replicas on a node. All calls come from one thread. An error of the kind
+/// [`io::ErrorKind::InvalidData`] reports damage, and ends that replica's leadership. Any other error closes and
+/// reopens the storage.
 pub trait PartitionOwner: Send + 'static {
     /// The layout, if it has changed since the last call. Called in every turn.
     fn layout(&mut self) -> Option<PartitionLayout>;
@@ -158,8 +169,12 @@ pub trait PartitionOwner: Send + 'static {
     /// and constant within a host turn. Returns whether another turn is needed soon.
     ///
     /// # Errors
-    /// If the records cannot be read.
-    fn turn(&mut self, elapsed: Duration, actions: &mut dyn PartitionActions) -> io::Result<bool>;
+    /// If the records of a partition cannot be read. Its state machine must remain valid.
+    fn turn(
+        &mut self,
+        elapsed: Duration,
+        actions: &mut dyn PartitionActions,
+    ) -> Result<bool, PartitionReadError>;
 }
 
 /// A digest that is computed in slices, on any thread.

@@ -33,6 +33,15 @@ pub(super) struct KnownLeader {
     pub(super) replica: u64,
 }
 
+/// What has happened before a frame arrived.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Interruption {
+    /// The node was silent for a while, but no frame is missing. Calls that were sent will still be answered.
+    Silence,
+    /// Calls or their responses may have been lost.
+    Loss,
+}
+
 #[derive(Default)]
 struct Peer {
     waiting: Vec<FrameItem>,
@@ -122,8 +131,8 @@ impl PartitionPeers {
         bytes < BACKLOG_BYTES_MAX
     }
 
-    /// Records an incoming frame. Returns whether pending calls to that node must be retried.
-    pub(super) fn note_frame(&mut self, node_id: u64, serial: u64) -> bool {
+    /// Records an incoming frame. After an interruption, pending calls to that node may have to be retried.
+    pub(super) fn note_frame(&mut self, node_id: u64, serial: u64) -> Option<Interruption> {
         let was_reachable = self.is_reachable(node_id);
         let now = self.now;
         let peer = self.peer(node_id);
@@ -132,8 +141,9 @@ impl PartitionPeers {
         peer.heard_at = Some(now);
         if !is_next {
             self.send(node_id, node_item(Body::Missed(Empty {})));
+            return Some(Interruption::Loss);
         }
-        !is_next || !was_reachable
+        (!was_reachable).then_some(Interruption::Silence)
     }
 
     /// Asks the other nodes to repeat their pending calls, because a replica has stopped without answering them.
@@ -218,6 +228,12 @@ impl PartitionPeers {
     /// down.
     pub(super) fn is_running(&self, replica: u64) -> bool {
         self.holdings(node_of(replica)).is_some_and(|it| it.held.iter().any(|held| held.replica == replica))
+    }
+
+    /// Whether a replica's node reported in its last heartbeat that the replica has read damaged data.
+    pub(super) fn is_damaged(&self, replica: u64) -> bool {
+        let mut held = self.holdings(node_of(replica)).into_iter().flat_map(|heartbeat| &heartbeat.held);
+        held.any(|held| held.replica == replica && held.is_damaged)
     }
 
     /// The last heartbeats of the reachable nodes.

@@ -11,17 +11,16 @@ use tokio::time::Instant;
 
 use super::environment::{PartitionEnvironment, Tree};
 use super::log::SharedLog;
+use super::options::PartitionOptions;
 use super::storage::OpenedStorage;
 use super::storage_metrics::StorageMetrics;
 use crate::storage::files::is_damage_or_bad_sector;
 
 const BYTES_PER_SECOND: f64 = 8.0 * 1024.0 * 1024.0;
-/// The pause after a pass, as a multiple of the duration of that pass.
-const PAUSE_FACTOR: u32 = 20;
-const PAUSE_MIN: Duration = Duration::from_secs(60);
-const PAUSE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-/// How often a damaged file is read again. The finding ends when the file is intact or no longer in use.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// A damaged file is read again after this pause, or after a fraction of the finding's age if that is longer. The
+/// finding ends when the file is intact or no longer in use.
+const RECHECK_PAUSE_MIN: Duration = Duration::from_secs(10);
+const RECHECK_AGE_DIVISOR: u32 = 4;
 
 #[derive(Clone, Copy)]
 enum ScrubTarget {
@@ -38,47 +37,45 @@ pub(super) struct Scrub {
     /// The files that this pass has yet to verify. The last is verified next.
     remaining: Vec<ScrubTarget>,
     running: Option<oneshot::Receiver<io::Result<u64>>>,
-    pass_started_at: Instant,
+    /// The pause between two passes. The first pass begins when the storage opens.
+    interval: Duration,
     next_at: Instant,
     /// The damage that the scrub has found, and when it first did.
     pub(super) finding: Option<(String, Instant)>,
 }
 
 impl Scrub {
-    pub(super) fn new(storage: &OpenedStorage, metrics: Arc<StorageMetrics>, now: Instant) -> Scrub {
+    pub(super) fn new(storage: &OpenedStorage, options: &PartitionOptions, now: Instant) -> Scrub {
         Scrub {
             log: storage.log.clone(),
             tree: Arc::clone(&storage.tree),
-            metrics,
+            metrics: Arc::clone(&options.metrics),
             remaining: Vec::new(),
             running: None,
-            pass_started_at: now,
+            interval: options.scrub_interval,
             next_at: now,
             finding: None,
         }
     }
 
-    /// Takes the result of the last job, and starts the next job when it is due. Each job holds `token`. Fails if a
-    /// regular read has found damage in the tree.
+    /// Takes the result of the last job, and starts the next job when it is due. Each job holds `token`.
     pub(super) fn tick(
         &mut self,
         environment: &dyn PartitionEnvironment,
         token: &Arc<()>,
         now: Instant,
     ) -> io::Result<()> {
-        self.tree.check()?;
         match self.running.as_mut().map(oneshot::Receiver::try_recv) {
             Some(Ok(result)) => self.finish(result, now),
             Some(Err(TryRecvError::Closed)) => return Err(io::Error::other("the scrub has panicked")),
-            None if now >= self.next_at => environment.run(self.next_job(Arc::clone(token), now)),
+            None if now >= self.next_at => environment.run(self.next_job(Arc::clone(token))),
             Some(Err(TryRecvError::Empty)) | None => {}
         }
         Ok(())
     }
 
-    fn next_job(&mut self, token: Arc<()>, now: Instant) -> Box<dyn FnOnce() + Send> {
+    fn next_job(&mut self, token: Arc<()>) -> Box<dyn FnOnce() + Send> {
         if self.remaining.is_empty() {
-            self.pass_started_at = now;
             self.remaining.push(ScrubTarget::Manifest);
             self.remaining.extend(self.log.segments().into_iter().map(ScrubTarget::Segment));
             self.remaining.extend(self.tree.tables().into_iter().map(ScrubTarget::Table));
@@ -112,14 +109,15 @@ impl Scrub {
         self.metrics.scrubbed_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.remaining.pop();
         self.next_at = if self.remaining.is_empty() {
-            now + ((now - self.pass_started_at) * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)
+            now + self.interval
         } else {
             now + Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND)
         };
     }
 
     fn note_failure(&mut self, error: &io::Error, now: Instant) {
-        self.next_at = now + RECHECK_INTERVAL;
+        let age = self.finding.as_ref().map_or(Duration::ZERO, |(_, since)| now - *since);
+        self.next_at = now + (age / RECHECK_AGE_DIVISOR).min(self.interval).max(RECHECK_PAUSE_MIN);
         if !is_damage_or_bad_sector(error) {
             tracing::warn!(%error, "the scrub cannot read a file of the queues");
             if self.finding.is_none() {
@@ -142,13 +140,36 @@ mod tests {
     use super::*;
     use crate::partitions::simulation::MemoryDisk;
 
+    fn new_scrub(now: Instant) -> Scrub {
+        let (files, tree) = MemoryDisk::default().open();
+        Scrub::new(&OpenedStorage::read(files, tree, 4096).unwrap(), &PartitionOptions::default(), now)
+    }
+
+    /// Counts the reads in three days, which all have the same result.
+    fn count_reads(result: impl Fn() -> io::Result<u64>) -> usize {
+        let start = Instant::now();
+        let mut scrub = new_scrub(start);
+        let mut reads = 0;
+        while scrub.next_at < start + Duration::from_secs(3 * 86_400) {
+            scrub.remaining = vec![ScrubTarget::Table(1)];
+            scrub.finish(result(), scrub.next_at);
+            reads += 1;
+        }
+        reads
+    }
+
+    #[test]
+    fn an_idle_node_reads_its_files_once_a_day() {
+        // A small backlog was read every minute, and a damaged file every ten seconds.
+        assert_eq!(count_reads(|| Ok(48 << 20)), 3);
+        assert!(count_reads(|| Err(io::ErrorKind::InvalidData.into())) < 60);
+    }
+
     #[test]
     fn only_a_damaged_file_is_read_again_in_the_same_pass() {
         // One file without read permission kept the scrub from all other files.
         for (error, remaining) in [(io::ErrorKind::PermissionDenied, 1), (io::ErrorKind::InvalidData, 2)] {
-            let (files, tree) = MemoryDisk::default().open();
-            let storage = OpenedStorage::read(files, tree, 4096).unwrap();
-            let mut scrub = Scrub::new(&storage, Arc::default(), Instant::now());
+            let mut scrub = new_scrub(Instant::now());
             scrub.remaining = vec![ScrubTarget::Manifest, ScrubTarget::Table(1)];
             scrub.finish(Err(error.into()), Instant::now());
             assert_eq!(scrub.remaining.len(), remaining, "{error}");

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::environment::{Scan, SegmentFiles, Tree, TreeWrite};
+use super::environment::{Scan, SegmentFiles, Tree, TreeWrite, damaged};
+use super::records::{self, REPLICA};
 
 /// The files of one node. A clone is the same disk; [`Self::crash`] gives another.
 #[derive(Clone, Default)]
@@ -26,6 +27,9 @@ struct Content {
     fails_reads: bool,
     /// Reads of the tree fail their checksum until the files are deleted.
     is_tree_damaged: bool,
+    /// Reads that include one of these keys fail their checksum.
+    damaged_keys: Vec<Vec<u8>>,
+    has_read_damage: bool,
 }
 
 impl Content {
@@ -33,9 +37,11 @@ impl Content {
         if self.fails_reads { Err(io::Error::other("simulated read error")) } else { Ok(()) }
     }
 
-    fn check_tree_read(&self) -> io::Result<()> {
+    fn check_tree_read(&mut self, includes: impl Fn(&[u8]) -> bool) -> io::Result<()> {
         self.check_read()?;
-        if self.is_tree_damaged { Err(io::ErrorKind::InvalidData.into()) } else { Ok(()) }
+        let is_damaged = self.is_tree_damaged || self.damaged_keys.iter().any(|key| includes(key));
+        self.has_read_damage |= is_damaged;
+        if is_damaged { Err(damaged("simulated damage")) } else { Ok(()) }
     }
 
     fn work(&mut self) -> io::Result<()> {
@@ -80,6 +86,7 @@ impl MemoryDisk {
     pub fn open(&self) -> (Arc<dyn SegmentFiles>, Arc<dyn Tree>) {
         let content = &mut *self.0.lock();
         content.tree.clone_from(&content.flushed);
+        content.has_read_damage = false;
         (Arc::new(self.clone()), Arc::new(self.clone()))
     }
 
@@ -101,6 +108,16 @@ impl MemoryDisk {
     /// Makes reads of the tree report corruption until the files are deleted.
     pub fn damage_tree(&self) {
         self.0.lock().is_tree_damaged = true;
+    }
+
+    /// Makes reads that include one key of a replica's state machine report corruption, until the files are deleted.
+    ///
+    /// # Panics
+    /// If the replica has never been saved.
+    pub fn damage_key(&self, replica: u64, key: &[u8]) {
+        let records = records::replica_records(self, REPLICA).unwrap_or_default();
+        let (_, record) = records.iter().find(|(id, _)| *id == replica).expect("the replica has been saved");
+        self.0.lock().damaged_keys.push([&record.prefix.to_be_bytes(), key].concat());
     }
 
     /// From now on a sync of the log does nothing.
@@ -188,14 +205,14 @@ impl SegmentFiles for MemoryDisk {
 
 impl Tree for MemoryDisk {
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
-        let content = self.0.lock();
-        content.check_tree_read()?;
+        let mut content = self.0.lock();
+        content.check_tree_read(|damaged_key| damaged_key == key)?;
         Ok(content.tree.get(key).cloned())
     }
 
     fn scan(&self, from: &[u8], to: &[u8]) -> Scan {
-        let content = self.0.lock();
-        if let Err(error) = content.check_tree_read() {
+        let mut content = self.0.lock();
+        if let Err(error) = content.check_tree_read(|key| from <= key && key < to) {
             return Box::new(std::iter::once(Err(error)));
         }
         let found = content.tree.range(from.to_vec()..to.to_vec());
@@ -222,5 +239,9 @@ impl Tree for MemoryDisk {
 
     fn compact(&self, _removed_bytes: u64) -> io::Result<()> {
         Ok(())
+    }
+
+    fn check(&self) -> io::Result<()> {
+        if self.0.lock().has_read_damage { Err(damaged("simulated damage")) } else { Ok(()) }
     }
 }

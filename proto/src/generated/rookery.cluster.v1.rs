@@ -2096,6 +2096,9 @@ pub struct HeldReplica {
     pub replica: u64,
     #[prost(message, optional, tag = "3")]
     pub last: ::core::option::Option<LogId>,
+    /// The replica has read damaged data. It still logs entries and votes, but does not lead. From release 0.5 on.
+    #[prost(bool, tag = "4")]
+    pub is_damaged: bool,
 }
 impl ::prost::Name for HeldReplica {
     const NAME: &'static str = "HeldReplica";

@@ -85,16 +85,16 @@ pub(super) fn of_lost(
     (ready.filter_map(|it| change(*it, hosts, status)).collect(), !lost.is_empty())
 }
 
-/// The changes for the partitions that have neither a leader nor a majority among the serving nodes, or whose only
-/// replica is damaged. Returns `None` until all serving nodes have reported their replicas.
+/// The changes for the partitions that have neither a leader nor an undamaged majority among the serving nodes, or
+/// whose only replica is damaged. Returns `None` until all serving nodes have reported their replicas.
 pub(super) fn of_stuck(
     catalog: &Catalog,
     hosts: &[ReplicaHost],
     status: &PartitionStatus,
 ) -> Option<Vec<PlacementChange>> {
     let is_stuck = |(partition, placement): &(u16, &Placement)| {
-        let holds =
-            |node| status.held.iter().any(|it| (it.partition, it.node_id) == (*partition, u64::from(node)));
+        let intact = || status.held.iter().filter(|it| !it.is_damaged);
+        let holds = |node| intact().any(|it| (it.partition, it.node_id) == (*partition, u64::from(node)));
         let is_only_copy_damaged = matches!(placement.voters[..], [voter] if is_damaged(status, voter));
         is_only_copy_damaged
             || status.leaders.get(usize::from(*partition)) == Some(&None) && !placement.keeps_majority(holds)

@@ -4,9 +4,11 @@ from nodes import Node, cluster
 from stage import same, until
 from stored import StoredData, files, flip_bit, metric, until_status_names
 
+FREQUENT_SCRUB = {"ROOKERY_QUEUES__SCRUB_INTERVAL_S": "5"}
+
 
 def rebuild_waits_for_a_majority(stage):
-    first, absent, victim = nodes = cluster(stage)
+    first, absent, victim = nodes = cluster(stage, settings=FREQUENT_SCRUB)
     data = StoredData(stage, nodes)
     absent.stop()
     table = files(victim, "raft/queues/state/tables/*")[0]
@@ -25,7 +27,7 @@ def rebuild_waits_for_a_majority(stage):
 
 def single_node_replaces_log_and_snapshot(stage):
     """The content of both files is still in memory, so nothing is lost."""
-    node = Node(stage).up()
+    node = Node(stage, settings=FREQUENT_SCRUB).up()
     data = StoredData(stage, [node])
     segment = files(node, "raft/queues/log/*")[-1]
     snapshot = files(node, "raft/snapshots/*.snap")[-1]

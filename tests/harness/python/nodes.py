@@ -79,12 +79,12 @@ class Node(Server):
         return self.json("token", "create", f"token-{next(self.stage.numbers)}", *rights)["secret"]
 
 
-def cluster(stage, hosts=(HOST,) * 3, *, long_lease=False):
+def cluster(stage, hosts=(HOST,) * 3, *, long_lease=False, settings=None):
     """Three nodes that all vote. They talk to each other from and to `hosts`.
 
     Use `long_lease` unless the case tests failover: on a busy machine the default lease can expire, which disconnects
     the node's clients."""
-    settings = {"ROOKERY_CLUSTER__LEASE_MS": "10000"} if long_lease else None
+    settings = (settings or {}) | ({"ROOKERY_CLUSTER__LEASE_MS": "10000"} if long_lease else {})
     peers = [(host, stage.port()) for host in hosts]
     joining = ["--join", ",".join(f"{host}:{port}" for host, port in peers), "--expect-voters", "3"]
     joining += ["--join-secret-file", stage.file("join.secret", "a-join-secret-of-the-tests")]

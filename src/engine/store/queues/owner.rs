@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rookery_cluster::partitions::{
     CommandOrigin, DigestScan, MachineRecords, NodeEpoch, PartitionActions, PartitionLayout, PartitionOwner,
-    RecordChanges, ReplicaSet, RequestOrigin,
+    PartitionReadError, RecordChanges, ReplicaSet, RequestOrigin,
 };
 
 use super::assigners::Assigners;
@@ -417,7 +417,11 @@ impl PartitionOwner for QueueOwner {
         }
     }
 
-    fn turn(&mut self, elapsed: Duration, actions: &mut dyn PartitionActions) -> io::Result<bool> {
+    fn turn(
+        &mut self,
+        elapsed: Duration,
+        actions: &mut dyn PartitionActions,
+    ) -> Result<bool, PartitionReadError> {
         let catalog = OnceCell::new();
         let mut destinations = SpooledDestinations::new();
         let mut is_busy = false;
@@ -454,21 +458,22 @@ impl PartitionOwner for QueueOwner {
                 may_expire,
                 spent_bytes: 0,
             };
+            let failed = |cause| PartitionReadError { partition, cause };
             // Each task gets the whole budget, so that no task starves another.
-            is_busy |= feeds.serve(turn)?;
+            is_busy |= feeds.serve(turn).map_err(failed)?;
             turn.spent_bytes = 0;
-            is_busy |= assigners.serve(turn)?;
+            is_busy |= assigners.serve(turn).map_err(failed)?;
             turn.spent_bytes = 0;
-            is_busy |= readers.serve(turn)?;
+            is_busy |= readers.serve(turn).map_err(failed)?;
             turn.spent_bytes = 0;
             is_busy |= spool.read(turn, &mut destinations);
             turn.spent_bytes = 0;
-            is_busy |= maintenance.run(turn)?;
+            is_busy |= maintenance.run(turn).map_err(failed)?;
             turn.spent_bytes = 0;
-            is_busy |= inspections.answer(turn, statistics)?;
+            is_busy |= inspections.answer(turn, statistics).map_err(failed)?;
             if let Some(spent_bytes) = self.backlog_budget.offer(partition) {
                 turn.spent_bytes = spent_bytes;
-                feeds.serve_backlogs(turn)?;
+                feeds.serve_backlogs(turn).map_err(failed)?;
                 self.backlog_budget.settle(partition, turn.spent_bytes);
             }
             is_busy |= feeds.has_backlog_fetches();

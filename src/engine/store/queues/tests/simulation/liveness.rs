@@ -9,13 +9,13 @@ use super::checker::Violation;
 use super::clients::{Clients, PARTITIONS};
 use super::connection::Applied;
 use super::faults::{Fault, repair};
-use super::world::{NODES, World};
+use super::world::{Line, NODES, World};
 use super::{STEP, place_on, until};
 use crate::domain::queue::command::{QueueBatch, QueueCommand};
 use crate::domain::stamp::Stamp;
 
 /// The documented limit for an interruption.
-const SERVED_WITHIN: Duration = Duration::from_secs(15);
+pub(super) const SERVED_WITHIN: Duration = Duration::from_secs(15);
 const FAULT_FOR: Duration = Duration::from_secs(18);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// One fault may cause a failover, a split vote and a transfer back in each partition.
@@ -48,13 +48,13 @@ impl Probes {
 }
 
 /// The nodes that lead the partitions, as seen by `observer`.
-fn leaders(world: &World, observer: u32) -> Vec<u32> {
+pub(super) fn leaders(world: &World, observer: u32) -> Vec<u32> {
     let status = world.serving(observer).unwrap().0.partitions.status();
     status.leaders.into_iter().flatten().map(|node| node as u32).collect()
 }
 
 /// Whether the cluster has recovered from earlier faults, so that the next fault affects a minority.
-fn is_healthy(world: &World) -> bool {
+pub(super) fn is_healthy(world: &World) -> bool {
     (1..=NODES).all(|node| {
         let Some((process, _)) = world.serving(node) else { return false };
         let status = process.partitions.status();
@@ -105,7 +105,7 @@ pub(super) async fn check(
 }
 
 /// Three replicas of each partition, each partition with its preferred leader.
-async fn balanced_world() -> World {
+pub(super) async fn balanced_world() -> World {
     let mut world = World::new(0, None);
     Clients::new(&mut world);
     place_on(&mut world, [1, 2, 3]).await;
@@ -119,7 +119,7 @@ fn is_balanced(world: &World) -> bool {
 }
 
 /// Probes from `nodes` for `duration`, and returns the longest wait.
-async fn longest_wait(world: &mut World, nodes: &[u32], duration: Duration) -> Duration {
+pub(super) async fn longest_wait(world: &mut World, nodes: &[u32], duration: Duration) -> Duration {
     let end = world.elapsed() + duration;
     let mut probes = Probes::default();
     let mut longest = Duration::ZERO;
@@ -211,4 +211,28 @@ async fn a_follower_catches_up_soon_after_its_storage_has_failed_during_an_appen
     world.crash(2);
     let longest = longest_wait(&mut world, &observer, FAULT_FOR).await;
     assert!(longest < SERVED_WITHIN, "{longest:?}; {}", world.describe());
+}
+
+/// After a second of silence, the sender gave up all calls just before it read their responses, and sent its snapshots
+/// again.
+#[tokio::test(start_paused = true)]
+async fn a_slow_node_receives_each_partition_once() {
+    let mut world = balanced_world().await;
+    // A checkpoint purges the log, so that an empty replica needs a snapshot.
+    longest_wait(&mut world, &[NODES], Duration::from_secs(35)).await;
+    world.crash(3);
+    until(&mut world, |world| leaders(world, NODES).len() == usize::from(PARTITIONS)).await;
+    world.node(3).disk.wipe();
+    world.start(3);
+    world.snapshots.clear();
+    for _ in 0..12 {
+        world.node(3).line = Line::Good;
+        longest_wait(&mut world, &[NODES], Duration::from_millis(300)).await;
+        world.node(3).line = Line::Held;
+        // A slow flush delays the response to the last piece until the node is silent.
+        world.node(3).impairments.sync_delay = Duration::from_millis(300);
+        longest_wait(&mut world, &[NODES], Duration::from_millis(1300)).await;
+    }
+    world.snapshots.sort_unstable();
+    assert_eq!(world.snapshots, [0, 1, 2], "{}", world.describe());
 }

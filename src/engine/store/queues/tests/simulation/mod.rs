@@ -5,7 +5,7 @@
 //! are delayed and lost, and disks lose unsynced writes. [`faults`] overlap while [`clients`] publish and consume. The
 //! [`meter`] and each [`consumer`] use a [`connection`], and each [`worker`] is a member of a shared subscription. The
 //! [`checker`] verifies what they received. Each run ends with one long fault of a single node, during which
-//! [`liveness`] requires progress.
+//! [`liveness`] requires progress. [`damage`] has scenarios with single unreadable records.
 //!
 //! `ROOKERY_SIMULATION_RUNS` sets the number of seeds, and `ROOKERY_TEST_SEED` the first one.
 
@@ -13,6 +13,7 @@ mod checker;
 mod clients;
 mod connection;
 mod consumer;
+mod damage;
 mod digests;
 mod faults;
 mod full_disk;

@@ -13,7 +13,8 @@ use rookery_cluster::DiskSpace;
 use rookery_cluster::partitions::simulation::MemoryDisk;
 use rookery_cluster::partitions::{
     self, CommandOrigin, DigestScan, MachineRecords, PartitionActions, PartitionEnvironment, PartitionLayout,
-    PartitionOptions, PartitionOwner, Partitions, RecordChanges, RequestOrigin, SegmentFiles, Tree,
+    PartitionOptions, PartitionOwner, PartitionReadError, Partitions, RecordChanges, RequestOrigin,
+    SegmentFiles, Tree,
 };
 use rookery_proto::rookery::cluster::v1::PartitionFrame;
 use tokio::task::JoinHandle;
@@ -244,7 +245,11 @@ impl PartitionOwner for WithoutFence {
         self.0.request(partition, origin, request);
     }
 
-    fn turn(&mut self, elapsed: Duration, actions: &mut dyn PartitionActions) -> io::Result<bool> {
+    fn turn(
+        &mut self,
+        elapsed: Duration,
+        actions: &mut dyn PartitionActions,
+    ) -> Result<bool, PartitionReadError> {
         self.0.turn(elapsed, actions)
     }
 }

@@ -86,6 +86,8 @@ pub(super) struct World {
     pub(super) catalog: Catalog,
     /// The partition and term of every election so far.
     pub(super) elections: BTreeSet<(u32, u64)>,
+    /// The partition of every snapshot that a node has begun to send.
+    pub(super) snapshots: Vec<u32>,
     /// The catalog after each entry, with the entry's events.
     entries: Vec<(Catalog, Vec<Event>)>,
     frames: BTreeMap<(u32, u32), VecDeque<(Duration, PartitionFrame)>>,
@@ -104,6 +106,7 @@ impl World {
             nodes: (1..=NODES).map(|id| (id, Node { is_candidate: id == 1, ..Node::default() })).collect(),
             catalog: Catalog::new(),
             elections: BTreeSet::new(),
+            snapshots: Vec::new(),
             entries: Vec::new(),
             frames: BTreeMap::new(),
             without,
@@ -264,6 +267,10 @@ impl World {
         for (to, mut frame) in frames {
             self.elections.extend(frame.items.iter().filter_map(|item| match &item.body {
                 Some(Body::Vote(request)) => Some((item.partition, request.vote?.term)),
+                _ => None,
+            }));
+            self.snapshots.extend(frame.items.iter().filter_map(|item| match &item.body {
+                Some(Body::Piece(piece)) if piece.number == 0 => Some(item.partition),
                 _ => None,
             }));
             self.renumber((id, to as u32), &mut frame);
