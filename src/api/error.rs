@@ -147,6 +147,7 @@ fn code_of_rejection(rejection: &Rejection) -> Code {
         | Rejection::RuleHidden { .. }
         | Rejection::AuthorityNameTaken { .. }
         | Rejection::AuthorityTaken { .. }
+        | Rejection::RolloutExists { .. }
         | Rejection::TokenTaken => Code::AlreadyExists,
         Rejection::InvalidAlias(_)
         | Rejection::TooManyAliases { .. }
@@ -160,6 +161,8 @@ fn code_of_rejection(rejection: &Rejection) -> Code {
         | Rejection::LastAdministrator { .. }
         | Rejection::NotAdmitted(_)
         | Rejection::NotWaiting { .. }
+        | Rejection::RolloutFinished { .. }
+        | Rejection::FailuresNotAccepted { .. }
         | Rejection::ProvisioningError(_)
         | Rejection::SessionOver { .. } => Code::FailedPrecondition,
         Rejection::AuthorityDenied { .. } => Code::PermissionDenied,

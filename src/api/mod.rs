@@ -15,6 +15,7 @@
 //! * [`partitions`], [`problems`], [`warnings`] and [`usage`] compute health and resource usage.
 //! * [`twin`] reads device twins, [`names`] resolves names in topics, and [`offset`] paginates lists whose order
 //!   changes.
+//! * [`device_variables`] supplies the values of search expressions, and [`rollouts`] runs rollouts on the leader.
 //! * [`sso`] implements single sign-on, and [`device_csv`] validates the files of the console's import.
 //!
 //! Invariants: this module handles neither sockets nor TLS; `net` passes it byte streams. API types stop here, and
@@ -27,6 +28,7 @@ mod consistency;
 pub mod convert;
 pub mod credential;
 mod device_csv;
+mod device_variables;
 pub mod error;
 pub mod follow;
 pub mod grpc;
@@ -45,6 +47,7 @@ pub mod publish;
 mod queue_reports;
 pub mod request_id;
 mod rest;
+pub mod rollouts;
 pub mod server;
 pub mod sso;
 mod tracing;

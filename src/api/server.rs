@@ -77,6 +77,7 @@ use super::grpc::queue::QueueApi;
 use super::grpc::registry::RegistryApi;
 use super::grpc::registry_data::RegistryDataApi;
 use super::grpc::retained::RetainedApi;
+use super::grpc::rollout::RolloutApi;
 use super::grpc::rule::RuleApi;
 use super::grpc::session::SessionApi;
 use super::grpc::settings::SettingsApi;
@@ -95,6 +96,7 @@ use rookery_proto::rookery::devices::v1::authority_service_server::AuthorityServ
 use rookery_proto::rookery::devices::v1::command_service_server::CommandServiceServer;
 use rookery_proto::rookery::devices::v1::credential_service_server::CredentialServiceServer;
 use rookery_proto::rookery::devices::v1::import_service_server::ImportServiceServer;
+use rookery_proto::rookery::devices::v1::rollout_service_server::RolloutServiceServer;
 use rookery_proto::rookery::devices::v1::twin_service_server::TwinServiceServer;
 use rookery_proto::rookery::fleet::v1::history_service_server::HistoryServiceServer;
 
@@ -257,6 +259,7 @@ fn services(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Resu
         .with(limited!(StatusServiceServer, StatusApi::new(backend.clone())))
         .with(limited!(HistoryServiceServer, HistoryApi::new(backend.clone())))
         .with(limited!(CommandServiceServer, CommandApi::new(backend.clone())))
+        .with(limited!(RolloutServiceServer, RolloutApi::new(backend.clone())))
         .with(limited!(TwinServiceServer, TwinApi::new(backend.clone())))
         .with(limited!(AuthorityServiceServer, AuthorityApi::new(backend.clone())))
         .with(limited!(CredentialServiceServer, CredentialApi::new(backend.clone())))

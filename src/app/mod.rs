@@ -33,6 +33,7 @@ use crate::pki::ServerPkiError;
 use actix_rt::Arbiter;
 use answers::{NodeAnswers, NodeConditions};
 use backends::operators::ClusterOperators;
+use backends::publisher::MessagePath;
 use futures::FutureExt as _;
 use history::HistoryRecorder;
 use lifecycle::drain::Drain;
@@ -77,6 +78,8 @@ use time_sync::TimeSync;
 use tokio::sync::watch;
 use trust::SharedTrust;
 
+use crate::api::publish::Publisher as _;
+use crate::api::rollouts::task::{RolloutSettings, RolloutTask};
 use crate::config::{Config, Limits};
 
 /// Why the node cannot start.
@@ -380,6 +383,13 @@ fn watch(
     service.spawn(task::optional("rebalancing", rebalancing).boxed());
     let recording = Arc::clone(&conditions.history).run(Arc::clone(&conditions.usage));
     service.spawn(task::optional("history", recording).boxed());
+    let settings = RolloutSettings {
+        config_bytes_max: MessagePath(Arc::clone(environment)).payload_bytes_max(),
+        topics: topic_options(&config.limits),
+    };
+    let rollouts =
+        RolloutTask { catalog: store.catalog(), lease: store.lease(), status: store.status(), settings };
+    service.spawn(task::optional("rollouts", rollouts.run()).boxed());
 }
 
 /// Sets `own_node` as soon as the node ID is known. A new node gets its ID only when it has joined.

@@ -6,7 +6,7 @@ use clap::error::{ContextKind, ContextValue};
 /// Commands that are not listed here appear under "Other".
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Run a node", &["serve", "demo", "doctor", "ready"]),
-    ("Devices and topics", &["registry", "device", "broker", "twin", "command"]),
+    ("Devices and topics", &["registry", "device", "broker", "twin", "command", "rollout"]),
     ("Messages", &["mqtt", "message", "output", "session", "trace", "group", "queue"]),
     ("Fleet files", &["apply", "export", "import"]),
     ("Monitoring and troubleshooting", &["status", "top", "usage", "refused", "space"]),
@@ -53,6 +53,7 @@ pub fn with_hint(mut error: clap::Error) -> clap::Error {
         "client" | "connection" => "see 'rookery session list' and 'rookery device list --status'",
         "pub" | "publish" | "sub" | "subscribe" => "see 'rookery mqtt publish' and 'rookery mqtt subscribe'",
         "bridge" | "sink" | "webhook" => "see 'rookery output'",
+        "job" | "ota" | "campaign" => "see 'rookery rollout'",
         "shadow" => "see 'rookery twin'",
         "version" => "use 'rookery --version'",
         _ => return error,

@@ -6,7 +6,7 @@
 //! hints, [`mqtt`] is the MQTT client, and [`help`] formats the top-level help.
 //!
 //! [`fleet`] and [`import`] handle fleet files, using the parsers in [`tree`]. [`source`] tracks the
-//! origin of imported resources. [`recover`] works directly on a data directory.
+//! origin of imported resources. [`rollout_file`] reads rollouts. [`recover`] works directly on a data directory.
 //!
 //! Utilities: [`entity`], [`pairs`], [`period`], [`certificate`], [`secret`] and [`session_settings`] parse arguments.
 //! [`confirm`] prompts for confirmation, [`next`] suggests follow-up commands, [`sealed`] encrypts backups,
@@ -37,6 +37,7 @@ mod ready;
 mod recover;
 mod resource;
 mod resource_keys;
+mod rollout_file;
 mod sealed;
 mod secret;
 mod session_settings;
@@ -69,6 +70,7 @@ use self::arguments::output::{OutputCommand, PreviewArguments};
 use self::arguments::presence::{RefusedArguments, StatusArguments};
 use self::arguments::queue::{PartitionCommand, QueuesCommand};
 use self::arguments::registry::RegistryCommand;
+use self::arguments::rollout::RolloutSubcommand;
 use self::arguments::server::{DemoArguments, ReadyArguments, ServeArguments};
 use self::arguments::trace::TraceArguments;
 use self::arguments::twin::TwinCommand;
@@ -93,7 +95,8 @@ pub struct Cli {
 }
 
 /// The last words of the commands that accept names and change nothing. Only these find a name in another folder.
-const READ_ONLY_COMMANDS: [&str; 12] = [
+const READ_ONLY_COMMANDS: [&str; 13] = [
+    "devices",
     "find",
     "follow",
     "get",
@@ -138,6 +141,8 @@ pub enum CliCommand {
     Twin(TwinCommand),
     #[command(subcommand, visible_alias = "commands")]
     Command(MailboxAction),
+    #[command(subcommand, visible_alias = "rollouts")]
+    Rollout(RolloutSubcommand),
     #[command(subcommand, visible_alias = "certificates")]
     Certificate(AllCertificatesCommand),
     Apply(ApplyArguments),
@@ -301,6 +306,9 @@ async fn perform(cli: &Cli, formats: Formats) -> Result<(), CliError> {
         }
         CliCommand::Twin(command) => session(cli, formats)?.twin(command).await,
         CliCommand::Command(command) => session(cli, formats)?.device_command(command).await,
+        CliCommand::Rollout(command) => {
+            with_id_flags(session(cli, formats)?, async |context| context.rollout(command).await).await
+        }
         CliCommand::Certificate(command) => session(cli, formats)?.all_certificates(command).await,
         CliCommand::Trace(arguments) => session(cli, formats)?.trace(arguments).await,
         CliCommand::Message(command) => session(cli, formats)?.message(command).await,

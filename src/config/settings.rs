@@ -211,6 +211,8 @@ settings! {
         commands_per_device_max: u64 = CatalogLimits::default().commands_per_device_max, 0..=10_000;
         /// Bytes of all commands.
         command_bytes_max: u64 = CatalogLimits::default().command_bytes_max, ANY;
+        /// Device records of all rollouts.
+        rollout_records_max: u64 = CatalogLimits::default().rollout_records_max, ANY;
         /// Bytes of all stored messages.
         permanent_bytes_max: u64 = CatalogLimits::default().permanent_bytes_max, ANY;
         /// API tokens.

@@ -334,6 +334,7 @@ fn quotas(raw: &RawQuotas) -> CatalogLimits {
         output_queue_bytes_max: raw.output_queue_bytes_max,
         commands_per_device_max: raw.commands_per_device_max,
         command_bytes_max: raw.command_bytes_max,
+        rollout_records_max: raw.rollout_records_max,
         retained_topics_per_device_max: raw.retained_topics_per_device_max,
         permanent_bytes_max: raw.permanent_bytes_max,
         tokens_max: raw.tokens_max,

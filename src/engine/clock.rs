@@ -37,6 +37,11 @@ pub fn uptime_ns() -> i64 {
     Duration::try_from(time).map_or(0, nanoseconds)
 }
 
+/// The CPU time that the calling thread has used.
+pub fn thread_cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+}
+
 /// [`uptime_ns`] in whole seconds.
 pub fn uptime_s() -> u64 {
     uptime_ns().cast_unsigned() / 1_000_000_000

@@ -103,3 +103,16 @@ tests:
           - {labels: '{alertname="RookeryOutputFallsBehind"}', value: 1}
           - {labels: '{alertname="RookeryOutputHasDeadLetters"}', value: 1}
           - {labels: '{alertname="RookeryOutputDrops"}', value: 1}
+
+  - name: a halted rollout fires one alert, although every node reports it
+    interval: 1m
+    input_series:
+      - {series: 'rookery_rollouts_halted{job="halted", instance="a"}', values: 1+0x5}
+      - {series: 'rookery_rollouts_halted{job="halted", instance="b"}', values: 1+0x5}
+      - {series: 'rookery_rollouts_halted{job="approval", instance="a"}', values: 0+0x5}
+      - {series: 'rookery_rollouts_paused{job="approval", instance="a"}', values: 1+0x5}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="RookeryRolloutHalted", job="halted"}', value: 1}

@@ -123,6 +123,24 @@ cases!(twins {
     concurrent_patches,
 });
 
+cases!(rollouts {
+    waves_and_approval,
+    firmware_that_dies_never_passes_the_first_wave,
+    failures_retry_and_rollback,
+    every_reason,
+    sleepers_neither_fill_a_wave_nor_time_out,
+    a_late_sleeper_is_never_downgraded,
+    commands_for_unmodified_firmware,
+    bulk_changes,
+    bad_files_start_nothing,
+    roles_folders_and_audit,
+    the_quota_pauses,
+    restart_and_restore,
+    refused_before_format_5,
+});
+
+cases!(large_rollouts { a_thousand_devices_half_asleep, leaders_are_killed });
+
 cases!(search {
     variables,
     sees_every_acknowledged_change,

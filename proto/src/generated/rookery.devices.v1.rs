@@ -1723,6 +1723,871 @@ pub mod import_service_server {
         }
     }
 }
+/// What a rollout does. The fields are the keys of a rollout file. Durations are written like `90s`, `10m`, `1h` or
+/// `30d`. An empty field selects its default, and responses show the defaults.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RolloutSpec {
+    /// A search expression that selects the devices. Empty selects every device in the registry.
+    #[prost(string, tag = "1")]
+    pub r#where: ::prost::alloc::string::String,
+    /// A JSON merge patch for the config: a string in gRPC, and an object in REST. Set either this field or `command`.
+    #[prost(string, optional, tag = "2")]
+    pub config: ::core::option::Option<::prost::alloc::string::String>,
+    /// The part of the twin that `config` patches.
+    #[prost(string, tag = "3")]
+    pub part: ::prost::alloc::string::String,
+    /// The command to send.
+    #[prost(message, optional, tag = "4")]
+    pub command: ::core::option::Option<RolloutCommand>,
+    /// A search expression over a device's state that means success. By default, the state must have the patch's values,
+    /// or the command must succeed.
+    #[prost(string, tag = "5")]
+    pub done_when: ::prost::alloc::string::String,
+    /// A search expression over a device's state that means failure.
+    #[prost(string, tag = "6")]
+    pub failed_when: ::prost::alloc::string::String,
+    /// Cumulative wave sizes, such as `5` or `10%`, ending with `100%`. The entry `pause` waits for approval. The default
+    /// is `1`, `10%`, `100%`.
+    #[prost(string, repeated, tag = "7")]
+    pub waves: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The maximum number of devices with the status `started`. The default is 1000.
+    #[prost(uint32, optional, tag = "8")]
+    pub parallel: ::core::option::Option<u32>,
+    /// How long a device has to report success. The default is `1h`.
+    #[prost(string, tag = "9")]
+    pub timeout: ::prost::alloc::string::String,
+    /// How long success must last. The default is `10m`.
+    #[prost(string, tag = "10")]
+    pub watch: ::prost::alloc::string::String,
+    /// The failures to tolerate: a number, or a percentage of the devices started so far. The default is `1%`.
+    #[prost(string, tag = "11")]
+    pub failures_max: ::prost::alloc::string::String,
+    /// How long the rollout stays open. The default is `30d`, and the maximum is `365d`.
+    #[prost(string, tag = "12")]
+    pub expires: ::prost::alloc::string::String,
+    /// Waits for new matching devices until the rollout expires.
+    #[prost(bool, tag = "13")]
+    pub keep_open: bool,
+    /// Also patches offline devices, and counts storing the patch as success. Needs `config`, and permits only one wave.
+    #[prost(bool, tag = "14")]
+    pub immediate: bool,
+}
+impl ::prost::Name for RolloutSpec {
+    const NAME: &'static str = "RolloutSpec";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.RolloutSpec".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.RolloutSpec".into()
+    }
+}
+/// The command that a rollout sends to each device.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RolloutCommand {
+    /// The payload as text, at most 64 KiB.
+    #[prost(string, tag = "1")]
+    pub payload: ::prost::alloc::string::String,
+    /// Replaces `payload` if the payload is not UTF-8.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub binary_payload: ::prost::bytes::Bytes,
+    /// The part of the topic after `$devices/DEVICE/commands/`.
+    #[prost(string, tag = "3")]
+    pub subtopic: ::prost::alloc::string::String,
+    /// Whether the command succeeds only when the device replies.
+    #[prost(bool, tag = "4")]
+    pub reply: bool,
+    /// The maximum number of connections to send the command on; 0 means no limit. The default is 1.
+    #[prost(uint32, optional, tag = "5")]
+    pub max_attempts: ::core::option::Option<u32>,
+    /// Cancels the waiting commands of the device that have the same key.
+    #[prost(string, tag = "6")]
+    pub key: ::prost::alloc::string::String,
+}
+impl ::prost::Name for RolloutCommand {
+    const NAME: &'static str = "RolloutCommand";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.RolloutCommand".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.RolloutCommand".into()
+    }
+}
+/// A rollout and its progress.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Rollout {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// `running` or `paused`, and finally `done`, `canceled` or `expired`.
+    #[prost(string, tag = "2")]
+    pub state: ::prost::alloc::string::String,
+    /// Why the rollout is paused: `failures`, `approval`, `operator`, `quota` or `restored`. Otherwise empty.
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+    /// The current wave, starting at 1. `pause` entries are not counted.
+    #[prost(uint32, tag = "4")]
+    pub wave: u32,
+    #[prost(message, optional, tag = "5")]
+    pub counts: ::core::option::Option<RolloutCounts>,
+    /// The older rollouts that pending devices must finish first.
+    #[prost(string, repeated, tag = "6")]
+    pub waiting_for: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The number of devices for which `where` could not be evaluated. These devices are not pending.
+    #[prost(uint64, tag = "7")]
+    pub errors: u64,
+    /// The first of these errors.
+    #[prost(string, tag = "8")]
+    pub error: ::prost::alloc::string::String,
+    /// When the pending devices were last counted.
+    #[prost(message, optional, tag = "9")]
+    pub counted_time: ::core::option::Option<::prost_types::Timestamp>,
+    #[prost(message, optional, tag = "10")]
+    pub created_time: ::core::option::Option<::prost_types::Timestamp>,
+    #[prost(message, optional, tag = "11")]
+    pub spec: ::core::option::Option<RolloutSpec>,
+    #[prost(string, tag = "12")]
+    pub registry_id: ::prost::alloc::string::String,
+    /// The progress of each wave, including the waves that have not opened yet.
+    #[prost(message, repeated, tag = "13")]
+    pub waves: ::prost::alloc::vec::Vec<RolloutWave>,
+    #[prost(message, optional, tag = "14")]
+    pub expires_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// When the state became final; absent until then.
+    #[prost(message, optional, tag = "15")]
+    pub finished_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Whether the failures exceed `failures_max`, so that resuming needs `accept_failures`.
+    #[prost(bool, tag = "16")]
+    pub failures_exceeded: bool,
+}
+impl ::prost::Name for Rollout {
+    const NAME: &'static str = "Rollout";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.Rollout".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.Rollout".into()
+    }
+}
+/// The number of devices with each status.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RolloutCounts {
+    /// Devices that match `where`, and have not started.
+    #[prost(uint64, tag = "1")]
+    pub pending: u64,
+    /// Devices that were given the change, and have not reported yet.
+    #[prost(uint64, tag = "2")]
+    pub started: u64,
+    /// Devices that have reported success, which must last for `watch`.
+    #[prost(uint64, tag = "3")]
+    pub watching: u64,
+    #[prost(uint64, tag = "4")]
+    pub succeeded: u64,
+    #[prost(uint64, tag = "5")]
+    pub failed: u64,
+    /// Devices that needed no change, or were deleted or disabled after their start.
+    #[prost(uint64, tag = "6")]
+    pub skipped: u64,
+}
+impl ::prost::Name for RolloutCounts {
+    const NAME: &'static str = "RolloutCounts";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.RolloutCounts".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.RolloutCounts".into()
+    }
+}
+/// One wave of a rollout.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RolloutWave {
+    /// The number of devices that this wave adds to the earlier waves. The last wave also takes devices that match later.
+    #[prost(uint64, tag = "1")]
+    pub size: u64,
+    /// Whether the rollout pauses for approval before this wave.
+    #[prost(bool, tag = "2")]
+    pub needs_approval: bool,
+    /// The devices that started in this wave. `pending` is always 0.
+    #[prost(message, optional, tag = "3")]
+    pub counts: ::core::option::Option<RolloutCounts>,
+}
+impl ::prost::Name for RolloutWave {
+    const NAME: &'static str = "RolloutWave";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.RolloutWave".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.RolloutWave".into()
+    }
+}
+/// The status of one device in a rollout.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RolloutDevice {
+    #[prost(string, tag = "1")]
+    pub device_id: ::prost::alloc::string::String,
+    /// Empty if the device has no name, or was deleted.
+    #[prost(string, tag = "2")]
+    pub device_name: ::prost::alloc::string::String,
+    /// `started`, `watching`, `succeeded`, `failed` or `skipped`.
+    #[prost(string, tag = "3")]
+    pub status: ::prost::alloc::string::String,
+    /// For `failed`: `reported`, `timeout`, `reverted`, `silent` or `error`. For `skipped`: `unchanged` or `removed`.
+    #[prost(string, tag = "4")]
+    pub reason: ::prost::alloc::string::String,
+    /// When the device got this status.
+    #[prost(message, optional, tag = "5")]
+    pub time: ::core::option::Option<::prost_types::Timestamp>,
+    /// The wave in which the device started.
+    #[prost(uint32, tag = "6")]
+    pub wave: u32,
+}
+impl ::prost::Name for RolloutDevice {
+    const NAME: &'static str = "RolloutDevice";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.RolloutDevice".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.RolloutDevice".into()
+    }
+}
+/// The rollout to start.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StartRolloutRequest {
+    #[prost(string, tag = "1")]
+    pub registry_id: ::prost::alloc::string::String,
+    /// Unique within the registry: up to 63 letters, digits, `-`, `_` and `.`. If empty, a name is generated.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub spec: ::core::option::Option<RolloutSpec>,
+    /// Validates the rollout and counts its pending devices, but stores nothing.
+    #[prost(bool, tag = "4")]
+    pub dry_run: bool,
+}
+impl ::prost::Name for StartRolloutRequest {
+    const NAME: &'static str = "StartRolloutRequest";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.StartRolloutRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.StartRolloutRequest".into()
+    }
+}
+/// Names the registry.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListRolloutsRequest {
+    #[prost(string, tag = "1")]
+    pub registry_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListRolloutsRequest {
+    const NAME: &'static str = "ListRolloutsRequest";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.ListRolloutsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.ListRolloutsRequest".into()
+    }
+}
+/// The unfinished rollouts, and the finished ones that are still kept, newest first.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListRolloutsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub rollouts: ::prost::alloc::vec::Vec<Rollout>,
+}
+impl ::prost::Name for ListRolloutsResponse {
+    const NAME: &'static str = "ListRolloutsResponse";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.ListRolloutsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.ListRolloutsResponse".into()
+    }
+}
+/// Names the rollout.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetRolloutRequest {
+    #[prost(string, tag = "1")]
+    pub registry_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// Waits up to this many seconds for the rollout to stop running, then returns it with its current state.
+    #[prost(uint32, tag = "3")]
+    pub wait_s: u32,
+}
+impl ::prost::Name for GetRolloutRequest {
+    const NAME: &'static str = "GetRolloutRequest";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.GetRolloutRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.GetRolloutRequest".into()
+    }
+}
+/// Names the rollout, and selects a page of its devices.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListRolloutDevicesRequest {
+    #[prost(string, tag = "1")]
+    pub registry_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// Lists only devices with this status. Empty lists all.
+    #[prost(string, tag = "3")]
+    pub status: ::prost::alloc::string::String,
+    /// 0 means 100.
+    #[prost(int64, tag = "4")]
+    pub page_size: i64,
+    /// The `next_page_token` of the previous page.
+    #[prost(string, tag = "5")]
+    pub page_token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListRolloutDevicesRequest {
+    const NAME: &'static str = "ListRolloutDevicesRequest";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.ListRolloutDevicesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.ListRolloutDevicesRequest".into()
+    }
+}
+/// One page of devices.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListRolloutDevicesResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub devices: ::prost::alloc::vec::Vec<RolloutDevice>,
+    /// Empty on the last page.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListRolloutDevicesResponse {
+    const NAME: &'static str = "ListRolloutDevicesResponse";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.ListRolloutDevicesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.ListRolloutDevicesResponse".into()
+    }
+}
+/// Names the rollout.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PauseRolloutRequest {
+    #[prost(string, tag = "1")]
+    pub registry_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for PauseRolloutRequest {
+    const NAME: &'static str = "PauseRolloutRequest";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.PauseRolloutRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.PauseRolloutRequest".into()
+    }
+}
+/// Names the rollout.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResumeRolloutRequest {
+    #[prost(string, tag = "1")]
+    pub registry_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// Accepts the failures so far. `failures_max` then applies to later failures only.
+    #[prost(bool, tag = "3")]
+    pub accept_failures: bool,
+}
+impl ::prost::Name for ResumeRolloutRequest {
+    const NAME: &'static str = "ResumeRolloutRequest";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.ResumeRolloutRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.ResumeRolloutRequest".into()
+    }
+}
+/// Names the rollout.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelRolloutRequest {
+    #[prost(string, tag = "1")]
+    pub registry_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for CancelRolloutRequest {
+    const NAME: &'static str = "CancelRolloutRequest";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.CancelRolloutRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.CancelRolloutRequest".into()
+    }
+}
+/// Generated client implementations.
+#[cfg(feature = "clients")]
+pub mod rollout_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Starts, follows and controls rollouts. Requires the EDITOR role, because a rollout contains a payload.
+    #[derive(Debug, Clone)]
+    pub struct RolloutServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl RolloutServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> RolloutServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> RolloutServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            RolloutServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Starts a rollout. Repeating the call with the same name and specification returns the existing rollout, and a
+        /// different specification fails with ALREADY_EXISTS.
+        pub async fn start(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StartRolloutRequest>,
+        ) -> std::result::Result<tonic::Response<super::Rollout>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.devices.v1.RolloutService/Start",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.devices.v1.RolloutService", "Start"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the rollouts of a registry, newest first.
+        pub async fn list(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListRolloutsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListRolloutsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.devices.v1.RolloutService/List",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.devices.v1.RolloutService", "List"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns one rollout.
+        pub async fn get(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetRolloutRequest>,
+        ) -> std::result::Result<tonic::Response<super::Rollout>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.devices.v1.RolloutService/Get",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.devices.v1.RolloutService", "Get"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the devices that a rollout has started or skipped, by ID. Pending devices are not listed.
+        pub async fn list_devices(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListRolloutDevicesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListRolloutDevicesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.devices.v1.RolloutService/ListDevices",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("rookery.devices.v1.RolloutService", "ListDevices"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Stops starting devices. Devices that have already started are still evaluated.
+        pub async fn pause(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PauseRolloutRequest>,
+        ) -> std::result::Result<tonic::Response<super::Rollout>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.devices.v1.RolloutService/Pause",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.devices.v1.RolloutService", "Pause"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Continues a paused rollout, or approves its next wave. While the failures exceed `failures_max`, the call fails
+        /// with FAILED_PRECONDITION unless `accept_failures` is set.
+        pub async fn resume(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ResumeRolloutRequest>,
+        ) -> std::result::Result<tonic::Response<super::Rollout>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.devices.v1.RolloutService/Resume",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.devices.v1.RolloutService", "Resume"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Ends a rollout, and cancels its pending commands. Configs that it has stored remain.
+        pub async fn cancel(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CancelRolloutRequest>,
+        ) -> std::result::Result<tonic::Response<super::Rollout>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.devices.v1.RolloutService/Cancel",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.devices.v1.RolloutService", "Cancel"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+pub mod rollout_service_server {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::{Request, Response, Status};
+    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn start_codec() -> crate::server::UnaryCodec<
+        super::StartRolloutRequest,
+        super::Rollout,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn list_codec() -> crate::server::UnaryCodec<
+        super::ListRolloutsRequest,
+        super::ListRolloutsResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn get_codec() -> crate::server::UnaryCodec<
+        super::GetRolloutRequest,
+        super::Rollout,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn list_devices_codec() -> crate::server::UnaryCodec<
+        super::ListRolloutDevicesRequest,
+        super::ListRolloutDevicesResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn pause_codec() -> crate::server::UnaryCodec<
+        super::PauseRolloutRequest,
+        super::Rollout,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn resume_codec() -> crate::server::UnaryCodec<
+        super::ResumeRolloutRequest,
+        super::Rollout,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn cancel_codec() -> crate::server::UnaryCodec<
+        super::CancelRolloutRequest,
+        super::Rollout,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    /// Starts, follows and controls rollouts. Requires the EDITOR role, because a rollout contains a payload.
+    pub trait RolloutService: Send + Sync + 'static {
+        /// Starts a rollout. Repeating the call with the same name and specification returns the existing rollout, and a
+        /// different specification fails with ALREADY_EXISTS.
+        fn start(
+            &self,
+            request: Request<super::StartRolloutRequest>,
+        ) -> impl Future<Output = Result<Response<super::Rollout>, Status>> + Send;
+        /// Lists the rollouts of a registry, newest first.
+        fn list(
+            &self,
+            request: Request<super::ListRolloutsRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListRolloutsResponse>, Status>,
+        > + Send;
+        /// Returns one rollout.
+        fn get(
+            &self,
+            request: Request<super::GetRolloutRequest>,
+        ) -> impl Future<Output = Result<Response<super::Rollout>, Status>> + Send;
+        /// Lists the devices that a rollout has started or skipped, by ID. Pending devices are not listed.
+        fn list_devices(
+            &self,
+            request: Request<super::ListRolloutDevicesRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListRolloutDevicesResponse>, Status>,
+        > + Send;
+        /// Stops starting devices. Devices that have already started are still evaluated.
+        fn pause(
+            &self,
+            request: Request<super::PauseRolloutRequest>,
+        ) -> impl Future<Output = Result<Response<super::Rollout>, Status>> + Send;
+        /// Continues a paused rollout, or approves its next wave. While the failures exceed `failures_max`, the call fails
+        /// with FAILED_PRECONDITION unless `accept_failures` is set.
+        fn resume(
+            &self,
+            request: Request<super::ResumeRolloutRequest>,
+        ) -> impl Future<Output = Result<Response<super::Rollout>, Status>> + Send;
+        /// Ends a rollout, and cancels its pending commands. Configs that it has stored remain.
+        fn cancel(
+            &self,
+            request: Request<super::CancelRolloutRequest>,
+        ) -> impl Future<Output = Result<Response<super::Rollout>, Status>> + Send;
+    }
+    pub struct RolloutServiceServer<T> {
+        service: Arc<T>,
+        limits: MessageLimits,
+    }
+    impl<T> RolloutServiceServer<T> {
+        pub fn new(service: T) -> Self {
+            Self {
+                service: Arc::new(service),
+                limits: MessageLimits::default(),
+            }
+        }
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.decoding = Some(bytes);
+            self
+        }
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.encoding = Some(bytes);
+            self
+        }
+    }
+    impl<T> Clone for RolloutServiceServer<T> {
+        fn clone(&self) -> Self {
+            Self {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+            }
+        }
+    }
+    impl<T> tonic::server::NamedService for RolloutServiceServer<T> {
+        const NAME: &str = "rookery.devices.v1.RolloutService";
+    }
+    impl<T: RolloutService> Service<http::Request<Body>> for RolloutServiceServer<T> {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = HttpAnswer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
+            let call = ServiceCall {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+                request,
+            };
+            match call.request.uri().path() {
+                "/rookery.devices.v1.RolloutService/Start" => {
+                    call.unary(
+                        start_codec(),
+                        |it, request| async move { it.start(request).await },
+                    )
+                }
+                "/rookery.devices.v1.RolloutService/List" => {
+                    call.unary(
+                        list_codec(),
+                        |it, request| async move { it.list(request).await },
+                    )
+                }
+                "/rookery.devices.v1.RolloutService/Get" => {
+                    call.unary(
+                        get_codec(),
+                        |it, request| async move { it.get(request).await },
+                    )
+                }
+                "/rookery.devices.v1.RolloutService/ListDevices" => {
+                    call.unary(
+                        list_devices_codec(),
+                        |it, request| async move { it.list_devices(request).await },
+                    )
+                }
+                "/rookery.devices.v1.RolloutService/Pause" => {
+                    call.unary(
+                        pause_codec(),
+                        |it, request| async move { it.pause(request).await },
+                    )
+                }
+                "/rookery.devices.v1.RolloutService/Resume" => {
+                    call.unary(
+                        resume_codec(),
+                        |it, request| async move { it.resume(request).await },
+                    )
+                }
+                "/rookery.devices.v1.RolloutService/Cancel" => {
+                    call.unary(
+                        cancel_codec(),
+                        |it, request| async move { it.cancel(request).await },
+                    )
+                }
+                _ => unknown_method(),
+            }
+        }
+    }
+}
 /// A device's desired config and reported state.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Twin {

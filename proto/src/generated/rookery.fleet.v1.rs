@@ -2185,7 +2185,7 @@ pub struct ListDeviceSummariesRequest {
     #[prost(enumeration = "list_device_summaries_request::Order", tag = "6")]
     pub order: i32,
     /// A CEL filter. It can read `device.id`, `device.name`, `device.labels`, `online` and `offline_s`. Editors can also
-    /// read `config`, `state` and `in_sync`, and the same three fields of `part("NAME")`.
+    /// read `config`, `state` and `in_sync`, and the same three fields of `part("NAME")`, and `rollout("NAME")`.
     #[prost(string, tag = "7")]
     pub r#where: ::prost::alloc::string::String,
     /// A CEL expression to group and count devices by. The response then has `counts` instead of `devices`.
@@ -2792,7 +2792,8 @@ impl ::prost::Name for ListWarningsResponse {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Warning {
     /// `session_stalled`, `messages_dropped`, `mailbox_full`, `subscription_rejected`, `quota_nearly_full`,
-    /// `memory_pressure`, `issuer_unreachable` or `authenticator_unreachable`. Later releases may add kinds.
+    /// `memory_pressure`, `rollout_paused`, `issuer_unreachable` or `authenticator_unreachable`. Later releases may add
+    /// kinds.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     /// A short description of the problem.

@@ -657,6 +657,9 @@ pub struct Limits {
     pub commands_per_device_max: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "22")]
     pub command_bytes_max: ::core::option::Option<u64>,
+    /// From format 5 on.
+    #[prost(uint64, optional, tag = "170")]
+    pub rollout_records_max: ::core::option::Option<u64>,
 }
 impl ::prost::Name for Limits {
     const NAME: &'static str = "Limits";
@@ -2050,6 +2053,371 @@ impl ::prost::Name for ResourceQuota {
         "type.googleapis.com/rookery.storage.v1.ResourceQuota".into()
     }
 }
+/// A rollout without its records.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Rollout {
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    #[prost(string, tag = "2")]
+    pub registry_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "4")]
+    pub spec: ::core::option::Option<RolloutSpec>,
+    /// The rollouts that the expressions read.
+    #[prost(string, repeated, tag = "5")]
+    pub references: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(fixed64, tag = "6")]
+    pub created_at: u64,
+    #[prost(fixed64, optional, tag = "7")]
+    pub finished_at: ::core::option::Option<u64>,
+    /// A value of the domain's `RolloutState`.
+    #[prost(uint32, tag = "8")]
+    pub state: u32,
+    /// From 0.
+    #[prost(uint32, tag = "9")]
+    pub wave: u32,
+    #[prost(uint64, tag = "10")]
+    pub initial_matches: u64,
+    #[prost(message, optional, tag = "11")]
+    pub pending: ::core::option::Option<PendingCount>,
+    #[prost(uint64, tag = "12")]
+    pub accepted_failures: u64,
+    #[prost(uint64, tag = "13")]
+    pub accepted_successes: u64,
+}
+impl ::prost::Name for Rollout {
+    const NAME: &'static str = "Rollout";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.Rollout".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.Rollout".into()
+    }
+}
+/// What a rollout does.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RolloutSpec {
+    #[prost(string, tag = "1")]
+    pub selector: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub done_when: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub failed_when: ::prost::alloc::string::String,
+    /// As in a rollout file.
+    #[prost(string, repeated, tag = "6")]
+    pub waves: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint32, tag = "7")]
+    pub parallel: u32,
+    #[prost(uint32, tag = "8")]
+    pub timeout_s: u32,
+    #[prost(uint32, tag = "9")]
+    pub watch_s: u32,
+    /// As in a rollout file.
+    #[prost(string, tag = "10")]
+    pub failures_max: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "11")]
+    pub expires_s: u32,
+    #[prost(bool, tag = "12")]
+    pub keep_open: bool,
+    #[prost(bool, tag = "13")]
+    pub immediate: bool,
+    #[prost(oneof = "rollout_spec::Payload", tags = "2, 3")]
+    pub payload: ::core::option::Option<rollout_spec::Payload>,
+}
+/// Nested message and enum types in `RolloutSpec`.
+pub mod rollout_spec {
+    /// A merge patch.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Patch {
+        #[prost(string, tag = "1")]
+        pub part: ::prost::alloc::string::String,
+        #[prost(string, tag = "2")]
+        pub patch: ::prost::alloc::string::String,
+    }
+    impl ::prost::Name for Patch {
+        const NAME: &'static str = "Patch";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.RolloutSpec.Patch".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.RolloutSpec.Patch".into()
+        }
+    }
+    /// A command.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Template {
+        #[prost(bytes = "bytes", tag = "1")]
+        pub payload: ::prost::bytes::Bytes,
+        #[prost(string, tag = "2")]
+        pub subtopic: ::prost::alloc::string::String,
+        #[prost(string, tag = "3")]
+        pub key: ::prost::alloc::string::String,
+        #[prost(bool, tag = "4")]
+        pub expects_reply: bool,
+        #[prost(uint32, tag = "5")]
+        pub attempts_max: u32,
+    }
+    impl ::prost::Name for Template {
+        const NAME: &'static str = "Template";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.RolloutSpec.Template".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.RolloutSpec.Template".into()
+        }
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Payload {
+        #[prost(message, tag = "2")]
+        Patch(Patch),
+        #[prost(message, tag = "3")]
+        Command(Template),
+    }
+}
+impl ::prost::Name for RolloutSpec {
+    const NAME: &'static str = "RolloutSpec";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.RolloutSpec".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.RolloutSpec".into()
+    }
+}
+/// The result of counting the pending devices.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PendingCount {
+    #[prost(uint64, tag = "1")]
+    pub devices: u64,
+    #[prost(string, repeated, tag = "2")]
+    pub waiting_for: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "3")]
+    pub errors: u64,
+    #[prost(string, tag = "4")]
+    pub error: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "5")]
+    pub at: u64,
+}
+impl ::prost::Name for PendingCount {
+    const NAME: &'static str = "PendingCount";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.PendingCount".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.PendingCount".into()
+    }
+}
+/// Some of a rollout's records. In a snapshot, they follow their rollout.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RolloutRecords {
+    #[prost(string, tag = "1")]
+    pub registry_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "3")]
+    pub entries: ::prost::alloc::vec::Vec<rollout_records::Entry>,
+}
+/// Nested message and enum types in `RolloutRecords`.
+pub mod rollout_records {
+    /// The record of one device.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Entry {
+        #[prost(string, tag = "1")]
+        pub device_id: ::prost::alloc::string::String,
+        /// A value of the domain's `RolloutStatus`.
+        #[prost(uint32, tag = "2")]
+        pub status: u32,
+        #[prost(uint32, tag = "3")]
+        pub wave: u32,
+        #[prost(fixed64, tag = "4")]
+        pub at: u64,
+        #[prost(uint64, tag = "5")]
+        pub start_index: u64,
+        #[prost(fixed64, tag = "6")]
+        pub command_id: u64,
+    }
+    impl ::prost::Name for Entry {
+        const NAME: &'static str = "Entry";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.RolloutRecords.Entry".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.RolloutRecords.Entry".into()
+        }
+    }
+}
+impl ::prost::Name for RolloutRecords {
+    const NAME: &'static str = "RolloutRecords";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.RolloutRecords".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.RolloutRecords".into()
+    }
+}
+/// A change to one rollout.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RolloutChange {
+    #[prost(string, tag = "1")]
+    pub registry_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "3")]
+    pub at: u64,
+    #[prost(oneof = "rollout_change::Action", tags = "4, 5, 6, 7, 8")]
+    pub action: ::core::option::Option<rollout_change::Action>,
+}
+/// Nested message and enum types in `RolloutChange`.
+pub mod rollout_change {
+    /// The leader's decisions about the rollout with this ID.
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Steps {
+        #[prost(fixed64, tag = "1")]
+        pub id: u64,
+        #[prost(message, repeated, tag = "2")]
+        pub steps: ::prost::alloc::vec::Vec<super::RolloutStep>,
+    }
+    impl ::prost::Name for Steps {
+        const NAME: &'static str = "Steps";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.RolloutChange.Steps".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.RolloutChange.Steps".into()
+        }
+    }
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Action {
+        #[prost(message, tag = "4")]
+        Create(super::Rollout),
+        #[prost(bool, tag = "5")]
+        Pause(bool),
+        /// Whether failures are accepted.
+        #[prost(bool, tag = "6")]
+        Resume(bool),
+        #[prost(bool, tag = "7")]
+        Cancel(bool),
+        #[prost(message, tag = "8")]
+        Steps(Steps),
+    }
+}
+impl ::prost::Name for RolloutChange {
+    const NAME: &'static str = "RolloutChange";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.RolloutChange".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.RolloutChange".into()
+    }
+}
+/// One decision of the leader.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RolloutStep {
+    /// Empty if the step is about the whole rollout.
+    #[prost(string, tag = "1")]
+    pub device_id: ::prost::alloc::string::String,
+    #[prost(oneof = "rollout_step::Kind", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    pub kind: ::core::option::Option<rollout_step::Kind>,
+}
+/// Nested message and enum types in `RolloutStep`.
+pub mod rollout_step {
+    /// A merged config, and the version that it replaces.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Config {
+        #[prost(bytes = "bytes", optional, tag = "1")]
+        pub config: ::core::option::Option<::prost::bytes::Bytes>,
+        #[prost(uint64, tag = "2")]
+        pub version: u64,
+    }
+    impl ::prost::Name for Config {
+        const NAME: &'static str = "Config";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.RolloutStep.Config".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.RolloutStep.Config".into()
+        }
+    }
+    /// Two values of the domain's `RolloutStatus`.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Transition {
+        #[prost(uint32, tag = "1")]
+        pub from: u32,
+        #[prost(uint32, tag = "2")]
+        pub to: u32,
+    }
+    impl ::prost::Name for Transition {
+        const NAME: &'static str = "Transition";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.RolloutStep.Transition".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.RolloutStep.Transition".into()
+        }
+    }
+    /// A count, and the number of records when it was taken.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Count {
+        #[prost(message, optional, tag = "1")]
+        pub pending: ::core::option::Option<super::PendingCount>,
+        #[prost(uint64, tag = "2")]
+        pub records: u64,
+    }
+    impl ::prost::Name for Count {
+        const NAME: &'static str = "Count";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.RolloutStep.Count".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.RolloutStep.Count".into()
+        }
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        #[prost(message, tag = "2")]
+        Patch(Config),
+        #[prost(message, tag = "3")]
+        Unchanged(Config),
+        /// The ID of the command.
+        #[prost(fixed64, tag = "4")]
+        Send(u64),
+        #[prost(bool, tag = "5")]
+        Unpatchable(bool),
+        #[prost(message, tag = "6")]
+        Transition(Transition),
+        #[prost(message, tag = "7")]
+        Count(Count),
+        /// The completed wave.
+        #[prost(uint32, tag = "8")]
+        Advance(u32),
+        #[prost(bool, tag = "9")]
+        Finish(bool),
+        #[prost(bool, tag = "10")]
+        PauseForQuota(bool),
+    }
+}
+impl ::prost::Name for RolloutStep {
+    const NAME: &'static str = "RolloutStep";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.RolloutStep".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.RolloutStep".into()
+    }
+}
 /// A point in the catalog's history.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CatalogStamp {
@@ -2668,7 +3036,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Body",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 150, 55, 130, 60, 61, 170, 171"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 150, 200, 55, 130, 60, 61, 170, 171"
     )]
     pub body: ::core::option::Option<command::Body>,
 }
@@ -2731,6 +3099,9 @@ pub mod command {
         /// From format 4 on.
         #[prost(message, tag = "150")]
         ChangeIdentity(super::IdentityChange),
+        /// From format 5 on.
+        #[prost(message, tag = "200")]
+        ChangeRollout(super::RolloutChange),
         /// From format 4 on.
         #[prost(message, tag = "55")]
         DiscardSpooled(super::SpoolStamps),
@@ -4777,7 +5148,7 @@ impl ::prost::Name for QueueAnswer {
 pub struct SnapshotItem {
     #[prost(
         oneof = "snapshot_item::Item",
-        tags = "1, 2, 3, 61, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 150, 151, 152, 130, 60, 170, 180"
+        tags = "1, 2, 3, 61, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 150, 151, 152, 200, 201, 130, 60, 170, 180"
     )]
     pub item: ::core::option::Option<snapshot_item::Item>,
 }
@@ -4861,6 +5232,12 @@ pub mod snapshot_item {
         /// From format 4 on.
         #[prost(message, tag = "152")]
         Authenticator(super::HttpAuthenticator),
+        /// From format 5 on.
+        #[prost(message, tag = "200")]
+        Rollout(super::Rollout),
+        /// From format 5 on.
+        #[prost(message, tag = "201")]
+        RolloutRecords(super::RolloutRecords),
         /// From format 4 on.
         #[prost(message, tag = "130")]
         Quotas(super::FolderQuotas),

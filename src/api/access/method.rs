@@ -213,6 +213,7 @@ fn needed(service: &str, method: &str, request: &MessageDescriptor) -> (Needed, 
         // Payloads require the editor role, as in a live view.
         ("rookery.admin.v1.QueueService", "Peek")
         | ("rookery.devices.v1.CommandService" | "rookery.devices.v1.TwinService", _)
+        | ("rookery.devices.v1.RolloutService", _)
         | ("rookery.outputs.v1.OutputService", "ListDeadLetters") => Needed::Action(ApiAction::Change),
         _ if service.starts_with("yandex.") && INSPECTIONS.contains(&method) => {
             if request.get_field_by_name(VIEW.0).is_some() {

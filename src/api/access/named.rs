@@ -153,7 +153,7 @@ pub fn resource_of(request: &DynamicMessage) -> String {
     text.unwrap_or_default()
 }
 
-/// Returns the name of the output, CA or blocked device that a request refers to within its registry or broker.
+/// The name of the output, CA, rollout or blocked device that a request refers to within its registry or broker.
 pub fn member_of(request: &DynamicMessage) -> Option<String> {
     let has_members =
         matches!(request.descriptor().package_name(), "rookery.outputs.v1" | "rookery.devices.v1");

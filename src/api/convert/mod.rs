@@ -17,6 +17,7 @@ pub mod message;
 pub mod operation;
 pub mod output;
 pub mod registry;
+pub mod rollout;
 pub mod rule;
 pub mod session;
 pub mod settings;

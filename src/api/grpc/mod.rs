@@ -6,7 +6,8 @@
 //!   [`registry_data`], [`device_data`] and [`broker_data`] for publishing; [`operation`] and [`operation_filter`];
 //!   [`endpoint`] and [`iam_token`], which Yandex clients call first;
 //! * our additions for fleets: [`rule`], [`settings`], [`retained`], [`fleet`], [`message`], [`status`], [`output`],
-//!   [`history`]; for their devices: [`command`], [`twin`], [`authority`], [`credential`], [`identity`], [`import`];
+//!   [`history`]; for their devices: [`command`], [`twin`], [`authority`], [`credential`], [`identity`], [`import`],
+//!   [`rollout`];
 //! * for operators: [`cluster`], [`node`], [`session`], [`shared_subscription`], [`queue`], [`partition`], [`space`],
 //!   [`usage`], [`connection_log`], [`backup`], [`token`], [`login`], [`access`], [`audit`], [`health`],
 //!   [`client_trace`].
@@ -44,6 +45,7 @@ pub mod queue;
 pub mod registry;
 pub mod registry_data;
 pub mod retained;
+pub mod rollout;
 pub mod rule;
 pub mod session;
 pub mod settings;

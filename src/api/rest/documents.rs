@@ -1,12 +1,13 @@
-//! Converts the twin fields that are JSON strings in gRPC but embedded JSON in REST. They are handled as raw text, so
-//! numbers keep their precision.
+//! Converts the twins and patches that are JSON strings in gRPC but embedded JSON in REST. They are handled as raw
+//! text, so numbers keep their precision.
 
 use std::collections::BTreeMap;
 
 use prost_reflect::{FieldDescriptor, MessageDescriptor};
 use serde_json::value::{RawValue, to_raw_value};
 
-const DOCUMENTS: [&str; 4] = [
+const DOCUMENTS: [&str; 5] = [
+    "rookery.devices.v1.RolloutSpec.config",
     "rookery.devices.v1.Twin.config",
     "rookery.devices.v1.Twin.state",
     "rookery.devices.v1.Twin.difference",
@@ -18,32 +19,46 @@ pub fn is_document(field: &FieldDescriptor) -> bool {
     DOCUMENTS.contains(&field.full_name())
 }
 
-/// Whether the message has a document field.
+/// Whether the message, or a message in it, has a document field.
 pub fn has_documents(message: &MessageDescriptor) -> bool {
-    message.package_name() == "rookery.devices.v1" && message.fields().any(|field| is_document(&field))
+    message.package_name() == "rookery.devices.v1"
+        && message
+            .fields()
+            .any(|field| is_document(&field) || field.kind().as_message().is_some_and(has_documents))
 }
 
 /// Turns the documents in a request body into strings. `None` if the message type has no documents, or the body is not
 /// a JSON object.
 pub fn quoted(message: &MessageDescriptor, json: &str) -> Option<String> {
-    changed(message, json, |document| to_raw_value(document.get()).ok())
+    changed(message, json, &|document| to_raw_value(document.get()).ok())
 }
 
 /// Turns the document strings in a response into embedded JSON.
 pub fn unquoted(message: &MessageDescriptor, json: &str) -> Option<String> {
-    changed(message, json, |text| RawValue::from_string(serde_json::from_str(text.get()).ok()?).ok())
+    changed(message, json, &|text| RawValue::from_string(serde_json::from_str(text.get()).ok()?).ok())
 }
 
 fn changed(
     message: &MessageDescriptor,
     json: &str,
-    change: impl Fn(&RawValue) -> Option<Box<RawValue>>,
+    change: &dyn Fn(&RawValue) -> Option<Box<RawValue>>,
 ) -> Option<String> {
     let mut fields: BTreeMap<String, Box<RawValue>> =
         has_documents(message).then(|| serde_json::from_str(json).ok())??;
-    for field in message.fields().filter(is_document) {
-        if let Some(value) = fields.get_mut(field.json_name()) {
+    for field in message.fields() {
+        let Some(value) = fields.get_mut(field.json_name()) else { continue };
+        if is_document(&field) {
             *value = change(value)?;
+        } else if let Some(inner) = field.kind().as_message().filter(|inner| has_documents(inner)) {
+            // A value of the wrong type stays as it is, so that the parser reports it.
+            let nested = |raw: &RawValue| {
+                let text = changed(inner, raw.get(), change);
+                text.and_then(|text| RawValue::from_string(text).ok()).unwrap_or_else(|| raw.to_owned())
+            };
+            *value = match serde_json::from_str::<Vec<&RawValue>>(value.get()) {
+                Ok(items) => to_raw_value(&items.into_iter().map(nested).collect::<Vec<_>>()).ok()?,
+                Err(_) => nested(value),
+            };
         }
     }
     serde_json::to_string(&fields).ok()

@@ -18,6 +18,7 @@ pub(super) const KINDS: &[&WarningKind] = &[
     &WarningKind::AUTHENTICATOR_UNREACHABLE,
     &WarningKind::MEMORY_PRESSURE,
     &WarningKind::QUOTA_NEARLY_FULL,
+    &WarningKind::ROLLOUT_PAUSED,
     &WarningKind::SESSION_STALLED,
     &WarningKind::MESSAGES_DROPPED,
     &WarningKind::MAILBOX_FULL,
@@ -68,6 +69,19 @@ impl WarningKind {
         russian: [
             "Квота почти исчерпана",
             "Найдите крупнейших потребителей командой `rookery usage`, затем освободите место или увеличьте квоту.",
+        ],
+    };
+
+    /// A rollout has paused itself, because devices failed or a quota is reached.
+    pub const ROLLOUT_PAUSED: Self = Self {
+        code: "rollout_paused",
+        english: [
+            "Paused rollouts",
+            "Inspect the failures with `rookery rollout devices`, or raise the quota. Then resume or cancel the rollout.",
+        ],
+        russian: [
+            "Приостановленные развёртывания",
+            "Изучите сбои командой `rookery rollout devices` или увеличьте квоту. Затем возобновите или отмените развёртывание.",
         ],
     };
 

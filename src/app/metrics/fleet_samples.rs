@@ -7,7 +7,7 @@ use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::observe::metrics::{Family, FamilySource, Sample, SampleValue, Source};
 
-use super::name_samples;
+use super::{name_samples, rollout_samples};
 use crate::app::history::{HistoryRecorder, SpaceBacklogs};
 use crate::app::monitor::usage;
 use crate::app::parts::ListenerParts;
@@ -45,7 +45,7 @@ fn totals(environment: &Environment, history: &HistoryRecorder) -> Vec<Sample> {
     let catalog = environment.catalog.view();
     let online = catalog.all_registries().map(|registry| catalog.devices_online(&registry.id)).sum();
     let (commands, command_bytes) = catalog.command_totals();
-    vec![
+    let mut samples = vec![
         Sample::counter("process_cpu_milliseconds", "CPU time used by this node", usage::cpu_milliseconds()),
         Sample::gauge("process_resident_memory_bytes", "Resident memory of this node", usage::memory_bytes()),
         Sample::gauge("devices", "Devices of the whole cluster", catalog.counts().1 as u64),
@@ -70,7 +70,9 @@ fn totals(environment: &Environment, history: &HistoryRecorder) -> Vec<Sample> {
             "Registries and brokers without charts, because 2000 others have them",
             history.spaces_left_out(),
         ),
-    ]
+    ];
+    samples.extend(rollout_samples::samples(&environment.catalog));
+    samples
 }
 
 /// A node without a lease reports 0, so that the maximum across nodes is never stale.

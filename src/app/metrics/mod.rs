@@ -1,5 +1,5 @@
 //! The Prometheus metrics and health checks that the operations listener serves.
-//! [`name_samples`] maps IDs to names, and [`login_samples`] covers single sign-on.
+//! [`name_samples`] maps IDs to names, [`login_samples`] covers single sign-on, and [`rollout_samples`] rollouts.
 
 pub mod fleet_samples;
 pub mod health;
@@ -9,6 +9,7 @@ mod name_samples;
 pub mod output_samples;
 pub mod problem_samples;
 pub mod queue_samples;
+mod rollout_samples;
 pub mod samples;
 pub mod shared_subscription_samples;
 pub mod usage_samples;

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
+use super::rollout::BulkTarget;
 use crate::period;
 
 /// Send commands to devices and track their delivery
@@ -12,7 +13,8 @@ pub enum MailboxAction {
     /// Send a command. It is queued until the device subscribes to its commands, even with a clean session
     #[command(after_help = "Examples:\n  \
         rookery command send pump-1 -m reboot --max-attempts 1 --expires 24h\n  \
-        rookery command send pump-1 -m selftest --reply --wait 30s")]
+        rookery command send pump-1 -m selftest --reply --wait 30s\n  \
+        rookery command send --registry-name plant-7 --where 'state.version == \"2.0\"' -m selftest")]
     Send(CommandToSend),
     /// Show a command with its status and reply
     #[command(visible_aliases = ["describe", "show"])]
@@ -34,8 +36,9 @@ pub enum MailboxAction {
 /// A new command.
 #[derive(Args, Clone, Debug)]
 pub struct CommandToSend {
-    /// Device name or ID
-    pub device: String,
+    /// Device name or ID; omit it with --where
+    #[arg(required_unless_present = "where", conflicts_with = "where")]
+    pub device: Option<String>,
     /// Payload, up to 64 KiB
     #[arg(short, long, value_name = "PAYLOAD", required_unless_present = "file", conflicts_with = "file")]
     pub message: Option<String>,
@@ -61,6 +64,8 @@ pub struct CommandToSend {
     pub reply: bool,
     #[command(flatten)]
     pub wait: WaitUntilDone,
+    #[command(flatten)]
+    pub bulk: BulkTarget,
 }
 
 /// Identifies an existing device command.

@@ -6,7 +6,7 @@
 //! [`credential`], and get subcommands from [`rule`], [`authority`], [`logs`] and [`presence`]. [`text`] has
 //! `--encoding`. Then one file per command group: [`twin`], [`device_command`], [`fleet`], [`import`], [`message`],
 //! [`mqtt`], [`cluster`], [`group`], [`queue`], [`output`], [`backup`], [`admin`] (operations and tokens), [`audit`].
-//! [`usage`] also has the quotas of folders.
+//! [`usage`] also has the quotas of folders, and [`rollout`] has `--where` for bulk changes.
 //! [`identity`] has issuers and authenticators, and [`trace`] has client traces.
 
 pub mod admin;
@@ -29,6 +29,7 @@ pub mod output;
 pub mod presence;
 pub mod queue;
 pub mod registry;
+pub mod rollout;
 pub mod rule;
 pub mod server;
 pub mod target;

@@ -46,7 +46,12 @@ impl CommandContext {
     pub async fn device_command(&mut self, command: &MailboxAction) -> Result<(), CliError> {
         match command {
             MailboxAction::Send(arguments) => {
-                let sent = self.send_command(arguments).await?;
+                let payload = payload_of(arguments)?;
+                if let Some(selection) = arguments.bulk.selection() {
+                    let spec = rollout_spec(arguments, &payload);
+                    return self.start_bulk_change("command", selection, spec, arguments.wait.wait_s).await;
+                }
+                let sent = self.send_command(arguments, &payload).await?;
                 self.report_command(sent, arguments.wait.wait_s).await
             }
             MailboxAction::Get { command, wait } => {
@@ -74,17 +79,13 @@ impl CommandContext {
         DEVICE.id_of(&mut self.client, &Reference::Either(name_or_id.to_owned())).await
     }
 
-    async fn send_command(&mut self, arguments: &CommandToSend) -> Result<DynamicMessage, CliError> {
-        let payload = match arguments.file.as_deref() {
-            Some(path) if path == Path::new("-") => read_payload(io::stdin())
-                .map_err(|error| CliError::Stream { stream: "standard input", error })?,
-            Some(path) => {
-                File::open(file::expand(path)).and_then(read_payload).map_err(CliError::reading(path))?
-            }
-            None => arguments.message.clone().unwrap_or_default().into_bytes(),
-        };
+    async fn send_command(
+        &mut self,
+        arguments: &CommandToSend,
+        payload: &[u8],
+    ) -> Result<DynamicMessage, CliError> {
         let request = json!({
-            "device_id": self.device_id(&arguments.device).await?,
+            "device_id": self.device_id(arguments.device.as_deref().unwrap_or_default()).await?,
             "payload": STANDARD.encode(payload),
             "subtopic": arguments.subtopic.as_deref().unwrap_or_default(),
             "expires_in_s": arguments.expires,
@@ -154,6 +155,31 @@ impl CommandContext {
         };
         print_object(self.format, &shown)
     }
+}
+
+fn payload_of(arguments: &CommandToSend) -> Result<Vec<u8>, CliError> {
+    Ok(match arguments.file.as_deref() {
+        Some(path) if path == Path::new("-") => {
+            read_payload(io::stdin()).map_err(|error| CliError::Stream { stream: "standard input", error })?
+        }
+        Some(path) => {
+            File::open(file::expand(path)).and_then(read_payload).map_err(CliError::reading(path))?
+        }
+        None => arguments.message.clone().unwrap_or_default().into_bytes(),
+    })
+}
+
+/// The rollout for `--where`. It keeps the defaults of a single command, and ends when that command would expire.
+fn rollout_spec(arguments: &CommandToSend, payload: &[u8]) -> serde_json::Value {
+    let command = json!({
+        "binary_payload": STANDARD.encode(payload),
+        "subtopic": arguments.subtopic.as_deref().unwrap_or_default(),
+        "key": arguments.key.as_deref().unwrap_or_default(),
+        "reply": arguments.reply,
+        "max_attempts": arguments.max_attempts.unwrap_or(0),
+    });
+    let expires = format!("{}s", arguments.expires);
+    json!({ "command": command, "timeout": expires, "expires": expires })
 }
 
 fn read_payload(source: impl Read) -> io::Result<Vec<u8>> {

@@ -32,17 +32,24 @@ const COLUMNS: &[Column] =
 
 impl CommandContext {
     pub async fn twin(&mut self, command: &TwinCommand) -> Result<(), CliError> {
-        let (twin, method, mut request) = match command {
-            TwinCommand::Get(twin) => (twin, "Get", json!({})),
+        let (device, part, method, mut request) = match command {
+            TwinCommand::Get(twin) => (twin.device.as_str(), &twin.part, "Get", json!({})),
             TwinCommand::Set(set) => {
+                let (device, json) = set.positionals().unwrap_or_else(|error| error.exit());
+                let config = config(set, json)?;
+                if let Some(selection) = set.bulk.selection() {
+                    let part = set.part.as_deref().unwrap_or_default();
+                    let spec = json!({ "config": config, "part": part, "immediate": true });
+                    return self.start_bulk_change("twin", selection, spec, None).await;
+                }
                 let request =
-                    json!({ "config": config(set)?, "replace": set.replace, "if_version": set.if_version });
-                (&set.twin, "Update", request)
+                    json!({ "config": config, "replace": set.replace, "if_version": set.if_version });
+                (device, &set.part, "Update", request)
             }
         };
-        let device = DEVICE.find(&mut self.client, &Reference::Either(twin.device.clone())).await?;
+        let device = DEVICE.find(&mut self.client, &Reference::Either(device.to_owned())).await?;
         request["device_id"] = json!(id_in(&device)?);
-        request["part"] = json!(twin.part.as_deref().unwrap_or_default());
+        request["part"] = json!(part.as_deref().unwrap_or_default());
         let answer = self.client.call(TWINS, method, request).await?;
         self.print_twin(&answer, &device).await
     }
@@ -65,9 +72,9 @@ impl CommandContext {
 }
 
 /// Reads the config as raw JSON text, because parsing would round its numbers.
-fn config(arguments: &SetTwin) -> Result<String, CliError> {
+fn config(arguments: &SetTwin, json: Option<&str>) -> Result<String, CliError> {
     let encoding = arguments.text.encoding;
-    let text = match (arguments.json.as_deref(), arguments.file.as_deref()) {
+    let text = match (json, arguments.file.as_deref()) {
         (Some(text), _) if text != "-" => text.to_owned(),
         (_, Some(path)) if path != Path::new("-") => {
             text_file::read(path, FILE_BYTES_MAX, encoding).map_err(CliError::reading(path))?.to_string()

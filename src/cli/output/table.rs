@@ -52,6 +52,7 @@ impl Column {
                 CONNECTED_AT,
                 STORED_AT,
                 SINCE,
+                SINCE_TIME,
                 OFFLINE_SINCE,
                 OLDEST_AT,
                 EXPIRES_AT,
@@ -76,6 +77,8 @@ pub const CONNECTED_AT: Column = Column::new("CONNECTED AT", "connected_at").pla
 pub const STORED_AT: Column = Column::new("STORED AT", "at").place(1);
 
 pub const SINCE: Column = Column::new("SINCE", "since").place(1);
+
+pub const SINCE_TIME: Column = Column::new("SINCE", "time").place(1);
 
 pub const OFFLINE_SINCE: Column = Column::new("OFFLINE SINCE", "offline_since").place(3);
 

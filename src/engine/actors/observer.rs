@@ -163,6 +163,7 @@ impl ApplyObserver for Observer {
             | Event::CredentialRemoved { .. }
             | Event::RegistryDisabled { .. }
             | Event::CommandDone { .. }
+            | Event::RolloutChanged
             | Event::SpoolTaken => {}
         }
     }

@@ -74,6 +74,7 @@ pub mod output;
 pub mod quota;
 pub mod rate;
 pub mod refused_publish;
+pub mod rollout;
 pub mod token;
 pub mod twin;
 

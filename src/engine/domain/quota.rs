@@ -28,6 +28,9 @@ pub struct CatalogLimits {
     pub commands_per_device_max: u64,
     /// Bytes of all commands; 256 MiB by default. At the limit, finished commands are evicted first.
     pub command_bytes_max: u64,
+    /// Device records of all rollouts; 3,000,000 by default. At the limit, finished rollouts are forgotten first, and
+    /// then rollouts pause.
+    pub rollout_records_max: u64,
     /// Certificates of one registry, device or broker; 5 by default (U-D8).
     pub certificates_per_entity_max: u64,
     /// Passwords of one registry, device or broker; 5 by default (U-D8).
@@ -66,6 +69,7 @@ impl Default for CatalogLimits {
             output_queue_bytes_max: 16 << 30,
             commands_per_device_max: 100,
             command_bytes_max: 256 << 20,
+            rollout_records_max: 3_000_000,
             certificates_per_entity_max: 5,
             passwords_per_entity_max: 5,
             permanent_topics_per_entity_max: 1_000,

@@ -76,6 +76,26 @@ impl TwinDocument {
         }
     }
 
+    /// Whether `state` has the values of this merge patch, and lacks the keys that the patch removes.
+    pub fn is_applied_in(&self, state: &Self) -> bool {
+        self.0.iter().all(|(key, wanted)| match (wanted, state.0.get(key)) {
+            (TwinValue::Scalar(text), reported) if &**text == "null" => {
+                reported.is_none_or(|it| it == wanted)
+            }
+            (TwinValue::Object(wanted), Some(TwinValue::Object(reported))) => wanted.is_applied_in(reported),
+            (TwinValue::Object(wanted), None) => !wanted.is_empty() && wanted.is_applied_in(&Self::default()),
+            (_, reported) => reported.is_some_and(|reported| wanted.means(reported)),
+        })
+    }
+
+    /// Whether two merge patches give a key different values.
+    pub fn contradicts(&self, other: &Self) -> bool {
+        self.0.iter().any(|(key, value)| match (value, other.0.get(key)) {
+            (TwinValue::Object(one), Some(TwinValue::Object(other))) => one.contradicts(other),
+            (_, other) => other.is_some_and(|other| !value.means(other)),
+        })
+    }
+
     /// The values of this config that are missing or different in `state`.
     #[must_use]
     pub fn difference(&self, state: &Self) -> Self {
@@ -225,6 +245,25 @@ mod tests {
             ),
         ] {
             assert_eq!(document(config).difference(&document(state)).to_string(), difference);
+        }
+    }
+
+    #[test]
+    fn a_patch_is_applied_if_its_values_are_there_and_its_removed_keys_are_not() {
+        let patch = document(r#"{"a":{"b":1,"c":null},"d":{"e":null}}"#);
+        for (state, is_applied) in [
+            (r#"{"a":{"b":1.0,"x":2}}"#, true),
+            (r#"{"a":{"b":1,"c":null},"d":{}}"#, true),
+            (r#"{"a":{"b":1,"c":0}}"#, false),
+            (r#"{"a":{"b":2}}"#, false),
+            ("{}", false),
+        ] {
+            assert_eq!(patch.is_applied_in(&document(state)), is_applied, "{state}");
+        }
+        for (other, contradicts) in
+            [(r#"{"a":{"b":1,"x":2}}"#, false), (r#"{"a":{"c":1}}"#, true), (r#"{"d":1}"#, true)]
+        {
+            assert_eq!(patch.contradicts(&document(other)), contradicts, "{other}");
         }
     }
 

@@ -235,9 +235,10 @@ pub fn restore(
     let held = RefCell::new(BTreeMap::new());
     let check = |body: &mut dyn Read, queues: Option<&mut dyn BufRead>| {
         let (catalog, format) = read_catalog(body, formats)?;
+        let has_rollouts = catalog.unfinished_rollouts().next().is_some();
         // Drop last wills, whose connections ended long ago. Keep sessions only if the backup has their queues.
         let rest = match queues {
-            _ if catalog.partition_count() == 0 && !catalog.has_wills() => return Ok(None),
+            _ if catalog.partition_count() == 0 && !catalog.has_wills() && !has_rollouts => return Ok(None),
             Some(queues) => check_queues(catalog.placements(), queues)
                 .map(|_| catalog.restored_with_sessions(deadline))?,
             None => catalog.without_sessions(),

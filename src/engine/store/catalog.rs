@@ -341,6 +341,13 @@ impl CatalogHandle {
             writable.commands_per_device_max = usual.commands_per_device_max;
             writable.command_bytes_max = usual.command_bytes_max;
         }
+        let (what, needed) = match writable == limits {
+            true => ("limits of rollouts", wire::FORMAT_5),
+            false => (what, needed),
+        };
+        if written < wire::FORMAT_5 {
+            writable.rollout_records_max = usual.rollout_records_max;
+        }
         if self.read(|catalog| *catalog.limits() != writable) {
             self.propose(Command::SetLimits(writable.clone())).await?;
         }

@@ -86,6 +86,9 @@ fn of_fifth_format(command: &Command) -> Option<&'static str> {
     {
         return Some("password hashes of the form $rookery-sha256$");
     }
+    if matches!(command, Command::ChangeRollout(_)) {
+        return Some("rollouts");
+    }
     let Command::ChangeIdentity(IdentityChange::PutIssuer(issuer)) = command else { return None };
     if issuer.endpoint.discovery_url.is_some() {
         return Some("issuers with discovery_url");

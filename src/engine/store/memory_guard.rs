@@ -97,6 +97,9 @@ fn growth(command: &Command, catalog: &Catalog) -> Option<(SpaceId, SharedResour
         Command::ChangeMailbox(MailboxChange { device, step: MailboxStep::Send(_), .. }) => {
             Some((catalog.space_of_device(device)?, SharedResource::CommandBytes))
         }
+        Command::ChangeRollout(change) => change
+            .grows_catalog()
+            .then(|| (SpaceId::Registry(change.registry.clone()), SharedResource::StoredBytes)),
         Command::OpenSession(open) => catalog
             .session_of_client(&open.principal, &open.client_id)
             .is_none()

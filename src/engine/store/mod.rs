@@ -7,6 +7,7 @@
 //! * The catalog: [`replica`] is the state machine, and [`catalog`] its handle. [`sessions`], [`fleet`], [`devices`]
 //!   and [`cluster`] add methods, and [`error`] has the errors. [`waits`] notifies callers of applied changes.
 //!   [`hashing`] provides the state hash.
+//!   [`rollouts`] adds the methods for rollouts, and the [`rollout_inbox`] wakes the task that runs them.
 //! * Checks before a proposal: [`formats`] rejects commands that older nodes cannot apply, and the [`memory_guard`]
 //!   rejects growth while memory is low.
 //! * Time: [`pauses`] keeps downtime and clock steps from expiring sessions and messages.
@@ -47,6 +48,8 @@ pub mod queues;
 mod recovery;
 pub mod rejoin;
 pub mod replica;
+pub mod rollout_inbox;
+mod rollouts;
 pub mod sessions;
 pub mod verification;
 mod waits;

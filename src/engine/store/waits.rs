@@ -9,6 +9,7 @@ use std::sync::atomic::AtomicBool;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
+use super::rollout_inbox::RolloutInbox;
 use crate::domain::catalog::{Catalog, Event, WillKey};
 use crate::domain::device_command::{CommandId, MailboxCommand};
 use crate::domain::stamp::Stamp;
@@ -31,6 +32,9 @@ pub(super) struct Waits {
     pub(super) placement: watch::Sender<()>,
     /// Signals that an output may have changed.
     pub(super) outputs: watch::Sender<()>,
+    /// Signals that a rollout may have changed.
+    pub(super) rollouts: watch::Sender<()>,
+    pub(super) rollout_inbox: RolloutInbox,
 }
 
 impl Waits {
@@ -43,14 +47,16 @@ impl Waits {
                 Event::WillEnded { will, .. } => {
                     self.wills.take((will.key, 0)..=(will.key, u64::MAX), &(), &mut over)
                 }
-                Event::CommandDone { command } => {
+                Event::CommandDone { command, .. } => {
                     self.commands.take((command.id, 0)..=(command.id, u64::MAX), command, &mut over)
                 }
                 Event::PlacementChanged => self.placement.send_replace(()),
                 Event::OutputChanged { .. } => self.outputs.send_replace(()),
+                Event::RolloutChanged => self.rollouts.send_replace(()),
                 _ => {}
             }
         }
+        self.rollout_inbox.applied(catalog, events);
         self.note_due(catalog);
         over
     }
@@ -62,6 +68,7 @@ impl Waits {
         self.wills.take(.., &(), &mut over);
         self.placement.send_replace(());
         self.outputs.send_replace(());
+        self.rollouts.send_replace(());
         self.note_due(catalog);
         over
     }

@@ -23,6 +23,8 @@ const DEPTH_MAX: u16 = 48;
 pub const STACK_BYTES: usize = 32 << 20;
 /// `part("NAME")` reads the variable with this prefix and that name.
 pub const PART_PREFIX: &str = "part ";
+/// `rollout("NAME")` reads the variable with this prefix and that name.
+pub const ROLLOUT_PREFIX: &str = "rollout ";
 
 const MESSAGE_VARIABLES: &[&str] = &[
     "id",
@@ -69,11 +71,12 @@ impl Expression {
             depth: 0,
             variables: BTreeSet::new(),
             parts: BTreeSet::new(),
+            rollouts: BTreeSet::new(),
             format: FIRST_FORMAT,
         };
         let root = compiler.term(&syntax)?;
-        let Compiler { variables, parts, format, .. } = compiler;
-        Ok(Self { source: source.into(), root, variables, parts, format })
+        let Compiler { variables, parts, rollouts, format, .. } = compiler;
+        Ok(Self { source: source.into(), root, variables, parts, rollouts, format })
     }
 }
 
@@ -115,6 +118,7 @@ struct Compiler {
     depth: u16,
     variables: BTreeSet<&'static str>,
     parts: BTreeSet<String>,
+    rollouts: BTreeSet<String>,
     format: u32,
 }
 
@@ -255,7 +259,9 @@ impl Compiler {
             (operators::LOGICAL_OR, [left, right], _) => Term::Or(self.pair(left, right)?),
             (operators::LOGICAL_NOT, [operand], _) => Term::Not(self.boxed(operand)?),
             (operators::NEGATE, [operand], _) => Term::Negate(self.boxed(operand)?),
-            ("part", ..) if self.vocabulary == Vocabulary::Device => self.part(node, call)?,
+            ("part" | "rollout", ..) if self.vocabulary == Vocabulary::Device => {
+                self.named_variable(node, call)?
+            }
             _ => Term::Call {
                 function: self.function(node, call)?,
                 receiver: call.target.as_deref().map(|receiver| self.boxed(receiver)).transpose()?,
@@ -311,12 +317,17 @@ impl Compiler {
         Ok(function)
     }
 
-    /// Makes a variable of `part("NAME")`, so that only the named parts have to be read.
-    fn part(&mut self, node: &IdedExpr, call: &CallExpr) -> Result<Term, ExpressionError> {
+    /// Makes a variable of `part("NAME")` or `rollout("NAME")`, so that only what is named has to be read.
+    fn named_variable(&mut self, node: &IdedExpr, call: &CallExpr) -> Result<Term, ExpressionError> {
         let name =
             if let (None, [name]) = (&call.target, &call.args[..]) { string_literal(name) } else { None };
-        let name = name.ok_or_else(|| self.error(node, "part needs one name in quotes"))?;
-        self.parts.insert(name.to_owned());
-        Ok(Term::Variable(format_smolstr!("{PART_PREFIX}{name}")))
+        let name = name
+            .ok_or_else(|| self.error(node, format_args!("{} needs one name in quotes", call.func_name)))?;
+        let (names, prefix) = match call.func_name.as_str() {
+            "part" => (&mut self.parts, PART_PREFIX),
+            _ => (&mut self.rollouts, ROLLOUT_PREFIX),
+        };
+        names.insert(name.to_owned());
+        Ok(Term::Variable(format_smolstr!("{prefix}{name}")))
     }
 }

@@ -22,7 +22,7 @@ mod times;
 mod tree;
 
 pub(crate) use self::check::ExpressionFlaw;
-pub use self::compile::{PART_PREFIX, STACK_BYTES, Vocabulary};
+pub use self::compile::{PART_PREFIX, ROLLOUT_PREFIX, STACK_BYTES, Vocabulary};
 pub use self::error::{ExpressionError, NoValue};
 pub use self::evaluate::{Variables, device_variable};
 pub(crate) use self::shape::ValueShape;

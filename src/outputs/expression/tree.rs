@@ -17,6 +17,8 @@ pub struct Expression {
     pub variables: BTreeSet<&'static str>,
     /// The parts of a twin that the expression reads.
     pub parts: BTreeSet<String>,
+    /// The rollouts whose device status the expression reads.
+    pub rollouts: BTreeSet<String>,
     /// The first data format whose nodes can all compile the expression.
     pub format: u32,
 }

@@ -139,6 +139,13 @@ groups:
         annotations:
           summary: "the output {{ $labels.name }} of {{ $labels.owner }} has dropped about {{ $value | printf \"%.0f\" }} messages at the limits of its queue"
           action: "The messages are lost. Fix the target, or raise the output's queue.bytes or queue.age."
+      - alert: RookeryRolloutHalted
+        expr: max without (instance, pod) (rookery_rollouts_halted) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} rollouts have paused because devices failed or a quota is reached"
+          action: "rookery status names them, and rookery rollout devices lists the failures. Then resume or cancel each rollout."
       - alert: RookeryPartitionsWithoutLeader
         expr: rookery_partitions_leaderless > 0
         for: 1m

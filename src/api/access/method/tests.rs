@@ -102,6 +102,8 @@ rookery.devices.v1.CredentialService
   vEA: ListCertificates
 rookery.devices.v1.ImportService
   EA: ParseCsv
+rookery.devices.v1.RolloutService
+  EA: Cancel Get List ListDevices Pause Resume Start
 rookery.devices.v1.TwinService
   EA: Get Update
 rookery.fleet.v1.FleetService

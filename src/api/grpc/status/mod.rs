@@ -7,7 +7,7 @@ mod backend;
 mod device;
 mod events;
 mod list;
-mod scan;
+pub(super) mod scan;
 mod warnings;
 
 use std::cmp::Reverse;

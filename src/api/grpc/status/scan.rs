@@ -1,29 +1,24 @@
 //! Device search with CEL expressions: a full scan of a catalog snapshot, on a dedicated thread. There is no index, so
 //! publishing a device state incurs no index maintenance.
 
-use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rookery_engine::clock;
-use rookery_engine::domain::catalog::{Catalog, Device, StoredMessage};
+use rookery_engine::domain::catalog::{Catalog, Device};
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::domain::token::{ApiAction, ApiToken};
-use rookery_outputs::budget::Budget;
 use rookery_outputs::datum::{Datum, NotWritten};
-use rookery_outputs::decode::PayloadDecoder;
-use rookery_outputs::expression::{
-    Expression, NoValue, PART_PREFIX, STACK_BYTES, Variables, Vocabulary, device_variable,
-};
+use rookery_outputs::expression::{Expression, NoValue, STACK_BYTES, Variables, Vocabulary};
 use rookery_proto::rookery::fleet::v1 as pb;
 use tokio::sync::{Semaphore, oneshot};
 use tonic::Status;
 
 use crate::api::access::decision::denied;
+use crate::api::device_variables;
 use crate::api::error::ApiError;
-use crate::api::twin::StoredTwin;
 use crate::api::validate::FieldViolation;
 
 /// Maximum number of concurrent scans per node. Further scans wait.
@@ -105,14 +100,15 @@ impl<'a> Scan<'a> {
         self.reads("online") || self.reads("offline_s")
     }
 
-    /// Reading twins requires the editor role for every searched registry. Silently skipping the other registries would
-    /// produce partial counts that look complete.
+    /// Reading twins or rollouts requires the editor role for every searched registry. Silently skipping the other
+    /// registries would produce partial counts that look complete.
     pub fn check(&self, token: &ApiToken, registry_id: &str) -> Result<(), ApiError> {
         if !TWIN_VARIABLES.into_iter().any(|it| self.reads(it))
-            && self.expressions().all(|it| it.parts.is_empty())
+            && self.expressions().all(|it| it.parts.is_empty() && it.rollouts.is_empty())
         {
             return Ok(());
         }
+        let what = if self.expressions().all(|it| it.rollouts.is_empty()) { "twins" } else { "rollouts" };
         let searched = self
             .catalog
             .all_registries()
@@ -121,7 +117,7 @@ impl<'a> Scan<'a> {
             searched.map(|it| &it.attributes.folder_id).filter(|it| token.allows_in(it, ApiAction::Read));
         match folders.find(|folder| !token.allows_in(folder, ApiAction::Change)) {
             Some(folder) => Err(ApiError::Denied(format!(
-                "searching by twins: {}",
+                "searching by {what}: {}",
                 denied(token, ApiAction::Change, Some(folder))
             ))),
             None => Ok(()),
@@ -139,7 +135,7 @@ impl<'a> Scan<'a> {
                 );
                 return Err(Status::deadline_exceeded(text));
             }
-            match self.evaluate(&device) {
+            match device_variables::evaluate(self.catalog, &device, self.now, |it| self.verdict(it)) {
                 Ok(ScanVerdict::Matches { label }) => {
                     if let Some(label) = label {
                         *counts.entry(label).or_default() += 1;
@@ -165,23 +161,6 @@ impl<'a> Scan<'a> {
         Ok(self.answer)
     }
 
-    fn evaluate(&self, device: &Device) -> Result<ScanVerdict, NoValue> {
-        let budget = Budget::default();
-        let unreadable = OnceCell::new();
-        let source = |name: &str| self.variable(device, name, &budget, &unreadable);
-        let mut variables = Variables::new(&source, &budget);
-        // A device that has never reported has none of the keys.
-        variables.has_accepts_missing = true;
-        let verdict = self.verdict(&mut variables);
-        let Some(error) = unreadable.get() else { return verdict };
-        // An unreadable document is null too, but its keys are unknown. A result that needs them is an error.
-        variables.has_accepts_missing = false;
-        match self.verdict(&mut variables) {
-            Err(NoValue::MissingKey(_)) => Err(NoValue::failed(error)),
-            verdict => verdict,
-        }
-    }
-
     fn verdict(&self, variables: &mut Variables<'_>) -> Result<ScanVerdict, NoValue> {
         match self.condition.as_ref().map(|condition| variables.evaluate(condition)).transpose()? {
             None | Some(Datum::Bool(true)) => {}
@@ -190,71 +169,6 @@ impl<'a> Scan<'a> {
         }
         let label = self.counted.as_ref().map(|counted| count_label(&variables.evaluate(counted)?));
         Ok(ScanVerdict::Matches { label: label.transpose()? })
-    }
-
-    /// Records the first document that cannot be read in `unreadable`.
-    fn variable(
-        &self,
-        device: &Device,
-        name: &str,
-        budget: &Budget,
-        unreadable: &OnceCell<String>,
-    ) -> Result<Datum, NoValue> {
-        let document = |side: &str, message: Option<&StoredMessage>| {
-            object(message, budget).unwrap_or_else(|error| {
-                unreadable.get_or_init(|| format!("the {side} cannot be read: {error}"));
-                Datum::Null
-            })
-        };
-        let twin = || {
-            StoredTwin::read(
-                self.catalog,
-                device,
-                name.strip_prefix(PART_PREFIX).unwrap_or_default(),
-                self.now,
-            )
-        };
-        Ok(match name {
-            "device" => device_variable(device.id.as_str(), Some(device), budget)?,
-            "online" => Datum::Bool(self.catalog.online_since(device).is_some()),
-            "offline_s" => Datum::unsigned(self.offline_s(device)),
-            "config" => document("config", twin().config.as_deref()),
-            "state" => document("state", twin().state.as_deref()),
-            "in_sync" => Datum::Bool(twin().is_in_sync()),
-            _ if !name.starts_with(PART_PREFIX) => {
-                return Err(NoValue::failed(format_args!("unknown variable {name}")));
-            }
-            _part => {
-                let twin = twin();
-                let config = document("config", twin.config.as_deref());
-                let state = document("state", twin.state.as_deref());
-                Datum::object(
-                    [("config", config), ("state", state), ("in_sync", Datum::Bool(twin.is_in_sync()))],
-                    budget,
-                )?
-            }
-        })
-    }
-
-    /// Seconds since the device went offline, or since its creation if it has never connected. A disconnect is recorded
-    /// after a few seconds; until then, this counts from the device's last activity.
-    fn offline_s(&self, device: &Device) -> u64 {
-        if self.catalog.online_since(device).is_some() {
-            return 0;
-        }
-        self.now
-            .seconds()
-            .saturating_sub(self.catalog.offline_since(device).unwrap_or(device.created_at).seconds())
-    }
-}
-
-/// The JSON object in a message, or null if there is no message. An exceeded budget also fails the whole evaluation.
-fn object(message: Option<&StoredMessage>, budget: &Budget) -> Result<Datum, String> {
-    let Some(message) = message else { return Ok(Datum::Null) };
-    match PayloadDecoder::Json.decode(&message.payload, budget) {
-        Ok(object @ Datum::Map(_)) => Ok(object),
-        Ok(_) => Err("it is not a JSON object".to_owned()),
-        Err(error) => Err(error.to_string()),
     }
 }
 

@@ -10,7 +10,7 @@ use crate::api::operators::{ClusterAnswers, ask_all};
 use crate::api::queue_reports::QueueReports;
 use crate::api::usage::ask_nodes;
 use crate::api::warnings::set::WarningSet;
-use crate::api::warnings::{clients, usage};
+use crate::api::warnings::{clients, rollouts, usage};
 use crate::diagnosis::language::Language;
 
 /// The default number of cases listed for each kind.
@@ -39,6 +39,7 @@ pub async fn list(
     run_blocking(move || {
         let mut warnings = WarningSet::new(&catalog, &query);
         clients::add_mailboxes(&mut warnings, &catalog);
+        rollouts::add_halted(&mut warnings, &catalog);
         for (owner, report) in &queues.found {
             clients::add_queue(&mut warnings, *owner, report);
         }

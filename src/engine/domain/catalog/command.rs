@@ -34,6 +34,7 @@ use crate::domain::queue::QueueId;
 use crate::domain::queue::once::PublishTag;
 use crate::domain::quota::CatalogLimits;
 use crate::domain::refused_publish::RefusedPublish;
+use crate::domain::rollout::change::RolloutChange;
 use crate::domain::rule::Rule;
 use crate::domain::running_time::PauseChange;
 use crate::domain::session::{DisplacementCandidate, SessionId, Will};
@@ -82,6 +83,8 @@ pub enum Command {
     ChangeIdentity(IdentityChange),
     /// Changes a command for a device.
     ChangeMailbox(MailboxChange),
+    /// Changes a rollout. From format 5 on.
+    ChangeRollout(RolloutChange),
     /// Changes the CAs of a registry, or provisions a device.
     ChangeOnboarding(RegistryId, ProvisioningChange),
     /// Compare-and-swap: stores a message only if the topic's current message has this log index. 0 means no message.

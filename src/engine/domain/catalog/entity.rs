@@ -49,6 +49,7 @@ pub enum Resource {
     Authority,
     /// The name of a deleted device, which is blocked from provisioning.
     BlockedName,
+    Rollout,
 }
 
 impl fmt::Display for Resource {
@@ -61,6 +62,7 @@ impl fmt::Display for Resource {
             Self::Password => "password",
             Self::Export => "data stream export",
             Self::Output => "output",
+            Self::Rollout => "rollout",
             Self::Issuer => "issuer",
             Self::Authenticator => "authenticator",
             Self::DeadLetter => "dead letter",

@@ -17,6 +17,7 @@ use crate::domain::id::{BrokerId, DeviceId, RegistryId};
 use crate::domain::lifecycle::LifecycleEvent;
 use crate::domain::output::Output;
 use crate::domain::principal::{Principal, SpaceId};
+use crate::domain::rollout::progress::Rollout;
 use crate::domain::session::{CloseCause, DisplacementCause, Session, SessionId};
 use crate::domain::stamp::Stamp;
 use crate::domain::subscription::SubscriptionOptions;
@@ -50,6 +51,8 @@ pub enum Outcome {
     Put(PutResult),
     /// The device command that was accepted or canceled.
     Command(Arc<MailboxCommand>),
+    /// The rollout after a change.
+    Rollout(Arc<Rollout>),
     /// A stored message was replaced.
     Stored {
         /// The log index of the new message.
@@ -156,7 +159,9 @@ pub enum Event {
     /// A device command was assigned to a connection, which may be on any node.
     CommandSent(Arc<Handover>),
     /// The status of a command is final.
-    CommandDone { command: Arc<MailboxCommand> },
+    CommandDone { device: DeviceId, command: Arc<MailboxCommand> },
+    /// A rollout was created or changed.
+    RolloutChanged,
     /// The spool has a new item.
     Spooled,
     /// Partitions have consumed more of the spool, or items were discarded.

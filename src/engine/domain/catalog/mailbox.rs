@@ -209,7 +209,7 @@ impl Catalog {
         self.put_command(device, &command);
         if command.is_done() {
             self.note_command(device, &command, events);
-            events.push(Event::CommandDone { command: Arc::clone(&command) });
+            events.push(Event::CommandDone { device: device.clone(), command: Arc::clone(&command) });
             let others = self.mailboxes.of(device).iter().filter(|it| it.is_done() && it.id != id);
             if self.mailboxes.finished_count(device) > self.done_per_device_max()
                 && let Some(oldest) = others.min_by_key(|it| it.done_at).map(|it| it.id)

@@ -23,6 +23,7 @@
 //!   data losses;
 //! * device commands: the [`mailbox`] ([`mailbox_table`]) stores them, [`handover`] assigns them to connections, and
 //!   [`mailbox_load`] applies backpressure;
+//! * [`rollouts`] in their [`rollout_table`], with the leader's [`rollout_steps`] and [`rollout_query`];
 //! * provisioning: CAs ([`authorities`]) and the devices that they register ([`provisioning`]); issuers and
 //!   authenticators ([`identities`]) and their clients ([`external`], [`external_table`], [`session_labels`]);
 //! * outgoing data: [`outputs`], and [`lifecycle`] events;
@@ -87,6 +88,10 @@ mod reference;
 mod registries;
 mod resubscription;
 mod retained;
+mod rollout_query;
+mod rollout_steps;
+mod rollout_table;
+mod rollouts;
 mod rules;
 mod session_labels;
 mod session_query;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::record::Record;
+use crate::domain::rollout::progress::RolloutState;
 use crate::domain::stamp::Stamp;
 
 /// Converts the records of a catalog, one at a time, into the records of [`super::Catalog::without_sessions`].
@@ -30,6 +31,10 @@ impl PortableRecords {
             }
             Record::Command { command, .. } => {
                 Arc::make_mut(command).leave_carrier(None);
+                true
+            }
+            Record::Rollout(rollout) if rollout.state == RolloutState::Running => {
+                Arc::make_mut(rollout).state = RolloutState::PausedByRestore;
                 true
             }
             Record::Epoch { .. }

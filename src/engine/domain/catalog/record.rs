@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use smol_str::SmolStr;
+
 use super::command::CommandPart;
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, Resource, StoredMessage};
 use super::operation::{IdempotencyRecord, Operation};
@@ -23,6 +25,8 @@ use crate::domain::placement::{DataLoss, Placement, StorageSettings};
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::once::Seen;
 use crate::domain::quota::CatalogLimits;
+use crate::domain::rollout::progress::{Rollout, RolloutRecords};
+use crate::domain::rollout::record::RolloutRecord;
 use crate::domain::running_time::{Pause, PauseChange};
 use crate::domain::session::{Persistence, Session};
 use crate::domain::stamp::Stamp;
@@ -31,6 +35,8 @@ use crate::domain::token::ApiToken;
 
 /// The payload size that takes about as long to encode and hash as one small record.
 const BYTES_PER_RECORD: u64 = 2048;
+/// The most device records in one [`Record::RolloutRecords`].
+const ROLLOUT_RECORDS_PER_ITEM: usize = 1000;
 
 /// One item of the state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -131,6 +137,14 @@ pub enum Record {
         device: DeviceId,
         command: Arc<MailboxCommand>,
     },
+    /// A rollout without its records. Each registry's rollouts are in the order of their creation.
+    Rollout(Arc<Rollout>),
+    /// Some of a rollout's device records.
+    RolloutRecords {
+        registry: RegistryId,
+        name: SmolStr,
+        records: Vec<(DeviceId, RolloutRecord)>,
+    },
     /// A part of a registry's provisioning state.
     Onboarding {
         registry: RegistryId,
@@ -206,6 +220,12 @@ impl Catalog {
             .chain(self.parts.values().cloned().map(Record::Part))
             .chain(self.records_of_queues())
             .chain(self.records_of_fleets())
+            .chain(
+                self.rollouts
+                    .registries()
+                    .flat_map(|it| self.rollouts.of(it))
+                    .flat_map(|it| records_of_rollout(it)),
+            )
     }
 
     /// Estimates the effort of encoding and hashing [`Self::records`], in records, without visiting them. Payloads
@@ -220,6 +240,7 @@ impl Catalog {
             self.wills.table.len() + self.spool.entries.len(),
         ];
         let records = tables.iter().sum::<usize>() as u64 + messages + pending.count + finished.count;
+        let records = records + self.rollouts.records.total();
         records + (message_bytes + pending.bytes + finished.bytes + self.spool.bytes) / BYTES_PER_RECORD
     }
 
@@ -362,6 +383,10 @@ impl Catalog {
             Record::IssuerDiscovery(discovery) => self.insert_discovery(discovery)?,
             Record::Authenticator(authenticator) => self.insert_authenticator(authenticator)?,
             Record::Command { device, command } => self.insert_command(&device, &command)?,
+            Record::Rollout(rollout) => self.insert_rollout(&rollout)?,
+            Record::RolloutRecords { registry, name, records } => {
+                self.insert_rollout_records(&registry, &name, &records)?
+            }
             Record::Onboarding { registry, item } => self.insert_provisioning(&registry, item)?,
             Record::LastWill(index) => self.wills.last_index = index,
             Record::Will(will) => self.wills.insert(will),
@@ -411,6 +436,17 @@ impl Catalog {
         self.insert_export(export);
         Ok(())
     }
+}
+
+fn records_of_rollout(rollout: &Rollout) -> impl Iterator<Item = Record> {
+    let head = Rollout { records: RolloutRecords::default(), ..rollout.clone() };
+    let mut rest = rollout.records.after("").map(|(device, record)| (device.clone(), *record)).fuse();
+    let items = std::iter::from_fn(move || {
+        let records: Vec<_> = rest.by_ref().take(ROLLOUT_RECORDS_PER_ITEM).collect();
+        let (registry, name) = (rollout.registry.clone(), rollout.name.clone());
+        (!records.is_empty()).then_some(Record::RolloutRecords { registry, name, records })
+    });
+    std::iter::once(Record::Rollout(Arc::new(head))).chain(items)
 }
 
 fn check_new(is_new: bool, resource: Resource, id: &str) -> Result<(), Rejection> {

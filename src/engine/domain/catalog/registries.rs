@@ -92,6 +92,7 @@ impl Catalog {
         }
         self.remove_messages_of(&SpaceId::Registry(id.clone()));
         self.rules.remove(&id);
+        self.change_rollouts_of(&id, Vec::clear);
         self.provisioning.remove(&id);
         self.take_out_registry(&registry);
         let principal = Principal::Registry(id.clone());

@@ -137,6 +137,17 @@ pub enum Rejection {
     /// Only a pending command that the device has not acknowledged can be canceled.
     #[error("command {id} cannot be canceled: its status is {}", status.as_str())]
     NotWaiting { id: CommandId, status: CommandStatus },
+    /// The name belongs to a rollout with another specification.
+    #[error("rollout {name:?} already exists with different content: choose another name")]
+    RolloutExists { name: SmolStr },
+    /// A finished rollout cannot be paused, resumed or canceled.
+    #[error("rollout {name:?} has already finished: its state is {state}")]
+    RolloutFinished { name: SmolStr, state: &'static str },
+    /// A rollout that paused for failures resumes only if the caller accepts them.
+    #[error(
+        "rollout {name:?} has exceeded failures_max ({failed} failed): to continue, resume with --accept-failures"
+    )]
+    FailuresNotAccepted { name: SmolStr, failed: u64 },
     /// The registry has a CA of this name.
     #[error("the registry already has a CA named {name:?}")]
     AuthorityNameTaken { name: SmolStr },
@@ -233,6 +244,8 @@ pub enum Limit {
     CommandsPerDevice,
     /// Bytes of all pending commands.
     CommandBytes,
+    /// Running and paused rollouts of one registry.
+    UnfinishedRollouts,
     /// CAs of one registry.
     Authorities,
 }
@@ -306,6 +319,7 @@ impl std::fmt::Display for Limit {
             Self::Authenticators => "number of authenticators",
             Self::CommandsPerDevice => "number of pending commands of the device",
             Self::CommandBytes => "bytes of all pending commands",
+            Self::UnfinishedRollouts => "number of unfinished rollouts of the registry",
             Self::Authorities => "number of CAs of the registry",
         })
     }

@@ -20,6 +20,7 @@ use super::output_table::OutputTable;
 use super::persistent_table::PersistentSessions;
 use super::provisioning_table::ProvisioningTable;
 use super::rejection::Rejection;
+use super::rollout_table::RolloutTable;
 use super::session_table::Sessions;
 use super::shared_subscription_table::SharedSubscriptionTable;
 use super::spool_table::Spool;
@@ -66,6 +67,7 @@ pub struct Catalog {
     pub(super) outputs: OutputTable,
     pub(super) identities: IdentityTable,
     pub(super) mailboxes: Mailboxes,
+    pub(super) rollouts: RolloutTable,
     pub(super) provisioning: ProvisioningTable,
     pub(super) wills: WillTable,
     pub(super) spool: Spool,
@@ -187,7 +189,7 @@ impl Catalog {
 
     /// A copy for use in another cluster, without sessions, last wills, queue placement and other cluster-specific
     /// state. If there are outputs, the number of partitions is kept, so that they miss no messages.
-    /// [`super::PortableRecords`] must select the same records.
+    /// Running rollouts are paused. [`super::PortableRecords`] must select the same records.
     #[must_use]
     pub fn without_sessions(&self) -> Self {
         let partitions = if self.has_outputs() { self.partition_count() } else { 0 };
@@ -205,7 +207,7 @@ impl Catalog {
             parts: OrdMap::new(),
             running_time: RunningTime::default(),
             certificates_are_clean: false,
-            ..self.without_carriers()
+            ..self.without_carriers().with_rollouts_paused()
         }
     }
 
@@ -237,7 +239,7 @@ impl Catalog {
                 restored.persistent.change(session.id, |it| (it.left_at, it.postponed_from) = (None, None));
             }
         }
-        restored
+        restored.with_rollouts_paused()
     }
 
     /// The identity with this ID as its username (U-D2, U-A7).

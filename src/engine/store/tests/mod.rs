@@ -9,6 +9,7 @@ mod identities;
 mod memory;
 mod persistent;
 mod restart;
+mod rollouts;
 mod sample;
 mod sessions;
 mod snapshots;

@@ -6,8 +6,8 @@
 //!
 //! Reading order: [`resource`] and [`rules`] encode values. [`command`] is the envelope for the commands in [`change`],
 //! [`put`], [`session`], [`persistent`], [`partitions`], [`outputs`], [`identity`], [`external`], [`mailbox`],
-//! [`provisioning`] and [`quotas`]. [`operation`] encodes the API's record of a change, and [`snapshot`] the whole
-//! catalog. [`queue`], [`queue_request`] and [`exchanges`] encode the data of partitions.
+//! [`provisioning`], [`rollouts`] and [`quotas`]. [`operation`] encodes the API's record of a change, and [`snapshot`]
+//! the whole catalog. [`queue`], [`queue_request`] and [`exchanges`] encode the data of partitions.
 
 mod change;
 mod command;
@@ -25,6 +25,7 @@ pub mod queue;
 pub(super) mod queue_request;
 mod quotas;
 mod resource;
+mod rollouts;
 mod rules;
 mod session;
 mod snapshot;

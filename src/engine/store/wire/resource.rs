@@ -528,6 +528,7 @@ pub(super) fn limits_to_wire(limits: &CatalogLimits) -> pb::Limits {
         output_queue_bytes_max: unless(limits.output_queue_bytes_max, usual.output_queue_bytes_max),
         commands_per_device_max: unless(limits.commands_per_device_max, usual.commands_per_device_max),
         command_bytes_max: unless(limits.command_bytes_max, usual.command_bytes_max),
+        rollout_records_max: unless(limits.rollout_records_max, usual.rollout_records_max),
     }
 }
 
@@ -544,6 +545,7 @@ pub(super) fn limits_from_wire(limits: pb::Limits) -> CatalogLimits {
         output_queue_bytes_max: limits.output_queue_bytes_max.unwrap_or(usual.output_queue_bytes_max),
         commands_per_device_max: limits.commands_per_device_max.unwrap_or(usual.commands_per_device_max),
         command_bytes_max: limits.command_bytes_max.unwrap_or(usual.command_bytes_max),
+        rollout_records_max: limits.rollout_records_max.unwrap_or(usual.rollout_records_max),
         registries_max: limits.registries_max,
         devices_max: limits.devices_max,
         brokers_max: limits.brokers_max,

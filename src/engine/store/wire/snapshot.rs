@@ -34,6 +34,9 @@ use super::resource::{
     registry_from_wire, registry_to_wire, space_from_wire, space_to_wire, time, token_from_wire,
     token_to_wire,
 };
+use super::rollouts::{
+    rollout_from_wire, rollout_records_from_wire, rollout_records_to_wire, rollout_to_wire,
+};
 use super::rules::{rules_from_wire, rules_to_wire};
 use super::session::{session_from_wire, session_to_wire};
 use super::{SESSIONS_FORMAT, WireError, is_known, required};
@@ -311,6 +314,10 @@ fn record_to_wire(record: &Record) -> Item {
             device_id: device.to_string(),
             ..device_command_to_wire(command)
         }),
+        Record::Rollout(rollout) => Item::Rollout(rollout_to_wire(rollout)),
+        Record::RolloutRecords { registry, name, records } => {
+            Item::RolloutRecords(rollout_records_to_wire(registry, name, records))
+        }
         Record::Onboarding { registry, item } => Item::Onboarding(provisioning_item_to_wire(registry, item)),
         Record::LastWill(index) => Item::LastWill(*index),
         Record::Will(will) => Item::Will(pending_will_to_wire(will)),
@@ -378,6 +385,8 @@ fn record_from_wire(item: Item) -> Result<Record, WireError> {
         Item::DeviceCommand(it) => {
             Record::Command { device: DeviceId::new(&it.device_id), command: device_command_from_wire(it)? }
         }
+        Item::Rollout(rollout) => Record::Rollout(Arc::new(rollout_from_wire(rollout)?)),
+        Item::RolloutRecords(records) => rollout_records_from_wire(records)?,
         Item::Onboarding(item) => provisioning_item_from_wire(item)?,
         Item::LastWill(index) => Record::LastWill(index),
         Item::Will(will) => Record::Will(Arc::new(pending_will_from_wire(will)?)),

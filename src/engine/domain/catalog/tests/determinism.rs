@@ -192,7 +192,7 @@ fn step() -> impl Strategy<Value = Step> {
                 Step::Resume(id, entity, client_id, is_clean, expiry_s, delay_s)
             }),
         4 => (session_id(), 1_u64..3, any::<bool>()).prop_map(|(id, epoch, will)| Step::Close(id, epoch, will)),
-        12 => (0_u8..16).prop_map(Step::Duty),
+        15 => (0_u8..20).prop_map(Step::Duty),
         3 => (session_id(), 1_u64..3, filters(), filters())
             .prop_map(|(id, epoch, added, removed)| Step::Subscribe(id, epoch, added, removed)),
     ]
@@ -287,6 +287,7 @@ fn persistent_command(catalog: &Catalog, step: &Step) -> Option<Command> {
         Step::Duty(6..=8) => send(now.seconds() % 5, seconds),
         Step::Duty(9) => report(now.seconds() % 5, seconds, MailboxStep::Acknowledged),
         Step::Duty(10) => report(now.seconds() % 5, seconds, MailboxStep::Cancel),
+        Step::Duty(16..) => super::rollouts::any_change(seconds),
         Step::Duty(11) => add_authority(REGISTRIES[seconds as usize % 2]),
         Step::Duty(12 | 13) => admit(
             REGISTRIES[seconds as usize % 2],

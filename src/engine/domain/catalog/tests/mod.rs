@@ -15,6 +15,7 @@ mod persistent;
 mod provisioning;
 mod put;
 mod retained;
+mod rollouts;
 mod rules;
 mod sessions;
 mod shared_subscriptions;

@@ -1,0 +1,190 @@
+//! `rookery.devices.v1.RolloutService`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rookery_engine::clock;
+use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::id::RegistryId;
+use rookery_engine::domain::rollout::change::{RolloutAction, RolloutChange};
+use rookery_engine::domain::rollout::progress::{Rollout, RolloutState};
+use rookery_engine::domain::rollout::record::RolloutStatus;
+use rookery_engine::domain::rollout::spec::check_name;
+use rookery_proto::rookery::devices::v1::{self as pb, rollout_service_server::RolloutService};
+use tokio::sync::Semaphore;
+use tonic::{Request, Response, Status};
+
+use super::call::{Backend, Call, accept, limit, run_blocking};
+use super::status::scan::{SCANS_MAX, on_own_thread};
+use crate::api::convert::rollout as convert;
+use crate::api::error::ApiError;
+use crate::api::rollouts::plan::{PlanCache, RolloutPlan};
+use crate::api::rollouts::survey::Survey;
+use crate::api::validate::FieldViolation;
+
+/// Maximum long-poll time. Shorter than the idle timeout of load balancers.
+const WAIT_MAX_S: u32 = 25;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const PAGE_SIZE_MAX: usize = 1000;
+
+pub struct RolloutApi {
+    backend: Backend,
+    /// Limits the threads that count the devices of new rollouts.
+    scans: Arc<Semaphore>,
+}
+
+/// The result of validating a request to start a rollout.
+enum Prepared {
+    New(Box<Rollout>),
+    Existing(Arc<Rollout>),
+}
+
+/// Validates a new rollout and counts its devices. The thread needs the stack for expressions.
+fn prepare(view: Catalog, name: &str, request: pb::StartRolloutRequest) -> Result<Prepared, ApiError> {
+    check_name(name).map_err(|error| FieldViolation::new(error.key, error.rule))?;
+    let registry = view.require_registry(&request.registry_id)?.id.clone();
+    let spec = convert::spec_from_pb(request.spec.unwrap_or_default())?;
+    let plan = RolloutPlan::compile(&spec)?;
+    let mut rollout = Rollout::new(rand::random(), registry, name.into(), spec, clock::now());
+    if let Some(existing) = view.check_new_rollout(&rollout)? {
+        return Ok(Prepared::Existing(Arc::clone(existing)));
+    }
+    for (field, other) in plan.references() {
+        // A misspelled name would select no device, or every device.
+        if view.rollout(&rollout.registry, other).is_none() {
+            return Err(FieldViolation::new(field, format!("the registry has no rollout {other:?}")).into());
+        }
+        rollout.references.push(other.into());
+    }
+    let mut survey = Survey::new(view, Arc::new(rollout.clone()), rollout.created_at);
+    survey.advance(&mut PlanCache::default(), usize::MAX, |_, _| {});
+    Ok(Prepared::New(Box::new(Rollout {
+        initial_matches: survey.pending.devices,
+        pending: survey.pending,
+        ..rollout
+    })))
+}
+
+fn list_devices(
+    catalog: &Catalog,
+    request: &pb::ListRolloutDevicesRequest,
+) -> Result<pb::ListRolloutDevicesResponse, ApiError> {
+    let status = request.status.as_str();
+    if !status.is_empty() && RolloutStatus::ALL.iter().all(|known| known.as_str() != status) {
+        let rule = format!("must be started, watching, succeeded, failed or skipped (got {status:?})");
+        return Err(FieldViolation::new("status", rule).into());
+    }
+    let rollout = catalog.require_rollout(&RegistryId::new(&request.registry_id), &request.name)?;
+    let records = rollout.records.after(&request.page_token);
+    let mut records = records.filter(|(_, record)| status.is_empty() || record.status.as_str() == status);
+    let page = records.by_ref().take(limit(request.page_size).min(PAGE_SIZE_MAX));
+    let devices: Vec<_> = page.map(|(id, record)| convert::device(catalog, rollout, id, record)).collect();
+    let last = records.next().and(devices.last());
+    let next_page_token = last.map(|device| device.device_id.clone()).unwrap_or_default();
+    Ok(pb::ListRolloutDevicesResponse { devices, next_page_token })
+}
+
+impl RolloutApi {
+    pub fn new(backend: Backend) -> Self {
+        Self { backend, scans: Arc::new(Semaphore::new(SCANS_MAX)) }
+    }
+
+    async fn change(
+        &self,
+        call: &Call,
+        registry: &str,
+        name: &str,
+        action: RolloutAction,
+    ) -> Result<Response<pb::Rollout>, Status> {
+        let change = RolloutChange {
+            registry: RegistryId::new(registry),
+            name: name.into(),
+            at: clock::now(),
+            action,
+        };
+        let changed = self.backend.catalog_for(call).change_rollout(change).await.map_err(ApiError::from)?;
+        Ok(Response::new(convert::rollout(&changed)))
+    }
+}
+
+impl RolloutService for RolloutApi {
+    async fn start(
+        &self,
+        request: Request<pb::StartRolloutRequest>,
+    ) -> Result<Response<pb::Rollout>, Status> {
+        let (call, request) = accept(request)?;
+        let (registry, is_dry_run) = (request.registry_id.clone(), request.dry_run);
+        // A retry with the same idempotency key gets the same name, and so finds the existing rollout.
+        let name = match request.name.as_str() {
+            "" => format!("rollout-{:012x}", call.repeatable_number(&registry) >> 16),
+            name => name.to_owned(),
+        };
+        let (view, given_name) = (self.backend.catalog.view(), name.clone());
+        match on_own_thread(&self.scans, move || Ok(prepare(view, &given_name, request)?)).await? {
+            Prepared::Existing(rollout) => Ok(Response::new(convert::rollout(&rollout))),
+            Prepared::New(rollout) if is_dry_run => Ok(Response::new(convert::rollout(&rollout))),
+            Prepared::New(rollout) => {
+                self.change(&call, &registry, &name, RolloutAction::Create(rollout)).await
+            }
+        }
+    }
+
+    async fn list(
+        &self,
+        request: Request<pb::ListRolloutsRequest>,
+    ) -> Result<Response<pb::ListRolloutsResponse>, Status> {
+        let (_, request) = accept(request)?;
+        let view = self.backend.catalog.view();
+        let registry = view.require_registry(&request.registry_id).map_err(ApiError::from)?;
+        let rollouts = view.rollouts_of(&registry.id).iter().rev().map(|it| convert::rollout(it)).collect();
+        Ok(Response::new(pb::ListRolloutsResponse { rollouts }))
+    }
+
+    async fn get(&self, request: Request<pb::GetRolloutRequest>) -> Result<Response<pb::Rollout>, Status> {
+        let (_, request) = accept(request)?;
+        let (registry, begun) = (RegistryId::new(&request.registry_id), clock::monotonic());
+        let wait = Duration::from_secs(request.wait_s.min(WAIT_MAX_S).into());
+        loop {
+            let found = self.backend.catalog.read(|it| it.require_rollout(&registry, &request.name).cloned());
+            let rollout = found.map_err(ApiError::from)?;
+            if rollout.state != RolloutState::Running || begun.elapsed() >= wait {
+                return Ok(Response::new(convert::rollout(&rollout)));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn list_devices(
+        &self,
+        request: Request<pb::ListRolloutDevicesRequest>,
+    ) -> Result<Response<pb::ListRolloutDevicesResponse>, Status> {
+        let (_, request) = accept(request)?;
+        let view = self.backend.catalog.view();
+        Ok(Response::new(run_blocking(move || list_devices(&view, &request)).await??))
+    }
+
+    async fn pause(
+        &self,
+        request: Request<pb::PauseRolloutRequest>,
+    ) -> Result<Response<pb::Rollout>, Status> {
+        let (call, request) = accept(request)?;
+        self.change(&call, &request.registry_id, &request.name, RolloutAction::Pause).await
+    }
+
+    async fn resume(
+        &self,
+        request: Request<pb::ResumeRolloutRequest>,
+    ) -> Result<Response<pb::Rollout>, Status> {
+        let (call, request) = accept(request)?;
+        let action = RolloutAction::Resume { accept_failures: request.accept_failures };
+        self.change(&call, &request.registry_id, &request.name, action).await
+    }
+
+    async fn cancel(
+        &self,
+        request: Request<pb::CancelRolloutRequest>,
+    ) -> Result<Response<pb::Rollout>, Status> {
+        let (call, request) = accept(request)?;
+        self.change(&call, &request.registry_id, &request.name, RolloutAction::Cancel).await
+    }
+}

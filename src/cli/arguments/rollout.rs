@@ -1,0 +1,100 @@
+//! `rookery rollout`, and `--where` for commands that can change many devices.
+
+use std::path::PathBuf;
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand};
+
+use super::target::{ParentRegistry, Reference};
+use super::text::TextArguments;
+use crate::period;
+
+/// Change many devices in waves, and pause if they fail
+#[derive(Subcommand, Clone, Debug)]
+pub enum RolloutSubcommand {
+    /// Start the rollout that a file describes. Repeating this with the same file returns the existing rollout
+    #[command(after_help = "Example file:\n  \
+        name: firmware-2-1\n  \
+        registry: plant-7\n  \
+        where: device.labels.role == \"pump\"\n  \
+        part: firmware\n  \
+        config: {version: \"2.1\", url: \"https://files.example.com/2.1.bin\"}\n  \
+        waves: [5, pause, 10%, 100%]")]
+    Start {
+        /// Rollout file in YAML or JSON; `-` reads standard input
+        #[arg(short, long, value_name = "PATH")]
+        file: PathBuf,
+        #[command(flatten)]
+        text: TextArguments,
+        /// Validate the file and count the pending devices, but start nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// List a registry's rollouts, newest first
+    List(ParentRegistry),
+    /// Show a rollout's state and how many devices have each status
+    #[command(visible_aliases = ["describe", "show"])]
+    Get {
+        #[command(flatten)]
+        rollout: NamedRollout,
+        /// Wait up to this long, such as 1h, for the rollout to stop running. Exits with 0 only if it is done without
+        /// failures
+        #[arg(long = "wait", value_name = "TIME", value_parser = period::any)]
+        wait_s: Option<u32>,
+    },
+    /// List the devices of a rollout with their status, except pending devices
+    Devices {
+        #[command(flatten)]
+        rollout: NamedRollout,
+        /// List only devices with this status
+        #[arg(long, value_parser = ["started", "watching", "succeeded", "failed", "skipped"])]
+        status: Option<String>,
+        /// Maximum number of devices to list [default: all]
+        #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+        limit: Option<u32>,
+    },
+    /// Stop starting devices. Devices that have already started are still evaluated
+    Pause(NamedRollout),
+    /// Continue a paused rollout, or approve its next wave
+    Resume {
+        #[command(flatten)]
+        rollout: NamedRollout,
+        /// Continue even though too many devices have failed, and count failures from zero again
+        #[arg(long)]
+        accept_failures: bool,
+    },
+    /// End a rollout and cancel its pending commands. Stored configs remain
+    Cancel(NamedRollout),
+}
+
+/// Identifies an existing rollout.
+#[derive(Args, Clone, Debug)]
+pub struct NamedRollout {
+    /// Rollout name
+    pub name: String,
+    #[command(flatten)]
+    pub registry: ParentRegistry,
+}
+
+/// Selects devices by a search, instead of naming one.
+#[derive(Args, Clone, Debug)]
+pub struct BulkTarget {
+    /// Instead of one device, start a rollout to all devices of a registry that match this search expression
+    #[arg(id = "where", long, value_name = "EXPRESSION", requires = "bulk_registry",
+          value_parser = NonEmptyStringValueParser::new())]
+    selector: Option<String>,
+    /// Registry ID, for --where
+    #[arg(long, group = "bulk_registry", requires = "where")]
+    registry_id: Option<String>,
+    /// Registry name, for --where
+    #[arg(long, visible_alias = "registry", group = "bulk_registry", requires = "where")]
+    registry_name: Option<String>,
+}
+
+impl BulkTarget {
+    /// The registry and the expression, if `--where` is given.
+    pub fn selection(&self) -> Option<(Reference, &str)> {
+        let by_id = self.registry_id.clone().map(Reference::Id);
+        by_id.or_else(|| self.registry_name.clone().map(Reference::Name)).zip(self.selector.as_deref())
+    }
+}

@@ -1,0 +1,90 @@
+//! Reads rollouts, and the facts about devices that the leader needs to run them.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use smol_str::SmolStr;
+
+use super::entity::{Device, Resource};
+use super::rejection::Rejection;
+use super::state::{Catalog, not_found};
+use crate::domain::address::CanonicalTopic;
+use crate::domain::id::RegistryId;
+use crate::domain::names::Names as _;
+use crate::domain::principal::Principal;
+use crate::domain::resolve::{self, TopicOptions};
+use crate::domain::rollout::progress::Rollout;
+use crate::domain::session::Session;
+use crate::domain::subscription::split_shared;
+
+impl Catalog {
+    /// The rollouts of a registry, oldest first.
+    pub fn rollouts_of(&self, registry: &RegistryId) -> &[Arc<Rollout>] {
+        self.rollouts.of(registry)
+    }
+
+    /// Looks up a rollout by its name.
+    pub fn rollout(&self, registry: &RegistryId, name: &str) -> Option<&Arc<Rollout>> {
+        self.rollouts.of(registry).iter().rfind(|rollout| rollout.name == name)
+    }
+
+    /// As [`Self::rollout`].
+    ///
+    /// # Errors
+    /// [`Rejection::NotFound`] for the registry or the rollout.
+    pub fn require_rollout(&self, registry: &RegistryId, name: &str) -> Result<&Arc<Rollout>, Rejection> {
+        self.require_registry(registry.as_str())?;
+        self.rollout(registry, name).ok_or_else(|| not_found(Resource::Rollout, name))
+    }
+
+    /// The running and paused rollouts of all registries.
+    pub fn unfinished_rollouts(&self) -> impl Iterator<Item = &Arc<Rollout>> {
+        let all = self.rollouts.busy_registries.iter().flat_map(|registry| self.rollouts.of(registry));
+        all.filter(|rollout| !rollout.state.is_finished())
+    }
+
+    /// Whether a registry has a running or paused rollout.
+    pub fn has_unfinished_rollout(&self, registry: &RegistryId) -> bool {
+        self.rollouts.busy_registries.contains(registry)
+    }
+
+    /// The number of records in all rollouts, which `quotas.rollout_records_max` limits.
+    pub fn rollout_record_count(&self) -> u64 {
+        self.rollouts.records.total()
+    }
+
+    /// The devices of a registry that were created after `last`, oldest first.
+    pub fn devices_after<'a>(
+        &'a self,
+        registry: &RegistryId,
+        last: Option<&Device>,
+    ) -> impl Iterator<Item = &'a Arc<Device>> + use<'a> {
+        let last = last.map(|device| (device.created_at, SmolStr::new(device.id.as_str())));
+        let start = last.as_ref().map_or(Bound::Unbounded, |(at, id)| Bound::Excluded((*at, id)));
+        self.index
+            .devices_by_registry
+            .starting(registry.as_str(), start)
+            .filter_map(|(_, id)| self.device(id))
+    }
+
+    /// The open connections of a device, without live views.
+    pub fn connections_of<'a>(&'a self, device: &Device) -> impl Iterator<Item = &'a Arc<Session>> + use<'a> {
+        let principal = Principal::Device { device: device.id.clone(), registry: device.registry_id.clone() };
+        let sessions = self.sessions.of_entity(&principal).into_iter().filter_map(|id| self.sessions.get(id));
+        sessions.filter(|session| !session.is_view())
+    }
+
+    /// Whether a device's connection has a subscription that matches one of the device's canonical topics.
+    pub fn subscribes_to(&self, connection: &Session, topic: &str, options: TopicOptions) -> bool {
+        let Principal::Device { device, registry } = &connection.principal else { return false };
+        let Some(subscriber) = self.subscriber_of(connection.id) else { return false };
+        let Ok(topic) = CanonicalTopic::parse(topic, registry) else { return false };
+        let aliases = self.aliases_of(device);
+        subscriber.subscriptions.iter().any(|(filter, _)| {
+            let filter = split_shared(filter).map_or(filter, |(_, filter)| filter);
+            resolve::granted(&connection.principal, filter, options).is_some_and(|interest| {
+                interest.delivered_names(&topic, &aliases).into_iter().next().is_some()
+            })
+        })
+    }
+}

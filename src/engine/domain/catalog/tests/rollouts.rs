@@ -1,0 +1,230 @@
+//! Tests of the rules that keep a rollout safe, whatever steps a leader proposes.
+
+use super::{Fixture, device};
+use crate::domain::catalog::{Catalog, Change, Command, Limit, Outcome, Rejection};
+use crate::domain::device_command::{CommandId, CommandStatus};
+use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::principal::SpaceId;
+use crate::domain::quota::CatalogLimits;
+use crate::domain::rollout::change::{DeviceStart, RolloutAction, RolloutChange, RolloutStep};
+use crate::domain::rollout::progress::{PendingCount, Rollout, RolloutState};
+use crate::domain::rollout::record::RolloutStatus;
+use crate::domain::rollout::spec::{Portion, RolloutSpec};
+use crate::domain::rollout::tests::{command_spec, patch_spec};
+use crate::domain::timestamp::Timestamp;
+
+fn change(registry: &str, name: &str, action: RolloutAction) -> Command {
+    let (registry, name) = (RegistryId::new(registry), name.into());
+    Command::ChangeRollout(RolloutChange { registry, name, at: Timestamp::default(), action })
+}
+
+/// A rollout with ten pending devices.
+fn new_rollout(registry: &str, name: &str, spec: RolloutSpec) -> Rollout {
+    let rollout = Rollout::new(1, RegistryId::new(registry), name.into(), spec, Timestamp::default());
+    Rollout {
+        initial_matches: 10,
+        pending: PendingCount { devices: 10, ..PendingCount::default() },
+        ..rollout
+    }
+}
+
+fn create(rollout: Rollout) -> Command {
+    change(rollout.registry.clone().as_str(), &rollout.name.clone(), RolloutAction::Create(Box::new(rollout)))
+}
+
+fn patch(device: &str) -> RolloutStep {
+    RolloutStep::Start(DeviceId::new(device), DeviceStart::Patch { config: "{}".into(), version: 0 })
+}
+
+fn send(device: &str) -> RolloutStep {
+    RolloutStep::Start(DeviceId::new(device), DeviceStart::Send(CommandId(7)))
+}
+
+fn skip(device: &str) -> RolloutStep {
+    RolloutStep::Start(DeviceId::new(device), DeviceStart::Unchanged { config: None, version: 0 })
+}
+
+fn finish(device: &str, to: RolloutStatus) -> RolloutStep {
+    RolloutStep::Move { device: DeviceId::new(device), from: RolloutStatus::Started, to }
+}
+
+/// A command for the test of determinism, selected by number.
+pub(super) fn any_change(number: u32) -> Command {
+    let name = ["a", "b"][number as usize % 2];
+    let steps = |steps| change("r1", name, RolloutAction::Steps { id: 1, steps });
+    match number % 7 {
+        0 | 1 if name == "a" => create(new_rollout("r1", name, patch_spec("1 pause 100%"))),
+        0 | 1 => create(new_rollout("r1", name, command_spec("100%"))),
+        2 | 3 => steps(vec![if name == "a" { patch("d1") } else { send("d1") }, skip("d2")]),
+        4 => steps(vec![finish("d1", RolloutStatus::Succeeded), RolloutStep::Advance { wave: 0 }]),
+        5 => change("r1", name, RolloutAction::Resume { accept_failures: true }),
+        _ => change("r1", name, RolloutAction::Cancel),
+    }
+}
+
+impl Fixture {
+    /// Registry `r` also has the devices `e0` to `e9`, and the rollout `a`.
+    fn with_rollout(spec: RolloutSpec) -> Self {
+        let mut fixture = Self::new();
+        fixture.catalog.enter_format_4();
+        for number in 0..10 {
+            fixture.done(Change::CreateDevice(device(&format!("e{number}"), "r")));
+        }
+        fixture.apply(create(new_rollout("r", "a", spec))).unwrap();
+        fixture
+    }
+
+    /// Also checks that a snapshot preserves the result.
+    fn act(&mut self, name: &str, action: RolloutAction) -> Result<Rollout, Rejection> {
+        self.apply(change("r", name, action))?;
+        assert_eq!(
+            Catalog::from_records(self.catalog.stamp(), self.catalog.records()).as_ref(),
+            Ok(&self.catalog)
+        );
+        Ok(Rollout::clone(self.catalog.rollout(&RegistryId::new("r"), name).unwrap()))
+    }
+
+    fn steps(&mut self, steps: impl Into<Vec<RolloutStep>>) -> Rollout {
+        self.act("a", RolloutAction::Steps { id: 1, steps: steps.into() }).unwrap()
+    }
+
+    fn has_config(&self, device: &str) -> bool {
+        let space = SpaceId::Registry(RegistryId::new("r"));
+        self.catalog.stored_message(&space, &format!("$devices/{device}/config")).is_some()
+    }
+
+    fn rollout_names(&self) -> Vec<&str> {
+        self.catalog.rollouts_of(&RegistryId::new("r")).iter().map(|it| it.name.as_str()).collect()
+    }
+}
+
+#[test]
+fn no_device_starts_twice_and_no_wave_is_exceeded() {
+    let mut fixture = Fixture::with_rollout(command_spec("2 100%"));
+    let again = RolloutStep::Start(DeviceId::new("e0"), DeviceStart::Send(CommandId(8)));
+    // `d3` belongs to another registry.
+    let rollout = fixture.steps([send("d3"), send("e0"), again, skip("e9"), send("e1"), send("e2")]);
+    assert_eq!((rollout.records.total().started, rollout.pending.devices), (2, 7));
+    let commands = ["d3", "e0", "e1", "e2"].map(|it| fixture.catalog.commands_of(&DeviceId::new(it)).len());
+    assert_eq!(commands, [0, 1, 1, 0]);
+
+    let advance = || RolloutStep::Advance { wave: 0 };
+    assert_eq!(fixture.steps([finish("e0", RolloutStatus::Succeeded), advance()]).wave, 0);
+    assert_eq!(fixture.steps([finish("e1", RolloutStatus::Succeeded), advance(), advance()]).wave, 1);
+    assert_eq!(fixture.steps([RolloutStep::Finish]).state, RolloutState::Running, "devices are pending");
+}
+
+#[test]
+fn a_start_needs_a_free_slot_and_the_expected_config_version() {
+    let mut fixture = Fixture::with_rollout(RolloutSpec { parallel: 1, ..patch_spec("100%") });
+    fixture.set_permanent("$devices/e0/config", "{}").unwrap();
+    let rollout = fixture.steps([patch("e0"), patch("e1"), patch("e2")]);
+    assert_eq!(rollout.records.after("").map(|(id, _)| id.as_str()).collect::<Vec<_>>(), ["e1"]);
+    assert_eq!(["e1", "e2"].map(|it| fixture.has_config(it)), [true, false]);
+    fixture.steps([finish("e1", RolloutStatus::Watching), patch("e2")]);
+    assert!(fixture.has_config("e2"));
+}
+
+#[test]
+fn failures_stop_the_same_batch_and_must_be_accepted() {
+    let mut fixture =
+        Fixture::with_rollout(RolloutSpec { failures_max: Portion::Count(1), ..patch_spec("100%") });
+    fixture.steps(["e0", "e1", "e2"].map(patch));
+    let failed = |device| finish(device, RolloutStatus::Reported);
+    assert_eq!(
+        fixture.steps([failed("e0"), failed("e1"), patch("e3")]).state,
+        RolloutState::PausedForFailures
+    );
+    assert!(!fixture.has_config("e3"));
+    fixture.act("a", RolloutAction::Pause).unwrap();
+    let refused = fixture.act("a", RolloutAction::Resume { accept_failures: false });
+    assert!(matches!(refused, Err(Rejection::FailuresNotAccepted { failed: 2, .. })));
+    fixture.act("a", RolloutAction::Resume { accept_failures: true }).unwrap();
+    assert_eq!(fixture.steps([failed("e2"), patch("e3")]).state, RolloutState::Running);
+    fixture.act("a", RolloutAction::Pause).unwrap();
+    assert_eq!(fixture.steps([failed("e3")]).state, RolloutState::PausedForFailures);
+}
+
+#[test]
+fn only_resuming_a_pause_for_approval_opens_the_next_wave() {
+    let mut fixture = Fixture::with_rollout(patch_spec("1 pause 100%"));
+    let resume = || RolloutAction::Resume { accept_failures: false };
+    fixture.steps([patch("e0"), finish("e0", RolloutStatus::Succeeded)]);
+    fixture.act("a", RolloutAction::Pause).unwrap();
+    assert_eq!(fixture.act("a", resume()).unwrap().room(), 0);
+    assert_eq!(fixture.steps([RolloutStep::Advance { wave: 0 }]).state, RolloutState::PausedForApproval);
+    assert_eq!(fixture.act("a", resume()).unwrap().wave, 1);
+    assert_eq!(fixture.act("a", resume()).unwrap().wave, 1);
+}
+
+#[test]
+fn canceling_freezes_the_records_and_cancels_commands() {
+    let mut fixture = Fixture::with_rollout(command_spec("100%"));
+    fixture.steps([send("e0")]);
+    let canceled = fixture.act("a", RolloutAction::Cancel).unwrap();
+    assert_eq!(fixture.catalog.commands_of(&DeviceId::new("e0"))[0].status, CommandStatus::Canceled);
+    assert_eq!(fixture.steps([finish("e0", RolloutStatus::Error), send("e1")]), canceled);
+    assert!(matches!(fixture.act("a", RolloutAction::Pause), Err(Rejection::RolloutFinished { .. })));
+}
+
+#[test]
+fn a_full_mailbox_fails_one_device_and_a_shared_quota_pauses() {
+    let mut fixture =
+        Fixture::with_rollout(RolloutSpec { failures_max: Portion::ALL, ..command_spec("100%") });
+    fixture
+        .apply(Command::SetLimits(CatalogLimits { commands_per_device_max: 0, ..CatalogLimits::default() }))
+        .unwrap();
+    assert_eq!(fixture.steps([send("e0")]).records.total().failed, 1);
+    fixture
+        .apply(Command::SetLimits(CatalogLimits { command_bytes_max: 0, ..CatalogLimits::default() }))
+        .unwrap();
+    let rollout = fixture.steps([send("e1")]);
+    assert_eq!((rollout.state, rollout.records.count()), (RolloutState::PausedForQuota, 1));
+}
+
+#[test]
+fn the_quota_forgets_finished_rollouts_first_and_leaves_a_fair_share() {
+    let mut fixture = Fixture::with_rollout(patch_spec("100%"));
+    fixture
+        .apply(Command::SetLimits(CatalogLimits { rollout_records_max: 10, ..CatalogLimits::default() }))
+        .unwrap();
+    fixture.apply(create(new_rollout("r", "old", patch_spec("100%")))).unwrap();
+    fixture.act("old", RolloutAction::Steps { id: 1, steps: vec![skip("e0"), skip("e1")] }).unwrap();
+    fixture.act("old", RolloutAction::Cancel).unwrap();
+    let rollout = fixture.steps((0..10).map(|number| skip(&format!("e{number}"))).collect::<Vec<_>>());
+    assert_eq!((rollout.state, rollout.records.count()), (RolloutState::PausedForQuota, 9));
+    assert_eq!(fixture.rollout_names(), ["a"]);
+
+    fixture.apply(create(new_rollout("r2", "small", patch_spec("100%")))).unwrap();
+    fixture.apply(change("r2", "small", RolloutAction::Steps { id: 1, steps: vec![skip("d3")] })).unwrap();
+    assert_eq!(fixture.catalog.rollout_record_count(), 10);
+    fixture.done(Change::DeleteDevice { id: DeviceId::new("d3") });
+    fixture.done(Change::DeleteRegistry { id: RegistryId::new("r2") });
+    assert_eq!(
+        (fixture.catalog.rollout_record_count(), fixture.catalog.unfinished_rollouts().count()),
+        (9, 1)
+    );
+}
+
+#[test]
+fn names_are_unique_and_the_number_of_rollouts_is_limited() {
+    let mut fixture = Fixture::with_rollout(patch_spec("100%"));
+    let new = |name: &str| new_rollout("r", name, patch_spec("100%"));
+    assert!(
+        matches!(fixture.apply(create(Rollout { id: 2, ..new("a") })), Ok(Outcome::Rollout(it)) if it.id == 1)
+    );
+    let different = fixture.apply(create(new_rollout("r", "a", patch_spec("1 100%"))));
+    assert!(matches!(different, Err(Rejection::RolloutExists { .. })));
+
+    fixture.apply(create(Rollout { references: vec!["a".into()], ..new("retry") })).unwrap();
+    fixture.act("a", RolloutAction::Cancel).unwrap();
+    for name in (0..101).map(|number| format!("f{number}")) {
+        fixture.apply(create(new(&name))).unwrap();
+        fixture.apply(change("r", &name, RolloutAction::Cancel)).unwrap();
+    }
+    assert_eq!(fixture.rollout_names()[..3], ["a", "retry", "f1"]);
+
+    let results: Vec<_> =
+        (0..20).map(|number| fixture.apply(create(new(&format!("u{number}")))).err()).collect();
+    assert_eq!(results[18..], [None, Some(Rejection::TooMany { limit: Limit::UnfinishedRollouts, max: 20 })]);
+}

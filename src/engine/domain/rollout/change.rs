@@ -1,0 +1,86 @@
+//! The changes to rollouts that the log carries. All of them need format 5.
+
+use bytes::Bytes;
+use smol_str::SmolStr;
+
+use super::progress::{PendingCount, Rollout};
+use super::record::RolloutStatus;
+use crate::domain::device_command::CommandId;
+use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::timestamp::Timestamp;
+
+/// A change to one rollout.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RolloutChange {
+    pub registry: RegistryId,
+    pub name: SmolStr,
+    pub at: Timestamp,
+    pub action: RolloutAction,
+}
+
+/// The content of a [`RolloutChange`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RolloutAction {
+    /// Adds a rollout without records, unless the same specification already exists under this name.
+    Create(Box<Rollout>),
+    Pause,
+    Resume {
+        accept_failures: bool,
+    },
+    Cancel,
+    /// The leader's decisions about the rollout with this ID. From the time of expiry, ends the rollout instead.
+    Steps {
+        id: u64,
+        steps: Vec<RolloutStep>,
+    },
+}
+
+/// One decision of the leader. A step whose conditions no longer hold is ignored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RolloutStep {
+    /// Creates the record of a device and makes its change, or does neither. The device must have no record, and the
+    /// rollout must be running and have room.
+    Start(DeviceId, DeviceStart),
+    /// Changes the status of a started or watched device.
+    Move { device: DeviceId, from: RolloutStatus, to: RolloutStatus },
+    /// Replaces the count of pending devices, which was taken when the rollout had `records` records.
+    Count { pending: PendingCount, records: u64 },
+    /// Opens the wave after this one, or pauses for its approval.
+    Advance { wave: u8 },
+    /// Ends a rollout in which a count has found no pending device.
+    Finish,
+    /// Pauses because a node lacks memory or disk space.
+    PauseForQuota,
+}
+
+/// How a device starts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DeviceStart {
+    /// Stores the merged config, if the stored one still has this version.
+    Patch { config: Bytes, version: u64 },
+    /// As `Patch`, but skips the device, and therefore needs no room. `None` if the stored config needs no change.
+    Unchanged { config: Option<Bytes>, version: u64 },
+    /// Sends the rollout's command under this ID.
+    Send(CommandId),
+    /// Fails a device whose config cannot be patched.
+    Unpatchable,
+}
+
+impl RolloutChange {
+    /// The leader's steps for a rollout.
+    pub fn steps(rollout: &Rollout, at: Timestamp, steps: Vec<RolloutStep>) -> Self {
+        let action = RolloutAction::Steps { id: rollout.id, steps };
+        Self { registry: rollout.registry.clone(), name: rollout.name.clone(), at, action }
+    }
+
+    /// Whether the change adds a rollout or records, and so needs more memory and disk space.
+    pub fn grows_catalog(&self) -> bool {
+        match &self.action {
+            RolloutAction::Create(_) => true,
+            RolloutAction::Steps { steps, .. } => {
+                steps.iter().any(|step| matches!(step, RolloutStep::Start(..)))
+            }
+            RolloutAction::Pause | RolloutAction::Resume { .. } | RolloutAction::Cancel => false,
+        }
+    }
+}

@@ -1,0 +1,252 @@
+//! The state of a whole rollout: its records, waves and failure tally.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+use smol_str::SmolStr;
+
+use super::record::{RolloutRecord, RolloutStatus, StatusCounts};
+use super::spec::RolloutSpec;
+use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::timestamp::Timestamp;
+
+/// A rollout's state together with the reason for a pause. The numbers are stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RolloutState {
+    Running = 1,
+    PausedForFailures = 2,
+    PausedForApproval = 3,
+    PausedByOperator = 4,
+    PausedForQuota = 5,
+    PausedByRestore = 6,
+    Done = 7,
+    Canceled = 8,
+    Expired = 9,
+}
+
+impl RolloutState {
+    /// Every state.
+    pub const ALL: [Self; 9] = [
+        Self::Running,
+        Self::PausedForFailures,
+        Self::PausedForApproval,
+        Self::PausedByOperator,
+        Self::PausedForQuota,
+        Self::PausedByRestore,
+        Self::Done,
+        Self::Canceled,
+        Self::Expired,
+    ];
+
+    /// The state in the API.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Running => "running",
+            Self::Done => "done",
+            Self::Canceled => "canceled",
+            Self::Expired => "expired",
+            _ => "paused",
+        }
+    }
+
+    /// Why the rollout is paused; otherwise empty.
+    pub const fn reason(self) -> &'static str {
+        match self {
+            Self::PausedForFailures => "failures",
+            Self::PausedForApproval => "approval",
+            Self::PausedByOperator => "operator",
+            Self::PausedForQuota => "quota",
+            Self::PausedByRestore => "restored",
+            Self::Running | Self::Done | Self::Canceled | Self::Expired => "",
+        }
+    }
+
+    /// Whether the state is final.
+    pub const fn is_finished(self) -> bool {
+        matches!(self, Self::Done | Self::Canceled | Self::Expired)
+    }
+
+    /// Whether the rollout has paused itself because of a problem.
+    pub const fn is_halted(self) -> bool {
+        matches!(self, Self::PausedForFailures | Self::PausedForQuota)
+    }
+}
+
+/// The result of counting the pending devices.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct PendingCount {
+    /// Decreases with every new record, until the next count.
+    pub devices: u64,
+    /// The older rollouts that some pending devices must finish first.
+    pub waiting_for: Vec<SmolStr>,
+    /// The devices for which `where` has no value.
+    pub errors: u64,
+    /// The first of these errors.
+    pub error: String,
+    pub at: Timestamp,
+}
+
+/// A rollout. Clones are cheap.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Rollout {
+    /// A random number, which distinguishes this rollout from a forgotten one with the same name.
+    pub id: u64,
+    pub registry: RegistryId,
+    pub name: SmolStr,
+    pub spec: Arc<RolloutSpec>,
+    /// The rollouts that the expressions read. They are kept until this rollout has finished.
+    pub references: Vec<SmolStr>,
+    pub created_at: Timestamp,
+    pub finished_at: Option<Timestamp>,
+    pub state: RolloutState,
+    /// The current wave, from 0. While the rollout waits for approval, this is the completed wave.
+    pub wave: u8,
+    /// The devices that matched at the start, to which percentages of waves refer.
+    pub initial_matches: u64,
+    pub pending: PendingCount,
+    /// The failed devices when failures were last accepted.
+    pub accepted_failures: u64,
+    /// The succeeded devices at that time.
+    pub accepted_successes: u64,
+    pub records: RolloutRecords,
+}
+
+/// The records of a rollout, with the counts and the index that are derived from them.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct RolloutRecords {
+    by_device: OrdMap<DeviceId, RolloutRecord>,
+    /// The started devices (`false`), and then the watched ones (`true`).
+    active: OrdSet<(bool, DeviceId)>,
+    by_wave: Vec<StatusCounts>,
+    total: StatusCounts,
+}
+
+impl RolloutRecords {
+    /// The record of one device.
+    pub fn get(&self, device: &DeviceId) -> Option<&RolloutRecord> {
+        self.by_device.get(device)
+    }
+
+    /// The number of records.
+    pub fn count(&self) -> u64 {
+        self.by_device.len() as u64
+    }
+
+    /// The counts of all waves together.
+    pub fn total(&self) -> StatusCounts {
+        self.total
+    }
+
+    /// The counts of one wave.
+    pub fn of_wave(&self, wave: usize) -> StatusCounts {
+        self.by_wave.get(wave).copied().unwrap_or_default()
+    }
+
+    /// The records after a device ID, in order. An empty ID selects all.
+    pub fn after(&self, device: &str) -> impl Iterator<Item = (&DeviceId, &RolloutRecord)> + use<'_> {
+        self.by_device.range((Bound::Excluded(DeviceId::new(device)), Bound::Unbounded))
+    }
+
+    /// The started and then the watched devices, from after a position that this iterator has returned.
+    pub fn active_after(
+        &self,
+        position: Option<(bool, DeviceId)>,
+    ) -> impl Iterator<Item = &(bool, DeviceId)> {
+        self.active.range((position.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
+    }
+
+    /// Whether any device is started or watched.
+    pub fn has_active(&self) -> bool {
+        !self.active.is_empty()
+    }
+
+    /// Adds or replaces the record of a device.
+    pub fn put(&mut self, device: &DeviceId, record: RolloutRecord) {
+        let key = |status| (status == RolloutStatus::Watching, device.clone());
+        if let Some(old) = self.by_device.insert(device.clone(), record) {
+            *self.total.of(old.status) -= 1;
+            *self.by_wave[usize::from(old.wave)].of(old.status) -= 1;
+            self.active.remove(&key(old.status));
+        }
+        let wave = usize::from(record.wave);
+        self.by_wave.resize(self.by_wave.len().max(wave + 1), StatusCounts::default());
+        *self.total.of(record.status) += 1;
+        *self.by_wave[wave].of(record.status) += 1;
+        if record.status.is_active() {
+            self.active.insert(key(record.status));
+        }
+    }
+}
+
+impl Rollout {
+    /// A running rollout without records, whose devices have not been counted.
+    pub fn new(id: u64, registry: RegistryId, name: SmolStr, spec: RolloutSpec, at: Timestamp) -> Self {
+        Self {
+            id,
+            registry,
+            name,
+            spec: Arc::new(spec),
+            references: Vec::new(),
+            created_at: at,
+            finished_at: None,
+            state: RolloutState::Running,
+            wave: 0,
+            initial_matches: 0,
+            pending: PendingCount::default(),
+            accepted_failures: 0,
+            accepted_successes: 0,
+            records: RolloutRecords::default(),
+        }
+    }
+
+    /// When the rollout expires, unless it finishes earlier.
+    pub fn expires_at(&self) -> Timestamp {
+        self.created_at.plus_seconds(self.spec.expires_s.into())
+    }
+
+    /// The number of devices in the first `waves` waves together. The last wave also takes any further devices.
+    pub fn size_of_waves(&self, waves: usize) -> u64 {
+        let sizes = self.spec.waves.iter().take(waves).map(|wave| wave.size.of(self.initial_matches).max(1));
+        sizes.max().unwrap_or(0)
+    }
+
+    fn room_in_wave(&self) -> u64 {
+        let opened = usize::from(self.wave) + 1;
+        if opened >= self.spec.waves.len() {
+            return u64::MAX;
+        }
+        self.size_of_waves(opened).saturating_sub(self.records.total.unskipped())
+    }
+
+    /// How many devices may start now.
+    pub fn room(&self) -> u64 {
+        if self.state != RolloutState::Running {
+            return 0;
+        }
+        self.room_in_wave().min(u64::from(self.spec.parallel).saturating_sub(self.records.total.started))
+    }
+
+    /// Whether the current wave is full and final, and the next wave has devices to expect.
+    pub fn can_advance(&self) -> bool {
+        self.is_idle() && self.room_in_wave() == 0 && (self.pending.devices > 0 || self.spec.keep_open)
+    }
+
+    /// Whether the rollout is done, provided that no device is pending.
+    pub fn can_finish(&self) -> bool {
+        self.is_idle() && !self.spec.keep_open
+    }
+
+    fn is_idle(&self) -> bool {
+        self.state == RolloutState::Running && !self.records.has_active()
+    }
+
+    /// Whether the failures that nobody has accepted exceed `failures_max`. Devices that were started or watched when
+    /// failures were last accepted belong to the new tally.
+    pub fn has_too_many_failures(&self) -> bool {
+        let total = self.records.total;
+        let failed = total.failed.saturating_sub(self.accepted_failures);
+        let started = total.unskipped().saturating_sub(self.accepted_failures + self.accepted_successes);
+        self.spec.failures_max.is_exceeded(failed, started)
+    }
+}

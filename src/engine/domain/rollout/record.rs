@@ -1,0 +1,118 @@
+//! The status of one device in a rollout. A pending device has no record.
+
+use crate::domain::device_command::CommandId;
+use crate::domain::timestamp::Timestamp;
+
+/// A device's status together with its reason. The numbers are stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RolloutStatus {
+    /// The device was given the change.
+    Started = 1,
+    /// The device has reported success, which must last.
+    Watching = 2,
+    Succeeded = 3,
+    /// `failed_when` holds, or the device has rejected the command.
+    Reported = 4,
+    /// The device has not reported success in time.
+    TimedOut = 5,
+    /// `done_when` stopped holding while the device was watched.
+    Reverted = 6,
+    /// The device was not connected after it had been watched.
+    Silent = 7,
+    /// An expression failed, or the change could not be made.
+    Error = 8,
+    /// The device had already reported the patch's values.
+    Unchanged = 9,
+    /// The device was deleted or disabled after its start.
+    Removed = 10,
+}
+
+impl RolloutStatus {
+    /// Every status.
+    pub const ALL: [Self; 10] = [
+        Self::Started,
+        Self::Watching,
+        Self::Succeeded,
+        Self::Reported,
+        Self::TimedOut,
+        Self::Reverted,
+        Self::Silent,
+        Self::Error,
+        Self::Unchanged,
+        Self::Removed,
+    ];
+
+    /// The status in the API and in expressions.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Started => "started",
+            Self::Watching => "watching",
+            Self::Succeeded => "succeeded",
+            Self::Reported | Self::TimedOut | Self::Reverted | Self::Silent | Self::Error => "failed",
+            Self::Unchanged | Self::Removed => "skipped",
+        }
+    }
+
+    /// Why the device has failed or was skipped; otherwise empty.
+    pub const fn reason(self) -> &'static str {
+        match self {
+            Self::Started | Self::Watching | Self::Succeeded => "",
+            Self::Reported => "reported",
+            Self::TimedOut => "timeout",
+            Self::Reverted => "reverted",
+            Self::Silent => "silent",
+            Self::Error => "error",
+            Self::Unchanged => "unchanged",
+            Self::Removed => "removed",
+        }
+    }
+
+    /// Whether the status can still change.
+    pub const fn is_active(self) -> bool {
+        matches!(self, Self::Started | Self::Watching)
+    }
+}
+
+/// What a rollout stores about one device.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RolloutRecord {
+    pub status: RolloutStatus,
+    /// The wave in which the device started, from 0.
+    pub wave: u8,
+    /// When the device got this status.
+    pub at: Timestamp,
+    /// The log index of the start. Only states with a higher index are evaluated.
+    pub start_index: u64,
+    /// The device's command; 0 in a rollout of a patch.
+    pub command: CommandId,
+}
+
+/// The number of records with each status.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct StatusCounts {
+    pub started: u64,
+    pub watching: u64,
+    pub succeeded: u64,
+    pub failed: u64,
+    pub skipped: u64,
+}
+
+impl StatusCounts {
+    /// The devices that fill waves.
+    pub fn unskipped(self) -> u64 {
+        self.started + self.watching + self.succeeded + self.failed
+    }
+
+    pub(super) fn of(&mut self, status: RolloutStatus) -> &mut u64 {
+        use RolloutStatus as Status;
+        match status {
+            Status::Started => &mut self.started,
+            Status::Watching => &mut self.watching,
+            Status::Succeeded => &mut self.succeeded,
+            Status::Reported | Status::TimedOut | Status::Reverted | Status::Silent | Status::Error => {
+                &mut self.failed
+            }
+            Status::Unchanged | Status::Removed => &mut self.skipped,
+        }
+    }
+}

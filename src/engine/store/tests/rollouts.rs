@@ -1,0 +1,63 @@
+//! Tests of the log and snapshot encoding of rollouts.
+
+use super::sample;
+use crate::domain::catalog::Command;
+use crate::domain::device_command::CommandId;
+use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::rollout::change::{DeviceStart, RolloutAction, RolloutChange, RolloutStep};
+use crate::domain::rollout::progress::{PendingCount, Rollout};
+use crate::domain::rollout::record::RolloutStatus;
+use crate::domain::rollout::spec::{Portion, RolloutSpec};
+use crate::domain::rollout::tests::{command_spec, patch_spec};
+use crate::domain::timestamp::Timestamp;
+use crate::store::wire::{self, FORMAT_5};
+
+const NOW: Timestamp = Timestamp::from_nanoseconds(7_000_000_000_000_000);
+
+fn history(name: &str, spec: RolloutSpec, start: DeviceStart) -> Vec<Command> {
+    let (registry, device) = (RegistryId::new("r1"), || DeviceId::new("d1"));
+    let spec = RolloutSpec { selector: "online".to_owned(), failures_max: Portion::Share(7), ..spec };
+    let pending =
+        PendingCount { devices: 3, waiting_for: vec!["x".into()], errors: 2, error: "e".to_owned(), at: NOW };
+    let steps = vec![
+        RolloutStep::Start(device(), start),
+        RolloutStep::Start(device(), DeviceStart::Unchanged { config: None, version: 3 }),
+        RolloutStep::Start(device(), DeviceStart::Unpatchable),
+        RolloutStep::Move { device: device(), from: RolloutStatus::Started, to: RolloutStatus::Silent },
+        RolloutStep::Count { pending, records: 1 },
+        RolloutStep::Advance { wave: 0 },
+        RolloutStep::Finish,
+        RolloutStep::PauseForQuota,
+    ];
+    let actions = [
+        RolloutAction::Create(Box::new(Rollout::new(9, registry.clone(), name.into(), spec, NOW))),
+        RolloutAction::Steps { id: 9, steps },
+        RolloutAction::Resume { accept_failures: true },
+        RolloutAction::Pause,
+        RolloutAction::Cancel,
+    ];
+    let change = |action| RolloutChange { registry: registry.clone(), name: name.into(), at: NOW, action };
+    actions.map(change).map(Command::ChangeRollout).into()
+}
+
+#[test]
+fn every_change_of_a_rollout_and_every_state_reads_back() {
+    let mut state = sample::state();
+    let patches = history(
+        "a",
+        patch_spec("1 pause 12.5% 100%"),
+        DeviceStart::Patch { config: "{}".into(), version: 0 },
+    );
+    let commands = history("b", command_spec("100%"), DeviceStart::Send(CommandId(5)));
+    for (command, index) in patches.into_iter().chain(commands).zip(200..) {
+        assert_eq!(
+            sample::decode_up_to(wire::encode_command(&command, FORMAT_5), FORMAT_5).as_ref(),
+            Ok(&command)
+        );
+        state.apply(index, command, &mut Vec::new()).unwrap();
+        let mut bytes = Vec::new();
+        wire::write_snapshot(&state, FORMAT_5, &mut bytes).unwrap();
+        assert_eq!(wire::read_snapshot(&mut &bytes[..], FORMAT_5).unwrap().0, state, "after entry {index}");
+    }
+    assert!(state.rollout_record_count() > 0);
+}
