@@ -22,6 +22,8 @@ import { outputEditor } from './pages/output_editor.js';
 import { outputs } from './pages/outputs.js';
 import { overview } from './pages/overview.js';
 import { refused } from './pages/refused.js';
+import { rolloutPage } from './pages/rollout.js';
+import { rollouts } from './pages/rollouts.js';
 import { sessions } from './pages/sessions.js';
 import { spacePage } from './pages/space.js';
 import { spaceList } from './pages/spaces.js';
@@ -38,6 +40,7 @@ const PAGES = {
   devices: (page) => (page.id ? devicePage(page) : devices(page)),
   registries: (page) => (page.id ? spacePage('registry', page) : spaceList('registry', page)),
   brokers: (page) => (page.id ? spacePage('broker', page) : spaceList('broker', page)),
+  rollouts: (page) => (page.name ? rolloutPage(page) : rollouts(page)),
   messages,
   topics,
   sessions,

@@ -1,6 +1,6 @@
 //! The console: the web page of the API, as files that are part of the program.
 //!
-//! Plain HTML, one style sheet and modules of JavaScript, served as they are written; `app.js` is the beginning and
+//! Plain HTML, style sheets and modules of JavaScript, served as they are written; `app.js` is the beginning and
 //! says in which order to read. The page uses the REST API and nothing else. It knows no token but the one that the
 //! user types, which travels in a header: without cookies no other page can act for the signed-in user.
 
@@ -47,6 +47,8 @@ const FILES: &[(&str, &[u8])] = files! {
     "i18n/identity.ru.json"
     "i18n/outputs.en.json"
     "i18n/outputs.ru.json"
+    "i18n/rollouts.en.json"
+    "i18n/rollouts.ru.json"
     "i18n/ru.json"
     "i18n/trace.en.json"
     "i18n/trace.ru.json"
@@ -71,6 +73,8 @@ const FILES: &[(&str, &[u8])] = files! {
     "pages/outputs.js"
     "pages/overview.js"
     "pages/refused.js"
+    "pages/rollout.js"
+    "pages/rollouts.js"
     "pages/sessions.js"
     "pages/space.js"
     "pages/spaces.js"
@@ -123,6 +127,8 @@ const FILES: &[(&str, &[u8])] = files! {
     "parts/queues.js"
     "parts/readings.js"
     "parts/rights.js"
+    "parts/rollout_form.js"
+    "parts/rollouts.js"
     "parts/rules.js"
     "parts/selection.js"
     "parts/server_authority.js"
@@ -135,6 +141,7 @@ const FILES: &[(&str, &[u8])] = files! {
     "parts/twin.js"
     "parts/username.js"
     "parts/warnings.js"
+    "responsive.css"
     "router.js"
     "sign_in.js"
     "sso.js"

@@ -25,7 +25,7 @@ PLAN = json.load(sys.stdin)
 HOSTILE = '<img src=x onerror="window.ran=1">'
 
 PAGES = ["", *"devices registries brokers messages sessions groups outputs refused usage cluster access".split()]
-PAGES += ["topics", "certificates", "identities", "audit", "trace"]
+PAGES += ["topics", "certificates", "identities", "audit", "trace", "rollouts"]
 
 
 def call(verb, path, body=None, token=None):
@@ -385,11 +385,12 @@ def viewer():
         browser.sign_in(secret)
         offered = [each.text for each in browser.visible("nav a")]
         assert "Devices" in offered and "API tokens" not in offered and "Live messages" not in offered, offered
+        assert "Rollouts" not in offered, offered
         for place in ("devices", f"devices/{device['id']}", f"registries/{registry['id']}"):
             browser.open(place)
             # In a list, which is never empty: a page that is drawn anew meanwhile is read again.
             [offered] = browser.wait(lambda: [{each.text for each in browser.visible("main button")}], "buttons")
-            assert not offered & {"New device", "Edit", "Delete"}, offered
+            assert not offered & {"New device", "New rollout", "Edit", "Delete"}, offered
         assert not (logged := browser.complaints()), logged
 
 

@@ -474,4 +474,5 @@ CASES = (
     usage_and_quotas,
     certificate_rules_and_warnings,
 )
-{case.__name__: case for case in CASES}[sys.argv[1]]()
+if __name__ == "__main__":
+    {case.__name__: case for case in CASES}[sys.argv[1]]()

@@ -143,6 +143,16 @@ fn certificate_rules_and_warnings() {
 }
 
 #[test]
+fn a_search_becomes_a_rollout_that_pauses_and_finishes() {
+    run_of("rollouts.py", "from_search_to_done", &Node::start(binary()));
+}
+
+#[test]
+fn a_rollout_is_started_and_canceled_on_a_phone() {
+    run_of("rollouts.py", "command_on_a_phone", &Node::start(binary()));
+}
+
+#[test]
 fn a_role_in_one_folder() {
     run("contractor", node());
 }

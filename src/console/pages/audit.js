@@ -155,7 +155,7 @@ const deed = (eventType) =>
     .toLowerCase();
 
 // Their records are named `NounService.Verb`.
-const SERVICES = /^(\w+) (token|command|twin|authority|issuer|authenticator|output|session|queue|node|message)$/;
+const SERVICES = /^(\w+) (token|command|twin|rollout|authority|issuer|authenticator|output|session|queue|node|message)$/;
 
 /**
  * The way back: people search by the words that they see.

@@ -14,6 +14,7 @@ import { newDevice } from '../parts/new_device.js';
 import { failure, say } from '../parts/notice.js';
 import { labels } from '../parts/pairs.js';
 import { keepingFocus, poll } from '../parts/poll.js';
+import { newRollout } from '../parts/rollout_form.js';
 import { DeviceSelection } from '../parts/selection.js';
 import { empty, table } from '../parts/table.js';
 import { note } from '../router.js';
@@ -86,6 +87,9 @@ export async function devices({ query, signal }) {
             { onclick: () => importDevices(registries, wanted.registryId, view.refresh) },
             t('import'),
           ),
+        mayEdit() &&
+          registries.length > 0 &&
+          make('button.button', { onclick: () => newRollout(registries, view.conditions()) }, t('rollout.new')),
         mayEdit() &&
           make(
             'button.button.primary',

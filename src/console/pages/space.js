@@ -90,6 +90,9 @@ async function deviceCounts(registryId, signal) {
 function about(kind, entity) {
   const links = [
     kind === 'registry' && make('a', { href: link('devices', { registryId: entity.id }) }, t('registry.devices')),
+    kind === 'registry' &&
+      mayEdit() &&
+      make('a', { href: link('rollouts', { registryId: entity.id }) }, t('nav.rollouts')),
     mayEdit() && make('a', { href: link('messages', { space: entity.id }) }, t('space.messages')),
     mayEdit() && make('a', { href: link('topics', { space: entity.id }) }, t('nav.topics')),
     make('a', { href: link('outputs', { space: entity.id }) }, t('outputs.of_space')),

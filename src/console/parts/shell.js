@@ -34,6 +34,7 @@ function pages() {
     '': [['', 'overview', true]],
     fleet: [
       ['devices', 'devices', true],
+      ['rollouts', 'rollouts', mayEdit()],
       ['registries', 'registries', true],
       ['brokers', 'brokers', true],
     ],

@@ -1,0 +1,213 @@
+// One rollout: its progress by wave, its devices, and the buttons that pause, resume and cancel it.
+
+import { change, exchange, get } from '../api.js';
+import { fill, make } from '../dom.js';
+import { exact, number, when } from '../format.js';
+import { knows, t } from '../i18n.js';
+import { parse, written } from '../json.js';
+import { nameOf, pageOf, pathOf } from '../kinds.js';
+import { ask } from '../parts/dialog.js';
+import { choice } from '../parts/form.js';
+import { failure } from '../parts/notice.js';
+import { pager } from '../parts/pager.js';
+import { keepingFocus, poll } from '../parts/poll.js';
+import {
+  STATUSES,
+  countList,
+  needsAttention,
+  obstacles,
+  rolloutPath,
+  stateLabel,
+  term,
+  waveList,
+} from '../parts/rollouts.js';
+import { facts, table } from '../parts/table.js';
+import { link } from '../router.js';
+
+/** @typedef {import('../parts/rollouts.js').Rollout} Rollout */
+/** @typedef {{deviceId: string, deviceName: string, status: string, reason: string, time: string, wave: number}} Row */
+
+const EVERY_S = 2;
+const PAGE_SIZE = 25;
+
+/**
+ * Returns a function that redraws `place` only if its data has changed, which preserves focus and selected text.
+ * @param {HTMLElement} place
+ * @returns {(data: unknown, content: () => unknown) => void}
+ */
+function redrawer(place) {
+  let shown = '';
+  return (data, content) => {
+    const text = JSON.stringify(data);
+    if (text !== shown) keepingFocus(() => fill(place, content()));
+    shown = text;
+  };
+}
+
+/** @type {{title: string, kind?: string, cell: (row: Row) => unknown}[]} */
+const COLUMNS = [
+  {
+    title: t('rollout.device'),
+    kind: 'main',
+    cell: ({ deviceId, deviceName }) =>
+      make('a', { href: pageOf('device', deviceId), title: deviceName || deviceId }, deviceName || deviceId),
+  },
+  {
+    title: t('status'),
+    kind: 'plain.whole',
+    cell: ({ status }) => [make(`span.dot.${STATUSES.includes(status) ? status : 'off'}`), term('status', status)],
+  },
+  { title: t('rollout.reason'), kind: 'plain', cell: ({ reason }) => term('reason', reason) },
+  { title: t('rollout.wave'), kind: 'number', cell: ({ wave }) => number(wave) },
+  { title: t('audit.time'), kind: 'plain.whole.soft', cell: ({ time }) => when(time) },
+];
+
+/**
+ * The devices that have one status, a page at a time. Starts with the failures.
+ * @param {string} registryId
+ * @param {string} name
+ * @param {AbortSignal} signal
+ */
+function devicesCard(registryId, name, signal) {
+  const [list, trouble] = [make('div.stack'), make('div')];
+  const draw = redrawer(list);
+  let [trail, reads] = [[''], 0];
+  const read = async () => {
+    const [mine, status] = [++reads, filter.value];
+    const query = { status, pageSize: PAGE_SIZE, pageToken: trail.at(-1) };
+    /** @type {{devices: Row[], nextPageToken: string}} */
+    const { devices, nextPageToken } = await get(`${rolloutPath(registryId, name)}/devices`, query, signal);
+    if (mine !== reads) return;
+    fill(trouble);
+    const where = `rollout(${JSON.stringify(name)}) ${status ? `== "${status}"` : '!= ""'}`;
+    draw([devices, nextPageToken, trail, status], () => [
+      devices.length ? table(t('nav.devices'), COLUMNS, devices) : make('p.soft', t('rollout.no_devices')),
+      pager(trail, nextPageToken, turn),
+      devices.length > 0 && make('p', make('a', { href: link('devices', { registryId, where }) }, t('rollout.search'))),
+    ]);
+  };
+  /** @param {string[]} wanted */
+  const turn = (wanted) => {
+    trail = wanted;
+    read().catch((error) => fill(trouble, failure(error)));
+  };
+  const options = [...STATUSES.map((status) => [status, term('status', status)]), ['', t('all')]];
+  /** @type {HTMLSelectElement} */
+  const filter = choice(options, 'failed', { 'aria-label': t('status'), onchange: () => turn(['']) });
+  const head = make('div.head', make('h2', t('nav.devices')), make('div.bar', filter));
+  return { read, node: make('section.card', head, trouble, list) };
+}
+
+/**
+ * @param {Rollout} rollout
+ * @param {{id: string, name: string}} registry
+ * @param {unknown} patch with the digits that were sent
+ */
+function settingsCard({ spec, createdTime, expiresTime, finishedTime }, registry, patch) {
+  /** @param {string} text */
+  const code = (text) => text && make('code', text);
+  const { command } = spec;
+  const payload = command?.binaryPayload ? `Base64: ${command.binaryPayload}` : command?.payload;
+  return make(
+    'section.card',
+    make('h2', t(command ? 'rollout.kind.command' : 'rollout.kind.config')),
+    make('pre.payload', { tabindex: '0' }, command ? payload : written(patch, '  ')),
+    facts([
+      [t('rollout.key.part'), code(spec.part)],
+      [t('command.subtopic'), code(command?.subtopic)],
+      [t('command.expect'), command?.reply ? t('rollout.yes') : ''],
+      [t('registry'), make('a', { href: pageOf('registry', registry.id) }, nameOf(registry))],
+      [t('devices.where'), code(spec.where) || t('rollout.all_devices')],
+      ...['doneWhen', 'failedWhen'].map((key) => [t(`rollout.key.${key}`), code(spec[key])]),
+      [t('rollout.key.waves'), spec.waves.join(', ')],
+      ...['timeout', 'watch', 'failuresMax', 'parallel'].map((key) => [t(`rollout.key.${key}`), String(spec[key])]),
+      [t('created'), exact(createdTime)],
+      finishedTime ? [t('rollout.finished'), exact(finishedTime)] : [t('rollout.expires'), exact(expiresTime)],
+    ]),
+    ['keepOpen', 'immediate'].map((key) => Boolean(spec[key]) && make('p.soft', t(`rollout.key.${key}`))),
+  );
+}
+
+/**
+ * @param {Rollout} rollout
+ * @param {(verb: string, body?: object) => Promise<void>} control
+ * @param {HTMLElement} trouble
+ */
+function buttons({ name, state, reason, failuresExceeded }, control, trouble) {
+  /** @type {(verb: string, body?: object) => () => void} */
+  const direct = (verb, body) => () => control(verb, body).catch((error) => fill(trouble, failure(error)));
+  const acceptFailures = () =>
+    ask({
+      title: t('rollout.accept_title', { name }),
+      text: t('rollout.accept_text'),
+      action: t('rollout.accept'),
+      act: () => control('resume', { acceptFailures: true }),
+    });
+  const cancel = () =>
+    ask({
+      title: t('rollout.cancel_title', { name }),
+      text: t('rollout.cancel_text'),
+      action: t('rollout.cancel'),
+      act: () => control('cancel'),
+    });
+  const resume = t(reason === 'approval' ? 'rollout.approve' : 'output.resume');
+  const onclick = failuresExceeded ? acceptFailures : direct('resume', {});
+  return [
+    state === 'running' && make('button.button', { onclick: direct('pause') }, t('output.pause')),
+    state === 'paused' && make('button.button', { onclick }, resume),
+    ['running', 'paused'].includes(state) && make('button.button', { onclick: cancel }, t('rollout.cancel')),
+  ];
+}
+
+/** @param {Rollout} rollout */
+const summary = (rollout) => [
+  make('div.bar', stateLabel(rollout), countList(rollout.counts)),
+  knows(`rollout.advice.${rollout.reason}`) &&
+    make(needsAttention(rollout) ? 'p.failure' : 'p.warning', t(`rollout.advice.${rollout.reason}`)),
+  !rollout.finishedTime && obstacles(rollout),
+];
+
+/** @param {{id: string, name: string, signal: AbortSignal}} page */
+export async function rolloutPage({ id, name, signal }) {
+  const path = rolloutPath(id, name);
+  const registry = await get(pathOf('registry', id), {}, signal);
+  const heading = make('h1', name);
+  const [actions, status, trouble] = [make('div.actions'), make('div.stack'), make('div')];
+  const [waves, settings] = [make('section.card'), make('div')];
+  const [drawActions, drawStatus, drawWaves, drawSettings] = [actions, status, waves, settings].map(redrawer);
+  const devices = devicesCard(id, name, signal);
+  let reads = 0;
+  const read = async () => {
+    const mine = ++reads;
+    const [text] = await Promise.all([exchange('GET', path, { signal }), devices.read()]);
+    if (mine !== reads) return;
+    /** @type {Rollout} */
+    const rollout = JSON.parse(text);
+    const { state, reason, counts, finishedTime } = rollout;
+    drawActions([state, reason, rollout.failuresExceeded], () => buttons(rollout, control, trouble));
+    drawStatus([state, reason, counts, rollout.waitingFor, rollout.errors], () => summary(rollout));
+    drawWaves([state, rollout.wave, rollout.waves, counts], () => [
+      make('h2', t('rollout.key.waves')),
+      waveList(rollout, finishedTime ? undefined : rollout.wave),
+    ]);
+    drawSettings([finishedTime], () => settingsCard(rollout, registry, parse(text).get('spec').get('config')));
+  };
+  /** @type {(verb: string, body?: object) => Promise<void>} */
+  const control = async (verb, body) => {
+    fill(trouble);
+    await change('POST', `${path}:${verb}`, body);
+    await read();
+    // The button that had the focus has been replaced.
+    heading.focus({ preventScroll: true });
+  };
+  await read();
+  poll(EVERY_S, signal, read);
+  return make(
+    'section.rollout',
+    make('div.head', heading, actions),
+    trouble,
+    status,
+    make('div.columns.main', make('div', waves), settings),
+    devices.node,
+  );
+}

@@ -1,0 +1,177 @@
+// The dialog that starts a rollout: a form, and then a dry run that shows how many devices match.
+
+import { exchange } from '../api.js';
+import { fill, make } from '../dom.js';
+import { t } from '../i18n.js';
+import { written } from '../json.js';
+import { nameOf } from '../kinds.js';
+import { openDialog } from './dialog.js';
+import { choice, field, form, mistake, segments } from './form.js';
+import { obstacles, rolloutLink, rolloutPath, waveList } from './rollouts.js';
+import { typedObject } from './twin.js';
+
+/** @typedef {import('./rollouts.js').Rollout} Rollout */
+/** @typedef {{registryId?: string, search?: string, where?: string, presence?: string}} DeviceSearch */
+
+// The server's defaults, shown as placeholders.
+const LIMITS = { timeout: '1h', watch: '10m', failuresMax: '1%', parallel: '1000', expires: '30d' };
+const CONDITIONS = { doneWhen: 'state.firmware == "2.1"', failedWhen: 'state.rejected == "2.1"' };
+
+/**
+ * Converts one term of a text search. Unlike the term, the result is case-sensitive and matches no parts of labels, so
+ * it can select fewer devices, but never more.
+ * @param {string} text
+ */
+function termExpression(text) {
+  const [, key, value] = text.match(/^([^=]+)=(.*)$/) ?? [];
+  const quote = JSON.stringify;
+  if (!key) return `(device.name.contains(${quote(text)}) || device.id.contains(${quote(text)}))`;
+  return value ? `device.labels[${quote(key)}] == ${quote(value)}` : `${quote(key)} in device.labels`;
+}
+
+/** @param {DeviceSearch} search */
+function expressionOf({ search = '', where = '' }) {
+  const terms = search.replaceAll(' = ', '=').split(/[\s,]+/);
+  const expressions = terms.filter(Boolean).map(termExpression);
+  if (where) expressions.push(expressions.length ? `(${where})` : where);
+  return expressions.join(' && ');
+}
+
+/**
+ * A map, because the numbers of a patch must keep their digits.
+ * @param {Record<string, string>} values the fields of the chosen kind of change, and the common fields
+ */
+function specOf(values) {
+  const texts = ['where', 'part', ...Object.keys(CONDITIONS), ...Object.keys(LIMITS)];
+  /** @type {Map<string, unknown>} */
+  const spec = new Map(texts.filter((key) => values[key]?.trim()).map((key) => [key, values[key].trim()]));
+  if (spec.has('parallel')) {
+    if (!/^\d{1,9}$/.test(values.parallel.trim())) throw mistake('parallel', t('rollout.no_number'));
+    spec.set('parallel', Number(values.parallel));
+  }
+  const { config, payload, subtopic, reply, waves, keepOpen, immediate } = values;
+  if (config === undefined) spec.set('command', { payload, subtopic: subtopic.trim(), reply: Boolean(reply) });
+  else spec.set('config', typedObject(config));
+  spec.set('waves', waves.split(/[\s,]+/).filter(Boolean));
+  return spec.set('keepOpen', Boolean(keepOpen)).set('immediate', Boolean(immediate));
+}
+
+/** @type {(name: string, text: string) => HTMLElement} */
+const checkbox = (name, text) => make('label.check', make('input', { type: 'checkbox', name }), text);
+
+/** The fields for a patch and for a command. A form omits the values of the disabled group. */
+function changeFields() {
+  /** @param {string} placeholder */
+  const area = (placeholder) => make('textarea', { rows: '3', spellcheck: 'false', placeholder });
+  const patch = area('{"firmware": "2.1"}');
+  const groups = {
+    config: make(
+      'fieldset.stack',
+      field({ label: t('twin.patch'), name: 'config', hint: t('selection.twin_hint'), control: patch }),
+      field({ label: t('twin.part'), name: 'part' }),
+    ),
+    command: make(
+      'fieldset.stack',
+      field({ label: t('payload'), name: 'payload', control: area('') }),
+      field({ label: t('command.subtopic'), name: 'subtopic', hint: t('command.subtopic_hint') }),
+      checkbox('reply', t('command.expect')),
+    ),
+  };
+  /** @param {string} chosen */
+  const onchange = (chosen) => {
+    for (const [kind, group] of Object.entries(groups)) group.hidden = group.disabled = kind !== chosen;
+  };
+  onchange('config');
+  const options = Object.keys(groups).map((kind) => [kind, t(`rollout.kind.${kind}`)]);
+  return [segments({ label: t('rollout.change'), options, value: 'config', onchange }), Object.values(groups)];
+}
+
+function optionFields() {
+  /** @param {[string, string]} entry */
+  const option = ([name, placeholder]) =>
+    field({ label: t(`rollout.key.${name}`), name, hint: t(`rollout.hint.${name}`), placeholder });
+  return make(
+    'details.folded',
+    make('summary', t('rollout.options')),
+    make(
+      'div.stack',
+      Object.entries(CONDITIONS).map(option),
+      make('div.amounts', Object.entries(LIMITS).map(option)),
+      checkbox('keepOpen', t('rollout.key.keepOpen')),
+      checkbox('immediate', t('rollout.key.immediate')),
+    ),
+  );
+}
+
+/**
+ * The result of a dry run, with the button that starts the same rollout.
+ * @param {Rollout} plan
+ * @param {() => Promise<void>} act
+ * @param {() => void} back
+ */
+function confirmation(plan, act, back) {
+  const { pending } = plan.counts;
+  const node = form(
+    { action: t('rollout.start'), act },
+    make('p.sentence.strong', { tabindex: '-1' }, t('rollout.matches', { n: pending })),
+    make('p', plan.spec.where ? make('code', plan.spec.where) : t('rollout.all_devices')),
+    obstacles(plan),
+    pending > 0 && waveList(plan),
+  );
+  node.querySelector('.actions').prepend(make('button.button', { onclick: back }, t('rollout.back')));
+  return node;
+}
+
+/**
+ * Opens the dialog, with the condition of a device search.
+ * @param {{id: string, name: string}[]} registries
+ * @param {DeviceSearch} search
+ */
+export function newRollout(registries, search) {
+  const place = make('div.rollout');
+  /** @param {Record<string, string>} values */
+  const count = async (values) => {
+    const [{ registryId }, name] = [values, values.name.trim()];
+    if (!registryId) throw mistake('registryId', t('rollout.no_registry'));
+    // With a name, repeating a request that got no answer cannot start a second rollout.
+    if (!name) throw mistake('name', t('rollout.no_name'));
+    const request = new Map().set('name', name).set('spec', specOf(values));
+    /** @type {(dryRun: boolean) => Promise<Rollout>} */
+    const send = async (dryRun) =>
+      JSON.parse(await exchange('POST', rolloutPath(registryId), { body: written(request.set('dryRun', dryRun)) }));
+    const start = async () => {
+      await send(false);
+      location.hash = rolloutLink(registryId, name);
+    };
+    const back = () => fill(place, editor).querySelector('input').focus();
+    fill(place, confirmation(await send(true), start, back));
+    place.querySelector('p').focus();
+  };
+  const options = optionFields();
+  /** @param {Record<string, string>} values */
+  const act = (values) =>
+    count(values).catch((/** @type {Error & {fields?: {field: string}[]}} */ error) => {
+      // An error must not be hidden among the collapsed options.
+      const names = (error.fields ?? []).map((violation) => violation.field.split('.').at(-1));
+      if (names.some((name) => name in LIMITS || name in CONDITIONS)) options.setAttribute('open', '');
+      throw error;
+    });
+  const choices = registries.map((registry) => [registry.id, nameOf(registry)]);
+  if (choices.length > 1) choices.unshift(['', '']);
+  const registry = choice(choices, search.registryId || choices[0][0]);
+  /** @type {HTMLElement} */
+  const editor = form(
+    { action: t('rollout.count'), act, cancel: () => place.closest('dialog').close() },
+    make(
+      'div.amounts',
+      field({ label: t('name'), name: 'name', placeholder: 'firmware-2-1', maxlength: '63' }),
+      field({ label: t('registry'), name: 'registryId', control: registry }),
+    ),
+    field({ label: t('devices.where'), name: 'where', hint: t('rollout.hint.where'), value: expressionOf(search) }),
+    Boolean(search.presence) && make('p.warning', t('rollout.presence_ignored')),
+    changeFields(),
+    field({ label: t('rollout.key.waves'), name: 'waves', hint: t('rollout.hint.waves'), placeholder: '1, 10%, 100%' }),
+    options,
+  );
+  openDialog(t('rollout.new'), () => fill(place, editor), { wide: true });
+}

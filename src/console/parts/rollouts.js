@@ -1,0 +1,135 @@
+// What the rollout pages share: the API's types and paths, state labels, and progress bars.
+
+import { drawing, make } from '../dom.js';
+import { number } from '../format.js';
+import { knows, t } from '../i18n.js';
+import { link } from '../router.js';
+
+/** @typedef {Record<string, number>} Counts The number of devices with each status. */
+/** @typedef {{size: number, needsApproval: boolean, counts: Counts}} Wave */
+/**
+ * @typedef {object} Rollout
+ * @property {string} name
+ * @property {string} registryId
+ * @property {string} state
+ * @property {string} reason
+ * @property {number} wave
+ * @property {Wave[]} waves
+ * @property {Counts} counts
+ * @property {string[]} waitingFor
+ * @property {number} errors
+ * @property {string} error
+ * @property {boolean} failuresExceeded
+ * @property {string} createdTime
+ * @property {string} expiresTime
+ * @property {string} [finishedTime]
+ * @property {Record<string, any>} spec
+ */
+
+/** The statuses of devices that have a record, in the order in which a bar shows them. */
+export const STATUSES = ['failed', 'succeeded', 'watching', 'started', 'skipped'];
+// A single failure in a large wave must stay visible.
+const SHARE_MIN = 0.01;
+
+/** @type {(registryId: string, name?: string) => string} */
+export const rolloutPath = (registryId, name) =>
+  `/rookery/v1/registries/${encodeURIComponent(registryId)}/rollouts${name ? `/${encodeURIComponent(name)}` : ''}`;
+
+/** @type {(registryId: string, name: string) => string} */
+export const rolloutLink = (registryId, name) => link(`rollouts/${registryId}/${name}`);
+
+/**
+ * The translation of a value from the API, or the value itself if a newer server has added it.
+ * @param {string} group
+ * @param {string} value
+ */
+export const term = (group, value) => (knows(`rollout.${group}.${value}`) ? t(`rollout.${group}.${value}`) : value);
+
+/** @param {Rollout} rollout */
+export const needsAttention = ({ reason }) => ['failures', 'quota'].includes(reason);
+
+/** @param {Rollout} rollout */
+export function stateLabel(rollout) {
+  const { state, reason, counts } = rollout;
+  const isClean = state === 'done' && !counts.failed;
+  const tone = needsAttention(rollout) ? '.bad' : state === 'paused' ? '.warn' : isClean ? '.good' : '';
+  return make(`span.label${tone}`, term('state', state), reason && `: ${term('pause', reason)}`);
+}
+
+/** @param {Counts} counts */
+export const sum = (counts) => Object.values(counts).reduce((total, count) => total + count, 0);
+
+/**
+ * A bar with one section for each status. The rest of the bar stands for `counts.pending`.
+ * @param {Counts} counts
+ */
+export function progressBar(counts) {
+  const total = sum(counts);
+  /** @param {string} status */
+  const widthOf = (status) => (counts[status] ? Math.max(counts[status], total * SHARE_MIN) : 0);
+  let end = 0;
+  const sections = STATUSES.filter(widthOf).map((status) => {
+    const [x, width] = [end, widthOf(status)];
+    end += width;
+    return drawing('rect', { class: status, x, width, height: 1 });
+  });
+  const viewBox = `0 0 ${end + widthOf('pending') || 1} 1`;
+  const attributes = { class: 'progress', viewBox, preserveAspectRatio: 'none', 'aria-hidden': 'true' };
+  return drawing('svg', attributes, ...sections);
+}
+
+/**
+ * The counts as text, which is also the legend of their bar.
+ * @param {Counts} counts
+ */
+export const countList = (counts) =>
+  make(
+    'span.dots',
+    [...STATUSES, 'pending']
+      .filter((status) => counts[status] > 0)
+      .map((status) =>
+        make('span.whole', make(`span.dot.${status}`), `${term('status', status)}: ${number(counts[status])}`),
+      ),
+  );
+
+/**
+ * One row for each wave.
+ * @param {Rollout} rollout
+ * @param {number} [current] the wave to mark, starting at 1
+ */
+export function waveList({ waves, counts: total }, current) {
+  let unassigned = total.pending;
+  const rows = waves.map(({ size, needsApproval, counts }, index) => {
+    // Skipped devices do not fill a wave, and the last wave takes all remaining devices.
+    const room = index === waves.length - 1 ? unassigned : Math.max(size - sum(counts) + counts.skipped, 0);
+    const shown = { ...counts, pending: Math.min(room, unassigned) };
+    unassigned -= shown.pending;
+    return make(
+      'li',
+      { 'aria-current': index + 1 === current && 'step' },
+      make(
+        'p',
+        make('span.strong', t('rollout.wave_number', { n: index + 1 })),
+        make('span.soft', ` · ${t('devices.count', { n: sum(shown) })} `),
+        needsApproval && make('span.label', t('rollout.needs_approval')),
+      ),
+      progressBar(shown),
+      countList(shown),
+    );
+  });
+  return make('ol.waves', rows);
+}
+
+/**
+ * Warnings about devices that a rollout cannot start.
+ * @param {Rollout} rollout
+ */
+export const obstacles = ({ registryId, waitingFor, errors, error }) => [
+  errors > 0 && make('p.warning', t('devices.errors', { n: errors, error })),
+  waitingFor.length > 0 &&
+    make(
+      'p.warning',
+      t('rollout.waiting_for'),
+      waitingFor.map((name, index) => [index ? ', ' : ' ', make('a', { href: rolloutLink(registryId, name) }, name)]),
+    ),
+];
