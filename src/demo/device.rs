@@ -20,6 +20,8 @@ const COMMANDS: &str = "$me/device/commands/";
 const COMMAND_ID_DIGITS: usize = 16;
 /// The largest `interval` that a device accepts, in seconds.
 const INTERVAL_MAX_S: u64 = 24 * 60 * 60;
+/// The firmware version that no device can run.
+pub const BROKEN_FIRMWARE: &str = "2.0";
 
 /// Device state that survives sleep.
 #[derive(Clone)]
@@ -46,9 +48,15 @@ impl DeviceMemory {
         Json::Object(state).to_string()
     }
 
-    /// Applies a config. An invalid interval is ignored, which leaves the twin out of sync.
+    /// Applies a config. An invalid interval is ignored, which leaves the twin out of sync. With
+    /// [`BROKEN_FIRMWARE`], the device keeps its version and reports the new one as `rejected`.
     fn configure(&mut self, config: &str) {
+        let installed = self.config.remove("firmware").unwrap_or_default();
         self.config = serde_json::from_str(config).unwrap_or_default();
+        if self.config.get("firmware").and_then(Json::as_str) == Some(BROKEN_FIRMWARE) {
+            self.config.insert("firmware".to_owned(), installed);
+            self.config.insert("rejected".to_owned(), BROKEN_FIRMWARE.into());
+        }
         let wanted = self.config.get("interval").and_then(Json::as_u64);
         self.interval_s = wanted.filter(|it| (1..=INTERVAL_MAX_S).contains(it)).unwrap_or(self.interval_s);
     }

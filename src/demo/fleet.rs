@@ -10,6 +10,7 @@ use rookery_cli::client::Client;
 use rookery_engine::verify::generate;
 use serde_json::{Value as Json, json};
 
+use super::rollout::FirmwareRollout;
 use super::{DemoError, say};
 
 pub const FOLDER: &str = "demo";
@@ -131,7 +132,13 @@ impl DemoFleet {
     }
 
     /// Example commands for the user to run in another terminal.
-    pub fn commands_to_paste(&self, data_dir: &Path, mqtts: SocketAddr, api: SocketAddr) -> String {
+    pub fn commands_to_paste(
+        &self,
+        data_dir: &Path,
+        mqtts: SocketAddr,
+        api: SocketAddr,
+        update: &FirmwareRollout,
+    ) -> String {
         let Self { registry, registry_password, thermometer, valve, valve_password, .. } = self;
         let Terminal { rookery, files, preparation } = Terminal::new(data_dir);
         let file =
@@ -139,7 +146,7 @@ impl DemoFleet {
         let server =
             format!("-h {} -p {} --cafile {}", mqtts.ip(), mqtts.port(), file(Path::new("pki/ca.pem")));
         let (certificate, key) = (file(&self.thermometer_certificate), file(&self.thermometer_key));
-        let data_dir = data_dir.display();
+        let (data_dir, rollout, rollout_file) = (data_dir.display(), &update.name, update.file.display());
         let node = format!("--data-dir {data_dir} --endpoint {api} --folder-id {FOLDER}");
         format!(
             "\nThe node stays up until Ctrl-C. Try in other terminals:\n{preparation}\
@@ -156,6 +163,9 @@ impl DemoFleet {
              \n  # make the sprinkler wake every 5 s; its twin is in sync once it has applied the config\n  \
              {rookery} twin set sprinkler '{{\"interval\": 5}}' {node}\n  \
              {rookery} twin get sprinkler {node}\n\
+             \n  # update the lamps in three waves, and follow the progress here or in the console\n  \
+             {rookery} rollout start -f {rollout_file} {node}\n  \
+             {rookery} rollout get {rollout} --registry-name greenhouse --wait 2m {node}\n\
              \n  # with these variables, rookery needs none of these flags, as in the operator's commands above\n  \
              export ROOKERY_DATA_DIR={data_dir} ROOKERY_ENDPOINT={api} ROOKERY_FOLDER_ID={FOLDER}\n\
              \n  # the management API\n  \

@@ -1,16 +1,17 @@
 //! `rookery demo`: a node in a temporary directory, a registry with three devices, and real TLS clients that exchange
-//! telemetry, commands and a config. More devices then start, to populate the console.
+//! telemetry, commands and a config. More devices then start, to receive rollouts and populate the console.
 //!
 //! Everything goes through the public listeners: the API with the administrator's token, and MQTT over TLS with a
 //! certificate and with passwords. Nothing here touches the inside of the node.
 //!
 //! Reading order: [`fleet`] creates the first devices, and [`story`] exchanges their messages. An output forwards one
-//! message to the [`webhook`]. [`sleeper`] delivers a config and a command to a sleeping device, and [`life`] runs a
-//! larger fleet. The last two use the firmware in [`device`].
+//! message to the [`webhook`]. [`sleeper`] delivers a config and a command to a sleeping device, [`rollout`]
+//! updates firmware in waves, and [`life`] runs a larger fleet. The last three use the firmware in [`device`].
 
 mod device;
 mod fleet;
 mod life;
+mod rollout;
 mod sleeper;
 mod story;
 mod webhook;
@@ -58,7 +59,7 @@ pub enum DemoError {
     /// The node reported a status that the demo did not expect.
     #[error("{what} is {found}, and should be {expected}")]
     Unexpected {
-        /// The twin or command that was checked.
+        /// The twin, command or rollout that was checked.
         what: &'static str,
         found: String,
         expected: &'static str,
@@ -120,19 +121,28 @@ async fn perform(arguments: &DemoArguments, config: &Config, node: &RunningNode)
     story::demonstrate(&client, mqtts, &fleet).await?;
     webhook.demonstrate().await?;
     let sprinkler = Box::pin(sleeper::demonstrate(&client, mqtts, &fleet)).await?;
-    if arguments.once {
-        return say("Everything was delivered.");
+    let lamps = rollout::add_lamps(&client, mqtts, &fleet).await?;
+    let remaining_steps = async {
+        let data_dir = &config.node.data_dir;
+        let update = rollout::demonstrate(&client, &fleet, data_dir).await?;
+        if arguments.once {
+            return say("Everything was delivered.");
+        }
+        say(&fleet.commands_to_paste(data_dir, mqtts, api, &update))?;
+        let token = fs::read_to_string(data_dir.join("admin.token"));
+        if let (Some(address), Ok(token)) = (next::console(node.listeners()), token) {
+            say(&format!(
+                "Open the console (your browser will warn about the certificate):\n\n  {address}\n  token: {}\n",
+                token.trim()
+            ))?;
+        }
+        Box::pin(life::run(&client, mqtts, &fleet, sprinkler)).await?;
+        std::future::pending().await
+    };
+    tokio::select! {
+        result = Box::pin(remaining_steps) => result,
+        () = Box::pin(rollout::run_lamps(&client, &lamps)) => Ok(()),
     }
-    say(&fleet.commands_to_paste(&config.node.data_dir, mqtts, api))?;
-    let token_file = config.node.data_dir.join("admin.token");
-    if let (Some(address), Ok(token)) = (next::console(node.listeners()), fs::read_to_string(token_file)) {
-        say(&format!(
-            "Open the console (your browser will warn about the certificate):\n\n  {address}\n  token: {}\n",
-            token.trim()
-        ))?;
-    }
-    Box::pin(life::run(&client, mqtts, &fleet, sprinkler)).await?;
-    std::future::pending().await
 }
 
 fn client_arguments(config: &Config, api: SocketAddr) -> ClientArguments {
@@ -147,6 +157,14 @@ fn client_arguments(config: &Config, api: SocketAddr) -> ClientArguments {
         retry: 3,
         stale: false,
     }
+}
+
+fn expect(what: &'static str, found: &str, expected: &'static str) -> Result<(), DemoError> {
+    (found == expected).then_some(()).ok_or_else(|| DemoError::Unexpected {
+        what,
+        found: found.to_owned(),
+        expected,
+    })
 }
 
 fn say(line: &str) -> Result<(), DemoError> {

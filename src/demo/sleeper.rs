@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use super::device::{AwakeDevice, DeviceMemory};
 use super::fleet::{DemoFleet, text_of};
 use super::story::{WAIT_MAX, login, now};
-use super::{DemoError, say};
+use super::{DemoError, expect, say};
 
 const COMMANDS: &str = "rookery.devices.v1.CommandService";
 const TWINS: &str = "rookery.devices.v1.TwinService";
@@ -88,14 +88,6 @@ fn show_command(command: &DynamicMessage, expected: &'static str) -> Result<(), 
     let status = text_of(command, "status");
     say(&format!("  command      {status:<14} {}", text_of(command, "id")))?;
     expect("the command", &status, expected)
-}
-
-fn expect(what: &'static str, found: &str, expected: &'static str) -> Result<(), DemoError> {
-    (found == expected).then_some(()).ok_or_else(|| DemoError::Unexpected {
-        what,
-        found: found.to_owned(),
-        expected,
-    })
 }
 
 /// Waits until the registry's chart history shows traffic, and prints the rate.

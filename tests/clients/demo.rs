@@ -87,11 +87,20 @@ fn printed_lines_work_in_another_terminal() {
     // Regression: the operator's commands did not find their device in the folder `demo`.
     let variables = of("export ")[0].trim_start_matches("export ");
     let commands = of("operator     rookery ");
-    assert_eq!(commands.len(), 2, "a twin and a command");
+    assert_eq!(commands.len(), 5, "a twin, a command, two rollouts and a cancellation");
     for command in commands {
         pasted(&format!("env {variables} {}", command.trim_start_matches("operator")));
     }
     assert!(pasted(&format!("env {variables} rookery registry list")).contains("greenhouse"));
+
+    let update: Vec<_> =
+        lines.iter().filter(|it| it.contains(" rollout ") && it.contains("--data-dir")).collect();
+    assert_eq!(update.len(), 2, "start a rollout, and wait until it is done");
+    for command in update {
+        pasted(command);
+    }
+    let versions = pasted(&format!("env {variables} rookery device find --count-by state.firmware"));
+    assert!(versions.replace(' ', "").contains("|2.2|6|"), "{versions}");
 
     let data = last.split_whitespace().skip_while(|word| *word != "--data-dir").nth(1);
     let data = Path::new(data.expect("the line names the data directory")).to_owned();
@@ -109,4 +118,6 @@ fn once_ends_by_itself_after_telemetry_and_a_command() {
     assert_eq!(output.status.code(), Some(0), "{text}{}", String::from_utf8_lossy(&output.stderr));
     assert!(text.contains("21.5") && text.contains("$me/device/commands/open  40"), "{text}");
     assert!(text.contains(r#"{"device":"thermometer","reading":21.5}"#), "{text}");
+    assert!(text.contains("5 of 6 lamps never received the update"), "{text}");
+    assert!(text.contains("6 of 6 lamps run 2.1"), "{text}");
 }
