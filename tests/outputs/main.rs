@@ -112,6 +112,7 @@ cases!(bridge in bridge {
 cases!(recipes in recipes {
     webhook_when_offline,
     edge_to_centre,
+    tasmota_rollout,
 });
 
 cases!(payloads in payloads {

@@ -90,3 +90,32 @@ def rows_in_clickhouse(stage, clickhouse):
     plant.until_status("clickhouse", waiting=0, sent=3, skipped=2, dead=0)
     rows = clickhouse.query("SELECT device, celsius FROM readings FINAL ORDER BY celsius")
     same(rows, [b"pump-1\t21", b"pump-1\t21.5", b"pump-1\t\\N"])
+
+
+def tasmota_rollout(stage):
+    """The recipe in the page on rollouts, with a client that uses Tasmota's topics and payloads."""
+    yaml = re.compile(r"^```yaml\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+    recipe = (GUIDES.parent / "devices/rollouts.md").read_text().split("\n## Update unmodified Tasmota")[1]
+    aliases, rollout = yaml.findall(recipe)
+    home = yaml.findall((GUIDES / "home-assistant.md").read_text())[0]
+    plug = re.search(r"^      - (\{name: plug, .*)\n", home, re.MULTILINE)
+    stage.file("home.yaml", home.replace(plug[0], f"      - <<: {plug[1]}\n{textwrap.indent(aliases, ' ' * 8)}"))
+    stage.file("rollout.yaml", rollout + "watch: 1s\n")
+    node = Node(stage).up()
+    shell(node, "rookery apply -f home.yaml --secrets-out passwords.csv")
+    backend = log_in(stage, node, "homeassistant").subscribe("tele/plug/INFO1")
+
+    def boot(version):
+        device = log_in(stage, node, "plug").subscribe("cmnd/plug/#")
+        info = json.dumps({"Info1": {"Module": "Sonoff Basic", "Version": f"{version}(release-tasmota)"}}).encode()
+        device.paho.publish("tele/plug/INFO1", info)
+        backend.until_heard("tele/plug/INFO1", info)
+        return device
+
+    device = boot("14.6.0")
+    shell(node, "rookery rollout start -f rollout.yaml")
+    device.until_heard("cmnd/plug/Backlog", re.search(r'payload: "(.*)"', rollout)[1].encode())
+    device.drop()
+    device = boot("15.1.0")
+    status = node.json("rollout", "get", "tasmota-15-1", "--registry-name", "home", "--wait", "50s")
+    same((status["state"], status["counts"]["succeeded"], device.heard()), ("done", 1, []))

@@ -136,6 +136,7 @@ def in_reading_order(stage):
     terminal = Terminal(stage, node.variables() | {"PATH": path, "PGPORT": str(database.port)})
     replacements = {
         "8883": str(node.ports["mqtts"]),
+        "8000": str(stage.port()),
         "5432": str(database.port),
         "sudo -u postgres": f"PGHOST={database.home} PGUSER=postgres",
         "<password of the database user>": PASSWORD,
