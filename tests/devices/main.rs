@@ -69,6 +69,8 @@ cases!(mailbox { by_mqtt_and_api, what_passes_as_before, full });
 cases!(refusals {
     quota_disconnects_once,
     new_messages_over_quota_are_never_acknowledged,
+    a_backlog_drops_no_state,
+    a_fair_share_takes_a_small_update,
     accepted_messages_are_acknowledged_first,
     reason_strings,
     bursts,
@@ -211,8 +213,11 @@ cases!(sharing {
     peer_low_on_memory,
     folder_quotas,
     who_may_see_and_set,
+    deleted_spaces_leave_no_metrics,
     three_nodes
 });
+
+cases!(memory { replacements_and_retained_messages, burst_beside_stalled_senders });
 
 cases!(tracing {
     outcome_of_each_publish,

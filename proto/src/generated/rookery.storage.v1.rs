@@ -5148,7 +5148,7 @@ impl ::prost::Name for QueueAnswer {
 pub struct SnapshotItem {
     #[prost(
         oneof = "snapshot_item::Item",
-        tags = "1, 2, 3, 61, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 150, 151, 152, 200, 201, 130, 60, 170, 180"
+        tags = "1, 2, 3, 61, 153, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 150, 151, 152, 200, 201, 130, 60, 170, 180"
     )]
     pub item: ::core::option::Option<snapshot_item::Item>,
 }
@@ -5165,6 +5165,9 @@ pub mod snapshot_item {
         /// Present, and true, once a command of format 4 has been applied.
         #[prost(bool, tag = "61")]
         HasFormat4(bool),
+        /// Present, and true, once a command of format 5 has been applied.
+        #[prost(bool, tag = "153")]
+        HasFormat5(bool),
         #[prost(message, tag = "4")]
         Registry(super::Registry),
         #[prost(message, tag = "5")]

@@ -55,8 +55,16 @@ impl WarningKind {
     /// A node is near its memory limit.
     pub const MEMORY_PRESSURE: Self = Self {
         code: "memory_pressure",
-        english: ["Memory nearly full", "Give the node more memory, or add nodes."],
-        russian: ["Память почти исчерпана", "Выделите узлу больше памяти или добавьте узлы."],
+        english: [
+            "Memory nearly full",
+            "Give the node more memory, or delete devices, sessions or stored messages (see `rookery usage`). \
+             More nodes help only with connections.",
+        ],
+        russian: [
+            "Память почти исчерпана",
+            "Выделите узлу больше памяти или удалите устройства, сессии или \
+             сохранённые сообщения (см. `rookery usage`). Новые узлы помогут только с подключениями.",
+        ],
     };
 
     /// Most of a quota is used.

@@ -104,6 +104,7 @@ impl HistorySampler {
 
     fn space_rates(&mut self, duration: Duration, catalog: &Catalog) -> BTreeMap<SmolStr, Figures> {
         let mut rates = BTreeMap::new();
+        self.spaces.retain(|id, _| self.environment.spaces.find(id).is_some());
         for space in self.environment.spaces.all() {
             let now = Counted { messages: space.traffic.messages(), refusals: space.traffic.refusals() };
             if now == self.spaces.get(&space.id).copied().unwrap_or_default() {

@@ -4,7 +4,7 @@
 pub mod balancers;
 pub mod disk;
 pub mod foreign_cluster;
-mod memory;
+pub mod memory;
 pub mod problems;
 pub mod replica_sync;
 pub mod serving;

@@ -11,15 +11,16 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use rookery_engine::actors::environment::Environment;
 use rookery_engine::actors::shard::Control;
+use rookery_engine::actors::shard::read_budget::ReadBudget;
 use rookery_engine::domain::amount::rounded_bytes;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::fairness::{SharedResource, UsageLedger};
-use rookery_engine::domain::memory::MemoryUse;
+use rookery_engine::domain::memory::{CONNECTION_BYTES, MemoryUse};
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::store::Store;
 use rookery_proto::rookery::node::v1::{AskUsage, NodeUsage, answer, question};
 use tokio::task::{JoinError, spawn_blocking};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::memory;
 use crate::api::usage::{ResourceUsage, memory_of};
@@ -36,7 +37,6 @@ const DISK_RESERVE_BYTES_MIN: u64 = 64 * 1024;
 
 /// Estimates of memory use. They only rank the users, and need not add up to the measured total.
 const STORED_BYTES_FACTOR: u64 = 2;
-const CONNECTION_BYTES: u64 = 16 * 1024;
 const SESSION_BYTES: u64 = 2048;
 const SUBSCRIPTION_BYTES: u64 = 1024;
 
@@ -102,12 +102,16 @@ impl SharingMonitor {
     /// Keeps the memory guard and the shards informed for as long as the node runs.
     pub async fn watch_memory(self: Arc<Self>) -> Result<(), JoinError> {
         let configured = self.configured_memory_bytes;
+        let budget = Arc::new(ReadBudget::default());
         let mut has_warned = false;
         loop {
             let memory = spawn_blocking(move || memory::measure(configured)).await?;
             *self.memory.lock() = memory;
             self.environment.catalog.memory().set_use(memory, &self.peer_memory.lock());
-            self.environment.shards.iter().for_each(|shard| shard.control(Control::Memory(memory)));
+            budget.renew(memory, self.environment.catalog.bytes_held_by_snapshot());
+            for shard in self.environment.shards.iter() {
+                shard.control(Control::Memory(memory, Arc::clone(&budget)));
+            }
             if memory.is_low() && !has_warned {
                 has_warned = true;
                 let used = rounded_bytes(memory.used_bytes);
@@ -122,7 +126,9 @@ impl SharingMonitor {
                 tracing::info!(used = rounded_bytes(memory.used_bytes), "memory is no longer low");
             }
             let until_low = Duration::from_millis(memory.room_for_buffers() / GROWTH_BYTES_PER_MS);
-            sleep(until_low.clamp(MEASURE_INTERVAL_MIN, POLL_INTERVAL)).await;
+            sleep(MEASURE_INTERVAL_MIN).await;
+            let rest = until_low.min(POLL_INTERVAL).saturating_sub(MEASURE_INTERVAL_MIN);
+            let _has_elapsed = timeout(rest, budget.until_exhausted()).await;
         }
     }
 
@@ -153,6 +159,7 @@ impl SharingMonitor {
     }
 
     fn update(&self, mut reports: Vec<(String, NodeUsage)>) {
+        self.environment.forget_deleted_spaces();
         let catalog = self.environment.catalog.view();
         *self.peer_memory.lock() = reports.iter().map(|(_, node)| memory_of(node)).collect();
         self.count_queues(&catalog);

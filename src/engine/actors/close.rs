@@ -67,6 +67,9 @@ pub enum CloseReason {
     /// The subscriber does not keep up with its messages, and its queue is full.
     #[error("too many undelivered messages")]
     SlowSubscriber,
+    /// The node is low on memory, and a large packet is still incomplete or cannot be handled yet.
+    #[error("the node is too low on memory to keep buffering a large packet from the client")]
+    NoMemoryForPacket,
     /// The client never acknowledged a queued message, and that message's packet identifier is needed again.
     #[error("the client never acknowledged a message whose packet identifier is needed again")]
     AcknowledgementSkipped,
@@ -125,7 +128,9 @@ impl CloseReason {
             Self::KeepAliveTimeout => Reason::KeepAliveTimeout,
             Self::TakenOver => Reason::SessionTakenOver,
             Self::TokenExpired => Reason::MaximumConnectTime,
-            Self::SlowSubscriber | Self::AcknowledgementSkipped => Reason::QuotaExceeded,
+            Self::SlowSubscriber | Self::NoMemoryForPacket | Self::AcknowledgementSkipped => {
+                Reason::QuotaExceeded
+            }
             Self::ShuttingDown | Self::NodeGone | Self::Fenced | Self::Behind => Reason::ServerShuttingDown,
             Self::Kicked => Reason::AdministrativeAction,
             Self::NotStored(_) | Self::NotConfirmed | Self::QueueLost | Self::Internal => {
@@ -139,7 +144,10 @@ impl CloseReason {
         let end = match self {
             Self::PublishNotAllowed { topic } => return (End::PublishNotAllowed, topic.clone()),
             Self::Violation(violation) => return (End::ProtocolViolation, violation.to_string()),
-            Self::MessageRefused(_) | Self::QueueLost | Self::AcknowledgementSkipped => {
+            Self::MessageRefused(_)
+            | Self::QueueLost
+            | Self::NoMemoryForPacket
+            | Self::AcknowledgementSkipped => {
                 return (End::Unnamed, self.to_string());
             }
             Self::TransportViolation(cause) => return (End::ProtocolViolation, cause.problem.to_owned()),

@@ -217,6 +217,21 @@ impl Environment {
         }
     }
 
+    /// Frees the actors and spaces of deleted registries and brokers, and with them their metrics. Called periodically,
+    /// because a space is removed only after its actor and its connections have ended.
+    pub fn forget_deleted_spaces(&self) {
+        let ids: Vec<_> = self.spaces.all().iter().map(|space| space.id.clone()).collect();
+        for id in &ids {
+            // The lock keeps the ID from being reused meanwhile.
+            self.catalog.read(|catalog| {
+                if catalog.folder_of_space(id).is_none() {
+                    self.space_actors.stop(id);
+                    self.spaces.remove_unused(id);
+                }
+            });
+        }
+    }
+
     /// Counts a refused CONNECT for its registry or broker, if that is known.
     pub fn note_refused_login(&self, refusal: &LoginRefusal) {
         let entity = refusal.known_entity.as_deref().and_then(|id| self.catalog.read(|it| it.principal(id)));

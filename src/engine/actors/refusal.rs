@@ -1,9 +1,12 @@
 //! The reasons for rejecting a message, and how its publisher is notified.
+//!
+//! [`MessageRefusal::response`] is the only place that decides whether a rejected message is acknowledged.
 
 use std::fmt;
 
 use crate::domain::catalog::{Limit, Rejection};
 use crate::domain::connection_event::MessageFault;
+use crate::domain::fairness::SharedResource;
 use crate::domain::plain_text;
 use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::resolve::PublishRefusal;
@@ -38,6 +41,29 @@ pub enum MessageRefusal {
     QueuesFull,
 }
 
+/// What the server does about a rejected PUBLISH.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RefusalResponse {
+    /// PUBACK or PUBREC carries the reason code, and the connection stays open.
+    ReasonCode,
+    /// The message is discarded, and acknowledged as if it had been accepted. The connection stays open.
+    Drop,
+    /// The connection closes without an acknowledgement.
+    Close,
+    /// The connection stays open without an acknowledgement. It closes once there is room, so that the client resends.
+    Withhold,
+}
+
+/// The properties of a rejected PUBLISH and of its session that decide the [`RefusalResponse`].
+#[derive(Debug, Clone, Copy)]
+pub struct RejectedPublish {
+    pub version: Version,
+    pub qos: QoS,
+    pub dup: bool,
+    /// Whether the publisher has a persistent session.
+    pub is_persistent: bool,
+}
+
 impl MessageRefusal {
     /// Converts a store error. `None` for a transient error: the client should reconnect and retransmit the message.
     pub fn of_store(error: &StoreError) -> Option<Self> {
@@ -46,12 +72,61 @@ impl MessageRefusal {
         lasts.then(|| Self::NotStored(error.clone()))
     }
 
-    /// Whether a node lacks resources. The client must retry, so the message is never acknowledged and dropped.
-    pub fn is_temporary(&self) -> bool {
+    /// Decides what the publisher sees. A message that is rejected for a temporary reason is never acknowledged as
+    /// accepted. `setting` reads `refused_publish`, and `is_retransmission` records the rejection and returns whether
+    /// the same message has closed a connection before. Both are called only if the response depends on them.
+    pub fn response(
+        &self,
+        RejectedPublish { version, qos, dup, is_persistent }: RejectedPublish,
+        setting: impl FnOnce() -> Option<RefusedPublish>,
+        is_retransmission: impl FnOnce() -> bool,
+    ) -> RefusalResponse {
+        if qos == QoS::AtMostOnce {
+            let drops = self.is_temporary() || setting() == Some(RefusedPublish::Drop);
+            return if drops { RefusalResponse::Drop } else { RefusalResponse::Close };
+        }
+        if is_persistent && self.is_lack_of_queue_space() {
+            // An earlier attempt of a QoS 2 message may have reached some queues. A reason code would release its
+            // serial, so if the client missed that code, its next retransmission would be delivered as a new message.
+            let may_be_delivered = dup && qos == QoS::ExactlyOnce;
+            // After each reconnect the client would retransmit this message first, and so never consume its own queue,
+            // which frees space.
+            if may_be_delivered || !version.has_properties() {
+                return RefusalResponse::Withhold;
+            }
+        }
+        if version.has_properties() {
+            return RefusalResponse::ReasonCode;
+        }
+        // Libraries resend an unacknowledged message on every reconnect, so a permanent reason would lock them out.
+        let drops = !self.is_temporary()
+            && (setting() == Some(RefusedPublish::Drop)
+                || self.fault() == MessageFault::OverQuota && is_retransmission()
+                || dup && is_persistent);
+        if drops { RefusalResponse::Drop } else { RefusalResponse::Close }
+    }
+
+    /// Whether the reason passes by itself: a backlog is consumed, memory is freed, or an upgrade finishes. The other
+    /// quotas stay full until someone deletes data, or until a device returns that may be gone permanently.
+    fn is_temporary(&self) -> bool {
+        match self {
+            Self::NotAllowed | Self::BadTopic | Self::BadProperty | Self::OverLimit { .. } => false,
+            Self::NotStored(StoreError::Rejected(Rejection::TooMany { limit, .. })) => {
+                *limit == Limit::Memory || self.is_lack_of_queue_space()
+            }
+            Self::NotStored(_) | Self::QueuesFull => true,
+        }
+    }
+
+    fn is_lack_of_queue_space(&self) -> bool {
         matches!(
             self,
             Self::QueuesFull
-                | Self::NotStored(StoreError::Rejected(Rejection::TooMany { limit: Limit::Memory, .. }))
+                | Self::NotStored(StoreError::Rejected(Rejection::TooMany {
+                    limit: Limit::FairShare(SharedResource::QueueBytes)
+                        | Limit::FolderQuota(SharedResource::QueueBytes),
+                    ..
+                }))
         )
     }
 
@@ -103,14 +178,11 @@ impl fmt::Display for MessageRefusal {
     }
 }
 
-/// Whether the publisher of a rejected message stays connected: if the acknowledgement can carry the reason, or if its
-/// registry or broker is set to drop such messages. Libraries resend an unacknowledged message on every reconnect.
-pub fn keeps_connection(version: Version, qos: QoS, choice: impl FnOnce() -> Option<RefusedPublish>) -> bool {
-    version.has_properties() && qos != QoS::AtMostOnce || choice() == Some(RefusedPublish::Drop)
-}
-
 /// Escapes the characters that a Reason String must not contain. The text may quote a client's topic.
 pub fn sendable(text: &str) -> String {
     let escape = |character: char, out: &mut String| out.extend(character.escape_default());
     plain_text::escaped(text, is_sendable_character, escape).into_owned()
 }
+
+#[cfg(test)]
+mod tests;

@@ -15,6 +15,17 @@ use super::principal::SpaceId;
 /// A user must leave one unit free for this many units that it holds.
 pub const HELD_PER_FREE: u64 = 8;
 
+/// A small update adds at most this many bytes to a stored message.
+const SMALL_UPDATE_GROWTH_BYTES_MAX: u64 = 1024;
+/// A small update leaves a stored message of at most this size, so that repeated updates cannot grow without limit.
+const SMALL_UPDATE_BYTES_MAX: u64 = 32 * 1024;
+
+/// Whether replacing a stored message of `old_bytes` with one of `new_bytes` is exempt from the rule. The size of a
+/// device's state varies with its values, and the device cannot react to a rejection.
+pub fn is_small_update(old_bytes: u64, new_bytes: u64) -> bool {
+    new_bytes <= SMALL_UPDATE_BYTES_MAX.min(old_bytes + SMALL_UPDATE_GROWTH_BYTES_MAX)
+}
+
 /// A resource that all folders of a cluster draw from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum SharedResource {

@@ -88,7 +88,7 @@ pub struct CatalogHandle {
     reader: StateReader,
     lease: Lease,
     commit_times: Arc<Histogram>,
-    memory: Arc<MemoryGuard>,
+    pub(super) memory: Arc<MemoryGuard>,
     /// How long a user's change waits for a leader.
     leader_wait: Duration,
     /// Serializes read-modify-write updates on this node.
@@ -123,6 +123,11 @@ impl CatalogHandle {
     /// The guard that refuses growth while memory is low.
     pub fn memory(&self) -> &MemoryGuard {
         &self.memory
+    }
+
+    /// The bytes of replaced payloads that stay in memory until a running snapshot is complete.
+    pub fn bytes_held_by_snapshot(&self) -> u64 {
+        self.replica.snapshot_memory.bytes()
     }
 
     pub(super) fn check_memory(&self, command: &Command) -> Result<(), StoreError> {

@@ -2,15 +2,19 @@
 //!
 //! Memory use differs between nodes, so the check runs before a command is proposed, and never while it is applied.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use crate::domain::catalog::{Catalog, Command, Limit, MailboxChange, MailboxStep, Rejection, SetPermanent};
 use crate::domain::fairness::SharedResource;
 use crate::domain::memory::MemoryUse;
 use crate::domain::principal::SpaceId;
+use crate::domain::session::SessionId;
+
+/// One CONNECT checks at most this many resumed sessions for one that has disconnected.
+const CHECKED_SESSIONS_MAX: usize = 256;
 
 /// What the node knows about free memory. Nothing is refused before the first measurement.
 #[derive(Default)]
@@ -19,7 +23,34 @@ pub struct MemoryGuard {
     /// Whether any command could be refused. The usual case reads only this flag.
     is_active: AtomicBool,
     room: RwLock<MemoryRoom>,
+    resumed: Mutex<ResumedSessions>,
     refusals: AtomicU64,
+}
+
+/// The connections that were admitted only because they resume a persistent session.
+#[derive(Default)]
+struct ResumedSessions {
+    /// Connections whose CONNECT is still on its way through the log.
+    proposed: HashSet<SessionId>,
+    /// Connections that may have ended since. They are removed when their place is needed.
+    opened: VecDeque<SessionId>,
+}
+
+impl ResumedSessions {
+    /// Takes one of `max` places for a connection, if one is free.
+    fn admit(&mut self, id: SessionId, max: u64, catalog: &Catalog) -> bool {
+        let is_full = |it: &Self| (it.proposed.len() + it.opened.len()) as u64 >= max;
+        for _ in 0..self.opened.len().min(CHECKED_SESSIONS_MAX) {
+            if !is_full(self) {
+                break;
+            }
+            let connected = self.opened.pop_front().filter(|oldest| catalog.session(*oldest).is_some());
+            self.opened.extend(connected);
+        }
+        let has_room = !is_full(self);
+        self.proposed.extend(has_room.then_some(id));
+        has_room
+    }
 }
 
 #[derive(Default)]
@@ -80,11 +111,37 @@ impl MemoryGuard {
 
     pub(super) fn check(&self, command: &Command, catalog: &Catalog) -> Result<(), Rejection> {
         let Some((space, resource)) = growth(command, catalog) else { return Ok(()) };
-        if !self.room.read().refuses(&space, resource, catalog) {
+        let room = self.room.read();
+        if !room.refuses(&space, resource, catalog) || self.is_exempt(command, room.own, catalog) {
             return Ok(());
         }
         self.refusals.fetch_add(1, Ordering::Relaxed);
         Err(Rejection::TooMany { limit: Limit::Memory, max: 0 })
+    }
+
+    /// A fleet of sleeping devices frees no memory while it is locked out. So a limited number of devices may resume
+    /// their sessions at a time, and report their states.
+    fn is_exempt(&self, command: &Command, own: Option<MemoryUse>, catalog: &Catalog) -> bool {
+        let Some(own) = own else { return false };
+        match command {
+            Command::OpenSession(open) => {
+                open.request.is_some_and(|request| !request.clean_start)
+                    && catalog.persistent_session_of_client(&open.principal, &open.client_id).is_some()
+                    && self.resumed.lock().admit(open.id, own.resumed_sessions_max(), catalog)
+            }
+            Command::SetPermanent(message) | Command::ReplaceStored(message, _) => {
+                !own.is_critical() && catalog.is_small_update(message)
+            }
+            _ => false,
+        }
+    }
+
+    /// Must be called once the session of a connection that passed [`Self::check`] is opened or has failed to open.
+    pub(super) fn note_open_decided(&self, id: SessionId) {
+        let mut resumed = self.resumed.lock();
+        if resumed.proposed.remove(&id) {
+            resumed.opened.push_back(id);
+        }
     }
 }
 

@@ -9,7 +9,7 @@
 //!   [`hashing`] provides the state hash.
 //!   [`rollouts`] adds the methods for rollouts, and the [`rollout_inbox`] wakes the task that runs them.
 //! * Checks before a proposal: [`formats`] rejects commands that older nodes cannot apply, and the [`memory_guard`]
-//!   rejects growth while memory is low.
+//!   rejects growth while memory is low. [`snapshot_memory`] counts what a running snapshot keeps in memory.
 //! * Time: [`pauses`] keeps downtime and clock steps from expiring sessions and messages.
 //! * Startup: [`duty`] retries startup changes such as [`limits`], and [`certificates`] is a one-time migration.
 //! * [`queues`] is the other replicated state: the messages of persistent sessions, shared subscriptions and outputs.
@@ -51,6 +51,7 @@ pub mod replica;
 pub mod rollout_inbox;
 mod rollouts;
 pub mod sessions;
+mod snapshot_memory;
 pub mod verification;
 mod waits;
 pub mod wire;

@@ -23,6 +23,7 @@ use super::queues::destinations::SubscriberIndex;
 use super::queues::{QueueDirectory, QueueSignals, Queues};
 use super::replica::{ApplyObserver, CatalogReplica};
 use super::wire::FORMAT_4;
+use crate::domain::memory::unsaved_queue_bytes_max;
 use crate::domain::placement::StorageSettings;
 use crate::domain::quota::CatalogLimits;
 use crate::observe::histogram::Histogram;
@@ -42,6 +43,8 @@ pub struct StoreOptions {
     pub queue_reserve_bytes: Option<u64>,
     /// The rate limit for replicas that move to this node.
     pub move_bytes_per_second: u64,
+    /// The memory limit of the node. A small one makes the partitions save their messages earlier.
+    pub memory_limit_bytes: u64,
     /// The pause between two comparisons of the replicas of a partition; `None` compares only on request.
     pub verify_interval: Option<Duration>,
     /// The fsync latency of the catalog's log.
@@ -68,6 +71,7 @@ impl StoreOptions {
             storage,
             queue_reserve_bytes: None,
             move_bytes_per_second: u64::MAX,
+            memory_limit_bytes: u64::MAX,
             verify_interval: None,
             sync_times,
             waits_for_time: false,
@@ -82,6 +86,7 @@ pub struct Store {
     queues: Queues,
     queue_reserve_bytes: Option<u64>,
     move_bytes_per_second: u64,
+    memory_limit_bytes: u64,
     verify_interval: Option<Duration>,
     effects: Arc<Effects>,
     sync_times: Arc<Histogram>,
@@ -133,6 +138,7 @@ pub async fn open(
         queues,
         queue_reserve_bytes: options.queue_reserve_bytes,
         move_bytes_per_second: options.move_bytes_per_second,
+        memory_limit_bytes: options.memory_limit_bytes,
         verify_interval: options.verify_interval,
         node,
         catalog,
@@ -175,6 +181,8 @@ impl Store {
         self.spool_sweeper.get_or_init(|| sweeper.start());
         let (owner, options) = self.queues.owner(directory, signals);
         let mut options = PartitionOptions { move_bytes_per_second: self.move_bytes_per_second, ..options };
+        options.checkpoint_bytes =
+            options.checkpoint_bytes.min(unsaved_queue_bytes_max(self.memory_limit_bytes));
         let proposer = self.node.proposer();
         options.disk_reserve_bytes = self.queue_reserve_bytes;
         options.verify.interval = self.verify_interval;

@@ -8,6 +8,7 @@ use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use rookery_cluster::{Formats, NodeChange, Replica, RestoreError, SnapshotView};
 
 use super::hashing::{StateHasher, is_agreed_index};
+use super::snapshot_memory::SnapshotMemory;
 use super::waits::Waits;
 use super::wire::{self, SnapshotError};
 use crate::domain::catalog::{Catalog, Event, LogPosition, Outcome, Rejection};
@@ -36,6 +37,7 @@ pub struct CatalogReplica {
     term: AtomicU64,
     pub(super) waits: Waits,
     pub(super) hasher: Arc<StateHasher>,
+    pub(super) snapshot_memory: Arc<SnapshotMemory>,
 }
 
 impl CatalogReplica {
@@ -48,6 +50,7 @@ impl CatalogReplica {
             term: AtomicU64::new(0),
             waits: Waits::default(),
             hasher: Arc::default(),
+            snapshot_memory: Arc::default(),
         }
     }
 
@@ -93,6 +96,10 @@ impl CatalogReplica {
         if format >= wire::FORMAT_4 {
             catalog.enter_format_4();
         }
+        if format >= wire::FORMAT_5 {
+            catalog.enter_format_5();
+        }
+        self.snapshot_memory.note_command(&command, &catalog);
         let result = catalog.apply(position, command, &mut events);
         if format < wire::FORMAT_5 {
             catalog.finish_expiry_caps();
@@ -140,7 +147,8 @@ impl Replica for CatalogReplica {
     }
 
     fn view(&self, format: u32) -> Box<dyn SnapshotView> {
-        Box::new(View { catalog: self.catalog.read().clone(), format })
+        let catalog = self.catalog.read().clone();
+        self.snapshot_memory.track(catalog.applied_index(), Box::new(View { catalog, format }))
     }
 
     fn restore(&self, source: &mut dyn std::io::Read) -> Result<(), RestoreError> {

@@ -56,11 +56,13 @@ impl CatalogHandle {
         session: OpenSession,
         on_done: impl FnOnce(Result<OpenedSession, StoreError>) + Send + 'static,
     ) {
-        let command = Command::OpenSession(session);
+        let (id, command) = (session.id, Command::OpenSession(session));
         if let Err(error) = self.check_memory(&command) {
             return on_done(Err(error));
         }
-        self.submit_essential(&command, |result| {
+        let memory = Arc::clone(&self.memory);
+        self.submit_essential(&command, move |result| {
+            memory.note_open_decided(id);
             on_done(result.and_then(|outcome| match outcome {
                 Outcome::SessionOpened { index, replaced } => Ok(OpenedSession { index, replaced }),
                 outcome => Err(unexpected(&outcome)),

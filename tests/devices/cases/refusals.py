@@ -4,10 +4,12 @@ import time
 
 from clients import PASSWORD
 from fleet_calls import COMMANDS, Fleet, with_quotas
-from nodes import cluster
+from nodes import Node, cluster
+from peers import connected
 from plant import REGISTRY
 from raw_client import PUBACK, PUBREC, RawClient, string
 from stage import HOST, same, until
+from teams import QUOTA_EXCEEDED, Team
 
 HEALTHY = "$devices/d2/commands"
 
@@ -55,6 +57,51 @@ def new_messages_over_quota_are_never_acknowledged(stage):
     backend = RawClient(fleet.node, REGISTRY)
     backend.send(backend.message(1, COMMANDS))
     same(backend.receive(), (PUBACK, b"\0\1"))
+
+
+def a_backlog_drops_no_state(stage):
+    """While a backlog was at its quota, a retransmitted MQTT 3.1.1 state was acknowledged and dropped."""
+    node, topic = Node(stage).up(), "$devices/red-0/state"
+    red = Team(node, "red")
+    node.run("registry", "update", "--id", "red", "--refused-publish", "drop")
+    red.abandon_session("$devices/#")
+    node.run("quota", "set", "red", "--queue-bytes=100KiB")
+    probe = red.device()
+    probe.publish(bytes(200_000))
+    until(lambda: probe.verdict_on(b"0", f"{topic}/probe") == QUOTA_EXCEEDED, "the quota is enforced")
+    waiting = {}
+    for qos in (1, 2):
+        for dup in (False, True):
+            clean = RawClient(node, "red-0", client_id="clean")
+            clean.send(clean.message(1, topic, b"1", qos=qos, dup=dup))
+            same(clean.receive(), None)
+        # A persistent session stays connected. A later deletion must not overtake the state.
+        kept = waiting[qos] = RawClient(node, "red-0", client_id=f"kept-{qos}", is_kept=True)
+        kept.send(kept.message(1, topic, b"1", qos=qos, dup=True), kept.message(2, topic, b""))
+        kept.subscribe("files/none")
+    connected(node, "red", is_kept=True, client_id="abandoned")
+    for qos, kept in waiting.items():
+        same(kept.acknowledged_until_closed(), [])
+        resumed = RawClient(node, "red-0", client_id=f"kept-{qos}", is_kept=True)
+        resumed.send(resumed.message(1, topic, b'{"qos":%d}' % qos, qos=qos, dup=True))
+        same(resumed.receive(), (PUBACK if qos == 1 else PUBREC, b"\0\1"))
+        same(red.api.get("devices/red-0/twin")["state"], {"qos": qos})
+
+
+def a_fair_share_takes_a_small_update(stage):
+    """Beside an empty registry, a state that grew by one byte was dropped although the quota had room."""
+    node = Node(stage, settings={"ROOKERY_QUOTAS__PERMANENT_BYTES_MAX": "1MiB"}).up()
+    red, _ = Team(node, "red"), Team(node, "blue")
+    until(lambda: red.api.get("cluster")["format"] >= 5, "the cluster writes format 5")
+    red.device().publish(b'{"celsius":9}', topic="$devices/red-0/state")
+    red.fill_stored()
+    for celsius in (10, 100):
+        device, state = RawClient(node, "red-0"), b'{"celsius":%d}' % celsius + b" " * 7 * celsius
+        device.send(device.message(1, "$devices/red-0/state", state))
+        same(device.receive(), (PUBACK, b"\0\1"))
+        node.stop()
+        node.up()
+        same(red.api.get("devices/red-0/twin")["state"], {"celsius": celsius})
 
 
 def accepted_messages_are_acknowledged_first(stage):

@@ -131,6 +131,21 @@ def who_may_see_and_set(stage):
     node.run("quota", "set", "red", code=2)
 
 
+def deleted_spaces_leave_no_metrics(stage):
+    """A deleted registry kept its metric series until the node restarted."""
+    node = Node(stage).up()
+    for _ in range(2):
+        red = Team(node, "red")
+        backend = connected(node, "red").subscribe(EVENTS)
+        red.device().publish(b"hello")
+        backend.message(b"hello")
+        assert 'registry="red"' in node.metrics()
+        node.run("device", "delete", "--id", "red-0")
+        node.run("registry", "delete", "--id", "red")
+        until(lambda: "rookery_topic_spaces 0" in node.metrics(), "the space is removed")
+        assert 'registry="red"' not in node.metrics()
+
+
 def three_nodes(stage):
     """A queue quota applies on every node, whichever node leads the partition."""
     nodes = cluster(stage, long_lease=True)

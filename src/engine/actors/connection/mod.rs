@@ -52,10 +52,11 @@ use crate::actors::close::CloseReason;
 use crate::actors::environment::Environment;
 use crate::actors::message::ReceivedPacket;
 use crate::actors::session::authenticator::{PeerCertificate, TokenLogin};
-use crate::actors::shard::link::Link;
+use crate::actors::shard::link::{LargePacket, Link};
 use crate::actors::shard::{self, DUP_FLAG, ShardState};
 use crate::actors::space_actor::activity::Activity;
 use crate::actors::space_actor::messages::{Attached, Unsubscribed};
+use crate::domain::memory::LARGE_PACKET_BYTES;
 use crate::domain::queue::SESSION_IDENTIFIERS;
 use crate::domain::window::Answer;
 use crate::mqtt::frame::{FIXED_HEADER_BYTES_MAX, Frame, FrameLimits, next_frame, packet_bytes_needed};
@@ -158,6 +159,9 @@ impl ConnectionActor {
             self.keep(&bytes[consumed..]);
             self.close_if_requested(context);
         }
+        if !self.link.tail.borrow().is_empty() {
+            shard.borrow().charge_incomplete_packet(&self.link, received);
+        }
     }
 
     /// Handles the bytes that are buffered from earlier reads.
@@ -195,6 +199,9 @@ impl ConnectionActor {
         } else {
             self.handle_each(shard, bytes, context)
         };
+        if consumed > 0 {
+            self.link.large_packet.set(LargePacket::None);
+        }
         // Update the space's counter only once per read, because threads share it.
         if let (Phase::Live(session), messages @ 1..) =
             (&self.phase, shard.handle().counters.messages_received.get() - before)
@@ -250,6 +257,9 @@ impl ConnectionActor {
             let packet = &bytes[consumed..][..frame.len];
             consumed += frame.len;
             match self.handle_packet(shard, packet, &frame, context) {
+                Flow::Continue if frame.len > LARGE_PACKET_BYTES => {
+                    shard.charge_large_packet(self.slot.into(), frame.len);
+                }
                 Flow::Continue => {}
                 Flow::Pause => {
                     self.link.paused.set(true);

@@ -147,6 +147,8 @@ impl LiveSession {
                 return Flow::Later;
             }
             self.logged.note_passed();
+        } else if self.withhold_stored(environment, shard, slot, &route, packet) {
+            return Flow::Continue;
         } else if route.topic.is_custom() && !self.logged.lets_store(shard, &environment.forwarding, slot) {
             return Flow::Later;
         }

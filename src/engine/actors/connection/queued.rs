@@ -13,8 +13,8 @@ use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::close::CloseReason;
 use crate::actors::environment::Environment;
 use crate::actors::message::OutgoingMessage;
-use crate::actors::message::route::{PacketOptions, QueuedRoute};
-use crate::actors::refusal::MessageRefusal;
+use crate::actors::message::route::{PacketOptions, QueuedRoute, Route};
+use crate::actors::refusal::{MessageRefusal, RefusalResponse};
 use crate::actors::routing::fan_out;
 use crate::actors::shard::frame::{AcknowledgedFrame, encode_acknowledged, encode_plain};
 use crate::actors::shard::link::BacklogState;
@@ -182,8 +182,7 @@ impl LiveSession {
         Flow::Continue
     }
 
-    /// Rejects a message because a replica's disk is full or the topic space has used up its disk allowance. Both are
-    /// temporary, so the message is never acknowledged as accepted.
+    /// Rejects a message because a replica's disk is full or the topic space has used up its disk allowance.
     #[cold]
     fn refuse_full(
         &mut self,
@@ -193,37 +192,88 @@ impl LiveSession {
         packet: &PublishRef<'_>,
         partition: u16,
     ) -> Flow {
-        let allowance = Arc::clone(&self.space.queue_allowance);
         let (refusal, why) = if environment.queues.load(partition) == PartitionLoad::Full {
             (MessageRefusal::QueuesFull, "the disk of a queue is full".to_owned())
         } else {
-            (MessageRefusal::NotStored(allowance.rejection().into()), allowance.rejection().to_string())
+            let rejection = self.space.queue_allowance.rejection();
+            (MessageRefusal::NotStored(rejection.clone().into()), rejection.to_string())
         };
-        // An earlier attempt may have reached some queues. A rejection would release its serial, so if the client
-        // missed the rejection, its next retransmission would be delivered as a new message.
-        let may_be_known = packet.qos == QoS::ExactlyOnce && self.is_repeating(packet);
-        if version(shard, slot).has_properties() && !may_be_known && !shard.is_withheld(slot) {
-            return self.refuse(environment, shard, slot, packet, refusal);
+        let response = match shard.is_withheld(slot) {
+            true => RefusalResponse::Withhold,
+            false => self.response(environment, version(shard, slot), packet, &refusal),
+        };
+        match response {
+            RefusalResponse::ReasonCode | RefusalResponse::Drop => {
+                return self.refuse(environment, shard, slot, packet, refusal);
+            }
+            RefusalResponse::Withhold => {
+                self.withhold(environment, shard, slot, packet, (&refusal, partition))
+            }
+            RefusalResponse::Close => {
+                self.count_unanswered(shard, slot, packet, &refusal);
+                return Flow::Close(CloseReason::NotStored(why));
+            }
         }
+        Flow::Continue
+    }
+
+    /// Leaves a persistent session's stored message unacknowledged if the queues of its subscribers have no room.
+    /// Returns whether it did. If not, the dispatcher stores or rejects the message.
+    #[inline(never)]
+    pub(super) fn withhold_stored(
+        &mut self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        slot: OutboxSlot,
+        route: &Route,
+        packet: &PublishRef<'_>,
+    ) -> bool {
+        if self.persistent.is_none() || packet.qos == QoS::AtMostOnce {
+            return false;
+        }
+        let (publisher, topic) = (&self.identity.principal, route.topic.as_str());
+        let is_full = || environment.dispatcher.full_partition(&self.space, publisher, topic, packet.payload);
+        // Later stored messages wait too. Otherwise the retransmission would overwrite a newer value.
+        let Some(partition) = self.withheld_stored_for.or_else(is_full) else { return false };
+        let refusal = MessageRefusal::NotStored(self.space.queue_allowance.rejection().into());
+        if shard.is_withheld(slot)
+            || self.response(environment, version(shard, slot), packet, &refusal) == RefusalResponse::Withhold
+        {
+            self.withheld_stored_for = Some(partition);
+            self.withhold(environment, shard, slot, packet, (&refusal, partition));
+        }
+        self.withheld_stored_for.is_some()
+    }
+
+    /// Leaves a message unacknowledged, and closes the connection once the partition has room.
+    #[cold]
+    fn withhold(
+        &self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        slot: OutboxSlot,
+        packet: &PublishRef<'_>,
+        (refusal, partition): (&MessageRefusal, u16),
+    ) {
+        self.count_unanswered(shard, slot, packet, refusal);
+        if !shard.is_withheld(slot) {
+            let (principal, session) = (&self.identity.principal, self.session_lease.id);
+            environment.event_log.message_refused(principal, session, packet.topic, refusal);
+            shard.withhold(slot, partition, Arc::clone(&self.space.queue_allowance));
+        }
+    }
+
+    fn count_unanswered(
+        &self,
+        shard: &mut ShardState,
+        slot: OutboxSlot,
+        packet: &PublishRef<'_>,
+        refusal: &MessageRefusal,
+    ) {
         shard.handle().counters.messages_received.add(1);
         shard.note_traced(slot.into(), |notes| notes.rejection = Some(refusal.reason_string(packet.topic)));
         shard.handle().counters.publishes_refused.add(1);
         self.space.traffic.note_refusal();
-        if self.persistent.is_none() {
-            return Flow::Close(CloseReason::NotStored(why));
-        }
-        // Keep the connection open. After each reconnect the client would retransmit this message first, and so never
-        // consume its own queue, which frees disk space.
-        if !shard.is_withheld(slot) {
-            environment.event_log.message_refused(
-                &self.identity.principal,
-                self.session_lease.id,
-                packet.topic,
-                &refusal,
-            );
-            shard.withhold(slot, partition, allowance);
-        }
-        Flow::Continue
     }
 
     /// Sends the fetched messages of the session's queue while the client has room for them.

@@ -8,7 +8,7 @@ use crate::actors::address::slot::{OutboxSlot, PendingSlot};
 use crate::actors::close::CloseReason;
 use crate::actors::environment::{ConnectionSettings, Environment};
 use crate::actors::message::route::Route;
-use crate::actors::refusal::{MessageRefusal, keeps_connection};
+use crate::actors::refusal::{MessageRefusal, RefusalResponse, RejectedPublish};
 use crate::actors::session::quota_disconnects::PublishAttempt;
 use crate::actors::shard::outbox::PublishAnswer;
 use crate::actors::shard::{Control, ShardState};
@@ -44,8 +44,36 @@ pub(super) fn is_bridge_state(topic: &str) -> bool {
 impl LiveSession {
     /// Whether this is a persistent session's retransmission. Clients send it first on each new connection, so closing
     /// the connection for it would lock the client out permanently.
-    pub(super) fn is_repeating(&self, packet: &PublishRef<'_>) -> bool {
+    fn is_repeating(&self, packet: &PublishRef<'_>) -> bool {
         packet.dup && self.persistent.is_some()
+    }
+
+    fn rejected(&self, version: Version, packet: &PublishRef<'_>) -> RejectedPublish {
+        RejectedPublish {
+            version,
+            qos: packet.qos,
+            dup: packet.dup,
+            is_persistent: self.persistent.is_some(),
+        }
+    }
+
+    /// The response to a message that is rejected while its packet is handled.
+    pub(super) fn response(
+        &self,
+        environment: &Environment,
+        version: Version,
+        packet: &PublishRef<'_>,
+        refusal: &MessageRefusal,
+    ) -> RefusalResponse {
+        refusal.response(
+            self.rejected(version, packet),
+            || environment.catalog.read(|catalog| catalog.refused_publish(&self.space.id)),
+            || {
+                environment
+                    .quota_disconnects
+                    .note_refusal(clock::monotonic(), self.attempt(environment, packet))
+            },
+        )
     }
 
     /// Handles an oversized packet at the start of `bytes`. A persistent session's retransmission is rejected using
@@ -121,16 +149,11 @@ impl LiveSession {
     ) -> Flow {
         shard.note_traced(slot.into(), |notes| notes.rejection = Some(refusal.reason_string(packet.topic)));
         let is_bridge_state = is_bridge_state(packet.topic);
-        let choice = || environment.catalog.read(|catalog| catalog.refused_publish(&self.space.id));
-        let is_retransmission = || {
-            environment.quota_disconnects.note_refusal(clock::monotonic(), self.attempt(environment, packet))
-        };
-        let is_over_limit =
-            matches!(refusal, MessageRefusal::OverLimit { .. }) && packet.qos != QoS::AtMostOnce;
         let stays = is_bridge_state
-            || self.is_repeating(packet)
-            || keeps_connection(version(shard, slot), packet.qos, choice)
-            || is_over_limit && is_retransmission();
+            || matches!(
+                self.response(environment, version(shard, slot), packet, &refusal),
+                RefusalResponse::ReasonCode | RefusalResponse::Drop
+            );
         if stays && !self.is_within_rate(&environment.settings) {
             return over_rate(shard, slot, packet.qos);
         }
@@ -177,7 +200,7 @@ impl LiveSession {
         let disconnects = Arc::clone(&environment.quota_disconnects);
         let traffic = Arc::clone(&self.space.traffic);
         let (principal, session) = (self.identity.principal.clone(), self.session_lease.id);
-        let (topic, qos) = (route.topic.shared(), packet.qos);
+        let (topic, rejected) = (route.topic.shared(), self.rejected(version, packet));
         // MQTT 5 reports the refusal in the acknowledgement.
         let attempt = (!version.has_properties()).then(|| self.attempt(environment, packet));
         move |result| {
@@ -185,12 +208,13 @@ impl LiveSession {
             let Some(refusal) = MessageRefusal::of_store(&error) else {
                 return Control::Stored { pending, result: Err(error.to_string()) };
             };
-            let choice = || dispatcher.catalog.read(|catalog| catalog.refused_publish(&principal.space()));
-            let may_drop = |attempt| {
-                keeps_connection(version, qos, choice)
-                    || disconnects.note_refusal(clock::monotonic(), attempt)
-            };
-            if attempt.is_some_and(|attempt| refusal.is_temporary() || !may_drop(attempt)) {
+            let response = refusal.response(
+                rejected,
+                || dispatcher.catalog.read(|catalog| catalog.refused_publish(&principal.space())),
+                || attempt.is_some_and(|attempt| disconnects.note_refusal(clock::monotonic(), attempt)),
+            );
+            // Later messages may have been accepted meanwhile, so it is too late to keep the connection waiting.
+            if matches!(response, RefusalResponse::Close | RefusalResponse::Withhold) {
                 event_log.incident(&principal, IncidentKind::PublishOverQuota, &topic);
                 return Control::RefusedAndClosed(pending, CloseReason::NotStored(error.to_string()));
             }

@@ -53,6 +53,8 @@ pub struct LiveSession {
     pub(super) disconnect_expiry_s: Option<u32>,
     /// Whether the next packet is a command reply that has already been written to the Raft log.
     pub(super) has_reported_reply: bool,
+    /// Set once a stored message is left unacknowledged: the partition that had no room for it.
+    pub(super) withheld_stored_for: Option<u16>,
     /// Whether the client is an MQTT 3.x bridge, which needs No Local and Retain As Published but cannot request them.
     pub is_bridge: bool,
     /// The route of the last publish: most clients publish to one topic.
@@ -92,6 +94,7 @@ impl LiveSession {
             wants_persistence: false,
             disconnect_expiry_s: None,
             has_reported_reply: false,
+            withheld_stored_for: None,
             is_bridge: false,
             last_route: None,
             logged: RetainedOrder::default(),

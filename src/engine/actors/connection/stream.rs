@@ -71,12 +71,22 @@ impl ReadStream {
         Self { link, slot, ended: false }
     }
 
+    /// How many bytes may be read now. On `None`, the shard wakes the connection later.
+    fn readable_bytes(&self) -> Option<usize> {
+        let shard = shard::current();
+        let mut shard = shard.borrow_mut();
+        let is_paused = self.link.read_again_at.get().is_some()
+            || shard.congested()
+            || !self.link.is_live.get() && !shard.may_read_early(self.slot.into());
+        if is_paused { None } else { shard.readable_bytes(self.slot.into(), &self.link) }
+    }
+
     /// Reads and appends to the kept bytes; returns the length of both together and the number of new bytes.
-    fn poll_read(&mut self, task: &mut Context<'_>) -> Poll<io::Result<(usize, usize)>> {
+    fn poll_read(&mut self, task: &mut Context<'_>, bytes_max: usize) -> Poll<io::Result<(usize, usize)>> {
         READ_BUFFER.with_borrow_mut(|buffer| {
             let mut tail = self.link.tail.borrow_mut();
             let moved = if tail.len() <= MOVED_TAIL_BYTES_MAX { tail.len() } else { 0 };
-            let end = self.link.read_bytes_max.get().saturating_add(moved).min(buffer.len());
+            let end = self.link.read_bytes_max.get().min(bytes_max).saturating_add(moved).min(buffer.len());
             let mut free = ReadBuf::new(&mut buffer[moved..end]);
             let mut transport = self.link.transport.borrow_mut();
             std::task::ready!(Pin::new(&mut **transport).poll_read(task, &mut free))?;
@@ -125,13 +135,8 @@ impl Stream for ReadStream {
                 return Poll::Ready(Some(ReadEvent::Resumed));
             }
         }
-        if this.link.read_again_at.get().is_some() || shard::current().borrow().congested() {
-            return Poll::Pending;
-        }
-        if !this.link.is_live.get() && !shard::current().borrow_mut().may_read_early(this.slot.into()) {
-            return Poll::Pending;
-        }
-        let reason = match std::task::ready!(this.poll_read(task)) {
+        let Some(bytes_max) = this.readable_bytes() else { return Poll::Pending };
+        let reason = match std::task::ready!(this.poll_read(task, bytes_max)) {
             Ok((0, _)) => CloseReason::StreamEnded,
             Ok((length, received)) => return Poll::Ready(Some(ReadEvent::Bytes { length, received })),
             Err(_) => match this.link.transport.borrow().refusal() {

@@ -19,6 +19,7 @@ use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::Catalog;
 use crate::domain::catalog::command::SetPermanent;
 use crate::domain::principal::Principal;
+use crate::domain::queue::copies::each_partition;
 use crate::domain::queue::once::PublishTag;
 use crate::domain::session::SessionId;
 use crate::mqtt::properties::Properties;
@@ -121,7 +122,12 @@ impl Dispatcher {
             publisher: publisher.device().filter(|_| topic.is_custom()).cloned(),
         };
         let checked = isolation::check_spool_share(&self.catalog, &self.queues, &*self.spaces, &message);
-        if let Err(error) = checked.and_then(|()| self.check_allowance(space, publisher, &message)) {
+        let check_queues = |()| match self.full_partition(space, publisher, &message.topic, &message.payload)
+        {
+            Some(_) => Err(space.queue_allowance.rejection().into()),
+            None => Ok(()),
+        };
+        if let Err(error) = checked.and_then(check_queues) {
             self.messages_not_stored.fetch_add(1, Ordering::Relaxed);
             return done(Err(error));
         }
@@ -134,25 +140,23 @@ impl Dispatcher {
         });
     }
 
-    /// A stored message also goes to the queues of its subscribers, so it needs room there. Deleting always works.
-    fn check_allowance(
+    /// A stored message also goes to the queues of its subscribers. Returns a partition in which the space has no room
+    /// for it. Deleting always works.
+    pub fn full_partition(
         &self,
         space: &Space,
         publisher: &Principal,
-        message: &SetPermanent,
-    ) -> Result<(), StoreError> {
+        topic: &str,
+        payload: &[u8],
+    ) -> Option<u16> {
         let has_room = |partitions| space.queue_allowance.allows(|| self.queues.disk_room(partitions));
-        if has_room(u64::MAX) || message.payload.is_empty() {
-            return Ok(());
+        if has_room(u64::MAX) || payload.is_empty() {
+            return None;
         }
         let partitions = self.catalog.read(|catalog| {
-            partitions_of_topic(catalog, &*self.spaces, &space.id, &message.topic, publisher.device())
+            partitions_of_topic(catalog, &*self.spaces, &space.id, topic, publisher.device())
         });
-        if partitions == 0 || has_room(partitions) {
-            Ok(())
-        } else {
-            Err(space.queue_allowance.rejection().into())
-        }
+        each_partition(partitions).find(|partition| !has_room(1 << partition))
     }
 
     /// As [`Self::store`], for a message that needs no acknowledgement. If storing fails, the current subscribers still

@@ -219,7 +219,12 @@ impl ShardState {
         if let Some(outbox) = self.get(target) {
             let (link, version) = (outbox.link.clone(), outbox.version());
             let state = outbox.acknowledgements();
+            let pending_before = state.pending.len();
             state.encode_due(version, &mut pubacks);
+            if state.large_packet_bytes > 0 {
+                state.large_packet_bytes =
+                    state.large_packet_bytes / pending_before.max(1) * state.pending.len();
+            }
             if state.pending.is_empty()
                 && let Some(link) = &link
                 && let Some(reason) = state.closing.take()

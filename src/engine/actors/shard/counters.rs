@@ -103,6 +103,8 @@ counters! {
     counter messages_dropped_over_rate,
     /// Pauses of up to 0.5 s for publishers above their rate.
     counter publishers_slowed,
+    /// Large packets that had to wait for memory before they were read.
+    counter reads_paused,
     /// Messages put on their way to other nodes, once for each node.
     internal messages_forwarded,
     /// QoS 0 messages not sent to a node that cannot be reached, because too much waits for it.

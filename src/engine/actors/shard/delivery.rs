@@ -159,6 +159,9 @@ impl ShardState {
             // Live messages would wait behind it until the client has acknowledged everything.
             return Room::Never;
         }
+        if !self.has_memory_for_retained(target, bytes) {
+            return Room::Later;
+        }
         let Some(outbox) = self.get(target) else { return Room::Never };
         let limits = outbox.window_limits(limits);
         let unwritten = outbox.output.pending_bytes();

@@ -45,6 +45,7 @@ fn tick(state: &Rc<RefCell<ShardState>>) {
     shard.time_out_wills();
     shard.resume_publishers();
     shard.resume_slowed();
+    shard.admit_reader();
     shard.tick_queueing();
     shard.persistent_shared_subscriptions().tick();
     shard.nodes.refresh();
@@ -173,7 +174,10 @@ fn apply(shard: &mut ShardState, control: Control) {
             let _ = reply.send(shard.meters(slots));
         }
         Control::Trace(target, trace, client) => shard.start_trace(target, trace, client),
-        Control::Memory(memory) => shard.fit_into_memory(memory),
+        Control::Memory(memory, budget) => {
+            shard.fit_into_memory(memory);
+            shard.spend_read_budget(memory, budget);
+        }
         Control::Backlogs(count, reply) => {
             // The requester may have stopped waiting.
             let _ = reply.send(shard.largest_backlogs(count));

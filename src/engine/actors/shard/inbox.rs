@@ -14,6 +14,7 @@ use tokio::sync::{Notify, oneshot};
 use super::counters::ShardCounters;
 use super::frame::{AcknowledgedFrame, MemberPacket, SharedPayload, encode_for_member};
 use super::meter::MeterPage;
+use super::read_budget::ReadBudget;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::client_trace::ClientTrace;
 use crate::actors::client_trace::event::TracedClient;
@@ -216,8 +217,8 @@ pub enum Control {
     Meters(Range<u32>, oneshot::Sender<MeterPage>),
     /// Start tracing the connection.
     Trace(LocalSlot, Arc<ClientTrace>, Arc<TracedClient>),
-    /// The node has measured its memory.
-    Memory(MemoryUse),
+    /// The node has measured its memory, and renewed its read budget.
+    Memory(MemoryUse, Arc<ReadBudget>),
     /// A shard that could not take a batch has caught up: try again.
     Uncongested,
     /// Work is left for another turn.

@@ -31,6 +31,19 @@ pub enum ReadTurn {
     Given,
 }
 
+/// The state of an incomplete packet that counts against the node's read budget.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LargePacket {
+    /// The connection is not in the middle of a large packet.
+    None,
+    /// The packet is charged as it arrives.
+    Arriving { since_tick: u32 },
+    /// The budget is exhausted, and the connection is not read.
+    Waiting,
+    /// The rest of the packet has been charged, and may be read.
+    Admitted { since_tick: u32 },
+}
+
 /// The shared part of a connection: its actor, its read stream and its outbox hold it, all on one thread.
 pub struct Link {
     /// The byte stream. Borrowed for the length of one read or write only.
@@ -61,6 +74,8 @@ pub struct Link {
     close: RefCell<Option<CloseReason>>,
     /// Received bytes that are not a complete packet yet, or that wait while `paused` is set.
     pub tail: RefCell<Vec<u8>>,
+    /// The state of the packet at the start of `tail`.
+    pub large_packet: Cell<LargePacket>,
     /// The outbox has bytes that the socket did not take.
     pub write_blocked: Cell<bool>,
     pub retained: Cell<BacklogState>,
@@ -85,6 +100,7 @@ impl Link {
             resumed: Cell::new(false),
             close: RefCell::new(None),
             tail: RefCell::new(Vec::new()),
+            large_packet: Cell::new(LargePacket::None),
             write_blocked: Cell::new(false),
             retained: Cell::new(BacklogState::Over),
             read_turn: Cell::new(ReadTurn::None),
@@ -159,7 +175,9 @@ impl Link {
 
     /// Whether the server itself has stopped reading the socket.
     pub fn is_held_up(&self) -> bool {
-        self.paused.get() || self.read_again_at.get().is_some()
+        self.paused.get()
+            || self.read_again_at.get().is_some()
+            || self.large_packet.get() == LargePacket::Waiting
     }
 
     /// Whether a close has been requested.

@@ -16,7 +16,8 @@
 //!   [`persistent_shared_subscriptions`] serve shared subscriptions without and with queues.
 //! - [`commands`] delivers device commands. [`pacing`] keeps a reconnecting fleet from stalling other clients.
 //! - [`deadline`] runs timeouts on a timer [`wheel`]. [`wills`] tracks last wills, and [`fence`] handles a lost lease.
-//! - [`counters`], [`sampler`], [`meter`] and [`backlog`] provide metrics, and [`shedding`] frees memory.
+//! - [`counters`], [`sampler`], [`meter`] and [`backlog`] provide metrics.
+//! - [`read_budget`] pauses large packets while memory is short, and [`shedding`] frees memory.
 //! - [`taps`] traces the packets of selected connections.
 //!
 //! Invariants: a shard never waits for a client. It resolves no topics, and reads the catalog only to check device
@@ -47,6 +48,7 @@ mod pacing;
 mod persistent_shared_subscriptions;
 mod publish_pace;
 mod queueing;
+pub mod read_budget;
 mod sampler;
 mod session_feeds;
 mod shedding;
@@ -100,5 +102,7 @@ pub fn shards(count: u16) -> Shards {
     (0..count).map(|_| Arc::new(ShardHandle::default())).collect()
 }
 
+#[cfg(test)]
+mod memory_tests;
 #[cfg(test)]
 mod tests;

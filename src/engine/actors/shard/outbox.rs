@@ -84,6 +84,8 @@ pub struct Acknowledgements {
     pub window: Window<AcknowledgedFrame>,
     /// PUBACKs that the client waits for.
     pub pending: VecDeque<PendingAcknowledgement>,
+    /// An estimate of the bytes of the large packets in `pending`.
+    pub large_packet_bytes: usize,
     /// The sequence number of the first entry in `pending`. Starts at 0 and wraps around.
     pub first_pending: u32,
     /// The packet IDs of rejected QoS 2 messages, which are free without a PUBREL (MQTT5-4.3.3-9). The connection

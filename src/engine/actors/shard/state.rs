@@ -9,6 +9,7 @@ use super::buffer::BufferPool;
 use super::inbox::{ShardBatch, ShardHandle, Shards};
 use super::link::Link;
 use super::outbox::Outbox;
+use super::read_budget::ReadBudget;
 use super::sampler::Sampler;
 use super::wheel::Wheel;
 use super::wills::Wills;
@@ -74,6 +75,14 @@ pub struct ShardState {
     pub(super) limits: OutboxLimits,
     /// The value of `limits.shard_bytes_max` while the node has enough free memory.
     pub(super) configured_bytes_max: usize,
+    /// Large retained messages are sent only while all outboxes together stay below this.
+    pub(super) retained_bytes_max: usize,
+    /// The last tick in which a retained message was sent above `retained_bytes_max`.
+    pub(super) retained_excess_tick: Option<u32>,
+    /// The node's budget for reading large packets.
+    pub(super) read_budget: Arc<ReadBudget>,
+    /// The connections that wait for `read_budget`, in order of arrival.
+    pub(super) waiting_readers: VecDeque<LocalSlot>,
     pub(super) shards: Shards,
     /// Bytes in all outboxes.
     pub(super) bytes: usize,
@@ -116,6 +125,10 @@ impl ShardState {
             fenced: false,
             limits,
             configured_bytes_max: limits.shard_bytes_max,
+            retained_bytes_max: limits.shard_bytes_max / 2,
+            retained_excess_tick: None,
+            read_budget: Arc::default(),
+            waiting_readers: VecDeque::new(),
             shards,
             bytes: 0,
             sampler: Sampler::default(),

@@ -17,9 +17,9 @@ use crate::domain::session::ClientName;
 /// The number of hash buckets in `last_wills`. A collision only makes a CONNECT wait briefly for another client's will.
 const WILL_BUCKETS: usize = 1024;
 
-/// All topic spaces. A space is created when a session on any node first uses it, and is never removed; an unused one
-/// costs about 1 kB. Spaces outlive their actors, so a panic loses no subscriptions, and the replacement actor
-/// continues with the same space.
+/// All topic spaces. A space is created when a session on any node first uses it, and is removed after its registry or
+/// broker is deleted; an unused one costs about 1 kB. Spaces outlive their actors, so a panic loses no subscriptions,
+/// and the replacement actor continues with the same space.
 pub struct Spaces {
     /// The shared subscriptions of all spaces.
     pub groups: Arc<LiveSharedSubscriptions>,
@@ -34,6 +34,8 @@ pub struct Spaces {
     last_end: AtomicU64,
     /// By hash of the client, the index of the last entry that published a will.
     last_wills: Box<[AtomicU64]>,
+    /// The names epoch of a new space. It exceeds that of every removed space, whose routes may still be cached.
+    first_names_epoch: AtomicU64,
     by_id: RwLock<HashMap<SpaceId, Arc<Space>>>,
 }
 
@@ -49,6 +51,7 @@ impl Spaces {
             own_node,
             last_end: AtomicU64::new(0),
             last_wills,
+            first_names_epoch: AtomicU64::new(0),
             by_id: RwLock::default(),
         }
     }
@@ -87,8 +90,21 @@ impl Spaces {
             return space;
         }
         let mut spaces = self.by_id.write();
-        let made = || Arc::new(Space::new(id.clone(), self.own_node.clone(), Arc::clone(&self.groups)));
+        let made = || {
+            let space = Space::new(id.clone(), self.own_node.clone(), Arc::clone(&self.groups));
+            space.names_epoch.store(self.first_names_epoch.load(Ordering::Relaxed), Ordering::Release);
+            Arc::new(space)
+        };
         Arc::clone(spaces.entry(id.clone()).or_insert_with(made))
+    }
+
+    /// Removes a space unless something else still refers to it, so that an ID never has two spaces at once.
+    pub fn remove_unused(&self, id: &SpaceId) {
+        let mut spaces = self.by_id.write();
+        if let Some(space) = spaces.get(id).filter(|space| Arc::strong_count(space) == 1) {
+            self.first_names_epoch.fetch_max(space.epochs().names + 1, Ordering::Relaxed);
+            spaces.remove(id);
+        }
     }
 
     /// The space with this ID, if it is in use.
@@ -99,5 +115,25 @@ impl Spaces {
     /// All spaces in use.
     pub fn all(&self) -> Vec<Arc<Space>> {
         self.by_id.read().values().cloned().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::id::BrokerId;
+
+    #[test]
+    fn a_reused_id_never_matches_the_cached_routes_of_a_removed_space() {
+        let (spaces, id) = (Spaces::new(OwnNode::default()), SpaceId::Broker(BrokerId::new("broker")));
+        let space = spaces.space(&id);
+        space.names_changed();
+        let epochs = space.epochs();
+        spaces.remove_unused(&id);
+        assert!(spaces.find(&id).is_some(), "the space is still in use");
+        drop(space);
+        spaces.remove_unused(&id);
+        assert!(spaces.find(&id).is_none());
+        assert!(spaces.space(&id).epochs().names > epochs.names);
     }
 }

@@ -109,6 +109,13 @@ impl Message for DeviceDeleted {
     type Result = ();
 }
 
+/// The actor's registry or broker has been deleted, so the actor stops.
+pub struct SpaceDeleted;
+
+impl Message for SpaceDeleted {
+    type Result = ();
+}
+
 /// The catalog has stored when a device was last seen.
 pub struct MonitoringStored(pub DeviceId);
 

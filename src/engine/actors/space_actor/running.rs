@@ -3,11 +3,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use actix::prelude::{Actor, Addr};
+use actix::prelude::{Actor, ActorContext as _, Addr, Handler};
 use actix_rt::ArbiterHandle;
 use parking_lot::RwLock;
 
+use super::messages::SpaceDeleted;
 use super::{SpaceActor, SpaceServices};
+use crate::actors::address::post::post_always;
 use crate::actors::space::Space;
 use crate::domain::principal::SpaceId;
 
@@ -43,6 +45,22 @@ impl SpaceActors {
     /// The actor of a space, if it runs.
     pub fn find(&self, id: &SpaceId) -> Option<Addr<SpaceActor>> {
         self.running.read().get(id).filter(|known| known.connected()).cloned()
+    }
+
+    /// Stops the actor of a deleted space, if it runs.
+    pub fn stop(&self, id: &SpaceId) {
+        let removed = self.running.write().remove(id);
+        if let Some(address) = removed {
+            post_always(&address, SpaceDeleted);
+        }
+    }
+}
+
+impl Handler<SpaceDeleted> for SpaceActor {
+    type Result = ();
+
+    fn handle(&mut self, _message: SpaceDeleted, context: &mut Self::Context) {
+        context.stop();
     }
 }
 

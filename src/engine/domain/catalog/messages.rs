@@ -9,11 +9,11 @@ use super::command::{LogPosition, SetPermanent};
 use super::entity::{Resource, StoredMessage};
 use super::event::Event;
 use super::message_table::{matches, matches_from};
-use super::rejection::Rejection;
+use super::rejection::{Limit, Rejection};
 use super::spool_table::SpoolItem;
 use super::state::{Catalog, not_found};
 use crate::domain::address::CanonicalTopic;
-use crate::domain::fairness::SharedResource;
+use crate::domain::fairness::{SharedResource, is_small_update};
 use crate::domain::id::DeviceId;
 use crate::domain::label_source::LabelSource;
 use crate::domain::names::Names as _;
@@ -172,10 +172,22 @@ impl Catalog {
             self.change_messages(&space, |messages| messages.remove(&space, &message.topic));
         } else {
             let growth = self.messages.check_room(&space, &message, &self.limits, self.has_format_4())?;
-            self.check_share(&space, SharedResource::StoredBytes, growth)?;
+            match self.check_share(&space, SharedResource::StoredBytes, growth) {
+                Err(Rejection::TooMany { limit: Limit::FairShare(_), .. })
+                    if self.has_format_5() && self.is_small_update(input) => {}
+                result => result?,
+            }
             self.change_messages(&space, |messages| messages.insert(&space, message));
         }
         Ok(canonical)
+    }
+
+    /// Whether a message replaces a stored one, and is at most slightly larger.
+    pub fn is_small_update(&self, new: &SetPermanent) -> bool {
+        let bytes = |payload: &[u8], properties: &[u8]| (payload.len() + properties.len()) as u64;
+        self.stored_message(&new.space, &new.topic).is_some_and(|old| {
+            is_small_update(bytes(&old.payload, &old.properties), bytes(&new.payload, &new.properties))
+        })
     }
 
     /// The bytes of the expired messages that storing any message would remove.

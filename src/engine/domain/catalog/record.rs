@@ -45,6 +45,8 @@ pub enum Record {
     Limits(CatalogLimits),
     /// Commands are applied by the rules of format 4.
     Format4,
+    /// Commands are applied by the rules of format 5.
+    Format5,
     /// The quotas of a folder.
     Quotas(FolderId, FolderQuotas),
     Registry(Arc<Registry>),
@@ -198,6 +200,7 @@ impl Catalog {
         });
         std::iter::once(Record::Limits(self.limits.clone()))
             .chain(self.has_format_4.then_some(Record::Format4))
+            .chain(self.has_format_5.then_some(Record::Format5))
             .chain(self.folder_quotas().map(|(folder, it)| Record::Quotas(folder.clone(), it.clone())))
             .chain(self.registries.values().cloned().map(Record::Registry))
             .chain(self.devices.values().cloned().map(Record::Device))
@@ -317,6 +320,7 @@ impl Catalog {
         match record {
             Record::Limits(limits) => self.limits = limits,
             Record::Format4 => self.enter_format_4(),
+            Record::Format5 => self.enter_format_5(),
             Record::Quotas(folder, quotas) => drop(self.usage.quotas.insert(folder, quotas)),
             Record::Registry(registry) => {
                 self.check_id_is_free(registry.id.as_str())?;

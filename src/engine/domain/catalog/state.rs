@@ -83,6 +83,8 @@ pub struct Catalog {
     /// See [`Self::has_format_4`].
     pub(super) has_format_4: bool,
     pub(super) running_time: RunningTime,
+    /// See [`Self::has_format_5`].
+    pub(super) has_format_5: bool,
     pub(super) index: Indices,
 }
 
@@ -165,6 +167,17 @@ impl Catalog {
     /// Switches to the rules of format 4 for the next command and all later ones.
     pub fn enter_format_4(&mut self) {
         self.has_format_4 = true;
+    }
+
+    /// Whether a command of format 5 has been applied. Until then, every command must have the effect that it has in
+    /// release 0.4.0.
+    pub fn has_format_5(&self) -> bool {
+        self.has_format_5
+    }
+
+    /// Switches to the rules of format 5 for the next command and all later ones.
+    pub fn enter_format_5(&mut self) {
+        self.has_format_5 = true;
     }
 
     pub(super) fn next_stamp(&mut self) -> Stamp {

@@ -35,7 +35,7 @@ use crate::store::isolation::exceeds_share;
 use crate::store::queues::destinations::{SubscriberIndex, pending_partitions};
 use crate::store::{CatalogHandle, Effects, FORMATS, NoPeers, Store, StoreError, StoreOptions, backup, wire};
 
-fn configure(expiry_s: u32) -> Change {
+pub(super) fn configure(expiry_s: u32) -> Change {
     let sessions = SessionSettingsPatch {
         expiry_s: Some(expiry_s),
         device_queue: QueueLimitsPatch { messages_max: Some(None), bytes_max: Some(5), age_max_s: None },
@@ -47,20 +47,23 @@ fn configure(expiry_s: u32) -> Change {
     Change::UpdateRegistry(UpdateRegistry { id: RegistryId::new("r1"), attributes, log_options: None })
 }
 
-fn open(index: u32, epoch: u64, delay_s: u32) -> Command {
-    let request = SessionRequest {
+pub(super) fn request(index: u32) -> SessionRequest {
+    SessionRequest {
         clean_start: false,
         expiry_s: 900,
         queue: QueueId(index.into()),
         partitions: 2,
         stopped_partitions: 0,
         displace: None,
-    };
+    }
+}
+
+fn open(index: u32, epoch: u64, delay_s: u32) -> Command {
     let (topic, payload) = ("$devices/d1/commands".into(), Bytes::from_static(b"gone"));
     let will =
         Will { topic, payload, properties: Bytes::new(), qos: QoS::ExactlyOnce, retain: true, delay_s };
     Command::OpenSession(OpenSession {
-        request: Some(request),
+        request: Some(request(index)),
         will: Some(will),
         ..sample::open_session(index, epoch)
     })

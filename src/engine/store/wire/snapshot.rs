@@ -262,6 +262,7 @@ impl<'a> Items<'a> {
 fn record_to_wire(record: &Record) -> Item {
     match record {
         Record::Format4 => Item::HasFormat4(true),
+        Record::Format5 => Item::HasFormat5(true),
         Record::Limits(limits) => Item::Limits(limits_to_wire(limits)),
         Record::Registry(registry) => Item::Registry(registry_to_wire(registry)),
         Record::Device(device) => Item::Device(device_to_wire(device)),
@@ -329,6 +330,7 @@ fn record_from_wire(item: Item) -> Result<Record, WireError> {
     Ok(match item {
         Item::Header(_) | Item::End(_) => return Err(WireError::Malformed { field: "item" }),
         Item::HasFormat4(_) => Record::Format4,
+        Item::HasFormat5(_) => Record::Format5,
         Item::Limits(limits) => Record::Limits(limits_from_wire(limits)),
         Item::Registry(registry) => Record::Registry(Arc::new(registry_from_wire(registry)?)),
         Item::Device(device) => Record::Device(Arc::new(device_from_wire(device))),

@@ -89,6 +89,31 @@ fn the_largest_user_is_refused_first_and_can_still_replace_its_messages() {
     assert_indices_are_exact(&fixture);
 }
 
+/// A state that grew by one byte was refused, and then acknowledged and dropped, although the quota had room.
+#[test]
+fn from_format_5_on_a_small_update_is_exempt_from_the_fair_share_but_not_from_quotas() {
+    let mut fixture = teams(&["a1", "b1"]);
+    store(&mut fixture, "a1", 1000, 40_000).unwrap();
+    assert_eq!(fill(&mut fixture, "a1"), 48);
+    let refused = |limit, max| Err(Rejection::TooMany { limit, max });
+    let over_share = refused(Limit::FairShare(StoredBytes), LIMIT);
+    assert_eq!(store(&mut fixture, "a1", 0, 2000), over_share);
+    fixture.catalog.enter_format_5();
+    assert_eq!(store(&mut fixture, "a1", 0, 2000), Ok(()));
+    assert_eq!(store(&mut fixture, "a1", 0, 2001), Ok(()));
+    // A large step, a new topic, and a large message.
+    for (number, bytes) in [(1, 2025), (500, 200), (1000, 40_001)] {
+        assert_eq!(store(&mut fixture, "a1", number, bytes), over_share);
+    }
+    let quota = |max| Command::ChangeQuotas(FolderId::new("a"), [(StoredBytes, max)].into());
+    fixture.apply(quota(Some(89_001))).unwrap();
+    assert_eq!(store(&mut fixture, "a1", 0, 2002), refused(Limit::FolderQuota(StoredBytes), 89_001));
+    fixture.apply(quota(None)).unwrap();
+    let first_refusal = (1..48).map(|number| store(&mut fixture, "a1", number, 2000)).find(Result::is_err);
+    assert_eq!(first_refusal, Some(refused(Limit::PermanentBytes, LIMIT)));
+    assert_indices_are_exact(&fixture);
+}
+
 #[test]
 fn a_registry_leaves_room_for_its_folder_and_more_registries_gain_a_folder_nothing() {
     let names = ["a1", "a2", "a3", "b1"];
