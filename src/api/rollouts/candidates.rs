@@ -9,7 +9,7 @@ use rookery_outputs::expression::NoValue;
 use super::plan::{DeviceInView, PlanCache, RolloutPlan};
 
 /// Where a device without a record stands in a rollout.
-pub enum Candidacy<'a> {
+pub enum Eligibility<'a> {
     NotPending,
     /// `where` has no value for the device.
     Unknown(NoValue),
@@ -80,17 +80,17 @@ impl<'a> Candidates<'a> {
     }
 
     /// Classifies a device of the rollout's registry.
-    pub fn candidacy(&self, seen: DeviceInView<'_>) -> Candidacy<'a> {
+    pub fn eligibility(&self, seen: DeviceInView<'_>) -> Eligibility<'a> {
         match self.own.contains(seen) {
             Ok(true) => {}
-            Ok(false) => return Candidacy::NotPending,
-            Err(error) => return Candidacy::Unknown(error),
+            Ok(false) => return Eligibility::NotPending,
+            Err(error) => return Eligibility::Unknown(error),
         }
         let is_unfinished = |older: &&PendingSet<'a>| match older.rollout.records.get(&seen.device.id) {
             Some(record) => record.status.is_active(),
             None => older.contains(seen) == Ok(true),
         };
         let ahead: Vec<_> = self.older.iter().filter(is_unfinished).map(|older| older.rollout).collect();
-        if ahead.is_empty() { Candidacy::Next } else { Candidacy::Behind(ahead) }
+        if ahead.is_empty() { Eligibility::Next } else { Eligibility::Behind(ahead) }
     }
 }

@@ -19,7 +19,7 @@ use rookery_engine::domain::session::Session;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::store::rollout_inbox::DeviceSignal;
 
-use super::candidates::{Candidacy, Candidates};
+use super::candidates::{Candidates, Eligibility};
 use super::plan::{DeviceInView, PlanCache, RolloutPlan};
 use super::survey::Survey;
 use crate::api::twin::{document, topic};
@@ -280,7 +280,7 @@ impl RolloutRun {
         self.ready.listening.remove(device);
         self.ready.unchanged.remove(device);
         let seen = round.see(device).filter(|it| it.device.registry_id == rollout.registry);
-        let Some(seen) = seen.filter(|it| matches!(candidates.candidacy(*it), Candidacy::Next)) else {
+        let Some(seen) = seen.filter(|it| matches!(candidates.eligibility(*it), Eligibility::Next)) else {
             return;
         };
         match round.readiness(&rollout.spec, candidates.plan(), seen) {

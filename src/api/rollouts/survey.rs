@@ -6,7 +6,7 @@ use rookery_engine::domain::catalog::{Catalog, Device};
 use rookery_engine::domain::rollout::progress::{PendingCount, Rollout};
 use rookery_engine::domain::timestamp::Timestamp;
 
-use super::candidates::{Candidacy, Candidates};
+use super::candidates::{Candidates, Eligibility};
 use super::plan::{DeviceInView, PlanCache, RolloutPlan};
 
 /// A count in progress.
@@ -38,15 +38,15 @@ impl Survey {
         let mut devices = view.devices_after(&rollout.registry, last.as_deref());
         for device in devices.by_ref().take(devices_max) {
             let seen = DeviceInView { catalog: view, device, now: pending.at };
-            match candidates.candidacy(seen) {
-                Candidacy::NotPending => {}
-                Candidacy::Unknown(error) => {
+            match candidates.eligibility(seen) {
+                Eligibility::NotPending => {}
+                Eligibility::Unknown(error) => {
                     if pending.errors == 0 {
                         pending.error = format!("device {}: {error}", device.id);
                     }
                     pending.errors += 1;
                 }
-                Candidacy::Behind(older) => {
+                Eligibility::Behind(older) => {
                     pending.devices += 1;
                     for rollout in older {
                         if !pending.waiting_for.contains(&rollout.name) {
@@ -54,7 +54,7 @@ impl Survey {
                         }
                     }
                 }
-                Candidacy::Next => {
+                Eligibility::Next => {
                     pending.devices += 1;
                     found(candidates.plan(), seen);
                 }

@@ -172,7 +172,9 @@ impl CommandContext {
                 show(&line);
                 shown = line;
             }
-            let request = json!({ "registry_id": rollout.registry_id, "name": rollout.name, "wait_s": left_s.min(PROGRESS_S) });
+            let request = json!({
+                "registry_id": rollout.registry_id, "name": rollout.name, "wait_s": left_s.min(PROGRESS_S),
+            });
             *answer = self.client.call(ROLLOUTS, "Get", request).await?;
         }
     }

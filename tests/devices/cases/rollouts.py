@@ -4,7 +4,13 @@ import json
 
 from fleet_calls import HOLD_FORMAT, Fleet, with_quotas
 from nodes import Node
-from rest import ALREADY_EXISTS, FAILED_PRECONDITION, INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED
+from rest import (
+    ALREADY_EXISTS,
+    FAILED_PRECONDITION,
+    INVALID_ARGUMENT,
+    NOT_FOUND,
+    PERMISSION_DENIED,
+)
 from rollout_calls import IN_PLANT, NO_COUNTS, PUMPS, ROLLOUTS, Pumps, firmware
 from stage import same, until
 from swarm import PART
