@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use rookery_engine::clock;
 use rookery_engine::domain::cluster_time::{ClockPoll, OFFSET_MAX_MS};
-use rookery_engine::domain::running_time::{Pause, PauseChange};
+use rookery_engine::domain::running_time::{ExpiryPause, PauseChange};
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::store::Store;
 
@@ -31,7 +31,7 @@ pub struct PauseRecorder {
     is_resuming: bool,
     /// The first attempt to record the downtime.
     recording_since: Option<Instant>,
-    unrecorded: Option<Pause>,
+    unrecorded: Option<ExpiryPause>,
     /// Since when the last pause has ended in the future.
     behind_since: Option<Instant>,
 }
@@ -61,7 +61,7 @@ impl PauseRecorder {
     }
 
     /// Call this before the cluster time steps forward over `skipped`.
-    pub async fn before_step(&mut self, skipped: Pause) {
+    pub async fn before_step(&mut self, skipped: ExpiryPause) {
         self.add(skipped);
         self.record().await;
     }
@@ -109,7 +109,7 @@ impl PauseRecorder {
         true
     }
 
-    fn add(&mut self, pause: Pause) {
+    fn add(&mut self, pause: ExpiryPause) {
         self.store.catalog().allow_expiry(false);
         self.unrecorded = Some(self.unrecorded.map_or(pause, |earlier| earlier.spanning(pause)));
     }
@@ -135,7 +135,7 @@ impl PauseRecorder {
         if self.behind_since.get_or_insert_with(clock::monotonic).elapsed() >= STEP_BACK_WAIT {
             self.behind_since = None;
             catalog
-                .change_pauses(PauseChange::Remove(Pause { from: now, to: end }), self.newest_format)
+                .change_pauses(PauseChange::Remove(ExpiryPause { from: now, to: end }), self.newest_format)
                 .await;
         }
     }

@@ -13,7 +13,7 @@ use rookery_engine::clock;
 use rookery_engine::domain::cluster_time::{
     BootTime, ClockPoll, ClockReading, ClusterTime, OFFSET_MAX_MS, describe_offset,
 };
-use rookery_engine::domain::running_time::Pause;
+use rookery_engine::domain::running_time::ExpiryPause;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::store::clock_file::SavedClock;
 use rookery_engine::store::{MemberRole, Store};
@@ -199,7 +199,7 @@ async fn adopt(boot_time_ns: i64, pauses: &mut PauseRecorder) -> bool {
     let step_ms = after_ns.saturating_sub(before_ns) / 1_000_000;
     let is_step = step_ms.unsigned_abs() >= OFFSET_MAX_MS;
     if is_step && step_ms > 0 {
-        pauses.before_step(Pause { from: date(before_ns), to: date(after_ns) }).await;
+        pauses.before_step(ExpiryPause { from: date(before_ns), to: date(after_ns) }).await;
     }
     clock::set_boot_time(boot_time_ns);
     if is_step {

@@ -8,7 +8,7 @@
 //! Clocks are compared as *boot times*: what a clock shows minus this node's uptime, in nanoseconds. That value stays
 //! constant while time passes, so readings need not be simultaneous.
 
-use super::running_time::Pause;
+use super::running_time::ExpiryPause;
 use super::timestamp::Timestamp;
 
 const SECOND_NS: i64 = 1_000_000_000;
@@ -78,10 +78,10 @@ pub struct ClockPoll {
 
 impl ClockPoll {
     /// The period up to `now` in which none of the responding nodes has served, if it is long enough to matter.
-    pub fn downtime(&self, now: Timestamp) -> Option<Pause> {
+    pub fn downtime(&self, now: Timestamp) -> Option<ExpiryPause> {
         let from = self.answers.iter().map(|it| it.served_at).fold(self.own.served_at, Timestamp::max);
         let is_long = now.nanoseconds.saturating_sub(from.nanoseconds) >= OFFSET_MAX_NS;
-        (is_long && from != Timestamp::default()).then_some(Pause { from, to: now })
+        (is_long && from != Timestamp::default()).then_some(ExpiryPause { from, to: now })
     }
 }
 
@@ -267,7 +267,7 @@ mod tests {
             let [own, other] = [own, other].map(|it| ClockReading { served_at: date(it), ..reading(0) });
             ClockPoll { own, answers: vec![other], ..poll(&[0], 1) }.downtime(date(TRUE))
         };
-        assert_eq!(downtime(TRUE - DAY, SAVED), Some(Pause { from: date(SAVED), to: date(TRUE) }));
+        assert_eq!(downtime(TRUE - DAY, SAVED), Some(ExpiryPause { from: date(SAVED), to: date(TRUE) }));
         assert_eq!(downtime(TRUE - DAY, TRUE - SECOND_NS), None, "a rolling restart");
         assert_eq!(downtime(TRUE + DAY, SAVED), None, "the clocks are behind");
         assert_eq!(downtime(0, 0), None, "a new cluster");

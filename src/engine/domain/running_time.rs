@@ -13,12 +13,12 @@ const PAUSES_MAX: usize = 128;
 
 /// A period of the cluster time that does not count as running time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Pause {
+pub struct ExpiryPause {
     pub from: Timestamp,
     pub to: Timestamp,
 }
 
-impl Pause {
+impl ExpiryPause {
     /// The shortest pause that contains both pauses.
     #[must_use]
     pub fn spanning(self, other: Self) -> Self {
@@ -38,10 +38,10 @@ impl Pause {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PauseChange {
     /// Excludes a period from the running time.
-    Add(Pause),
+    Add(ExpiryPause),
     /// Counts a period again, because the clock has stepped back to its start. Ignored unless the last pause still ends
     /// where this period does: another node may have seen a step forward meanwhile.
-    Remove(Pause),
+    Remove(ExpiryPause),
 }
 
 /// A point in running time, in nanoseconds.
@@ -60,12 +60,12 @@ impl RunningInstant {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RunningTime {
     /// In order. No pause is empty or touches another.
-    pauses: Arc<Vec<Pause>>,
+    pauses: Arc<Vec<ExpiryPause>>,
 }
 
 impl RunningTime {
     /// The pauses, oldest first.
-    pub fn pauses(&self) -> &[Pause] {
+    pub fn pauses(&self) -> &[ExpiryPause] {
         &self.pauses
     }
 
@@ -77,7 +77,7 @@ impl RunningTime {
 
     /// The first date at which the running time reaches `instant`.
     pub fn date_of(&self, instant: RunningInstant) -> Timestamp {
-        let skip = |date_ns: u64, pause: &Pause| match date_ns > pause.from.nanoseconds {
+        let skip = |date_ns: u64, pause: &ExpiryPause| match date_ns > pause.from.nanoseconds {
             true => date_ns.saturating_add(pause.nanoseconds()),
             false => date_ns,
         };
@@ -96,7 +96,7 @@ impl RunningTime {
             PauseChange::Add(added) if added.from < added.to => {
                 let start = pauses.partition_point(|pause| pause.to < added.from);
                 let end = pauses.partition_point(|pause| pause.from <= added.to);
-                let merged = pauses.drain(start..end).fold(added, Pause::spanning);
+                let merged = pauses.drain(start..end).fold(added, ExpiryPause::spanning);
                 pauses.insert(start, merged);
                 if pauses.len() > PAUSES_MAX {
                     let oldest = pauses.remove(0);
@@ -124,8 +124,8 @@ mod tests {
         Timestamp::default().plus_seconds(seconds)
     }
 
-    fn pause(from: u64, to: u64) -> Pause {
-        Pause { from: at(from), to: at(to) }
+    fn pause(from: u64, to: u64) -> ExpiryPause {
+        ExpiryPause { from: at(from), to: at(to) }
     }
 
     #[test]
@@ -162,7 +162,7 @@ mod tests {
                     time.change(PauseChange::Add(pause(from, to)));
                     (from..to).for_each(|second| is_paused[second as usize] = true);
                 } else if let Some(&last) = time.pauses().last() {
-                    time.change(PauseChange::Remove(Pause { from: at(from), ..last }));
+                    time.change(PauseChange::Remove(ExpiryPause { from: at(from), ..last }));
                     is_paused[from as usize..].fill(false);
                 }
             }

@@ -27,7 +27,7 @@ use crate::domain::queue::once::Seen;
 use crate::domain::quota::CatalogLimits;
 use crate::domain::rollout::progress::{Rollout, RolloutRecords};
 use crate::domain::rollout::record::RolloutRecord;
-use crate::domain::running_time::{Pause, PauseChange};
+use crate::domain::running_time::{ExpiryPause, PauseChange};
 use crate::domain::session::{Persistence, Session};
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
@@ -106,7 +106,7 @@ pub enum Record {
         until: Timestamp,
     },
     /// A period that does not count toward expiry.
-    Pause(Pause),
+    Pause(ExpiryPause),
     /// An unacknowledged data loss.
     DataLoss(DataLoss),
     /// A node's replica settings.

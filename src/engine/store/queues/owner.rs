@@ -34,7 +34,7 @@ use crate::domain::queue::ledger::DropReason;
 use crate::domain::queue::partition::QueueEffect;
 use crate::domain::queue::state::Queue;
 use crate::domain::queue::{QueueAddress, QueueId, QueueLimits, invariants};
-use crate::domain::running_time::Pause;
+use crate::domain::running_time::ExpiryPause;
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 use crate::store::node_name;
@@ -98,7 +98,7 @@ pub(super) struct QueueOwner {
     backlog_budget: BacklogBudget,
     /// The two values on which the timers for age limits are based.
     may_expire: bool,
-    last_pause: Option<Pause>,
+    last_pause: Option<ExpiryPause>,
 }
 
 impl QueueOwner {

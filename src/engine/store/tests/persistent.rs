@@ -25,7 +25,7 @@ use crate::domain::principal::SpaceId;
 use crate::domain::queue::once::PublishTag;
 use crate::domain::queue::{QueueAddress, QueueId, QueueLimits, WEEK_S};
 use crate::domain::quota::CatalogLimits;
-use crate::domain::running_time::{Pause, PauseChange};
+use crate::domain::running_time::{ExpiryPause, PauseChange};
 use crate::domain::session::{SessionId, Will};
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
@@ -210,9 +210,9 @@ fn pauses_and_postponed_sessions_read_back() {
         all.find(|it| it.left_at.is_some()).cloned().expect("a session is offline")
     };
     let from = offline(&state).left_at.unwrap();
-    let pause = Pause { from, to: from.plus_seconds(2000) };
+    let pause = ExpiryPause { from, to: from.plus_seconds(2000) };
     let now = from.plus_seconds(1000);
-    let changes = [PauseChange::Add(pause), PauseChange::Remove(Pause { from: now, ..pause })];
+    let changes = [PauseChange::Add(pause), PauseChange::Remove(ExpiryPause { from: now, ..pause })];
     for (command, index) in
         changes.map(Command::ChangePauses).into_iter().chain([Command::Tick { now }]).zip(300..)
     {

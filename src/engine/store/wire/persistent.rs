@@ -15,7 +15,7 @@ use crate::domain::catalog::{
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::once::Seen;
 use crate::domain::queue::{QueueId, QueueLimits};
-use crate::domain::running_time::{Pause, RunningInstant};
+use crate::domain::running_time::{ExpiryPause, RunningInstant};
 use crate::domain::session::{DisplacementCandidate, Persistence, Session, SessionId, Will};
 use crate::domain::stamp::Stamp;
 use crate::domain::subscription::Subscriptions;
@@ -179,12 +179,12 @@ pub(super) fn persistent_from_wire(stored: pb::PersistentSession) -> Result<Reco
     Ok(Record::PersistentSession { session: Arc::new(session), state: Arc::new(state), seen })
 }
 
-pub(super) fn pause_to_wire(pause: Pause) -> pb::Pause {
+pub(super) fn pause_to_wire(pause: ExpiryPause) -> pb::Pause {
     pb::Pause { from: pause.from.nanoseconds, to: pause.to.nanoseconds }
 }
 
-pub(super) fn pause_from_wire(pause: pb::Pause) -> Pause {
-    Pause { from: time(pause.from), to: time(pause.to) }
+pub(super) fn pause_from_wire(pause: pb::Pause) -> ExpiryPause {
+    ExpiryPause { from: time(pause.from), to: time(pause.to) }
 }
 
 pub(super) fn shared_subscription_to_wire(group: &SharedSubscription) -> pb::Group {

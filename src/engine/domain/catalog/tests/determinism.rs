@@ -25,7 +25,7 @@ use crate::domain::placement::plan::{HostPresence, PlanSize, ReplicaHost, plan};
 use crate::domain::queue::QueueId;
 use crate::domain::quota::CatalogLimits;
 use crate::domain::rule::Rule;
-use crate::domain::running_time::{Pause, PauseChange};
+use crate::domain::running_time::{ExpiryPause, PauseChange};
 use crate::domain::session::{Session, SessionId};
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
@@ -295,7 +295,7 @@ fn persistent_command(catalog: &Catalog, step: &Step) -> Option<Command> {
             (seconds % 7) as u8,
         ),
         Step::Duty(14) if seconds.is_multiple_of(3) => {
-            Command::ChangePauses(PauseChange::Add(Pause { from: now, to: now.plus_seconds(20) }))
+            Command::ChangePauses(PauseChange::Add(ExpiryPause { from: now, to: now.plus_seconds(20) }))
         }
         _ => Command::Tick { now },
     })

@@ -4,11 +4,11 @@ use super::Fixture;
 use super::persistent::{EXPIRY_S, at, keeping};
 use super::sessions::id;
 use crate::domain::catalog::{Command, SessionSettingsPatch};
-use crate::domain::running_time::{Pause, PauseChange};
+use crate::domain::running_time::{ExpiryPause, PauseChange};
 use crate::domain::session::SessionId;
 
-fn pause(from: u32, to: u32) -> Pause {
-    Pause { from: at(from), to: at(to) }
+fn pause(from: u32, to: u32) -> ExpiryPause {
+    ExpiryPause { from: at(from), to: at(to) }
 }
 
 fn change(fixture: &mut Fixture, change: PauseChange) {
