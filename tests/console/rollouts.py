@@ -140,7 +140,8 @@ def command_on_a_phone():
         submit(browser, "Подсчитать устройства")
         browser.says("Выберите реестр.")
         Select(browser.visible("dialog select")[0]).select_by_visible_text("plant")
-        browser.wait(browser.all_named, "name for every field")
+        # The page behind a modal dialog is inert, and has no accessible names.
+        assert all(each.accessible_name for each in browser.visible("dialog :is(input, select, textarea, button)"))
         submit(browser, "Подсчитать устройства")
         browser.says("Подходит 1 устройство")
         submit(browser, "Запустить")
