@@ -1,7 +1,8 @@
 //! The cluster time at which a node last served. After a restart of the whole cluster, it shows when the downtime began
 //! and exposes clocks that are behind.
 //!
-//! The file is only a hint: it is not fsynced, and one that is missing or damaged is ignored.
+//! Only the creation of the file is fsynced: an outdated time merely delays expiry, but without the file, downtime
+//! counts toward expiry. A damaged file is ignored.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -41,8 +42,14 @@ impl SavedClock {
             .mode(0o600)
             .open(data_dir.join(FILE))?;
         let text = self.text();
+        let is_new = file.metadata()?.len() != text.len() as u64;
         file.write_all(text.as_bytes())?;
-        file.set_len(text.len() as u64)
+        if is_new {
+            file.set_len(text.len() as u64)?;
+            file.sync_all()?;
+            fs::File::open(data_dir)?.sync_all()?;
+        }
+        Ok(())
     }
 
     /// The line is written twice, so that damage shows.
