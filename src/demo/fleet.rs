@@ -10,7 +10,6 @@ use rookery_cli::client::Client;
 use rookery_engine::verify::generate;
 use serde_json::{Value as Json, json};
 
-use super::rollout::FirmwareRollout;
 use super::{DemoError, say};
 
 pub const FOLDER: &str = "demo";
@@ -137,7 +136,7 @@ impl DemoFleet {
         data_dir: &Path,
         mqtts: SocketAddr,
         api: SocketAddr,
-        update: &FirmwareRollout,
+        (rollout, rollout_file): (&str, &Path),
     ) -> String {
         let Self { registry, registry_password, thermometer, valve, valve_password, .. } = self;
         let Terminal { rookery, files, preparation } = Terminal::new(data_dir);
@@ -146,7 +145,7 @@ impl DemoFleet {
         let server =
             format!("-h {} -p {} --cafile {}", mqtts.ip(), mqtts.port(), file(Path::new("pki/ca.pem")));
         let (certificate, key) = (file(&self.thermometer_certificate), file(&self.thermometer_key));
-        let (data_dir, rollout, rollout_file) = (data_dir.display(), &update.name, update.file.display());
+        let (data_dir, rollout_file) = (data_dir.display(), rollout_file.display());
         let node = format!("--data-dir {data_dir} --endpoint {api} --folder-id {FOLDER}");
         format!(
             "\nThe node stays up until Ctrl-C. Try in other terminals:\n{preparation}\

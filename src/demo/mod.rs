@@ -128,7 +128,7 @@ async fn perform(arguments: &DemoArguments, config: &Config, node: &RunningNode)
         if arguments.once {
             return say("Everything was delivered.");
         }
-        say(&fleet.commands_to_paste(data_dir, mqtts, api, &update))?;
+        say(&fleet.commands_to_paste(data_dir, mqtts, api, (&update.name, &update.file)))?;
         let token = fs::read_to_string(data_dir.join("admin.token"));
         if let (Some(address), Ok(token)) = (next::console(node.listeners()), token) {
             say(&format!(

@@ -509,7 +509,9 @@ impl Host {
         let damage = self.damage.description().map(str::to_owned);
         let damaged_nodes =
             peers.heartbeats().filter(|(_, it)| it.is_damaged).map(|(node, _)| node).collect();
-        let disk = self.space.and_then(|space| disk_room::own_disk(&self.context, space, least_room_bytes));
+        let disk = self
+            .space
+            .and_then(|space| disk_room::own_disk(&self.context.layout, peers, space, least_room_bytes));
         let status = PartitionStatus {
             leaders,
             behind,

@@ -8,7 +8,7 @@
 //!   [`groups`] holds the replicas with their [`storage`], [`checkpoint`]s, snapshot [`intake`] and [`export`];
 //!   a [`round`] times their log writes;
 //! * one replica: [`group`] combines a Raft [`core`] with [`election`], [`leadership`] and a [`snapshot_receiver`];
-//! * between replicas: [`verify`] compares their digests, and [`disk_room`] pauses a replica on a full disk;
+//! * between replicas: [`verify`] compares their digests, and a lack of [`disk_room`] starts a [`replica_pause`];
 //! * disaster recovery: a new group starts from a [`survivor`], which may come from a [`backup`];
 //! * damaged files: the [`scrub`] finds them, [`damage`] chooses between a rebuild and a [`salvage`], and
 //!   [`storage_metrics`] counts;
@@ -45,6 +45,7 @@ mod owner;
 mod peers;
 mod raft;
 mod records;
+mod replica_pause;
 mod round;
 mod salvage;
 mod scrub;

@@ -84,7 +84,7 @@ impl SleepingFleet {
             let session = fleet.wake(device, 0);
             fleet.sessions.push(session);
             fleet.apply(Command::ChangeSubscriptions(Self::subscription(device, BROADCAST, qos)));
-            fleet.sleep(device, 0);
+            fleet.disconnect(device, 0);
         }
         fleet
     }
@@ -137,7 +137,7 @@ impl SleepingFleet {
         self.catalog.persistent_session_of(connection(device)).unwrap()
     }
 
-    pub(crate) fn sleep(&mut self, device: u32, seconds: u32) {
+    pub(crate) fn disconnect(&mut self, device: u32, seconds: u32) {
         self.apply(Command::CloseSession(CloseSession {
             id: connection(device),
             epoch: EPOCH,

@@ -61,11 +61,11 @@ fn a_lowered_expiry_holds_before_the_ticks_reach_a_session_and_after_it_is_raise
     assert_eq!(lowered.catalog.all_persistent_sessions().count(), 3);
 
     disabled.apply(disabled.expiry_change(0));
-    disabled.sleep(2, 0);
+    disabled.disconnect(2, 0);
     assert!(disabled.catalog.session(disabled.sessions[2]).is_none());
     disabled.apply(disabled.expiry_change(EXPIRY_S));
     let fresh = disabled.wake(0, 0);
-    disabled.sleep(0, 0);
+    disabled.disconnect(0, 0);
     tick_until_idle(&mut disabled, 0);
     assert!(disabled.catalog.all_persistent_sessions().map(|it| it.id).eq([fresh]));
     assert_ne!(fresh, disabled.sessions[0]);
