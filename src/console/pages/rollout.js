@@ -202,12 +202,5 @@ export async function rolloutPage({ id, name, signal }) {
   };
   await read();
   poll(EVERY_S, signal, read);
-  return make(
-    'section.rollout',
-    make('div.head', heading, actions),
-    trouble,
-    status,
-    make('div.columns.main', make('div', waves), settings),
-    devices.node,
-  );
+  return make('section.rollout', make('div.head', heading, actions), trouble, status, waves, devices.node, settings);
 }
