@@ -33,6 +33,10 @@ const THROTTLES_KEPT: usize = 1024;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AffectedResource(pub SmolStr);
 
+/// A response extension by which a handler reports a dry run. The call has changed nothing, so it is not recorded.
+#[derive(Debug, Clone, Copy)]
+pub struct DryRunResponse;
+
 /// Lets the handler of an unauthenticated method report whom it has identified. The access layer puts this into the
 /// request's extensions, and audits the call if the handler sets a token.
 #[derive(Debug, Clone, Default)]

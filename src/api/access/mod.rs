@@ -38,7 +38,7 @@ use tower::{Layer, Service};
 use self::decision::{AccessRefusal, Verdict};
 use self::method::{Method, Needed};
 use self::named::{identity_source_of, member_of, names_of, resource_of};
-use super::audit::{AffectedResource, AuditedCall, Auditor, IdentifiedCaller};
+use super::audit::{AffectedResource, AuditedCall, Auditor, DryRunResponse, IdentifiedCaller};
 use super::consistency::Consistency;
 use super::error::ApiError;
 use super::peer::Peer;
@@ -345,6 +345,10 @@ where
             };
             if let Some(AffectedResource(id)) = response.extensions().get() {
                 noted.call.set_resource(id, &gate.tokens.catalog());
+            }
+            if response.extensions().get::<DryRunResponse>().is_some() {
+                noted.has_ended = true;
+                return Ok(response);
             }
             let failed = Status::from_header_map(response.headers()).filter(|it| it.code() != Code::Ok);
             noted.end(failed.as_ref().map_or(Ok(()), Err));

@@ -16,6 +16,7 @@ use tonic::{Request, Response, Status};
 
 use super::call::{Backend, Call, accept, limit, run_blocking};
 use super::status::scan::{SCANS_MAX, on_own_thread};
+use crate::api::audit::DryRunResponse;
 use crate::api::convert::rollout as convert;
 use crate::api::error::ApiError;
 use crate::api::rollouts::plan::{PlanCache, RolloutPlan};
@@ -120,9 +121,16 @@ impl RolloutService for RolloutApi {
             name => name.to_owned(),
         };
         let (view, given_name) = (self.backend.catalog.view(), name.clone());
+        let unchanged = |rollout: &Rollout| {
+            let mut response = Response::new(convert::rollout(rollout));
+            if is_dry_run {
+                response.extensions_mut().insert(DryRunResponse);
+            }
+            response
+        };
         match on_own_thread(&self.scans, move || Ok(prepare(view, &given_name, request)?)).await? {
-            Prepared::Existing(rollout) => Ok(Response::new(convert::rollout(&rollout))),
-            Prepared::New(rollout) if is_dry_run => Ok(Response::new(convert::rollout(&rollout))),
+            Prepared::Existing(rollout) => Ok(unchanged(&rollout)),
+            Prepared::New(rollout) if is_dry_run => Ok(unchanged(&rollout)),
             Prepared::New(rollout) => {
                 self.change(&call, &registry, &name, RolloutAction::Create(rollout)).await
             }

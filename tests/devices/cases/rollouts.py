@@ -263,9 +263,11 @@ def roles_folders_and_audit(stage):
     same(editor.get(f"registries/north/rollouts/{theirs}", waitS=25)["state"], "done")
     same(fleet.names(where="config.a == 1"), team.devices)
     same([it["spec"]["config"] for it in editor.get("registries/north/rollouts")["rollouts"]], [{"a": 1}])
+    fleet.api.call("POST", ROLLOUTS, {"name": "only-counted", "spec": spec, "dryRun": True})
     fleet.control("pause", "ours")
     until(lambda: "plant/ours" in fleet.node.run("audit"), "the rollout is in the audit log")
-    assert "RolloutService.Pause" in fleet.node.run("audit", "--format", "json")
+    until(lambda: "RolloutService.Pause" in fleet.node.run("audit", "--format", "json"), "the pause is in the audit log")
+    assert "only-counted" not in fleet.node.run("audit"), "a dry run is recorded like a real start"
 
 
 def the_quota_pauses(stage):
