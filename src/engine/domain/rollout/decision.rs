@@ -12,7 +12,7 @@ const ELECTION_GRACE_MAX_S: u32 = 5 * 60;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ConditionValue {
     Holds,
-    /// Also if there is no condition, a key is missing, or no state has been stored since the start.
+    /// The condition is false or not set, a key is missing, or no state has been stored since the start.
     #[default]
     DoesNotHold,
     Error,
@@ -21,7 +21,7 @@ pub enum ConditionValue {
 /// What has become of a device's command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum CommandProgress {
-    /// Also if there is no command, or the command has expired.
+    /// The command is pending or has expired, or the rollout sends no command.
     #[default]
     Unfinished,
     Succeeded,
