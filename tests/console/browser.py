@@ -34,6 +34,11 @@ MIGHT_BE_NAMED = VISIBLE + """.filter((each) => {
   return squeezed(texts.join('')).includes(squeezed(arguments[1]));
 })"""
 
+# Records whether the next click reaches an element.
+WATCH_CLICK = """
+window.isClickLost = true;
+arguments[0].addEventListener('click', () => { window.isClickLost = false; }, { capture: true, once: true });"""
+
 # GET requests hang until `resumeReads` is called.
 STALL_READS = """
 const original = window.fetch;
@@ -118,13 +123,20 @@ class Browser:
             self.with_name.add(each.id)
         return True
 
+    def hit(self, element):
+        """Clicks, and fails if a live page has moved or replaced the element in the middle of the click."""
+        self.script(WATCH_CLICK, element)
+        element.click()
+        if self.script("return window.isClickLost"):
+            raise ElementClickInterceptedException("the click missed its element")
+
     def press(self, name):
-        self.named("button, a, summary", name, lambda element: element.click())
+        self.named("button, a, summary", name, self.hit)
 
     def click(self, selector, position=0):
         """For what has no name that is known beforehand."""
         chosen = lambda: self.visible(selector)[position : position + 1]
-        self.wait(lambda: [each.click() for each in chosen()], f"{selector} number {position + 1}")
+        self.wait(lambda: [self.hit(each) for each in chosen()], f"{selector} number {position + 1}")
 
     def write(self, label, text):
         self.named("input, textarea, select", label, lambda field: field.send_keys(Keys.CONTROL, "a", Keys.NULL, text))

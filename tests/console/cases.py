@@ -313,9 +313,11 @@ def edits_and_commands():
 
         message = {"topic": "dt/pump.1/level", "payload": base64.b64encode(b"full").decode(), "retain": True}
         call("POST", "/rookery/v1/messages:publish", {"entityId": device["id"], "message": message})
-        browser.press("Watch messages from the device")
-        browser.says("stored")
+        # The message appears among the last values, which moves the button.
         browser.says("dt/pump.1/level")
+        browser.press("Watch messages from the device")
+        stored = lambda row: "stored" in row.text and "dt/pump.1/level" in row.text
+        browser.wait(lambda: any(map(stored, browser.visible(".feed li"))), "stored message in the feed")
 
         browser.press("Publish")
         browser.write("Topic", "$devices/pump.1/commands")
