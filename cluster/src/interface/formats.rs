@@ -14,6 +14,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 const FIRST: u32 = 1;
 /// From this format on, the log records the lease length.
 pub(crate) const FORMAT_OF_LEASES: u32 = 2;
+/// From this format on, the catalog's log is stored in segments.
+pub(crate) const FORMAT_OF_SEGMENT_LOG: u32 = 5;
 
 /// A release of the program, as other nodes see it.
 #[derive(Debug, Clone, PartialEq, Eq)]

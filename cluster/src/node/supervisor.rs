@@ -8,6 +8,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use crate::interface::error::{ClusterStartError, ProposeError, UnavailableReason};
+use crate::interface::formats::FORMAT_OF_SEGMENT_LOG;
 use crate::interface::status::NodeState;
 use crate::node::compaction::{LogMeasurements, PurgeSchedule};
 use crate::node::generation::Generation;
@@ -190,6 +191,15 @@ pub(crate) fn note_vote(shared: &SharedNode, generation: &Generation) -> Result<
     Ok(())
 }
 
+/// Lets a legacy log be converted once the cluster cannot be rolled back, and while the disk has room for the copy.
+fn permit_conversion(shared: &SharedNode, generation: &Generation) {
+    let is_allowed = shared.machine.nodes().format() >= FORMAT_OF_SEGMENT_LOG
+        && generation.log.has_vote()
+        && shared.guard.check().is_ok()
+        && shared.local_member().identity.require_segment_log().is_ok();
+    generation.log.allow_conversion(is_allowed);
+}
+
 /// Supervises one Raft core until it fails or the node shuts down.
 async fn watch_generation(
     shared: &SharedNode,
@@ -218,6 +228,7 @@ async fn watch_generation(
         if let Err(error) = note_vote(shared, generation).and_then(|()| shared.assign_incarnation()) {
             return GenerationEnd::Failed(error.to_string());
         }
+        permit_conversion(shared, generation);
         let (log, now) = (measure_log(shared, generation), Instant::now());
         if let Some(index) = purges.next_purge(&log, shared.options.kept_entries, now) {
             trigger_purge(generation, index).await;

@@ -19,8 +19,10 @@ use crate::interface::error::ClusterStartError;
 use crate::pki::PeerIdentity;
 use crate::storage::files::{io_error, write_atomically};
 
-/// Version of the identity file this program writes; also the newest it reads.
-const IDENTITY_FORMAT: u32 = 1;
+/// The format of a directory that every release can open.
+const FIRST_IDENTITY_FORMAT: u32 = 1;
+/// The newest format: the log may be in segments. Release 0.4.0 refuses such a directory before it touches the log.
+const IDENTITY_FORMAT: u32 = 2;
 
 /// The content of the identity file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +59,7 @@ impl NodeIdentity {
     /// The identity of a node that has just joined a cluster.
     pub(crate) fn new(cluster_id: &str, node_id: u64) -> NodeIdentity {
         NodeIdentity {
-            format: IDENTITY_FORMAT,
+            format: FIRST_IDENTITY_FORMAT,
             cluster_id: cluster_id.to_owned(),
             node_id,
             incarnation: 1,
@@ -94,6 +96,14 @@ impl IdentityFile {
     /// Whether the log has held a vote.
     pub(crate) fn is_initialized(&self) -> bool {
         self.content.lock().initialized
+    }
+
+    /// Durably closes the directory to releases that cannot read a log in segments.
+    pub(crate) fn require_segment_log(&self) -> Result<(), ClusterStartError> {
+        if self.content.lock().format < IDENTITY_FORMAT {
+            self.change(|identity| identity.format = IDENTITY_FORMAT)?;
+        }
+        Ok(())
     }
 
     /// Updates the identity, fsyncs any change, and returns the result.

@@ -2,9 +2,9 @@
 //!
 //! [`identity`] locks the directory and identifies its node. [`credentials`] stores the certificates, and
 //! [`join_request`] the ID of a pending join request. [`local_member`] bundles the state of a node that has joined.
-//! [`log_store`] is the Raft log, and [`snapshot`] stores snapshots. [`disk`] keeps a reserve of free space, [`files`]
-//! has crash-safe writes, [`ownership`] gives files to the service's user, and [`lsm_files`] verifies the files of the
-//! storage engine.
+//! [`log_store`] is the Raft log, [`segments`] the file format of all logs, and [`snapshot`] stores snapshots. [`disk`]
+//! keeps a reserve of free space, [`files`] has crash-safe writes, [`ownership`] gives files to the service's user, and
+//! [`lsm_files`] verifies the files of LSM trees.
 
 pub(crate) mod credentials;
 pub(crate) mod disk;
@@ -15,6 +15,7 @@ pub(crate) mod local_member;
 pub(crate) mod log_store;
 pub(crate) mod lsm_files;
 pub mod ownership;
+pub(crate) mod segments;
 pub(crate) mod snapshot;
 #[cfg(test)]
 pub(crate) mod test_damage;

@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::io;
 
-use super::segments::RecordPlace;
 use crate::entries::raft::{LogId, Vote};
 use crate::partitions::environment::damaged;
 use crate::partitions::raft::ReplicaEntry;
+use crate::storage::segments::format::RecordPlace;
 
 /// Applied entries that stay in memory, for a follower that is a little behind.
 const APPLIED_KEPT: u64 = 2;

@@ -1,39 +1,31 @@
 //! The write-ahead log that all replicas of a node share. Group commit makes one fsync serve them all.
 //!
-//! [`segments`] defines the file format, and [`mark`] records which files exist. [`index`] locates one replica's
-//! entries, and [`store`] presents them to openraft. [`readable`] reads a damaged log. Records are buffered here, and
-//! [`SharedLog::take_work`] hands them to one writer at a time.
+//! [`crate::storage::segments`] defines the files. [`index`] locates one replica's entries, and [`store`] presents them
+//! to openraft. [`readable`] reads a damaged log. Records are buffered here, and [`SharedLog::take_work`] hands them to
+//! one writer at a time.
 //!
 //! Purging writes no record. A segment is deleted when no replica needs it, and each segment starts with all votes.
 
 mod index;
-mod mark;
 mod readable;
-mod segments;
 mod store;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rookery_proto::rookery::cluster::v1::SegmentRecord;
 use rookery_proto::rookery::cluster::v1::segment_record::Body;
+use rookery_proto::rookery::cluster::v1::{PartitionEntry, SegmentRecord};
 
 use self::index::ReplicaIndex;
-use self::mark::SegmentMark;
 pub(super) use self::readable::ReadableLog;
-use self::segments::{HEADER_BYTES, RecordPlace, SegmentWrite};
 pub(super) use self::store::ReplicaLog;
 use super::environment::{SegmentFiles, damaged};
 use crate::entries::convert;
 use crate::entries::raft::{LogId, Vote};
-
-/// An fsync takes half the time if the file has not grown. So after a series of small writes, the file is padded with
-/// zeros that later writes overwrite. Among large writes, padding would cost more than it saves.
-const SMALL_WRITE_BYTES: usize = 16 * 1024;
-const SMALL_WRITES_MIN: u64 = 32;
-const PADDING_BYTES: u64 = 128 * 1024;
+use crate::storage::segments::format::{self, RecordPlace};
+use crate::storage::segments::{SegmentAppender, SegmentWork};
 
 /// The replica of a filler record, which has no effect.
 const NO_REPLICA: u64 = 0;
@@ -48,30 +40,19 @@ pub(super) struct SharedLog(Arc<Mutex<State>>);
 
 struct State {
     files: Arc<dyn SegmentFiles>,
-    segment_bytes: u64,
+    appender: SegmentAppender,
     replicas: BTreeMap<u64, ReplicaIndex>,
-    /// The segments with their lengths, oldest first. The lengths include pending records.
-    segments: VecDeque<(u64, u64)>,
     /// The segment and offset at which the fsynced records end.
     synced_to: (u64, u64),
-    /// The end of the padding in the last segment.
-    padded_to: u64,
-    /// The number of consecutive small writes.
-    small_writes: u64,
-    pending: Vec<SegmentWrite>,
     confirmations: Vec<Confirmation>,
-    unneeded: Vec<u64>,
     appended_bytes: u64,
 }
 
-/// One group commit, and the segments to delete after it.
+/// One group commit, and its waiters.
 pub(super) struct LogWork {
     files: Arc<dyn SegmentFiles>,
-    writes: Vec<SegmentWrite>,
+    segments: SegmentWork,
     confirmations: Vec<Confirmation>,
-    /// Set if the work creates or deletes segments.
-    mark: Option<SegmentMark>,
-    unneeded: Vec<u64>,
 }
 
 /// Records that are on disk.
@@ -80,12 +61,7 @@ pub(super) struct Written(Vec<Confirmation>);
 impl LogWork {
     /// Blocks. After an error the log must be opened again.
     pub(super) fn perform(self) -> io::Result<Written> {
-        self.writes.iter().try_for_each(|write| write.perform(&*self.files))?;
-        if let Some(mark) = self.mark {
-            self.files.write_mark(&mark.encode(), !self.unneeded.is_empty())?;
-        }
-        // Segments are deleted after the writes, which may hold the only other copy of a vote.
-        self.unneeded.iter().try_for_each(|segment| self.files.remove(*segment))?;
+        self.segments.perform(&*self.files)?;
         Ok(Written(self.confirmations))
     }
 }
@@ -100,7 +76,7 @@ impl SharedLog {
     /// Reads and verifies the whole log. Blocks.
     pub(super) fn open(files: Arc<dyn SegmentFiles>, segment_bytes: u64) -> io::Result<SharedLog> {
         let mut replicas: BTreeMap<u64, ReplicaIndex> = BTreeMap::new();
-        let segments = segments::recover(&*files, |record, place| {
+        let lengths = format::recover(&*files, |record: SegmentRecord, place| {
             let log = replicas.entry(record.replica).or_default();
             match record.body.ok_or_else(|| damaged("a record of the log is of an unknown kind"))? {
                 Body::Entry(entry) => {
@@ -113,19 +89,10 @@ impl SharedLog {
             }
             Ok(())
         })?;
-        let mut state = State {
-            files,
-            segment_bytes,
-            replicas,
-            synced_to: segments.last_key_value().map(|(segment, end)| (*segment, *end)).unwrap_or_default(),
-            segments: segments.into_iter().collect(),
-            padded_to: 0,
-            small_writes: 0,
-            pending: Vec::new(),
-            confirmations: Vec::new(),
-            unneeded: Vec::new(),
-            appended_bytes: 0,
-        };
+        let appender = SegmentAppender::new(lengths, segment_bytes);
+        let synced_to = appender.end();
+        let mut state =
+            State { files, appender, replicas, synced_to, confirmations: Vec::new(), appended_bytes: 0 };
         // The votes at the beginning of the last segment may have been in a torn write.
         state.begin_segment();
         Ok(SharedLog(Arc::new(Mutex::new(state))))
@@ -170,28 +137,17 @@ impl SharedLog {
     /// Takes the pending writes and deletions. The previous work must be complete.
     pub(super) fn take_work(&self) -> Option<LogWork> {
         let state = &mut *self.0.lock();
-        if state.pending.is_empty() && state.unneeded.is_empty() {
-            return None;
-        }
-        state.pad();
-        let (first, _) = *state.segments.front().expect("the log has a segment");
-        let (last, end) = *state.segments.back().expect("the log has a segment");
-        let creates_segment = state.pending.iter().any(|write| write.offset == HEADER_BYTES);
+        let segments = state.appender.take_work()?;
+        let end = state.appender.end();
         let mut confirmations = std::mem::take(&mut state.confirmations);
         let log = self.clone();
-        confirmations.push(Box::new(move || log.0.lock().synced_to = (last, end)));
-        Some(LogWork {
-            files: Arc::clone(&state.files),
-            writes: std::mem::take(&mut state.pending),
-            confirmations,
-            mark: (creates_segment || !state.unneeded.is_empty()).then_some(SegmentMark { first, last }),
-            unneeded: std::mem::take(&mut state.unneeded),
-        })
+        confirmations.push(Box::new(move || log.0.lock().synced_to = end));
+        Some(LogWork { files: Arc::clone(&state.files), segments, confirmations })
     }
 
     /// The numbers of all segments.
     pub(super) fn segments(&self) -> Vec<u64> {
-        self.0.lock().segments.iter().map(|(segment, _)| *segment).collect()
+        self.0.lock().appender.segments().map(|(segment, _)| segment).collect()
     }
 
     /// Verifies the fsynced part of a segment if it is still in use, and returns the bytes read. Blocks.
@@ -199,13 +155,13 @@ impl SharedLog {
         let state = self.0.lock();
         let files = Arc::clone(&state.files);
         let (active, active_length) = state.synced_to;
-        let length = match state.segments.iter().find(|(number, _)| *number == segment) {
+        let length = match state.appender.segments().find(|(number, _)| *number == segment) {
             Some(_) if segment == active => active_length,
-            Some((_, length)) if segment < active => *length,
+            Some((_, length)) if segment < active => length,
             _ => return Ok(0),
         };
         drop(state);
-        match segments::verify(&*files, segment, length as usize, segment == active) {
+        match format::verify(&*files, segment, length as usize, segment == active) {
             Err(error) if self.segments().contains(&segment) => Err(error),
             _ => Ok(length),
         }
@@ -214,7 +170,7 @@ impl SharedLog {
     /// Starts a new segment before the active one is full.
     pub(super) fn rotate(&self) {
         let mut state = self.0.lock();
-        while state.segments.back().is_some_and(|(_, end)| *end < state.padded_to) {
+        while state.appender.has_padding() {
             state.push(NO_REPLICA, TRUNCATE_ALL);
         }
         state.begin_segment();
@@ -225,11 +181,7 @@ impl SharedLog {
         let state = &mut *self.0.lock();
         let needed =
             state.replicas.values().filter_map(ReplicaIndex::first_segment).min().unwrap_or(u64::MAX);
-        while state.segments.len() > 1
-            && let Some((segment, _)) = state.segments.pop_front_if(|(segment, _)| *segment < needed)
-        {
-            state.unneeded.push(segment);
-        }
+        state.appender.drop_before(needed);
     }
 
     /// Bytes that were appended since the log was opened.
@@ -241,7 +193,7 @@ impl SharedLog {
     pub(super) fn size(&self) -> (u64, usize) {
         let state = self.0.lock();
         (
-            state.segments.iter().map(|(_, bytes)| bytes).sum(),
+            state.appender.segments().map(|(_, bytes)| bytes).sum(),
             state.replicas.values().map(ReplicaIndex::len).sum(),
         )
     }
@@ -249,49 +201,29 @@ impl SharedLog {
 
 impl State {
     fn begin_segment(&mut self) {
-        debug_assert!(
-            self.segments.back().is_none_or(|(_, end)| *end >= self.padded_to),
-            "no padding is left"
-        );
-        let segment = self.segments.back().map_or(1, |(segment, _)| segment + 1);
-        let mut write = SegmentWrite::new(segment, HEADER_BYTES);
-        self.padded_to = 0;
-        for (&replica, log) in &self.replicas {
-            if let Some(vote) = &log.vote {
-                write.push(&SegmentRecord { replica, body: Some(Body::Vote(convert::vote_message(vote))) });
-            }
-        }
-        // The first write must not be empty, or the second would create the file again.
-        write.push(&SegmentRecord { replica: NO_REPLICA, body: Some(TRUNCATE_ALL) });
-        self.segments.push_back((segment, write.end()));
-        self.pending.push(write);
-    }
-
-    /// Pads at most to the segment size, so that a full segment contains no padding.
-    fn pad(&mut self) {
-        let Some(write) = self.pending.last_mut() else { return };
-        self.small_writes = if write.bytes.len() < SMALL_WRITE_BYTES { self.small_writes + 1 } else { 0 };
-        if self.small_writes >= SMALL_WRITES_MIN && write.end() > self.padded_to {
-            write.padding_bytes = PADDING_BYTES.min(self.segment_bytes.saturating_sub(write.end()));
-            self.padded_to = write.end() + write.padding_bytes;
-        }
+        let votes = self.replicas.iter().filter_map(|(&replica, log)| {
+            Some(SegmentRecord { replica, body: Some(Body::Vote(convert::vote_message(log.vote.as_ref()?))) })
+        });
+        self.appender
+            .begin_segment(votes.chain([SegmentRecord { replica: NO_REPLICA, body: Some(TRUNCATE_ALL) }]));
     }
 
     fn push(&mut self, replica: u64, body: Body) -> RecordPlace {
-        if self.segments.back().is_none_or(|(_, end)| *end >= self.segment_bytes) {
+        if self.appender.is_full() {
             self.begin_segment();
         }
-        let (segment, end) = self.segments.back_mut().expect("a segment was begun");
-        if self.pending.is_empty() {
-            self.pending.push(SegmentWrite::new(*segment, *end));
-        }
-        let write = self.pending.last_mut().expect("a write was begun");
-        debug_assert_eq!((write.segment, write.end()), (*segment, *end), "records are appended without gaps");
-        let place = write.push(&SegmentRecord { replica, body: Some(body) });
-        *end = write.end();
+        let place = self.appender.push(&SegmentRecord { replica, body: Some(body) });
         self.appended_bytes += u64::from(place.bytes);
         place
     }
+}
+
+/// Reads and verifies the entry with this index.
+fn read_entry(files: &dyn SegmentFiles, place: RecordPlace, index: u64) -> io::Result<PartitionEntry> {
+    format::read_record(files, place, |record: SegmentRecord| match record.body? {
+        Body::Entry(entry) if entry.id?.index == index => Some(entry),
+        _ => None,
+    })
 }
 
 #[cfg(test)]

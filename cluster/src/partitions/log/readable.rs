@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
-use rookery_proto::rookery::cluster::v1::PartitionEntry;
 use rookery_proto::rookery::cluster::v1::segment_record::Body;
+use rookery_proto::rookery::cluster::v1::{PartitionEntry, SegmentRecord};
 
-use super::mark::SegmentMark;
-use super::segments::{self, HEADER_BYTES, RecordPlace};
+use super::read_entry;
 use crate::partitions::environment::SegmentFiles;
 use crate::storage::files::damaged_file;
+use crate::storage::segments::SegmentMark;
+use crate::storage::segments::format::{self, HEADER_BYTES, RecordPlace};
 
 /// After a read error, a segment is read in pieces of this size.
 const SECTOR_BYTES: usize = 4096;
@@ -30,7 +31,7 @@ impl<'a> ReadableLog<'a> {
         let mut log = ReadableLog { files, replicas: BTreeMap::new(), damage: Vec::new() };
         let numbers = files.list()?;
         let mark = SegmentMark::read(files).ok().flatten();
-        log.damage.extend(segments::check_none_missing(files, &numbers, mark).err());
+        log.damage.extend(format::check_none_missing(files, &numbers, mark).err());
         for segment in numbers {
             let content =
                 files.read(segment, 0, usize::MAX).or_else(|_| read_good_sectors(files, segment))?;
@@ -43,7 +44,7 @@ impl<'a> ReadableLog<'a> {
         let mut offset = HEADER_BYTES as usize;
         let mut readable_bytes = offset;
         while offset < content.len() {
-            let Some((record, bytes)) = segments::decode(content, offset) else {
+            let Some((record, bytes)) = format::decode::<SegmentRecord>(content, offset) else {
                 // The length field may be the damaged part, so every offset is tried.
                 offset += 1;
                 continue;
@@ -64,7 +65,7 @@ impl<'a> ReadableLog<'a> {
             offset += bytes;
             readable_bytes += bytes;
         }
-        let problem = match segments::read_synced_length(content) {
+        let problem = match format::read_synced_length(content) {
             Some(length) if length <= readable_bytes => return,
             Some(length) => format!("{} of {length} bytes are unreadable", length - readable_bytes),
             None => "the header is unreadable, so the original length is unknown".to_owned(),
@@ -79,7 +80,7 @@ impl<'a> ReadableLog<'a> {
 
     /// Reads an entry that [`Self::indices`] has named.
     pub(in crate::partitions) fn entry(&self, replica: u64, index: u64) -> io::Result<PartitionEntry> {
-        segments::read_entry(self.files, self.replicas[&replica][&index], index)
+        read_entry(self.files, self.replicas[&replica][&index], index)
     }
 }
 

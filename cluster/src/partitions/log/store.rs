@@ -11,7 +11,7 @@ use rookery_proto::rookery::cluster::v1::segment_record::Body;
 use tokio::sync::oneshot;
 
 use super::index::ReplicaIndex;
-use super::{SharedLog, State, segments};
+use super::{SharedLog, State, read_entry};
 use crate::entries::convert;
 use crate::entries::raft::{LogId, StorageError, Vote, index_bounds};
 use crate::partitions::raft::{self, ReplicaEntry, ReplicaTypes};
@@ -88,7 +88,7 @@ impl ReplicaLog {
             bytes += place.bytes as usize;
             entries.push(match log.get_recent(index) {
                 Some(entry) => entry.clone(),
-                None => raft::entry(segments::read_entry(&*files, place, index)?)?,
+                None => raft::entry(read_entry(&*files, place, index)?)?,
             });
         }
         Ok(entries)
@@ -171,7 +171,7 @@ impl RaftLogStorage<ReplicaTypes> for ReplicaLog {
             let place = state.push(self.replica, Body::Entry(raft::entry_message(&entry)));
             self.index_in(&mut state).map_err(failed)?.push(entry, place);
         }
-        if state.pending.is_empty() {
+        if !state.appender.has_pending_writes() {
             flushed.log_io_completed(Ok(()));
         } else {
             state.confirmations.push(Box::new(move || flushed.log_io_completed(Ok(()))));

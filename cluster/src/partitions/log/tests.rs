@@ -5,12 +5,14 @@ use futures::FutureExt as _;
 use openraft::{CommittedLeaderId, EntryPayload, RaftLogReader as _};
 use rookery_proto::rookery::cluster::v1::segment_record::Body;
 
-use super::{ReadableLog, ReplicaLog, SMALL_WRITES_MIN, SharedLog, Written};
+use super::{ReadableLog, ReplicaLog, SharedLog, Written};
 use crate::entries::convert;
 use crate::entries::raft::{LogId, Vote};
 use crate::partitions::environment::SegmentFiles as _;
 use crate::partitions::raft::{self, ReplicaEntry};
 use crate::partitions::simulation::MemoryDisk;
+use crate::storage::segments::SMALL_WRITES_MIN;
+use crate::storage::segments::format::HEADER_BYTES;
 
 fn id(term: u64, index: u64) -> LogId {
     LogId::new(CommittedLeaderId::new(term, 1), index)
@@ -74,7 +76,7 @@ fn a_write_that_was_cut_at_any_byte_loses_only_itself() {
     for (confirmed, chance) in (0..80).flat_map(|chance| [(4, chance), (5, chance)]) {
         let (disk, log) = written();
         if confirmed == 5 {
-            log.0.lock().small_writes = SMALL_WRITES_MIN;
+            log.0.lock().appender.small_writes = SMALL_WRITES_MIN;
             append(&log, 7, id(1, 4));
             sync(&log).unwrap();
         }
@@ -197,7 +199,7 @@ fn a_stale_missing_or_damaged_mark_is_replaced() {
 #[test]
 fn a_rotated_segment_contains_no_padding() {
     let (disk, log) = written();
-    log.0.lock().small_writes = SMALL_WRITES_MIN;
+    log.0.lock().appender.small_writes = SMALL_WRITES_MIN;
     append(&log, 7, id(1, 4));
     sync(&log).unwrap();
     log.rotate();
@@ -236,7 +238,7 @@ fn only_a_deposed_leader_gets_an_empty_batch_for_replication() {
 /// A crash during the first write to a new segment left part of its header, and the intact log counted as damaged.
 #[test]
 fn a_torn_header_is_damage_only_in_a_segment_that_was_synced() {
-    for length in 1..super::HEADER_BYTES as usize {
+    for length in 1..HEADER_BYTES as usize {
         let disk = MemoryDisk::default();
         let files = disk.open().0;
         let open = || SharedLog::open(disk.open().0, 4096);

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use super::budget::SpaceBudget;
-use super::files::SegmentDirectory;
 use super::tree::{self, LsmTree};
 use crate::partitions::environment::{SalvageSource, SegmentFiles, Tree};
 use crate::storage::files::{file_error, sync_parent};
 use crate::storage::lsm_files;
+use crate::storage::segments::SegmentDirectory;
 
 const IN_USE: &str = "queues";
 /// The last directory that was set aside.

@@ -1,9 +1,8 @@
-//! The production environment of the partitions, and their thread. The [`directory`] holds the log's [`files`] and the
+//! The production environment of the partitions, and their thread. The [`directory`] holds the log and the
 //! [`tree`], whose compactions keep to a space [`budget`]. [`streams`] carry frames to other nodes.
 
 mod budget;
 mod directory;
-mod files;
 mod streams;
 mod tree;
 

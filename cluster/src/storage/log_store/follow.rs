@@ -4,38 +4,27 @@
 //! before the snapshot, or hold conflicting entries that were never committed. Such a log is reset to start after the
 //! snapshot, as it would have been without the crash.
 
-use super::database::{Database, DatabaseError, OpenedLog};
-use super::mark::Mark;
+use super::backend::{LogBackend, LogChanges, LogError, LogState, next_index};
 use crate::entries::raft::LogId;
 
 /// Removes all entries and lets the log begin after `covered`, unless it holds that entry or already begins after it.
-pub(super) fn follow(
-    database: &Database,
-    recovered: &mut OpenedLog,
-    mark: &mut Mark,
-    covered: &LogId,
-) -> Result<(), DatabaseError> {
-    let OpenedLog { purged, first, last, .. } = *recovered;
+pub(super) fn follow(backend: &dyn LogBackend, covered: &LogId) -> Result<(), LogError> {
+    let LogState { purged, last, .. } = backend.state()?;
     if purged.is_some_and(|purged| purged.index >= covered.index) {
         return Ok(());
     }
-    let (first, next) = (first.unwrap_or(0), last.map_or(0, |id| id.index + 1));
-    if covered.index < next {
-        let found = database.entries(covered.index, covered.index + 1, usize::MAX)?;
+    if covered.index < next_index(last) {
+        let found = backend.entries(covered.index, covered.index + 1, usize::MAX)?;
         if found.first().is_some_and(|entry| entry.log_id == *covered) {
             return Ok(());
         }
-        // Lowered before the entries are removed, so that a crash in between cannot leave the mark ahead of the log.
-        mark.set(covered.index + 1);
     }
     tracing::info!(index = covered.index, "resetting the Raft log to start after the snapshot");
-    let mut group = database.group();
-    group.remove_entries(first, next);
-    group.put_purged(covered);
-    group.commit()?;
-    mark.set(covered.index + 1);
-    *recovered = OpenedLog { purged: Some(*covered), first: None, last: None, ..*recovered };
-    Ok(())
+    backend.write(LogChanges {
+        truncated: Some(next_index(purged)..next_index(last)),
+        purged: Some((0..0, *covered)),
+        ..LogChanges::default()
+    })
 }
 
 #[cfg(test)]

@@ -1,27 +1,26 @@
 //! The Raft log, vote and purge position on disk.
 //!
 //! One thread ([`writer`]) performs all writes in call order, with one fsync per group of writes. Entries are readable
-//! as soon as `append` returns: from [`tail`] until they are durable, and from [`database`] afterwards. The log is
-//! purged only up to a snapshot on disk.
+//! as soon as `append` returns: from [`tail`] until they are durable, and from the [`backend`] afterwards. The log is
+//! purged only up to a snapshot on disk. At startup, [`follow`] resets a log that ends before the newest snapshot.
 //!
-//! Several checks run at startup. [`mark`] stores the last durable index, to detect a log that has lost entries.
-//! [`journal`] tells a torn record from damage before the storage engine opens its files, and [`keyspaces`] verifies
-//! the engine's other files. [`rebuild`] copies the log after a failed fsync. [`follow`] resets a log that ends before
-//! the newest snapshot.
+//! The backend is a [`segment_log`]. A log starts in the [`legacy`] format, which earlier releases can read, until its
+//! cluster can no longer be rolled back. [`conversion`] then copies it.
 //!
-//! After [`LogStore::close`] the database files are closed even if handles still exist; those return errors.
+//! After [`LogStore::close`] the files are closed even if handles still exist; those return errors.
 //!
 //! [`raft_storage`] implements openraft's storage traits. [`offline`] opens the log of a stopped node, for recovery.
 
-mod database;
+mod backend;
+mod conversion;
 mod follow;
-mod journal;
-mod keyspaces;
 mod latency;
-mod mark;
+mod legacy;
 mod offline;
 mod raft_storage;
-mod rebuild;
+mod segment_log;
+#[cfg(test)]
+mod segment_tests;
 #[cfg(test)]
 mod suite_tests;
 mod tail;
@@ -38,10 +37,10 @@ use crate::entries::raft::{Entry, LogId, StorageError, Vote};
 use crate::interface::error::ClusterStartError;
 use crate::interface::options::SyncObserver;
 use crate::storage::files::io_error;
-use database::{Database, DatabaseError, OpenedLog};
-use mark::Mark;
+use backend::{LogBackend, LogError, LogState};
+use legacy::LegacyLog;
 use tail::Tail;
-use writer::LogWriter;
+use writer::{LogWriter, SharedBackend};
 
 pub(crate) use offline::OfflineLog;
 
@@ -55,10 +54,11 @@ pub(crate) struct LogStore {
 }
 
 struct Inner {
-    database: RwLock<Option<Database>>,
+    backend: SharedBackend,
     writer: Mutex<Option<LogWriter>>,
     tail: Arc<Mutex<Tail>>,
-    state: Mutex<State>,
+    /// Includes writes that are not on disk yet.
+    state: Mutex<LogState>,
     failure: Arc<watch::Sender<Option<String>>>,
     covers: Covers,
 }
@@ -66,16 +66,11 @@ struct Inner {
 /// Tells whether a snapshot on disk reaches an index.
 pub(crate) type Covers = Arc<dyn Fn(u64) -> bool + Send + Sync>;
 
-/// Frequently read log metadata, cached in memory. It includes writes that are not on disk yet.
-#[derive(Default)]
-struct State {
-    vote: Option<Vote>,
-    committed: Option<LogId>,
-    purged: Option<LogId>,
-    /// Index of the first entry present.
-    first: Option<u64>,
-    /// Last entry present, or else the last one purged.
-    last: Option<LogId>,
+/// The result of [`open_files`].
+struct OpenedLog {
+    backend: Arc<dyn LogBackend>,
+    state: LogState,
+    is_converted: bool,
 }
 
 impl LogStore {
@@ -90,21 +85,30 @@ impl LogStore {
         covers: Covers,
         syncs: SyncObserver,
     ) -> Result<LogStore, ClusterStartError> {
-        let (database, recovered, mark) = open_files(path, covered)?;
+        LogStore::start(path, open_files(path, covered)?, covers, syncs)
+    }
+
+    fn start(
+        path: &Path,
+        opened: OpenedLog,
+        covers: Covers,
+        syncs: SyncObserver,
+    ) -> Result<LogStore, ClusterStartError> {
+        let OpenedLog { backend, state, is_converted } = opened;
+        let backend = Arc::new(RwLock::new(Some(backend)));
         let failure = Arc::new(watch::channel(None).0);
         let tail = Arc::new(Mutex::new(Tail::default()));
-        let writer =
-            LogWriter::spawn(path, database.clone(), mark, Arc::clone(&tail), Arc::clone(&failure), syncs)
-                .map_err(io_error("start the writer thread for", path))?;
-        let OpenedLog { vote, committed, purged, first, last } = recovered;
-        let inner = Inner {
-            database: RwLock::new(Some(database)),
-            writer: Mutex::new(Some(writer)),
-            tail,
-            state: Mutex::new(State { vote, committed, purged, first, last: last.or(purged) }),
-            failure,
-            covers,
-        };
+        let writer = LogWriter::spawn(
+            path,
+            Arc::clone(&backend),
+            is_converted,
+            Arc::clone(&tail),
+            Arc::clone(&failure),
+            syncs,
+        )
+        .map_err(io_error("start the writer thread for", path))?;
+        let writer = Mutex::new(Some(writer));
+        let inner = Inner { backend, writer, tail, state: Mutex::new(state), failure, covers };
         Ok(LogStore { inner: Arc::new(inner) })
     }
 
@@ -117,6 +121,11 @@ impl LogStore {
     /// Becomes `Some(reason)` when a write has failed. The log takes no further write until it is reopened.
     pub(crate) fn failure(&self) -> watch::Receiver<Option<String>> {
         self.inner.failure.subscribe()
+    }
+
+    /// Allows or abandons the conversion of a legacy log to segments. Does not block.
+    pub(crate) fn allow_conversion(&self, is_allowed: bool) {
+        let _closed = self.with_writer(|writer| writer.allow_conversion(is_allowed));
     }
 
     /// Whether a vote was ever written.
@@ -150,14 +159,14 @@ impl LogStore {
         self.inner.state.lock().purged
     }
 
-    /// Finishes the queued writes, stops the writer thread and closes the database files. Blocks on disk.
+    /// Finishes the queued writes, stops the writer thread and closes the files. Blocks on disk.
     pub(crate) fn close(&self) {
         let writer = self.inner.writer.lock().take();
         if let Some(writer) = writer {
             writer.stop(self.inner.state.lock().committed);
         }
-        let database = self.inner.database.write().take();
-        drop(database);
+        let backend = self.inner.backend.write().take();
+        drop(backend);
     }
 
     /// Makes the next write fail, as a full or broken disk would.
@@ -170,17 +179,17 @@ impl LogStore {
 
     /// Reads `start..end`, up to `bytes_max` but at least one entry. The result begins exactly at `start`, or is empty
     /// if `start` was purged, even concurrently.
-    fn read_exactly(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<Entry>, DatabaseError> {
+    fn read_exactly(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<Entry>, LogError> {
         let is_removed = || self.inner.state.lock().first.is_none_or(|first| start < first);
         match self.read(start, end, bytes_max) {
             Ok(entries) if entries.first().is_none_or(|entry| entry.log_id.index == start) => Ok(entries),
-            Err(error) if !matches!(error, DatabaseError::Hole { .. }) || !is_removed() => Err(error),
+            Err(error) if !matches!(error, LogError::Hole { .. }) || !is_removed() => Err(error),
             Ok(_) | Err(_) => Ok(Vec::new()),
         }
     }
 
     /// Entries of `start..end` that are in the log, up to `bytes_max` but at least one.
-    fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<Entry>, DatabaseError> {
+    fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<Entry>, LogError> {
         let (first, next) = {
             let state = self.inner.state.lock();
             (state.first.unwrap_or(u64::MAX), state.last.map_or(0, |id| id.index + 1))
@@ -193,9 +202,8 @@ impl LogStore {
         let from_disk_end = tail.first().map_or(end, |entry| entry.log_id.index);
         let mut entries = Vec::new();
         if start < from_disk_end {
-            let database = self.inner.database.read();
-            let database = database.as_ref().ok_or(DatabaseError::Closed)?;
-            entries = database.entries(start, from_disk_end, bytes_max)?;
+            let backend = self.inner.backend.read();
+            entries = backend.as_ref().ok_or(LogError::Closed)?.entries(start, from_disk_end, bytes_max)?;
         }
         if entries.len() as u64 == from_disk_end.saturating_sub(start) {
             entries.extend(tail);
@@ -203,34 +211,32 @@ impl LogStore {
         Ok(entries)
     }
 
-    fn with_writer<T>(&self, send: impl FnOnce(&LogWriter) -> T) -> Result<T, DatabaseError> {
+    fn with_writer<T>(&self, send: impl FnOnce(&LogWriter) -> T) -> Result<T, LogError> {
         let writer = self.inner.writer.lock();
-        writer.as_ref().map(send).ok_or(DatabaseError::Closed)
+        writer.as_ref().map(send).ok_or(LogError::Closed)
     }
 }
 
 /// Checks and opens the log files in `path`, and reconciles the log with the snapshot that ends at `covered`.
-fn open_files(
-    path: &Path,
-    covered: Option<&LogId>,
-) -> Result<(Database, OpenedLog, Mark), ClusterStartError> {
-    keyspaces::verify(path)
-        .map_err(|error| ClusterStartError::Log { path: path.to_owned(), reason: error.to_string() })?;
-    journal::check(path)?;
-    rebuild::finish_or_repeat(path)?;
-    let (database, mut recovered) = Database::open(path)?;
-    let mut mark = Mark::open(path, recovered.end().map(|id| id.index))?;
+fn open_files(path: &Path, covered: Option<&LogId>) -> Result<OpenedLog, ClusterStartError> {
+    let failed =
+        |error: LogError| ClusterStartError::Log { path: path.to_owned(), reason: error.to_string() };
+    let is_converted = conversion::is_converted(path).map_err(|error| failed(error.into()))?;
+    let backend: Arc<dyn LogBackend> = match is_converted {
+        true => Arc::new(conversion::open_converted(path).map_err(failed)?),
+        false => Arc::new(LegacyLog::open(path)?),
+    };
     if let Some(covered) = covered {
-        follow::follow(&database, &mut recovered, &mut mark, covered)
-            .map_err(|error| ClusterStartError::Log { path: path.to_owned(), reason: error.to_string() })?;
+        follow::follow(&*backend, covered).map_err(failed)?;
     }
-    Ok((database, recovered, mark))
+    let state = backend.state().map_err(failed)?;
+    Ok(OpenedLog { backend, state, is_converted })
 }
 
-fn read_error(error: &DatabaseError) -> StorageError {
+fn read_error(error: &LogError) -> StorageError {
     StorageIOError::read_logs(AnyError::new(error)).into()
 }
 
-fn write_error(error: &DatabaseError) -> StorageError {
+fn write_error(error: &LogError) -> StorageError {
     StorageIOError::write_logs(AnyError::new(error)).into()
 }

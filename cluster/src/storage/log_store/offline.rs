@@ -1,8 +1,9 @@
 //! Reads, creates or extends the log of a stopped node, for recovery.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use super::database::{Database, DatabaseError, OpenedLog};
+use super::backend::{LogBackend, LogChanges, LogError, LogState};
 use crate::entries::raft::{Entry, LogId, Vote};
 use crate::entries::record;
 use crate::interface::error::ClusterStartError;
@@ -13,8 +14,8 @@ const READ_BYTES: usize = 4 * 1024 * 1024;
 /// The open log. Blocks on disk.
 pub(crate) struct OfflineLog {
     path: PathBuf,
-    database: Database,
-    recovered: OpenedLog,
+    backend: Arc<dyn LogBackend>,
+    state: LogState,
 }
 
 impl OfflineLog {
@@ -23,33 +24,32 @@ impl OfflineLog {
     /// # Errors
     /// When the files are damaged, from a newer version, or shorter than they once were.
     pub(crate) fn open(path: &Path, covered: Option<&LogId>) -> Result<OfflineLog, ClusterStartError> {
-        let (database, recovered, _mark) = super::open_files(path, covered)?;
-        Ok(OfflineLog { path: path.to_owned(), database, recovered })
+        let super::OpenedLog { backend, state, .. } = super::open_files(path, covered)?;
+        Ok(OfflineLog { path: path.to_owned(), backend, state })
     }
 
     /// The last vote.
     pub(crate) fn vote(&self) -> Option<Vote> {
-        self.recovered.vote
+        self.state.vote
     }
 
     /// Last entry removed from the beginning.
     pub(crate) fn purged(&self) -> Option<LogId> {
-        self.recovered.purged
+        self.state.purged
     }
 
     /// The last entry.
     pub(crate) fn last(&self) -> Option<LogId> {
-        self.recovered.end()
+        self.state.last
     }
 
     /// Visits the entries from `start` on that are present, in order.
     pub(crate) fn visit(&self, start: u64, mut visit: impl FnMut(&Entry)) -> Result<(), ClusterStartError> {
-        let Some(first) = self.recovered.first else { return Ok(()) };
+        let Some(first) = self.state.first else { return Ok(()) };
         let end = self.last().map_or(0, |id| id.index + 1);
         let mut next = start.max(first);
         while next < end {
-            let entries =
-                self.database.entries(next, end, READ_BYTES).map_err(|error| self.failed(&error))?;
+            let entries = self.backend.entries(next, end, READ_BYTES).map_err(|error| self.failed(&error))?;
             entries.iter().for_each(&mut visit);
             next += entries.len() as u64;
         }
@@ -58,15 +58,13 @@ impl OfflineLog {
 
     /// Appends entries and replaces the vote, atomically and durably.
     pub(crate) fn extend(self, entries: &[Entry], vote: &Vote) -> Result<(), ClusterStartError> {
-        let mut group = self.database.group();
-        for entry in entries {
-            group.put_entry(entry.log_id.index, record::encode_entry(entry));
-        }
-        group.put_vote(vote);
-        group.commit().map_err(|error| self.failed(&error))
+        let entries =
+            entries.iter().map(|entry| (entry.log_id.index, record::encode_entry(entry).into())).collect();
+        let changes = LogChanges { entries, vote: Some(*vote), ..LogChanges::default() };
+        self.backend.write(changes).map_err(|error| self.failed(&error))
     }
 
-    fn failed(&self, error: &DatabaseError) -> ClusterStartError {
+    fn failed(&self, error: &LogError) -> ClusterStartError {
         ClusterStartError::Log { path: self.path.clone(), reason: error.to_string() }
     }
 }

@@ -7,10 +7,10 @@ use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{AnyError, OptionalSend, RaftLogReader, StorageIOError};
 use tokio::sync::oneshot;
 
+use super::backend::LogError;
 use super::{LogStore, READ_BYTES_MAX, read_error, write_error};
 use crate::entries::raft::{Entry, LogId, StorageError, TypeConfig, Vote, index_bounds};
 use crate::entries::record;
-use crate::storage::log_store::database::DatabaseError;
 
 /// Maximum number of entries that one write removes.
 pub(super) const PURGE_WRITE_ENTRIES_MAX: u64 = if cfg!(test) { 100 } else { 20_000 };
@@ -82,7 +82,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let writer = self.inner.writer.lock();
-        let writer = writer.as_ref().ok_or_else(|| write_error(&DatabaseError::Closed))?;
+        let writer = writer.as_ref().ok_or_else(|| write_error(&LogError::Closed))?;
         let mut encoded = Vec::new();
         {
             let mut state = self.inner.state.lock();
@@ -93,7 +93,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 state.first.get_or_insert(index);
                 state.last = Some(entry.log_id);
                 tail.push(entry, record.len());
-                encoded.push((index, record));
+                encoded.push((index, record.into()));
             }
         }
         writer.append(encoded, flushed);
@@ -125,7 +125,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     /// snapshot covers is therefore an error, which stops the Raft core and leaves the disk unchanged.
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
         if !(self.inner.covers)(log_id.index) {
-            return Err(write_error(&DatabaseError::Uncovered { index: log_id.index }));
+            return Err(write_error(&LogError::Uncovered { index: log_id.index }));
         }
         // A snapshot from the leader replaces the whole log, which can be too long for one write.
         loop {

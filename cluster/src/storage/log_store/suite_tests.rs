@@ -1,19 +1,23 @@
 //! The Raft library's own storage conformance suite, run against the log and the state machine together.
 
 use std::io::{Read, Write};
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use openraft::testing::{StoreBuilder, Suite};
 use tempfile::TempDir;
 
-use super::LogStore;
+use super::backend::LogState;
+use super::segment_log::SegmentLog;
+use super::{LogStore, OpenedLog};
 use crate::entries::raft::{StorageError, TypeConfig};
 use crate::interface::replica::{Replica, RestoreError, SnapshotView, erase};
 use crate::machine::applied::Applied;
 use crate::machine::state_machine::{Machine, StateMachine};
 use crate::storage::identity::{IdentityFile, NodeIdentity};
 use crate::storage::local_member::LocalMember;
+use crate::storage::segments::SegmentDirectory;
 use crate::storage::snapshot::store::SnapshotStore;
 use crate::{interface::disk_space::StatvfsProbe, storage::disk::DiskGuard};
 
@@ -47,7 +51,17 @@ impl SnapshotView for Empty {
     }
 }
 
-struct Builder;
+/// A log in segments without a vote, which no node has but the suite expects.
+fn empty_segment_log(path: &Path) -> LogStore {
+    std::fs::create_dir(path).unwrap();
+    let backend = Arc::new(SegmentLog::create(Arc::new(SegmentDirectory::new(path.to_owned()))));
+    let opened = OpenedLog { backend, state: LogState::default(), is_converted: true };
+    LogStore::start(path, opened, Arc::new(|_| true), Arc::new(|_| {})).unwrap()
+}
+
+struct Builder {
+    is_converted: bool,
+}
 
 /// Closes the log before its directory is deleted.
 struct Guard {
@@ -64,7 +78,9 @@ impl Drop for Guard {
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, Guard> for Builder {
     async fn build(&self) -> Result<(Guard, LogStore, StateMachine), StorageError> {
         let dir = tempfile::tempdir().unwrap();
-        let log = LogStore::open_alone(&dir.path().join("log")).unwrap();
+        let path = dir.path().join("log");
+        let log =
+            if self.is_converted { empty_segment_log(&path) } else { LogStore::open_alone(&path).unwrap() };
         let guard = DiskGuard::new(Arc::new(StatvfsProbe), dir.path(), Some(0)).unwrap();
         let (snapshots, _none) = SnapshotStore::open(dir.path(), "suite", 1, Arc::new(guard)).unwrap();
         let local_member = LocalMember {
@@ -91,5 +107,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, Guard> for Builder {
 
 #[test]
 fn storage_conforms_to_the_raft_library() {
-    Suite::test_all(Builder).unwrap();
+    for is_converted in [false, true] {
+        Suite::test_all(Builder { is_converted }).unwrap();
+    }
 }

@@ -1,21 +1,23 @@
-//! The one thread that writes to the log database.
+//! The one thread that writes to the log.
 //!
 //! Requests are processed in order. Pending requests are written as one group, and confirmed after a single fsync.
-//! After a failed write, every request fails, because the storage engine rejects all writes until it is reopened.
+//! After a failed write, every request fails until the log is reopened, which discards or rewrites the unsynced data.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::thread::{JoinHandle, Thread, park_timeout};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::{oneshot, watch};
 
-use super::database::{Database, DatabaseError, WriteGroup};
-use super::mark::Mark;
-use super::rebuild;
+use super::backend::{LogBackend, LogChanges, LogError};
+use super::conversion::{self, Conversion};
+use super::legacy;
 use super::tail::Tail;
 use crate::entries::raft::{LogId, TypeConfig, Vote};
 use crate::interface::health::SyncTimer;
@@ -25,6 +27,11 @@ use crate::interface::options::SyncObserver;
 const GROUP_REQUESTS_MAX: usize = 64;
 /// Idle time after which a pending commit position gets its own fsync. Also the polling interval of an idle writer.
 const QUIET: Duration = Duration::from_millis(100);
+/// The delay before an abandoned conversion starts again.
+const CONVERSION_RETRY: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 60 });
+
+/// The files of the log; `None` once they are closed. Only the writer replaces them, when a conversion ends.
+pub(super) type SharedBackend = Arc<RwLock<Option<Arc<dyn LogBackend>>>>;
 
 type Flushed = openraft::storage::LogFlushed<TypeConfig>;
 type Done = oneshot::Sender<Result<(), String>>;
@@ -33,7 +40,7 @@ type Done = oneshot::Sender<Result<(), String>>;
 enum WriteRequest {
     /// Encoded entries in order, and the callback to notify once they are on disk.
     Append {
-        entries: Vec<(u64, Vec<u8>)>,
+        entries: Vec<(u64, Bytes)>,
         flushed: Flushed,
     },
     Vote {
@@ -57,6 +64,8 @@ enum WriteRequest {
     Stop {
         committed: Option<LogId>,
     },
+    #[cfg(test)]
+    FailNextWrite,
 }
 
 /// Handle to the writer thread.
@@ -66,8 +75,7 @@ pub(super) struct LogWriter {
     waker: Waker,
     thread: JoinHandle<()>,
     pub(super) sync_timer: Arc<Mutex<SyncTimer>>,
-    #[cfg(test)]
-    database: Database,
+    may_convert: Arc<AtomicBool>,
 }
 
 /// Wakes the writer thread, on demand and on drop.
@@ -83,43 +91,41 @@ impl LogWriter {
     /// Starts the thread.
     pub(super) fn spawn(
         path: &Path,
-        database: Database,
-        mark: Mark,
+        backend: SharedBackend,
+        is_converted: bool,
         tail: Arc<Mutex<Tail>>,
         failure: Arc<watch::Sender<Option<String>>>,
         syncs: SyncObserver,
     ) -> io::Result<LogWriter> {
         let (requests, receiver) = channel();
-        #[cfg(test)]
-        let for_tests = database.clone();
-        let path = path.to_owned();
-        let written_at = Instant::now();
-        let sync_timer = Arc::default();
+        let (sync_timer, may_convert) = (Arc::default(), Arc::default());
         let mut worker = Worker {
-            path,
-            database,
-            mark,
+            path: path.to_owned(),
+            backend,
+            format: if is_converted { LogFormat::Segments(None) } else { LogFormat::Legacy(Instant::now()) },
+            may_convert: Arc::clone(&may_convert),
             tail,
             failure,
             sync_timer: Arc::clone(&sync_timer),
             syncs,
             committed: None,
-            written_at,
+            written_at: Instant::now(),
             failed: None,
+            #[cfg(test)]
+            fails_next_write: false,
         };
         let thread =
             std::thread::Builder::new().name("raft-log".to_owned()).spawn(move || worker.run(&receiver))?;
-        Ok(LogWriter {
-            sync_timer,
-            requests,
-            waker: Waker(thread.thread().clone()),
-            thread,
-            #[cfg(test)]
-            database: for_tests,
-        })
+        Ok(LogWriter { sync_timer, requests, waker: Waker(thread.thread().clone()), thread, may_convert })
     }
 
-    pub(super) fn append(&self, entries: Vec<(u64, Vec<u8>)>, flushed: Flushed) {
+    pub(super) fn allow_conversion(&self, is_allowed: bool) {
+        if self.may_convert.swap(is_allowed, Ordering::Relaxed) != is_allowed {
+            self.waker.0.unpark();
+        }
+    }
+
+    pub(super) fn append(&self, entries: Vec<(u64, Bytes)>, flushed: Flushed) {
         self.send(WriteRequest::Append { entries, flushed });
     }
 
@@ -156,7 +162,7 @@ impl LogWriter {
 
     #[cfg(test)]
     pub(super) fn fail_next_write(&self) {
-        self.database.fail_next_write();
+        self.enqueue(WriteRequest::FailNextWrite);
     }
 
     fn send(&self, request: WriteRequest) {
@@ -172,11 +178,21 @@ impl LogWriter {
     }
 }
 
+/// The progress of the conversion to segments.
+enum LogFormat {
+    /// No copy starts before this time.
+    Legacy(Instant),
+    Converting(Box<Conversion>),
+    /// With the thread that deletes the old files, if this process has converted the log.
+    Segments(Option<JoinHandle<()>>),
+}
+
 struct Worker {
     /// Directory of the log.
     path: PathBuf,
-    database: Database,
-    mark: Mark,
+    backend: SharedBackend,
+    format: LogFormat,
+    may_convert: Arc<AtomicBool>,
     tail: Arc<Mutex<Tail>>,
     failure: Arc<watch::Sender<Option<String>>>,
     syncs: SyncObserver,
@@ -185,28 +201,35 @@ struct Worker {
     committed: Option<LogId>,
     written_at: Instant,
     failed: Option<String>,
+    #[cfg(test)]
+    fails_next_write: bool,
 }
 
-/// The confirmations of one group.
+/// The changes of one group commit, and its waiters.
+#[derive(Default)]
+struct WriteGroup {
+    changes: LogChanges,
+    confirm: Confirmations,
+}
+
 #[derive(Default)]
 struct Confirmations {
     flushed: Vec<Flushed>,
     done: Vec<Done>,
-    last_index: Option<u64>,
 }
 
 impl Worker {
     fn run(&mut self, requests: &Receiver<WriteRequest>) {
         while let Some(first) = self.next(requests) {
-            let mut waiting = vec![first];
-            while waiting.len() < GROUP_REQUESTS_MAX
-                && let Ok(next) = requests.try_recv()
-            {
-                waiting.push(next);
+            let waiting = std::iter::once(first).chain(requests.try_iter()).take(GROUP_REQUESTS_MAX);
+            if !self.write(waiting.collect()) {
+                break;
             }
-            if !self.write(waiting) {
-                return;
-            }
+        }
+        if let LogFormat::Segments(cleanup) = &mut self.format
+            && cleanup.take().is_some_and(|cleanup| cleanup.join().is_err())
+        {
+            tracing::error!("deleting the old Raft log panicked");
         }
     }
 
@@ -214,92 +237,74 @@ impl Worker {
     /// has committed entries that other nodes lack.
     fn next(&mut self, requests: &Receiver<WriteRequest>) -> Option<WriteRequest> {
         loop {
+            self.advance_conversion();
             match requests.try_recv() {
                 Err(TryRecvError::Empty) => {}
                 next => return next.ok(),
             }
             match (self.committed, QUIET.checked_sub(self.written_at.elapsed())) {
-                (Some(_), None) => {
-                    let database = self.database.clone();
-                    self.commit(database.group(), None, Confirmations::default());
-                }
+                (Some(_), None) => self.commit(WriteGroup::default()),
                 (_, rest) => park_timeout(rest.unwrap_or(QUIET)),
             }
         }
     }
 
-    /// Writes the requests in order, and returns `false` after a stop request. Each removal forms its own group,
-    /// because a group must not change a key twice.
+    /// Writes the requests in order, and returns `false` after a stop request. Each removal forms its own group.
     fn write(&mut self, requests: Vec<WriteRequest>) -> bool {
-        let database = self.database.clone();
-        let mut group = database.group();
-        let mut confirm = Confirmations::default();
-        let mut vote = None;
+        let mut group = WriteGroup::default();
         for request in requests {
             match request {
                 WriteRequest::Append { entries, flushed } => {
-                    for (index, record) in entries {
-                        confirm.last_index = Some(index);
-                        group.put_entry(index, record);
-                    }
-                    confirm.flushed.push(flushed);
+                    group.changes.entries.extend(entries);
+                    group.confirm.flushed.push(flushed);
                 }
-                WriteRequest::Vote { vote: newer, done } => {
-                    vote = Some(newer);
-                    confirm.done.push(done);
+                WriteRequest::Vote { vote, done } => {
+                    group.changes.vote = Some(vote);
+                    group.confirm.done.push(done);
                 }
                 WriteRequest::Committed(committed) => self.committed = Some(committed),
                 WriteRequest::Truncate { start, end, done } => {
-                    self.commit(group, vote.take(), std::mem::take(&mut confirm));
-                    group = self.truncate(&database, start, end);
-                    confirm.done.push(done);
-                    self.commit(group, None, std::mem::take(&mut confirm));
-                    group = database.group();
+                    self.abandon_conversion();
+                    self.remove(
+                        &mut group,
+                        LogChanges { truncated: Some(start..end), ..LogChanges::default() },
+                        done,
+                    );
                 }
                 WriteRequest::Purge { start, end, upto, done } => {
-                    self.commit(group, vote.take(), std::mem::take(&mut confirm));
-                    group = database.group();
-                    group.remove_entries(start, end);
-                    group.put_purged(&upto);
-                    confirm.done.push(done);
-                    self.commit(group, None, std::mem::take(&mut confirm));
-                    group = database.group();
+                    let purged = Some((start..end, upto));
+                    self.remove(&mut group, LogChanges { purged, ..LogChanges::default() }, done);
                 }
                 WriteRequest::Stop { committed } => {
                     self.committed = committed.or(self.committed);
-                    self.commit(group, vote, confirm);
+                    self.commit(group);
                     return false;
                 }
+                #[cfg(test)]
+                WriteRequest::FailNextWrite => self.fails_next_write = true,
             }
         }
-        if !confirm.is_empty() {
-            self.commit(group, vote, confirm);
+        if !group.confirm.is_empty() {
+            self.commit(group);
         }
         true
     }
 
-    /// Lowers the mark before the entries are removed, so that a crash in between cannot leave it ahead of the log.
-    fn truncate<'a>(&mut self, database: &'a Database, start: u64, end: u64) -> WriteGroup<'a> {
-        self.mark.set(start);
-        let mut group = database.group();
-        group.remove_entries(start, end);
-        group
+    /// Commits the group so far, and then a removal.
+    fn remove(&mut self, earlier: &mut WriteGroup, changes: LogChanges, done: Done) {
+        if !earlier.confirm.is_empty() {
+            self.commit(std::mem::take(earlier));
+        }
+        self.commit(WriteGroup { changes, confirm: Confirmations { flushed: Vec::new(), done: vec![done] } });
     }
 
-    fn commit(&mut self, mut group: WriteGroup<'_>, vote: Option<Vote>, confirm: Confirmations) {
-        if let Some(vote) = vote {
-            group.put_vote(&vote);
-        }
-        if let Some(committed) = self.committed.take() {
-            group.put_committed(&committed);
-        }
-        if self.failed.is_none() {
-            let (is_empty, begun) = (group.is_empty(), Instant::now());
-            if !is_empty {
-                self.sync_timer.lock().start(begun.into());
-            }
-            match group.commit() {
-                Ok(()) if is_empty => {}
+    fn commit(&mut self, WriteGroup { mut changes, confirm }: WriteGroup) {
+        changes.committed = self.committed.take();
+        let last_index = changes.entries.last().map(|(index, _)| *index);
+        if self.failed.is_none() && !changes.is_empty() {
+            let begun = Instant::now();
+            self.sync_timer.lock().start(begun.into());
+            match self.backend().and_then(|backend| backend.write(changes)) {
                 Ok(()) => (self.syncs)(begun.elapsed()),
                 Err(error) => self.fail(&error),
             }
@@ -307,8 +312,7 @@ impl Worker {
         self.written_at = Instant::now();
         match &self.failed {
             None => {
-                if let Some(index) = confirm.last_index {
-                    self.mark.set(index + 1);
+                if let Some(index) = last_index {
                     self.tail.lock().flushed(index);
                 }
                 confirm.succeed();
@@ -318,14 +322,73 @@ impl Worker {
         self.sync_timer.lock().finish(Instant::now().into());
     }
 
-    fn fail(&mut self, error: &DatabaseError) {
-        let reason = error.to_string();
-        if error.leaves_journal_in_doubt() {
-            rebuild::require(&self.path);
+    fn backend(&self) -> Result<Arc<dyn LogBackend>, LogError> {
+        #[cfg(test)]
+        if self.fails_next_write {
+            return Err(io::Error::other("write refused by a test").into());
         }
+        self.backend.read().clone().ok_or(LogError::Closed)
+    }
+
+    fn fail(&mut self, error: &LogError) {
+        let reason = error.to_string();
         tracing::error!(%reason, "cannot write the log; no more writes until it is reopened");
         self.failed = Some(reason.clone());
         self.failure.send_replace(Some(reason));
+    }
+
+    /// Takes one step of the conversion, if one is due. A failed copy does not affect the log.
+    fn advance_conversion(&mut self) {
+        if self.failed.is_some() || !self.may_convert.load(Ordering::Relaxed) {
+            return self.abandon_conversion();
+        }
+        match self.copy_next_entries() {
+            Ok(false) => {}
+            Ok(true) => self.finish_conversion().unwrap_or_else(|error| self.fail(&error.into())),
+            Err(error) => {
+                tracing::warn!(%error, "cannot convert the Raft log to the new format; retrying later");
+                self.abandon_conversion();
+                self.format = LogFormat::Legacy(Instant::now() + CONVERSION_RETRY);
+            }
+        }
+    }
+
+    /// Returns true if the copy is complete.
+    fn copy_next_entries(&mut self) -> Result<bool, LogError> {
+        if matches!(self.format, LogFormat::Legacy(not_before) if Instant::now() >= not_before) {
+            self.format = LogFormat::Converting(Box::new(Conversion::begin(&self.path)?));
+        }
+        let LogFormat::Converting(conversion) = &mut self.format else { return Ok(false) };
+        let source = self.backend.read().clone().ok_or(LogError::Closed)?;
+        conversion.step(&*source)
+    }
+
+    fn finish_conversion(&mut self) -> io::Result<()> {
+        let LogFormat::Converting(conversion) =
+            std::mem::replace(&mut self.format, LogFormat::Segments(None))
+        else {
+            unreachable!("only a running conversion completes");
+        };
+        let converted = Arc::new(conversion.finish(&self.path)?);
+        let old = self.backend.write().replace(converted);
+        tracing::debug!(path = %self.path.display(), "converted the Raft log to segments");
+        // Closing the database waits for its compaction, which must not delay commits.
+        let path = self.path.clone();
+        let cleanup = std::thread::Builder::new().name("raft-log-cleanup".to_owned()).spawn(move || {
+            drop(old);
+            legacy::remove_leftovers(&path);
+        });
+        self.format = LogFormat::Segments(Some(cleanup?));
+        Ok(())
+    }
+
+    fn abandon_conversion(&mut self) {
+        if matches!(self.format, LogFormat::Converting(_)) {
+            self.format = LogFormat::Legacy(Instant::now() + CONVERSION_RETRY);
+            if let Err(error) = conversion::discard_copy(&self.path) {
+                tracing::warn!(%error, "cannot delete an unfinished copy of the Raft log");
+            }
+        }
     }
 }
 

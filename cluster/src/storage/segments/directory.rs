@@ -1,4 +1,4 @@
-//! The files of the write-ahead log: `log/<number, 16 digits>.log` and `log.mark`. Every error names its file.
+//! The files of a segment log: `log/<number, 16 digits>.log` and `log.mark`. Every error names its file.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -10,19 +10,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::partitions::environment::SegmentFiles;
+use super::files::SegmentFiles;
 use crate::storage::files::{evict_from_page_cache, file_error, sync_parent};
 
 /// How many files stay open. The oldest is closed first, so the active segment stays open.
 const OPEN_MAX: usize = 8;
 
-pub(super) struct SegmentDirectory {
+pub(crate) struct SegmentDirectory {
     path: PathBuf,
     open: Mutex<BTreeMap<u64, Arc<File>>>,
 }
 
 impl SegmentDirectory {
-    pub(super) fn new(path: PathBuf) -> SegmentDirectory {
+    pub(crate) fn new(path: PathBuf) -> SegmentDirectory {
         SegmentDirectory { path, open: Mutex::default() }
     }
 

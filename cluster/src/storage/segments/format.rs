@@ -1,7 +1,7 @@
-//! The file format of the write-ahead log.
+//! The file format of a segment log.
 //!
 //! A segment starts with `RKQLOG1\0`, its *synced length* and the checksum of that length. Records follow: length (four
-//! bytes), checksum and a `SegmentRecord`. Numbers are little-endian, and checksums are eight bytes of XXH3.
+//! bytes), checksum and a protobuf message. Numbers are little-endian, and checksums are eight bytes of XXH3.
 //!
 //! The synced length is updated after each fsync. An invalid record within that length is damage. An invalid record
 //! beyond it is a torn write that was never acknowledged, and is truncated together with any padding.
@@ -10,50 +10,48 @@ use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
-use prost::Message as _;
-use rookery_proto::rookery::cluster::v1::segment_record::Body;
-use rookery_proto::rookery::cluster::v1::{PartitionEntry, SegmentRecord};
+use prost::Message;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::files::SegmentFiles;
 use super::mark::SegmentMark;
-use crate::partitions::environment::SegmentFiles;
 use crate::storage::files::damaged_file;
 
 const MAGIC: &[u8; 8] = b"RKQLOG1\0";
 /// Where the first record begins.
-pub(super) const HEADER_BYTES: u64 = 24;
+pub(crate) const HEADER_BYTES: u64 = 24;
 const LENGTH_BYTES: usize = 4;
 const CHECKSUM_BYTES: usize = 8;
 const RECORD_HEAD_BYTES: usize = LENGTH_BYTES + CHECKSUM_BYTES;
 
 /// Where a record is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct RecordPlace {
-    pub(super) segment: u64,
-    pub(super) offset: u32,
-    pub(super) bytes: u32,
+pub(crate) struct RecordPlace {
+    pub(crate) segment: u64,
+    pub(crate) offset: u32,
+    pub(crate) bytes: u32,
 }
 
 /// Consecutive records for one segment. A write at the first offset creates the segment.
 #[derive(Debug)]
-pub(super) struct SegmentWrite {
-    pub(super) segment: u64,
-    pub(super) offset: u64,
-    pub(super) bytes: Vec<u8>,
+pub(crate) struct SegmentWrite {
+    pub(crate) segment: u64,
+    pub(crate) offset: u64,
+    pub(crate) bytes: Vec<u8>,
     /// The number of zeros to write after the records.
-    pub(super) padding_bytes: u64,
+    pub(crate) padding_bytes: u64,
 }
 
 impl SegmentWrite {
-    pub(super) fn new(segment: u64, offset: u64) -> SegmentWrite {
+    pub(crate) fn new(segment: u64, offset: u64) -> SegmentWrite {
         SegmentWrite { segment, offset, bytes: Vec::new(), padding_bytes: 0 }
     }
 
-    pub(super) fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.offset + self.bytes.len() as u64
     }
 
-    pub(super) fn push(&mut self, record: &SegmentRecord) -> RecordPlace {
+    pub(crate) fn push(&mut self, record: &impl Message) -> RecordPlace {
         let offset = self.end();
         let start = self.bytes.len();
         debug_assert!(u32::try_from(offset).is_ok(), "a segment is smaller than 4 GiB");
@@ -70,7 +68,7 @@ impl SegmentWrite {
     }
 
     /// Writes and fsyncs the records.
-    pub(super) fn perform(&self, files: &dyn SegmentFiles) -> io::Result<()> {
+    pub(crate) fn perform(&self, files: &dyn SegmentFiles) -> io::Result<()> {
         if self.offset == HEADER_BYTES {
             files.create(self.segment)?;
             files.write(self.segment, 0, &header(HEADER_BYTES))?;
@@ -90,33 +88,34 @@ fn header(synced_length: u64) -> Vec<u8> {
     [*MAGIC, length, xxh3_64(&length).to_le_bytes()].concat()
 }
 
-pub(super) fn read_synced_length(content: &[u8]) -> Option<usize> {
+pub(crate) fn read_synced_length(content: &[u8]) -> Option<usize> {
     let length = u64::from_le_bytes(*content.strip_prefix(MAGIC)?.first_chunk()?);
     usize::try_from(length).ok().filter(|_| content.starts_with(&header(length)))
 }
 
 /// The record at `offset` and its length, if a valid record starts there.
-pub(super) fn decode(content: &Bytes, offset: usize) -> Option<(SegmentRecord, usize)> {
+pub(crate) fn decode<M: Message + Default>(content: &Bytes, offset: usize) -> Option<(M, usize)> {
+    let body = checked_body(content, offset)?;
+    Some((M::decode(content.slice_ref(body)).ok()?, RECORD_HEAD_BYTES + body.len()))
+}
+
+/// The body of the record at `offset`, if its checksum matches.
+fn checked_body(content: &[u8], offset: usize) -> Option<&[u8]> {
     let (length, rest) = content.get(offset..)?.split_first_chunk::<LENGTH_BYTES>()?;
     let (checksum, rest) = rest.split_first_chunk::<CHECKSUM_BYTES>()?;
     let body = rest.get(..u32::from_le_bytes(*length) as usize)?;
-    if xxh3_64(body).to_le_bytes() != *checksum {
-        return None;
-    }
-    Some((SegmentRecord::decode(content.slice_ref(body)).ok()?, RECORD_HEAD_BYTES + body.len()))
+    (xxh3_64(body).to_le_bytes() == *checksum).then_some(body)
 }
 
-/// Reads and verifies the entry with this index.
-pub(super) fn read_entry(
+/// Reads and verifies one record, and returns what `select` takes from it. A record without that part is damaged.
+pub(crate) fn read_record<M: Message + Default, T>(
     files: &dyn SegmentFiles,
     place: RecordPlace,
-    index: u64,
-) -> io::Result<PartitionEntry> {
+    select: impl FnOnce(M) -> Option<T>,
+) -> io::Result<T> {
     let bytes = files.read(place.segment, place.offset.into(), place.bytes as usize)?;
-    match decode(&bytes, 0).and_then(|(record, _)| record.body) {
-        Some(Body::Entry(entry)) if entry.id.is_some_and(|id| id.index == index) => Ok(entry),
-        _ => Err(invalid_at(files, place.segment, place.offset as usize)),
-    }
+    let selected = decode(&bytes, 0).and_then(|(record, _)| select(record));
+    selected.ok_or_else(|| invalid_at(files, place.segment, place.offset as usize))
 }
 
 fn invalid_at(files: &dyn SegmentFiles, segment: u64, offset: usize) -> io::Error {
@@ -125,7 +124,7 @@ fn invalid_at(files: &dyn SegmentFiles, segment: u64, offset: usize) -> io::Erro
 
 /// Verifies the first `length` bytes of a segment. The header of the active segment can change during the read, so only
 /// its magic number is checked.
-pub(super) fn verify(
+pub(crate) fn verify(
     files: &dyn SegmentFiles,
     segment: u64,
     length: usize,
@@ -137,13 +136,13 @@ pub(super) fn verify(
     }
     let mut offset = HEADER_BYTES as usize;
     while offset < length {
-        let (_, bytes) = decode(&content, offset).ok_or_else(|| invalid_at(files, segment, offset))?;
-        offset += bytes;
+        let body = checked_body(&content, offset).ok_or_else(|| invalid_at(files, segment, offset))?;
+        offset += RECORD_HEAD_BYTES + body.len();
     }
     Ok(())
 }
 
-pub(super) fn check_none_missing(
+pub(crate) fn check_none_missing(
     files: &dyn SegmentFiles,
     segments: &[u64],
     mark: Option<SegmentMark>,
@@ -154,9 +153,9 @@ pub(super) fn check_none_missing(
 }
 
 /// Reads all records in order, and truncates a torn write at the end. Returns the length of each segment.
-pub(super) fn recover(
+pub(crate) fn recover<M: Message + Default>(
     files: &dyn SegmentFiles,
-    mut visit: impl FnMut(SegmentRecord, RecordPlace) -> io::Result<()>,
+    mut visit: impl FnMut(M, RecordPlace) -> io::Result<()>,
 ) -> io::Result<BTreeMap<u64, u64>> {
     let segments = files.list()?;
     let mark = SegmentMark::read(files)?;

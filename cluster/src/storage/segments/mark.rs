@@ -9,20 +9,20 @@ use std::io;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::partitions::environment::SegmentFiles;
+use super::files::SegmentFiles;
 
 const MAGIC: [u8; 8] = *b"RKQMARK1";
 
 /// The segments that must exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct SegmentMark {
+pub(crate) struct SegmentMark {
     pub(super) first: u64,
     pub(super) last: u64,
 }
 
 impl SegmentMark {
     /// Returns `None` without a valid mark. The next write to the log creates one.
-    pub(super) fn read(files: &dyn SegmentFiles) -> io::Result<Option<SegmentMark>> {
+    pub(crate) fn read(files: &dyn SegmentFiles) -> io::Result<Option<SegmentMark>> {
         let bytes = files.read_mark()?;
         let [_, first, last, _] = bytes.as_chunks::<8>().0 else { return Ok(None) };
         let mark = SegmentMark { first: u64::from_le_bytes(*first), last: u64::from_le_bytes(*last) };

@@ -55,9 +55,19 @@ impl Mark {
         Ok(mark)
     }
 
+    /// Records that the log is about to end before `next`.
+    pub(crate) fn lower(&mut self, next: u64) {
+        self.set(next.min(self.next));
+    }
+
+    /// Records that the entries before `next` are durable.
+    pub(crate) fn raise(&mut self, next: u64) {
+        self.set(next.max(self.next));
+    }
+
     /// Records that the durable log ends just before `next`. A failed write is only logged, because the mark is an
     /// extra check, not a guarantee.
-    pub(crate) fn set(&mut self, next: u64) {
+    fn set(&mut self, next: u64) {
         if next == self.next {
             return;
         }

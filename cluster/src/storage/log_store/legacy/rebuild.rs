@@ -52,10 +52,9 @@ pub(super) fn finish_or_repeat(log: &Path) -> Result<(), ClusterStartError> {
 }
 
 fn copy(log: &Path, fresh: &Path) -> Result<(), ClusterStartError> {
-    let (database, _recovered) = Database::open(log)?;
-    database
-        .copy_to(fresh)
-        .map_err(|error| ClusterStartError::Log { path: fresh.to_owned(), reason: error.to_string() })
+    let failed = |path: &Path, reason: String| ClusterStartError::Log { path: path.to_owned(), reason };
+    let database = Database::open(log).map_err(|error| failed(log, error.to_string()))?;
+    database.copy_to(fresh).map_err(|error| failed(fresh, error.to_string()))
 }
 
 fn suspect(log: &Path) -> PathBuf {

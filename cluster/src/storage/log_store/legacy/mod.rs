@@ -1,0 +1,103 @@
+//! The log of data formats 1 to 4: a fjall [`database`]. A node writes it only while its cluster may still be rolled back.
+//!
+//! Several checks run when it is opened. [`mark`] stores the last durable index, to detect a log that has lost entries.
+//! [`journal`] tells a torn record from damage before fjall opens its files, and [`keyspaces`] verifies fjall's other
+//! files. [`rebuild`] copies the log after a failed fsync.
+
+mod database;
+mod journal;
+mod keyspaces;
+mod mark;
+mod rebuild;
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use self::database::Database;
+use self::mark::Mark;
+use super::backend::{LogBackend, LogChanges, LogError, LogState, next_index};
+use crate::interface::error::ClusterStartError;
+use crate::storage::files::{file_error, sync_parent};
+
+pub(super) struct LegacyLog {
+    path: PathBuf,
+    database: Database,
+    mark: Mutex<Mark>,
+}
+
+impl LegacyLog {
+    /// Checks and opens the database in `path`, or creates it.
+    pub(super) fn open(path: &Path) -> Result<LegacyLog, ClusterStartError> {
+        let failed = |reason: String| ClusterStartError::Log { path: path.to_owned(), reason };
+        keyspaces::verify(path).map_err(|error| failed(error.to_string()))?;
+        journal::check(path)?;
+        rebuild::finish_or_repeat(path)?;
+        let database = Database::open(path).map_err(|error| failed(error.to_string()))?;
+        let state = database.state().map_err(|error| failed(error.to_string()))?;
+        let mark = Mark::open(path, state.last.map(|id| id.index))?;
+        Ok(LegacyLog { path: path.to_owned(), database, mark: Mutex::new(mark) })
+    }
+}
+
+impl LogBackend for LegacyLog {
+    fn state(&self) -> Result<LogState, LogError> {
+        self.database.state()
+    }
+
+    fn records(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<Bytes>, LogError> {
+        self.database.records(start, end, bytes_max)
+    }
+
+    fn write(&self, changes: LogChanges) -> Result<(), LogError> {
+        let mut mark = self.mark.lock();
+        let purged_next = next_index(changes.purged.as_ref().map(|(_, position)| *position));
+        if let Some(truncated) = &changes.truncated {
+            // Lowered before the entries are removed, so that a crash in between cannot leave the mark ahead of the log.
+            mark.lower(truncated.start.max(purged_next));
+        }
+        let next = changes.entries.last().map_or(purged_next, |(index, _)| index + 1);
+        self.database.write(changes).map_err(|failure| {
+            if failure.leaves_journal_in_doubt {
+                rebuild::require(&self.path);
+            }
+            failure.error
+        })?;
+        mark.raise(next);
+        Ok(())
+    }
+}
+
+/// Whether `path` holds a database that has not been retired.
+pub(super) fn exists(path: &Path) -> io::Result<bool> {
+    version_path(path).try_exists()
+}
+
+/// Durably turns the database in `path` into leftovers. It may still be open.
+pub(super) fn retire(path: &Path) -> io::Result<()> {
+    let version = version_path(path);
+    fs::remove_file(&version).and_then(|()| sync_parent(&version)).map_err(file_error(&version))
+}
+
+/// Deletes the files of a retired database, which must be closed. A failure only wastes space, so it is logged.
+pub(super) fn remove_leftovers(path: &Path) {
+    for entry in fs::read_dir(path).into_iter().flatten().flatten() {
+        let removed = match entry.file_name().to_str() {
+            Some("keyspaces") => fs::remove_dir_all(entry.path()),
+            Some("lock" | "version") => fs::remove_file(entry.path()),
+            _ if entry.path().extension().is_some_and(|extension| extension == "jnl") => {
+                fs::remove_file(entry.path())
+            }
+            _ => Ok(()),
+        };
+        if let Err(error) = removed {
+            tracing::warn!(path = %entry.path().display(), %error, "cannot delete a file of the old Raft log");
+        }
+    }
+}
+
+fn version_path(path: &Path) -> PathBuf {
+    path.join("version")
+}
