@@ -85,7 +85,7 @@ impl ViewMetadata {
             {
                 message.at = Some(convert::timestamp(stored.at));
                 message.retain |= stored.at < self.begun;
-                publisher = author::of_stored(&space, &topic, stored.publisher.as_ref());
+                publisher = author::of_stored(&space, &topic, stored.publishing_device());
             }
             if message.publisher_id.is_empty() {
                 message.publisher_id = publisher.unwrap_or_default().to_owned();

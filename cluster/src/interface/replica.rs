@@ -31,6 +31,10 @@ pub trait Replica: Send + Sync + 'static {
     /// serializes the view while applies continue. The view must use `format`, which all members can read.
     fn view(&self, format: u32) -> Box<dyn SnapshotView>;
 
+    /// Announces a [`Self::restore`] on a node that serves no clients. The replica may drop its state, so that the old
+    /// and the new state need not fit into memory together. No entry is applied until a restore has succeeded.
+    fn make_room_for_snapshot(&self) {}
+
     /// Replaces the whole state by a snapshot that [`SnapshotView::write`] wrote, maybe on another node and with an
     /// older version of the program. The bytes were verified against their checksum. On an error the previous state
     /// must be untouched.
@@ -71,6 +75,10 @@ impl<R: Replica> Replica for Erased<R> {
 
     fn view(&self, format: u32) -> Box<dyn SnapshotView> {
         self.0.view(format)
+    }
+
+    fn make_room_for_snapshot(&self) {
+        self.0.make_room_for_snapshot();
     }
 
     fn restore(&self, source: &mut dyn std::io::Read) -> Result<(), RestoreError> {

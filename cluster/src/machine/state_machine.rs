@@ -170,6 +170,13 @@ impl Machine {
         if generation.is_some_and(|asking| asking != state.generation) {
             return Err(RestoreError::Invalid { rule: ApplyError::Superseded.to_string() });
         }
+        let ProcessId { node_id, incarnation } = self.local_member().origin();
+        // Without an epoch in the snapshot, this process holds no lease, and cannot get one before it has caught up.
+        if nodes.epoch_of(node_id, incarnation).is_none()
+            && header.last_log_id.map(LogId::from) > state.last_applied
+        {
+            self.replica.make_room_for_snapshot();
+        }
         self.replica.restore(&mut snapshot.body()?)?;
         state.last_applied = header.last_log_id.map(LogId::from);
         let applied_next = state.last_applied.map_or(0, |id| id.index + 1);
@@ -177,7 +184,6 @@ impl Machine {
         state.set_membership(membership);
         state.dedup = DedupTable::from_records(&header.dedup);
         state.nodes = nodes;
-        let ProcessId { node_id, incarnation } = self.local_member().origin();
         let applied_unseen = state.dedup.last(node_id, incarnation);
         let (nodes, last) = (state.nodes.clone(), state.last_applied);
         drop(state);

@@ -27,6 +27,9 @@ pub(crate) struct Generation {
     tasks: NodeTasks,
 }
 
+/// A replay of this many entries can take long enough to look like a hang, so it is logged.
+const LONG_REPLAY_ENTRIES: u64 = 10_000;
+
 static NUMBERS: AtomicU64 = AtomicU64::new(1);
 
 impl Generation {
@@ -81,6 +84,11 @@ fn open_storage(shared: &SharedNode) -> Result<(LogStore, StateMachine), Cluster
     let (covered, syncs) = (snapshots.covered(), Arc::clone(&shared.options.sync_observer));
     let covers = Arc::new(move |index| snapshots.current_index() >= Some(index));
     let log = LogStore::open(&shared.log_path(), covered.as_ref(), covers, syncs)?;
+    let committed = log.committed().map_or(0, |id| id.index);
+    let entries = committed.saturating_sub(shared.machine.applied_index().unwrap_or_default());
+    if entries >= LONG_REPLAY_ENTRIES {
+        tracing::info!(entries, "replaying the catalog's log");
+    }
     Ok((log, machine))
 }
 

@@ -77,7 +77,7 @@ impl ReplicaPause {
         }
     }
 
-    /// Measures the backlog if this replica is paused, or leads a paused one. That visits every queue of the partition.
+    /// Measures the backlog if this replica is paused, or leads a paused one.
     pub(super) fn measure(&mut self, core: &ReplicaCore, host: &HostContext, leads: bool) {
         let is_needed = self.is_paused() || leads && has_paused_replica(core, &host.peers);
         if is_needed && self.backlog.is_none_or(|(_, at)| at != core.applied()) {

@@ -104,10 +104,11 @@ impl<R: Replica> Proposer<R> {
     /// need to stay connected.
     pub fn try_submit_essential(
         &self,
+        urgency: Urgency,
         command: Bytes,
         on_done: impl FnOnce(Result<R::Response, ProposeError>) + Send + 'static,
     ) {
-        self.queue.submit(command, Importance::Essential, Urgency::Immediate, waiter(on_done));
+        self.queue.submit(command, Importance::Essential, urgency, waiter(on_done));
     }
 }
 

@@ -39,7 +39,7 @@ async fn below_the_reserve_writes_are_refused_until_space_returns() {
     assert_eq!(node.snapshot_now().await, Err(NodeSnapshotError::StorageFull { free_bytes, reserve_bytes }));
     assert!(register.contains(1) && !register.contains(2), "reads go on");
     let (done, answered) = tokio::sync::oneshot::channel();
-    node.proposer().try_submit_essential(command(4, 8), |result| {
+    node.proposer().try_submit_essential(rookery_cluster::Urgency::Immediate, command(4, 8), |result| {
         let _gone = done.send(result.is_ok());
     });
     assert_eq!(answered.await, Ok(true), "an essential command may use half of the reserve");

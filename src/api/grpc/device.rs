@@ -42,7 +42,7 @@ fn owner(device_id: &str) -> Owner {
 fn shown(catalog: &Catalog, entry: &Device, view: pb::DeviceView) -> pb::Device {
     let mut shown = device(entry);
     if view == pb::DeviceView::Full {
-        let monitoring = catalog.monitoring(&entry.id).map(|record| monitoring_data(record));
+        let monitoring = catalog.monitoring(&entry.id).map(|record| monitoring_data(&record));
         shown.monitoring_data = Some(monitoring.unwrap_or_default());
     }
     shown

@@ -168,6 +168,10 @@ impl ApplyObserver for Observer {
         }
     }
 
+    fn emptied(&self) {
+        self.spaces.all().iter().for_each(|space| space.replace(std::iter::empty()));
+    }
+
     fn restored(&self, catalog: &Catalog) {
         self.spaces.note_end(catalog.applied_index());
         self.spaces.note_will(None, catalog.last_will_index());
@@ -383,25 +387,26 @@ impl Observer {
 
     /// Rebuilds all indices.
     fn rebuild(&self, catalog: &Catalog) {
-        let mut by_space: HashMap<SpaceId, Vec<(SessionId, Interest, Grant)>> = HashMap::new();
+        let mut by_space: HashMap<SpaceId, Vec<&Session>> = HashMap::new();
         let sessions = catalog
             .all_sessions()
             .chain(catalog.all_persistent_sessions())
             .chain(catalog.shared_subscriptions().map(|group| &group.session));
         for session in sessions.filter(|session| !session.subscriptions.is_empty()) {
-            let subscriptions = by_space.entry(session.principal.space()).or_default();
-            subscriptions.extend(session.grants().filter_map(|(filter, granted)| {
-                Some((session.id, self.interest(&session.principal, filter)?, granted))
-            }));
+            by_space.entry(session.principal.space()).or_default().push(session);
         }
         let unused: Vec<Arc<Space>> =
             self.spaces.all().into_iter().filter(|space| !by_space.contains_key(&space.id)).collect();
         for space in unused {
             space.replace(std::iter::empty());
         }
-        for (id, subscriptions) in by_space {
+        for (id, sessions) in by_space {
             let space = self.spaces.space(&id);
-            space.replace(subscriptions.into_iter());
+            space.replace(sessions.into_iter().flat_map(|session| {
+                session.grants().filter_map(|(filter, granted)| {
+                    Some((session.id, self.interest(&session.principal, filter)?, granted))
+                })
+            }));
             if let SpaceId::Registry(registry) = &id {
                 select_custom(&space, catalog, registry, None);
             }

@@ -14,7 +14,10 @@ pub const LABEL_CHARACTERS_MAX: usize = 63;
 
 /// A checked set of labels, ordered by key. An update replaces the whole set.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
-pub struct Labels(BTreeMap<SmolStr, SmolStr>);
+pub struct Labels(
+    /// A slice, because a map would take 640 bytes for each device.
+    Box<[(SmolStr, SmolStr)]>,
+);
 
 /// Why a set of labels is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -66,7 +69,7 @@ impl Labels {
         if entries > LABELS_MAX {
             return Err(LabelError::TooMany { entries });
         }
-        Ok(Self(labels))
+        Ok(Self::of_map(labels))
     }
 
     /// Returns a copy with `edits` applied; `None` removes a label. New values must have passed [`Self::parse`].
@@ -74,7 +77,7 @@ impl Labels {
     /// # Errors
     /// [`LabelError::TooMany`].
     pub fn edited(&self, edits: &BTreeMap<SmolStr, Option<SmolStr>>) -> Result<Self, LabelError> {
-        let mut labels = self.0.clone();
+        let mut labels: BTreeMap<_, _> = self.0.iter().cloned().collect();
         for (key, value) in edits {
             match value {
                 Some(value) => labels.insert(key.clone(), value.clone()),
@@ -83,13 +86,19 @@ impl Labels {
         }
         match labels.len() {
             entries if entries > LABELS_MAX => Err(LabelError::TooMany { entries }),
-            _ => Ok(Self(labels)),
+            _ => Ok(Self::of_map(labels)),
         }
     }
 
     /// Wraps already validated labels, such as labels read from storage.
     pub fn from_checked(pairs: impl IntoIterator<Item = (SmolStr, SmolStr)>) -> Self {
-        Self(pairs.into_iter().collect())
+        Self::of_map(pairs.into_iter().collect())
+    }
+
+    fn of_map(labels: BTreeMap<SmolStr, SmolStr>) -> Self {
+        let mut pairs = Vec::with_capacity(labels.len());
+        pairs.extend(labels);
+        Self(pairs.into())
     }
 
     /// The pairs in order of their keys.
@@ -99,7 +108,8 @@ impl Labels {
 
     /// The value of a key.
     pub fn get(&self, key: &str) -> Option<&str> {
-        self.0.get(key).map(SmolStr::as_str)
+        let at = self.0.binary_search_by(|(known, _)| known.as_str().cmp(key)).ok()?;
+        Some(&self.0[at].1)
     }
 
     pub fn len(&self) -> usize {

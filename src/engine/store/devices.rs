@@ -37,7 +37,9 @@ impl CatalogHandle {
     ) {
         match change.step {
             MailboxStep::Send(_) => self.submit(&Command::ChangeMailbox(change), Urgency::Immediate, on_done),
-            _ => self.submit_essential(&Command::ChangeMailbox(change), |result| on_done(result.map(drop))),
+            _ => self.submit_essential(&Command::ChangeMailbox(change), Urgency::Background, |result| {
+                on_done(result.map(drop))
+            }),
         }
     }
 

@@ -12,6 +12,7 @@ use rookery_cluster::{ClusterMember, Lease, NodeStatus};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 
+use super::Urgency;
 use super::catalog::CatalogHandle;
 use super::duty::Background;
 use super::error::StoreError;
@@ -138,7 +139,7 @@ impl CatalogHandle {
     /// Proposes a command that may use the disk reserve, and waits until it is applied on this node.
     pub(super) async fn propose_essential(&self, command: &Command) -> Result<(), StoreError> {
         let (done, result) = oneshot::channel();
-        self.submit_essential(command, |result| drop(done.send(result.map(drop))));
+        self.submit_essential(command, Urgency::Immediate, |result| drop(done.send(result.map(drop))));
         result.await.unwrap_or(Err(StoreError::Closing))
     }
 }

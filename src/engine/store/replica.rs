@@ -13,6 +13,9 @@ use super::waits::Waits;
 use super::wire::{self, SnapshotError};
 use crate::domain::catalog::{Catalog, Event, LogPosition, Outcome, Rejection};
 
+/// A catalog up to this [`Catalog::record_weight`], about 50 MB, stays readable while a snapshot replaces it.
+const KEPT_WHILE_RESTORING_MAX: u64 = if cfg!(test) { 1_000 } else { 100_000 };
+
 /// Receives the events that applied commands produce.
 ///
 /// All methods are called under the catalog's write lock and in the order of the log, on the thread that applies
@@ -24,6 +27,9 @@ pub trait ApplyObserver: Send + Sync + 'static {
     /// The whole state was replaced by a snapshot. This happens at startup before any client connects, and at any time
     /// on a node that has fallen behind its peers.
     fn restored(&self, _catalog: &Catalog) {}
+
+    /// A node that serves no clients has dropped its fleets, and [`Self::restored`] follows. Called without the lock.
+    fn emptied(&self) {}
 }
 
 /// The catalog behind its lock, with the observer to notify of changes.
@@ -149,6 +155,17 @@ impl Replica for CatalogReplica {
     fn view(&self, format: u32) -> Box<dyn SnapshotView> {
         let catalog = self.catalog.read().clone();
         self.snapshot_memory.track(catalog.applied_index(), Box::new(View { catalog, format }))
+    }
+
+    fn make_room_for_snapshot(&self) {
+        let mut catalog = self.catalog.write();
+        if catalog.record_weight() > KEPT_WHILE_RESTORING_MAX {
+            let rest = catalog.without_fleets();
+            let old = std::mem::replace(&mut *catalog, rest);
+            drop(catalog);
+            self.observer.emptied();
+            drop(old);
+        }
     }
 
     fn restore(&self, source: &mut dyn std::io::Read) -> Result<(), RestoreError> {

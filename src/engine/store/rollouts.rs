@@ -34,7 +34,9 @@ impl CatalogHandle {
         if change.grows_catalog() {
             self.submit(&Command::ChangeRollout(change), Urgency::Immediate, on_done);
         } else {
-            self.submit_essential(&Command::ChangeRollout(change), |result| on_done(result.map(drop)));
+            self.submit_essential(&Command::ChangeRollout(change), Urgency::Immediate, |result| {
+                on_done(result.map(drop))
+            });
         }
     }
 

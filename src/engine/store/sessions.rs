@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use super::Urgency;
 use super::catalog::{CatalogHandle, unexpected};
 use super::error::StoreError;
 use super::queues::destinations::{self, SubscriberIndex};
@@ -54,6 +55,7 @@ impl CatalogHandle {
     pub fn open_session_async(
         &self,
         session: OpenSession,
+        urgency: Urgency,
         on_done: impl FnOnce(Result<OpenedSession, StoreError>) + Send + 'static,
     ) {
         let (id, command) = (session.id, Command::OpenSession(session));
@@ -61,7 +63,7 @@ impl CatalogHandle {
             return on_done(Err(error));
         }
         let memory = Arc::clone(&self.memory);
-        self.submit_essential(&command, move |result| {
+        self.submit_essential(&command, urgency, move |result| {
             memory.note_open_decided(id);
             on_done(result.and_then(|outcome| match outcome {
                 Outcome::SessionOpened { index, replaced } => Ok(OpenedSession { index, replaced }),
@@ -75,6 +77,7 @@ impl CatalogHandle {
     pub fn change_subscriptions_async(
         &self,
         change: ChangeSubscriptions,
+        urgency: Urgency,
         on_done: impl FnOnce(Result<ChangedSubscriptions, StoreError>) + Send + 'static,
     ) {
         // The caller still waits for this index, because other nodes may not know the session or its connection yet.
@@ -87,7 +90,7 @@ impl CatalogHandle {
         if let Err(error) = self.check_memory(&command) {
             return on_done(Err(error));
         }
-        self.submit_essential(&command, |result| {
+        self.submit_essential(&command, urgency, |result| {
             on_done(result.and_then(|outcome| match outcome {
                 Outcome::SubscriptionsChanged { position, codes, spooled } => {
                     Ok(ChangedSubscriptions { position, codes, spooled })
@@ -102,9 +105,10 @@ impl CatalogHandle {
     pub fn close_session_async(
         &self,
         session: CloseSession,
+        urgency: Urgency,
         on_done: impl FnOnce(Result<(), StoreError>) + Send + 'static,
     ) {
-        self.submit_essential(&Command::CloseSession(session), |result| on_done(result.map(|_| ())));
+        self.submit_essential(&Command::CloseSession(session), urgency, |result| on_done(result.map(|_| ())));
     }
 
     /// Ends a persistent session, with its queue and its connection.
@@ -121,7 +125,9 @@ impl CatalogHandle {
         reports: Vec<(u16, Stamp)>,
         on_done: impl FnOnce(Result<(), StoreError>) + Send + 'static,
     ) {
-        self.submit_essential(&Command::SpoolTaken(reports), |result| on_done(result.map(drop)));
+        self.submit_essential(&Command::SpoolTaken(reports), Urgency::Background, |result| {
+            on_done(result.map(drop))
+        });
     }
 
     /// Reports that partitions have reached these placement versions. A report is ignored if the placement has changed
@@ -131,16 +137,19 @@ impl CatalogHandle {
         reports: Vec<(u16, Stamp)>,
         on_done: impl FnOnce(Result<(), StoreError>) + Send + 'static,
     ) {
-        self.submit_essential(&Command::SettlePartitions(reports), |result| on_done(result.map(drop)));
+        self.submit_essential(&Command::SettlePartitions(reports), Urgency::Immediate, |result| {
+            on_done(result.map(drop))
+        });
     }
 
     pub(super) fn submit_essential(
         &self,
         command: &Command,
+        urgency: Urgency,
         on_done: impl FnOnce(Result<Outcome, StoreError>) + Send + 'static,
     ) {
         let command = self.encode(command);
-        self.proposer().try_submit_essential(command, move |response| {
+        self.proposer().try_submit_essential(urgency, command, move |response| {
             on_done(match response {
                 Ok(result) => result.map_err(StoreError::of_rejection),
                 Err(error) => Err(error.into()),

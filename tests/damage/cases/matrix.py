@@ -16,8 +16,7 @@ FILE_TIMEOUT_S = 600
 REQUIRED_KINDS = {
     "raft/identity.json",
     "raft/log.mark",
-    "raft/log/N.jnl",
-    "raft/log/keyspaces/1/tables/N",
+    "raft/log/N.log",
     "raft/snapshots/N-N.snap",
     "raft/queues/log.mark",
     "raft/queues/log/N.log",

@@ -159,7 +159,7 @@ impl DiagnosisInput {
             online_since: catalog.online_since(device),
             subscriptions: catalog.filters_of(device),
             stale_since: self.stale_since,
-            monitoring: catalog.monitoring(&device.id).map(|known| (**known).clone()).unwrap_or_default(),
+            monitoring: catalog.monitoring(&device.id).unwrap_or_default(),
             happenings,
             silent_nodes,
             now: clock::now(),

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -20,6 +20,7 @@ use crate::domain::catalog::Catalog;
 use crate::domain::catalog::command::{CloseSession, OpenSession};
 use crate::domain::connection_event::End;
 use crate::domain::session::{ClientName, SessionId};
+use crate::store::Urgency;
 use crate::store::{Barrier, CatalogHandle, Lease, LeaseState, StoreError};
 
 const LOG_TARGET: &str = "rookery::actors::session_lease";
@@ -51,6 +52,8 @@ pub struct SessionLease {
     /// This node's epoch at the time of the request.
     pub epoch: u64,
     stage: AtomicU8,
+    /// Whether a device has opened the session after a long sleep.
+    is_wake: AtomicBool,
 }
 
 /// The session is being opened.
@@ -68,7 +71,13 @@ impl SessionLease {
 
     /// A session that is requested but not yet open.
     pub fn new(id: SessionId, epoch: u64) -> Arc<Self> {
-        Arc::new(Self { id, epoch, stage: AtomicU8::new(ASKED) })
+        Arc::new(Self { id, epoch, stage: AtomicU8::new(ASKED), is_wake: AtomicBool::new(false) })
+    }
+
+    /// How soon the session's commands must be committed. Wakes share the commits of a busy node, because a commit costs
+    /// far more than a command. Any other client may be waiting in a loop, which a delay would slow down.
+    pub fn urgency(&self) -> Urgency {
+        if self.is_wake.load(Ordering::Relaxed) { Urgency::Deferrable } else { Urgency::Immediate }
     }
 }
 
@@ -109,7 +118,12 @@ impl SessionLeases {
     ) {
         let (this, session_lease) = (Arc::clone(self), Arc::clone(session_lease));
         let takes_over = command.principal.device().is_some() && !command.client_id.is_empty();
-        self.catalog.open_session_async(command, move |result| match result {
+        let is_wake = command
+            .principal
+            .device()
+            .is_some_and(|it| self.catalog.read(|catalog| catalog.is_waking(it, command.at)));
+        session_lease.is_wake.store(is_wake, Ordering::Relaxed);
+        self.catalog.open_session_async(command, session_lease.urgency(), move |result| match result {
             Ok(opened) => {
                 if session_lease
                     .stage
@@ -212,7 +226,9 @@ impl SessionLeases {
         let this = Arc::clone(self);
         let DisconnectDetails { publishes_will, expiry_s, reason } = details;
         let command = CloseSession { id, epoch, at: clock::now(), publishes_will, expiry_s, reason };
-        self.catalog.close_session_async(command, move |result| {
+        // Without a last will, nobody waits: a client that returns first takes its session over.
+        let urgency = if publishes_will { Urgency::Immediate } else { Urgency::Background };
+        self.catalog.close_session_async(command, urgency, move |result| {
             let mut closing = this.closing.lock();
             match result {
                 Err(error) => {

@@ -80,8 +80,8 @@ impl SpaceActor {
 
     /// A device's record from the catalog, merged with its unproposed updates.
     fn record(&self, device: &DeviceId) -> MonitoringRecord {
-        let known = self.services.catalog.read(|catalog| catalog.monitoring(device).cloned());
-        let mut record = known.map(|known| (*known).clone()).unwrap_or_default();
+        let known = self.services.catalog.read(|catalog| catalog.monitoring(device));
+        let mut record = known.unwrap_or_default();
         if let Some(unproposed) = self.monitoring.unproposed.get(device) {
             record.merge(unproposed);
         }

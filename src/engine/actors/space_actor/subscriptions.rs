@@ -235,9 +235,13 @@ impl SpaceActor {
         };
         let snapshot = selects_stored.then(|| self.space.snapshot_at_change(id));
         let actor = context.address();
-        services.catalog.change_subscriptions_async(command, move |result| {
-            post_always(&actor, SubscriptionsApplied { session, request, refused, snapshot, result });
-        });
+        services.catalog.change_subscriptions_async(
+            command,
+            request.session_lease.urgency(),
+            move |result| {
+                post_always(&actor, SubscriptionsApplied { session, request, refused, snapshot, result });
+            },
+        );
     }
 
     fn changed(&mut self, message: SubscriptionsApplied) {
@@ -347,7 +351,9 @@ impl SpaceActor {
             removed,
             subscriptions_max: u32::MAX,
         };
-        catalog.change_subscriptions_async(command, move |result| finish_unsubscribe(&result, answer, reply));
+        catalog.change_subscriptions_async(command, session_lease.urgency(), move |result| {
+            finish_unsubscribe(&result, answer, reply)
+        });
     }
 }
 

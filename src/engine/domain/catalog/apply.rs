@@ -73,7 +73,7 @@ impl Catalog {
         {
             return Ok(Outcome::Operation(first));
         }
-        if self.operations.contains_key(&operation_id) {
+        if self.operation(&operation_id).is_some() {
             let id = operation_id.as_str().into();
             return Err(Rejection::IdTaken { resource: Resource::Operation, id });
         }

@@ -136,13 +136,14 @@ impl Catalog {
                     }
                 }
                 CertificateLocation::Operation(id) => {
-                    let Some(operation) = self.operations.get_mut(&id) else { continue };
+                    let Some(operation) = self.operation(&id) else { continue };
                     let OperationResponse::Certificate { owner, certificate } = &operation.response else {
                         continue;
                     };
                     let (owner, certificate) = (owner.clone(), with_text(certificate, text));
                     let response = OperationResponse::Certificate { owner, certificate };
-                    *operation = Arc::new(Operation { response, ..Operation::clone(operation) });
+                    let cleaned = Arc::new(Operation { response, ..Operation::clone(operation) });
+                    self.insert_operation(&cleaned);
                 }
             }
         }

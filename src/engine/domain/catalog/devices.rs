@@ -2,15 +2,13 @@
 
 use std::sync::Arc;
 
-use smol_str::SmolStr;
-
 use super::command::{CreateDevice, UpdateDevice};
 use super::entity::{Device, Owner, Resource, TopicAliases};
 use super::event::Event;
 use super::operation::{OperationMetadata, OperationResponse};
 use super::registries::{Changed, check_count};
 use super::rejection::{Limit, Rejection};
-use super::state::{Catalog, NameScope, not_found};
+use super::state::{Catalog, not_found};
 use crate::domain::id::DeviceId;
 use crate::domain::lifecycle::LifecycleKind;
 use crate::domain::principal::{Principal, SpaceId};
@@ -28,11 +26,7 @@ impl Catalog {
         self.existing_registry(&input.registry_id)?;
         self.check_id_is_free(id.as_str())?;
         check_count(self.devices.len(), self.limits.devices_max, Limit::Devices)?;
-        self.check_name_is_free(
-            NameScope::RegistryDevices(input.registry_id.clone()),
-            &input.name,
-            id.as_str(),
-        )?;
+        self.check_device_name_is_free(&input.registry_id, &input.name, id.as_str())?;
         let topic_aliases = self.check_aliases(&input.registry_id, &id, &input.topic_aliases)?;
         self.check_new_credentials(&input.credentials)?;
 
@@ -56,11 +50,17 @@ impl Catalog {
     /// Inserts a new device into the table and its indices. The registry must exist.
     pub(super) fn insert_device(&mut self, device: &Arc<Device>) {
         let registry_id = &device.registry_id;
-        let id = SmolStr::new(device.id.as_str());
-        self.index.add_name(NameScope::RegistryDevices(registry_id.clone()), &device.name, &id);
         self.replace_aliases(registry_id, &device.id, &TopicAliases::new(), &device.topic_aliases);
-        self.index.devices_by_registry.insert(registry_id.as_str(), device.created_at, &id);
         *self.index.device_counts.entry(registry_id.clone()).or_insert(0) += 1;
+        self.store_device(device);
+    }
+
+    /// Stores a device, or a new version of a device whose old name was removed from the index.
+    fn store_device(&mut self, device: &Arc<Device>) {
+        if !device.name.is_empty() {
+            self.index.devices_by_name.insert(device);
+        }
+        self.index.devices_by_registry.insert(device);
         self.devices.insert(device.id.clone(), Arc::clone(device));
     }
 
@@ -68,8 +68,8 @@ impl Catalog {
     pub(super) fn take_out_device(&mut self, device: &Device) {
         let registry_id = &device.registry_id;
         self.replace_aliases(registry_id, &device.id, &device.topic_aliases, &TopicAliases::new());
-        self.index.remove_name(NameScope::RegistryDevices(registry_id.clone()), &device.name);
-        self.index.devices_by_registry.remove(registry_id.as_str(), device.created_at, device.id.as_str());
+        self.index.devices_by_name.remove_record(device);
+        self.index.devices_by_registry.remove_record(device);
         match self.index.device_counts.get(registry_id).copied() {
             Some(count) if count > 1 => self.index.device_counts.insert(registry_id.clone(), count - 1),
             _ => self.index.device_counts.remove(registry_id),
@@ -82,9 +82,8 @@ impl Catalog {
         let mut device = Device::clone(&before);
         let registry_id = device.registry_id.clone();
         let patch = input.attributes;
-        let scope = NameScope::RegistryDevices(registry_id.clone());
         if let Some(name) = &patch.name {
-            self.check_name_is_free(scope.clone(), name, input.id.as_str())?;
+            self.check_device_name_is_free(&registry_id, name, input.id.as_str())?;
         }
         let labels = patch.new_labels(&device.labels)?;
         let topic_aliases = match patch.new_aliases(input.topic_aliases.as_ref(), &device.topic_aliases) {
@@ -93,8 +92,7 @@ impl Catalog {
         };
 
         if let Some(name) = patch.name {
-            self.index.remove_name(scope.clone(), &device.name);
-            self.index.add_name(scope, &name, input.id.as_str());
+            self.index.devices_by_name.remove_record(&before);
             device.name = name;
         }
         if let Some(description) = patch.description {
@@ -111,7 +109,7 @@ impl Catalog {
         device.is_disabled = input.disabled.unwrap_or(device.is_disabled);
         self.traits_changed(&before, &device, events);
         let device = Arc::new(device);
-        self.devices.insert(input.id.clone(), Arc::clone(&device));
+        self.store_device(&device);
         if device != before {
             self.note_lifecycle(
                 (&device.registry_id, &device.id),

@@ -219,7 +219,25 @@ pub struct StoredMessage {
     /// The publish time.
     pub at: Timestamp,
     /// Set only if a device published the message to a custom topic.
-    pub publisher: Option<DeviceId>,
+    pub publisher: Option<Arc<StoredPublisher>>,
+}
+
+/// The device that published a retained message.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct StoredPublisher {
+    pub device: DeviceId,
     /// The claims of the publishing connection, with which its permission is rechecked. From format 5 on.
     pub claims: Option<Arc<LabelClaims>>,
+}
+
+impl StoredMessage {
+    /// The device of [`Self::publisher`].
+    pub fn publishing_device(&self) -> Option<&DeviceId> {
+        self.publisher.as_ref().map(|publisher| &publisher.device)
+    }
+
+    /// The claims of [`Self::publisher`].
+    pub fn claims(&self) -> Option<&Arc<LabelClaims>> {
+        self.publisher.as_ref()?.claims.as_ref()
+    }
 }

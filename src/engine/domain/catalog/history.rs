@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use smol_str::SmolStr;
 
-use super::listing::ALL;
 use super::operation::{IdempotencyKey, IdempotencyRecord, Operation, OperationMetadata, OperationResponse};
 use super::state::Catalog;
 use crate::domain::id::OperationId;
@@ -29,16 +28,16 @@ impl Catalog {
         if is_expired(record.at, self.limits.idempotency_retention_s, at) {
             return None;
         }
-        self.operations.get(&record.operation_id).cloned()
+        self.operation(&record.operation_id).cloned()
     }
 
     /// When a resource with this ID was last deleted. Earlier history may belong to another folder. Operations are
     /// evicted oldest first, so the deletion is kept for as long as any earlier operation.
     pub fn last_deleted_at(&self, id: &str) -> Option<Timestamp> {
         use OperationMetadata::{DeleteBroker, DeleteDevice, DeleteRegistry};
-        let operations =
-            self.index.operations_by_entity.of(id).filter_map(|(_, id)| self.operations.get(id.as_str()));
-        operations
+        self.index
+            .operations_by_entity
+            .of(id)
             .filter(|it| {
                 matches!(it.metadata, DeleteRegistry { .. } | DeleteDevice { .. } | DeleteBroker { .. })
             })
@@ -63,28 +62,26 @@ impl Catalog {
             self.insert_key(Arc::new(IdempotencyRecord { subject, key, operation_id: id.clone(), at }));
         }
         let operation = Arc::new(Operation { id, created_at: at, created_by, metadata, response });
-        self.make_room_for_operation(operation.metadata.listed_under().id());
+        self.make_room_for_operation(operation.metadata.entity_id());
         self.insert_operation(&operation);
         operation
     }
 
-    /// Inserts a new operation into the table and its indices.
+    /// Inserts an operation into the table and its indices, or replaces an earlier version.
     pub(super) fn insert_operation(&mut self, operation: &Arc<Operation>) {
-        let (at, id) = (operation.created_at, operation.id.as_str());
-        self.index.operations_by_entity.insert(operation.metadata.listed_under().id(), at, id);
-        self.index.operations_by_time.insert(ALL, at, id);
-        self.operations.insert(operation.id.clone(), Arc::clone(operation));
+        self.index.operations_by_entity.insert(operation);
+        self.index.operations_by_time.insert(operation);
+        self.operations.insert(operation);
     }
 
-    fn remove_operation(&mut self, id: &OperationId) {
-        let Some(operation) = self.operations.remove(id) else { return };
-        let (at, id) = (operation.created_at, id.as_str());
-        self.index.operations_by_entity.remove(operation.metadata.listed_under().id(), at, id);
-        self.index.operations_by_time.remove(ALL, at, id);
+    fn remove_operation(&mut self, operation: &Operation) {
+        self.index.operations_by_entity.remove_record(operation);
+        self.index.operations_by_time.remove_record(operation);
+        self.operations.remove_record(operation);
     }
 
-    fn oldest_operation(&self) -> Option<(Timestamp, OperationId)> {
-        self.index.operations_by_time.of(ALL).next().map(|(at, id)| (at, OperationId::new(id)))
+    fn oldest_operation(&self) -> Option<Arc<Operation>> {
+        self.index.operations_by_time.iter().next().cloned()
     }
 
     pub(super) fn insert_key(&mut self, record: Arc<IdempotencyRecord>) {
@@ -103,8 +100,8 @@ impl Catalog {
     fn forget_expired(&mut self, now: Timestamp) {
         for _ in 0..REMOVED_PER_MUTATION_MAX {
             match self.oldest_operation() {
-                Some((at, id)) if is_expired(at, self.limits.operation_retention_s, now) => {
-                    self.remove_operation(&id);
+                Some(oldest) if is_expired(oldest.created_at, self.limits.operation_retention_s, now) => {
+                    self.remove_operation(&oldest);
                 }
                 _ => break,
             }
@@ -126,7 +123,7 @@ impl Catalog {
         let held = || self.index.operations_by_entity.of(entity);
         let kept = self.limits.operations_per_resource_max.max(1) - 1;
         let surplus = usize::try_from((held().count() as u64).saturating_sub(kept)).unwrap_or(usize::MAX);
-        let oldest = held().take(surplus.min(REMOVED_PER_MUTATION_MAX)).map(|(_, id)| OperationId::new(id));
+        let oldest = held().take(surplus.min(REMOVED_PER_MUTATION_MAX)).cloned();
         for oldest in oldest.collect::<Vec<_>>() {
             self.remove_operation(&oldest);
         }
@@ -134,7 +131,7 @@ impl Catalog {
             if (self.operations.len() as u64) < self.limits.operations_max.max(1) {
                 break;
             }
-            let Some((_, oldest)) = self.oldest_operation() else { break };
+            let Some(oldest) = self.oldest_operation() else { break };
             self.remove_operation(&oldest);
         }
     }

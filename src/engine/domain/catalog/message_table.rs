@@ -20,6 +20,9 @@ use crate::mqtt::properties::Properties;
 /// The fixed overhead that each stored message adds to the byte quota.
 pub const MESSAGE_OVERHEAD_BYTES: u64 = 128;
 
+/// An entity with at most this many topics has no entry in [`Messages::counts`]; nearly all devices have two.
+const UNCOUNTED_TOPICS_MAX: usize = 8;
+
 /// The topics of one space in string order.
 type SpaceMessages = OrdMap<Arc<str>, Arc<StoredMessage>>;
 
@@ -46,12 +49,19 @@ enum Holder {
 }
 
 impl Holder {
+    fn uncounted_max(&self) -> u64 {
+        match self {
+            Self::Entity(_) => UNCOUNTED_TOPICS_MAX as u64,
+            Self::Publisher(_) => 0,
+        }
+    }
+
     /// `None` if a backend or broker client published to a custom topic. Only the byte quota applies then.
     fn of(message: &StoredMessage) -> Option<Self> {
         if message.topic.starts_with('$') {
             return message.topic.split('/').nth(1).map(|id| Self::Entity(id.into()));
         }
-        message.publisher.clone().map(Self::Publisher)
+        message.publishing_device().cloned().map(Self::Publisher)
     }
 }
 
@@ -76,7 +86,7 @@ impl Messages {
     ) -> Result<u64, Rejection> {
         let old = self.get(space, &message.topic);
         // If the same publisher replaces a message, the topic is already counted.
-        if old.is_none_or(|old| old.publisher != message.publisher)
+        if old.is_none_or(|old| old.publishing_device() != message.publishing_device())
             && let Some(holder) = &Holder::of(message)
         {
             let (limit, max) = match holder {
@@ -87,7 +97,13 @@ impl Messages {
                     (Limit::RetainedTopicsPerDevice, limits.retained_topics_per_device_max)
                 }
             };
-            if self.counts.get(holder).copied().unwrap_or_default() >= max {
+            if self
+                .counts
+                .get(holder)
+                .copied()
+                .unwrap_or_else(|| self.uncounted_topics(space, &message.topic))
+                >= max
+            {
                 return Err(Rejection::TooMany { limit, max });
             }
         }
@@ -111,13 +127,15 @@ impl Messages {
             self.expiring.insert((at, space.clone(), Arc::clone(&message.topic)));
         }
         match old {
-            Some(old) if old.publisher == message.publisher => self.bytes -= old.counted_bytes(),
+            Some(old) if old.publishing_device() == message.publishing_device() => {
+                self.bytes -= old.counted_bytes()
+            }
             Some(old) => {
                 self.bytes -= old.counted_bytes();
                 self.release(&old);
-                self.count(&message);
+                self.count(space, &message);
             }
-            None => self.count(&message),
+            None => self.count(space, &message),
         }
     }
 
@@ -146,13 +164,29 @@ impl Messages {
         expired.filter_map(|(_, space, topic)| self.get(space, topic))
     }
 
-    /// Adds the message's topic to its holder's count.
-    fn count(&mut self, message: &StoredMessage) {
+    /// The topics of the entity that a permanent topic belongs to, up to one more than [`UNCOUNTED_TOPICS_MAX`].
+    fn uncounted_topics(&self, space: &SpaceId, topic: &str) -> u64 {
+        let end_of_id = topic.match_indices('/').nth(1).filter(|_| topic.starts_with('$'));
+        let (Some(topics), Some((end, _))) = (self.by_space.get(space), end_of_id) else { return 0 };
+        let prefix = &topic[..=end];
+        let later = topics.range::<_, str>((Bound::Included(prefix), Bound::Unbounded));
+        later.take_while(|(topic, _)| topic.starts_with(prefix)).take(UNCOUNTED_TOPICS_MAX + 1).count() as u64
+    }
+
+    /// Adds the topic of a message that was just inserted to its holder's count.
+    fn count(&mut self, space: &SpaceId, message: &StoredMessage) {
         let Some(holder) = Holder::of(message) else { return };
-        if let Holder::Publisher(device) = &holder {
-            self.published.insert((device.clone(), Arc::clone(&message.topic)));
+        let known = self.counts.get(&holder).map(|count| count + 1);
+        let count = match &holder {
+            Holder::Publisher(device) => {
+                self.published.insert((device.clone(), Arc::clone(&message.topic)));
+                known.unwrap_or(1)
+            }
+            Holder::Entity(_) => known.unwrap_or_else(|| self.uncounted_topics(space, &message.topic)),
+        };
+        if count > holder.uncounted_max() {
+            self.counts.insert(holder, count);
         }
-        *self.counts.entry(holder).or_insert(0) += 1;
     }
 
     /// Undoes [`Self::count`].
@@ -162,7 +196,7 @@ impl Messages {
             self.published.remove(&(device.clone(), Arc::clone(&message.topic)));
         }
         match self.counts.get(&holder).copied() {
-            Some(count) if count > 1 => self.counts.insert(holder, count - 1),
+            Some(count) if count - 1 > holder.uncounted_max() => self.counts.insert(holder, count - 1),
             _ => self.counts.remove(&holder),
         };
     }
@@ -197,7 +231,7 @@ impl Messages {
 impl StoredMessage {
     /// The size that counts toward the byte quota.
     pub fn counted_bytes(&self) -> u64 {
-        let claims = self.claims.iter().flat_map(|claims| claims.iter());
+        let claims = self.claims().into_iter().flat_map(|claims| claims.iter());
         let claim_bytes: usize =
             claims.map(|(key, value)| key.len() + value.as_deref().map_or(0, str::len)).sum();
         (self.topic.len() + self.payload.len() + self.properties.len() + claim_bytes) as u64
@@ -336,7 +370,6 @@ mod tests {
             offset: 0,
             at: Timestamp::default(),
             publisher: None,
-            claims: None,
         };
         topics.into_iter().map(|topic| (Arc::from(topic), Arc::new(message(topic)))).collect()
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::command::{LogPosition, SetPermanent};
+use super::entity::StoredPublisher;
 use super::entity::{Resource, StoredMessage};
 use super::event::Event;
 use super::message_table::{matches, matches_from};
@@ -166,8 +167,9 @@ impl Catalog {
         }
         // This is safe even if the command is then rejected, because expired messages are already invisible.
         self.remove_expired_messages(at);
-        let claims = publisher_labels.claims().filter(|_| publisher.is_some()).cloned();
-        let message = StoredMessage { topic, payload, properties, qos, index, offset, at, publisher, claims };
+        let publisher = publisher
+            .map(|device| Arc::new(StoredPublisher { device, claims: publisher_labels.claims().cloned() }));
+        let message = StoredMessage { topic, payload, properties, qos, index, offset, at, publisher };
         if message.payload.is_empty() {
             self.change_messages(&space, |messages| messages.remove(&space, &message.topic));
         } else {
@@ -209,7 +211,7 @@ impl Catalog {
         space: &SpaceId,
         message: StoredMessage,
     ) -> Result<(), Rejection> {
-        self.storable_topic(space, &message.topic, message.publisher.as_ref())?;
+        self.storable_topic(space, &message.topic, message.publishing_device())?;
         self.change_messages(space, |messages| messages.insert(space, message));
         Ok(())
     }

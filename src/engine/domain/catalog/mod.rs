@@ -28,18 +28,22 @@
 //!   authenticators ([`identities`]) and their clients ([`external`], [`external_table`], [`session_labels`]);
 //! * outgoing data: [`outputs`], and [`lifecycle`] events;
 //! * fairness: [`accounting`] fills the [`usage_table`], and [`sharing`] enforces shares and folder quotas;
-//! * queries: [`query`], [`listing`] by [`page`], [`device_search`], [`session_query`], [`stored_query`];
+//! * queries: [`query`], [`listing`] and [`record_index`] in [`orders`], by [`page`],
+//!   [`device_search`], [`session_query`], [`stored_query`];
 //!   `reference` resolves text that may be an ID or a name.
 
 pub mod command;
 pub mod entity;
 pub mod event;
 pub mod operation;
+mod orders;
 pub mod page;
 pub mod record;
+mod record_index;
 pub mod rejection;
 
 mod accounting;
+mod activity_table;
 pub mod admission;
 mod aliases;
 mod apply;
@@ -124,7 +128,7 @@ pub use command::{
 pub use device_search::{DeviceDirectory, DevicePosition, DeviceSearch, FoundDevices};
 pub use entity::{
     Broker, Device, Export, Owner, Registry, RegistryRules, RegistryStatus, Resource, SpaceAttributes,
-    StoredMessage, TopicAliases,
+    StoredMessage, StoredPublisher, TopicAliases,
 };
 pub use event::{Event, Outcome};
 pub use external::ExternalPlan;

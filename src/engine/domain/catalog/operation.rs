@@ -70,6 +70,26 @@ impl OperationMetadata {
         }
     }
 
+    /// The ID of [`Self::listed_under`].
+    pub fn entity_id(&self) -> &str {
+        match self {
+            Self::CreateRegistry { id }
+            | Self::UpdateRegistry { id }
+            | Self::DeleteRegistry { id }
+            | Self::DisableRegistry { id }
+            | Self::EnableRegistry { id }
+            | Self::SetRules { id }
+            | Self::AddExport { registry_id: id, .. }
+            | Self::DeleteExport { registry_id: id, .. } => id.as_str(),
+            Self::CreateDevice { id } | Self::UpdateDevice { id } | Self::DeleteDevice { id } => id.as_str(),
+            Self::CreateBroker { id } | Self::UpdateBroker { id } | Self::DeleteBroker { id } => id.as_str(),
+            Self::AddCertificate { owner, .. }
+            | Self::DeleteCertificate { owner, .. }
+            | Self::AddPassword { owner, .. }
+            | Self::DeletePassword { owner, .. } => owner.id(),
+        }
+    }
+
     /// The registry, device or broker under which the operation is listed.
     pub fn listed_under(&self) -> Owner {
         match self {

@@ -154,7 +154,7 @@ impl Catalog {
         expiry_s: u32,
         events: &mut Vec<Event>,
     ) {
-        let known = self.persistent.remove(id);
+        let known = self.persistent.sessions.get(id).cloned().zip(self.persistence(id).cloned());
         let mut session = Session { id, epoch: 0, ..connection.clone() };
         let mut subscribed = Box::default();
         if let Some((before, state)) = &known {
@@ -171,7 +171,10 @@ impl Catalog {
             postponed_from: None,
             subscribed,
         };
-        self.persistent.insert(Arc::clone(&session), Arc::new(state));
+        match known {
+            Some(_) => self.persistent.replace(Arc::clone(&session), state),
+            None => self.persistent.insert(Arc::clone(&session), Arc::new(state)),
+        }
         // The index records whether each subscriber supports properties, so a new MQTT version requires reindexing.
         // So do different claims, which change the permissions.
         if known.is_some_and(|(before, _)| {

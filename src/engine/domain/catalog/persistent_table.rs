@@ -34,7 +34,7 @@ pub(super) struct PersistentSessions {
     due: OrdSet<(Timestamp, SessionId)>,
     /// The offline sessions that have left `due` because of pauses, by the running time at which they expire.
     postponed: OrdSet<(RunningInstant, SessionId)>,
-    /// Offline sessions, by username and disconnect time.
+    /// The offline sessions of registries and brokers, by username and disconnect time. A device's are sorted on demand.
     offline: OrdSet<(SmolStr, Timestamp, SessionId)>,
     /// Session counts by registry or broker username. A device has so few sessions that they are counted on demand.
     counts: OrdMap<SmolStr, u64>,
@@ -79,7 +79,7 @@ impl PersistentSessions {
     }
 
     pub(super) fn offline_count(&self) -> usize {
-        self.offline.len()
+        self.sessions.count() - self.by_connection.len()
     }
 
     /// The offline sessions of an identity with their disconnect times, oldest first, starting at `from`.
@@ -89,8 +89,13 @@ impl PersistentSessions {
         from: Option<(Timestamp, SessionId)>,
     ) -> impl Iterator<Item = (Timestamp, SessionId)> {
         let (since, id) = from.unwrap_or((Timestamp::default(), SessionId::first_of(0)));
+        let own = if principal.device().is_some() { self.sessions.of_entity(principal) } else { Vec::new() };
+        let offline = own.into_iter().filter_map(|id| Some((offline_since(self.state(id)?)?, id)));
+        let mut of_device: Vec<_> = offline.filter(|position| *position >= (since, id)).collect();
+        of_device.sort_unstable();
         let later = self.offline.range((SmolStr::new(principal.id()), since, id)..);
-        later.take_while(move |(login, ..)| login == principal.id()).map(|(_, since, id)| (*since, *id))
+        let indexed = later.take_while(move |(login, ..)| login == principal.id());
+        of_device.into_iter().chain(indexed.map(|(_, since, id)| (*since, *id)))
     }
 
     pub(super) fn first_due(&self, running_time: &RunningTime) -> Option<(Timestamp, SessionId)> {
@@ -106,6 +111,16 @@ impl PersistentSessions {
         self.index(&session, &state);
         self.states.insert(session.id, state);
         self.sessions.insert(session);
+    }
+
+    /// Replaces a session that keeps its identity, client ID and subscriptions.
+    pub(super) fn replace(&mut self, session: Arc<Session>, state: Persistence) {
+        let state = Arc::new(state);
+        if let Some(before) = self.states.insert(session.id, Arc::clone(&state)) {
+            self.unindex(&session, &before);
+        }
+        self.index(&session, &state);
+        self.sessions.update(session);
     }
 
     /// Changes the state of a session, if it exists.
@@ -139,7 +154,7 @@ impl PersistentSessions {
                 Some(until) => drop(self.postponed.insert((until, session.id))),
                 None => drop(self.due.insert((state.expires_at().unwrap_or_default(), session.id))),
             }
-            self.offline.insert(offline_key(session, state));
+            self.offline.extend(offline_key(session, state));
         }
     }
 
@@ -151,13 +166,19 @@ impl PersistentSessions {
                 Some(until) => drop(self.postponed.remove(&(until, session.id))),
                 None => drop(self.due.remove(&(state.expires_at().unwrap_or_default(), session.id))),
             }
-            self.offline.remove(&offline_key(session, state));
+            if let Some(key) = offline_key(session, state) {
+                self.offline.remove(&key);
+            }
         }
     }
 }
 
-/// A session without a disconnect time has only just gone offline, so it sorts last.
-fn offline_key(session: &Session, state: &Persistence) -> (SmolStr, Timestamp, SessionId) {
-    let since = state.left_at.unwrap_or(Timestamp::from_nanoseconds(u64::MAX));
-    (session.principal.id().into(), since, session.id)
+/// `None` while the client is connected. A session without a disconnect time has only just gone offline, so it sorts last.
+fn offline_since(state: &Persistence) -> Option<Timestamp> {
+    state.connection.is_none().then(|| state.left_at.unwrap_or(Timestamp::from_nanoseconds(u64::MAX)))
+}
+
+fn offline_key(session: &Session, state: &Persistence) -> Option<(SmolStr, Timestamp, SessionId)> {
+    let since = offline_since(state).filter(|_| session.principal.device().is_none())?;
+    Some((session.principal.id().into(), since, session.id))
 }

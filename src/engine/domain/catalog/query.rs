@@ -11,7 +11,9 @@ use super::aliases::AliasMatch;
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryStatus, Resource};
 use super::listing::{ALL, Listing};
 use super::operation::Operation;
+use super::orders::DevicesByName;
 use super::page::{Page, PageRequest, PageToken};
+use super::record_index::{RecordIndex, RecordOrder, id_key};
 use super::rejection::Rejection;
 use super::state::{Catalog, NameScope, not_found};
 use crate::domain::credential::{Certificate, CertificateDigest, Fingerprint, Password};
@@ -105,7 +107,7 @@ impl Catalog {
 
     /// The operation with this ID, unless it has expired or was evicted (U-D6).
     pub fn operation(&self, id: &OperationId) -> Option<&Arc<Operation>> {
-        self.operations.get(id)
+        self.operations.get(id_key(id.as_str()))
     }
 
     /// The token with this ID.
@@ -119,7 +121,7 @@ impl Catalog {
     }
 
     /// When a device was last seen; `None` if never.
-    pub fn monitoring(&self, device: &DeviceId) -> Option<&Arc<MonitoringRecord>> {
+    pub fn monitoring(&self, device: &DeviceId) -> Option<MonitoringRecord> {
         self.monitoring.get(device)
     }
 
@@ -150,7 +152,7 @@ impl Catalog {
 
     /// Looks up a device by name in a registry. An empty name never matches.
     pub fn device_by_name(&self, registry: &RegistryId, name: &str) -> Option<&Arc<Device>> {
-        self.device(self.named(NameScope::RegistryDevices(registry.clone()), name)?)
+        self.index.devices_by_name.get(DevicesByName::name_key(registry.as_str(), name))
     }
 
     /// Looks up a broker by name in a folder. An empty name never matches.
@@ -163,7 +165,11 @@ impl Catalog {
     pub fn ids_named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         let entities = self.index.names.iter().filter(move |((_, known), _)| known == name);
         let tokens = self.tokens.values().filter(move |token| !name.is_empty() && token.name == name);
-        entities.map(|(_, id)| id.as_str()).chain(tokens.map(|token| token.id.as_str()))
+        let devices = self.registries.keys().filter_map(move |registry| self.device_by_name(registry, name));
+        entities
+            .map(|(_, id)| id.as_str())
+            .chain(devices.map(|device| device.id.as_str()))
+            .chain(tokens.map(|token| token.id.as_str()))
     }
 
     fn named(&self, scope: NameScope, name: &str) -> Option<&SmolStr> {
@@ -182,15 +188,18 @@ impl Catalog {
 
     /// The devices of a registry, by creation time then ID.
     pub fn devices_of_registry(&self, registry: &RegistryId, page: &PageRequest) -> Page<Arc<Device>> {
-        list(&self.index.devices_by_registry, registry.as_str(), page, |id| self.device(id))
+        collect_page(listed(&self.index.devices_by_registry, registry.as_str(), page), page.size)
     }
 
     /// The devices of all registries of a folder, by creation time then ID.
     pub fn devices_of_folder(&self, folder: &FolderId, page: &PageRequest) -> Page<Arc<Device>> {
         // Devices are too numerous for a second index by folder, so merge the lists of the folder's registries.
         let registries = self.index.registries_by_folder.of(folder.as_str());
-        let mut lists: Vec<_> =
-            registries.map(|(_, registry)| self.index.devices_by_registry.page(registry, page)).collect();
+        let mut lists: Vec<_> = registries
+            .map(|(_, registry)| {
+                listed(&self.index.devices_by_registry, registry, page).map(|(at, id, _)| (at, id))
+            })
+            .collect();
         let heads = lists.iter_mut().enumerate();
         let mut heads: BinaryHeap<_> =
             heads.filter_map(|(place, list)| Some(Reverse((list.next()?, place)))).collect();
@@ -204,7 +213,7 @@ impl Catalog {
 
     /// The operations of a registry, device or broker, oldest first. They remain after the entity is deleted.
     pub fn operations_of(&self, owner: &Owner, page: &PageRequest) -> Page<Arc<Operation>> {
-        list(&self.index.operations_by_entity, owner.id(), page, |id| self.operations.get(id))
+        collect_page(listed(&self.index.operations_by_entity, owner.id(), page), page.size)
     }
 
     /// All tokens, by creation time then ID.
@@ -215,9 +224,10 @@ impl Catalog {
     /// The aliases of the devices of a registry: by creation time and ID of the device, then by alias.
     pub fn aliases_page(&self, registry: &RegistryId, page: &PageRequest) -> Page<AliasMatch<'_>> {
         let after = page.after.as_ref();
-        let start = after.map_or(Bound::Unbounded, |token| Bound::Included((token.created_at, &token.id)));
+        let start =
+            after.map_or(Bound::Unbounded, |token| Bound::Included((token.created_at, token.id.as_str())));
         let devices = self.index.devices_by_registry.starting(registry.as_str(), start);
-        let mut aliases = devices.filter_map(|(_, id)| self.device(id)).flat_map(|device| {
+        let mut aliases = devices.flat_map(|device| {
             let begun = after.filter(|token| token.id == device.id.as_str());
             let done = begun.map_or(0, |token| usize::from(token.ordinal) + 1);
             let aliases = device.topic_aliases.iter().enumerate().skip(done);
@@ -350,11 +360,14 @@ fn list<'a, T: 'a>(
     page: &PageRequest,
     get: impl Fn(&'a str) -> Option<&'a Arc<T>>,
 ) -> Page<Arc<T>> {
-    collect_page(listing.page(container, page).filter_map(|(at, id)| Some((at, id, get(id)?))), page.size)
+    collect_page(
+        listing.page(container, page).filter_map(|(at, id)| Some((at, id.as_str(), get(id)?))),
+        page.size,
+    )
 }
 
 fn collect_page<'a, T: 'a>(
-    mut resources: impl Iterator<Item = (Timestamp, &'a SmolStr, &'a Arc<T>)>,
+    mut resources: impl Iterator<Item = (Timestamp, &'a str, &'a Arc<T>)>,
     size: usize,
 ) -> Page<Arc<T>> {
     let mut items = Vec::new();
@@ -366,4 +379,17 @@ fn collect_page<'a, T: 'a>(
     let more = resources.next().is_some();
     let next = last.filter(|_| more).map(|(at, id)| PageToken::new(at, id));
     Page { items, next }
+}
+
+/// The records from the start of the requested page to the end of the container, with their times and IDs.
+fn listed<'a, O: RecordOrder>(
+    index: &'a RecordIndex<O>,
+    container: &str,
+    page: &PageRequest,
+) -> impl Iterator<Item = (Timestamp, &'a str, &'a Arc<O::Record>)> + use<'a, O> {
+    let after = page.after.as_ref().map(|token| (token.created_at, token.id.as_str()));
+    index.starting(container, after.map_or(Bound::Unbounded, Bound::Excluded)).map(|record| {
+        let (_, at, id) = O::key(record);
+        (at, id, record)
+    })
 }

@@ -6,7 +6,7 @@ use smol_str::SmolStr;
 
 use super::command::CommandPart;
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, Resource, StoredMessage};
-use super::operation::{IdempotencyRecord, Operation};
+use super::operation::{IdempotencyRecord, Operation, OperationResponse};
 use super::persistent_table::ExpiryCap;
 use super::provisioning_table::ProvisioningItem;
 use super::rejection::Rejection;
@@ -196,7 +196,7 @@ impl Catalog {
             .map(|(space, message)| Record::Message { space: space.clone(), message: Arc::clone(message) });
         let monitoring = self.monitoring.iter().map(|(device, monitoring)| Record::Monitoring {
             device: device.clone(),
-            monitoring: Arc::clone(monitoring),
+            monitoring: Arc::new(monitoring),
         });
         std::iter::once(Record::Limits(self.limits.clone()))
             .chain(self.has_format_4.then_some(Record::Format4))
@@ -212,7 +212,7 @@ impl Catalog {
             .chain(self.issuers().cloned().map(Record::Issuer))
             .chain(self.identities.discoveries.values().cloned().map(Record::IssuerDiscovery))
             .chain(self.authenticators().cloned().map(Record::Authenticator))
-            .chain(self.operations.values().cloned().map(Record::Operation))
+            .chain(self.operations.iter().cloned().map(Record::Operation))
             .chain(self.idempotency.values().cloned().map(Record::Idempotency))
             .chain(self.tokens.values().cloned().map(Record::Token))
             .chain(messages)
@@ -349,8 +349,9 @@ impl Catalog {
                 self.rules.insert(registry, rules);
             }
             Record::Operation(operation) => {
-                let is_new = !self.operations.contains_key(&operation.id);
+                let is_new = self.operation(&operation.id).is_none();
                 check_new(is_new, Resource::Operation, operation.id.as_str())?;
+                let operation = self.sharing_device(operation);
                 self.insert_operation(&operation);
             }
             Record::Idempotency(record) => {
@@ -364,7 +365,7 @@ impl Catalog {
             }
             Record::Monitoring { device, monitoring } => {
                 self.require_device(device.as_str())?;
-                self.monitoring.insert(device, monitoring);
+                self.monitoring.insert(device, &monitoring);
             }
             Record::Epoch { node, epoch } => self.insert_epoch(node, epoch)?,
             Record::Session(session) => self.insert_session(session)?,
@@ -399,11 +400,20 @@ impl Catalog {
         Ok(())
     }
 
+    /// Makes an operation share its device with the table, as it did before the snapshot.
+    fn sharing_device(&self, mut operation: Arc<Operation>) -> Arc<Operation> {
+        if let OperationResponse::Device(device) = &mut Arc::make_mut(&mut operation).response
+            && let Some(current) = self.devices.get(&device.id).filter(|current| *current == device)
+        {
+            *device = Arc::clone(current);
+        }
+        operation
+    }
+
     fn insert_checked_device(&mut self, device: &Arc<Device>) -> Result<(), Rejection> {
         self.check_id_is_free(device.id.as_str())?;
         self.existing_registry(&device.registry_id)?;
-        let scope = NameScope::RegistryDevices(device.registry_id.clone());
-        self.check_name_is_free(scope, &device.name, device.id.as_str())?;
+        self.check_device_name_is_free(&device.registry_id, &device.name, device.id.as_str())?;
         self.check_alias_conflicts(&device.registry_id, &device.id, &device.topic_aliases)?;
         self.insert_device(device);
         Ok(())

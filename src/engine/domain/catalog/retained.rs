@@ -195,11 +195,11 @@ pub(super) fn patterns(names: &impl Names, reader: &Principal, filter: &SmolStr)
 pub(super) fn is_valid(catalog: &Catalog, space: &SpaceId, message: &StoredMessage) -> bool {
     let SpaceId::Registry(registry) = space else { return true };
     let registry = registry.clone();
-    let publisher = match message.publisher.clone() {
+    let publisher = match message.publishing_device().cloned() {
         Some(device) => Principal::Device { device, registry },
         None => Principal::Registry(registry),
     };
-    let labels = message.claims.clone().map_or(LabelSource::Device, LabelSource::Claims);
+    let labels = message.claims().cloned().map_or(LabelSource::Device, LabelSource::Claims);
     resolve::publish(&publisher, &message.topic, &catalog.with_labels(&labels))
         .is_ok_and(|topic| topic.is_custom())
 }

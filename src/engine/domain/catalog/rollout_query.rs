@@ -3,8 +3,6 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use smol_str::SmolStr;
-
 use super::entity::{Device, Resource};
 use super::rejection::Rejection;
 use super::state::{Catalog, not_found};
@@ -59,12 +57,9 @@ impl Catalog {
         registry: &RegistryId,
         last: Option<&Device>,
     ) -> impl Iterator<Item = &'a Arc<Device>> + use<'a> {
-        let last = last.map(|device| (device.created_at, SmolStr::new(device.id.as_str())));
-        let start = last.as_ref().map_or(Bound::Unbounded, |(at, id)| Bound::Excluded((*at, id)));
-        self.index
-            .devices_by_registry
-            .starting(registry.as_str(), start)
-            .filter_map(|(_, id)| self.device(id))
+        let start =
+            last.map_or(Bound::Unbounded, |device| Bound::Excluded((device.created_at, device.id.as_str())));
+        self.index.devices_by_registry.starting(registry.as_str(), start)
     }
 
     /// The open connections of a device, without live views.

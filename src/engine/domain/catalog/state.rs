@@ -8,6 +8,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use smol_str::SmolStr;
 
+use super::activity_table::ActivityTable;
 use super::command::CommandPart;
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, Resource};
 use super::identity_table::IdentityTable;
@@ -15,10 +16,12 @@ use super::listing::Listing;
 use super::login_index::LoginIndex;
 use super::mailbox_table::Mailboxes;
 use super::message_table::Messages;
-use super::operation::{IdempotencyKey, IdempotencyRecord, Operation};
+use super::operation::{IdempotencyKey, IdempotencyRecord};
+use super::orders::{DevicesByAge, DevicesByName, OperationsByAge, OperationsByEntity, OperationsById};
 use super::output_table::OutputTable;
 use super::persistent_table::PersistentSessions;
 use super::provisioning_table::ProvisioningTable;
+use super::record_index::RecordIndex;
 use super::rejection::Rejection;
 use super::rollout_table::RolloutTable;
 use super::session_table::Sessions;
@@ -27,8 +30,7 @@ use super::spool_table::Spool;
 use super::usage_table::UsageTable;
 use super::will_table::WillTable;
 use crate::domain::credential::{Certificate, CertificateDigest, Password};
-use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, OperationId, RegistryId, TokenId};
-use crate::domain::monitoring::MonitoringRecord;
+use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, RegistryId, TokenId};
 use crate::domain::placement::{DataLoss, Placement, StorageSettings};
 use crate::domain::principal::Principal;
 use crate::domain::queue::once::Seen;
@@ -53,11 +55,11 @@ pub struct Catalog {
     pub(super) credentials: OrdMap<Owner, Credentials>,
     pub(super) exports: OrdMap<ExportId, Arc<Export>>,
     pub(super) rules: OrdMap<RegistryId, Arc<RegistryRules>>,
-    pub(super) operations: OrdMap<OperationId, Arc<Operation>>,
+    pub(super) operations: RecordIndex<OperationsById>,
     pub(super) idempotency: OrdMap<(SmolStr, IdempotencyKey), Arc<IdempotencyRecord>>,
     pub(super) tokens: OrdMap<TokenId, Arc<ApiToken>>,
     pub(super) messages: Messages,
-    pub(super) monitoring: OrdMap<DeviceId, Arc<MonitoringRecord>>,
+    pub(super) monitoring: ActivityTable,
     /// The sessions of open connections.
     pub(super) sessions: Sessions,
     pub(super) persistent: PersistentSessions,
@@ -95,11 +97,10 @@ pub(super) struct Credentials {
     pub(super) passwords: Vec<Arc<Password>>,
 }
 
-/// Where a name must be unique, and for what kind of resource.
+/// Where a name must be unique, and for what kind of resource. Devices have their own index.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) enum NameScope {
     FolderRegistries(FolderId),
-    RegistryDevices(RegistryId),
     FolderBrokers(FolderId),
     FolderExports(FolderId),
 }
@@ -108,7 +109,6 @@ impl NameScope {
     fn resource(&self) -> Resource {
         match self {
             Self::FolderRegistries(_) => Resource::Registry,
-            Self::RegistryDevices(_) => Resource::Device,
             Self::FolderBrokers(_) => Resource::Broker,
             Self::FolderExports(_) => Resource::Export,
         }
@@ -124,11 +124,12 @@ pub(super) struct Indices {
     pub(super) aliases: OrdMap<RegistryId, OrdMap<SmolStr, DeviceId>>,
     pub(super) registries_by_folder: Listing,
     pub(super) brokers_by_folder: Listing,
-    pub(super) devices_by_registry: Listing,
+    pub(super) devices_by_registry: RecordIndex<DevicesByAge>,
+    pub(super) devices_by_name: RecordIndex<DevicesByName>,
     pub(super) device_counts: OrdMap<RegistryId, u64>,
     pub(super) export_of_registry: OrdMap<RegistryId, ExportId>,
-    pub(super) operations_by_entity: Listing,
-    pub(super) operations_by_time: Listing,
+    pub(super) operations_by_entity: RecordIndex<OperationsByEntity>,
+    pub(super) operations_by_time: RecordIndex<OperationsByAge>,
     pub(super) idempotency_by_time: OrdSet<(Timestamp, SmolStr, IdempotencyKey)>,
     pub(super) tokens_by_time: Listing,
     pub(super) tokens_by_hash: OrdMap<TokenHash, TokenId>,
@@ -144,6 +145,11 @@ impl Catalog {
     /// Index of the last applied command.
     pub fn applied_index(&self) -> u64 {
         self.stamp.index
+    }
+
+    /// Whether no command has been applied, or this is the result of [`Self::without_fleets`].
+    pub fn is_blank(&self) -> bool {
+        self.stamp == Stamp::default()
     }
 
     /// The current stamp, which is no lower than any issued stamp, and lower than all future stamps.
@@ -241,6 +247,26 @@ impl Catalog {
         }
     }
 
+    /// What a node keeps while it loads a snapshot: the API tokens and the placement of its replicas. The stamp is that
+    /// of an empty catalog, so that a missing session is not taken for a deleted one.
+    #[must_use]
+    pub fn without_fleets(&self) -> Self {
+        let mut rest = Self {
+            limits: self.limits.clone(),
+            spool: Spool::new(self.partition_count()),
+            placements: Arc::clone(&self.placements),
+            evacuations: self.evacuations.clone(),
+            storage: self.storage.clone(),
+            running_time: self.running_time.clone(),
+            tokens: self.tokens.clone(),
+            has_format_4: self.has_format_4,
+            has_format_5: self.has_format_5,
+            ..Self::default()
+        };
+        rest.index.tokens_by_hash = self.index.tokens_by_hash.clone();
+        rest
+    }
+
     /// The state that a restore with queues starts from. It has no wills and no losses of the old cluster. The expiry
     /// restarts for sessions that would expire by `deadline`, because their clients had no cluster to return to.
     #[must_use]
@@ -286,6 +312,23 @@ impl Catalog {
             Some(Principal::Broker(_)) => Resource::Broker,
         };
         Err(Rejection::IdTaken { resource, id: SmolStr::new(id) })
+    }
+
+    /// Rejects a name that another device of the registry has. Empty names are exempt (U-D4).
+    pub(super) fn check_device_name_is_free(
+        &self,
+        registry: &RegistryId,
+        name: &str,
+        id: &str,
+    ) -> Result<(), Rejection> {
+        match self.index.devices_by_name.get(DevicesByName::name_key(registry.as_str(), name)) {
+            Some(holder) if holder.id.as_str() != id => Err(Rejection::NameTaken {
+                resource: Resource::Device,
+                name: name.into(),
+                id: holder.id.as_str().into(),
+            }),
+            _ => Ok(()),
+        }
     }
 
     /// Rejects a name that another resource of the scope has. Empty names are exempt (U-D4).

@@ -38,7 +38,7 @@ impl StoredMessage {
         if self.topic.starts_with('$') {
             return self.topic.split('/').nth(1).unwrap_or_default();
         }
-        self.publisher.as_ref().map_or(space.as_str(), |device| device.as_str())
+        self.publishing_device().map_or(space.as_str(), |device| device.as_str())
     }
 }
 

@@ -3,7 +3,7 @@
 //! The state machine never reads the disk. New messages stay in memory until the next checkpoint, so a message that is
 //! acknowledged quickly is never saved. For saved messages, the state machine knows only the positions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::command::{Discard, NewHead, QueueBatch, QueueChange, QueueCommand, Transfer};
@@ -62,6 +62,10 @@ pub struct Partition {
     /// Equal on all replicas.
     pub state: PartitionState,
     queues: BTreeMap<QueueId, Box<Queue>>,
+    /// The queues that have a connection.
+    attached: BTreeSet<QueueId>,
+    /// See [`Self::retained_bytes`].
+    retained_bytes: u64,
     changed: Vec<QueueId>,
     dropped: Vec<(QueueId, SavedMessages)>,
     unsaved_bytes: usize,
@@ -77,7 +81,11 @@ impl Partition {
             let saved = SavedMessages { from: state.head.number, to: state.end.number, has_shared };
             (id, Box::new(Queue { state, saved, ..Queue::default() }))
         });
-        Self { state, queues: queues.collect(), ..Self::default() }
+        let queues: BTreeMap<_, _> = queues.collect();
+        let attached =
+            queues.iter().filter(|(_, queue)| queue.state.node.is_some()).map(|(id, _)| *id).collect();
+        let retained_bytes = queues.values().map(|queue| retained_bytes(queue)).sum();
+        Self { state, queues, attached, retained_bytes, ..Self::default() }
     }
 
     /// A queue, unless it has never had a message or a connection.
@@ -94,6 +102,11 @@ impl Partition {
     /// The queues from `first` on, in order.
     pub fn queues_from(&self, first: QueueId) -> impl Iterator<Item = (QueueId, &Queue)> {
         self.queues.range(first..).map(|(id, queue)| (*id, &**queue)).inspect(|_| visits::note())
+    }
+
+    /// The bytes from the head to the end of all queues. They include messages that were acknowledged out of order.
+    pub fn retained_bytes(&self) -> u64 {
+        self.retained_bytes
     }
 
     /// An upper estimate of the memory that a checkpoint frees. Acknowledgements do not lower the estimate.
@@ -138,7 +151,7 @@ impl Partition {
         }
         if from != to || !self.state.has_ledgers {
             self.change(from, QueueChange::Acknowledge(vec![place], message.at), stamp, effect);
-        } else if !self.queue_mut(from, stamp).take_for_requeue(place, &message) {
+        } else if !self.modify(from, stamp, |queue| queue.take_for_requeue(place, &message)) {
             return effect(from, QueueEffect::Changed);
         }
         self.append(&[to], &message, stamp, effect);
@@ -160,7 +173,10 @@ impl Partition {
             if term != 0 && message.envelope.is_some() {
                 queue.state.term = term;
             }
+            let before = retained_bytes(queue);
             queue.append(message);
+            let added = retained_bytes(queue) - before;
+            self.retained_bytes += added;
             effect(*id, QueueEffect::Changed);
         }
     }
@@ -200,6 +216,21 @@ impl Partition {
         queue
     }
 
+    /// Changes a queue, and keeps the totals of the partition current.
+    fn modify<T>(&mut self, id: QueueId, created: Stamp, change: impl FnOnce(&mut Queue) -> T) -> T {
+        let queue = self.queue_mut(id, created);
+        let (bytes_before, was_attached) = (retained_bytes(queue), queue.state.node.is_some());
+        let result = change(queue);
+        let (bytes, is_attached) = (retained_bytes(queue), queue.state.node.is_some());
+        self.retained_bytes = self.retained_bytes + bytes - bytes_before;
+        if is_attached && !was_attached {
+            self.attached.insert(id);
+        } else if was_attached && !is_attached {
+            self.attached.remove(&id);
+        }
+        result
+    }
+
     fn change(
         &mut self,
         id: QueueId,
@@ -212,19 +243,22 @@ impl Partition {
             if let Some(mut queue) = self.queues.remove(&id) {
                 self.state.first_number = self.state.first_number.max(queue.state.end.number);
                 self.dropped.push((id, queue.saved));
+                self.attached.remove(&id);
+                self.retained_bytes -= retained_bytes(&queue);
                 let end = NewHead { position: queue.state.end, oldest_at: Timestamp::default() };
                 let all = Discard::before(end, DropReason::SessionEnded, Timestamp::default());
                 effect(id, QueueEffect::Dropped(queue.drop_messages(&all), all.reason));
             }
         } else if creates_queue || self.queues.contains_key(&id) {
             let dropped = |messages, reason| effect(id, QueueEffect::Dropped(messages, reason));
-            let queue = self.queue_mut(id, stamp);
-            let before = cfg!(debug_assertions).then(|| Watermarks::of(&queue.state));
-            queue.change(change, dropped);
-            debug_assert!(
-                before.is_none_or(|before| before.is_reached_by(&queue.state)),
-                "queue {id} moved backwards from {before:?}"
-            );
+            self.modify(id, stamp, |queue| {
+                let before = cfg!(debug_assertions).then(|| Watermarks::of(&queue.state));
+                queue.change(change, dropped);
+                debug_assert!(
+                    before.is_none_or(|before| before.is_reached_by(&queue.state)),
+                    "queue {id} moved backwards from {before:?}"
+                );
+            });
             effect(id, QueueEffect::Changed);
         }
     }
@@ -233,9 +267,9 @@ impl Partition {
         self.state.fences.entry(node).and_modify(|known| *known = stamp.max(*known)).or_insert(stamp);
         let is_lost = |queue: &Queue| queue.state.node == Some(node) && queue.state.connection < stamp;
         let lost: Vec<QueueId> =
-            self.queues().filter(|(_, queue)| is_lost(queue)).map(|(id, _)| id).collect();
+            self.attached.iter().copied().filter(|id| self.queue(*id).is_some_and(is_lost)).collect();
         for id in lost {
-            self.queue_mut(id, stamp).state.lose_connection();
+            self.modify(id, stamp, |queue| queue.state.lose_connection());
             effect(id, QueueEffect::Changed);
         }
     }
@@ -264,4 +298,8 @@ impl Partition {
             queue.saved.has_shared
         })
     }
+}
+
+fn retained_bytes(queue: &Queue) -> u64 {
+    queue.state.end.offset.saturating_sub(queue.state.head.offset)
 }

@@ -43,7 +43,7 @@ pub struct QueueState {
     /// The time of the latest such drop.
     pub last_dropped_at: Option<Timestamp>,
     /// Subscriptions that still need stored messages.
-    pub backfills: Vec<Backfill>,
+    pub backfills: Box<[Backfill]>,
     /// The term of the next envelope. If it is 0, the next message's timestamp starts a new term.
     pub term: u64,
     /// Out-of-order acknowledgements and QoS 2 state, allocated on first use.
@@ -157,10 +157,11 @@ impl QueueState {
     }
 
     fn forget_backfills_of(&mut self, newer: &Backfill) {
-        self.backfills.retain_mut(|known| {
+        let kept = std::mem::take(&mut self.backfills).into_iter().filter_map(|mut known| {
             known.filters.retain(|filter| known.since > newer.since || !newer.filters.contains(filter));
-            !known.filters.is_empty()
+            (!known.filters.is_empty()).then_some(known)
         });
+        self.backfills = kept.collect();
     }
 }
 
@@ -269,10 +270,12 @@ impl Queue {
             QueueChange::RemoveMissed(values) => self.drop_history_mut().remove_missed(&values),
             QueueChange::Backfill(backfill) => {
                 state.forget_backfills_of(&backfill);
-                if state.backfills.len() == BACKFILLS_MAX {
-                    state.backfills.remove(0);
-                }
-                state.backfills.push(backfill);
+                let abandoned = usize::from(state.backfills.len() == BACKFILLS_MAX);
+                state.backfills = std::mem::take(&mut state.backfills)
+                    .into_iter()
+                    .skip(abandoned)
+                    .chain([backfill])
+                    .collect();
             }
             QueueChange::EndBackfill(backfill) => state.forget_backfills_of(&backfill),
             QueueChange::Attach { .. }

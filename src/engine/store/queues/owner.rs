@@ -288,6 +288,10 @@ impl PartitionOwner for QueueOwner {
             return None;
         }
         let catalog = self.directory.view();
+        if catalog.is_blank() && !self.placements.is_empty() {
+            self.served = served;
+            return None;
+        }
         let current = served.filter(|(node, epoch)| catalog.epoch_of_node(*node) == Some(*epoch));
         let point = catalog.stamp().entry();
         let known = |index| self.epoch.filter(|known| known.index == index);
@@ -379,8 +383,7 @@ impl PartitionOwner for QueueOwner {
     }
 
     fn backlog_bytes(&self, partition: u16) -> Option<u64> {
-        let queues = self.replicas.get(&partition)?.saved.machine.queues();
-        Some(queues.map(|(_, queue)| queue.state.bytes()).sum())
+        Some(self.replicas.get(&partition)?.saved.machine.retained_bytes())
     }
 
     fn set_leads(&mut self, partition: u16, leads: bool) {
@@ -426,6 +429,10 @@ impl PartitionOwner for QueueOwner {
         let mut destinations = SpooledDestinations::new();
         let mut is_busy = false;
         let directory = &*self.directory;
+        // A node that does not serve may have dropped its catalog to load a snapshot. No session is known meanwhile.
+        if self.served.is_none() && catalog.get_or_init(|| directory.view()).is_blank() {
+            return Ok(false);
+        }
         let may_expire = directory.may_expire();
         if !std::mem::replace(&mut self.may_expire, may_expire) && may_expire {
             self.replicas.values_mut().for_each(Replica::mark_all_ready);

@@ -45,6 +45,24 @@ fn catalog_with(mebibytes: u32) -> Catalog {
     fleet.catalog
 }
 
+/// A node that caught up held two catalogs, and so needed twice the memory.
+#[test]
+fn a_large_catalog_is_dropped_before_a_snapshot_replaces_it() {
+    for (devices, is_dropped) in [(10, false), (1000, true)] {
+        let catalog = SleepingFleet::new(devices, QoS::AtLeastOnce).catalog;
+        let replica = replica_of(&catalog, FORMAT_5);
+        let before = replica.read(Catalog::clone);
+        replica.make_room_for_snapshot();
+        let during = replica.read(Catalog::clone);
+        assert_eq!((during.is_blank(), during.counts().1 == 0), (is_dropped, is_dropped));
+        assert_eq!(during.partition_count(), catalog.partition_count());
+        let mut bytes = Vec::new();
+        wire::write_snapshot(&catalog, FORMAT_5, &mut bytes).unwrap();
+        replica.restore(&mut bytes.as_slice()).unwrap();
+        assert!(replica.read(|restored| *restored == before));
+    }
+}
+
 /// Every `status` made every node hash its whole catalog, so one open console occupied a core on each.
 #[tokio::test]
 async fn a_request_hashes_a_large_catalog_only_if_there_is_no_hash_yet() {

@@ -22,7 +22,7 @@ use crate::store::{
 
 async fn open(catalog: &CatalogHandle, session: OpenSession) -> Result<OpenedSession, StoreError> {
     let (done, answered) = oneshot::channel();
-    catalog.open_session_async(session, move |result| {
+    catalog.open_session_async(session, crate::store::Urgency::Immediate, move |result| {
         let _gone = done.send(result);
     });
     answered.await.expect("called once")
@@ -34,9 +34,13 @@ async fn subscribe(
     epoch: u64,
 ) -> Result<ChangedSubscriptions, StoreError> {
     let (done, answered) = oneshot::channel();
-    catalog.change_subscriptions_async(sample::subscribe(index, epoch), move |result| {
-        let _gone = done.send(result);
-    });
+    catalog.change_subscriptions_async(
+        sample::subscribe(index, epoch),
+        crate::store::Urgency::Immediate,
+        move |result| {
+            let _gone = done.send(result);
+        },
+    );
     answered.await.expect("called once")
 }
 
@@ -50,7 +54,7 @@ async fn close(catalog: &CatalogHandle, session: &OpenSession) -> Result<(), Sto
         expiry_s: None,
         reason: None,
     };
-    catalog.close_session_async(session, move |result| {
+    catalog.close_session_async(session, crate::store::Urgency::Immediate, move |result| {
         let _gone = done.send(result);
     });
     answered.await.expect("called once")

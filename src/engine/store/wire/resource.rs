@@ -12,7 +12,7 @@ use super::persistent::{settings_from_wire, settings_to_wire};
 use super::{MQTT_5_FORMAT, WireError, required};
 use crate::domain::catalog::{
     Broker, Device, Export, IdempotencyKey, IdempotencyRecord, Owner, Registry, RegistryStatus,
-    SpaceAttributes, StoredMessage, TopicAliases,
+    SpaceAttributes, StoredMessage, StoredPublisher, TopicAliases,
 };
 use crate::domain::credential::{Certificate, Fingerprint, Password};
 use crate::domain::id::{
@@ -403,8 +403,8 @@ pub(super) fn message_to_wire(message: &StoredMessage) -> pb::StoredMessage {
         qos: message.qos.bits().into(),
         index: message.index,
         at: message.at.nanoseconds,
-        publisher: publisher_to_wire(message.publisher.as_ref()),
-        claims: message.claims.as_deref().map(claims_to_wire),
+        publisher: publisher_to_wire(message.publishing_device()),
+        claims: message.claims().map(|claims| claims_to_wire(claims)),
         properties: message.properties.clone(),
     }
 }
@@ -421,8 +421,9 @@ pub(super) fn message_from_wire(message: pb::StoredMessage) -> Result<StoredMess
         qos: qos_from_wire(message.qos)?,
         index: message.index,
         at: time(message.at),
-        publisher: publisher_from_wire(message.publisher),
-        claims: message.claims.map(claims_from_wire).map(Arc::new),
+        publisher: publisher_from_wire(message.publisher).map(|device| {
+            Arc::new(StoredPublisher { device, claims: message.claims.map(claims_from_wire).map(Arc::new) })
+        }),
     })
 }
 

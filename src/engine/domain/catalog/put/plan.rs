@@ -124,7 +124,7 @@ impl Catalog {
         if result.change == PutChange::Unchanged {
             return Ok(result);
         }
-        if self.operations.contains_key(&put.operation_id) {
+        if self.operation(&put.operation_id).is_some() {
             let id = put.operation_id.as_str().into();
             return Err(Rejection::IdTaken { resource: Resource::Operation, id });
         }
@@ -232,7 +232,7 @@ impl Catalog {
             before.is_some(),
             found,
         );
-        self.check_name_is_free(NameScope::RegistryDevices(registry_id.clone()), &device.name, &id)?;
+        self.check_device_name_is_free(registry_id, &device.name, &id)?;
         if let Some(aliases) = topic_aliases {
             let aliases = self.check_aliases(registry_id, &device.id, aliases)?;
             Difference::of_entries(found, "alias", texts(&device.topic_aliases), texts(&aliases));

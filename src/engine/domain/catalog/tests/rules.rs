@@ -423,6 +423,16 @@ fn last_seen_skips_devices_that_are_gone_and_reports_changes_only() {
 }
 
 #[test]
+fn only_a_device_that_returns_after_a_long_pause_is_waking() {
+    let (mut fixture, id, login) = (Fixture::new(), DeviceId::new("d1"), Timestamp::from_nanoseconds(0));
+    assert!(!fixture.catalog.is_waking(&id, login.plus_seconds(3600)), "a first connection");
+    let monitoring = MonitoringRecord { last_auth_time: Some(login), ..MonitoringRecord::default() };
+    fixture.apply(Command::LastSeen(vec![LastSeen { device_id: id.clone(), monitoring }])).expect("allowed");
+    assert!(!fixture.catalog.is_waking(&id, login.plus_seconds(10)));
+    assert!(fixture.catalog.is_waking(&id, login.plus_seconds(3600)));
+}
+
+#[test]
 fn a_created_device_has_its_credentials_at_once() {
     let mut fixture = Fixture::new();
     let credentials =

@@ -98,6 +98,23 @@ fn the_number_of_topics_of_an_entity_is_limited() {
     fixture.set_permanent("$devices/d1/state/x", "s").expect("there is room again");
 }
 
+/// Only entities with many topics have a stored count.
+#[test]
+fn the_topic_limit_holds_while_an_entity_grows_and_shrinks() {
+    for max in [1, 8, 9, 12] {
+        let mut fixture = Fixture::new();
+        let limits = CatalogLimits { permanent_topics_per_entity_max: max, ..CatalogLimits::default() };
+        fixture.apply(Command::SetLimits(limits)).expect("allowed");
+        fixture.set_permanent("$devices/d2/state", "s").expect("another entity");
+        for _ in 0..2 {
+            let mut set =
+                |number, payload| fixture.set_permanent(&format!("$devices/d1/state/{number}"), payload);
+            assert_eq!((0..20).filter(|number| set(*number, "s").is_ok()).count() as u64, max);
+            assert!((0..20).all(|number| set(number, "").is_ok()));
+        }
+    }
+}
+
 #[test]
 fn the_bytes_of_all_stored_messages_are_limited() {
     let mut fixture = Fixture::new();
@@ -174,7 +191,6 @@ fn unsendable_characters_stored_by_older_releases_are_not_sent() {
         offset: 0,
         at: Timestamp::default(),
         publisher: None,
-        claims: None,
     };
     let sent = |message: StoredMessage| message.sendable_at(Timestamp::default());
     assert_eq!(sent(stored("rooms/attic\r", b"")), None);

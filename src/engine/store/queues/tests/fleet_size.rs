@@ -228,3 +228,30 @@ fn backlog_totals_follow_changes_without_visiting_other_queues() {
     });
     assert_eq!(work[0], work[1]);
 }
+
+/// A lost node made every partition visit all its queues, and so did each heartbeat for a paused replica.
+#[test]
+fn a_fence_and_the_backlog_size_visit_no_sleeping_queue() {
+    let work = [100, 1000].map(|queues| {
+        let mut partition = Partition::default();
+        let mut apply = |commands| partition.apply(None, QueueBatch { stamp: 1.into(), commands }, |_, _| {});
+        let message = QueuedMessage::new(at(0), "t".into(), QoS::AtLeastOnce, Bytes::new(), "payload".into());
+        let attach =
+            |id| QueueCommand::Change(QueueId(id), QueueChange::Attach { connection: 1.into(), node: 2 });
+        let detach = QueueChange::Detach { connection: 1.into(), sent: 0 };
+        apply(vec![QueueCommand::Append((0..queues).map(QueueId).collect(), Arc::new(message))]);
+        apply(vec![attach(0), attach(1), attach(2)]);
+        apply(vec![
+            QueueCommand::Change(QueueId(1), detach),
+            QueueCommand::Change(QueueId(2), QueueChange::Drop),
+        ]);
+        let (visited, ()) = visits::during(|| apply(vec![QueueCommand::Fence(2, 5.into())]));
+        assert!(partition.queues().all(|(_, queue)| queue.state.node.is_none()));
+        assert_eq!(
+            partition.retained_bytes(),
+            partition.queues().map(|(_, queue)| queue.state.bytes()).sum::<u64>()
+        );
+        visited
+    });
+    assert_eq!(work, [1, 1]);
+}

@@ -1,0 +1,175 @@
+"""MQTT 3.1.1 clients: a blocking one for backends and bystanders, and many waking devices on one thread."""
+
+import select
+import socket
+import struct
+import time
+from dataclasses import dataclass, field
+
+PASSWORD = "Correct-Horse-9"
+CONNACK, PUBLISH, PUBACK, SUBACK = 0x20, 0x30, 0x40, 0x90
+DISCONNECT = b"\xe0\0"
+# Real devices do not wake in the order of their IDs. This prime visits each device once per round.
+STRIDE = 15_485_863
+WAKE_TIMEOUT_S = 120
+
+
+def device_id(number: int) -> str:
+    return f"meter-{number:07}"
+
+
+def text(value: str) -> bytes:
+    return struct.pack(">H", len(value)) + value.encode()
+
+
+def packet(kind: int, body: bytes) -> bytes:
+    header, length = bytearray([kind]), len(body)
+    while length > 127:
+        header.append(length & 127 | 128)
+        length >>= 7
+    return bytes([*header, length]) + body
+
+
+def connect(username: str, client_id: str, is_clean: bool) -> bytes:
+    flags = bytes([4, 0xC0 | is_clean << 1, 0, 240])
+    return packet(0x10, text("MQTT") + flags + text(client_id) + text(username) + text(PASSWORD))
+
+
+def subscribe(*filters: str) -> bytes:
+    return packet(0x82, b"\0\1" + b"".join(text(each) + b"\1" for each in filters))
+
+
+def publish(topic: str, payload: bytes, packet_id: int = 2) -> bytes:
+    return packet(PUBLISH | 2, text(topic) + struct.pack(">H", packet_id) + payload)
+
+
+def acknowledgement(message: bytes) -> bytes:
+    end_of_topic = 2 + int.from_bytes(message[:2], "big")
+    return b"\x40\2" + message[end_of_topic : end_of_topic + 2]
+
+
+def split_packet(received: bytes) -> tuple[int, bytes, bytes] | None:
+    """The type and body of the first packet, which is below 16 KiB, and the remaining bytes."""
+    if len(received) < 4:
+        return None
+    start, length = (2, received[1]) if received[1] < 128 else (3, received[1] & 127 | received[2] << 7)
+    end = start + length
+    return (received[0] & 0xF0, received[start:end], received[end:]) if len(received) >= end else None
+
+
+class Client:
+    def __init__(self, port: int, username: str, client_id: str, is_clean: bool = True) -> None:
+        self.socket = socket.create_connection(("127.0.0.1", port), WAKE_TIMEOUT_S)
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.received = b""
+        self.socket.sendall(connect(username, client_id, is_clean))
+        if code := self.receive(CONNACK)[1]:
+            raise ConnectionError(f"CONNACK {code}")
+
+    def receive(self, wanted: int) -> bytes:
+        """The body of the next packet of this type."""
+        while True:
+            if found := split_packet(self.received):
+                kind, body, self.received = found
+                if kind == wanted:
+                    return body
+            elif more := self.socket.recv(65536):
+                self.received += more
+            else:
+                raise ConnectionError("the server closed the connection")
+
+    def close(self) -> None:
+        with self.socket:
+            self.socket.sendall(DISCONNECT)
+
+
+@dataclass
+class Wake:
+    socket: socket.socket
+    began: float
+    received: bytes = b""
+    messages: int = 0
+    is_published: bool = False
+    is_leaving: bool = False
+
+
+@dataclass
+class Wakes:
+    """A series of wakes. Each fails the measurement if it is refused, closed or too slow."""
+
+    ports: list[int]
+    devices: int
+    first: int
+    count: int
+    # Wakes per second; 0 for as many as `window` allows.
+    rate: float = 0
+    window: int = 500
+    subscribes: bool = False
+    # The messages that a device waits for before it disconnects.
+    expected: int = 0
+    # Part of each state, so that a search can count the states of one series.
+    series: int = 0
+    durations: list[float] = field(default_factory=list)
+
+    def run(self) -> None:
+        awake: dict[int, Wake] = {}
+        began = checked = time.monotonic()
+        started = 0
+        with select.epoll() as poller:
+            while awake or started < self.count:
+                now = time.monotonic()
+                due = min(self.count, int((now - began) * self.rate) + 1) if self.rate else self.count
+                while started < due and len(awake) < self.window:
+                    wake = self.begin((self.first + started) * STRIDE % self.devices)
+                    awake[wake.socket.fileno()] = wake
+                    poller.register(wake.socket, select.EPOLLIN)
+                    started += 1
+                for descriptor, _ in poller.poll(1 / self.rate if self.rate else 1):
+                    if not self.advance(awake[descriptor]):
+                        self.finish(awake.pop(descriptor))
+                if now - checked > 1:
+                    checked = now
+                    if any(now - wake.began > WAKE_TIMEOUT_S for wake in awake.values()):
+                        raise TimeoutError(f"a wake took longer than {WAKE_TIMEOUT_S} s")
+
+    def begin(self, number: int) -> Wake:
+        wake = Wake(socket.socket(), time.monotonic())
+        wake.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        wake.socket.connect(("127.0.0.1", self.ports[number % len(self.ports)]))
+        wake.socket.send(connect(device_id(number), device_id(number), is_clean=False))
+        return wake
+
+    def state(self) -> bytes:
+        payload = b'{"firmware":"2.1","interval":900,"battery":87,"rssi":-71,"reading":%d,"series":%d}'
+        return publish("$me/device/state", payload % (time.time_ns(), self.series))
+
+    def advance(self, wake: Wake) -> bool:
+        """Handles the server's packets. Returns false when the wake is over."""
+        if not (more := wake.socket.recv(4096)):
+            if not wake.is_leaving:
+                raise ConnectionError("the server closed the connection of a device")
+            return False
+        wake.received += more
+        answer = b""
+        while found := split_packet(wake.received):
+            kind, body, wake.received = found
+            if kind == CONNACK and body[1] or kind == SUBACK and max(body[2:]) > 2:
+                raise ConnectionError(f"a device was refused: packet {kind:#x}, {body.hex()}")
+            if kind == CONNACK and self.subscribes:
+                answer += subscribe("$me/device/#", "$me/registry/#")
+            elif kind in (CONNACK, SUBACK):
+                answer += self.state()
+            elif kind == PUBLISH:
+                wake.messages += 1
+                answer += acknowledgement(body)
+            wake.is_published |= kind == PUBACK
+        if not wake.is_leaving:
+            wake.is_leaving = wake.is_published and wake.messages >= self.expected
+            wake.socket.send(answer + DISCONNECT * wake.is_leaving)
+        return True
+
+    def finish(self, wake: Wake) -> None:
+        self.durations.append(time.monotonic() - wake.began)
+        # Closes with a reset, so that a million wakes leave no ports in TIME_WAIT.
+        wake.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        wake.socket.close()
