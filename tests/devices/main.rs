@@ -66,6 +66,8 @@ cases!(delivery {
 
 cases!(mailbox { by_mqtt_and_api, what_passes_as_before, full });
 
+cases!(wakes { an_idle_queue_costs_no_commit_and_misses_nothing });
+
 cases!(refusals {
     quota_disconnects_once,
     new_messages_over_quota_are_never_acknowledged,

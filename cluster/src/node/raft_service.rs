@@ -23,7 +23,7 @@ use crate::interface::options::WINDOW_ENTRIES;
 use crate::liveness::LivenessControl;
 use crate::node::shared::SharedNode;
 use crate::proposer::intake::ProposalIntake;
-use crate::proposer::pause::Pause;
+use crate::proposer::merger::BatchMerger;
 use crate::reader::{NoIndex, ReadIndex};
 use crate::storage::disk::DiskGuard;
 use crate::transport::admission::PeerInfo;
@@ -36,7 +36,7 @@ pub(crate) struct RaftService {
     raft: watch::Receiver<Option<Raft>>,
     elections: ElectionContext,
     guard: Arc<DiskGuard>,
-    proposals: Pause,
+    merger: BatchMerger,
     liveness: LivenessControl,
     read_index: ReadIndex,
     /// One snapshot is received at a time.
@@ -50,7 +50,7 @@ impl RaftService {
             raft: shared.raft.subscribe(),
             elections: shared.elections.clone(),
             guard: Arc::clone(&shared.guard),
-            proposals: shared.commands.pause.clone(),
+            merger: shared.commands.merger.clone(),
             liveness: shared.liveness.clone(),
             read_index: shared.read_index.clone(),
             snapshot_slot: Arc::new(Semaphore::new(1)),
@@ -221,8 +221,8 @@ impl raft_server::Raft for RaftService {
         if raft.metrics().borrow().state != ServerState::Leader {
             return Err(Status::failed_precondition("this node is not the leader"));
         }
-        let (guard, proposals) = (Arc::clone(&self.guard), self.proposals.clone());
-        let intake = ProposalIntake { raft, guard, proposals, from };
+        let (guard, merger) = (Arc::clone(&self.guard), self.merger.clone());
+        let intake = ProposalIntake { raft, guard, merger, from };
         let (answers, receiver) = mpsc::channel(WINDOW_ENTRIES);
         tokio::spawn(intake.run(request.into_inner(), answers).boxed());
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))

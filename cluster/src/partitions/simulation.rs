@@ -8,6 +8,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::environment::{Scan, SegmentFiles, Tree, TreeWrite, damaged};
+use super::owner::RequestOrigin;
 use super::records::{self, REPLICA};
 
 /// The files of one node. A clone is the same disk; [`Self::crash`] gives another.
@@ -244,4 +245,10 @@ impl Tree for MemoryDisk {
     fn check(&self) -> io::Result<()> {
         if self.0.lock().has_read_damage { Err(damaged("simulated damage")) } else { Ok(()) }
     }
+}
+
+/// The origin of a request that a test passes to a leader directly.
+#[must_use]
+pub fn request_origin(node_id: u64) -> RequestOrigin {
+    RequestOrigin { node_id, partition: 0, call: 1 }
 }

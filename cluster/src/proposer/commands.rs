@@ -9,6 +9,7 @@ use tokio::task::JoinHandle;
 
 use super::driver::Driver;
 use super::leader_link::LeaderRoute;
+use super::merger::BatchMerger;
 use super::pause::Pause;
 use super::pending::PendingCommands;
 use super::queue::{CommandQueue, Gate};
@@ -25,6 +26,7 @@ pub(crate) struct Commands<T> {
     pub(crate) pending: Arc<PendingCommands<T>>,
     /// Pauses proposals during a leadership transfer.
     pub(crate) pause: Pause,
+    pub(crate) merger: BatchMerger,
     /// The route to the leader.
     pub(crate) routes: watch::Sender<LeaderRoute>,
 }
@@ -32,10 +34,12 @@ pub(crate) struct Commands<T> {
 impl<T: Send + 'static> Commands<T> {
     /// Creates the pipeline, which rejects commands until the queue's gate is opened.
     pub(crate) fn new(options: &NodeOptions, guard: &Arc<DiskGuard>) -> Commands<T> {
+        let pause = Pause::default();
         Commands {
             queue: Arc::new(CommandQueue::new(options, Arc::clone(guard))),
             pending: Arc::default(),
-            pause: Pause::default(),
+            merger: BatchMerger::new(pause.clone()),
+            pause,
             routes: watch::channel(LeaderRoute::None).0,
         }
     }
@@ -52,7 +56,7 @@ impl<T: Send + 'static> Commands<T> {
             Arc::clone(local_member),
             self.routes.subscribe(),
             channels.clone(),
-            self.pause.clone(),
+            self.merger.clone(),
         );
         tokio::spawn(task::essential("proposer", driver.run()).boxed())
     }

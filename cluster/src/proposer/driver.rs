@@ -12,8 +12,9 @@ use super::pending::PendingCommands;
 use super::queue::{CommandQueue, DequeuedBatch};
 use super::window::{AbandonedBatch, COMMAND_MAX, ProposalWindow};
 use crate::interface::error::{CommandOutcome, ProposeError, UnavailableReason};
+use crate::interface::group_commit::CommitDecision;
 use crate::interface::system_clock::time_of_day_ms;
-use crate::proposer::pause::Pause;
+use crate::proposer::merger::BatchMerger;
 use crate::storage::local_member::LocalMember;
 use crate::transport::Channels;
 
@@ -36,7 +37,7 @@ pub(crate) struct Driver<T> {
     local_member: Arc<OnceLock<LocalMember>>,
     routes: watch::Receiver<LeaderRoute>,
     channels: Channels,
-    proposals: Pause,
+    merger: BatchMerger,
     window: ProposalWindow,
     link: Option<LeaderLink>,
     /// Whether the link is ready for batches.
@@ -54,7 +55,7 @@ impl<T: Send + 'static> Driver<T> {
         local_member: Arc<OnceLock<LocalMember>>,
         routes: watch::Receiver<LeaderRoute>,
         channels: Channels,
-        proposals: Pause,
+        merger: BatchMerger,
     ) -> Driver<T> {
         let now = Instant::now();
         Driver {
@@ -63,7 +64,7 @@ impl<T: Send + 'static> Driver<T> {
             local_member,
             routes,
             channels,
-            proposals,
+            merger,
             window: ProposalWindow::default(),
             link: None,
             is_open: false,
@@ -146,7 +147,7 @@ impl<T: Send + 'static> Driver<T> {
             return;
         };
         let route = self.routes.borrow_and_update().clone();
-        self.link = LeaderLink::open(&route, origin, &self.channels, &self.proposals);
+        self.link = LeaderLink::open(&route, origin, &self.channels, &self.merger);
         self.is_open = false;
         self.window.rewind();
     }
@@ -154,14 +155,17 @@ impl<T: Send + 'static> Driver<T> {
     /// Resends the batches of a lost link, then sends new ones. Returns the time at which deferred commands are due.
     async fn send(&mut self) -> Option<Instant> {
         let link = self.link.as_mut().filter(|_| self.is_open)?;
+        let mut is_scheduled = false;
         loop {
             if let Some(batch) = self.window.next() {
-                link.send(batch).await;
+                link.send(batch, is_scheduled).await;
             } else if !self.window.has_room(self.queue.has_full_batch()) {
                 return None;
-            } else if let Some(due) = self.queue.deferred_until(time_of_day_ms) {
-                return Some(due);
             } else {
+                match self.queue.decide(time_of_day_ms) {
+                    CommitDecision::WaitUntil(due) => return Some(due),
+                    decision => is_scheduled = decision == CommitDecision::Scheduled,
+                }
                 let DequeuedBatch { first_sequence, commands, waiters, since } = self.queue.take()?;
                 self.pending.register(first_sequence, waiters);
                 self.window.push(first_sequence, commands, since);

@@ -6,17 +6,16 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt, StreamExt};
-use openraft::error::ClientWriteError;
 use rookery_proto::rookery::cluster::v1::propose_response::Result as Verdict;
-use rookery_proto::rookery::cluster::v1::{NotLeader, ProposeRequest, ProposeResponse};
+use rookery_proto::rookery::cluster::v1::{ProposeRequest, ProposeResponse};
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
 use crate::entries::command::{CommandBatch, CommandGroup, SystemChange, SystemCommand};
-use crate::entries::raft::{LogPayload, Raft};
+use crate::entries::raft::Raft;
 use crate::entries::record;
 use crate::interface::options::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, COMMAND_BYTES_LIMIT, WINDOW_ENTRIES};
-use crate::proposer::pause::Pause;
+use crate::proposer::merger::BatchMerger;
 use crate::storage::disk::{DiskGuard, Importance};
 use crate::transport::PeerRefusal;
 
@@ -26,7 +25,7 @@ type Answer = Result<ProposeResponse, Status>;
 pub(crate) struct ProposalIntake {
     pub(crate) raft: Raft,
     pub(crate) guard: Arc<DiskGuard>,
-    pub(crate) proposals: Pause,
+    pub(crate) merger: BatchMerger,
     /// The sending node, according to its certificate.
     pub(crate) from: u64,
 }
@@ -41,9 +40,9 @@ impl ProposalIntake {
             tokio::select! {
                 request = requests.message(), if is_reading && writes.len() < WINDOW_ENTRIES => match request {
                     Ok(Some(request)) => {
-                        let first_sequence = request.first_sequence;
+                        let ProposeRequest { first_sequence, is_scheduled, .. } = request;
                         match self.batch(request) {
-                            Ok(batch) => writes.push_back(self.append(first_sequence, batch).await),
+                            Ok(batch) => writes.push_back(self.append(first_sequence, batch, is_scheduled).await),
                             // No later batch is accepted: the sender relies on that.
                             Err(refused) => {
                                 is_reading = false;
@@ -66,27 +65,22 @@ impl ProposalIntake {
     }
 
     /// Hands a batch to the Raft core and returns the future of its response.
-    async fn append(&self, first_sequence: u64, batch: CommandBatch) -> BoxFuture<'static, Answer> {
-        let open = self.proposals.pass().await;
-        let sent = self.raft.client_write_ff(LogPayload(Arc::new(batch))).await;
-        drop(open);
+    async fn append(
+        &self,
+        first_sequence: u64,
+        batch: CommandBatch,
+        is_scheduled: bool,
+    ) -> BoxFuture<'static, Answer> {
+        let outcome = self.merger.append(&self.raft, batch, is_scheduled).await;
         async move {
-            let unavailable = || Status::unavailable("the node cannot write");
-            let written = sent.map_err(|_fatal| unavailable())?.await.map_err(|_gone| unavailable())?;
-            let verdict = match written {
-                Ok(written) => Verdict::CommittedIndex(written.log_id.index),
-                Err(ClientWriteError::ForwardToLeader(forward)) => {
-                    Verdict::NotLeader(NotLeader { leader_id: forward.leader_id.unwrap_or_default() })
-                }
-                Err(error) => Verdict::Refused(error.to_string()),
-            };
+            let verdict = outcome.await.ok_or_else(|| Status::unavailable("the node cannot write"))?;
             Ok(ProposeResponse { first_sequence, result: Some(verdict) })
         }
         .boxed()
     }
 
     fn batch(&self, request: ProposeRequest) -> Result<CommandBatch, Status> {
-        let ProposeRequest { incarnation, first_sequence, commands, after_sequence, system } = request;
+        let ProposeRequest { incarnation, first_sequence, commands, after_sequence, system, .. } = request;
         if !system.is_empty() {
             return Ok(CommandBatch { groups: Vec::new(), system: Some(self.system(system)?) });
         }

@@ -4,20 +4,18 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
-use openraft::error::ClientWriteError;
 use rookery_proto::rookery::cluster::v1::propose_response::Result as Verdict;
 use rookery_proto::rookery::cluster::v1::raft_client::RaftClient;
 use rookery_proto::rookery::cluster::v1::{ProposeRequest, ProposeResponse};
-use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::window::OutgoingBatch;
 use crate::entries::command::{CommandBatch, CommandGroup};
 use crate::entries::nodes::ProcessId;
-use crate::entries::raft::{LogPayload, Raft};
+use crate::entries::raft::Raft;
 use crate::interface::options::WINDOW_ENTRIES;
-use crate::proposer::pause::Pause;
+use crate::proposer::merger::BatchMerger;
 use crate::transport::{Channels, MESSAGE_BYTES_MAX, PeerRefusal, Purpose};
 
 /// The current leader, as far as this node knows.
@@ -69,7 +67,7 @@ pub(crate) enum LeaderLink {
     Local {
         raft: Raft,
         origin: ProcessId,
-        proposals: Pause,
+        merger: BatchMerger,
         writes: FuturesUnordered<BoxFuture<'static, LeaderLinkEvent>>,
     },
     Remote {
@@ -85,14 +83,14 @@ impl LeaderLink {
         route: &LeaderRoute,
         origin: ProcessId,
         channels: &Channels,
-        proposals: &Pause,
+        merger: &BatchMerger,
     ) -> Option<LeaderLink> {
         match route {
             LeaderRoute::None => None,
             LeaderRoute::Local { raft, .. } => {
                 let writes = FuturesUnordered::new();
                 writes.push(std::future::ready(LeaderLinkEvent::Opened).boxed());
-                Some(LeaderLink::Local { raft: raft.clone(), origin, proposals: proposals.clone(), writes })
+                Some(LeaderLink::Local { raft: raft.clone(), origin, merger: merger.clone(), writes })
             }
             LeaderRoute::Remote { leader_id, .. } => {
                 let (batches, receiver) = mpsc::channel(WINDOW_ENTRIES);
@@ -106,30 +104,19 @@ impl LeaderLink {
     }
 
     /// Sends a batch. Returns without waiting for the result.
-    pub(crate) async fn send(&mut self, batch: OutgoingBatch) {
+    pub(crate) async fn send(&mut self, batch: OutgoingBatch, is_scheduled: bool) {
         let OutgoingBatch { after_sequence, first_sequence, commands } = batch;
         match self {
-            LeaderLink::Local { raft, origin, proposals, writes } => {
+            LeaderLink::Local { raft, origin, merger, writes } => {
                 let ProcessId { node_id, incarnation } = *origin;
                 let group = CommandGroup { node_id, incarnation, first_sequence, commands, after_sequence };
                 let batch = CommandBatch { groups: vec![group], system: None };
-                let _open = proposals.pass().await;
-                let sent = raft.client_write_ff(LogPayload(Arc::new(batch))).await;
-                let fate = async move {
-                    let lost = |reason: String| LeaderLinkEvent::Lost { reason };
-                    match sent {
-                        Ok(receiver) => match receiver.await {
-                            Ok(Ok(_applied)) => LeaderLinkEvent::Committed { first_sequence },
-                            Ok(Err(ClientWriteError::ForwardToLeader(_))) => {
-                                lost("this node is no longer the leader".to_owned())
-                            }
-                            Ok(Err(error)) => lost(error.to_string()),
-                            Err(_gone) => lost("the Raft core ended".to_owned()),
-                        },
-                        Err(fatal) => lost(fatal.to_string()),
-                    }
-                };
-                writes.push(fate.boxed());
+                let outcome = merger.append(raft, batch, is_scheduled).await;
+                let event = outcome.map(move |result| match result {
+                    Some(_) => verdict(ProposeResponse { first_sequence, result }),
+                    None => LeaderLinkEvent::Lost { reason: "the Raft core ended".to_owned() },
+                });
+                writes.push(event.boxed());
             }
             LeaderLink::Remote { batches, incarnation, .. } => {
                 let request = ProposeRequest {
@@ -138,6 +125,7 @@ impl LeaderLink {
                     commands,
                     after_sequence,
                     system: Bytes::new(),
+                    is_scheduled,
                 };
                 // The channel holds a whole window, so this does not wait; a closed stream is reported by an event.
                 let _gone = batches.send(request).await;

@@ -2,8 +2,9 @@
 //!
 //! Commands wait in a bounded [`queue`]. The [`driver`] batches them as soon as the [`window`] of in-flight batches has
 //! room, although deferrable commands may first wait for a group commit. It sends each batch over a [`leader_link`],
-//! whose remote end is [`intake`]. [`pending`] holds the callers until their commands are applied locally. One caller's
-//! commands are applied in submission order.
+//! whose remote end is [`intake`], to the leader's [`merger`].
+//! [`pending`] holds the callers until their commands are applied locally. One caller's commands are applied in
+//! submission order.
 //!
 //! A batch stays in the window until it is applied locally. A leader change and a broken stream are therefore handled
 //! alike, by resending the window to the current leader. The replicated deduplication table ensures that no command is
@@ -16,6 +17,7 @@ pub(crate) mod commands;
 pub(crate) mod driver;
 pub(crate) mod intake;
 pub(crate) mod leader_link;
+pub(crate) mod merger;
 pub(crate) mod pause;
 pub(crate) mod pending;
 pub(crate) mod queue;

@@ -204,19 +204,17 @@ impl<T> CommandQueue<T> {
         state.waiting.len() >= BATCH_COMMANDS_MAX || state.bytes >= BATCH_BYTES_MAX
     }
 
-    /// The time until which the waiting commands are deferred; `None` if they can be taken now.
-    pub(crate) fn deferred_until(&self, time_of_day_ms: impl FnOnce() -> u64) -> Option<Instant> {
+    /// Decides whether the waiting commands are proposed now.
+    pub(crate) fn decide(&self, time_of_day_ms: impl FnOnce() -> u64) -> CommitDecision {
         let mut state = self.state.lock();
         // Released commands are left over if they did not fit into one entry.
         let may_defer = state.waiting.len() <= state.deferred && state.bytes < BATCH_BYTES_MAX;
         let interval = if may_defer { self.commit_interval } else { Duration::ZERO };
-        if let CommitDecision::WaitUntil(due) =
-            state.schedule.decide(interval, Instant::now(), time_of_day_ms)
-        {
-            return Some(due);
+        let decision = state.schedule.decide(interval, Instant::now(), time_of_day_ms);
+        if !matches!(decision, CommitDecision::WaitUntil(_)) {
+            state.deferred = 0;
         }
-        state.deferred = 0;
-        None
+        decision
     }
 
     /// Dequeues the commands that fit into one log entry, and at least one unless the queue is empty.
@@ -274,11 +272,11 @@ mod tests {
         let defer =
             || queue.submit(Bytes::new(), Importance::Ordinary, Urgency::Deferrable, Waiter::new(drop));
         (0..20).for_each(|_| defer());
-        assert_eq!(queue.deferred_until(|| 0), Some(Instant::now() + queue.commit_interval));
+        assert_eq!(queue.decide(|| 0), CommitDecision::WaitUntil(Instant::now() + queue.commit_interval));
         submit(&queue, &Seen::default(), 1);
-        assert_eq!(queue.deferred_until(|| 0), None);
+        assert!(!matches!(queue.decide(|| 0), CommitDecision::WaitUntil(_)));
         defer();
-        assert_eq!(queue.deferred_until(|| 0), None);
+        assert!(!matches!(queue.decide(|| 0), CommitDecision::WaitUntil(_)));
         assert_eq!(queue.take().unwrap().commands.len(), 22);
     }
 

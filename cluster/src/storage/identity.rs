@@ -321,6 +321,6 @@ mod tests {
         identity.format = 9;
         data_dir.save_identity(&identity).unwrap();
         let error = data_dir.open_identity().unwrap_err();
-        assert!(error.to_string().contains("newest known format is 1"), "{error}");
+        assert!(error.to_string().contains("newest known format is 2"), "{error}");
     }
 }

@@ -214,6 +214,9 @@ pub struct ProposeRequest {
     /// only its own record.
     #[prost(bytes = "bytes", tag = "5")]
     pub system: ::prost::bytes::Bytes,
+    /// The batch was sent at the end of a commit interval, so the leader may wait briefly for the other nodes' batches.
+    #[prost(bool, tag = "6")]
+    pub is_scheduled: bool,
 }
 impl ::prost::Name for ProposeRequest {
     const NAME: &'static str = "ProposeRequest";

@@ -4910,6 +4910,12 @@ pub mod queue_request {
         pub from: ::core::option::Option<super::QueuePosition>,
         #[prost(uint32, tag = "4")]
         pub bytes_max: u32,
+        /// From format 5 on: the leader neither attaches the connection nor responds while the queue has nothing to deliver.
+        #[prost(bool, tag = "5")]
+        pub is_lazy: bool,
+        /// From format 5 on: the connection of a lazy fetch has closed before its first page. There is no response.
+        #[prost(bool, tag = "6")]
+        pub is_cancelled: bool,
     }
     impl ::prost::Name for Fetch {
         const NAME: &'static str = "Fetch";

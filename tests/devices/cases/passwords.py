@@ -3,7 +3,6 @@
 import csv
 import json
 import os
-import re
 import socket
 
 from nodes import Node
@@ -32,15 +31,11 @@ def receives(client, expected):
     same(found, expected)
 
 
-def metric(node, name):
-    return float(re.search(rf"^rookery_{name} (\S+)$", node.metrics(), re.MULTILINE)[1])
-
-
 def slow_hashes_for(node, username, password, connack):
-    before = metric(node, "password_hashes_total")
+    before = node.metric("password_hashes_total")
     with sends_connect(node, username, password) as client:
         receives(client, connack)
-    return metric(node, "password_hashes_total") - before
+    return node.metric("password_hashes_total") - before
 
 
 def fleet_file(stage, **passwords):
@@ -123,6 +118,6 @@ def overload(stage):
     for client in crowd:
         client.close()
     receives(patient, ACCEPTED + PINGRESP)
-    until(lambda: metric(node, "password_checks_waiting") == 0, "the queue is empty")
-    assert metric(node, "password_checks_abandoned_total") > 0
+    until(lambda: node.metric("password_checks_waiting") == 0, "the queue is empty")
+    assert node.metric("password_checks_abandoned_total") > 0
     assert "password_overload" not in problems()

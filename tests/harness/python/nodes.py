@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import re
 import ssl
 import subprocess
 
@@ -39,6 +40,10 @@ class Node(Server):
         connection = http.client.HTTPConnection(HOST, self.ports["ops"], timeout=PATIENCE_S)
         connection.request("GET", "/metrics")
         return connection.getresponse().read().decode()
+
+    def metric(self, name):
+        """The value of a metric without labels, which must exist."""
+        return float(re.search(rf"^rookery_{name} (\S+)$", self.metrics(), re.MULTILINE)[1])
 
     def variables(self, token=None):
         """The environment in which the command line talks to this node."""

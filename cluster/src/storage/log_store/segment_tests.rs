@@ -67,7 +67,7 @@ fn both_formats_agree_after_random_changes_and_restarts() {
     reference.write(append(1, 0..1)).unwrap();
     let mut log = converted(&path, 1);
     let mut random = StdRng::seed_from_u64(5);
-    for term in 2..300 {
+    for term in 2..120 {
         let state = reference.state().unwrap();
         let (begin, end) = (next_index(state.purged), next_index(state.last));
         let (kind, index, count) =

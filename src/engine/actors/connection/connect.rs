@@ -465,7 +465,8 @@ impl ConnectionActor {
         if let Some(attachment) = granted.persistent
             && let Some(address) = QueueAddress::of(attachment.session)
         {
-            shard.feeds().begin(self.slot.into(), address, attachment.attached);
+            let is_lazy = session_lease.is_wake() && self.environment.catalog.writes_format_5();
+            shard.feeds().begin(self.slot.into(), address, attachment.attached, is_lazy);
         }
         shard.release(self.slot.into());
         let Connecting { session_expiry_s, will, is_all_logged, is_bridge, span, .. } = *connecting;

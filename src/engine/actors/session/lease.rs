@@ -52,7 +52,6 @@ pub struct SessionLease {
     /// This node's epoch at the time of the request.
     pub epoch: u64,
     stage: AtomicU8,
-    /// Whether a device has opened the session after a long sleep.
     is_wake: AtomicBool,
 }
 
@@ -74,10 +73,15 @@ impl SessionLease {
         Arc::new(Self { id, epoch, stage: AtomicU8::new(ASKED), is_wake: AtomicBool::new(false) })
     }
 
+    /// Whether a device has opened the session after a long sleep.
+    pub fn is_wake(&self) -> bool {
+        self.is_wake.load(Ordering::Relaxed)
+    }
+
     /// How soon the session's commands must be committed. Wakes share the commits of a busy node, because a commit costs
     /// far more than a command. Any other client may be waiting in a loop, which a delay would slow down.
     pub fn urgency(&self) -> Urgency {
-        if self.is_wake.load(Ordering::Relaxed) { Urgency::Deferrable } else { Urgency::Immediate }
+        if self.is_wake() { Urgency::Deferrable } else { Urgency::Immediate }
     }
 }
 

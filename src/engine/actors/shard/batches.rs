@@ -12,15 +12,20 @@ use crate::actors::address::slot::{LocalSlot, PendingSlot};
 use crate::actors::space::shared_subscriptions::{ConnectedMember, LiveSharedSubscriptions};
 use crate::domain::label_source::LabelSource;
 use crate::domain::principal::Principal;
-use crate::domain::queue::QueueId;
 use crate::domain::queue::command::QueueBatch;
 use crate::domain::queue::feed::QueuePage;
 use crate::domain::queue::shared_subscription_feed::SharedSubscriptionFeed;
+use crate::domain::queue::{QueueAddress, QueueId};
+use crate::domain::stamp::Stamp;
 use crate::store::queues::{PendingRequest, QueueAllowance, Queues};
 use crate::store::{CatalogHandle, Urgency};
 
 #[derive(Default)]
 pub(super) struct Queueing {
+    /// The connections whose lazy fetches are cancelled with the next progress report.
+    pub(super) closed_lazily: Vec<(QueueAddress, Stamp)>,
+    /// The latest cancellations of lazy fetches, oldest first.
+    pub(super) cancellations: VecDeque<PendingRequest>,
     /// `None` before the first connection.
     pub(super) queues: Option<Queues>,
     /// This node's epoch when the batches were started.

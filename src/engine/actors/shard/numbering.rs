@@ -34,6 +34,7 @@ impl PublishSerials<'_> {
     /// Arranges for a pausing connection to resume when its serials are loaded or more serials are committed.
     fn await_serials(&mut self, target: LocalSlot) {
         self.feed_of(target).into_iter().for_each(|fed| fed.is_awaited = true);
+        self.shard.feeds().require_first_page(target);
     }
 
     /// The tag of a message whose serial is committed. On `None`, the connection calls [`Self::assign`] and pauses.

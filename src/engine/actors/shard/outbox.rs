@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use super::buffer::OutputBuffer;
 use super::frame::AcknowledgedFrame;
@@ -27,6 +28,7 @@ use crate::mqtt::qos::{PacketIdentifier, QoS};
 use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
 use crate::store::EffectGuard;
+use crate::store::Urgency;
 use crate::store::queues::PendingRequest;
 
 /// Maximum size in bytes of a CONNACK, DISCONNECT, PUBACK or PUBREC without its reason string.
@@ -200,6 +202,12 @@ pub struct ConnectionFeed {
     pub epoch: u64,
     /// The request for the next page.
     pub request: Option<PendingRequest>,
+    /// Whether the first fetch is still lazy.
+    pub is_lazy: bool,
+    /// Shared by a lazy fetch and the eager one that replaces it, so that only one of them delivers the first page.
+    pub has_first_page: Option<Arc<AtomicBool>>,
+    /// How soon the end of the connection must be committed.
+    pub urgency: Urgency,
     /// The serials (deduplication keys) of the client's QoS 2 publishes; `None` until the first page arrives.
     pub numbering: Option<Numbering>,
     /// Whether the connection is paused until its serials are loaded, or until more serials are committed.

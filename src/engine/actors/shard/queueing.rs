@@ -229,6 +229,7 @@ impl ShardState {
         mem::take(&mut self.queueing.progress)
             .into_iter()
             .for_each(|target| self.feeds().report(target, Urgency::Background));
+        self.feeds().send_cancellations();
         self.persistent_shared_subscriptions().report();
     }
 

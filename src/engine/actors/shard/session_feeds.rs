@@ -4,8 +4,10 @@
 //! needs the catalog (`connection::queued`).
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::acknowledgement::DUP_FLAG;
+use super::batches::Queueing;
 use super::frame::AcknowledgedFrame;
 use super::inbox::{Control, Recorded};
 use super::link::BacklogState;
@@ -24,7 +26,11 @@ use crate::domain::window::{Answer, Unexpected};
 use crate::mqtt::packet_type::PacketType;
 use crate::mqtt::qos::PacketIdentifier;
 use crate::store::Urgency;
-use crate::store::queues::Fetch;
+use crate::store::queues::{Fetch, FetchKind};
+
+/// A cancellation is resent to each new leader until this many have followed it. If one is lost, the device's next
+/// connection may wait a second for its messages.
+const CANCELLATIONS_MAX: usize = 8192;
 
 const NANOSECONDS_PER_US: u64 = 1000;
 
@@ -34,8 +40,9 @@ pub struct SessionFeeds<'a> {
 }
 
 impl SessionFeeds<'_> {
-    /// Starts delivering a queue to a connection, which was opened at `connection`.
-    pub fn begin(mut self, target: LocalSlot, address: QueueAddress, connection: Stamp) {
+    /// Starts delivering a queue to a connection, which was opened at `connection`. With `is_lazy`, the first page
+    /// arrives only when there is a message, or after [`Self::require_first_page`].
+    pub fn begin(mut self, target: LocalSlot, address: QueueAddress, connection: Stamp, is_lazy: bool) {
         let exactly_once_max = self.shard.limits.qos2_in_flight_messages_max;
         let Some(outbox) = self.shard.get(target) else { return };
         let epoch = outbox.link.as_ref().map_or(0, |link| link.epoch.get());
@@ -46,21 +53,53 @@ impl SessionFeeds<'_> {
             connection,
             epoch,
             request: None,
+            is_lazy,
+            has_first_page: is_lazy.then(Arc::default),
+            urgency: if is_lazy { Urgency::Deferrable } else { Urgency::Immediate },
             numbering: None,
             is_awaited: false,
         }));
         self.fetch(target);
     }
 
+    /// Makes a lazy fetch eager, because the client's packet depends on the state of the queue.
+    pub(super) fn require_first_page(&mut self, target: LocalSlot) {
+        if let Some(fed) =
+            self.shard.get(target).and_then(|outbox| outbox.feed.as_mut()).filter(|fed| fed.is_lazy)
+        {
+            (fed.is_lazy, fed.request) = (false, None);
+            self.fetch(target);
+        }
+    }
+
+    /// Tells the leaders which connections have closed during their lazy fetches.
+    pub(super) fn send_cancellations(self) {
+        let Queueing { queues: Some(queues), closed_lazily, cancellations, .. } = &mut self.shard.queueing
+        else {
+            return;
+        };
+        for (QueueAddress { partition, queue }, connection) in closed_lazily.drain(..) {
+            let fetch = Fetch { queue, connection, from: None, bytes_max: 0, kind: FetchKind::Cancelled };
+            if cancellations.len() == CANCELLATIONS_MAX {
+                cancellations.pop_front();
+            }
+            cancellations.push_back(queues.fetch(partition, fetch, drop));
+        }
+    }
+
     /// Reports the progress of a closed connection, so that the next connection resumes from there.
     #[cold]
     pub(super) fn end(self, ended: &mut ConnectionFeed) {
+        if ended.is_lazy {
+            self.shard.queueing.closed_lazily.push((ended.address, ended.connection));
+            return self.shard.schedule_progress_report();
+        }
         for change in ended.feed.report().changes {
-            self.shard.change_queue(ended.address, ended.epoch, change, Urgency::Immediate);
+            self.shard.change_queue(ended.address, ended.epoch, change, Urgency::Background);
         }
         self.shard.serials().release_unused(ended);
         let detach = QueueChange::Detach { connection: ended.connection, sent: ended.feed.sent_below() };
-        self.shard.change_queue(ended.address, ended.epoch, detach, Urgency::Immediate);
+        self.shard.change_queue(ended.address, ended.epoch, detach, ended.urgency);
     }
 
     /// Requests the next page, unless messages are still waiting or a request is outstanding.
@@ -80,9 +119,14 @@ impl SessionFeeds<'_> {
         else {
             return;
         };
-        let fetch = Fetch { queue: fed.address.queue, connection: fed.connection, from, bytes_max };
+        let kind = if fed.is_lazy { FetchKind::Lazy } else { FetchKind::Eager };
+        let fetch = Fetch { queue: fed.address.queue, connection: fed.connection, from, bytes_max, kind };
         let handle = Arc::clone(&self.shard.shards[usize::from(self.shard.number)]);
+        let has_first_page = fed.has_first_page.clone();
         fed.request = Some(queues.fetch(fed.address.partition, fetch, move |page| {
+            if has_first_page.is_some_and(|it| it.swap(true, Ordering::Relaxed)) {
+                return;
+            }
             handle.control(
                 page.map_or(Control::Close(target, CloseReason::Internal), |it| Control::Fed(target, it)),
             );
@@ -93,7 +137,7 @@ impl SessionFeeds<'_> {
     pub(super) fn take_page(self, target: LocalSlot, mut page: QueuePage) {
         let Some(outbox) = self.shard.get(target) else { return };
         let (Some(fed), Some(link)) = (&mut outbox.feed, &outbox.link) else { return };
-        fed.request = None;
+        (fed.is_lazy, fed.has_first_page, fed.request) = (false, None, None);
         let is_first = fed.numbering.is_none();
         fed.numbering.get_or_insert_with(|| {
             let serials = page.exchanges.as_mut().map(|it| std::mem::take(&mut it.serials));
@@ -189,6 +233,7 @@ impl SessionFeeds<'_> {
         packet_identifier: u16,
         answer: Answer,
     ) -> Result<(), Unexpected> {
+        self.require_first_page(target);
         if self.with_feed(target, |feed| feed.answered(packet_identifier, answer)).transpose()? == Some(true)
         {
             self.send_release(target, packet_identifier);

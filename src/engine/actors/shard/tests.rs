@@ -481,12 +481,12 @@ fn a_live_message_does_not_wait_behind_a_fleet_that_wakes() {
         QueuePage { messages: vec![Arc::new(message)], ..QueuePage::default() }
     };
     let address = QueueAddress { partition: 0, queue: QueueId(1) };
-    shard.feeds().begin(awake.into(), address, Stamp::default());
+    shard.feeds().begin(awake.into(), address, Stamp::default(), false);
     shard.feeds().take_page(awake.into(), QueuePage::default());
     actix_rt::System::new().block_on(async {
         for _ in 0..100 {
             let waking = shard.insert(Rc::new(Link::new(Box::new(tokio::io::duplex(64).0))));
-            shard.feeds().begin(waking.into(), address, Stamp::default());
+            shard.feeds().begin(waking.into(), address, Stamp::default(), false);
             shard.fed(waking.into(), page());
         }
         shard.fed(awake.into(), page());

@@ -2,6 +2,9 @@
 //!
 //! Pages contain only applied messages and requests can be repeated, so losing a leader or a frame loses nothing.
 //! Backlog and live messages take the same path, which keeps them in order.
+//!
+//! Attaching and detaching a connection are log entries. A waking device usually has no messages, so its fetch is
+//! *lazy*: the leader holds it in memory, and attaches the connection only if the queue gets something to deliver.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -17,7 +20,7 @@ use crate::domain::queue::exchanges::Exchanges;
 use crate::domain::queue::feed::QueuePage;
 use crate::domain::queue::state::{Queue, QueueState};
 use crate::domain::queue::{QueueId, QueuePosition};
-use crate::store::wire::queue_request::{Fetch, QueueAnswer};
+use crate::store::wire::queue_request::{Fetch, FetchKind, QueueAnswer};
 
 /// How long a new connection waits for the previous connection to report its progress. Without that report, unsent
 /// messages would be marked as duplicates, and some acknowledged messages would be redelivered.
@@ -32,6 +35,8 @@ pub(super) struct Feeds {
     on_disk: VecDeque<QueueId>,
     /// Queues waiting for their previous connection to detach, with the deadline.
     awaiting_detach: VecDeque<(Duration, QueueId)>,
+    /// Cancelled fetches, and whether this leader has proposed to attach each. Emptied in every turn.
+    cancelled: Vec<(Fetch, bool)>,
 }
 
 struct Waiting {
@@ -45,7 +50,14 @@ struct Waiting {
 impl Feeds {
     pub(super) fn add_request(&mut self, requester: RequestOrigin, fetch: Fetch) {
         let known = self.waiting.get(&fetch.queue);
-        if known
+        if fetch.kind == FetchKind::Cancelled {
+            let own =
+                known.filter(|known| known.fetch.connection == fetch.connection).map(|it| it.is_attaching);
+            self.cancelled.push((fetch, own == Some(true)));
+            if own.is_some() {
+                self.waiting.remove(&fetch.queue);
+            }
+        } else if known
             .is_none_or(|known| (known.fetch.connection, known.fetch.from) <= (fetch.connection, fetch.from))
         {
             let is_ready = known.is_some_and(|known| known.is_ready);
@@ -71,6 +83,16 @@ impl Feeds {
 
     /// Answers fetches whose next page is in memory. Returns whether any must wait for the next turn.
     pub(super) fn serve(&mut self, turn: &mut LeaderTurn<'_>) -> io::Result<bool> {
+        for (Fetch { queue: id, connection, .. }, is_attaching) in std::mem::take(&mut self.cancelled) {
+            let is_attached =
+                |queue: &Queue| queue.state.connection == connection && queue.state.node.is_some();
+            if is_attaching || turn.saved.machine.queue(id).is_some_and(is_attached) {
+                turn.propose(
+                    connection,
+                    vec![QueueCommand::Change(id, QueueChange::Detach { connection, sent: 0 })],
+                );
+            }
+        }
         while let Some((_, id)) = self.awaiting_detach.pop_front_if(|(until, _)| *until <= turn.elapsed) {
             self.mark_ready(id);
         }
@@ -122,6 +144,9 @@ impl Feeds {
         let is_finished = match queue.filter(|queue| queue.state.connection >= connection) {
             Some(queue) if queue.state.connection > connection || queue.state.node.is_none() => true,
             Some(queue) => answer(waiting, queue, turn)?,
+            None if waiting.fetch.kind == FetchKind::Lazy && queue.is_none_or(is_idle) => false,
+            // A failed node cancels no fetch, and its fence has detached only the connections that were attached.
+            None if waiting.fetch.kind == FetchKind::Lazy && has_failed_since(waiting, turn) => true,
             None => {
                 let is_attached = queue.is_some_and(|queue| queue.state.node.is_some());
                 if is_attached && waiting.waits_until.is_none() {
@@ -141,6 +166,21 @@ impl Feeds {
         }
         Ok(true)
     }
+}
+
+/// Whether a new connection would get nothing from this queue, and need not take over from another.
+fn is_idle(Queue { state, .. }: &Queue) -> bool {
+    state.head.number == state.end.number
+        && state.node.is_none()
+        && state.exchanges.is_none()
+        && state.drop_history().is_none_or(|drops| drops.missed.is_empty())
+}
+
+/// Whether the epoch in which a connection was opened is known to have ended.
+fn has_failed_since(waiting: &Waiting, turn: &LeaderTurn<'_>) -> bool {
+    let (catalog, opened) = (turn.catalog(), waiting.fetch.connection);
+    let epoch = catalog.epoch_of_node(waiting.requester.node_id as u32);
+    catalog.stamp() >= opened && epoch.is_none_or(|epoch| epoch > opened.index)
 }
 
 /// The messages that the requested page may contain. In format 3, the feed itself skips acknowledged messages.

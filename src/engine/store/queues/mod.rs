@@ -51,7 +51,7 @@ use self::owner::QueueOwner;
 pub(super) use self::saved::check_record;
 pub use self::statistics::QueuedAmount;
 use super::wire::queue::encode_batch;
-pub use super::wire::queue_request::{Fetch, QueueRead};
+pub use super::wire::queue_request::{Fetch, FetchKind, QueueRead};
 use super::wire::queue_request::{QueueAnswer, QueueRequest};
 use crate::clock;
 use crate::domain::queue::assigner::Take;

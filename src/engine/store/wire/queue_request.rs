@@ -21,7 +21,7 @@ use crate::domain::queue::{QueueAddress, QueueId, QueuePosition, QueueReport};
 use crate::domain::stamp::Stamp;
 use pb::queue_request::{self as request, Body};
 
-/// Long-polls for the next messages of a queue. A connection's first fetch returns even if the queue is empty.
+/// Long-polls for the next messages of a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fetch {
     /// The queue.
@@ -32,6 +32,18 @@ pub struct Fetch {
     pub from: Option<QueuePosition>,
     /// The page ends with the message that reaches this size.
     pub bytes_max: u32,
+    pub kind: FetchKind,
+}
+
+/// How a connection's first fetch attaches it to its queue. Formats below 5 have only eager fetches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FetchKind {
+    /// Attaches the connection, and returns even if the queue is empty.
+    Eager,
+    /// Waits until the queue has something to deliver. A wake without messages then needs no log entry.
+    Lazy,
+    /// Ends a lazy fetch whose connection has closed before its first page. There is no response.
+    Cancelled,
 }
 
 /// Asks for messages of an output, or for its dead letters.
@@ -76,11 +88,13 @@ pub(in crate::store) struct QueueAnswer {
 impl QueueRequest {
     pub fn encode(&self) -> Bytes {
         let body = match self {
-            Self::Fetch(Fetch { queue, connection, from, bytes_max }) => Body::Fetch(request::Fetch {
+            Self::Fetch(Fetch { queue, connection, from, bytes_max, kind }) => Body::Fetch(request::Fetch {
                 queue: queue.0,
                 connection: Some(stamp_to_wire(*connection)),
                 from: from.map(position_to_wire),
                 bytes_max: *bytes_max,
+                is_lazy: *kind == FetchKind::Lazy,
+                is_cancelled: *kind == FetchKind::Cancelled,
             }),
             Self::Take(take) => Body::Take(request::Take {
                 queue: take.queue.0,
@@ -127,6 +141,11 @@ impl QueueRequest {
                 connection: stamp_from_wire(fetch.connection)?,
                 from: fetch.from.map(position_from_wire),
                 bytes_max: fetch.bytes_max,
+                kind: match (fetch.is_cancelled, fetch.is_lazy) {
+                    (true, _) => FetchKind::Cancelled,
+                    (false, true) => FetchKind::Lazy,
+                    (false, false) => FetchKind::Eager,
+                },
             }),
             Body::Take(take) => Self::Take(Take {
                 queue: QueueId(take.queue),

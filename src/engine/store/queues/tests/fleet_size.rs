@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_cluster::partitions::simulation::MemoryDisk;
+use rookery_cluster::partitions::simulation::{MemoryDisk, request_origin};
 use rookery_cluster::partitions::{MachineRecords, PartitionActions, RequestOrigin};
 
 use crate::domain::address::CanonicalTopic;
@@ -17,18 +17,19 @@ use crate::domain::queue::command::{QueueBatch, QueueChange, QueueCommand};
 use crate::domain::queue::partition::Partition;
 use crate::domain::queue::{QueueId, QueuedMessage};
 use crate::domain::session::SessionId;
-use crate::domain::sleeping_fleet::{BROADCAST, SleepingFleet, at, space};
+use crate::domain::sleeping_fleet::{BROADCAST, SleepingFleet, at, connection, space};
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 use crate::domain::visits;
 use crate::mqtt::qos::QoS;
 use crate::store::queues::destinations::{SubscriberIndex, partitions_of_topic};
+use crate::store::queues::feeds::Feeds;
 use crate::store::queues::maintenance::Maintenance;
 use crate::store::queues::saved::SavedPartition;
 use crate::store::queues::spool::SpoolReader;
 use crate::store::queues::statistics::BacklogStatistics;
 use crate::store::queues::turn::{BUDGET_BYTES, LeaderTurn};
-use crate::store::queues::{QueueDirectory, QueuedAmount};
+use crate::store::queues::{Fetch, FetchKind, QueueDirectory, QueuedAmount};
 use crate::store::wire::queue::decode_batch;
 
 /// A node whose catalog does not change.
@@ -254,4 +255,77 @@ fn a_fence_and_the_backlog_size_visit_no_sleeping_queue() {
         visited
     });
     assert_eq!(work, [1, 1]);
+}
+
+/// A leader with one queue, and a device that has just connected to `node_id`.
+struct LazyFeed {
+    node: FleetNode,
+    saved: SavedPartition,
+    feeds: Feeds,
+    node_id: u64,
+}
+
+impl LazyFeed {
+    const QUEUE: QueueId = QueueId(1);
+
+    fn new(node_id: u32) -> Self {
+        let node = FleetNode::new(&SleepingFleet::new(1, QoS::AtLeastOnce));
+        Self { node, saved: empty_partition(), feeds: Feeds::default(), node_id: node_id.into() }
+    }
+
+    fn serve(&mut self) -> Vec<QueueCommand> {
+        run_turns(&self.node, &self.saved, 0, |turn| self.feeds.serve(turn).unwrap()).1
+    }
+
+    /// Returns the leader's proposals.
+    fn fetch(&mut self, kind: FetchKind) -> Vec<QueueCommand> {
+        let fetch =
+            Fetch { queue: Self::QUEUE, connection: self.node.0.stamp(), from: None, bytes_max: 1, kind };
+        self.feeds.add_request(request_origin(self.node_id), fetch);
+        self.serve()
+    }
+
+    /// Returns the leader's proposals.
+    fn apply(&mut self, commands: Vec<QueueCommand>) -> Vec<QueueCommand> {
+        let batch = QueueBatch { stamp: Stamp::default(), commands };
+        self.saved.machine.apply(None, batch, |id, _| self.feeds.mark_ready(id));
+        self.serve()
+    }
+
+    fn attach_and_detach(&self) -> [Vec<QueueCommand>; 2] {
+        let connection = self.node.0.stamp();
+        [
+            QueueChange::Attach { connection, node: self.node_id as u32 },
+            QueueChange::Detach { connection, sent: 0 },
+        ]
+        .map(|change| vec![QueueCommand::Change(Self::QUEUE, change)])
+    }
+}
+
+/// Every wake cost two entries in its partition, although most wakes have no messages.
+#[test]
+fn a_lazy_fetch_attaches_only_a_live_connection_that_has_something_to_receive() {
+    let (serving, message) = (connection(0).node, || vec![append(vec![LazyFeed::QUEUE], 0)]);
+    let mut idle = LazyFeed::new(serving);
+    assert_eq!(
+        [idle.fetch(FetchKind::Lazy), idle.fetch(FetchKind::Cancelled), idle.apply(message())],
+        [[], [], []]
+    );
+
+    let mut of_failed_node = LazyFeed::new(serving + 1);
+    assert_eq!([of_failed_node.fetch(FetchKind::Lazy), of_failed_node.apply(message())], [[], []]);
+
+    let mut hurried = LazyFeed::new(serving);
+    let [attach, detach] = hurried.attach_and_detach();
+    assert_eq!([hurried.fetch(FetchKind::Lazy), hurried.fetch(FetchKind::Eager)], [vec![], attach.clone()]);
+
+    // The connection closes while its attachment is proposed, or after it is applied.
+    for is_applied in [false, true] {
+        let mut feed = LazyFeed::new(serving);
+        assert_eq!([feed.fetch(FetchKind::Lazy), feed.apply(message())], [vec![], attach.clone()]);
+        if is_applied {
+            feed.apply(attach.clone());
+        }
+        assert_eq!(feed.fetch(FetchKind::Cancelled), detach);
+    }
 }

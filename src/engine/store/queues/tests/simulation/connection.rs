@@ -66,7 +66,13 @@ impl Connection {
             return Some(page);
         }
         let (from, bytes_max) = self.feed.wanted(false).filter(|_| self.request.is_none())?;
-        let fetch = Fetch { queue: self.address.queue, connection: self.attached, from, bytes_max };
+        let fetch = Fetch {
+            queue: self.address.queue,
+            connection: self.attached,
+            from,
+            bytes_max,
+            kind: crate::store::queues::FetchKind::Eager,
+        };
         let page = Arc::clone(&self.page);
         self.request =
             Some(self.queues.fetch(self.address.partition, fetch, move |found| *page.lock() = found));
