@@ -46,10 +46,8 @@ impl Indices {
 
     fn of_space(&mut self, space: &SpaceId, folder: &FolderId) -> (NameScope, &mut Listing) {
         match space {
-            SpaceId::Registry(_) => {
-                (NameScope::FolderRegistries(folder.clone()), &mut self.registries_by_folder)
-            }
-            SpaceId::Broker(_) => (NameScope::FolderBrokers(folder.clone()), &mut self.brokers_by_folder),
+            SpaceId::Registry(_) => (NameScope::Registries(folder.clone()), &mut self.registries_by_folder),
+            SpaceId::Broker(_) => (NameScope::Brokers(folder.clone()), &mut self.brokers_by_folder),
         }
     }
 }

@@ -25,7 +25,7 @@ impl Catalog {
         let id = input.id;
         self.check_id_is_free(id.as_str())?;
         check_count(self.brokers.len(), self.limits.brokers_max, Limit::Brokers)?;
-        self.check_name_is_free(NameScope::FolderBrokers(input.folder_id.clone()), &input.name, id.as_str())?;
+        self.check_name_is_free(NameScope::Brokers(input.folder_id.clone()), &input.name, id.as_str())?;
         self.check_new_credentials(&input.credentials)?;
 
         let log_options = input.log_options.unwrap_or_else(|| LogOptions::default_for(&input.folder_id));
@@ -61,7 +61,7 @@ impl Catalog {
 
     pub(super) fn update_broker(&mut self, input: UpdateBroker, events: &mut Vec<Event>) -> Changed {
         let mut broker = Broker::clone(self.existing_broker(&input.id)?);
-        let scope = NameScope::FolderBrokers(broker.attributes.folder_id.clone());
+        let scope = NameScope::Brokers(broker.attributes.folder_id.clone());
         let (id, log_options) = (input.id.as_str(), input.log_options.as_ref());
         let sessions = broker.attributes.sessions;
         self.patch_attributes(id, scope, &mut broker.attributes, input.attributes, log_options)?;

@@ -147,7 +147,7 @@ impl Catalog {
 
     /// Looks up a registry by name in a folder. An empty name never matches.
     pub fn registry_by_name(&self, folder: &FolderId, name: &str) -> Option<&Arc<Registry>> {
-        self.registry(self.named(NameScope::FolderRegistries(folder.clone()), name)?)
+        self.registry(self.named(NameScope::Registries(folder.clone()), name)?)
     }
 
     /// Looks up a device by name in a registry. An empty name never matches.
@@ -157,7 +157,7 @@ impl Catalog {
 
     /// Looks up a broker by name in a folder. An empty name never matches.
     pub fn broker_by_name(&self, folder: &FolderId, name: &str) -> Option<&Arc<Broker>> {
-        self.broker(self.named(NameScope::FolderBrokers(folder.clone()), name)?)
+        self.broker(self.named(NameScope::Brokers(folder.clone()), name)?)
     }
 
     /// The IDs of all devices, registries, brokers and tokens that have this name. Scans all names: call this on a

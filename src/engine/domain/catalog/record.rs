@@ -324,14 +324,14 @@ impl Catalog {
             Record::Quotas(folder, quotas) => drop(self.usage.quotas.insert(folder, quotas)),
             Record::Registry(registry) => {
                 self.check_id_is_free(registry.id.as_str())?;
-                let scope = NameScope::FolderRegistries(registry.attributes.folder_id.clone());
+                let scope = NameScope::Registries(registry.attributes.folder_id.clone());
                 self.check_name_is_free(scope, &registry.attributes.name, registry.id.as_str())?;
                 self.insert_registry(&registry);
             }
             Record::Device(device) => self.insert_checked_device(&device)?,
             Record::Broker(broker) => {
                 self.check_id_is_free(broker.id.as_str())?;
-                let scope = NameScope::FolderBrokers(broker.attributes.folder_id.clone());
+                let scope = NameScope::Brokers(broker.attributes.folder_id.clone());
                 self.check_name_is_free(scope, &broker.attributes.name, broker.id.as_str())?;
                 self.insert_broker(&broker);
             }
@@ -443,7 +443,7 @@ impl Catalog {
 
     fn insert_checked_export(&mut self, export: &Arc<Export>) -> Result<(), Rejection> {
         let folder = self.existing_registry(&export.registry_id)?.attributes.folder_id.clone();
-        self.check_name_is_free(NameScope::FolderExports(folder), &export.name, export.id.as_str())?;
+        self.check_name_is_free(NameScope::Exports(folder), &export.name, export.id.as_str())?;
         let is_new = !self.index.export_of_registry.contains_key(&export.registry_id)
             && !self.exports.contains_key(&export.id);
         check_new(is_new, Resource::Export, export.id.as_str())?;

@@ -29,11 +29,7 @@ impl Catalog {
         let id = input.id;
         self.check_id_is_free(id.as_str())?;
         check_count(self.registries.len(), self.limits.registries_max, Limit::Registries)?;
-        self.check_name_is_free(
-            NameScope::FolderRegistries(input.folder_id.clone()),
-            &input.name,
-            id.as_str(),
-        )?;
+        self.check_name_is_free(NameScope::Registries(input.folder_id.clone()), &input.name, id.as_str())?;
         self.check_new_credentials(&input.credentials)?;
 
         let log_options = input.log_options.unwrap_or_else(|| LogOptions::default_for(&input.folder_id));
@@ -69,7 +65,7 @@ impl Catalog {
 
     pub(super) fn update_registry(&mut self, input: UpdateRegistry, events: &mut Vec<Event>) -> Changed {
         let mut registry = Registry::clone(self.existing_registry(&input.id)?);
-        let scope = NameScope::FolderRegistries(registry.attributes.folder_id.clone());
+        let scope = NameScope::Registries(registry.attributes.folder_id.clone());
         let (id, log_options) = (input.id.as_str(), input.log_options.as_ref());
         let sessions = registry.attributes.sessions;
         self.patch_attributes(id, scope, &mut registry.attributes, input.attributes, log_options)?;
@@ -142,7 +138,7 @@ impl Catalog {
             let id = SmolStr::new(input.id.as_str());
             return Err(Rejection::IdTaken { resource: Resource::Export, id });
         }
-        self.check_name_is_free(NameScope::FolderExports(folder_id), &input.name, input.id.as_str())?;
+        self.check_name_is_free(NameScope::Exports(folder_id), &input.name, input.id.as_str())?;
         let export = Arc::new(Export {
             id: input.id,
             name: input.name,
@@ -163,7 +159,7 @@ impl Catalog {
     /// Inserts a new export into the table and its indices. The registry must exist.
     pub(super) fn insert_export(&mut self, export: &Arc<Export>) {
         if let Some(registry) = self.registries.get(&export.registry_id) {
-            let scope = NameScope::FolderExports(registry.attributes.folder_id.clone());
+            let scope = NameScope::Exports(registry.attributes.folder_id.clone());
             self.index.add_name(scope, &export.name, export.id.as_str());
         }
         self.index.export_of_registry.insert(export.registry_id.clone(), export.id.clone());
@@ -188,8 +184,7 @@ impl Catalog {
     fn remove_export(&mut self, id: &ExportId) {
         let Some(export) = self.exports.remove(id) else { return };
         if let Some(registry) = self.registries.get(&export.registry_id) {
-            self.index
-                .remove_name(NameScope::FolderExports(registry.attributes.folder_id.clone()), &export.name);
+            self.index.remove_name(NameScope::Exports(registry.attributes.folder_id.clone()), &export.name);
         }
         self.index.export_of_registry.remove(&export.registry_id);
     }

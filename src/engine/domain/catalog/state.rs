@@ -97,20 +97,20 @@ pub(super) struct Credentials {
     pub(super) passwords: Vec<Arc<Password>>,
 }
 
-/// Where a name must be unique, and for what kind of resource. Devices have their own index.
+/// The folder in which a name must be unique, and for what kind of resource. Devices have their own index.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) enum NameScope {
-    FolderRegistries(FolderId),
-    FolderBrokers(FolderId),
-    FolderExports(FolderId),
+    Registries(FolderId),
+    Brokers(FolderId),
+    Exports(FolderId),
 }
 
 impl NameScope {
     fn resource(&self) -> Resource {
         match self {
-            Self::FolderRegistries(_) => Resource::Registry,
-            Self::FolderBrokers(_) => Resource::Broker,
-            Self::FolderExports(_) => Resource::Export,
+            Self::Registries(_) => Resource::Registry,
+            Self::Brokers(_) => Resource::Broker,
+            Self::Exports(_) => Resource::Export,
         }
     }
 }

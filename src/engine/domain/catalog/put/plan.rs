@@ -174,11 +174,7 @@ impl Catalog {
             before.map_or_else(|| new_registry(at, &id, folder_id), |before| Registry::clone(before));
         let SpaceAttributes { name, description, labels, created_at, .. } = &mut registry.attributes;
         attributes.put(name, description, labels, created_at, before.is_some(), found);
-        self.check_name_is_free(
-            NameScope::FolderRegistries(folder_id.clone()),
-            &registry.attributes.name,
-            &id,
-        )?;
+        self.check_name_is_free(NameScope::Registries(folder_id.clone()), &registry.attributes.name, &id)?;
         if let Some(disabled) = disabled {
             let status = if disabled { RegistryStatus::Disabled } else { RegistryStatus::Active };
             Difference::of_value(
@@ -274,7 +270,7 @@ impl Catalog {
             before.map_or_else(|| new_broker(at, &id, folder_id), |before| Broker::clone(before));
         let SpaceAttributes { name, description, labels, created_at, .. } = &mut broker.attributes;
         attributes.put(name, description, labels, created_at, before.is_some(), found);
-        self.check_name_is_free(NameScope::FolderBrokers(folder_id.clone()), &broker.attributes.name, &id)?;
+        self.check_name_is_free(NameScope::Brokers(folder_id.clone()), &broker.attributes.name, &id)?;
         put_log_options(&mut broker.attributes.log_options, log_options, found);
         attributes.put_refused_publish(&mut broker.attributes, found);
         attributes.put_sessions(&mut broker.attributes.sessions, before.is_some(), found);
