@@ -14,6 +14,7 @@ from fleet_nodes import Cluster, wait_for
 
 CONFIG = b'{"interval":900,"tariff":"night-1","limits":{"amperes":63}}'
 PACED_RATE, PACED_SECONDS = 500, 20
+SAMPLE_DEVICES = 50_000
 OVERVIEW = (
     *("fleet", "cluster", "warnings", "history?range=HOUR", "refusedClients?limit=5"),
     *("certificates?endsWithinS=2592000&pageSize=5", "devices?presence=OFFLINE&order=LATEST&pageSize=5"),
@@ -195,20 +196,23 @@ def rollout(fleet: Fleet) -> None:
 
 
 def verify(fleet: Fleet) -> None:
-    """Broadcasts, and kills a node. Every device must then get the broadcast, and its new state must be stored."""
-    cluster = fleet.cluster
+    """Broadcasts, wakes a sample, and kills a node. The sample's states and everyone else's messages must survive."""
+    cluster, sample = fleet.cluster, min(fleet.devices // 2, SAMPLE_DEVICES)
     fleet.broadcast("config/final")
-    with measured(cluster, "a node is killed and restarts", has_bystanders=len(cluster.nodes) > 2):
+    with measured(cluster, "wakes that fetch the broadcast") as row:
+        fleet.wake(row, sample, expected=1, series=7)
+    time.sleep(5)
+    queued = cluster.total("queued_messages")
+    with measured(cluster, "a node is killed and restarts", has_bystanders=False) as row:
         cluster.nodes[-1].kill()
         cluster.nodes[-1].start()
         wait_for(lambda: cluster.nodes[-1].is_ready("?replicas"), 900, "the node is ready")
-    cluster.settle()
-    with measured(cluster, "every device fetches the broadcast") as row:
-        fleet.wake(row, fleet.devices, expected=1, series=7)
+        wait_for(lambda: cluster.total("queued_messages") == queued, 180, f"{queued:.0f} messages are queued again")
+        row.notes.append(f"{queued:.0f} messages queued before and after")
     with measured(cluster, "count the states"):
         counts = cluster.cli("device", "find", "--count-by", "state.series")
-    if not re.search(rf"\b7\b.*\b{fleet.devices}\b", counts.replace(",", "")):
-        raise AssertionError(f"states are missing:\n{counts}")
+    if queued < fleet.devices - sample or not re.search(rf"\b7\b.*\b{sample}\b", counts.replace(",", "")):
+        raise AssertionError(f"messages or states are missing:\n{counts}")
 
 
 def files(fleet: Fleet) -> None:
@@ -222,7 +226,7 @@ def delete(fleet: Fleet) -> None:
     cluster = fleet.cluster
     empty = cluster.file("empty.json", {"registries": [{"id": "meters", "devices": []}]})
     with measured(cluster, "delete all devices") as row:
-        cluster.cli("apply", "-f", empty, "--prune", "--deletions-max", str(fleet.devices))
+        cluster.cli("apply", "-f", empty, "--prune", "--deletions-max", str(2 * fleet.devices))
         row.count = fleet.devices
     time.sleep(20)
     fleet.idle("idle, no devices")

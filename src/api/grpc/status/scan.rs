@@ -23,8 +23,10 @@ use crate::api::validate::FieldViolation;
 
 /// Maximum number of concurrent scans per node. Further scans wait.
 pub const SCANS_MAX: usize = 2;
-/// The timeout of one scan.
+/// The timeout of one scan, unless [`TIME_PER_DEVICE`] allows more.
 const TIME_MAX: Duration = Duration::from_secs(10);
+/// Several times what a simple expression needs, so that a large fleet can be searched.
+const TIME_PER_DEVICE: Duration = Duration::from_micros(40);
 /// Maximum number of `count_by` values in a response.
 const COUNTED_MAX: usize = 1000;
 /// Values and errors are truncated to this many characters, which bounds the memory for `count_by`.
@@ -47,6 +49,10 @@ pub async fn on_own_thread<T: Send + 'static>(
         Status::resource_exhausted(format!("cannot start a thread for the search: {error}"))
     })?;
     result.await.map_err(|_| Status::internal("the search failed"))?
+}
+
+fn time_limit(devices: usize) -> Duration {
+    TIME_MAX.max(TIME_PER_DEVICE.saturating_mul(u32::try_from(devices).unwrap_or(u32::MAX)))
 }
 
 /// The result for one device.
@@ -127,11 +133,12 @@ impl<'a> Scan<'a> {
     /// Filters `devices` in place, and returns a response with the counts and expression errors.
     pub fn run(mut self, devices: &mut Vec<Arc<Device>>) -> Result<pb::ListDeviceSummariesResponse, Status> {
         let mut counts: HashMap<String, u64> = HashMap::new();
+        let time_max = time_limit(devices.len());
         for device in std::mem::take(devices) {
-            if self.begun.elapsed() > TIME_MAX {
+            if self.begun.elapsed() > time_max {
                 let text = format!(
                     "the search timed out after {} s: narrow it with a registry or a search text",
-                    TIME_MAX.as_secs()
+                    time_max.as_secs()
                 );
                 return Err(Status::deadline_exceeded(text));
             }
@@ -187,4 +194,12 @@ fn count_label(value: &Datum) -> Result<String, NoValue> {
 
 fn shortened(text: &str) -> String {
     text.chars().take(TEXT_CHARACTERS_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_time_limit_grows_with_a_large_fleet() {
+        assert_eq!([0, 200_000, 1_000_000].map(|devices| super::time_limit(devices).as_secs()), [10, 10, 40]);
+    }
 }

@@ -1,6 +1,6 @@
 """Measures a fleet of sleeping meters on loopback, and prints one row for each operation.
 
-    python3 tests/load/fleet target/release/rookery --devices 200000 [--before OLDER_BINARY] [STEP...]
+    python3 tests/load/fleet/sleeping_fleet.py target/release/rookery --devices 200000 [--before OLDER_BINARY] [STEP...]
 
 Each meter has a password, two labels, a persistent session with two subscriptions, a config and a state. A wake
 connects, publishes the state and disconnects. The fleet is built on one node, and the other nodes then join.
@@ -32,13 +32,15 @@ def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(2))
     for program in filter(None, (arguments.before, arguments.program)):
         print(f"== {program}: {arguments.devices} devices, {arguments.nodes} nodes\n{HEADER}", flush=True)
-        with tempfile.TemporaryDirectory(prefix="rookery-fleet-") as folder:
-            with contextlib.closing(Cluster(program.resolve(), Path(folder), arguments.memory)) as cluster:
-                fleet = Fleet(cluster, arguments.devices)
-                fleet.build(arguments.nodes)
-                for name, step in STEPS.items():
-                    if name in arguments.steps:
-                        step(fleet)
+        with (
+            tempfile.TemporaryDirectory(prefix="rookery-fleet-") as folder,
+            contextlib.closing(Cluster(program.resolve(), Path(folder), arguments.memory)) as cluster,
+        ):
+            fleet = Fleet(cluster, arguments.devices)
+            fleet.build(arguments.nodes)
+            for name, step in STEPS.items():
+                if name in arguments.steps:
+                    step(fleet)
 
 
 main()
