@@ -43,6 +43,19 @@ pub async fn status(
         // The access layer caught up only on a best-effort basis, so a new device may still be missing.
         backend.catalog.catch_up(None).await.map_err(ApiError::from)?;
     }
+    match inquire(backend, request).await? {
+        // A device that disconnects during the inquiry has no session and no logged disconnect, as if its node had
+        // failed. The second inquiry finds the disconnect.
+        (status, true) if status.silent_nodes.is_empty() => Ok(inquire(backend, request).await?.0),
+        (status, _) => Ok(status),
+    }
+}
+
+/// The status, and whether it blames a failed node.
+async fn inquire(
+    backend: &Backend,
+    request: &pb::GetDeviceStatusRequest,
+) -> Result<(pb::DeviceStatus, bool), Status> {
     let catalog = backend.catalog.view();
     let device = Arc::clone(catalog.require_device(&request.device_id).map_err(ApiError::from)?);
     let principal = Principal::Device { device: device.id.clone(), registry: device.registry_id.clone() };
@@ -91,7 +104,11 @@ struct DiagnosisInput {
 }
 
 impl DiagnosisInput {
-    fn answer(&self, answers: ClusterAnswers<node::DeviceHistory>, language: Language) -> pb::DeviceStatus {
+    fn answer(
+        &self,
+        answers: ClusterAnswers<node::DeviceHistory>,
+        language: Language,
+    ) -> (pb::DeviceStatus, bool) {
         let ClusterAnswers { responses, silent_nodes } = answers;
         let identity = DiagnosedIdentity { catalog: &self.catalog, principal: &self.principal };
         let (happenings, evidence) = identity.merge(responses);
@@ -127,7 +144,7 @@ impl DiagnosisInput {
             looping.or_else(|| self.waiting_commands(known.online_since.is_some())).as_ref(),
             language,
         );
-        pb::DeviceStatus {
+        let status = pb::DeviceStatus {
             device_id: self.device.id.to_string(),
             device_name: self.device.name.to_string(),
             registry_id: self.device.registry_id.to_string(),
@@ -137,7 +154,8 @@ impl DiagnosisInput {
             evidence,
             missing_rule: rule.as_ref().map(convert::rule::rule),
             silent_nodes: known.silent_nodes,
-        }
+        };
+        (status, matches!(finding, Finding::Ended { end: End::NodeLost, .. }))
     }
 
     fn known(&self, happenings: Vec<Happening>, silent_nodes: Vec<String>) -> DeviceFacts {
