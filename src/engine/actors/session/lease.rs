@@ -78,8 +78,8 @@ impl SessionLease {
         self.is_wake.load(Ordering::Relaxed)
     }
 
-    /// How soon the session's commands must be committed. Wakes share the commits of a busy node, because a commit costs
-    /// far more than a command. Any other client may be waiting in a loop, which a delay would slow down.
+    /// How soon the session's commands must be committed. Wakes share the commits of a busy node, because a commit
+    /// costs far more than a command. Any other client may be waiting in a loop, which a delay would slow down.
     pub fn urgency(&self) -> Urgency {
         if self.is_wake() { Urgency::Deferrable } else { Urgency::Immediate }
     }

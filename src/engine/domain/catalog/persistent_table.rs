@@ -34,7 +34,7 @@ pub(super) struct PersistentSessions {
     due: OrdSet<(Timestamp, SessionId)>,
     /// The offline sessions that have left `due` because of pauses, by the running time at which they expire.
     postponed: OrdSet<(RunningInstant, SessionId)>,
-    /// The offline sessions of registries and brokers, by username and disconnect time. A device's are sorted on demand.
+    /// The offline sessions of registries and brokers, by username and disconnect time.
     offline: OrdSet<(SmolStr, Timestamp, SessionId)>,
     /// Session counts by registry or broker username. A device has so few sessions that they are counted on demand.
     counts: OrdMap<SmolStr, u64>,
@@ -173,7 +173,7 @@ impl PersistentSessions {
     }
 }
 
-/// `None` while the client is connected. A session without a disconnect time has only just gone offline, so it sorts last.
+/// `None` while connected. A session without a disconnect time has just gone offline, and sorts last.
 fn offline_since(state: &Persistence) -> Option<Timestamp> {
     state.connection.is_none().then(|| state.left_at.unwrap_or(Timestamp::from_nanoseconds(u64::MAX)))
 }

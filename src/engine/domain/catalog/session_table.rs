@@ -209,7 +209,7 @@ impl Sessions {
         self.table.insert(id, session);
     }
 
-    /// Replaces a session with a new version that has the same identity and client ID, and is a live view if it was one.
+    /// Replaces a session with a new version that has the same identity, client ID and API token.
     pub(super) fn update(&mut self, session: Arc<Session>) {
         let before = self.table.get(&session.id).cloned();
         self.count_reader(before.as_deref(), Some(&session));

@@ -1,4 +1,4 @@
-//! The log of data formats 1 to 4: a fjall [`database`]. A node writes it only while its cluster may still be rolled back.
+//! The log of data formats 1 to 4: a fjall [`database`]. A node writes it only while a rollback is possible.
 //!
 //! Several checks run when it is opened. [`mark`] stores the last durable index, to detect a log that has lost entries.
 //! [`journal`] tells a torn record from damage before fjall opens its files, and [`keyspaces`] verifies fjall's other
@@ -55,7 +55,7 @@ impl LogBackend for LegacyLog {
         let mut mark = self.mark.lock();
         let purged_next = next_index(changes.purged.as_ref().map(|(_, position)| *position));
         if let Some(truncated) = &changes.truncated {
-            // Lowered before the entries are removed, so that a crash in between cannot leave the mark ahead of the log.
+            // Lowered before the entries are removed, so that a crash cannot leave the mark ahead of the log.
             mark.lower(truncated.start.max(purged_next));
         }
         let next = changes.entries.last().map_or(purged_next, |(index, _)| index + 1);
