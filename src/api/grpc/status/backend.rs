@@ -2,6 +2,7 @@
 
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Catalog, Owner, PageRequest, RegistryStatus, SessionFilter};
+use rookery_engine::domain::connection_event::End;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_proto::rookery::fleet::v1 as pb;
 use tonic::Status;
@@ -11,7 +12,7 @@ use crate::api::error::ApiError;
 use crate::api::grpc::call::{Backend, run_blocking, space_of};
 use crate::diagnosis::language::{self, Language};
 use crate::diagnosis::message::refused_message;
-use crate::diagnosis::{DeviceFacts, diagnose};
+use crate::diagnosis::{DeviceFacts, Finding, diagnose};
 
 /// Maximum number of sessions to inspect. A broker may have many more, and one is enough to be online.
 const SESSIONS_MAX: usize = 1000;
@@ -22,6 +23,15 @@ pub async fn status(backend: &Backend, id: &str) -> Result<pb::BackendStatus, St
         // Another node may just have created the registry or broker.
         backend.catalog.catch_up(None).await.map_err(ApiError::from)?;
     }
+    match inquire(backend, id).await? {
+        // As for a device, a disconnect during the inquiry looks like a node failure until the second inquiry.
+        (_, true) => Ok(inquire(backend, id).await?.0),
+        (status, false) => Ok(status),
+    }
+}
+
+/// The status, and whether it blames a failed node although every node has answered.
+async fn inquire(backend: &Backend, id: &str) -> Result<(pb::BackendStatus, bool), Status> {
     let catalog = backend.catalog.view();
     let space = space_of(&catalog, id)?;
     let principal = space.owner();
@@ -42,7 +52,9 @@ pub async fn status(backend: &Backend, id: &str) -> Result<pb::BackendStatus, St
         let finding = diagnose(&known);
         let refused = refused_message(&known, &finding);
         let words = language::say_of_backend(&finding, refused.as_ref());
-        pb::BackendStatus {
+        let blames_node =
+            known.silent_nodes.is_empty() && matches!(finding, Finding::Ended { end: End::NodeLost, .. });
+        let status = pb::BackendStatus {
             space_id: space.as_str().to_owned(),
             space_name: catalog.name_of(&principal).to_owned(),
             reason: reason(&finding).into(),
@@ -50,7 +62,8 @@ pub async fn status(backend: &Backend, id: &str) -> Result<pb::BackendStatus, St
             advice: identity.advice_with_id(words.advice, &finding, refused.as_ref(), Language::English),
             evidence,
             silent_nodes: known.silent_nodes,
-        }
+        };
+        (status, blames_node)
     })
     .await
 }
