@@ -79,6 +79,7 @@ impl CommandContext {
         }
         let supplement = prepare(arguments, &objects, &planned, &passwords)?;
         let order = changed(&objects, &planned, arguments.prune);
+        drop(planned);
         let options = pb::ApplyOptions { dry_run: false, ..options };
         let made = results::call(&mut self.client, &mut fleet, &objects, order, options, supplement);
         let mut made = made.await?;
@@ -177,7 +178,7 @@ fn changed(objects: &[Object], planned: &ApplyResults, is_prune: bool) -> Vec<us
         planned.changes.iter().filter_map(|answer| answer.object).collect();
     let is_sent = |index: &usize| {
         let is_owner =
-            matches!(objects[*index].message.object, Some(Message::Registry(_) | Message::Broker(_)));
+            matches!(objects[*index].message.other(), Some(Message::Registry(_) | Message::Broker(_)));
         is_prune || is_owner || differs.contains(index)
     };
     (0..objects.len()).filter(is_sent).collect()

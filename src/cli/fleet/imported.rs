@@ -16,7 +16,7 @@ use rookery_engine::domain::rule::{DeviceAttributes, Rule};
 use rookery_engine::verify::certificate::parse_pem;
 use rookery_proto::rookery::fleet::v1 as pb;
 
-use super::read::{FileErrors, FleetFile, Object, Path};
+use super::read::{FileErrors, FleetFile, Location, Object, PackedMessage, Path};
 use super::results::{ApplyResults, ObjectResult};
 use crate::client::Client;
 use crate::error::CliError;
@@ -54,7 +54,7 @@ pub(super) async fn compare(
     let mut folders: HashMap<String, Vec<(pb::Registry, Vec<pb::Device>)>> = HashMap::new();
     let mut spared = Vec::new();
     for (position, source) in std::mem::take(&mut fleet.sources) {
-        let Some(Message::Registry(wanted)) = &fleet.objects[position].message.object else { continue };
+        let Some(Message::Registry(wanted)) = fleet.objects[position].message.other() else { continue };
         let folder =
             if wanted.folder_id.is_empty() { client.folder_id().await? } else { wanted.folder_id.clone() };
         if !folders.contains_key(&folder) {
@@ -67,10 +67,8 @@ pub(super) async fn compare(
             continue;
         };
         let objects = &mut fleet.objects[position..];
-        let count = objects[1..]
-            .iter()
-            .take_while(|it| matches!(it.message.object, Some(Message::Device(_))))
-            .count();
+        let count =
+            objects[1..].iter().take_while(|it| matches!(it.message, PackedMessage::Device(_))).count();
         let mut comparison = SourceComparison {
             source: &source,
             is_prune,
@@ -124,7 +122,7 @@ impl SourceComparison<'_> {
         let Some((registry, listed)) = objects.split_first_mut() else { return Vec::new() };
         let mut known = HashSet::new();
         for (position, object) in (position + 1..).zip(listed.iter_mut()) {
-            let Some(Message::Device(wanted)) = &object.message.object else { continue };
+            let Some(mut wanted) = object.message.device() else { continue };
             let found = if wanted.id.is_empty() {
                 by_name.get(wanted.name.as_str())
             } else {
@@ -132,7 +130,8 @@ impl SourceComparison<'_> {
             };
             if let Some(device) = found {
                 known.insert(device.id.as_str());
-                self.device(object, position, device, &held.id);
+                self.device(&mut wanted, object.location, position, device, &held.id);
+                object.message = PackedMessage::new(Message::Device(wanted));
             }
         }
         let has_all = self.source.has_all(SourcePart::Devices);
@@ -157,9 +156,15 @@ impl SourceComparison<'_> {
         others
     }
 
-    fn device(&mut self, object: &mut Object, position: usize, held: &pb::Device, registry_id: &str) {
-        let (location, source) = (object.location, self.source);
-        let Some(Message::Device(wanted)) = &mut object.message.object else { return };
+    fn device(
+        &mut self,
+        wanted: &mut pb::Device,
+        location: Location,
+        position: usize,
+        held: &pb::Device,
+        registry_id: &str,
+    ) {
+        let source = self.source;
         let has_all = source.has_all(SourcePart::Devices);
         if let Some(other) = source_of(held).filter(|other| has_all && **other != source.name) {
             let rule =
@@ -223,14 +228,10 @@ impl SourceComparison<'_> {
         held: &pb::Registry,
         others: &[&pb::Device],
     ) {
-        let Some(Message::Registry(pb::Registry { rules: Some(wanted), .. })) = &mut registry.message.object
-        else {
-            return;
-        };
-        let listed = with_labels(listed.iter().filter_map(|object| match &object.message.object {
-            Some(Message::Device(device)) => Some(device),
-            _ => None,
-        }));
+        let PackedMessage::Other(message) = &mut registry.message else { return };
+        let Message::Registry(pb::Registry { rules: Some(wanted), .. }) = &mut **message else { return };
+        let listed: Vec<_> = listed.iter().filter_map(|object| object.message.device()).collect();
+        let listed = with_labels(listed.iter());
         let others = with_labels(others.iter().copied());
         let stated = wanted.rules.len();
         for (number, message) in (1..).zip(held.rules.iter().flat_map(|list| &list.rules)) {

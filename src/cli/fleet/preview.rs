@@ -26,7 +26,7 @@ impl CommandContext {
             return Err(CliError::NotDone("the file has errors".to_owned()));
         }
         let (name, mut owner, mut found) = (&arguments.output.name, None, Vec::new());
-        for object in fleet.objects.iter().filter_map(|it| it.message.object.as_ref()) {
+        for object in fleet.objects.iter().filter_map(|it| it.message.other()) {
             let given = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
             match object {
                 Message::Registry(it) => {

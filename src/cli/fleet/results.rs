@@ -122,13 +122,15 @@ pub(super) async fn call(
             }),
         }
     }
-    answers.changes.sort_by_key(|answer| (answer.object.is_none(), answer.object, answer.name.clone()));
+    answers
+        .changes
+        .sort_by_cached_key(|answer| (answer.object.is_none(), answer.object, answer.name.clone()));
     note_refusals(fleet, objects, &answers, refusals);
     Ok(answers)
 }
 
 fn request(objects: &[Object], index: usize, supplement: &Supplement) -> pb::ApplyRequest {
-    let mut object = objects[index].message.clone();
+    let mut object = pb::FleetObject { object: Some(objects[index].message.unpack()) };
     let passwords = match &mut object.object {
         Some(Message::Registry(registry)) => &mut registry.passwords,
         Some(Message::Device(device)) => &mut device.passwords,

@@ -12,14 +12,18 @@ pub fn read(text: &str, file: u32, errors: &mut FileErrors) -> Option<Node> {
 
 /// Parses JSON Lines, reporting and skipping invalid lines.
 pub fn read_lines(text: &str, file: u32, errors: &mut FileErrors) -> Vec<Node> {
-    // Concatenated files can have a byte-order mark at the start of any line.
-    let lines = text.lines().map(|line| line.trim_start_matches('\u{feff}')).zip(1..);
-    let lines = lines.filter(|(line, _)| !line.trim().is_empty());
-    lines.filter_map(|(text, line)| read_from(text, file, line, errors)).collect()
+    lines(text).filter_map(|(text, line)| read_from(text, file, line, errors)).collect()
 }
 
-/// Validates with `serde_json`, which reports positions only for errors, then finds value positions with a [`Cursor`].
-fn read_from(text: &str, file: u32, line: usize, errors: &mut FileErrors) -> Option<Node> {
+/// The lines of a JSON Lines file that are not blank, with their numbers.
+pub fn lines(text: &str) -> impl Iterator<Item = (&str, usize)> {
+    // Concatenated files can have a byte-order mark at the start of any line.
+    let lines = text.lines().map(|line| line.trim_start_matches('\u{feff}')).zip(1..);
+    lines.filter(|(line, _)| !line.trim().is_empty())
+}
+
+/// Validates with `serde_json`, which reports positions only for errors, then finds value positions with a `Cursor`.
+pub fn read_from(text: &str, file: u32, line: usize, errors: &mut FileErrors) -> Option<Node> {
     let mut cursor = Cursor { rest: text, file, line, column: 1 };
     let node = match serde_json::from_str::<IgnoredAny>(text) {
         Ok(_) => cursor.node(0),

@@ -6,9 +6,9 @@ use std::path::{Path as FilePath, PathBuf};
 use rookery_engine::input::document::{self, TextEncoding};
 use rookery_engine::input::file;
 
-use super::{FleetFile, table};
-use crate::tree::location::{FileErrors, Location, Path};
-use crate::tree::node::{Content, Node};
+use super::{FleetFile, Parent, table};
+use crate::tree::location::{Location, Path};
+use crate::tree::node::Content;
 use crate::tree::{json, yaml};
 
 /// Longest file, in bytes: half a million devices with certificates.
@@ -99,33 +99,46 @@ fn is_json_lines(text: &str, path: &FilePath) -> bool {
     !first.starts_with('[') && (first.ends_with('}') || extension(path) != "json")
 }
 
-/// Reads a `devices_from` file: a table, JSON Lines, or a JSON or YAML list.
-pub(super) fn devices(
-    path: &FilePath,
-    encoding: Option<TextEncoding>,
-    errors: &mut FileErrors,
-) -> io::Result<Vec<Node>> {
-    let text = document::read(path, FILE_BYTES_MAX, encoding)?;
-    let (file, known) = (errors.open(path.display().to_string()), errors.count());
-    let devices = match extension(path).as_str() {
-        "csv" | "tsv" | "txt" => table::read(&text, file, errors),
-        "jsonl" | "ndjson" | "json" if is_json_lines(&text, path) => json::read_lines(&text, file, errors),
-        "jsonl" | "ndjson" | "json" => json::read(&text, file, errors)
-            .map(|node| node.into_list(&Path::Root, errors))
-            .unwrap_or_default(),
-        "yaml" | "yml" => {
-            let documents = yaml::read(&text, file, errors);
-            documents.into_iter().flat_map(|node| node.into_list(&Path::Root, errors)).collect()
-        }
-        _ => return Err(file::invalid("its name must end in .csv, .tsv, .jsonl, .json or .yaml")),
-    };
-    if devices.is_empty() && errors.count() == known {
-        errors.note(Location::new(file, 0, 0), &Path::Root, "has no devices");
-    }
-    Ok(devices)
-}
-
 impl FleetFile {
+    /// Reads a `devices_from` file: a table, JSON Lines, or a JSON or YAML list. The first two are converted line by
+    /// line, because the nodes of a device take kilobytes.
+    pub(super) fn take_devices(&mut self, path: &FilePath, parent: &Parent) -> io::Result<()> {
+        let text = document::read(path, FILE_BYTES_MAX, self.encoding)?;
+        let (file, known) = (self.errors.open(path.display().to_string()), self.errors.count());
+        let mut has_devices = false;
+        let mut take = |fleet: &mut Self, node| {
+            has_devices = true;
+            fleet.device(node, path.parent().unwrap_or(FilePath::new("")), &Path::Root, parent);
+        };
+        let mut lists = Vec::new();
+        match extension(path).as_str() {
+            "csv" | "tsv" | "txt" => {
+                for node in table::read(&text, file, &mut self.errors).into_iter().flatten() {
+                    take(self, node);
+                }
+            }
+            "jsonl" | "ndjson" | "json" if is_json_lines(&text, path) => {
+                for (text, line) in json::lines(&text) {
+                    if let Some(node) = json::read_from(text, file, line, &mut self.errors) {
+                        take(self, node);
+                    }
+                }
+            }
+            "jsonl" | "ndjson" | "json" => lists.extend(json::read(&text, file, &mut self.errors)),
+            "yaml" | "yml" => lists = yaml::read(&text, file, &mut self.errors),
+            _ => return Err(file::invalid("its name must end in .csv, .tsv, .jsonl, .json or .yaml")),
+        }
+        for list in lists {
+            for node in list.into_list(&Path::Root, &mut self.errors) {
+                take(self, node);
+            }
+        }
+        if !has_devices && self.errors.count() == known {
+            self.errors.note(Location::new(file, 0, 0), &Path::Root, "has no devices");
+        }
+        Ok(())
+    }
+
     /// Reads a whole file; paths in it are relative to `directory`.
     pub(super) fn take_file(&mut self, name: &str, directory: &FilePath, text: &str) {
         let (file, known) = (self.errors.open(name.to_owned()), self.errors.count());

@@ -36,7 +36,9 @@ impl FleetFile {
             let name = json["name"].as_str().unwrap_or_default().to_owned();
             if name.is_empty() {
                 self.errors.add(location, &path, "needs a name");
-            } else if let Some(first) = self.known.insert((kind.to_owned(), name.clone()), location) {
+            } else if let Some(first) =
+                self.known.entry(kind.to_owned()).or_default().insert(name.as_str().into(), location)
+            {
                 let rule = format!("{name:?} is taken by {}", self.errors.show(first));
                 self.errors.add(location, &Path::Key(&path, "name"), rule);
             }

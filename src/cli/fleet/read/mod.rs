@@ -6,7 +6,7 @@
 //!
 //! [`credentials`] parses certificates and passwords, [`source`] import metadata, [`rules`] topic rules, [`sessions`]
 //! persistent session settings, and [`authorities`] CAs. [`outputs`] and [`identities`] (issuers and authenticators)
-//! share the parser in [`keys`].
+//! share the parser in [`keys`]. Parsed objects are [`packed`].
 
 mod authorities;
 mod credentials;
@@ -14,6 +14,7 @@ mod files;
 mod identities;
 mod keys;
 mod outputs;
+mod packed;
 mod rules;
 mod sessions;
 mod source;
@@ -35,6 +36,7 @@ use rookery_proto::rookery::fleet::v1 as pb;
 
 pub use self::credentials::{PasswordLocation, PasswordReference};
 pub use self::files::{read, read_without_secrets};
+pub use self::packed::PackedMessage;
 use crate::period;
 use crate::source::ImportSource;
 pub use crate::tree::location::{FileErrors, Location, Path};
@@ -121,7 +123,7 @@ pub struct Object {
     /// Display name, such as `device plant-7/pump-1`.
     pub title: String,
     /// The API message. Password hashes may still be missing.
-    pub message: pb::FleetObject,
+    pub message: PackedMessage,
     /// Positions of the fields of a registry, device or broker.
     fields: Vec<(&'static str, Location)>,
     /// Positions of the settings of an output, issuer or authenticator.
@@ -133,25 +135,25 @@ pub struct Object {
 impl Object {
     /// An object without field positions, such as one that is not in any file.
     pub fn unlisted(location: Location, title: String, message: Message) -> Self {
-        let message = pb::FleetObject { object: Some(message) };
+        let message = PackedMessage::new(message);
         Self { location, title, message, fields: Vec::new(), keys: Vec::new(), passwords: Vec::new() }
     }
 
     /// Whether the object uses features that an older server would silently ignore.
     pub fn needs_newer_server(&self) -> bool {
-        match &self.message.object {
-            Some(Message::Registry(registry)) => {
+        match self.message.unpack() {
+            Message::Registry(registry) => {
                 registry.mailbox_s.is_some_and(|seconds| seconds > 0)
                     || registry.authorities.as_ref().is_some_and(|list| !list.authorities.is_empty())
             }
-            Some(Message::Device(device)) => device.disabled == Some(true),
+            Message::Device(device) => device.disabled == Some(true),
             _ => false,
         }
     }
 
     /// Whether the object has rules for client certificates that a server before 0.4.0 would silently ignore.
     pub fn has_certificate_rules(&self) -> bool {
-        let Some(Message::Registry(registry)) = &self.message.object else { return false };
+        let Some(Message::Registry(registry)) = self.message.other() else { return false };
         let mut authorities = registry.authorities.iter().flat_map(|list| &list.authorities);
         registry.reject_expired_certificates()
             || authorities.any(|it| !it.name_from.is_empty() || !it.name_pattern.is_empty())
@@ -184,7 +186,7 @@ pub struct FleetFile {
     /// The errors and notes found so far.
     pub errors: FileErrors,
     /// Positions of the IDs and names seen so far, by scope and value, for detecting duplicates.
-    known: HashMap<(String, String), Location>,
+    known: HashMap<String, HashMap<Box<str>, Location>>,
     /// How many registries were read.
     registries: usize,
     /// The encoding of files that are neither UTF-8 nor UTF-16.
@@ -304,12 +306,8 @@ impl FleetFile {
             let location = node.location;
             let Some(file) = node.into_text(&path, &mut self.errors) else { continue };
             let file = directory.join(file);
-            let nodes = files::devices(&file, self.encoding, &mut self.errors).unwrap_or_else(|error| {
+            if let Err(error) = self.take_devices(&file, parent) {
                 self.errors.add(location, &path, format!("cannot read {}: {error}", file.display()));
-                Vec::new()
-            });
-            for node in nodes {
-                self.device(node, file.parent().unwrap_or(FilePath::new("")), &Path::Root, parent);
             }
         }
     }
@@ -390,7 +388,7 @@ impl FleetFile {
         message: Message,
         passwords: Vec<PasswordReference>,
     ) {
-        let message = pb::FleetObject { object: Some(message) };
+        let message = PackedMessage::new(message);
         self.objects.push(Object { location, title, message, fields, keys: Vec::new(), passwords });
     }
 
@@ -549,7 +547,7 @@ impl FleetFile {
         for (key, scope, text) in identities.into_iter().filter(|(_, _, text)| !text.is_empty()) {
             let location =
                 common.fields.iter().find(|(known, _)| *known == key).map_or(common.location, |(_, at)| *at);
-            if let Some(first) = self.known.insert((scope, text.clone()), location) {
+            if let Some(first) = self.known.entry(scope).or_default().insert(text.as_str().into(), location) {
                 let rule = format!("{text:?} is taken by {}", self.errors.show(first));
                 self.errors.add(location, &Path::Key(path, key), rule);
                 common.is_identified = false;

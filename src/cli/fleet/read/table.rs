@@ -24,10 +24,14 @@ const KNOWN_PREFIXES: [&str; 5] = ["label", "lable", "alias", "cert", "pass"];
 const YES: [&str; 6] = ["true", "yes", "1", "wahr", "vrai", "истина"];
 const NO: [&str; 6] = ["false", "no", "0", "falsch", "faux", "ложь"];
 
-/// The devices of a table, one per line.
-pub(super) fn read(text: &str, file: u32, errors: &mut FileErrors) -> Vec<Node> {
-    let at = |line: usize| Location::new(file, line, 0);
-    let table = match table::read(text, &OPTIONS) {
+/// The devices of a table, one per line; `None` if the table has no valid header.
+pub(super) fn read<'a>(
+    text: &'a str,
+    file: u32,
+    errors: &mut FileErrors,
+) -> Option<impl Iterator<Item = Node> + use<'a>> {
+    let at = move |line: usize| Location::new(file, line, 0);
+    let mut table = match table::read(text, &OPTIONS) {
         Ok(table) => table,
         Err(error) => {
             let (line, rule) = match error {
@@ -38,7 +42,7 @@ pub(super) fn read(text: &str, file: u32, errors: &mut FileErrors) -> Vec<Node> 
                 }
             };
             errors.add(at(line), &Path::Root, rule);
-            return Vec::new();
+            return None;
         }
     };
     for (number, column) in (1..).zip(&table.columns).filter(|(_, column)| column.fields.is_empty()) {
@@ -50,7 +54,8 @@ pub(super) fn read(text: &str, file: u32, errors: &mut FileErrors) -> Vec<Node> 
     let fields = || table.columns.iter().flat_map(|column| &column.fields);
     let has_labels = fields().any(|field| matches!(field, Field::Label(_)));
     let has_aliases = fields().any(|field| matches!(field, Field::Alias(_)));
-    table.rows.iter().map(|row| device(&table, row, at(row.line), [has_labels, has_aliases])).collect()
+    let rows = std::mem::take(&mut table.rows).into_iter();
+    Some(rows.map(move |row| device(&table, &row, at(row.line), [has_labels, has_aliases])))
 }
 
 /// Ignores an unknown column with a note. A likely misspelling is an error, as it would drop labels or credentials.

@@ -81,9 +81,9 @@ fn devices_of_tables_and_lines_follow_their_registry() {
     assert_eq!(errors(&fleet), Vec::<String>::new());
     let titles: Vec<_> = fleet.objects.iter().map(|object| object.title.as_str()).collect();
     assert_eq!(titles, ["registry a", "device a/d1", "device a/AA:BB", "registry B.1"]);
-    let Some(Message::Device(device)) = &fleet.objects[1].message.object else { panic!("a device") };
+    let Some(device) = fleet.objects[1].message.device() else { panic!("a device") };
     assert_eq!(device.labels.as_ref().unwrap().pairs["role"], "pump");
-    let Some(Message::Registry(registry)) = &fleet.objects[3].message.object else { panic!("a registry") };
+    let Some(Message::Registry(registry)) = fleet.objects[3].message.other() else { panic!("a registry") };
     let log = registry.log.as_ref().unwrap();
     assert_eq!((log.min_level, log.disabled), (4, true));
 }
@@ -190,7 +190,7 @@ proptest! {
         let lines = text.split(['\r', '\n']).count();
         prop_assert!(fleet.errors.sorted().iter().all(|it| (1..=lines).contains(&(it.location.line as usize))));
         // A device sent without its registry would be assigned to the previous registry.
-        let first = fleet.objects.first().and_then(|object| object.message.object.as_ref());
+        let first = fleet.objects.first().map(|object| object.message.unpack());
         prop_assert!(!matches!(first, Some(Message::Device(_))));
     }
 }
