@@ -42,10 +42,20 @@ impl ServerKey {
     pub(super) fn read_or_create(path: &Path) -> Result<Self, ServerPkiError> {
         match Self::read(path) {
             Ok(key) => return Ok(key),
-            Err(error) if path.exists() => tracing::warn!(
-                %error,
-                "generating a new server key; if devices pin the old key, restore it from another node or a backup"
-            ),
+            Err(error) if path.exists() => {
+                // The key may be intact, for example if it was restored with the wrong owner.
+                let kept = path.with_extension("key.unusable");
+                std::fs::rename(path, &kept).map_err(|error| ServerPkiError::File {
+                    action: "rename",
+                    path: path.to_owned(),
+                    error,
+                })?;
+                tracing::warn!(
+                    %error,
+                    old_key = %kept.display(),
+                    "generating a new server key; if devices pin the old key, restore it from another node or a backup"
+                );
+            }
             Err(_missing) => {}
         }
         let key =

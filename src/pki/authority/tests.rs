@@ -134,6 +134,16 @@ fn a_lost_ca_certificate_is_an_error_and_the_ca_stays() {
     open_or_create(directory.path(), &names(&[]), at(0)).unwrap();
 }
 
+/// A key that could not be read was overwritten, although devices may pin it.
+#[test]
+fn an_unusable_server_key_is_kept_beside_its_replacement() {
+    let directory = tempfile::tempdir().unwrap();
+    open_or_create(directory.path(), &names(&[]), at(0)).unwrap();
+    fs::write(directory.path().join("server.key"), "unusable").unwrap();
+    open_or_create(directory.path(), &names(&[]), at(0)).unwrap();
+    assert_eq!(fs::read(directory.path().join("server.key.unusable")).unwrap(), b"unusable");
+}
+
 #[test]
 fn a_damaged_server_pair_is_replaced() {
     let directory = tempfile::tempdir().unwrap();
