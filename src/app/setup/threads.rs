@@ -1,7 +1,10 @@
 //! A multi-threaded tokio runtime that can safely be dropped in async code.
 
+use std::cell::Cell;
 use std::ops::Deref;
+use std::time::{Duration, Instant};
 
+use rookery_engine::clock;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::app::NodeStartError;
@@ -34,6 +37,7 @@ impl Threads {
         builder
             .worker_threads(count.max(1))
             .thread_name(name)
+            .on_thread_park(return_free_memory)
             .enable_all()
             .build()
             .map(|runtime| Self(Some(runtime)))
@@ -69,5 +73,18 @@ mod tests {
         let lowered = threads.spawn(async move { niceness() }).await.unwrap();
         assert_eq!(lowered, (own + LOW_PRIORITY_NICENESS).min(19));
         assert_eq!(niceness(), own);
+    }
+}
+
+/// Returns this thread's empty pages to the system, at most every few seconds. The allocator does that only while a
+/// thread allocates, so a quiet node would keep the memory of deleted devices and count it against its limit.
+fn return_free_memory() {
+    const INTERVAL: Duration = Duration::from_secs(5);
+    thread_local! {
+        static RETURNED_AT: Cell<Instant> = Cell::new(clock::monotonic());
+    }
+    if RETURNED_AT.get().elapsed() >= INTERVAL {
+        mimalloc::collect(false);
+        RETURNED_AT.set(clock::monotonic());
     }
 }
