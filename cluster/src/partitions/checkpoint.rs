@@ -26,6 +26,10 @@ const UNCOMPACTED_RUNS_TOLERATED: usize = 16;
 const INTERVAL_PER_UNCOMPACTED_RUN: Duration = Duration::from_secs(2);
 /// Backpressure starts when this many checkpoints' worth of data arrives during one checkpoint.
 const BACKPRESSURE_FACTOR: u64 = 2;
+/// A commit takes several turns. After a save that took this long, as after a broadcast to a large fleet, the next
+/// save waits equally long, so that a commit is delayed by one save instead of one in each turn.
+const SLOW_SAVE: Duration = Duration::from_millis(25);
+const PAUSE_AFTER_SAVE_MAX: Duration = Duration::from_millis(250);
 
 /// The result of a background job.
 pub(super) enum JobDone {
@@ -68,6 +72,7 @@ pub(super) struct Checkpoints {
     due_bytes: u64,
     stage: Stage,
     begun_at: Instant,
+    next_save_at: Instant,
     /// The log's appended bytes when the last checkpoint began.
     log_bytes: u64,
     /// Bytes that snapshots have written to the tree since then.
@@ -91,6 +96,7 @@ impl Checkpoints {
             due_bytes,
             stage: Stage::Idle,
             begun_at: now,
+            next_save_at: now,
             log_bytes: 0,
             tree_bytes: 0,
             // Garbage may be left from the last process.
@@ -133,7 +139,14 @@ impl Checkpoints {
         }
         let Stage::Saving(from) = self.stage else { return Ok(false) };
         if let Some((partition, group)) = groups.range_mut(from..).next() {
+            if now < self.next_save_at && !self.is_congested {
+                return Ok(true);
+            }
+            let begun = Instant::now();
             group.core.save(&mut *host.owner).or_else(|error| group.confine(error, host))?;
+            if begun.elapsed() >= SLOW_SAVE {
+                self.next_save_at = Instant::now() + begun.elapsed().min(PAUSE_AFTER_SAVE_MAX);
+            }
             self.stage = Stage::Saving(partition + 1);
             return Ok(true);
         }

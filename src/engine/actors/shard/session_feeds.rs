@@ -78,11 +78,10 @@ impl SessionFeeds<'_> {
         else {
             return;
         };
+        // Only earlier rounds make room, because a request that is dropped at once is never sent.
+        cancellations.drain(..cancellations.len().saturating_sub(CANCELLATIONS_MAX));
         for (QueueAddress { partition, queue }, connection) in closed_lazily.drain(..) {
             let fetch = Fetch { queue, connection, from: None, bytes_max: 0, kind: FetchKind::Cancelled };
-            if cancellations.len() == CANCELLATIONS_MAX {
-                cancellations.pop_front();
-            }
             cancellations.push_back(queues.fetch(partition, fetch, drop));
         }
     }

@@ -276,6 +276,9 @@ impl Partition {
 
     /// Takes the changes that a checkpoint must write. From now on all messages count as saved.
     pub fn take_changes(&mut self) -> UnsavedChanges {
+        // In the order of their keys, neighbouring queues share the blocks that the checkpoint reads.
+        self.changed.sort_unstable();
+        self.dropped.sort_by_key(|(id, _)| *id);
         let mut changed = Vec::with_capacity(self.changed.len());
         for id in std::mem::take(&mut self.changed) {
             let Some(queue) = self.queues.get_mut(&id).filter(|queue| queue.is_changed) else { continue };

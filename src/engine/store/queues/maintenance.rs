@@ -104,6 +104,10 @@ impl Maintenance {
             return Ok(());
         }
         self.removing.remove(&id);
+        // The timer for the age limit would otherwise stay for days, for each sleeping device that ever had a message.
+        if checked.queue.state.node.is_none() && checked.queue.state.messages() == 0 {
+            self.clear_timer(id);
+        }
         let step = self.trimmer.check(checked, turn)?;
         if self.follow(id, step) {
             let step = self.requeuer.check(checked, turn)?;

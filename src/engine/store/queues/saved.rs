@@ -43,6 +43,9 @@ const PAGE_BYTES: usize = 16 * 1024;
 const PAGE_MESSAGES: usize = 256;
 /// A message is stored once for several queues if that saves at least this many bytes.
 const SHARED_FROM_BYTES: usize = 4096;
+/// A queue with at most this many new bytes gets its own copies. A reference would take about as much space, and cost
+/// further reads to deliver and to delete, for each device that receives a small broadcast.
+const COPIED_BYTES_MAX: usize = 256;
 
 pub(super) struct SavedPartition {
     pub(super) machine: Partition,
@@ -218,7 +221,8 @@ impl SavedPartition {
     /// Writes the messages that are worth sharing.
     fn share(&mut self, changed: &[(QueueId, Queue)], changes: &mut RecordChanges) -> SharedNumbers {
         let candidates = || {
-            let unsaved = changed.iter().flat_map(|(_, queue)| &queue.unsaved);
+            let unsaved =
+                changed.iter().filter(|(_, queue)| may_share(queue)).flat_map(|(_, queue)| &queue.unsaved);
             unsaved.filter(|message| Arc::strong_count(message) > 1)
         };
         let mut counts = HashMap::new();
@@ -268,6 +272,14 @@ pub(in crate::store) fn check_record(key: &[u8], value: Bytes) -> io::Result<u64
     }
 }
 
+fn may_share(queue: &Queue) -> bool {
+    let mut bytes = 0;
+    queue.unsaved.iter().any(|message| {
+        bytes += message.bytes();
+        bytes > COPIED_BYTES_MAX
+    })
+}
+
 /// Writes the unsaved messages of a queue. Returns whether any is shared.
 fn write_pages(
     queue: &Queue,
@@ -279,8 +291,9 @@ fn write_pages(
     let mut used = Vec::new();
     let mut bytes = 0;
     let mut has_shared = false;
+    let may_share = may_share(queue);
     for (number, message) in (queue.first_unsaved()..).zip(&queue.unsaved) {
-        if let Some(shared) = shared.get(&Arc::as_ptr(message)) {
+        if let Some(shared) = shared.get(&Arc::as_ptr(message)).filter(|_| may_share) {
             items.push(PageItem::Shared(*shared));
             used.extend_from_slice(&shared.to_be_bytes());
         } else {

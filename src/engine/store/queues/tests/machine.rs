@@ -176,6 +176,22 @@ fn a_message_for_many_queues_is_saved_once_and_one_that_is_consumed_soon_never()
     assert_eq!(bench.read(99, 0), [message(vec![7; 100_000])]);
 }
 
+/// A checkpoint read one reference record for each device that had received a small broadcast, or was deleted.
+#[test]
+fn a_small_broadcast_is_shared_only_by_queues_with_more_messages() {
+    let (mut bench, small) = (Bench::new(), message(vec![7; 100]));
+    bench.apply_of(None, QueueCommand::Append((0..200).map(QueueId).collect(), Arc::clone(&small)));
+    bench.apply_of(None, QueueCommand::Append((100..200).map(QueueId).collect(), message(vec![8; 200])));
+    bench.save();
+    for id in 0..200 {
+        assert_eq!(bench.saved.machine.queue(QueueId(id)).unwrap().saved.has_shared, id >= 100);
+        assert_eq!(bench.read(id, 0)[0], small);
+        bench.change(id, QueueChange::Drop);
+    }
+    bench.save();
+    assert_eq!(bench.tree.scan(&[0], &[255]).count(), 1, "only the state of the partition is left");
+}
+
 #[test]
 fn the_sent_position_is_exact_after_a_detach_and_an_upper_bound_after_a_loss() {
     let mut bench = Bench::new();
