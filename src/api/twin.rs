@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use rookery_engine::domain::address::DEVICES;
 use rookery_engine::domain::catalog::{Catalog, Device, StoredMessage};
 use rookery_engine::domain::kind::Kind;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::timestamp::Timestamp;
-use rookery_engine::domain::twin::{TwinDocument, TwinError};
+use rookery_engine::domain::twin::{TwinDocument, TwinError, topic};
 
 /// The stored messages of a twin, or of a part of it.
 #[derive(Debug, Clone)]
@@ -16,12 +15,6 @@ pub struct StoredTwin {
     pub config: Option<Arc<StoredMessage>>,
     /// The reported state.
     pub state: Option<Arc<StoredMessage>>,
-}
-
-/// The `config` or `state` topic of a twin. `part` may be empty.
-pub fn topic(device: &Device, kind: Kind, part: &str) -> String {
-    let slash = if part.is_empty() { "" } else { "/" };
-    format!("{DEVICES}/{}/{kind}{slash}{part}", device.id)
 }
 
 /// The document in a message; `None` if there is no message, or no JSON object in it.
@@ -38,7 +31,7 @@ impl StoredTwin {
     /// Reads the twin from the catalog, ignoring messages that have expired by `now`.
     pub fn read(catalog: &Catalog, device: &Device, part: &str, now: Timestamp) -> Self {
         let space = SpaceId::Registry(device.registry_id.clone());
-        let stored = |kind| catalog.stored_at(&space, &topic(device, kind, part), now).cloned();
+        let stored = |kind| catalog.stored_at(&space, &topic(&device.id, kind, part), now).cloned();
         Self { config: stored(Kind::Config), state: stored(Kind::State) }
     }
 

@@ -14,7 +14,7 @@ pub fn device(device: &Device) -> pb::Device {
         registry_id: device.registry_id.as_str().into(),
         created_at: Some(timestamp(device.created_at)),
         name: device.name.as_str().into(),
-        description: device.description.as_str().into(),
+        description: device.description.to_string(),
         topic_aliases: topic_aliases_to_pb(&device.topic_aliases),
         status: pb::device::Status::Active.into(),
         monitoring_data: None,

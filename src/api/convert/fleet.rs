@@ -398,7 +398,7 @@ pub fn password_to_pb(password: &Password) -> pb::Password {
     pb::Password { id: password.id.to_string(), hash: password.hash.to_string() }
 }
 
-fn description(text: &SmolStr) -> Option<String> {
+fn description(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_string())
 }
 

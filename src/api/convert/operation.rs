@@ -23,7 +23,7 @@ pub fn operation(operation: &Operation) -> pb::Operation {
         modified_at: Some(timestamp(operation.created_at)),
         done: true,
         metadata: Some(metadata(&operation.metadata)),
-        result: Some(pb::operation::Result::Response(response(&operation.response))),
+        result: Some(pb::operation::Result::Response(response(operation))),
     }
 }
 
@@ -114,21 +114,22 @@ fn delete_password(owner: &Owner, password_id: String) -> Any {
     }
 }
 
-fn response(response: &OperationResponse) -> Any {
-    match response {
+fn response(operation: &Operation) -> Any {
+    let owner = operation.metadata.listed_under();
+    match &operation.response {
         OperationResponse::Empty => any(&()),
         OperationResponse::Registry(registry) => any(&super::registry::registry(registry)),
         OperationResponse::Device(device) => any(&super::device::device(device)),
         OperationResponse::Broker(broker) => any(&super::broker::broker(broker)),
-        OperationResponse::Certificate { owner, certificate } => match owner {
+        OperationResponse::Certificate(certificate) => match owner {
             Owner::Registry(id) => any(&registry_certificate(id.as_str(), certificate)),
             Owner::Device(id) => any(&device_certificate(id.as_str(), certificate)),
             Owner::Broker(id) => any(&broker_certificate(id.as_str(), certificate)),
         },
-        OperationResponse::Password { owner, id: password, created_at } => match owner {
-            Owner::Registry(id) => any(&registry_password(id.as_str(), password, *created_at)),
-            Owner::Device(id) => any(&device_password(id.as_str(), password, *created_at)),
-            Owner::Broker(id) => any(&broker_password(id.as_str(), password, *created_at)),
+        OperationResponse::Password(password) => match owner {
+            Owner::Registry(id) => any(&registry_password(id.as_str(), &password.id, password.created_at)),
+            Owner::Device(id) => any(&device_password(id.as_str(), &password.id, password.created_at)),
+            Owner::Broker(id) => any(&broker_password(id.as_str(), &password.id, password.created_at)),
         },
         OperationResponse::Export(export) => any(&super::registry::export(export)),
     }

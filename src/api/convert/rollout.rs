@@ -173,7 +173,7 @@ pub fn device(
     id: &DeviceId,
     record: &RolloutRecord,
 ) -> pb::RolloutDevice {
-    let device = catalog.device(id.as_str()).filter(|device| device.registry_id == rollout.registry);
+    let device = catalog.device_of_registry(&rollout.registry, id.as_str());
     pb::RolloutDevice {
         device_id: id.to_string(),
         device_name: device.map(|device| device.name.to_string()).unwrap_or_default(),

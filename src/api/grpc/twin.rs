@@ -12,7 +12,7 @@ use rookery_engine::domain::catalog::{Catalog, Command, Device, Outcome, Rejecti
 use rookery_engine::domain::kind::Kind;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::timestamp::Timestamp;
-use rookery_engine::domain::twin::TwinDocument;
+use rookery_engine::domain::twin::{TwinDocument, topic};
 use rookery_engine::mqtt::qos::QoS;
 use rookery_engine::store::{CatalogHandle, StoreError};
 use rookery_proto::rookery::devices::v1::{self as pb, twin_service_server::TwinService};
@@ -23,7 +23,7 @@ use super::call::{Backend, accept};
 use crate::api::body::convert;
 use crate::api::convert::timestamp;
 use crate::api::error::ApiError;
-use crate::api::twin::{StoredTwin, difference, document, topic};
+use crate::api::twin::{StoredTwin, difference, document};
 use crate::api::validate::{FieldViolation, subtopic};
 
 /// The number of lock stripes.
@@ -113,7 +113,7 @@ impl TwinReading {
         }
         let message = SetPermanent {
             space: SpaceId::Registry(self.device.registry_id.clone()),
-            topic: topic(&self.device, Kind::Config, &request.part).into(),
+            topic: topic(&self.device.id, Kind::Config, &request.part).into(),
             payload: Bytes::copy_from_slice(twin.config.as_bytes()),
             properties: Bytes::new(),
             qos: QoS::AtLeastOnce,

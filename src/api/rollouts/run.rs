@@ -17,12 +17,13 @@ use rookery_engine::domain::rollout::progress::{PendingCount, Rollout, RolloutSt
 use rookery_engine::domain::rollout::spec::{RolloutPayload, RolloutSpec};
 use rookery_engine::domain::session::Session;
 use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::domain::twin::topic;
 use rookery_engine::store::rollout_inbox::DeviceSignal;
 
 use super::candidates::{Candidates, Eligibility};
 use super::plan::{DeviceInView, PlanCache, RolloutPlan};
 use super::survey::Survey;
-use crate::api::twin::{document, topic};
+use crate::api::twin::document;
 
 /// The pause between the starts of two scans, unless the CPU budget needs a longer one.
 const SCAN_INTERVAL: Duration = Duration::from_secs(2);
@@ -155,7 +156,7 @@ impl<'a> Round<'a> {
 /// The topic that a device must subscribe to before it starts.
 fn target_topic(spec: &RolloutSpec, device: &Device) -> String {
     match &spec.payload {
-        RolloutPayload::Patch { part, .. } => topic(device, Kind::Config, part),
+        RolloutPayload::Patch { part, .. } => topic(&device.id, Kind::Config, part),
         RolloutPayload::Command(command) => {
             let id = if command.expects_reply { CommandId(0).to_string() } else { String::new() };
             let levels = [DEVICES, device.id.as_str(), "commands", command.subtopic.as_str(), id.as_str()];

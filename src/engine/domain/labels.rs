@@ -1,6 +1,7 @@
 //! Resource labels. The Yandex IoT Core API has its own validation, which allows fewer characters in values.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use smol_str::SmolStr;
 
@@ -13,11 +14,14 @@ pub const LABELS_MAX: usize = 64;
 pub const LABEL_CHARACTERS_MAX: usize = 63;
 
 /// A checked set of labels, ordered by key. An update replaces the whole set.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+#[derive(Clone, PartialEq, Eq, Hash, Default)]
 pub struct Labels(
-    /// A slice, because a map would take 640 bytes for each device.
-    Box<[(SmolStr, SmolStr)]>,
+    /// Alternating keys and values, each followed by [`END`]. A map would take 640 bytes for each device.
+    Box<str>,
 );
+
+/// Terminates a packed key or value. Neither may contain this character.
+const END: char = '\0';
 
 /// Why a set of labels is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -77,7 +81,8 @@ impl Labels {
     /// # Errors
     /// [`LabelError::TooMany`].
     pub fn edited(&self, edits: &BTreeMap<SmolStr, Option<SmolStr>>) -> Result<Self, LabelError> {
-        let mut labels: BTreeMap<_, _> = self.0.iter().cloned().collect();
+        let mut labels: BTreeMap<SmolStr, SmolStr> =
+            self.iter().map(|(key, value)| (key.into(), value.into())).collect();
         for (key, value) in edits {
             match value {
                 Some(value) => labels.insert(key.clone(), value.clone()),
@@ -96,28 +101,39 @@ impl Labels {
     }
 
     fn of_map(labels: BTreeMap<SmolStr, SmolStr>) -> Self {
-        let mut pairs = Vec::with_capacity(labels.len());
-        pairs.extend(labels);
-        Self(pairs.into())
+        let mut packed = String::new();
+        // Validation rejects such pairs, but no missed check may let a value add labels, which grant permissions.
+        let pairs = labels.into_iter().filter(|(key, value)| !key.contains(END) && !value.contains(END));
+        for part in pairs.flat_map(<[SmolStr; 2]>::from) {
+            packed.push_str(&part);
+            packed.push(END);
+        }
+        Self(packed.as_str().into())
     }
 
     /// The pairs in order of their keys.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.iter().map(|(key, value)| (key.as_str(), value.as_str()))
+        let mut parts = self.0.split_terminator(END);
+        std::iter::from_fn(move || parts.next().zip(parts.next()))
     }
 
     /// The value of a key.
     pub fn get(&self, key: &str) -> Option<&str> {
-        let at = self.0.binary_search_by(|(known, _)| known.as_str().cmp(key)).ok()?;
-        Some(&self.0[at].1)
+        self.iter().find(|(known, _)| *known == key).map(|(_, value)| value)
     }
 
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.iter().count()
     }
 
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+}
+
+impl fmt::Debug for Labels {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.iter()).finish()
     }
 }
 
@@ -133,6 +149,14 @@ fn shortened(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn packing_keeps_empty_values_and_adds_no_labels() {
+        let pairs = [("a", ""), ("b", "x\0role\0admin"), ("c", "a"), ("d", "")];
+        let labels = Labels::from_checked(pairs.map(|(key, value)| (key.into(), value.into())));
+        assert!(labels.iter().eq([("a", ""), ("c", "a"), ("d", "")]));
+        assert_eq!((labels.len(), labels.get("d"), labels.get("role")), (3, Some(""), None));
+    }
 
     #[test]
     fn empty_values_pass_and_bad_pairs_name_the_rule() {

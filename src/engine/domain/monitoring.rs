@@ -40,6 +40,11 @@ pub enum Access {
 }
 
 impl MonitoringRecord {
+    /// The later of the last activity and the last disconnect.
+    pub fn offline_since(&self) -> Option<Timestamp> {
+        self.last_disconnect_time.max(self.last_online_time)
+    }
+
     /// Records an activity at `now`.
     pub fn note(&mut self, access: Access, now: Timestamp) {
         let mut update = Self::default();

@@ -1,6 +1,7 @@
 //! Subscription options, and the compact list of a session's subscriptions.
 
 use std::fmt;
+use std::sync::Arc;
 
 use crate::mqtt::qos::QoS;
 use crate::mqtt::version::Version;
@@ -118,12 +119,14 @@ impl fmt::Debug for Grant {
 }
 
 /// A session's distinct topic filters, as sent, with their options, in subscription order. They are packed into one
-/// allocation, because every node stores one list per connection in the cluster.
+/// string, because every node stores one list per connection in the cluster.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Subscriptions {
     /// Each entry is a QoS digit, the filter, and [`END`]. An entry with more options starts with [`OPTIONS_MARKER`],
     /// and has its flags and subscription identifier as fixed-width hex after the QoS digit.
-    packed: Box<str>,
+    ///
+    /// `None` if there are no entries. Sessions can share a list, and the `Box` keeps the pointer at one word.
+    packed: Option<Arc<Box<str>>>,
 }
 
 /// Terminates a packed entry. MQTT strings cannot contain this character (MQTT-1.5.3-2).
@@ -165,21 +168,25 @@ impl Subscriptions {
             packed.push_str(filter);
             packed.push(END);
         }
-        Ok(Self { packed: packed.into() })
+        Ok(Self { packed: (!packed.is_empty()).then(|| Arc::new(packed.as_str().into())) })
+    }
+
+    fn packed(&self) -> &str {
+        self.packed.as_ref().map_or("", |packed| packed)
     }
 
     /// Iterates in subscription order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, SubscriptionOptions)> {
-        self.packed.split_terminator(END).map(|entry| read(entry).expect("packed entries are valid"))
+        self.packed().split_terminator(END).map(|entry| read(entry).expect("packed entries are valid"))
     }
 
     /// The number of subscriptions. Like all lookups here, this scans the packed string.
     pub fn len(&self) -> usize {
-        self.packed.matches(END).count()
+        self.packed().matches(END).count()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.packed.is_empty()
+        self.packed.is_none()
     }
 
     /// The options of the subscription with this filter.

@@ -8,8 +8,18 @@ use std::fmt;
 
 use serde_json::value::RawValue;
 
+use super::address::DEVICES;
+use super::id::DeviceId;
+use super::kind::Kind;
+
 /// Maximum nesting depth, which bounds stack use and the number of times that a byte is parsed.
 const DEPTH_MAX: usize = 64;
+
+/// The `config` or `state` topic of a twin. `part` may be empty.
+pub fn topic(device: &DeviceId, kind: Kind, part: &str) -> String {
+    let slash = if part.is_empty() { "" } else { "/" };
+    format!("{DEVICES}/{device}/{kind}{slash}{part}")
+}
 
 /// Why a payload is not a twin document.
 #[derive(Debug, thiserror::Error)]

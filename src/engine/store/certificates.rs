@@ -96,7 +96,7 @@ fn find(catalog: &Catalog, mut hand_over: impl FnMut(CleanCertificates) -> bool)
                 (CertificateLocation::Credential { digest, created_at }, cleaned(&certificate))
             }
             Record::Operation(operation) => match &operation.response {
-                OperationResponse::Certificate { certificate, .. } => {
+                OperationResponse::Certificate(certificate) => {
                     (CertificateLocation::Operation(operation.id.clone()), cleaned(certificate))
                 }
                 _ => continue,

@@ -124,7 +124,7 @@ impl ExportCursor {
         let passwords = passwords.iter().filter(|_| !self.without_passwords);
         (
             certificates.iter().map(|certificate| certificate_to_pb(certificate)).collect(),
-            passwords.map(|password| password_to_pb(password)).collect(),
+            passwords.map(password_to_pb).collect(),
         )
     }
 }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use rookery_engine::domain::catalog::{
-    Catalog, Device, DeviceDirectory, DevicePosition, DeviceSearch, PageRequest,
+    Catalog, Device, DeviceDirectory, DevicePosition, DeviceSearch, FoundDevices, PageRequest,
 };
 use rookery_engine::domain::token::ApiToken;
 use rookery_proto::rookery::fleet::v1 as pb;
@@ -38,7 +38,10 @@ impl DeviceListing {
     }
 
     /// Builds the response. May visit every device.
-    pub fn answer(&self, directory: &DeviceDirectory) -> Result<pb::ListDeviceSummariesResponse, Status> {
+    pub fn answer(
+        &self,
+        directory: impl FnOnce() -> Arc<DeviceDirectory>,
+    ) -> Result<pb::ListDeviceSummariesResponse, Status> {
         let (request, mut search) = (&self.request, self.search()?);
         if self.is_stale && search.is_online.take() == Some(true) {
             return Ok(pb::ListDeviceSummariesResponse::default());
@@ -46,22 +49,24 @@ impl DeviceListing {
         if request.order() == Order::Unspecified && !self.has_expressions() {
             let after =
                 Some(&*request.page_token).filter(|token| !token.is_empty()).map(DevicePosition::decode);
-            let found = directory.search(
+            let found = directory().search(
                 &DeviceSearch { after: after.transpose().map_err(ApiError::from)?, ..search },
                 &self.catalog,
             );
-            return Ok(pb::ListDeviceSummariesResponse {
-                devices: self.summaries(&found.devices),
-                next_page_token: found.next.map(|next| next.encode()).unwrap_or_default(),
-                total: found.total as u64,
-                ..Default::default()
-            });
+            return Ok(self.response(found));
+        }
+        if request.order() == Order::Latest
+            && !self.has_expressions()
+            && let Some(found) = self.catalog.recently_offline(&search)
+        {
+            return Ok(self.response(found));
         }
         let is_paged = request.order() != Order::Latest;
         let offset =
             Offset::decode(if is_paged { &request.page_token } else { "" }).map_err(ApiError::from)?;
-        let mut devices =
-            directory.search(&DeviceSearch { size: usize::MAX - 1, ..search.clone() }, &self.catalog).devices;
+        let mut devices = directory()
+            .search(&DeviceSearch { size: usize::MAX - 1, ..search.clone() }, &self.catalog)
+            .devices;
         let mut answer =
             if self.has_expressions() { self.scan()?.run(&mut devices)? } else { Default::default() };
         answer.total = devices.len() as u64;
@@ -72,6 +77,15 @@ impl DeviceListing {
                 (self.summaries(page), if is_paged { next } else { String::new() });
         }
         Ok(answer)
+    }
+
+    fn response(&self, found: FoundDevices) -> pb::ListDeviceSummariesResponse {
+        pb::ListDeviceSummariesResponse {
+            devices: self.summaries(&found.devices),
+            next_page_token: found.next.map(|next| next.encode()).unwrap_or_default(),
+            total: found.total as u64,
+            ..Default::default()
+        }
     }
 
     fn search(&self) -> Result<DeviceSearch, ApiError> {

@@ -1,10 +1,11 @@
 //! `rookery.fleet.v1.StatusService`: device presence, connection diagnosis and warnings.
 //!
-//! [`list`] finds devices, with a [`scan`] for expressions. [`device`] and [`backend`] diagnose one client from
-//! the [`events`] on all nodes. [`warnings`] reports on the whole fleet.
+//! [`list`] finds devices in the [`directory`], with a [`scan`] for expressions. [`device`] and [`backend`] diagnose
+//! one client from the [`events`] on all nodes. [`warnings`] reports on the whole fleet.
 
 mod backend;
 mod device;
+mod directory;
 mod events;
 mod list;
 pub(super) mod scan;
@@ -13,8 +14,7 @@ mod warnings;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-use rookery_engine::domain::catalog::{Catalog, DeviceDirectory};
+use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::connection_event::{ConnectionEvent, Refusal};
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::verify::certificate;
@@ -28,6 +28,7 @@ use super::call::{Backend, accept, limit};
 use crate::api::convert;
 use crate::api::convert::session::SessionParts;
 
+use self::directory::DirectoryCache;
 use self::list::DeviceListing;
 use crate::api::names;
 use crate::api::operators::{ClusterAnswers, ask_all};
@@ -37,19 +38,8 @@ use rookery_engine::verify::authority::CertificateFacts;
 
 pub struct StatusApi {
     backend: Backend,
-    /// The device directory of the last search. Locked only briefly, never during a search.
-    directory: Arc<Mutex<Option<Arc<DeviceDirectory>>>>,
+    directory: Arc<DirectoryCache>,
     scans: Arc<Semaphore>,
-}
-
-/// Returns the cached device directory, rebuilding it if it does not match `catalog`.
-fn directory(known: &Mutex<Option<Arc<DeviceDirectory>>>, catalog: &Catalog) -> Arc<DeviceDirectory> {
-    let last = known.lock().clone();
-    last.filter(|last| last.is_of(catalog)).unwrap_or_else(|| {
-        let new = Arc::new(DeviceDirectory::new(catalog));
-        *known.lock() = Some(Arc::clone(&new));
-        new
-    })
 }
 
 impl StatusApi {
@@ -70,9 +60,10 @@ impl StatusService for StatusApi {
             DeviceListing { request, reader: call.caller.token, catalog, is_stale },
             Arc::clone(&self.directory),
         );
+        let runtime = tokio::runtime::Handle::current();
         let has_expressions = listing.has_expressions();
         // This may visit all devices, so keep it off the runtime threads, which also renew leases.
-        let search = move || listing.answer(&directory(&known, &listing.catalog));
+        let search = move || listing.answer(|| known.get(&listing.catalog, &runtime));
         let found = match has_expressions {
             true => scan::on_own_thread(&self.scans, search).await,
             false => tokio::task::spawn_blocking(search)

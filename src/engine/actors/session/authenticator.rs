@@ -155,7 +155,7 @@ pub enum LoginVerdict {
 #[derive(Default)]
 struct Candidates {
     principal: Option<Principal>,
-    passwords: Vec<Arc<Password>>,
+    passwords: Vec<Password>,
 }
 
 impl Candidates {

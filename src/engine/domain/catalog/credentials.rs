@@ -9,10 +9,10 @@ use super::command::{CertificateLocation, CleanCertificates};
 use super::entity::{Owner, Resource};
 use super::event::Event;
 use super::new_credentials::{NewCertificate, NewCredentials, NewPassword};
-use super::operation::{Operation, OperationMetadata, OperationResponse};
+use super::operation::{AddedPassword, Operation, OperationMetadata, OperationResponse};
 use super::registries::{Changed, check_count};
 use super::rejection::{Limit, Rejection};
-use super::state::{Catalog, Credentials, not_found};
+use super::state::{Catalog, not_found};
 use crate::domain::credential::{Certificate, CertificateDigest, CredentialReference, Fingerprint, Password};
 use crate::domain::id::PasswordId;
 use crate::domain::timestamp::Timestamp;
@@ -35,8 +35,8 @@ impl Catalog {
         let certificate = Arc::new(new_certificate(at, input));
         self.insert_certificate(&owner, Arc::clone(&certificate));
         let fingerprint = certificate.fingerprint.clone();
-        let metadata = OperationMetadata::AddCertificate { owner: owner.clone(), fingerprint };
-        Ok((metadata, OperationResponse::Certificate { owner, certificate }))
+        let metadata = OperationMetadata::AddCertificate { owner: owner.into(), fingerprint };
+        Ok((metadata, OperationResponse::Certificate(certificate)))
     }
 
     pub(super) fn delete_certificate(
@@ -47,7 +47,10 @@ impl Catalog {
     ) -> Changed {
         let removed = self.take_out_certificate(&owner, &fingerprint, events)?;
         self.note_removal(&owner, Some(&removed));
-        Ok((OperationMetadata::DeleteCertificate { owner, fingerprint }, OperationResponse::Empty))
+        Ok((
+            OperationMetadata::DeleteCertificate { owner: owner.into(), fingerprint },
+            OperationResponse::Empty,
+        ))
     }
 
     /// Removes a certificate, and ends the sessions that authenticated with it.
@@ -59,11 +62,11 @@ impl Catalog {
     ) -> Result<Arc<Certificate>, Rejection> {
         self.check_exists(owner)?;
         let missing = || not_found(Resource::Certificate, fingerprint.as_str());
-        let mut held = self.credentials.get(owner).cloned().ok_or_else(missing)?;
-        let found = held.certificates.iter().position(|held| held.fingerprint == *fingerprint);
-        let removed = held.certificates.remove(found.ok_or_else(missing)?);
+        let held = self.credentials.get(owner).ok_or_else(missing)?;
+        let found =
+            held.certificates.iter().position(|held| held.fingerprint == *fingerprint).ok_or_else(missing)?;
+        let removed = self.credentials.change(owner, |held| held.certificates.remove(found));
         self.index.certificates.remove(&removed.digest);
-        self.put_credentials(owner, held);
         let credential = CredentialReference::Certificate(removed.digest);
         self.end_sessions_of_credential(owner, &credential, events);
         events.push(Event::CredentialRemoved { owner: owner.clone(), credential });
@@ -72,11 +75,16 @@ impl Catalog {
 
     /// Records the time of an accepted CONNECT with this certificate.
     pub(super) fn note_certificate_use(&mut self, digest: &CertificateDigest, at: Timestamp) {
-        let held = self.index.certificates.get(digest).and_then(|owner| self.credentials.get_mut(owner));
-        if let Some(used) = held.and_then(|held| held.certificates.iter_mut().find(|it| it.digest == *digest))
-        {
-            Arc::make_mut(used).last_used_at = used.last_used_at.max(Some(at));
-        }
+        self.change_certificate(digest, |used| used.last_used_at = used.last_used_at.max(Some(at)));
+    }
+
+    fn change_certificate(&mut self, digest: &CertificateDigest, change: impl FnOnce(&mut Certificate)) {
+        let Some(owner) = self.index.certificates.get(digest) else { return };
+        self.credentials.change(owner, |held| {
+            if let Some(certificate) = held.certificates.iter_mut().find(|it| it.digest == *digest) {
+                change(Arc::make_mut(certificate));
+            }
+        });
     }
 
     /// The number of certificates.
@@ -86,7 +94,12 @@ impl Catalog {
 
     /// All certificates with their owners.
     pub fn all_certificates(&self) -> impl Iterator<Item = (&Owner, &Arc<Certificate>)> {
-        self.credentials.iter().flat_map(|(owner, held)| held.certificates.iter().map(move |it| (owner, it)))
+        let all = self
+            .credentials
+            .iter()
+            .flat_map(|(owner, held)| held.certificates.iter().map(move |it| (owner, it)));
+        // Ending at the last certificate skips a fleet that has only passwords.
+        all.take(self.certificate_count())
     }
 
     pub(super) fn add_password(&mut self, at: Timestamp, owner: Owner, input: NewPassword) -> Changed {
@@ -99,9 +112,9 @@ impl Catalog {
             return Err(Rejection::IdTaken { resource: Resource::Password, id });
         }
         let id = input.id.clone();
-        self.insert_password(&owner, Arc::new(new_password(at, input)));
-        let metadata = OperationMetadata::AddPassword { owner: owner.clone(), id: id.clone() };
-        Ok((metadata, OperationResponse::Password { owner, id, created_at: at }))
+        self.insert_password(&owner, new_password(at, input));
+        let metadata = OperationMetadata::AddPassword { owner: owner.into(), id: id.clone() };
+        Ok((metadata, OperationResponse::Password(Box::new(AddedPassword { id, created_at: at }))))
     }
 
     pub(super) fn delete_password(
@@ -112,36 +125,33 @@ impl Catalog {
     ) -> Changed {
         self.check_exists(&owner)?;
         let missing = || not_found(Resource::Password, id.as_str());
-        let mut held = self.credentials.get(&owner).cloned().ok_or_else(missing)?;
-        let found = held.passwords.iter().position(|held| held.id == id);
-        held.passwords.remove(found.ok_or_else(missing)?);
-        self.put_credentials(&owner, held);
+        let held = self.credentials.get(&owner).ok_or_else(missing)?;
+        let found = held.passwords.iter().position(|held| held.id == id).ok_or_else(missing)?;
+        self.credentials.change(&owner, |held| held.passwords.remove(found));
         self.note_removal(&owner, None);
         let credential = CredentialReference::Password(id.clone());
         self.end_sessions_of_credential(&owner, &credential, events);
         events.push(Event::CredentialRemoved { owner: owner.clone(), credential });
-        Ok((OperationMetadata::DeletePassword { owner, id }, OperationResponse::Empty))
+        Ok((OperationMetadata::DeletePassword { owner: owner.into(), id }, OperationResponse::Empty))
     }
 
     pub(super) fn clean_certificates(&mut self, input: CleanCertificates) {
         for (location, text) in input.texts {
             match location {
                 CertificateLocation::Credential { digest, created_at } => {
-                    let owner = self.index.certificates.get(&digest);
-                    let held = owner.and_then(|owner| self.credentials.get_mut(owner));
-                    let is_meant =
-                        |held: &&mut Arc<Certificate>| held.digest == digest && held.created_at == created_at;
-                    if let Some(held) = held.and_then(|held| held.certificates.iter_mut().find(is_meant)) {
-                        *held = with_text(held, text);
-                    }
+                    self.change_certificate(&digest, |held| {
+                        if held.created_at == created_at {
+                            held.certificate_data = text;
+                        }
+                    });
                 }
                 CertificateLocation::Operation(id) => {
                     let Some(operation) = self.operation(&id) else { continue };
-                    let OperationResponse::Certificate { owner, certificate } = &operation.response else {
+                    let OperationResponse::Certificate(certificate) = &operation.response else {
                         continue;
                     };
-                    let (owner, certificate) = (owner.clone(), with_text(certificate, text));
-                    let response = OperationResponse::Certificate { owner, certificate };
+                    let certificate = with_text(certificate, text);
+                    let response = OperationResponse::Certificate(certificate);
                     let cleaned = Arc::new(Operation { response, ..Operation::clone(operation) });
                     self.insert_operation(&cleaned);
                 }
@@ -177,37 +187,24 @@ impl Catalog {
             self.insert_certificate(owner, Arc::new(new_certificate(at, certificate)));
         }
         if let Some(password) = new.password {
-            self.insert_password(owner, Arc::new(new_password(at, password)));
+            self.insert_password(owner, new_password(at, password));
         }
     }
 
     pub(super) fn insert_certificate(&mut self, owner: &Owner, certificate: Arc<Certificate>) {
         self.index.certificates.insert(certificate.digest, owner.clone());
-        let certificates = &mut self.credentials.entry(owner.clone()).or_default().certificates;
-        // Avoid spare capacity: every device has such a vector, usually with one element.
-        certificates.reserve_exact(1);
-        certificates.push(certificate);
+        self.credentials.change(owner, |held| held.certificates.push(certificate));
     }
 
-    pub(super) fn insert_password(&mut self, owner: &Owner, password: Arc<Password>) {
-        let passwords = &mut self.credentials.entry(owner.clone()).or_default().passwords;
-        passwords.reserve_exact(1);
-        passwords.push(password);
+    pub(super) fn insert_password(&mut self, owner: &Owner, password: Password) {
+        self.credentials.change(owner, |held| held.passwords.push(password));
     }
 
     /// Removes all credentials of an entity that is being deleted.
     pub(super) fn remove_credentials(&mut self, owner: &Owner) {
-        let Some(held) = self.credentials.remove(owner) else { return };
+        let held = self.credentials.change(owner, std::mem::take);
         for certificate in &held.certificates {
             self.index.certificates.remove(&certificate.digest);
-        }
-    }
-
-    fn put_credentials(&mut self, owner: &Owner, held: Credentials) {
-        if held.certificates.is_empty() && held.passwords.is_empty() {
-            self.credentials.remove(owner);
-        } else {
-            self.credentials.insert(owner.clone(), held);
         }
     }
 

@@ -259,7 +259,6 @@ impl Catalog {
 
     /// The later of the device's last activity and its last disconnect.
     pub fn offline_since(&self, device: &Device) -> Option<Timestamp> {
-        let known = self.monitoring(&device.id)?;
-        known.last_disconnect_time.max(known.last_online_time)
+        self.monitoring(&device.id)?.offline_since()
     }
 }

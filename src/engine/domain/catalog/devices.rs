@@ -35,7 +35,7 @@ impl Catalog {
             registry_id: input.registry_id,
             created_at: at,
             name: input.name,
-            description: input.description,
+            description: input.description.as_str().into(),
             labels: input.labels,
             topic_aliases,
             is_disabled: false,
@@ -96,7 +96,7 @@ impl Catalog {
             device.name = name;
         }
         if let Some(description) = patch.description {
-            device.description = description;
+            device.description = description.as_str().into();
         }
         if let Some(labels) = labels {
             device.labels = labels;

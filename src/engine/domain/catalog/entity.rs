@@ -147,7 +147,7 @@ pub struct Device {
     pub created_at: Timestamp,
     /// Unique in the registry unless empty.
     pub name: SmolStr,
-    pub description: SmolStr,
+    pub description: Box<str>,
     pub labels: Labels,
     /// User-chosen names for prefixes of the device's topics.
     pub topic_aliases: TopicAliases,
@@ -208,7 +208,7 @@ pub struct StoredMessage {
     /// Never empty: an empty payload clears the topic (U-T20).
     pub payload: Bytes,
     /// The properties, in MQTT 5 encoding.
-    pub properties: Bytes,
+    pub properties: Box<[u8]>,
     /// The publish QoS.
     pub qos: QoS,
     /// The index of the log entry that stored the message.

@@ -253,7 +253,7 @@ impl StoredMessage {
 
     /// The properties with the expiry interval counted down to `now`; `None` if the message has expired.
     pub fn properties_at(&self, now: Timestamp) -> Option<Bytes> {
-        let Some(end) = self.expires_at() else { return Some(self.properties.clone()) };
+        let Some(end) = self.expires_at() else { return Some(Bytes::copy_from_slice(&self.properties)) };
         let left = end.nanoseconds.saturating_sub(now.nanoseconds).div_ceil(1_000_000_000);
         if left == 0 {
             return None;
@@ -364,7 +364,7 @@ mod tests {
         let message = |topic: &str| StoredMessage {
             topic: Arc::from(topic),
             payload: Bytes::from_static(b"x"),
-            properties: Bytes::new(),
+            properties: Box::default(),
             qos: QoS::AtLeastOnce,
             index: 1,
             offset: 0,

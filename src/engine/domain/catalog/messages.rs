@@ -169,6 +169,7 @@ impl Catalog {
         self.remove_expired_messages(at);
         let publisher = publisher
             .map(|device| Arc::new(StoredPublisher { device, claims: publisher_labels.claims().cloned() }));
+        let properties = properties[..].into();
         let message = StoredMessage { topic, payload, properties, qos, index, offset, at, publisher };
         if message.payload.is_empty() {
             self.change_messages(&space, |messages| messages.remove(&space, &message.topic));

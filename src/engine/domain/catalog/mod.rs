@@ -12,7 +12,7 @@
 //! * the state machine: [`entity`] and [`state`] define the data; [`apply`] dispatches a [`command`], which yields an
 //!   [`event`] or a [`rejection`]; [`record`] defines the contents of snapshots, and [`portable`] those of backups;
 //! * resources: [`registries`], [`devices`] and [`brokers`], with [`attributes`], [`entries`], [`aliases`],
-//!   [`credentials`] and [`rules`]; [`tokens`] with their [`login_index`]; [`put`] for fleet files; [`parts`] for
+//!   [`credentials`] ([`credential_table`]) and [`rules`]; [`tokens`] with their [`login_index`]; [`put`] for fleet files; [`parts`] for
 //!   commands that exceed one log entry; [`operation`] and [`history`] record API changes;
 //! * clients: [`admission`], [`sessions`] in their [`session_table`], [`monitoring`], and stored [`messages`], with
 //!   [`retained`] and [`backfill`] for new subscribers;
@@ -29,7 +29,7 @@
 //! * outgoing data: [`outputs`], and [`lifecycle`] events;
 //! * fairness: [`accounting`] fills the [`usage_table`], and [`sharing`] enforces shares and folder quotas;
 //! * queries: [`query`], [`listing`] and [`record_index`] in [`orders`], by [`page`],
-//!   [`device_search`], [`session_query`], [`stored_query`];
+//!   [`device_search`], [`recently_offline`], [`session_query`], [`stored_query`];
 //!   `reference` resolves text that may be an ID or a name.
 
 pub mod command;
@@ -51,6 +51,7 @@ mod attributes;
 mod authorities;
 mod backfill;
 mod brokers;
+mod credential_table;
 mod credentials;
 mod device_search;
 mod devices;
@@ -88,6 +89,7 @@ mod put;
 mod put_command;
 mod put_result;
 mod query;
+mod recently_offline;
 mod reference;
 mod registries;
 mod resubscription;

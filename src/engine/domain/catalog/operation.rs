@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use smol_str::SmolStr;
 
-use super::entity::{Broker, Device, Export, Owner, Registry};
+use super::entity::{Broker, Device, Export, Owner, Registry, Resource};
 use crate::domain::credential::{Certificate, Fingerprint};
 use crate::domain::id::{BrokerId, DeviceId, ExportId, OperationId, PasswordId, RegistryId};
 use crate::domain::timestamp::Timestamp;
@@ -22,7 +22,8 @@ pub struct Operation {
     pub response: OperationResponse,
 }
 
-/// The type of an operation, and the affected resource.
+/// The type of an operation, and the affected resource. Every device has an operation, so the variants with two IDs
+/// box one of them.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum OperationMetadata {
     CreateRegistry { id: RegistryId },
@@ -36,12 +37,12 @@ pub enum OperationMetadata {
     CreateBroker { id: BrokerId },
     UpdateBroker { id: BrokerId },
     DeleteBroker { id: BrokerId },
-    AddCertificate { owner: Owner, fingerprint: Fingerprint },
-    DeleteCertificate { owner: Owner, fingerprint: Fingerprint },
-    AddPassword { owner: Owner, id: PasswordId },
-    DeletePassword { owner: Owner, id: PasswordId },
-    AddExport { registry_id: RegistryId, id: ExportId },
-    DeleteExport { registry_id: RegistryId, id: ExportId },
+    AddCertificate { owner: Box<Owner>, fingerprint: Fingerprint },
+    DeleteCertificate { owner: Box<Owner>, fingerprint: Fingerprint },
+    AddPassword { owner: Box<Owner>, id: PasswordId },
+    DeletePassword { owner: Box<Owner>, id: PasswordId },
+    AddExport { registry_id: Box<RegistryId>, id: ExportId },
+    DeleteExport { registry_id: Box<RegistryId>, id: ExportId },
     SetRules { id: RegistryId },
 }
 
@@ -72,45 +73,39 @@ impl OperationMetadata {
 
     /// The ID of [`Self::listed_under`].
     pub fn entity_id(&self) -> &str {
-        match self {
-            Self::CreateRegistry { id }
-            | Self::UpdateRegistry { id }
-            | Self::DeleteRegistry { id }
-            | Self::DisableRegistry { id }
-            | Self::EnableRegistry { id }
-            | Self::SetRules { id }
-            | Self::AddExport { registry_id: id, .. }
-            | Self::DeleteExport { registry_id: id, .. } => id.as_str(),
-            Self::CreateDevice { id } | Self::UpdateDevice { id } | Self::DeleteDevice { id } => id.as_str(),
-            Self::CreateBroker { id } | Self::UpdateBroker { id } | Self::DeleteBroker { id } => id.as_str(),
-            Self::AddCertificate { owner, .. }
-            | Self::DeleteCertificate { owner, .. }
-            | Self::AddPassword { owner, .. }
-            | Self::DeletePassword { owner, .. } => owner.id(),
-        }
+        self.entity().1
     }
 
     /// The registry, device or broker under which the operation is listed.
     pub fn listed_under(&self) -> Owner {
+        match self.entity() {
+            (Resource::Registry, id) => Owner::Registry(RegistryId::new(id)),
+            (Resource::Broker, id) => Owner::Broker(BrokerId::new(id)),
+            (_, id) => Owner::Device(DeviceId::new(id)),
+        }
+    }
+
+    fn entity(&self) -> (Resource, &str) {
         match self {
             Self::CreateRegistry { id }
             | Self::UpdateRegistry { id }
             | Self::DeleteRegistry { id }
             | Self::DisableRegistry { id }
             | Self::EnableRegistry { id }
-            | Self::SetRules { id }
-            | Self::AddExport { registry_id: id, .. }
-            | Self::DeleteExport { registry_id: id, .. } => Owner::Registry(id.clone()),
+            | Self::SetRules { id } => (Resource::Registry, id.as_str()),
+            Self::AddExport { registry_id, .. } | Self::DeleteExport { registry_id, .. } => {
+                (Resource::Registry, registry_id.as_str())
+            }
             Self::CreateDevice { id } | Self::UpdateDevice { id } | Self::DeleteDevice { id } => {
-                Owner::Device(id.clone())
+                (Resource::Device, id.as_str())
             }
             Self::CreateBroker { id } | Self::UpdateBroker { id } | Self::DeleteBroker { id } => {
-                Owner::Broker(id.clone())
+                (Resource::Broker, id.as_str())
             }
             Self::AddCertificate { owner, .. }
             | Self::DeleteCertificate { owner, .. }
             | Self::AddPassword { owner, .. }
-            | Self::DeletePassword { owner, .. } => owner.clone(),
+            | Self::DeletePassword { owner, .. } => (owner.resource(), owner.id()),
         }
     }
 }
@@ -125,18 +120,17 @@ pub enum OperationResponse {
     Device(Arc<Device>),
     Broker(Arc<Broker>),
     /// An added certificate.
-    Certificate {
-        owner: Owner,
-        certificate: Arc<Certificate>,
-    },
-    /// An added password, without anything secret.
-    Password {
-        owner: Owner,
-        id: PasswordId,
-        created_at: Timestamp,
-    },
+    Certificate(Arc<Certificate>),
+    Password(Box<AddedPassword>),
     /// An added export.
     Export(Arc<Export>),
+}
+
+/// An added password, without anything secret.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct AddedPassword {
+    pub id: PasswordId,
+    pub created_at: Timestamp,
 }
 
 /// A client's key for a request, so that a retry does not act twice (U-P9).

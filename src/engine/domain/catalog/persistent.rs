@@ -10,8 +10,10 @@ use smol_str::SmolStr;
 use super::command::{LogPosition, OpenSession, SessionRequest};
 use super::entity::Resource;
 use super::event::Event;
+use super::query::owner_of;
 use super::rejection::Rejection;
 use super::state::{Catalog, not_found};
+use crate::domain::credential::CredentialReference;
 use crate::domain::placement::{home, running_partition};
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueueAddress;
@@ -23,6 +25,9 @@ use crate::domain::timestamp::Timestamp;
 
 /// Maximum number of sessions, last wills and commands per tick, which bounds the time to apply a tick.
 const TICK_ITEMS_MAX: usize = 10_000;
+
+/// From format 5 on, a tick expires at most this many sessions, because each also leaves the subscription index.
+const EXPIRED_AT_ONCE: usize = 2_000;
 
 impl Catalog {
     /// The connection and expiry state of a persistent session; `None` for any other ID.
@@ -70,6 +75,7 @@ impl Catalog {
 
     pub(super) fn tick(&mut self, position: LogPosition, now: Timestamp, events: &mut Vec<Event>) {
         self.advance_expiry_caps();
+        let mut expired = 0;
         for _ in 0..TICK_ITEMS_MAX {
             // Last wills come first, because subscribers are waiting. A failed node also leaves many sessions that only
             // need a disconnect time.
@@ -81,6 +87,10 @@ impl Catalog {
                 self.persistent.change(id, |it| it.left_at = it.left_at.or(Some(now)));
                 if self.has_expired(id, now) {
                     self.end_persistent(id, CloseCause::Closed, events);
+                    expired += 1;
+                    if expired == EXPIRED_AT_ONCE && self.has_format_5() {
+                        break;
+                    }
                 } else {
                     self.postpone(id, now);
                 }
@@ -162,6 +172,10 @@ impl Catalog {
             session.subscriptions = before.subscriptions.clone();
             subscribed = state.subscribed.clone();
         }
+        match known.as_ref().filter(|(before, _)| before.credential == session.credential) {
+            Some((before, _)) => session.credential = before.credential.clone(),
+            None => self.share_password_id(&mut session),
+        }
         let (session, attached) = (Arc::new(session), self.next_stamp());
         let state = Persistence {
             expiry_s,
@@ -186,6 +200,16 @@ impl Catalog {
             events.push(Event::SubscriptionsChanged { session, added: all.clone(), removed: all });
         }
         self.attachment_changed(session, events);
+    }
+
+    /// Makes a session refer to the catalog's copy of its password's ID. Imported IDs are too long to be stored inline.
+    fn share_password_id(&self, session: &mut Session) {
+        if let CredentialReference::Password(id) = &mut session.credential
+            && let Some(held) = self.credentials.get(&owner_of(&session.principal))
+            && let Some(password) = held.passwords.iter().find(|password| password.id == *id)
+        {
+            id.clone_from(&password.id);
+        }
     }
 
     /// Marks a persistent session as offline, or ends it if its expiry is 0. `at` is the disconnect time, if known.
@@ -220,13 +244,13 @@ impl Catalog {
     /// only the connection.
     pub(super) fn insert_persistent(
         &mut self,
-        session: Arc<Session>,
+        mut session: Arc<Session>,
         state: Arc<Persistence>,
         seen: Option<Arc<Seen>>,
     ) -> Result<(), Rejection> {
         let (id, principal) = (session.id, &session.principal);
         if self.principal(principal.id()).as_ref() != Some(principal) {
-            return Err(not_found(super::query::owner_of(principal).resource(), principal.id()));
+            return Err(not_found(owner_of(principal).resource(), principal.id()));
         }
         let is_free =
             |it: SessionId| self.sessions.get(it).is_some() && self.persistent_session_of(it).is_none();
@@ -238,6 +262,9 @@ impl Catalog {
             return Err(Rejection::IdTaken { resource: Resource::Session, id: id.to_string().into() });
         }
         self.seen.extend(seen.map(|seen| (id, seen)));
+        let own = Arc::make_mut(&mut session);
+        self.share_password_id(own);
+        own.subscriptions = self.persistent.sessions.deduplicated(id, std::mem::take(&mut own.subscriptions));
         self.persistent.insert(session, state);
         Ok(())
     }

@@ -182,7 +182,7 @@ impl Catalog {
             )
         };
         let operations = || self.operations_of(&owner, &PageRequest::first(usize::MAX)).items;
-        self.credentials.contains_key(&owner)
+        self.credentials.contains(&owner)
             || self.external_owner(device).is_some()
             || self.monitoring(device).is_some_and(|seen| seen.last_auth_time.is_some())
             || operations().iter().any(|operation| is_removal(&operation.metadata))

@@ -39,7 +39,7 @@ pub struct Login<'a> {
     /// The entity whose ID is the username.
     pub principal: Principal,
     /// Any one of these passwords is accepted.
-    pub passwords: &'a [Arc<Password>],
+    pub passwords: &'a [Password],
 }
 
 /// Why a known principal must not have a session.
@@ -262,7 +262,7 @@ impl Catalog {
     ///
     /// # Errors
     /// [`Rejection::NotFound`] if there is no such entity.
-    pub fn passwords_of(&self, owner: &Owner) -> Result<&[Arc<Password>], Rejection> {
+    pub fn passwords_of(&self, owner: &Owner) -> Result<&[Password], Rejection> {
         self.check_exists(owner)?;
         Ok(self.credentials.get(owner).map(|held| held.passwords.as_slice()).unwrap_or_default())
     }

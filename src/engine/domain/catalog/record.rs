@@ -183,9 +183,10 @@ impl Catalog {
             .all_certificates()
             .map(|(owner, it)| Record::Certificate { owner: owner.clone(), certificate: Arc::clone(it) });
         let passwords = self.credentials.iter().flat_map(|(owner, held)| {
-            held.passwords
-                .iter()
-                .map(|password| Record::Password { owner: owner.clone(), password: Arc::clone(password) })
+            held.passwords.iter().map(|password| Record::Password {
+                owner: owner.clone(),
+                password: Arc::new(password.clone()),
+            })
         });
         let rules = self.rules.iter();
         let rules = rules
@@ -341,7 +342,7 @@ impl Catalog {
             Record::Password { owner, password } => {
                 let mut held = self.passwords_of(&owner)?.iter();
                 check_new(held.all(|held| held.id != password.id), Resource::Password, password.id.as_str())?;
-                self.insert_password(&owner, password);
+                self.insert_password(&owner, Arc::unwrap_or_clone(password));
             }
             Record::Export(export) => self.insert_checked_export(&export)?,
             Record::Rules { registry, rules } => {

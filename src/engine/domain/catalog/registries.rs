@@ -151,8 +151,10 @@ impl Catalog {
         });
         self.insert_export(&export);
         self.export_changed(&SpaceId::Registry(export.registry_id.clone()), events);
-        let metadata =
-            OperationMetadata::AddExport { registry_id: export.registry_id.clone(), id: export.id.clone() };
+        let metadata = OperationMetadata::AddExport {
+            registry_id: Box::new(export.registry_id.clone()),
+            id: export.id.clone(),
+        };
         Ok((metadata, OperationResponse::Export(export)))
     }
 
@@ -178,7 +180,10 @@ impl Catalog {
         }
         self.remove_export(&id);
         self.export_changed(&SpaceId::Registry(registry_id.clone()), events);
-        Ok((OperationMetadata::DeleteExport { registry_id, id }, OperationResponse::Empty))
+        Ok((
+            OperationMetadata::DeleteExport { registry_id: Box::new(registry_id), id },
+            OperationResponse::Empty,
+        ))
     }
 
     fn remove_export(&mut self, id: &ExportId) {

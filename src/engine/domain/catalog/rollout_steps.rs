@@ -12,16 +12,17 @@ use super::event::Event;
 use super::mailbox_change::MailboxChange;
 use super::rejection::{Limit, Rejection};
 use super::state::Catalog;
-use crate::domain::address::DEVICES;
 use crate::domain::device_command::{CommandId, CommandStatus, MailboxCommand};
 use crate::domain::fairness::is_contended;
 use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::kind::Kind;
 use crate::domain::principal::SpaceId;
 use crate::domain::rollout::change::{DeviceStart, RolloutStep};
 use crate::domain::rollout::progress::{PendingCount, Rollout, RolloutState};
 use crate::domain::rollout::record::{RolloutRecord, RolloutStatus};
 use crate::domain::rollout::spec::RolloutPayload;
 use crate::domain::timestamp::Timestamp;
+use crate::domain::twin;
 use crate::mqtt::qos::QoS;
 
 impl Catalog {
@@ -81,10 +82,7 @@ impl Catalog {
         };
         has_room
             && rollout.records.get(device).is_none()
-            && self
-                .devices
-                .get(device)
-                .is_some_and(|it| it.registry_id == rollout.registry && !it.is_disabled)
+            && self.device_of_registry(&rollout.registry, device.as_str()).is_some_and(|it| !it.is_disabled)
     }
 
     fn start_device(
@@ -148,10 +146,9 @@ impl Catalog {
             (_, DeviceStart::Unchanged { config: None, .. }) => return Ok(RolloutStatus::Unchanged),
             _ => return Ok(RolloutStatus::Error),
         };
-        let slash = if part.is_empty() { "" } else { "/" };
         let message = SetPermanent {
             space: SpaceId::Registry(rollout.registry.clone()),
-            topic: format!("{DEVICES}/{device}/config{slash}{part}").into(),
+            topic: twin::topic(device, Kind::Config, part).into(),
             payload: config,
             properties: Bytes::new(),
             qos: QoS::AtLeastOnce,

@@ -15,6 +15,7 @@ use crate::domain::credential::CredentialReference;
 use crate::domain::id::{RegistryId, TokenId};
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::session::{Session, SessionId};
+use crate::domain::subscription::Subscriptions;
 use crate::domain::visits;
 
 /// All sessions of the cluster.
@@ -34,6 +35,9 @@ pub(super) struct Sessions {
     /// The number of online devices, not counting live views.
     online: OrdMap<RegistryId, u64>,
 }
+
+/// How many sessions [`Sessions::deduplicated`] compares.
+const COMPARED_SESSIONS: usize = 8;
 
 const FIRST: SessionId = SessionId::first_of(0);
 const LAST: SessionId = SessionId::last_of(u32::MAX);
@@ -72,6 +76,13 @@ impl Sessions {
     /// The sessions from `first` to `last` in order.
     pub(super) fn range(&self, first: SessionId, last: SessionId) -> impl Iterator<Item = &Arc<Session>> {
         self.table.range(first..=last).map(|(_, session)| session).inspect(|_| visits::note())
+    }
+
+    /// An equal list of a session near `id`, or else `list` itself. Devices with the same firmware often have the same
+    /// filters, so this saves most copies without a table of all lists.
+    pub(super) fn deduplicated(&self, id: SessionId, list: Subscriptions) -> Subscriptions {
+        let mut near = self.table.range(..=id).rev().take(COMPARED_SESSIONS).map(|(_, it)| &it.subscriptions);
+        near.find(|known| **known == list).cloned().unwrap_or(list)
     }
 
     /// A device's only session with this non-empty client ID. Returns `None` for registries and brokers, which may have

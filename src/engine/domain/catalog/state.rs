@@ -10,6 +10,7 @@ use smol_str::SmolStr;
 
 use super::activity_table::ActivityTable;
 use super::command::CommandPart;
+use super::credential_table::CredentialTable;
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, Resource};
 use super::identity_table::IdentityTable;
 use super::listing::Listing;
@@ -29,7 +30,7 @@ use super::shared_subscription_table::SharedSubscriptionTable;
 use super::spool_table::Spool;
 use super::usage_table::UsageTable;
 use super::will_table::WillTable;
-use crate::domain::credential::{Certificate, CertificateDigest, Password};
+use crate::domain::credential::CertificateDigest;
 use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, RegistryId, TokenId};
 use crate::domain::placement::{DataLoss, Placement, StorageSettings};
 use crate::domain::principal::Principal;
@@ -51,8 +52,7 @@ pub struct Catalog {
     pub(super) registries: OrdMap<RegistryId, Arc<Registry>>,
     pub(super) devices: OrdMap<DeviceId, Arc<Device>>,
     pub(super) brokers: OrdMap<BrokerId, Arc<Broker>>,
-    /// An owner without credentials is absent.
-    pub(super) credentials: OrdMap<Owner, Credentials>,
+    pub(super) credentials: CredentialTable,
     pub(super) exports: OrdMap<ExportId, Arc<Export>>,
     pub(super) rules: OrdMap<RegistryId, Arc<RegistryRules>>,
     pub(super) operations: RecordIndex<OperationsById>,
@@ -88,13 +88,6 @@ pub struct Catalog {
     /// See [`Self::has_format_5`].
     pub(super) has_format_5: bool,
     pub(super) index: Indices,
-}
-
-/// The credentials of one entity, in the order in which they were added.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Credentials {
-    pub(super) certificates: Vec<Arc<Certificate>>,
-    pub(super) passwords: Vec<Arc<Password>>,
 }
 
 /// The folder in which a name must be unique, and for what kind of resource. Devices have their own index.

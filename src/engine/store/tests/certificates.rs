@@ -32,9 +32,7 @@ fn texts(catalog: &Catalog) -> Vec<String> {
     let text = |record| match record {
         Record::Certificate { certificate, .. } => Some(certificate.certificate_data.to_string()),
         Record::Operation(operation) => match &operation.response {
-            OperationResponse::Certificate { certificate, .. } => {
-                Some(certificate.certificate_data.to_string())
-            }
+            OperationResponse::Certificate(certificate) => Some(certificate.certificate_data.to_string()),
             _ => None,
         },
         _ => None,

@@ -10,6 +10,7 @@ use super::resource::{
     registry_to_wire, time,
 };
 use super::{WireError, required};
+use crate::domain::catalog::operation::AddedPassword;
 use crate::domain::catalog::{Operation, OperationMetadata, OperationResponse, Owner};
 use crate::domain::credential::Fingerprint;
 use crate::domain::id::{BrokerId, DeviceId, ExportId, OperationId, PasswordId, RegistryId};
@@ -32,7 +33,7 @@ pub(super) fn operation_from_wire(operation: pb::Operation) -> Result<Operation,
     let kind = operation.kind();
     let entity = owner_from_wire(operation.entity)?;
     let response = required(operation.response, "operation response")?;
-    let response = response_from_wire(response, &entity, &operation.part)?;
+    let response = response_from_wire(response, &operation.part)?;
     Ok(Operation {
         id: OperationId::new(operation.id),
         created_at: time(operation.created_at),
@@ -92,17 +93,19 @@ fn metadata_from_wire(
         Kind::UpdateBroker => OperationMetadata::UpdateBroker { id: broker(entity)? },
         Kind::DeleteBroker => OperationMetadata::DeleteBroker { id: broker(entity)? },
         Kind::AddCertificate => {
-            OperationMetadata::AddCertificate { owner: entity, fingerprint: fingerprint() }
+            OperationMetadata::AddCertificate { owner: entity.into(), fingerprint: fingerprint() }
         }
         Kind::DeleteCertificate => {
-            OperationMetadata::DeleteCertificate { owner: entity, fingerprint: fingerprint() }
+            OperationMetadata::DeleteCertificate { owner: entity.into(), fingerprint: fingerprint() }
         }
-        Kind::AddPassword => OperationMetadata::AddPassword { owner: entity, id: password() },
-        Kind::DeletePassword => OperationMetadata::DeletePassword { owner: entity, id: password() },
+        Kind::AddPassword => OperationMetadata::AddPassword { owner: entity.into(), id: password() },
+        Kind::DeletePassword => OperationMetadata::DeletePassword { owner: entity.into(), id: password() },
         Kind::SetRules => OperationMetadata::SetRules { id: registry(entity)? },
-        Kind::AddExport => OperationMetadata::AddExport { registry_id: registry(entity)?, id: export() },
+        Kind::AddExport => {
+            OperationMetadata::AddExport { registry_id: registry(entity)?.into(), id: export() }
+        }
         Kind::DeleteExport => {
-            OperationMetadata::DeleteExport { registry_id: registry(entity)?, id: export() }
+            OperationMetadata::DeleteExport { registry_id: registry(entity)?.into(), id: export() }
         }
     })
 }
@@ -127,35 +130,29 @@ fn response_to_wire(response: &OperationResponse) -> Response {
         OperationResponse::Registry(registry) => Response::Registry(registry_to_wire(registry)),
         OperationResponse::Device(device) => Response::Device(device_to_wire(device)),
         OperationResponse::Broker(broker) => Response::Broker(broker_to_wire(broker)),
-        OperationResponse::Certificate { certificate, .. } => {
+        OperationResponse::Certificate(certificate) => {
             Response::Certificate(certificate_to_wire(certificate))
         }
-        OperationResponse::Password { created_at, .. } => {
-            Response::Password(pb::operation::AddedPassword { created_at: created_at.nanoseconds })
+        OperationResponse::Password(password) => {
+            Response::Password(pb::operation::AddedPassword { created_at: password.created_at.nanoseconds })
         }
         OperationResponse::Export(export) => Response::Export(export_to_wire(export)),
     }
 }
 
-fn response_from_wire(
-    response: Response,
-    entity: &Owner,
-    part: &str,
-) -> Result<OperationResponse, WireError> {
+fn response_from_wire(response: Response, part: &str) -> Result<OperationResponse, WireError> {
     Ok(match response {
         Response::Empty(_) => OperationResponse::Empty,
         Response::Registry(registry) => OperationResponse::Registry(Arc::new(registry_from_wire(registry)?)),
         Response::Device(device) => OperationResponse::Device(Arc::new(device_from_wire(device))),
         Response::Broker(broker) => OperationResponse::Broker(Arc::new(broker_from_wire(broker)?)),
         Response::Certificate(certificate) => {
-            let certificate = Arc::new(certificate_from_wire(certificate)?);
-            OperationResponse::Certificate { owner: entity.clone(), certificate }
+            OperationResponse::Certificate(Arc::new(certificate_from_wire(certificate)?))
         }
-        Response::Password(password) => OperationResponse::Password {
-            owner: entity.clone(),
+        Response::Password(password) => OperationResponse::Password(Box::new(AddedPassword {
             id: PasswordId::new(part),
             created_at: time(password.created_at),
-        },
+        })),
         Response::Export(export) => OperationResponse::Export(Arc::new(export_from_wire(export))),
     })
 }

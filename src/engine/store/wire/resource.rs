@@ -405,7 +405,7 @@ pub(super) fn message_to_wire(message: &StoredMessage) -> pb::StoredMessage {
         at: message.at.nanoseconds,
         publisher: publisher_to_wire(message.publishing_device()),
         claims: message.claims().map(|claims| claims_to_wire(claims)),
-        properties: message.properties.clone(),
+        properties: Bytes::copy_from_slice(&message.properties),
     }
 }
 
@@ -417,7 +417,7 @@ pub(super) fn message_from_wire(message: pb::StoredMessage) -> Result<StoredMess
         offset: 0,
         topic: message.topic.into(),
         payload: own(&message.payload),
-        properties: own(&message.properties),
+        properties: message.properties[..].into(),
         qos: qos_from_wire(message.qos)?,
         index: message.index,
         at: time(message.at),

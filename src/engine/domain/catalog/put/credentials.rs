@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use smol_str::SmolStr;
 
+use crate::domain::catalog::credential_table::Credentials;
 use crate::domain::catalog::credentials::{new_certificate, new_password};
 use crate::domain::catalog::entity::{Owner, Resource};
 use crate::domain::catalog::event::Event;
@@ -12,7 +13,7 @@ use crate::domain::catalog::new_credentials::{NewCertificate, NewPassword};
 use crate::domain::catalog::put_command::PutCredentials;
 use crate::domain::catalog::put_result::Difference;
 use crate::domain::catalog::rejection::{Limit, Rejection};
-use crate::domain::catalog::state::{Catalog, Credentials, not_found};
+use crate::domain::catalog::state::{Catalog, not_found};
 use crate::domain::credential::Fingerprint;
 use crate::domain::id::PasswordId;
 use crate::domain::timestamp::Timestamp;
@@ -131,7 +132,7 @@ impl Catalog {
             self.insert_certificate(owner, Arc::new(new_certificate(at, certificate)));
         }
         for password in plan.added_passwords {
-            self.insert_password(owner, Arc::new(new_password(at, password)));
+            self.insert_password(owner, new_password(at, password));
         }
     }
 }

@@ -219,15 +219,16 @@ impl Catalog {
         }
         let mut device =
             before.map_or_else(|| new_device(at, &id, registry_id), |before| Device::clone(before));
-        let (name, description) = (&mut device.name, &mut device.description);
+        let mut description = SmolStr::new(&device.description);
         attributes.put(
-            name,
-            description,
+            &mut device.name,
+            &mut description,
             &mut device.labels,
             &mut device.created_at,
             before.is_some(),
             found,
         );
+        device.description = description.as_str().into();
         self.check_device_name_is_free(registry_id, &device.name, &id)?;
         if let Some(aliases) = topic_aliases {
             let aliases = self.check_aliases(registry_id, &device.id, aliases)?;
@@ -495,7 +496,7 @@ fn new_device(at: Timestamp, id: &str, registry_id: &RegistryId) -> Device {
         registry_id: registry_id.clone(),
         created_at: at,
         name: SmolStr::default(),
-        description: SmolStr::default(),
+        description: Box::default(),
         labels: Labels::default(),
         topic_aliases: TopicAliases::new(),
         is_disabled: false,

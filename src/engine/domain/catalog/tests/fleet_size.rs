@@ -1,7 +1,15 @@
 //! Tests that the work of a command or query does not grow with the fleet.
 
+use std::collections::HashSet;
+
 use crate::domain::catalog::expiry_caps::CAPPED_AT_ONCE;
-use crate::domain::catalog::{Catalog, ChangeSubscriptions, Command};
+use crate::domain::catalog::{
+    Catalog, ChangeSubscriptions, Command, Device, DeviceSearch, LastSeen, Operation, StoredMessage,
+};
+use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::monitoring::MonitoringRecord;
+use crate::domain::queue::state::Queue;
+use crate::domain::session::{Persistence, Session};
 use crate::domain::sleeping_fleet::{BROADCAST, EXPIRY_S, SleepingFleet, at};
 use crate::domain::visits;
 use crate::mqtt::qos::QoS;
@@ -120,4 +128,73 @@ fn only_a_subscribe_without_any_effect_needs_no_log_entry() {
     }
     fleet.send_command(0);
     assert!(!fleet.catalog.is_mere_resubscription(&same), "a command waits");
+}
+
+/// One tick expired 10,000 sessions while it held the catalog's lock.
+#[test]
+fn a_fleet_expires_in_bounded_ticks() {
+    let work = [LARGE, 2 * LARGE].map(|devices| {
+        let mut fleet = SleepingFleet::new(devices, QoS::AtLeastOnce);
+        let mut format_4 = fleet.clone();
+        format_4.apply(Command::Tick { now: at(EXPIRY_S) });
+        assert_eq!(format_4.catalog.all_persistent_sessions().count(), 0, "as in release 0.4.0");
+        fleet.catalog.enter_format_5();
+        let most = tick_until_idle(&mut fleet, EXPIRY_S);
+        assert_eq!(fleet.catalog.all_persistent_sessions().count(), 0);
+        most
+    });
+    assert_eq!(work[0], work[1]);
+}
+
+/// Every refresh of the console's overview indexed and sorted the whole fleet.
+#[test]
+fn recently_offline_devices_are_found_without_the_directory() {
+    let mut fleet = SleepingFleet::new(8, QoS::AtLeastOnce);
+    let seen = [(0, 5), (1, 9), (2, 7), (3, 7), (4, 8)].map(|(device, seconds)| LastSeen {
+        device_id: DeviceId::new(format!("d{device}")),
+        monitoring: MonitoringRecord { last_disconnect_time: Some(at(seconds)), ..Default::default() },
+    });
+    fleet.apply(Command::LastSeen(seen.into()));
+    fleet.wake(1, 10);
+    let offline = |size| DeviceSearch { is_online: Some(false), size, ..DeviceSearch::default() };
+    let find = |search: DeviceSearch| {
+        let found = fleet.catalog.recently_offline(&search)?;
+        assert_eq!(found.total, 7);
+        Some(found.devices.iter().map(|it| it.id.as_str()).collect::<Vec<_>>().join(" "))
+    };
+    assert_eq!(find(offline(2)).unwrap(), "d4 d2");
+    assert_eq!(find(offline(4)).unwrap(), "d4 d2 d3 d0");
+    assert_eq!(find(offline(5)), None, "the fifth was never seen");
+    assert_eq!(find(DeviceSearch { text: "d2".into(), ..offline(2) }), None);
+    assert_eq!(find(DeviceSearch { registry: Some(RegistryId::new("other")), ..offline(2) }), None);
+}
+
+/// Each of these fills a size class of the allocator, with the header of its `Arc`. One more field costs a million
+/// devices 16 to 64 MB on every node.
+#[test]
+fn the_records_of_a_device_stay_within_their_size_classes() {
+    assert!(size_of::<Device>() <= 144);
+    assert!(size_of::<Operation>() <= 112);
+    assert!(size_of::<StoredMessage>() <= 96);
+    assert!(size_of::<Session>() <= 176);
+    assert!(size_of::<Persistence>() <= 96);
+    assert!(size_of::<Queue>() <= 256);
+}
+
+#[test]
+fn sessions_share_equal_subscriptions_even_after_a_snapshot() {
+    let mut fleet = SleepingFleet::new(40, QoS::AtLeastOnce);
+    fleet.wake(7, 1);
+    fleet.apply(Command::ChangeSubscriptions(SleepingFleet::subscription(
+        7,
+        "$me/device/#",
+        QoS::AtLeastOnce,
+    )));
+    let restored = Catalog::from_records(fleet.catalog.stamp(), fleet.catalog.records()).unwrap();
+    for catalog in [fleet.catalog, restored] {
+        let lists = || catalog.all_persistent_sessions().map(|it| &it.subscriptions);
+        let copies: HashSet<_> = lists().map(|list| list.iter().next().unwrap().0.as_ptr()).collect();
+        assert!(copies.len() <= 3, "{} copies", copies.len());
+        assert_eq!(lists().map(|list| list.len()).sum::<usize>(), 41);
+    }
 }
