@@ -91,6 +91,8 @@ def measured(cluster: Cluster, title: str, has_bystanders: bool = True) -> Itera
         yield row
     finally:
         ending.set()
+        for bystander in bystanders:
+            bystander.ending.set()
     seconds, cpu_s = time.monotonic() - began, sum(node.cpu_s() for node in cluster.nodes) - cpu_before
     waits = "/".join(bystander.result() for bystander in bystanders)
     if row.count:

@@ -92,6 +92,8 @@ class Fleet:
         row.count = self.devices
 
     def broadcast(self, topic: str) -> None:
+        # The gauge may still count messages that the previous step has delivered.
+        time.sleep(3)
         with measured(self.cluster, f"one message to all: {topic}"):
             wanted = self.cluster.total("queued_messages") + self.devices
             self.cluster.cli("message", "publish", "meters", "-t", f"$registries/meters/{topic}", "-m", CONFIG.decode())
@@ -196,7 +198,7 @@ def rollout(fleet: Fleet) -> None:
 
 
 def verify(fleet: Fleet) -> None:
-    """Broadcasts, wakes a sample, and kills a node. The sample's states and everyone else's messages must survive."""
+    """Broadcasts, wakes a sample, kills a node, and wakes the rest. All states and messages must survive."""
     cluster, sample = fleet.cluster, min(fleet.devices // 2, SAMPLE_DEVICES)
     fleet.broadcast("config/final")
     with measured(cluster, "wakes that fetch the broadcast") as row:
@@ -209,9 +211,11 @@ def verify(fleet: Fleet) -> None:
         wait_for(lambda: cluster.nodes[-1].is_ready("?replicas"), 900, "the node is ready")
         wait_for(lambda: cluster.total("queued_messages") == queued, 180, f"{queued:.0f} messages are queued again")
         row.notes.append(f"{queued:.0f} messages queued before and after")
+    with measured(cluster, "all others fetch the broadcast") as row:
+        fleet.wake(row, fleet.devices - sample, expected=1, series=7)
     with measured(cluster, "count the states"):
         counts = cluster.cli("device", "find", "--count-by", "state.series")
-    if queued < fleet.devices - sample or not re.search(rf"\b7\b.*\b{sample}\b", counts.replace(",", "")):
+    if queued < fleet.devices - sample or not re.search(rf"\b7\b.*\b{fleet.devices}\b", counts.replace(",", "")):
         raise AssertionError(f"messages or states are missing:\n{counts}")
 
 
