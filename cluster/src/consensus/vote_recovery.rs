@@ -48,6 +48,11 @@ impl VoteRecovery {
         self.is_done.subscribe()
     }
 
+    /// The leader already calls while a large catalog loads, but no voter is asked during that time.
+    fn has_timed_out(&self, asking_since: Instant, now: Instant) -> bool {
+        self.first_contact_at.get().is_some_and(|at| now >= asking_since.max(*at) + WAIT_MAX)
+    }
+
     /// Asks the voters until enough of them have responded.
     pub(crate) async fn run(self: Arc<Self>, voters: Voters) {
         // Ask the core directly, because its metrics are briefly empty after it starts.
@@ -60,8 +65,9 @@ impl VoteRecovery {
         let is_settled = |silent: &BTreeSet<u64>| {
             *self.is_done.borrow() || !may_have_elected(&sets, voters.node_id, silent)
         };
+        let asking_since = Instant::now();
         while !is_settled(&silent) {
-            if self.first_contact_at.get().is_some_and(|at| at.elapsed() >= WAIT_MAX) {
+            if self.has_timed_out(asking_since, Instant::now()) {
                 tracing::warn!(
                     ?silent,
                     nodes = node_labels(&silent),
@@ -119,6 +125,17 @@ async fn adopt(voters: &Voters, vote: Vote) -> Option<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A node that took longer than the timeout to load its catalog gave up before it had asked any voter.
+    #[test]
+    fn the_timeout_needs_both_a_contact_and_time_to_ask() {
+        let recovery = VoteRecovery::default();
+        let loaded_at = Instant::now() + 4 * WAIT_MAX;
+        assert!(!recovery.has_timed_out(loaded_at, loaded_at + WAIT_MAX), "the node is isolated");
+        assert!(!recovery.admits_leader());
+        assert!(!recovery.has_timed_out(loaded_at, loaded_at + WAIT_MAX / 2));
+        assert!(recovery.has_timed_out(loaded_at, loaded_at + WAIT_MAX));
+    }
 
     #[test]
     fn silent_voters_matter_if_they_make_a_quorum_with_this_one() {
