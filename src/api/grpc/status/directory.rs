@@ -42,16 +42,20 @@ impl DirectoryCache {
 mod tests {
     use super::*;
 
+    async fn let_time_pass(time: Duration) {
+        tokio::time::sleep(time).await;
+    }
+
     /// The index of one search stayed in memory permanently, with all devices that were deleted since.
     #[tokio::test(start_paused = true)]
     async fn the_index_is_reused_and_expires_when_unused() {
         let (cache, catalog) = (DirectoryCache::default(), Catalog::new());
         let first = Arc::downgrade(&cache.get(&catalog, &Handle::current()));
         for _ in 0..4 {
-            tokio::time::sleep(IDLE_MAX / 2).await;
+            let_time_pass(IDLE_MAX / 2).await;
             assert!(Arc::ptr_eq(&first.upgrade().unwrap(), &cache.get(&catalog, &Handle::current())));
         }
-        tokio::time::sleep(IDLE_MAX * 2).await;
+        let_time_pass(IDLE_MAX * 2).await;
         assert!(first.upgrade().is_none());
     }
 }

@@ -12,8 +12,9 @@
 //! * the state machine: [`entity`] and [`state`] define the data; [`apply`] dispatches a [`command`], which yields an
 //!   [`event`] or a [`rejection`]; [`record`] defines the contents of snapshots, and [`portable`] those of backups;
 //! * resources: [`registries`], [`devices`] and [`brokers`], with [`attributes`], [`entries`], [`aliases`],
-//!   [`credentials`] ([`credential_table`]) and [`rules`]; [`tokens`] with their [`login_index`]; [`put`] for fleet files; [`parts`] for
-//!   commands that exceed one log entry; [`operation`] and [`history`] record API changes;
+//!   [`credentials`] ([`credential_table`]) and [`rules`]; [`tokens`] with their [`login_index`]; [`put`] for
+//!   fleet files; [`parts`] for commands that exceed one log entry; [`operation`] and [`history`] record API
+//!   changes;
 //! * clients: [`admission`], [`sessions`] in their [`session_table`], [`monitoring`], and stored [`messages`], with
 //!   [`retained`] and [`backfill`] for new subscribers;
 //! * state that outlives connections: [`persistent`] sessions in their [`persistent_table`], with [`session_settings`]
