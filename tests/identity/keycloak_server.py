@@ -3,27 +3,25 @@
 import json
 import pathlib
 import signal
-import subprocess
+import sys
 import time
 import urllib.parse
 import urllib.request
 from typing import Any
 
-from stage import CASE_S, HOST, PATIENCE_S, Server, Stage, installed, succeed
+from stage import HOST, PATIENCE_S, Server, Stage, succeed
 
-VERSION = "26.4.0"
-CACHE = pathlib.Path(__file__).resolve().parents[1] / ".cache"
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+
+from runner.machine import KEYCLOAK_ARCHIVE, KEYCLOAK_VERSION
+
 PASSWORD = "a-keycloak-password-of-the-tests"
 
 
 def unpack(stage: Stage) -> pathlib.Path:
-    archive = CACHE / f"keycloak-quarkus-dist-{VERSION}.tar.gz"
-    if not archive.exists():
-        artifact = f"-Dartifact=org.keycloak:keycloak-quarkus-dist:{VERSION}:tar.gz"
-        command = [installed("mvn", "maven"), "-q", "-B", "dependency:copy", artifact, f"-DoutputDirectory={CACHE}"]
-        subprocess.run(command, cwd=stage.folder, timeout=CASE_S, check=True)
-    succeed("tar", "-xzf", archive, "-C", stage.folder)
-    return stage.folder / f"keycloak-{VERSION}"
+    assert KEYCLOAK_ARCHIVE.exists(), "Keycloak is missing: `./tests/run --test identity keycloak` downloads it"
+    succeed("tar", "-xzf", KEYCLOAK_ARCHIVE, "-C", stage.folder)
+    return stage.folder / f"keycloak-{KEYCLOAK_VERSION}"
 
 
 class Keycloak(Server):

@@ -20,6 +20,8 @@ PYTHON = TESTS / ".venv/bin/python"
 # Debian 12's Go is too old for current modules, but it can download this version, which is published as a module.
 GO_VERSION = (1, 26, 8)
 CARGO_DENY_VERSION = "0.19.0"
+KEYCLOAK_VERSION = "26.4.0"
+KEYCLOAK_ARCHIVE = TESTS / f".cache/keycloak-quarkus-dist-{KEYCLOAK_VERSION}.tar.gz"
 
 
 @dataclass(frozen=True)
@@ -31,6 +33,7 @@ class Tool:
     npm: str = ""
 
 
+JAVA = {"default-jdk-headless": "javac", "maven": "mvn"}
 NODE = {"nodejs": "node", "npm": "npm"}
 TOOLS = {
     "cc": Tool({"gcc": "cc", "libc6-dev": "/usr/include/stdio.h"}),
@@ -64,8 +67,9 @@ TOOLS = {
     "go": Tool({"golang-go": "go"}),
     "influxdb": Tool({"influxdb": "influxd"}),
     "iptables": Tool({"iptables": "iptables"}),
-    "java": Tool({"default-jdk-headless": "javac", "maven": "mvn"}),
+    "java": Tool(JAVA),
     "javascript-linters": Tool(NODE, npm="lint"),
+    "keycloak": Tool(JAVA),
     "librdkafka": Tool(pip="outputs"),
     "mosquitto": Tool({"mosquitto": "mosquitto", "mosquitto-clients": "mosquitto_pub"}),
     "mqttjs": Tool(NODE, npm="clients"),
@@ -157,13 +161,14 @@ class Installer:
             self._install_once(name, manifest, command, stamp=venv / f"installed-{name}.txt")
 
     def _install_other_packages(self, name: str) -> None:
+        downloads = {"cargo-deny": self._install_cargo_deny, "go": self._install_go, "keycloak": self._install_keycloak}
         if TOOLS[name].npm:
             folder = TESTS / TOOLS[name].npm
             command = ["npm", "install", "--no-package-lock", "--no-audit", "--no-fund"]
             self._install_once(name, folder / "package.json", command, stamp=folder / "node_modules/.installed")
         elif name in ("clippy", "rustfmt") and not install_component(name):
             self._missing[name].append(f"the rustup component {name}")
-        elif (name == "cargo-deny" and not self._install_cargo_deny()) or (name == "go" and not self._install_go()):
+        elif name in downloads and not downloads[name]():
             self._missing[name].append(name)
 
     def _install_once(self, name: str, manifest: Path, command: Command, stamp: Path) -> None:
@@ -186,6 +191,12 @@ class Installer:
             package = ["--override-channels", "--channel=conda-forge", f"cargo-deny={CARGO_DENY_VERSION}"]
             command = ["micromamba", "create", "--yes", f"--prefix={home}", *package]
         return self._execute("cargo-deny", command).has_passed
+
+    def _install_keycloak(self) -> bool:
+        """The test cannot download Keycloak itself, because browser tests run without network access."""
+        artifact = f"-Dartifact=org.keycloak:keycloak-quarkus-dist:{KEYCLOAK_VERSION}:tar.gz"
+        command = ["mvn", "-q", "-B", "dependency:copy", artifact, f"-DoutputDirectory={KEYCLOAK_ARCHIVE.parent}"]
+        return KEYCLOAK_ARCHIVE.exists() or self._execute("Keycloak", command).has_passed
 
     def _install_go(self) -> bool:
         settings = subprocess.check_output(["go", "env", "GOVERSION", "GOOS", "GOARCH"], text=True, cwd="/")
