@@ -31,17 +31,19 @@ pub(super) struct Release {
     pub newest: u64,
     /// The oldest format that it writes.
     pub oldest: u64,
+    /// Its error for an upgraded data directory, if the release stops before it reads the cluster's format.
+    pub directory_refusal: Option<&'static str>,
 }
 
 pub(super) fn this_release() -> Release {
-    Release { program: binary().to_owned(), oldest: 1, newest: NEWEST_FORMAT }
+    Release { program: binary().to_owned(), oldest: 1, newest: NEWEST_FORMAT, directory_refusal: None }
 }
 
 /// Today's code, claiming to write other formats.
 fn simulated_release(oldest: u64, newest: u64) -> Release {
     let link = janitor::new_directory("release-").join(format!("formats-{oldest}-{newest}"));
     symlink(paths::program("ROOKERY_TEST_OTHER_RELEASE"), &link).expect("the directory is writable");
-    Release { program: link.display().to_string(), oldest, newest }
+    Release { program: link.display().to_string(), oldest, newest, directory_refusal: None }
 }
 
 pub(super) fn exchange(cluster: &Cluster, node: usize, program: &str) {
@@ -101,13 +103,14 @@ pub(super) fn upgrade_under_load(old: &Release, new: &Release) {
             "the cluster writes format {}, this release writes {} to {}",
             new.newest, old.oldest, old.newest
         );
-        is_refused(cluster, 1, &old.program, &refusal);
+        let directory_refusal = old.directory_refusal.unwrap_or(&refusal);
+        is_refused(cluster, 1, &old.program, directory_refusal);
         cluster.restart_as(1, &new.program);
         cluster.wait_until_ready(1);
         let snapshot = cluster.command(1, &["node", "snapshot"]);
         assert!(snapshot.status.success(), "{snapshot:?}");
         exchange(cluster, 1, &new.program);
-        is_refused(cluster, 1, &old.program, &refusal);
+        is_refused(cluster, 1, &old.program, directory_refusal);
         cluster.restart_as(1, &new.program);
         cluster.wait_until_ready(1);
         let states = cluster.equal_states();
