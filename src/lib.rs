@@ -12,8 +12,10 @@ mod pki;
 
 mod logging;
 
-mod api;
+mod fleet;
 mod ops;
+
+mod api;
 
 mod app;
 

@@ -66,6 +66,8 @@ fn sources(arguments: &ServeArguments) -> Sources {
         api: arguments.api.clone(),
         ops: arguments.ops.clone(),
         admin_token_file: path(&arguments.admin_token_file),
+        anonymous_username: arguments.anonymous_username.clone(),
+        anonymous_password_file: path(&arguments.anonymous_password_file),
         tls_cert: path(&arguments.tls_cert),
         tls_key: path(&arguments.tls_key),
         tls_names: arguments.tls_names.clone(),

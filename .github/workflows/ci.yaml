@@ -11,25 +11,34 @@ permissions:
 
 jobs:
   test:
+    # The parts of `./tests/run --full`, and the instruction guard. They build different things, so each has a cache.
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [checks, clippy, unit, cluster, suites, instructions]
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 90
     # The tests install Debian packages, and create mounts and network namespaces.
     container:
       image: rust:1.95-bookworm
       options: --privileged --init --shm-size=1g
+    env:
+      # Incremental compilation would fill the runner's disk.
+      CARGO_INCREMENTAL: "0"
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run
-        env:
-          # Incremental compilation would fill the runner's disk.
-          CARGO_INCREMENTAL: "0"
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.part }}
+          save-if: ${{ github.ref == 'refs/heads/main' }}
+      - run: ./tests/run --part ${{ matrix.part }} --seed 1
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
-          name: test-logs
+          name: test-logs-${{ matrix.part }}
           path: target/test-logs
 
   deny:

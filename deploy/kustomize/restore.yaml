@@ -1,5 +1,5 @@
 ---
-# Makes the volume of the first voter that of the first node of a new cluster.
+# Restores a backup into the first voter's volume, as the first node of a new cluster.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -8,11 +8,11 @@ metadata:
     app.kubernetes.io/component: restore
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
   annotations:
-    rookery/checksum: 25a261f74bd7bf4b
+    rookery/checksum: b32a15022a80197d
 spec:
-  # The first attempts may find that the node has not ended yet.
+  # The first attempts can fail while the old node is still terminating.
   backoffLimit: 6
   template:
     metadata:
@@ -33,7 +33,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: restore
-          image: "rookery:0.5.0"
+          image: "rookery:0.6.0"
           imagePullPolicy: IfNotPresent
           command: [rookery]
           args: [backup, restore, "/backups", --to=/var/lib/rookery, --replace]

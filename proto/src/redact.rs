@@ -56,17 +56,3 @@ redact!(
     storage::NewPassword,
     storage::Password,
 );
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn debug_output_hides_passwords() {
-        let request = devices::AddDevicePasswordRequest {
-            device_id: "are0".to_owned(),
-            password: "Passw0rdForDevice".to_owned(),
-        };
-        assert!(!format!("{request:?}").contains("Passw0rd"));
-    }
-}

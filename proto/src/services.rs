@@ -24,15 +24,11 @@ pub struct Services(Arc<HashMap<&'static str, Handler>>);
 impl Services {
     /// Adds a generated server. These are always ready, so `poll_ready` is not called.
     #[must_use]
-    pub fn with<S>(self, server: S) -> Self
+    pub fn with<S>(mut self, server: S) -> Self
     where
         S: Service<Request<Body>, Future = HttpAnswer> + NamedService + Clone + Send + Sync + 'static,
     {
-        self.with_handler(S::NAME, Arc::new(move |request| server.clone().call(request)))
-    }
-
-    fn with_handler(mut self, name: &'static str, handler: Handler) -> Self {
-        Arc::make_mut(&mut self.0).insert(name, handler);
+        Arc::make_mut(&mut self.0).insert(S::NAME, Arc::new(move |request| server.clone().call(request)));
         self
     }
 
@@ -55,40 +51,6 @@ impl Service<Request<Body>> for Services {
         match self.find(request.uri().path()) {
             Some(handler) => handler(request),
             None => unknown_method(),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::future::ready;
-
-    use futures::FutureExt as _;
-    use tonic::{Code, Status};
-
-    use super::*;
-
-    fn failing_with(code: Code) -> Handler {
-        Arc::new(move |_| Box::pin(ready(Ok(Status::new(code, "").into_http()))))
-    }
-
-    #[test]
-    fn a_call_reaches_the_service_with_exactly_its_name() {
-        let mut services = Services::default()
-            .with_handler("a.One", failing_with(Code::Aborted))
-            .with_handler("a.OneMore", failing_with(Code::NotFound));
-        for (path, code) in [
-            ("/a.One/Get", Code::Aborted),
-            ("/a.OneMore/Get", Code::NotFound),
-            ("/a.one/Get", Code::Unimplemented),
-            ("/a.One", Code::Unimplemented),
-            ("//a.One/Get", Code::Unimplemented),
-            ("/", Code::Unimplemented),
-            ("*", Code::Unimplemented),
-        ] {
-            let request = Request::builder().uri(path).body(Body::empty()).unwrap();
-            let Ok(answer) = services.call(request).now_or_never().expect("nothing waits");
-            assert_eq!(Status::from_header_map(answer.headers()).unwrap().code(), code, "{path}");
         }
     }
 }

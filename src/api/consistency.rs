@@ -73,6 +73,11 @@ impl Consistency {
         }
     }
 
+    /// Whether a method's response depends on the resources and sessions in the local catalog.
+    pub fn reads_catalog(path: &str) -> bool {
+        Self::of_method(path) != Self::Local || path.ends_with("/Publish")
+    }
+
     /// The consistency of a call.
     ///
     /// # Errors

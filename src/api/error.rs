@@ -157,10 +157,12 @@ fn code_of_rejection(rejection: &Rejection) -> Code {
         Rejection::RegistryNotEmpty { .. }
         | Rejection::ExportExists { .. }
         | Rejection::HasOutput { .. }
+        | Rejection::RuleNeedsStrictTopics { .. }
         | Rejection::UsedByIdentitySource { .. }
         | Rejection::LastAdministrator { .. }
         | Rejection::NotAdmitted(_)
         | Rejection::NotWaiting { .. }
+        | Rejection::RolloutArchived { .. }
         | Rejection::RolloutFinished { .. }
         | Rejection::FailuresNotAccepted { .. }
         | Rejection::ProvisioningError(_)

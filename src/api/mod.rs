@@ -13,9 +13,7 @@
 //! * [`queue_reports`], [`member_reports`] and [`output_reports`] fetch backlogs and counters from partitions and
 //!   nodes.
 //! * [`partitions`], [`problems`], [`warnings`] and [`usage`] compute health and resource usage.
-//! * [`twin`] reads device twins, [`names`] resolves names in topics, and [`offset`] paginates lists whose order
-//!   changes.
-//! * [`device_variables`] supplies the values of search expressions, and [`rollouts`] runs rollouts on the leader.
+//! * [`names`] resolves names in topics, and [`offset`] paginates lists whose order changes.
 //! * [`sso`] implements single sign-on, and [`device_csv`] validates the files of the console's import.
 //!
 //! Invariants: this module handles neither sockets nor TLS; `net` passes it byte streams. API types stop here, and
@@ -28,7 +26,6 @@ mod consistency;
 pub mod convert;
 pub mod credential;
 mod device_csv;
-mod device_variables;
 pub mod error;
 pub mod follow;
 pub mod grpc;
@@ -47,11 +44,9 @@ pub mod publish;
 mod queue_reports;
 pub mod request_id;
 mod rest;
-pub mod rollouts;
 pub mod server;
 pub mod sso;
 mod tracing;
-mod twin;
 pub mod update_mask;
 pub mod usage;
 pub mod validate;

@@ -79,8 +79,8 @@ use tokio::sync::watch;
 use trust::SharedTrust;
 
 use crate::api::publish::Publisher as _;
-use crate::api::rollouts::task::{RolloutSettings, RolloutTask};
 use crate::config::{Config, Limits};
+use crate::fleet::rollouts::task::{RolloutSettings, RolloutTask};
 
 /// Why the node cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -196,7 +196,7 @@ pub async fn start(
         first_start::ensure_admin_token(&store, foundation.own_node.clone(), config, &service).await?;
 
     let audit_log = AuditLog::open(&data_dir.join("audit")).map_err(NodeStartError::system("audit log"))?;
-    let (verifier, authenticator) = authentication(&store, &audit_log)?;
+    let (verifier, authenticator) = authentication(config, &store, &audit_log, &service)?;
     let connection_log = ConnectionLog::open(&data_dir.join("connections"))
         .map_err(NodeStartError::system("connection log"))?;
     let environment = Arc::new(Environment::new(
@@ -253,13 +253,16 @@ impl RunningNode {
 
 /// Builds the password verifier and the authenticator that uses it. Devices provisioned by a CA are audited.
 fn authentication(
+    config: &Config,
     store: &store::Store,
     audit_log: &AuditLog,
+    service: &Threads,
 ) -> Result<(Arc<PasswordVerifier>, Authenticator), NodeStartError> {
     let verifier = Arc::new(PasswordVerifier::start(VerifierSettings::default())?);
     let throttle = Arc::new(Throttle::new(ThrottleSettings::default()));
     let authenticator = Authenticator::new(store.catalog(), Arc::clone(&verifier), throttle);
-    Ok((verifier, authenticator.auditing(audit_log.clone())))
+    let anonymous = config.security.anonymous.as_ref().map(|access| setup::anonymous::start(access, service));
+    Ok((verifier, authenticator.auditing(audit_log.clone()).with_anonymous(anonymous.transpose()?)))
 }
 
 /// Runs `work` on another runtime, and waits for the result.

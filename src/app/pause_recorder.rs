@@ -2,7 +2,8 @@
 //! (`domain::running_time`).
 //!
 //! A pause is recorded before the node acts on the later time: before it serves again, or before it follows the step.
-//! If the catalog cannot be written, the node proceeds anyway, but expires nothing until the pause is recorded.
+//! If the catalog cannot be written, the node still follows the step, and a single node keeps its lease. Such a node
+//! expires nothing and opens no session until the pause is recorded.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,8 +14,8 @@ use rookery_engine::domain::running_time::{ExpiryPause, PauseChange};
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::store::Store;
 
-/// How long a node postpones serving because it cannot record the downtime. Long enough for an election.
-const RECORDING_WAIT: Duration = Duration::from_secs(10);
+/// If recording the downtime takes this long, as during an election, the wait is recorded as downtime too.
+const SLOW_RECORDING: Duration = Duration::from_secs(1);
 const CATCH_UP_WAIT: Duration = Duration::from_secs(2);
 /// A node that has been without a quorum for this long checks for downtime before it serves again.
 const OUTAGE_S: u64 = 60;
@@ -29,8 +30,6 @@ pub struct PauseRecorder {
     served_at: Timestamp,
     /// Whether the node has yet to check for downtime.
     is_resuming: bool,
-    /// The first attempt to record the downtime.
-    recording_since: Option<Instant>,
     unrecorded: Option<ExpiryPause>,
     /// Since when the last pause has ended in the future.
     behind_since: Option<Instant>,
@@ -39,15 +38,7 @@ pub struct PauseRecorder {
 impl PauseRecorder {
     /// `served_at` is the time that the node's previous run has saved.
     pub fn new(store: Arc<Store>, newest_format: u32, served_at: Timestamp) -> Self {
-        Self {
-            store,
-            newest_format,
-            served_at,
-            is_resuming: true,
-            recording_since: None,
-            unrecorded: None,
-            behind_since: None,
-        }
+        Self { store, newest_format, served_at, is_resuming: true, unrecorded: None, behind_since: None }
     }
 
     /// When this node last served.
@@ -86,27 +77,42 @@ impl PauseRecorder {
         {
             lease.hold("the node has not learned how long the cluster was down yet");
             catalog.allow_expiry(false);
-            self.is_resuming = true;
+            self.set_resuming(true);
         }
     }
 
     /// Records the cluster's downtime, if any, and lets the node serve. Returns whether it has.
     async fn resume(&mut self, poll: &ClockPoll) -> bool {
-        let now = clock::now();
+        let mut now = clock::now();
         let downtime = poll.downtime(now);
         if downtime.is_some() && !poll.has_quorum {
             return false;
         }
         downtime.into_iter().for_each(|downtime| self.add(downtime));
-        let since = *self.recording_since.get_or_insert_with(clock::monotonic);
-        if self.record().await {
-            self.served_at = now;
-        } else if since.elapsed() < RECORDING_WAIT {
+        let begun = clock::monotonic();
+        if !self.record().await {
             return false;
         }
-        (self.is_resuming, self.recording_since) = (false, None);
+        if let Some(downtime) = downtime.filter(|_| begun.elapsed() >= SLOW_RECORDING) {
+            now = clock::now();
+            self.add(ExpiryPause { to: now, ..downtime });
+            if !self.record().await {
+                return false;
+            }
+        }
+        self.served_at = now;
+        self.set_resuming(false);
         self.store.lease().release();
         true
+    }
+
+    fn set_resuming(&mut self, is_resuming: bool) {
+        self.is_resuming = is_resuming;
+        self.guard_sessions();
+    }
+
+    fn guard_sessions(&self) {
+        self.store.catalog().set_unrecorded_pause(self.is_resuming || self.unrecorded.is_some());
     }
 
     fn add(&mut self, pause: ExpiryPause) {
@@ -121,6 +127,8 @@ impl PauseRecorder {
         {
             self.unrecorded = None;
         }
+        // Only now, so that a step that is recorded in time rejects no client.
+        self.guard_sessions();
         self.unrecorded.is_none()
     }
 

@@ -76,8 +76,8 @@ impl TimeSync {
         }
     }
 
-    /// Waits until the listeners may open. A single node has its lease from the start, so the lease cannot keep clients
-    /// out until the time is known and the downtime is recorded.
+    /// Waits until the listeners may open. A single node has its lease from the start, so without this wait its first
+    /// clients would be rejected until the time is known and the downtime is recorded.
     pub async fn until_ready(&self) {
         if self.store.lease().is_valid() {
             let mut has_polled = self.has_polled.subscribe();

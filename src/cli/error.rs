@@ -159,9 +159,11 @@ impl CliError {
             Self::NotFound { other_folders, .. } if other_folders.is_empty() => {
                 Some("the list commands show the names and IDs that your token may read; try --all-folders")
             }
-            Self::NotFound { .. } | Self::SeveralFolders { .. } => {
-                Some("select the folder with --folder-id or ROOKERY_FOLDER_ID")
-            }
+            Self::NotFound { .. } => Some(
+                "select the folder with --folder-id or ROOKERY_FOLDER_ID; `registry get`, `device get` and \
+                 `broker get` also accept --all-folders",
+            ),
+            Self::SeveralFolders { .. } => Some("select the folder with --folder-id or ROOKERY_FOLDER_ID"),
             Self::Ambiguous { .. } => Some("use the ID"),
             Self::Password(_) => Some("use --generate-password to get a strong password"),
             Self::File { action: "read", path, error }

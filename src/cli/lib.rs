@@ -95,6 +95,7 @@ pub struct Cli {
 }
 
 /// The last words of the commands that accept names and change nothing. Only these find a name in another folder.
+/// For `registry get`, `device get` and `broker get`, `--all-folders` decides instead.
 const READ_ONLY_COMMANDS: [&str; 13] = [
     "devices",
     "find",
@@ -365,7 +366,9 @@ async fn with_id_flags(
 fn session(cli: &Cli, formats: Formats) -> Result<CommandContext, CliError> {
     let (arguments, format) = (cli.client.clone(), cli.client.format);
     let mut client = Client::new(&arguments)?;
-    client.is_read_only = cli.is_read_only;
+    if cli.is_read_only {
+        client.name_search = self::arguments::target::NameSearch::UnlessSelected;
+    }
     Ok(CommandContext { client, arguments, format, formats })
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use rookery_engine::domain::id::{GENERATED_ID_CHARACTERS, GENERATED_ID_PREFIX, check};
 use rookery_proto::rookery::admin::v1::ResourceMatch;
 
-use super::arguments::target::Reference;
+use super::arguments::target::{NameSearch, Reference};
 use super::error::CliError;
 
 /// Where a command looks for a name.
@@ -17,8 +17,7 @@ pub struct LookupScope {
     pub selected: Vec<String>,
     /// Whether the user selected the folder.
     pub is_explicit: bool,
-    /// Whether the command changes nothing.
-    pub is_read_only: bool,
+    pub search: NameSearch,
 }
 
 impl LookupScope {
@@ -36,7 +35,11 @@ impl LookupScope {
         let folders: BTreeSet<&String> = matches.iter().map(|found| &found.folder_id).collect();
         let selected = self.selected.iter().find(|folder| folders.contains(folder));
         let of_id = matches.iter().find(|found| found.id == text).map(|found| &found.folder_id);
-        let searches_everywhere = self.is_read_only && !self.is_explicit;
+        let searches_everywhere = match self.search {
+            NameSearch::SelectedFolder => false,
+            NameSearch::UnlessSelected => !self.is_explicit,
+            NameSearch::AllFolders => true,
+        };
         let (name, listed) = (text.to_owned(), folders.iter().copied().cloned().collect::<Vec<_>>());
         let folder = match (selected, of_id) {
             (Some(folder), _) if self.is_explicit || matches!(reference, Reference::Name(_)) => folder,
@@ -92,7 +95,8 @@ mod tests {
             let [folder_id, id, name] = device.map(str::to_owned);
             ResourceMatch { kind: "device".to_owned(), id, name, folder_id }
         });
-        let scope = LookupScope { selected: vec!["own".to_owned()], is_explicit, is_read_only };
+        let search = if is_read_only { NameSearch::UnlessSelected } else { NameSearch::SelectedFolder };
+        let scope = LookupScope { selected: vec!["own".to_owned()], is_explicit, search };
         let reference = Reference::Either(text.to_owned());
         let matches = scope.narrow("device", &reference, &matches.collect::<Vec<_>>()).ok()?;
         choose(&reference, matches).ok().map(|found| found.id)

@@ -127,7 +127,7 @@ pub async fn lookup(
     let scope = LookupScope {
         selected: client.folder_spellings().await?,
         is_explicit: client.has_explicit_folder(),
-        is_read_only: client.is_read_only,
+        search: client.name_search,
     };
     let mut matches = match client.matching_resources(reference.text()).await? {
         Some(matches) => matches,

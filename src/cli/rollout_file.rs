@@ -82,9 +82,10 @@ impl RolloutFile {
     fn parse(file_name: &str, text: &str) -> Result<Self, CliError> {
         let mut this = Self::default();
         let file = this.errors.open(file_name.to_owned());
-        let mut documents = match serde_json::from_str::<&RawValue>(text) {
-            Ok(_) => json_tree::read(text, file, &mut this.errors).into_iter().collect(),
-            Err(_) => yaml::read(text, file, &mut this.errors),
+        let is_json = serde_json::from_str::<&RawValue>(text).is_ok();
+        let mut documents = match is_json {
+            true => json_tree::read(text, file, &mut this.errors).into_iter().collect(),
+            false => yaml::read(text, file, &mut this.errors),
         };
         if this.errors.count() == 0 && documents.len() != 1 {
             this.errors.add(Location::new(file, 0, 0), &Path::Root, "must contain exactly one rollout");
@@ -92,11 +93,26 @@ impl RolloutFile {
         let Some(root) = documents.pop().filter(|_| this.errors.count() == 0) else {
             return Err(this.failure());
         };
+        if let Content::Map(entries) = &root.content
+            && let Some((_, patch)) = entries.iter().find(|(key, _)| key.text == "config")
+            && !is_json
+        {
+            let lines: Vec<_> = text.lines().collect();
+            note_missing_values(patch, &Path::Key(&Path::Root, "config"), &lines, &mut this.errors);
+        }
         this.spec = this.map(root, &Path::Root, &KEYS, &["name", "registry"]);
         let mut take =
             |key| this.spec.remove(key).and_then(|it| it.as_str().map(str::to_owned)).unwrap_or_default();
         (this.name, this.registry) = (take("name"), take("registry"));
         if this.errors.count() == 0 { Ok(this) } else { Err(this.failure()) }
+    }
+
+    /// The lines to print about content that is valid, but probably unintended.
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
+        self.errors
+            .notes()
+            .iter()
+            .map(|it| format!("{}: warning: {}", self.errors.show(it.location), it.message))
     }
 
     /// Adds the position and the value to an error that is about one of the file's keys.
@@ -190,6 +206,36 @@ impl RolloutFile {
     }
 }
 
+/// Notes the keys of a YAML patch that are removed although the file does not say `null`. YAML reads `{a:1}` as the key
+/// `a:1` without a value.
+fn note_missing_values(node: &Node, path: &Path<'_>, lines: &[&str], errors: &mut FileErrors) {
+    let Content::Map(entries) = &node.content else { return };
+    for (key, value) in entries {
+        let path = Path::Key(path, &key.text);
+        if value.content == Content::Nothing && !is_null_at(value.location, lines) {
+            let advice = match key.text.contains(':') {
+                true => "put a space after the colon",
+                false => "write null if you mean that",
+            };
+            errors.note(
+                key.location,
+                &path,
+                format!("has no value, so the patch removes this key; {advice}"),
+            );
+        }
+        note_missing_values(value, &path, lines, errors);
+    }
+}
+
+fn is_null_at(location: Location, lines: &[&str]) -> bool {
+    let line = lines.get((location.line as usize).saturating_sub(1)).copied().unwrap_or_default();
+    let rest: String = line.chars().skip((location.column as usize).saturating_sub(1)).collect();
+    let value = rest.split([',', '}', ']']).next().unwrap_or_default();
+    // A value's position is that of its anchor or tag.
+    let word = value.split_whitespace().find(|word| !word.starts_with(['&', '!'])).unwrap_or_default();
+    word == "~" || word.eq_ignore_ascii_case("null")
+}
+
 /// Writes a patch as JSON. An unquoted value is a number or a Boolean if it looks like one, and keeps all its digits.
 fn json_text(node: Node, path: &Path<'_>, errors: &mut FileErrors) -> String {
     let is_number = |word: &str| {
@@ -228,6 +274,21 @@ mod tests {
             "name: a\nregistry: r\nconfig: {a: 2.10, b: '2.10', c: [True, no, 0012, 1.2.3], d: null}\n";
         let file = RolloutFile::parse("f", text).unwrap();
         assert_eq!(file.spec["config"], r#"{"a":2.10,"b":"2.10","c":[true,"no","0012","1.2.3"],"d":null}"#);
+    }
+
+    #[test]
+    fn a_key_without_a_written_value_gets_a_warning() {
+        // `{version:"2.1"}` silently became the removal of a key that no device has.
+        for (config, expected) in [
+            (r#"{version:"2.1"}"#, 1),
+            ("{é: {b:1, c: }, d: 1}", 2),
+            ("\n  a:\n  nullable: 1\n  b: # 5", 2),
+            ("{é: null, b: ~, c: {d: NULL}}", 0),
+            ("\r\n  a: &gone null\r\n  b: *gone\r\n  c:\r\n    null", 0),
+        ] {
+            let file = RolloutFile::parse("f", &format!("name: a\nregistry: r\nconfig: {config}\n")).unwrap();
+            assert_eq!(file.warnings().count(), expected, "{config}");
+        }
     }
 
     #[test]

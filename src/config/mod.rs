@@ -6,7 +6,9 @@
 //!
 //! Reading order: [`settings`] declares the keys. `file` and [`environment`] read the sources, `value` converts each
 //! value to its key's type, and [`raw`] merges them. [`validate`] and [`listen`] check the result.
+//! [`anonymous`] reads the password of anonymous clients.
 
+mod anonymous;
 mod environment;
 mod file;
 mod listen;
@@ -19,6 +21,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use anonymous::AnonymousAccess;
 use ipnet::IpNet;
 pub use raw::{Flags, Sources};
 use rookery_engine::domain::placement::StorageSettings;
@@ -213,6 +216,8 @@ pub struct Security {
     pub tls_names: Vec<String>,
     /// The admin token. `None`: generated on the first start.
     pub admin_token_file: Option<PathBuf>,
+    /// `None`: clients without credentials are rejected.
+    pub anonymous: Option<AnonymousAccess>,
 }
 
 /// Logging.

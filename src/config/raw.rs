@@ -40,6 +40,10 @@ pub struct Flags {
     pub ops: Option<String>,
     /// `--admin-token-file`
     pub admin_token_file: Option<String>,
+    /// `--anonymous-username`
+    pub anonymous_username: Option<String>,
+    /// `--anonymous-password-file`
+    pub anonymous_password_file: Option<String>,
     /// `--tls-cert`
     pub tls_cert: Option<String>,
     /// `--tls-key`
@@ -118,6 +122,8 @@ fn apply_flags(raw: &mut Raw, flags: &Flags) {
     };
     set_optional(&mut raw.node.name, &flags.node_name);
     set_optional(&mut raw.security.admin_token_file, &flags.admin_token_file);
+    set_optional(&mut raw.security.anonymous_username, &flags.anonymous_username);
+    set_optional(&mut raw.security.anonymous_password_file, &flags.anonymous_password_file);
     set_optional(&mut raw.security.tls_cert, &flags.tls_cert);
     set_optional(&mut raw.security.tls_key, &flags.tls_key);
     set_optional(&mut raw.listen.peer, &flags.peer);

@@ -108,7 +108,7 @@ settings! {
         websocket_origins: Texts = Texts::More(Vec::new());
     }
 
-    /// Certificates and tokens, each as the path of its file.
+    /// Certificates, tokens and passwords, each as the path of its file.
     RawSecurity "security" {
         /// Server certificate chain. None: generated.
         tls_cert: Option<String> = None;
@@ -124,6 +124,10 @@ settings! {
         tls_names: Vec<String> = Vec::new();
         /// Admin token. None: generated.
         admin_token_file: Option<String> = None;
+        /// The username with which clients without credentials log in on `listen.mqtt`. None: they are rejected.
+        anonymous_username: Option<String> = None;
+        /// The password of that username.
+        anonymous_password_file: Option<String> = None;
     }
 
     /// Limits of the message path.

@@ -20,6 +20,28 @@ fn the_defaults_are_valid_and_safe() {
 }
 
 #[test]
+fn anonymous_access_needs_a_username_and_a_password_and_is_announced() {
+    assert!(load(&Sources::default()).expect("valid").security.anonymous.is_none());
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let file = directory.path().join("password");
+    let with = |listener: &str, password: &[u8]| {
+        std::fs::write(&file, password).expect("the file is written");
+        let keys = format!("anonymous_username = \"lab\"\nanonymous_password_file = \"{}\"", file.display());
+        with_file(&format!("[listen]\nmqtt = \"{listener}\"\n[security]\n{keys}\n"))
+    };
+    let config = with("127.0.0.1:1883", b"\xef\xbb\xbfa secret \r\n").expect("valid");
+    assert!(config.notes[0].starts_with("anonymous access is on"), "{:?}", config.notes);
+    assert_eq!(*config.security.anonymous.expect("on").read_password().expect("readable"), "a secret ");
+    assert!(with("off", b"x").expect("valid").notes[0].contains("has no effect"));
+    for password in [&b"\n"[..], b"first secret\nsecond\n"] {
+        let problems = with("off", password).expect_err("no password").to_string();
+        assert!(problems.contains("must have one line") && !problems.contains("secret"), "{problems}");
+    }
+    let half = with_file("[security]\nanonymous_username = \"lab\"\n").expect_err("no file");
+    assert!(half.to_string().contains("needs security.anonymous_password_file too"), "{half}");
+}
+
+#[test]
 fn all_errors_are_reported_together_with_key_value_and_rule() {
     let flags = Flags {
         mqtt: Some("nonsense".into()),

@@ -13,8 +13,8 @@ use tracing_subscriber::EnvFilter;
 
 use super::settings::{Limits, Raw, RawCluster, RawQuotas};
 use super::{
-    Cluster, Config, Log, LogFormat, NODE_NAME_BYTES_MAX, NodeConfig, OutputConfig, Problem, Problems,
-    QueueConfig, Security,
+    AnonymousAccess, Cluster, Config, Log, LogFormat, NODE_NAME_BYTES_MAX, NodeConfig, OutputConfig, Problem,
+    Problems, QueueConfig, Security,
 };
 
 /// Below this, an empty node would refuse clients. Such a value usually lacks its unit.
@@ -46,6 +46,7 @@ pub fn validate(raw: &Raw) -> Result<Config, Problems> {
         notes: Vec::new(),
     };
     found.cluster_needs_peers(&config);
+    found.note_anonymous(&config);
     config.notes = found.notes;
     if found.problems.is_empty() { Ok(config) } else { Err(Problems(found.problems)) }
 }
@@ -263,7 +264,45 @@ impl ProblemList {
             tls13_session_tickets: security.tls13_session_tickets,
             tls_names,
             admin_token_file,
+            anonymous: self.anonymous(raw),
         }
+    }
+
+    fn anonymous(&mut self, raw: &Raw) -> Option<AnonymousAccess> {
+        const USERNAME: &str = "security.anonymous_username";
+        const PASSWORD_FILE: &str = "security.anonymous_password_file";
+        let (username, file) = match (&raw.security.anonymous_username, &raw.security.anonymous_password_file)
+        {
+            (Some(username), Some(file)) => (username, file),
+            (None, None) => return None,
+            (Some(username), None) => {
+                self.add(USERNAME, username, format!("needs {PASSWORD_FILE} too"));
+                return None;
+            }
+            (None, Some(file)) => {
+                self.add(PASSWORD_FILE, file, format!("needs {USERNAME} too"));
+                return None;
+            }
+        };
+        if username.is_empty() {
+            self.add(USERNAME, "\"\"", "must be the ID of a broker namespace, device or registry");
+        }
+        let access = AnonymousAccess { username: username.clone(), password_file: expand(Path::new(file)) };
+        if let Err(error) = access.read_password() {
+            self.add(PASSWORD_FILE, file, format!("cannot be used: {error}"));
+        }
+        Some(access)
+    }
+
+    /// Says that anonymous access is on, in the startup log and in `rookery doctor`.
+    fn note_anonymous(&mut self, config: &Config) {
+        let Some(AnonymousAccess { username, .. }) = &config.security.anonymous else { return };
+        self.notes.push(match config.listen.mqtt.is_empty() {
+            true => "security.anonymous_username has no effect, because listen.mqtt is off".to_owned(),
+            false => format!(
+                "anonymous access is on: anyone who can reach listen.mqtt logs in as {username:?} without credentials"
+            ),
+        });
     }
 
     fn file(&mut self, key: &str, value: &str) -> PathBuf {

@@ -1,6 +1,7 @@
 // Calls of the REST API. The token travels in a header and is kept for this tab only.
 
 import { t } from './i18n.js';
+import { untilReleased } from './press.js';
 
 const KEY = 'rookery.token';
 
@@ -116,12 +117,17 @@ function sorted(_, value) {
 
 /** Reads. */
 export async function get(path, query, signal) {
-  const response = await authorised('GET', path, { query, signal });
-  return JSON.parse(await response.text(), sorted);
+  return JSON.parse(await exchange('GET', path, { query, signal }), sorted);
 }
 
 /** A call whose body and answer are JSON as text, for documents whose numbers must keep their digits. */
-export const exchange = async (verb, path, options) => (await authorised(verb, path, options)).text();
+export async function exchange(verb, path, options) {
+  try {
+    return await (await authorised(verb, path, options)).text();
+  } finally {
+    await untilReleased(options?.signal);
+  }
+}
 
 /** Who a token belongs to; it need not be the one in use. */
 export async function callerOf(bearer) {
@@ -147,6 +153,7 @@ export async function* follow(path, query, signal) {
   for (;;) {
     const { done, value } = await reader.read();
     if (done) return;
+    await untilReleased(signal);
     const lines = (rest + value).split('\n');
     rest = lines.pop();
     const parsed = lines.filter(Boolean).map((line) => JSON.parse(line));

@@ -29,8 +29,8 @@ const GOOD_FIRMWARE: &str = "2.1";
 const NEXT_FIRMWARE: &str = "2.2";
 /// Delay before a lamp reconnects.
 const RETRY: Duration = Duration::from_secs(2);
-/// How long a lamp waits for a message at a time. Longer than its ping interval, so that it sends pings.
-const IDLE: Duration = Duration::from_secs(100);
+/// How often a lamp reports its state. A rollout waits for such a sign of life after `watch`.
+const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 /// How long the demo waits for a rollout to stop running, in multiples of [`WAIT_MAX`].
 const WAITS_MAX: u32 = 3;
 
@@ -74,7 +74,9 @@ async fn listen(
     let mut lamp = AwakeDevice::wake(client, connection, memory).await?;
     lamp.report().await?;
     loop {
-        lamp.react(now() + IDLE).await?;
+        if lamp.react(now() + REPORT_INTERVAL).await?.is_none() {
+            lamp.report().await?;
+        }
     }
 }
 
@@ -142,7 +144,7 @@ pub async fn demonstrate(
     let mut api = Client::new(client)?;
 
     say(&format!("\nA bad update: firmware {BROKEN_FIRMWARE} for {LAMPS} lamps, which fails its self-test"))?;
-    let broken = FirmwareRollout::write(directory, BROKEN_FIRMWARE, "1s")?;
+    let broken = FirmwareRollout::write(directory, BROKEN_FIRMWARE, "0s")?;
     let rollout = broken.run(&mut api, &fleet.registry).await?;
     expect("the bad rollout", &text_of(&rollout, "state"), "paused")?;
     expect("the reason for the pause", &text_of(&rollout, "reason"), "failures")?;
@@ -153,7 +155,7 @@ pub async fn demonstrate(
     api.call(ROLLOUTS, "Cancel", json!({ "registry_id": fleet.registry, "name": broken.name })).await?;
 
     say(&format!("\nA good update: firmware {GOOD_FIRMWARE}"))?;
-    let good = FirmwareRollout::write(directory, GOOD_FIRMWARE, "1s")?;
+    let good = FirmwareRollout::write(directory, GOOD_FIRMWARE, "0s")?;
     let rollout = good.run(&mut api, &fleet.registry).await?;
     expect("the good rollout", &text_of(&rollout, "state"), "done")?;
     let updated = count(&rollout, "succeeded");

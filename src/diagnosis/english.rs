@@ -22,7 +22,7 @@ pub(super) fn say(finding: &Finding) -> Words {
     describe(finding, "device")
 }
 
-pub(super) fn say_of_backend(finding: &Finding) -> Words {
+pub(super) fn say_of_backend(finding: &Finding, log_begins_at: Option<Timestamp>) -> Words {
     let mut words = describe(finding, "backend");
     match finding {
         Finding::RegistryDisabled { registry } => {
@@ -30,7 +30,10 @@ pub(super) fn say_of_backend(finding: &Finding) -> Words {
         }
         // Only the connection log, which is rotated, records a backend's past connections.
         Finding::NeverSeen { silent_nodes } if silent_nodes.is_empty() => {
-            words.sentence = "The backend is offline, and no connection attempt is logged.".to_owned();
+            let since = log_begins_at
+                .map(|at| format!(" since {}, where the log begins", time(at)))
+                .unwrap_or_default();
+            words.sentence = format!("The backend is offline, and no connection attempt is logged{since}.");
         }
         Finding::SubscriptionRefused { fault: SubscriptionFault::NotAllowed, .. }
         | Finding::Ended { end: End::PublishNotAllowed, .. } => words.advice = BACKEND_TOPICS.to_owned(),
@@ -89,6 +92,14 @@ fn describe(finding: &Finding, noun: &str) -> Words {
             Words::new(ended(noun, &time(*at), *end, &short(subject), node), advice(*end, *permission))
         }
         Finding::Unexplained { at, silent_nodes } => unexplained(&time(*at), &silent_nodes.join(", ")),
+        Finding::BeforeLog { at, log_begins_at } => Words::new(
+            format!(
+                "The {noun} has been offline since {}; the connection log reaches back only to {}.",
+                time(*at),
+                time(*log_begins_at)
+            ),
+            "Check the client's power and network. For a longer history, send the nodes' logs to your log system.",
+        ),
         Finding::NeverSeen { silent_nodes } if silent_nodes.is_empty() => Words::new(
             "The device has never connected.",
             "Check that the client is running, has network access, and uses the server's address and port.",
@@ -367,6 +378,14 @@ pub(super) fn refusal(refusal: Refusal) -> Option<(&'static str, &'static str)> 
         Refusal::NothingShown => (
             "the client sent neither a password nor a certificate",
             "Configure the ID as the username along with a password, or use a client certificate and key.",
+        ),
+        Refusal::AnonymousUnknownLogin => (
+            "the username of anonymous clients is unknown",
+            "Set security.anonymous_username to the ID of an existing broker namespace, device or registry.",
+        ),
+        Refusal::AnonymousWrongPassword => (
+            "the password of anonymous clients is wrong or was removed",
+            "Put a valid password of security.anonymous_username into security.anonymous_password_file.",
         ),
         Refusal::CredentialRemoved => (
             "the password or certificate was removed",

@@ -33,8 +33,8 @@ pub fn say(finding: &Finding, language: Language) -> Words {
 }
 
 /// Renders a finding about the clients of a registry or broker, in English.
-pub fn say_of_backend(finding: &Finding, message: Option<&RefusedMessage>) -> Words {
-    let mut words = english::say_of_backend(finding);
+pub fn say_of_backend(finding: &Finding, known: &DeviceFacts, message: Option<&RefusedMessage>) -> Words {
+    let mut words = english::say_of_backend(finding, known.log_begins_at);
     if let Some(message) = message {
         let more = english::refused_backend_message(message);
         words.sentence = format!("{} {}", words.sentence, more.sentence);

@@ -5,13 +5,14 @@
 //! [`message`] covers publishes that were rejected without a disconnect, and [`sessions`] covers persistent sessions
 //! and queued commands. [`english`] and [`russian`] contain the texts, and [`words`] their shared helpers. [`external`]
 //! contains the texts about tokens and authentication services.
-//! [`handshake`] has the texts for failed TLS handshakes.
+//! [`handshake`] has the texts for failed TLS handshakes, and [`rollouts`] those about a device's rollouts.
 
 mod english;
 mod external;
 mod handshake;
 pub mod language;
 pub mod message;
+pub mod rollouts;
 mod russian;
 pub mod sessions;
 mod words;
@@ -78,6 +79,8 @@ pub struct DeviceFacts {
     pub happenings: Vec<Happening>,
     /// Nodes that did not respond, and whose events are therefore missing.
     pub silent_nodes: Vec<String>,
+    /// The time from which the connection logs of all nodes are complete, if any node has discarded older records.
+    pub log_begins_at: Option<Timestamp>,
     pub now: Timestamp,
 }
 
@@ -142,6 +145,12 @@ pub enum Finding {
         /// Nodes that did not respond, and may have more records.
         silent_nodes: Vec<String>,
     },
+    /// The device was last seen before the connection log begins.
+    BeforeLog {
+        /// When the device was last seen.
+        at: Timestamp,
+        log_begins_at: Timestamp,
+    },
     /// No connection is on record.
     NeverSeen {
         /// Nodes that did not respond, and may have more records.
@@ -204,9 +213,12 @@ pub fn diagnose(known: &DeviceFacts) -> Finding {
     }
     match session {
         Some(last) => ended(known, last),
-        None => match last_heard(&known.monitoring) {
-            Some(at) => Finding::Unexplained { at, silent_nodes: known.silent_nodes.clone() },
-            None => Finding::NeverSeen { silent_nodes: known.silent_nodes.clone() },
+        None => match (last_heard(&known.monitoring), known.log_begins_at) {
+            (Some(at), Some(log_begins_at)) if at < log_begins_at && known.silent_nodes.is_empty() => {
+                Finding::BeforeLog { at, log_begins_at }
+            }
+            (Some(at), _) => Finding::Unexplained { at, silent_nodes: known.silent_nodes.clone() },
+            (None, _) => Finding::NeverSeen { silent_nodes: known.silent_nodes.clone() },
         },
     }
 }

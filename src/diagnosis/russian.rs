@@ -63,6 +63,14 @@ pub(super) fn say(finding: &Finding) -> Words {
             Words::new(ended(&Moment::new(*at), *end, &short(subject), node), advice(*end, *permission))
         }
         Finding::Unexplained { at, silent_nodes } => unexplained(&Moment::new(*at), &silent_nodes.join(", ")),
+        Finding::BeforeLog { at, log_begins_at } => Words::new(
+            format!(
+                "Устройство не на связи {}, а журнал подключений хранит записи только {}.",
+                Moment::new(*at).since,
+                Moment::new(*log_begins_at).since
+            ),
+            "Проверьте его питание и сеть. Чтобы хранить историю дольше, отправляйте журналы серверов в свою систему.",
+        ),
         Finding::NeverSeen { silent_nodes } if silent_nodes.is_empty() => Words::new(
             "Устройство ещё ни разу не подключалось.",
             "Проверьте, включено ли оно, есть ли у него сеть и верно ли в нём указаны адрес и порт сервера.",
@@ -343,6 +351,14 @@ pub(super) fn refusal(refusal: Refusal) -> Option<(&'static str, &'static str)> 
         Refusal::NothingShown => (
             "не предъявлены ни пароль, ни сертификат",
             "Задайте в устройстве логин (его id) и пароль либо сертификат с ключом.",
+        ),
+        Refusal::AnonymousUnknownLogin => (
+            "логин анонимных клиентов не найден",
+            "Укажите в security.anonymous_username идентификатор существующего брокера, устройства или реестра.",
+        ),
+        Refusal::AnonymousWrongPassword => (
+            "пароль анонимных клиентов неверен или удалён",
+            "Запишите в security.anonymous_password_file действующий пароль для security.anonymous_username.",
         ),
         Refusal::CredentialRemoved => {
             ("пароль или сертификат удалён", "Задайте в устройстве действующий пароль или сертификат.")

@@ -61,6 +61,19 @@ fn a_refusal_is_the_reason_only_if_the_device_has_not_got_in_since() {
     assert_eq!(reason(&hidden), "refused-wrong-password");
 }
 
+/// The log options were blamed when rotation had discarded the device's records.
+#[test]
+fn a_log_that_begins_after_the_device_left_is_named() {
+    let mut facts = DeviceFacts { log_begins_at: Some(at(1200)), ..known(Vec::new()) };
+    facts.monitoring.last_online_time = Some(at(20));
+    for language in [Language::English, Language::Russian] {
+        let sentence = say(&diagnose(&facts), language).sentence;
+        assert!(sentence.contains("08:00") && sentence.contains("08:20"), "{sentence}");
+    }
+    facts.monitoring.last_online_time = Some(at(1300));
+    assert_eq!(reason(&facts), "Unexplained");
+}
+
 #[test]
 fn the_first_reason_that_holds_is_given() {
     let refusal = refused_for(50, Refusal::WrongPassword);

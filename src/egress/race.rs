@@ -36,7 +36,7 @@ mod tests {
 
     use super::*;
 
-    async fn let_time_pass((ms, result): (u64, Result<u8, u8>)) -> Result<u8, u8> {
+    async fn attempt((ms, result): (u64, Result<u8, u8>)) -> Result<u8, u8> {
         sleep(Duration::from_millis(ms)).await;
         result
     }
@@ -44,7 +44,7 @@ mod tests {
     /// The result, and the simulated milliseconds that the race took.
     async fn race(attempts: &[(u64, Result<u8, u8>)]) -> (Result<u8, Vec<u8>>, u128) {
         let started = Instant::now();
-        let result = first_success(attempts.iter().copied().map(let_time_pass).collect()).await;
+        let result = first_success(attempts.iter().copied().map(attempt).collect()).await;
         (result, started.elapsed().as_millis())
     }
 

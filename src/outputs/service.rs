@@ -13,8 +13,8 @@ use rookery_egress::secrets::Secrets;
 use rookery_engine::domain::catalog::{Catalog, Command, OutputChange, Rejection, Resource};
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::queue::QueueId;
+use rookery_engine::store::Feature;
 use rookery_engine::store::queues::QueueError;
-use rookery_engine::store::wire::{FORMAT_4, FORMAT_5};
 use rookery_proto::rookery::node::v1::{OutputReports, output_reports};
 use rookery_proto::rookery::outputs::v1::{NodeTest, PreviewResponse};
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -132,9 +132,9 @@ impl Outputs {
         };
         environment.catalog.until_writable(&put(output.clone())).await?;
         if plan.needs_format_5 {
-            environment.catalog.until_format("output settings that are new in release 0.5", FORMAT_5).await?;
+            environment.catalog.until_supported(Feature::OUTPUT_SETTINGS_0_5).await?;
         } else if plan.needs_format_4 {
-            environment.catalog.until_format("output settings that are new in release 0.4", FORMAT_4).await?;
+            environment.catalog.until_supported(Feature::OUTPUT_SETTINGS_0_4).await?;
         }
         if let Some(secrets) = plan.secrets.as_ref().filter(|_| is_real) {
             self.host.seal(&mut output, secrets).await?;

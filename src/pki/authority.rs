@@ -89,25 +89,9 @@ pub fn open_or_create(
         }
     }
     match usable_server(&paths, names, now) {
-        Some(identity) => Ok(with_addresses_as_names(&paths, identity, now)),
+        Some(identity) => Ok(identity),
         None => issue_server(&paths, names, now),
     }
-}
-
-/// Reissues a certificate from an earlier release, whose IPv4 addresses are not also DNS names. The new certificate
-/// covers the same names. On failure the old certificate stays in use.
-fn with_addresses_as_names(paths: &Paths, identity: ServerIdentity, now: SystemTime) -> ServerIdentity {
-    let mut names = identity.key().cert.first().and_then(subject_names).unwrap_or_default();
-    let is_listed_twice = |name: &String| names.iter().filter(|other| *other == name).count() > 1;
-    if names.iter().filter(|name| is_ipv4(name)).all(is_listed_twice) {
-        return identity;
-    }
-    names.sort();
-    names.dedup();
-    issue_server(paths, &ServerNames(names), now).unwrap_or_else(|error| {
-        tracing::warn!(target: LOG_TARGET, %error, "cannot add IP addresses to the server certificate as DNS names");
-        identity
-    })
 }
 
 fn is_ipv4(name: &str) -> bool {

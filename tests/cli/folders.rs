@@ -63,7 +63,7 @@ fn reads_find_a_unique_name_in_any_folder_but_changes_do_not() {
     // Regression: an admin could not use a name that `device find` had just printed.
     let name = unique("pump");
     let (north, pump) = folder_with(&name);
-    assert!(succeeded(&without_folder(&format!("device describe {name}"))).contains(&pump));
+    assert!(succeeded(&without_folder(&format!("device why {name} -o json"))).contains(&pump));
     for command in ["device delete", "command send -m stop", "message publish -t a -m b"] {
         let error = failed(&without_folder(&format!("{command} {name}")));
         assert!(error.contains(&format!("exists in folder {:?}", north.id)), "{command}: {error}");
@@ -71,8 +71,26 @@ fn reads_find_a_unique_name_in_any_folder_but_changes_do_not() {
     succeeded(&without_folder(&format!("device disable {pump}")));
     assert!(Folder::new().fail(&["device", "get", &name]).contains(&north.id));
     let (south, _) = folder_with(&name);
-    let error = failed(&without_folder(&format!("device get {name}")));
+    let error = failed(&without_folder(&format!("device get {name} --all-folders")));
     assert!(error.contains(&north.id) && error.contains(&south.id), "{error}");
+}
+
+#[test]
+fn get_searches_other_folders_only_on_request() {
+    // Regression: `registry get NAME || registry create NAME` gave a script another team's registry.
+    let other = Folder::new();
+    other.registry("plant");
+    for (kind, parent) in [("registry", ""), ("broker", ""), ("device", " --registry plant")] {
+        let name = unique("staging");
+        let created = id(&other.json(&words(&format!("{kind} create {name}{parent}"))));
+        for command in ["get", "describe", "get --name"] {
+            let error = failed(&without_folder(&format!("{kind} {command} {name}")));
+            assert!(error.contains(&other.id) && error.contains("--all-folders"), "{kind}: {error}");
+        }
+        assert!(succeeded(&without_folder(&format!("{kind} get {name} -A"))).contains(&created));
+        assert_eq!(id(&Folder::new().json(&[kind, "get", &name, "--all-folders"])), created);
+        assert!(succeeded(&without_folder(&format!("{kind} get {created}"))).contains(&name));
+    }
 }
 
 #[test]
@@ -86,7 +104,7 @@ fn an_id_in_another_folder_does_not_capture_a_name() {
     other.run(&["broker", "delete", &name]);
     let (other, _) = folder_with(&format!("decoy --id {name}"));
     assert_eq!(id(&own.json(&["device", "add-labels", &name, "--labels", "a=b"])), pump);
-    assert!(failed(&without_folder(&format!("device get {name}"))).contains(&other.id));
+    assert!(failed(&without_folder(&format!("device get {name} -A"))).contains(&other.id));
 
     for folder in [&own, &other] {
         folder.run(&["output", "create", &name, "--http", "http://127.0.0.1:1/"]);

@@ -134,6 +134,7 @@ fn exports(folder: &Path) {
     export(&folder.join("iot-export"), 3);
     write("passwd", &format!("pump-1:{HASH}\n"));
     write("acl", "pattern write dt/%u/#\n");
+    write("mosquitto.conf", "listener 8883\npassword_file passwd\nacl_file acl\n");
     fs::create_dir(folder.join("aws-export")).expect("the folder is there");
     write("aws-export/things.json", r#"{"things":[{"thingName":"pump-1"}]}"#);
 }

@@ -25,6 +25,7 @@
 //! | a persistent session loses nothing | `pubacks_resume_when_a_leader_of_partitions_is_killed`, `a_backlog_survives_when_all_nodes_are_killed`, `a_backlog_of_one_node_spreads_to_three_and_outlives_the_first`, `a_wiped_node_is_rebuilt_and_keeps_the_backlog_when_the_others_leave`, `replicas_and_leaders_spread_over_five_nodes_and_return_to_three`, `the_replicas_of_a_node_that_stays_away_are_rebuilt_and_it_gets_its_share_again` |
 //! | what is left after a disaster goes on | `a_recovered_cluster_keeps_the_queues_of_its_node`, `an_operator_recovers_partitions_without_a_majority_from_surviving_replicas`, `a_backup_with_queues_is_read_from_all_leaders_and_restored_on_one_node` |
 //! | a queue repeats only what is unacknowledged | `only_what_is_unacknowledged_is_repeated_on_the_next_node` |
+//! | a brief wake gets its backlog | `workload::wakers` in `random_faults_break_no_promise`; `tests/habits` |
 //! | clients wait for the next leader | `clients_wait_for_the_next_leader`, `others_go_on_when_the_leader_is_killed_and_writes_resume` |
 //! | rights and revocation | `revocation_ends_sessions_on_every_node`, `a_rule_that_goes_and_comes_back_counts_on_every_node` |
 //! | a minority is fenced | `a_cut_off_follower_is_fenced`, `a_cut_off_leader_is_fenced`, `a_link_that_is_broken_one_way_counts_as_broken`, `of_two_nodes_that_cannot_reach_each_other_one_steps_back`, `a_node_that_slept_acknowledges_nothing_stale`; `liveness::simulation` in the package `cluster` |

@@ -34,10 +34,10 @@ MIGHT_BE_NAMED = VISIBLE + """.filter((each) => {
   return squeezed(texts.join('')).includes(squeezed(arguments[1]));
 })"""
 
-# Records whether the next click reaches an element.
-WATCH_CLICK = """
-window.isClickLost = true;
-arguments[0].addEventListener('click', () => { window.isClickLost = false; }, { capture: true, once: true });"""
+# Records whether the next press lands on an element.
+WATCH_PRESS = """
+window.hasMissed = true;
+arguments[0].addEventListener('mousedown', () => { window.hasMissed = false; }, { capture: true, once: true });"""
 
 # GET requests hang until `resumeReads` is called.
 STALL_READS = """
@@ -124,11 +124,11 @@ class Browser:
         return True
 
     def hit(self, element):
-        """Clicks, and fails if a live page has moved or replaced the element in the middle of the click."""
-        self.script(WATCH_CLICK, element)
+        """Clicks. Fails if the element moved away before the press; a click that is lost afterwards is not repeated."""
+        self.script(WATCH_PRESS, element)
         element.click()
-        if self.script("return window.isClickLost"):
-            raise ElementClickInterceptedException("the click missed its element")
+        if self.script("return window.hasMissed"):
+            raise ElementClickInterceptedException("the press missed its element")
 
     def press(self, name):
         self.named("button, a, summary", name, self.hit)

@@ -60,6 +60,8 @@ def first_message():
         browser.press("Create registry")
         browser.press("Create device")
         browser.says("Waiting for the first message from pump-1")
+        [registry] = call("GET", "/iot-devices/v1/registries?folderId=default")["registries"]
+        assert call("GET", f"/rookery/v1/spaces/{registry['id']}/settings")["privateMonitoring"]
         command = browser.wait(lambda: browser.visible(".command code"), "command")[0].text
         # It failed as pasted, for lack of the CA.
         with tempfile.TemporaryDirectory() as folder:
@@ -275,6 +277,9 @@ def live_messages():
         browser.says("Waiting for messages")
         # The view begins a moment after the page, and what was before it is not sent.
         browser.wait(lambda: publish('{"on":true}') or browser.visible(".feed summary"), "message")
+        # A message that is still on its way would move the row just before the click.
+        publish('{"on":true,"last":1}')
+        browser.says('"last":1')
         browser.click(".feed summary")
         browser.says('"on": true')
         browser.says("application/json")

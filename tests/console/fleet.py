@@ -389,6 +389,11 @@ def certificate_rules_and_warnings():
         submit(browser, "Reject")
         closed(browser)
         assert call("GET", f"/rookery/v1/spaces/{registry}/settings")["rejectExpiredCertificates"]
+        browser.named("input", "Strict topics", lambda box: box.click())
+        submit(browser, "Change")
+        closed(browser)
+        settings = call("GET", f"/rookery/v1/spaces/{registry}/settings")
+        assert settings["strictTopics"] and not settings["privateMonitoring"], settings
         browser.press("Add a CA")
         browser.write("Certificate", (folder / "factory.pem").read_text())
         browser.write("Pattern", "(.+ ATECC")

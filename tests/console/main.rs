@@ -153,6 +153,11 @@ fn a_rollout_is_started_and_canceled_on_a_phone() {
 }
 
 #[test]
+fn a_click_survives_a_poll() {
+    run_of("presses.py", "held_button", node());
+}
+
+#[test]
 fn a_role_in_one_folder() {
     run("contractor", node());
 }

@@ -65,6 +65,7 @@ LEFT_OUT = {
     ),
 }
 LEFT_OUT_PREFIXES = {
+    "refused-anonymous-": "needs a node with anonymous clients; see tests/fleet",
     "subscription-": "is about a filter, and says nothing of the connection",
     **dict.fromkeys(
         ("token-", "refused-token-", "refused-issuer-", "refused-authenticator-", "refused-identity-"),

@@ -5,6 +5,8 @@ import json
 import sys
 
 import paho.mqtt.client as mqtt
+from selenium.webdriver.support.select import Select
+
 from fleet import (
     HOSTILE,
     PLAN,
@@ -17,7 +19,6 @@ from fleet import (
     rows,
     submit,
 )
-from selenium.webdriver.support.select import Select
 
 PASSWORD = "Passw0rdForDevice"
 
@@ -114,10 +115,37 @@ def from_search_to_done():
         browser.wait(lambda: not browser.visible(".head button"), "end of the rollout")
         browser.named("select", "Status", lambda status: Select(status).select_by_visible_text("Succeeded"))
         browser.wait(lambda: len(rows(browser)) == 3, "three successful devices")
-        browser.press("Open in the device search, to retry or roll back")
+        browser.press("Open in the device search")
         browser.says("3 devices")
         browser.press("Rollouts")
-        has_row(browser, "v2 done 3 / 3 3 / 4 1 plant")
+        has_row(browser, 'v2 done 3 / 3 3 / 4 1 plant {"note"')
+
+        # The device's page leads to its failed rollout, where a retry and a rollback select different devices.
+        browser.open(f"devices/{failed['deviceId']}")
+        browser.says("Failed: Reported a failure")
+        browser.press("v2")
+        browser.press("Retry failed devices")
+        submit(browser, "Count devices")
+        browser.says("1 device matches")
+        submit(browser, "Start rollout")
+        browser.heading("v2-retry")
+        browser.says(f'"serial": {SERIAL}')
+        browser.says("Succeeded: 1")
+        browser.open(f"rollouts/{registry}/v2")
+        browser.heading("v2")
+        browser.press("Roll back")
+        browser.write("Merge patch", '{"serial": 1}')
+        submit(browser, "Count devices")
+        browser.says("4 devices match")
+        submit(browser, "Start rollout")
+        browser.heading("v2-rollback")
+        assert call("GET", f"{path}/v2-rollback")["spec"]["immediate"]
+
+        # A condition that failed for every device was shown as a green `done`, without its error.
+        call("POST", path, {"name": "typo", "spec": {"where": "device.name < 3", "config": {"a": 1}}})
+        browser.open(f"rollouts/{registry}/typo")
+        browser.says("done with errors")
+        browser.says("No device matches the condition.")
         assert not (logged := [line for line in browser.complaints() if "status of 400" not in line]), logged
 
 

@@ -39,6 +39,8 @@ cases!(matrix {
 
 cases!(directories { written_by_the_previous_release, deleted_on_a_single_node });
 
+cases!(first_start { killed_at_every_step });
+
 cases!(blocks { one_block_stops_one_partition });
 
 cases!(scrub { rebuild_waits_for_a_majority, single_node_replaces_log_and_snapshot });

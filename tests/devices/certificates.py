@@ -55,10 +55,11 @@ class Certificate:
         ends=365,
         subject=None,
         alternative_names=(),
+        key=None,
         **signing,
     ):
         self.stage, self.name, issuer = stage, name, issuer or self
-        self.key = rsa.generate_private_key(65537, 2048) if is_rsa else ec.generate_private_key(ec.SECP256R1())
+        self.key = key or (rsa.generate_private_key(65537, 2048) if is_rsa else ec.generate_private_key(ec.SECP256R1()))
         parts = [(NameOID.ORGANIZATION_NAME, "Example"), (NameOID.COMMON_NAME, name)]
         self.subject = x509.Name([x509.NameAttribute(kind, value) for kind, value in parts if value])
         if subject is not None:

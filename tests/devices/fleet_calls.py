@@ -31,11 +31,6 @@ class Fleet(Plant):
     def __init__(self, stage, node=None):
         super().__init__(stage, node)
         self.api = Api(self.node)
-        if HOLD_FORMAT not in self.node.environment:
-            self.until_format_4()
-
-    def until_format_4(self):
-        until(lambda: self.api.get("cluster").get("format", 0) >= 4, "the cluster writes format 4")
 
     def change(self, *options, **keys):
         """Applies the fleet file with further keys of the registry."""

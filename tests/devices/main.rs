@@ -91,6 +91,8 @@ cases!(firmware {
     sleeping_and_dead_modems,
 });
 
+cases!(diagnosis { a_disconnect_is_not_a_node_failure });
+
 cases!(examples { arduino_sketch });
 
 cases!(faults { no_promise_is_broken, the_checker_finds_broken_promises });
@@ -127,6 +129,8 @@ cases!(twins {
     concurrent_patches,
 });
 
+cases!(history { usage_shows_finished_rollouts_and_commands });
+
 cases!(rollouts {
     waves_and_approval,
     firmware_that_dies_never_passes_the_first_wave,
@@ -135,7 +139,6 @@ cases!(rollouts {
     sleepers_neither_fill_a_wave_nor_time_out,
     a_late_sleeper_is_never_downgraded,
     commands_for_unmodified_firmware,
-    bulk_changes,
     bad_files_start_nothing,
     roles_folders_and_audit,
     the_quota_pauses,
@@ -143,7 +146,32 @@ cases!(rollouts {
     refused_before_format_5,
 });
 
-cases!(large_rollouts { a_thousand_devices_half_asleep, leaders_are_killed });
+cases!(rollout_safety {
+    the_examples_of_the_manual,
+    a_late_failure_keeps_the_next_wave_closed,
+    removing_a_key_respects_the_waves,
+    an_early_wave_is_a_sample,
+    twin_set_names_the_rollout_that_will_overwrite_it,
+    doing_nothing_is_not_a_silent_success,
+});
+
+cases!(bulk_changes {
+    patches_and_commands,
+    a_dry_run_changes_nothing,
+    a_command_waits_for_nothing,
+    order_and_keys_as_for_single_commands,
+    many_pieces_and_their_cancellation,
+    a_full_quota_defers_devices,
+    a_patch_overtakes_older_rollouts,
+    during_an_upgrade,
+});
+
+cases!(large_rollouts {
+    a_thousand_devices_half_asleep,
+    leaders_are_killed,
+    boot_loops_and_hangs_never_pass_the_first_wave,
+    restarting_each_node_fails_no_device,
+});
 
 cases!(search {
     variables,
@@ -183,6 +211,7 @@ cases!(factories {
     invalid_and_changed_rules,
     another_machine_is_no_renewal,
     a_new_host_name_is_a_renewal,
+    the_same_key_is_a_renewal,
     before_and_after_format_4,
     string_types,
     the_cause_of_a_refusal_is_named,
@@ -224,6 +253,7 @@ cases!(memory { replacements_and_retained_messages, burst_beside_stalled_senders
 cases!(tracing {
     outcome_of_each_publish,
     rejections_after_the_packet,
+    messages_above_the_maximum_packet_size,
     access_and_credentials,
     a_flood_is_counted,
     publishers_across_nodes,

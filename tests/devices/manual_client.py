@@ -2,26 +2,14 @@
 
 import collections
 import select
-import socket
 import struct
 
+import raw_mqtt
 from clients import PASSWORD
 from stage import HOST, PATIENCE_S, same, until
 
 CONNACK, PUBLISH, PUBACK, PUBREC, PUBREL, PUBCOMP, SUBACK, PINGRESP, DISCONNECT = 2, 3, 4, 5, 6, 7, 9, 13, 14
 Packet = collections.namedtuple("Packet", "kind id qos text", defaults=(0, 0, ""))
-
-
-def field(text):
-    return struct.pack(">H", len(text.encode())) + text.encode()
-
-
-def frame(first_byte, body=b""):
-    header, length = [first_byte], len(body)
-    while length >= 128:
-        header.append(length & 127 | 128)
-        length >>= 7
-    return bytes([*header, length]) + body
 
 
 class ManualClient:
@@ -30,13 +18,13 @@ class ManualClient:
     def __init__(self, node, login, client_id, version=3, *, window=65535, packet_max=1 << 20):
         self.client_id, self.version = client_id, version
         limits = struct.pack(">BIBHBI", 0x11, 3600, 0x21, window, 0x27, packet_max)
-        header = field("MQTT") + bytes([max(version, 4), 0xC0, 0, 0]) + self.properties(limits)
-        connect = frame(0x10, header + field(client_id) + field(login) + field(PASSWORD))
+        options = {"version": max(version, 4), "is_clean": False, "properties": limits}
+        connect = raw_mqtt.connect(client_id, login, PASSWORD, **options)
         until(lambda: self.connect(node, connect), f"{client_id} is accepted")
 
     def connect(self, node, packet):
-        self.socket = node.stage.enter_context(socket.create_connection((HOST, node.ports["mqtt"]), PATIENCE_S))
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.connection = raw_mqtt.Connection(HOST, node.ports["mqtt"], PATIENCE_S)
+        self.socket = node.stage.enter_context(self.connection.socket)
         self.unread = collections.deque()
         self.socket.sendall(packet)
         try:
@@ -46,23 +34,10 @@ class ManualClient:
             return False
 
     def properties(self, encoded=b""):
-        return bytes([len(encoded)]) + encoded if self.version == 5 else b""
-
-    def read_bytes(self, count):
-        data = b""
-        while len(data) < count:
-            if not (more := self.socket.recv(count - len(data))):
-                raise ConnectionError(f"the server has closed the connection of {self.client_id}")
-            data += more
-        return data
+        return encoded if self.version == 5 else None
 
     def read_packet(self):
-        first_byte, digit = self.read_bytes(2)
-        length, shift = digit & 127, 7
-        while digit >= 128:
-            digit = self.read_bytes(1)[0]
-            length, shift = length | (digit & 127) << shift, shift + 7
-        body = self.read_bytes(length)
+        first_byte, body = self.connection.read_packet()
         kind, qos, number = first_byte >> 4, first_byte >> 1 & 3, int.from_bytes(body[:2])
         if kind != PUBLISH:
             return Packet(kind, number)
@@ -90,7 +65,7 @@ class ManualClient:
         return found
 
     def send(self, kind, identifier, reason=b""):
-        self.socket.sendall(frame(kind << 4 | 2 * (kind == PUBREL), struct.pack(">H", identifier) + reason))
+        self.socket.sendall(raw_mqtt.packet(kind << 4 | 2 * (kind == PUBREL), struct.pack(">H", identifier) + reason))
 
     def answer(self, packet, reason=b""):
         if packet.kind == PUBREL:
@@ -108,14 +83,14 @@ class ManualClient:
         return texts
 
     def subscribe(self, topic_filter, qos=1):
-        self.socket.sendall(frame(0x82, b"\xff\xff" + self.properties() + field(topic_filter) + bytes([qos])))
+        self.socket.sendall(raw_mqtt.subscribe(topic_filter, qos=qos, packet_id=0xFFFF, properties=self.properties()))
         self.expect(SUBACK)
         return self
 
     def start_publish(self, topic, text, identifier, qos=1, *, dup=False, expiry_s=None, size=0):
         properties = self.properties(struct.pack(">BI", 2, expiry_s) if expiry_s else b"")
-        body = field(topic) + struct.pack(">H", identifier) + properties + text.ljust(size).encode()
-        self.socket.sendall(frame(0x30 | 8 * dup | qos << 1, body))
+        payload = text.ljust(size).encode()
+        self.socket.sendall(raw_mqtt.publish(topic, payload, identifier, qos=qos, dup=dup, properties=properties))
 
     def release(self, identifier):
         self.send(PUBREL, identifier)
@@ -134,7 +109,7 @@ class ManualClient:
 
     def ping(self):
         """Returns once the server has handled everything that was sent before."""
-        self.socket.sendall(frame(0xC0))
+        self.socket.sendall(raw_mqtt.packet(raw_mqtt.PINGREQ))
         self.expect(PINGRESP)
 
     def close(self):

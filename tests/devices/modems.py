@@ -9,7 +9,7 @@ import struct
 import subprocess
 
 from clients import PASSWORD
-from raw_client import CONNECT, SUBSCRIBE, packet, string
+from raw_mqtt import connect, subscribe
 from stage import HOST, PATIENCE_S, same, succeed
 
 SOURCES = pathlib.Path(__file__).resolve().with_name("firmware")
@@ -20,9 +20,8 @@ SO_ATTACH_FILTER, SO_DETACH_FILTER, BPF_RETURN = 26, 27, 6
 
 def connect_packet(username, keep_alive_s=0):
     """The payload of the last will is the username."""
-    header = string("MQTT") + b"\4\xc6" + keep_alive_s.to_bytes(2)
-    fields = ("", "$me/device/events/offline", username, username, PASSWORD)
-    return packet(CONNECT, header + b"".join(map(string, fields)))
+    will = ("$me/device/events/offline", username)
+    return connect("", username, PASSWORD, keep_alive_s=keep_alive_s, will=will)
 
 
 def dial(node):
@@ -48,7 +47,7 @@ class Modem:
         return self
 
     def subscribe(self, topic):
-        self.socket.sendall(packet(SUBSCRIBE, b"\0\1" + string(topic) + b"\1"))
+        self.socket.sendall(subscribe(topic))
         same(self.socket.recv(5), b"\x90\3\0\1\1")
         return self
 

@@ -25,7 +25,6 @@ class Pumps(Fleet):
 
     def __init__(self, stage: Stage, count: int, nodes: list[Node] | None = None, seed: int = 1) -> None:
         super().__init__(stage, nodes[0] if nodes else None)
-        until(lambda: self.api.get("cluster")["format"] >= 5, "the cluster writes format 5")
         self.pumps = [f"p{number:04}" for number in range(count)]
         keys = {"labels": {"role": "pump"}, "passwords": cheap_password()}
         self.change(devices=self.registry["devices"] + [{"id": it, "name": it} | keys for it in self.pumps])
@@ -39,6 +38,12 @@ class Pumps(Fleet):
 
     def control(self, verb: str, name: str, *options: str) -> Any:
         return self.node.json("rollout", verb, name, *IN_PLANT, *options)
+
+    def bulk(self, *words: str, where: str = PUMPS) -> tuple[Any, str]:
+        """The status that a bulk change prints, and its warnings."""
+        ended = self.node.attempt(*words, *IN_PLANT, "--where", where, "--format", "json")
+        assert ended.returncode == 0, ended.stderr
+        return json.loads(ended.stdout), ended.stderr
 
     def rollout(self, name: str) -> Any:
         return self.api.get(f"{ROLLOUTS}/{name}")

@@ -1,7 +1,8 @@
 """Many simulated devices on one thread, with firmware that installs versions and answers commands.
 
 A version's name says what the firmware does with it: it `rejects` the version, `ignores` it, or reports success and
-then `dies`. Any other version is installed and reported.
+then `dies`, `hangs` with its socket open, or `loops` by reconnecting after each report. Any other version is
+installed and reported.
 """
 
 import asyncio
@@ -17,12 +18,24 @@ from typing import Any
 
 from clients import PASSWORD
 from nodes import Node
-from raw_client import CONNECT, PUBACK, PUBLISH, SUBSCRIBE, packet, string
+from raw_mqtt import (
+    PUBACK,
+    PUBLISH,
+    SUBACK,
+    connect,
+    packet,
+    puback,
+    publish,
+    read_packet_async,
+    subscribe,
+)
 from stage import HOST, PATIENCE_S, until
 
 PART = "firmware"
 FILTERS = (f"$me/device/config/{PART}", "$me/device/commands/#")
 RETRY_S = 0.3
+PING_S = 2
+PINGREQ = packet(0xC0, b"")
 
 
 def cheap_password() -> dict[str, Any]:
@@ -30,16 +43,6 @@ def cheap_password() -> dict[str, Any]:
     salt = b"twelve bytes"
     parts = (salt, hashlib.pbkdf2_hmac("sha512", PASSWORD.encode(), salt, 101))
     return {"main": {"hash": "$7$101$" + "$".join(base64.b64encode(part).decode() for part in parts)}}
-
-
-async def receive(reader: asyncio.StreamReader) -> tuple[int, bytes]:
-    first, length = (await reader.readexactly(1))[0], 0
-    for shift in range(0, 28, 7):
-        byte = (await reader.readexactly(1))[0]
-        length |= (byte & 127) << shift
-        if byte < 128:
-            break
-    return first, await reader.readexactly(length)
 
 
 class SimulatedDevice:
@@ -52,6 +55,7 @@ class SimulatedDevice:
         # The reply topic of each command by its ID, once the command is executed.
         self.commands: dict[str, str | None] = {}
         self.is_subscribed = self.is_dead = False
+        self.fault = ""
         self.writer: asyncio.StreamWriter | None = None
         self.task: asyncio.Task[None] | None = None
         self.packet_id = 0
@@ -71,29 +75,34 @@ class SimulatedDevice:
         async with self.swarm.connecting, asyncio.timeout(PATIENCE_S / 4):
             reader, writer = await asyncio.open_connection(HOST, node.ports["mqtt"])
             self.writer = writer
-            login = string(self.name) * 2 + string(PASSWORD)
-            writer.write(packet(CONNECT, string("MQTT") + bytes([4, 0xC2, 0, 0]) + login))
-            if (await receive(reader))[1][1] != 0:
+            writer.write(connect(self.name, self.name, PASSWORD, keep_alive_s=self.swarm.keep_alive_s))
+            if (await read_packet_async(reader))[1][1] != 0:
                 return
+        self.ping(writer)
         self.report()
         for topic in filter(None, self.commands.values()):
             self.publish(topic, b"")
-        writer.write(packet(SUBSCRIBE, b"\xff\xff" + b"".join(string(it) + b"\1" for it in FILTERS)))
+        writer.write(subscribe(*FILTERS, packet_id=0xFFFF))
         while True:
-            first, body = await receive(reader)
+            first, body = await read_packet_async(reader)
             if first >> 4 == PUBLISH >> 4:
                 end = 2 + int.from_bytes(body[:2])
                 self.take(body[2:end].decode(), body[end + 2 :])
-                writer.write(packet(PUBACK, body[end : end + 2]))
-            elif first == 0x90:
+                writer.write(puback(body))
+            elif first == SUBACK:
                 self.is_subscribed = True
-            elif self.is_dead and first == PUBACK and int.from_bytes(body) == self.packet_id:
+            elif self.fault in ("dies", "loops") and first == PUBACK and int.from_bytes(body) == self.packet_id:
                 return
+
+    def ping(self, writer: asyncio.StreamWriter) -> None:
+        if writer is self.writer and not self.is_dead:
+            writer.write(PINGREQ)
+            self.swarm.loop.call_later(PING_S, self.ping, writer)
 
     def publish(self, topic: str, payload: bytes) -> None:
         if self.writer:
             self.packet_id += 1
-            self.writer.write(packet(PUBLISH | 2, string(topic) + self.packet_id.to_bytes(2) + payload))
+            self.writer.write(publish(topic, payload, self.packet_id))
 
     def report(self) -> None:
         self.publish(f"$me/device/state/{PART}", json.dumps(self.state).encode())
@@ -105,11 +114,13 @@ class SimulatedDevice:
                 self.swarm.history.append(("received", self.name))
                 self.swarm.loop.call_later(self.dice.uniform(0, self.swarm.work_s), self.reply, command)
             return
-        self.configs.append(version := json.loads(payload)["version"])
+        if (version := json.loads(payload).get("version")) is None:
+            return
+        self.configs.append(version)
         action = self.swarm.action(self.name, version)
         if action != "ignores":
             self.state = self.state | {"rejected": version} if action == "rejects" else {"version": version}
-            self.is_dead = action == "dies"
+            self.fault, self.is_dead = action, action in ("dies", "hangs")
             self.report()
 
     def reply(self, command: str) -> None:
@@ -125,7 +136,7 @@ class Swarm:
     def __init__(self, nodes: Sequence[Node], names: Iterable[str], seed: int = 1) -> None:
         _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
-        self.nodes, self.seed, self.work_s = nodes, seed, 0.0
+        self.nodes, self.seed, self.work_s, self.keep_alive_s = nodes, seed, 0.0, 0
         self.action: Callable[[str, str], str] = lambda _name, version: version
         self.history: list[tuple[str, str]] = []
         self.devices = {name: SimulatedDevice(self, name) for name in names}

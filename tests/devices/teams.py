@@ -9,7 +9,7 @@ import time
 
 from clients import PASSWORD
 from peers import ACCEPTED, Peer, connected
-from raw_client import CONNECT, SUBSCRIBE, packet, string
+from raw_mqtt import connect, subscribe
 from rest import OK, RESOURCE_EXHAUSTED, Api, encoded
 from stage import HOST, PATIENCE_S, same, until
 
@@ -22,7 +22,6 @@ class Team:
 
     def __init__(self, node, name, devices=1):
         self.node, self.name, self.stage, self.api = node, name, node.stage, Api(node)
-        until(lambda: self.api.get("cluster").get("format", 0) >= 4, "the cluster writes format 4")
         self.devices = [f"{name}-{number}" for number in range(devices)]
         login = {"passwords": {"main": self.stage.secret(PASSWORD)}}
         listed = [{"id": it, "name": it} | (login if it == self.devices[0] else {}) for it in self.devices]
@@ -79,13 +78,12 @@ class Team:
         """A connection that never reads its messages, or `None` if it is refused."""
         connection = self.stage.enter_context(socket.create_connection((HOST, self.node.ports["mqtt"]), PATIENCE_S))
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-        login = string(self.devices[0]) + string(PASSWORD)
-        connection.sendall(packet(CONNECT, string("MQTT") + b"\x04\xc2\0\0" + string("") + login))
+        connection.sendall(connect("", self.devices[0], PASSWORD))
         if connection.recv(4) != b"\x20\x02\0\0":
             connection.close()
             return None
         if topic:
-            connection.sendall(packet(SUBSCRIBE, b"\0\x01" + string(topic) + b"\x01"))
+            connection.sendall(subscribe(topic))
             same(connection.recv(5), b"\x90\x03\0\x01\x01")
         return connection
 

@@ -1,5 +1,6 @@
 //! Fleet files and device presence, tested on running nodes.
 
+mod anonymous;
 mod files;
 mod gateways;
 mod imports;
@@ -10,6 +11,8 @@ mod prune;
 mod recipes;
 mod refused;
 mod sessions;
+mod shared_usernames;
+mod topic_settings;
 mod workers;
 
 use std::fs;
@@ -37,6 +40,29 @@ struct Site {
 impl Site {
     fn new() -> Self {
         Self { node: Node::start(binary()), folder: janitor::new_directory("fleet-") }
+    }
+
+    /// A node with these environment variables.
+    fn with(settings: &[(&str, &str)]) -> Self {
+        let mut launch = Launch::new(Path::new(binary()), &janitor::new_directory("node-"));
+        launch
+            .environment
+            .extend(settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+        Self { node: Node::launch(launch), folder: janitor::new_directory("fleet-") }
+    }
+
+    /// Runs a command whose words are separated by spaces; it must succeed. Returns standard output and standard error.
+    fn must(&self, line: &str) -> String {
+        let (code, said, complaint) = self.run(&line.split(' ').collect::<Vec<_>>());
+        assert_eq!(code, 0, "{line}: {complaint}");
+        said + &complaint
+    }
+
+    /// Runs a command that must fail. Returns standard error.
+    fn fails(&self, line: &str) -> String {
+        let (code, said, complaint) = self.run(&line.split(' ').collect::<Vec<_>>());
+        assert_ne!(code, 0, "{line}: {said}");
+        complaint
     }
 
     fn write(&self, name: &str, text: &str) -> String {
@@ -253,9 +279,7 @@ fn generated_passwords_are_written_for_their_owner_only() {
 
 #[test]
 fn a_cluster_that_writes_the_first_format_refuses_by_name() {
-    let mut launch = Launch::new(Path::new(binary()), &janitor::new_directory("node-"));
-    launch.environment.push(("ROOKERY_CLUSTER__HOLD_FORMAT".to_owned(), "1".to_owned()));
-    let site = Site { node: Node::launch(launch), folder: janitor::new_directory("fleet-") };
+    let site = Site::with(&[("ROOKERY_CLUSTER__HOLD_FORMAT", "1")]);
     let file = site.write("fleet.yaml", "registries: [{name: a}]\n");
     let (code, said, complaint) = site.run(&["apply", "-f", &file]);
     assert_eq!((code, said.as_str()), (1, ""));

@@ -72,14 +72,13 @@ class MqttClient:
 class MqttFleet:
     """The device `local` has a password, and `listed` has no credentials."""
 
-    def __init__(self, stage, node=None, data_format=5, **sources):
+    def __init__(self, stage, node=None, **sources):
         self.stage, self.node, self.secrets = stage, node or Node(stage).up(), set()
         passwords = {"main": stage.secret(PASSWORD)}
         topics = ["users/{name}/#", "sites/{label.site}/#"]
         devices = [{"id": "local-id", "name": "local", "passwords": passwords}, {"name": "listed"}]
         self.registry = {"id": REGISTRY, "name": REGISTRY, "passwords": passwords, "devices": devices}
         self.registry["rules"] = [{"publish": topics, "subscribe": topics}]
-        until(lambda: self.get("cluster").get("format", 0) >= data_format, f"the cluster writes format {data_format}")
         self.apply(registries=[self.registry], **sources)
 
     def apply(self, *options, **content):

@@ -24,6 +24,7 @@ from jwt.algorithms import ECAlgorithm
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "harness/python"))
 
+import raw_mqtt
 from nodes import Node
 from stage import HOST, PATIENCE_S, Stage
 
@@ -38,11 +39,7 @@ class Client(NamedTuple):
 
 
 def connect_packet(token: str | None) -> bytes:
-    """MQTT 3.1.1, with a clean session and an empty client ID."""
-    flags, fields = (0xC2, ["", "jwt", token]) if token else (0x02, [""])
-    body = b"\x00\x04MQTT\x04" + bytes([flags, 0, 60]) + b"".join(len(it).to_bytes(2) + it.encode() for it in fields)
-    high, low = divmod(len(body), 128)
-    return bytes([0x10, low | 128, high] if high else [0x10, low]) + body
+    return raw_mqtt.connect("", "jwt" if token else None, token, keep_alive_s=60)
 
 
 def create_clients(stage: Stage, node: Node, count: int) -> dict[str, list[Client]]:

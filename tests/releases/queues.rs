@@ -28,7 +28,8 @@ use sha2::{Digest as _, Sha256};
 use super::{Answer, file, is_within, unpack};
 
 /// Each release, with the Unix time an hour after its files were written.
-const RELEASES: [(&str, i64); 2] = [("0.3.0", 1_798_409_546), ("0.4.0", 1_798_629_089)];
+const RELEASES: [(&str, i64); 3] =
+    [("0.3.0", 1_798_409_546), ("0.4.0", 1_798_629_089), ("0.5.0", 1_798_734_261)];
 /// The addresses that are stored in the files.
 const PEERS: [&str; 3] = ["127.56.12.1:28550", "127.56.12.2:28550", "127.56.12.3:28550"];
 const WEBHOOK: &str = "127.56.12.9:28551";
@@ -40,13 +41,15 @@ const LONG_PAYLOAD_BYTES: usize = 1000;
 struct Backlog {
     token: String,
     join_secret: String,
-    /// API responses about issuers, authenticators, CAs and settings.
+    /// API responses about issuers, authenticators, CAs, settings and rollouts.
     #[serde(default)]
     answers: Vec<Answer>,
     sessions: Vec<Receiver>,
     commands: Vec<Receiver>,
     half_sent: Vec<OpenExchange>,
     outputs: Vec<Output>,
+    #[serde(default)]
+    broadcasts: Vec<Broadcast>,
 }
 
 /// Username, password, client ID and protocol level.
@@ -67,7 +70,7 @@ struct Receiver {
 #[derive(Deserialize)]
 struct Queued {
     topic: Option<String>,
-    payload: String,
+    payload: Option<String>,
     qos: Option<u8>,
     /// The packet ID of a message that was in flight, and is sent again with DUP.
     number: Option<u16>,
@@ -83,6 +86,13 @@ struct OpenExchange {
     number: u16,
     topic: String,
     payload: String,
+}
+
+/// Messages for offline sessions, each of which may receive only the topics that its stored claims allow.
+#[derive(Deserialize)]
+struct Broadcast {
+    login: Login,
+    topics: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -194,6 +204,16 @@ impl Stored {
                 publisher.release(exchange.number).await;
                 publisher.disconnect().await;
             }
+            for Broadcast { login: Login(username, password, client_id, _), topics } in
+                &self.backlog.broadcasts
+            {
+                let connect = Connect::new(client_id).login(username, password);
+                let mut publisher = Client::connected_tcp(&nodes[0], &connect).await;
+                for topic in topics {
+                    publisher.publish(topic, b"now").await;
+                }
+                publisher.disconnect().await;
+            }
             let receivers = self.backlog.sessions.iter().chain(&self.backlog.commands);
             for (receiver, node) in receivers.zip(nodes.iter().cycle()) {
                 receiver.expect_messages(node).await;
@@ -253,7 +273,7 @@ impl Queued {
     fn matches(&self, message: &Message) -> bool {
         let is_long = message.payload.len() >= LONG_PAYLOAD_BYTES;
         let payload = if is_long { hexadecimal(&Sha256::digest(&message.payload)) } else { message.text() };
-        payload == self.payload
+        self.payload.as_ref().is_none_or(|expected| *expected == payload)
             && self.topic.as_ref().is_none_or(|topic| *topic == message.topic)
             && self.number.is_none_or(|number| message.duplicate && number == message.packet_identifier)
             && self.qos.is_none_or(|qos| qos == message.quality)

@@ -9,14 +9,14 @@ from . import history, machine, options
 from .jobs import TARGET, Executor
 from .report import Report
 from .run import Run
-from .suites import SettingsError
+from .suites import PARTS_OF_ALL, SettingsError
 
 LOGS = TARGET / "test-logs"
 HISTORY = LOGS / "results.json"
 
 HINTS = {
-    "default": "./tests/run --full adds the remaining suites, the linters and the instruction guard, as CI does.",
-    "full": "./tests/run --all adds slow variants, long fault runs, real upgrades and the suites that need large tools.",
+    "default": "./tests/run --full adds the remaining suites and the linters, as CI does.",
+    "full": f"./tests/run --all adds these parts, which --part runs separately: {', '.join(PARTS_OF_ALL)}.",
 }
 
 
@@ -33,12 +33,12 @@ def main() -> int:
     if chosen.failed and not state.pending:
         print("No failed or interrupted tests remain.")
         return 0
-    is_tier = not (chosen.failed or chosen.checks or chosen.is_selection)
+    is_tier = not (chosen.failed or chosen.part or chosen.is_selection)
     if is_tier:
         state.pending.clear()
     seed = chosen.seed
     if seed is None:
-        seed = state.seed if chosen.failed else random.randrange(10**9) if chosen.all else 1
+        seed = state.seed if chosen.failed else random.randrange(10**9) if chosen.exceeds_full else 1
     if not state.pending:
         state.seed = seed
 

@@ -8,6 +8,7 @@ from typing import Any
 
 from .batches import Executable
 from .jobs import ROOT, Job
+from .suites import is_unit_suite
 
 # All commands resolve the features of the whole workspace, so that nothing is built twice.
 WORKSPACE = ["--workspace"]
@@ -35,10 +36,6 @@ def suite_name(target: dict[str, Any]) -> str:
         return name
     package = "server" if name == "rookery" else name.replace("_", "-").removeprefix("rookery-")
     return f"{package}-{kind}"
-
-
-def is_unit_suite(name: str) -> bool:
-    return name.endswith(("-lib", "-bin"))
 
 
 def build(suites: Collection[str], programs: Collection[str]) -> Job:

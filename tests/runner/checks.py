@@ -8,6 +8,7 @@ from pathlib import Path
 from .cargo import WORKSPACE
 from .jobs import ROOT, TARGET, Command, Job
 from .machine import PYTHON
+from .suites import PARTS_OF_FULL
 
 LINT = ROOT / "tests/lint"
 LOAD = ["--manifest-path", "tests/load/Cargo.toml"]
@@ -24,9 +25,13 @@ TOOLS = ("tests/load/", "tests/runner/")
 class Check:
     job: Job
     needs: Sequence[str] = ()
-    tier: str = "full"
+    part: str = "checks"
     # Checks that compile run one at a time beside the suites. The others run before the build.
     compiles: bool = False
+
+    @property
+    def tier(self) -> str:
+        return "full" if self.part in PARTS_OF_FULL else "all"
 
 
 def linters() -> Iterator[Check]:
@@ -45,12 +50,12 @@ def linters() -> Iterator[Check]:
 
 
 def compiling() -> Iterator[Check]:
-    def check(name: str, *commands: Command, needs: Sequence[str] = (), tier: str = "all") -> Check:
+    def check(name: str, *commands: Command, needs: Sequence[str] = (), part: str = "tools") -> Check:
         # A low priority keeps the compiler from starving nodes that must renew their leases.
-        return Check(Job(name, commands, niceness=5), needs, tier, compiles=True)
+        return Check(Job(name, commands, niceness=5), needs, part, compiles=True)
 
     target, strictly = f"--target-dir={TARGET}", ["--all-targets", "--", "-D", "warnings"]
-    yield check("clippy", ["cargo", "clippy", *WORKSPACE, *strictly], needs=["clippy"], tier="full")
+    yield check("clippy", ["cargo", "clippy", *WORKSPACE, *strictly], needs=["clippy"], part="clippy")
     # Advisories are omitted, because their database needs network access.
     deny = ["cargo", "deny", "--offline", "check", "bans", "licenses", "sources"]
     yield check("cargo deny", ["cargo", "fetch", "--locked"], deny, needs=["cargo-deny"])

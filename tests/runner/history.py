@@ -11,7 +11,7 @@ from .jobs import Result
 class History:
     # Tests and checks that failed or were interrupted, each with its suite. A check has an empty suite.
     pending: dict[str, str] = field(default_factory=dict)
-    # The arguments of a run that ended before its tests were known, for example because the build failed.
+    # The arguments of a run that ended before its tests were known, because a check or the build failed.
     unplanned_run: list[str] | None = None
     seed: int = 1
     seconds: dict[str, float] = field(default_factory=dict)

@@ -85,6 +85,7 @@ TOOLS = {
     "sketch-libraries": Tool({"libcjson-dev": "/usr/include/cjson", "libmosquitto-dev": "/usr/include/mosquitto.h"}),
     "terminal": Tool({"bsdutils": "script"}),
     "tinyproxy": Tool({"tinyproxy-bin": "tinyproxy"}),
+    "typescript": Tool(NODE, npm="clients"),
     "valgrind": Tool({"valgrind": "valgrind"}),
     # The runner builds these.
     "instruction-guard": Tool(),

@@ -5,11 +5,17 @@ import os
 from pathlib import Path
 
 from . import budget
+from .suites import PARTS_OF_ALL, PARTS_OF_FULL
 
 DESCRIPTION = """Installs the tools that the selected tests need, then builds and runs the tests.
 By default, runs the unit tests, and tests of each main capability with real processes."""
 
-EXAMPLES = """examples:
+EXAMPLES = f"""parts, which do not overlap:
+  --full is                            {", ".join(PARTS_OF_FULL)}
+  --all adds                           {", ".join(PARTS_OF_ALL)}
+
+examples:
+  tests/run --part faults              the long fault runs of --all, without repeating --full
   tests/run --test cli                 one suite, without its slow variants
   tests/run --test topics case_103     the tests of one suite whose names contain case_103
   tests/run --package engine domain    matching unit tests of one package
@@ -26,6 +32,10 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     scope.add_argument("--full", "--guards", action="store_true", help="what CI runs: every feature, and all linters")
     scope.add_argument("--all", action="store_true", help="--full, plus tests that are slow or need large tools")
     scope.add_argument("--checks", action="store_true", help="only formatting, repository rules and the fast linters")
+    parts = (*PARTS_OF_FULL, *PARTS_OF_ALL)
+    scope.add_argument(
+        "--part", action="append", default=[], choices=parts, metavar="PART", help="only this part; repeatable"
+    )
     scope.add_argument("--failed", action="store_true", help="only the tests that failed or were interrupted")
     parser.add_argument("--test", action="append", default=[], metavar="SUITE", help="only this suite; repeatable")
     parser.add_argument("--lib", action="store_true", help="only unit tests")
@@ -34,7 +44,7 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     )
     parser.add_argument("--variant", help="only this variant from tests/suites.toml")
     parser.add_argument("--binary", type=Path, help="test this server, such as a release build")
-    parser.add_argument("--seed", type=int, help="the seed of randomized tests (default: 1; random with --all)")
+    parser.add_argument("--seed", type=int, help="the seed of randomized tests (default: 1; random beyond --full)")
     parser.add_argument("--nocapture", action="store_true", help="also print the output of tests that pass")
     parser.add_argument("--exact", action="store_true", help="filters are complete test names")
     parser.add_argument("--skip", action="append", default=[], metavar="FILTER", help="omit matching tests")
@@ -49,10 +59,12 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     options.lib &= not options.package
     options.is_selection = bool(options.test or options.lib or options.filters or options.variant)
     options.tier = "all" if options.all else "full" if options.full else "default"
+    options.part += ["checks"] * options.checks
+    options.exceeds_full = options.all or any(it in PARTS_OF_ALL for it in options.part)
     if options.jobs < 1:
         parser.error("--jobs must be at least 1")
-    if options.is_selection and (options.checks or options.failed):
-        parser.error("--checks and --failed cannot be combined with a selection of tests")
+    if options.is_selection and (options.part or options.failed):
+        parser.error("--checks, --part and --failed cannot be combined with a selection of tests")
     if options.binary:
         # tests/run has changed the directory.
         options.binary = Path(os.environ.get("OLDPWD", "."), options.binary).resolve()

@@ -7,8 +7,10 @@ from pathlib import Path
 
 from .jobs import ROOT, Job, Result
 
-VERSION = "0.4.0"
-COMMIT = "275e280"
+VERSION = "0.5.0"
+COMMIT = "85759c3"
+# The newest data format that it writes.
+FORMAT = 5
 BINARY = ROOT / "tests/.cache" / f"rookery-{VERSION}"
 
 

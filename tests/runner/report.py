@@ -25,6 +25,10 @@ class Report:
         self._failed: list[Result] = []
         self._skipped: Counter[tuple[str, str]] = Counter()
 
+    @property
+    def has_failures(self) -> bool:
+        return bool(self._failed)
+
     def heading(self, text: str) -> None:
         minutes, seconds = divmod(int(time.monotonic() - self._started), 60)
         print(f"\n== {text} (at {minutes}:{seconds:02})", flush=True)

@@ -1,4 +1,4 @@
-"""The stages of a run: setup, linters, build, tests, and finally the tests that must run alone."""
+"""The stages of a run: setup, the checks that need no product build, the build, tests, and tests that run alone."""
 
 import argparse
 import os
@@ -38,11 +38,25 @@ class Run:
         known_groups = [] if self.selection.depends_on_test_names else groups
         self.install(known_groups, selected)
         budget.run_all([Task(partial(self.check, [it])) for it in selected if not it.compiles], budget.CORES)
+        early, groups = [it for it in groups if it.early], [it for it in groups if not it.early]
+        if early:
+            executables = self.build(early, with_guard=False)
+            if executables is None:
+                return
+            for batch in self.plan(early, executables):
+                self.test(batch)
+        if not groups and not any(it.compiles for it in selected):
+            self.history.unplanned_run = None
+            return
+        if self.report.has_failures:
+            print("A check failed, so the product was not built and the remaining tests did not run.", flush=True)
+            return
         self.report.heading("build")
         executables = self.build(groups, with_guard="instruction-guard" in needs_of(known_groups))
         if executables is None:
             return
         batches = self.plan(groups, executables)
+        self.history.unplanned_run = None
         self.report.heading("tests")
         tasks = [Task(partial(self.check, [it for it in selected if it.compiles]))]
         tasks += [Task(partial(self.test, it), it.group.weight) for it in batches if not it.group.alone]
@@ -88,7 +102,6 @@ class Run:
                 if names := [name for name in assigned[group] if self.selection.has_test(group, name)]:
                     tests[group] = names
                     self.history.pending |= {group.test_id(name): suite for name in names}
-        self.history.unplanned_run = None
         if self.selection.depends_on_test_names:
             self.install(list(tests))
         batches = []

@@ -4,9 +4,8 @@ import argparse
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from .cargo import is_unit_suite
 from .checks import Check
-from .suites import TIERS, Group
+from .suites import TIERS, Group, is_unit_suite
 
 
 @dataclass(frozen=True)
@@ -24,8 +23,8 @@ class Selection:
         options, rest = self.options, suite[-1]
         if options.failed:
             return list(suite) if rest.suite in self.pending.values() else []
-        if options.checks:
-            return list(suite) if rest.suite == "tidy" else []
+        if options.part:
+            return [group for group in suite if group.effective_part in options.part]
         if not options.is_selection:
             return [group for group in suite if group.is_in(options.tier)]
         is_named = rest.suite in options.test or (options.lib and is_unit_suite(rest.suite))
@@ -51,6 +50,6 @@ class Selection:
     def has_check(self, check: Check) -> bool:
         if self.options.failed:
             return check.job.name in self.pending
-        if self.options.checks:
-            return not check.compiles
+        if self.options.part:
+            return check.part in self.options.part
         return not self.options.is_selection and TIERS.index(check.tier) <= TIERS.index(self.options.tier)

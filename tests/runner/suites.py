@@ -10,6 +10,9 @@ from .jobs import ROOT
 SETTINGS = ROOT / "tests/suites.toml"
 # Each tier includes the earlier ones.
 TIERS = ("default", "full", "all")
+# Every test and check is in exactly one part. The first parts make up --full, and --all adds the others.
+PARTS_OF_FULL = ("checks", "clippy", "unit", "cluster", "suites")
+PARTS_OF_ALL = ("faults", "strict", "upgrades", "integrations", "deployment", "instructions", "tools", "slow")
 
 
 class SettingsError(Exception):
@@ -24,6 +27,8 @@ class Group:
     match: Sequence[str] = ()
     variant: str = ""
     tier: str = "full"
+    part: str = "slow"
+    early: bool = False
     needs: Sequence[str] = ()
     weight: int = 1
     alone: bool = False
@@ -36,11 +41,26 @@ class Group:
     def label(self) -> str:
         return f"{self.suite} ({self.variant})" if self.variant else self.suite
 
+    @property
+    def effective_part(self) -> str:
+        """`part` applies only to the tier "all". The other tests are divided by what they must build."""
+        if self.tier == "all":
+            return self.part
+        if self.early:
+            return "checks"
+        if is_unit_suite(self.suite):
+            return "unit"
+        return "cluster" if self.suite == "cluster" else "suites"
+
     def test_id(self, name: str) -> str:
         return f"{self.label} {name}"
 
     def is_in(self, tier: str) -> bool:
         return TIERS.index(self.tier) <= TIERS.index(tier)
+
+
+def is_unit_suite(name: str) -> bool:
+    return name.endswith(("-lib", "-bin"))
 
 
 def parse(text: str, suites: Sequence[str]) -> dict[str, list[Group]]:
@@ -60,6 +80,8 @@ def parse(text: str, suites: Sequence[str]) -> dict[str, list[Group]]:
         parsed[suite] = [*groups, rest]
         if any(group.tier not in TIERS for group in parsed[suite]):
             raise SettingsError(f"{suite}: the tier must be one of {', '.join(TIERS)}")
+        if any(group.part not in PARTS_OF_ALL for group in parsed[suite]):
+            raise SettingsError(f"{suite}: the part must be one of {', '.join(PARTS_OF_ALL)}")
     return parsed
 
 

@@ -4,6 +4,7 @@ import contextlib
 import io
 import json
 import os
+import re
 import sys
 import tempfile
 import threading
@@ -15,7 +16,7 @@ from unittest import mock
 
 from . import budget, cargo, checks, machine, options, suites
 from .history import History
-from .jobs import Executor, Job
+from .jobs import ROOT, Executor, Job
 from .report import Report
 from .run import Run
 
@@ -44,7 +45,7 @@ sys.exit(bool(failed) or "dirty_end" in names)
 """
 
 
-def run(names, *arguments, settings="", ci="", history=None, builds=True):
+def run(names, *arguments, settings="", ci="", history=None, builds=True, linter=None):
     """Runs the suite `demo` on a machine without apt. Returns the exit code and the printed lines."""
     printed = io.StringIO()
     with contextlib.ExitStack() as stack:
@@ -53,6 +54,7 @@ def run(names, *arguments, settings="", ci="", history=None, builds=True):
         (folder / "demo").chmod(0o755)
         (folder / "suites.toml").write_text(f'[demo]\ntier = "default"\nbatch = 10\n{settings}')
         build = ["echo", artifact("demo", "test", folder)] if builds else ["false"]
+        linters = [checks.Check(Job("linter", [[linter]]))] if linter else []
         for context in (
             contextlib.redirect_stdout(printed),
             mock.patch.dict(os.environ, CI=ci),
@@ -60,7 +62,7 @@ def run(names, *arguments, settings="", ci="", history=None, builds=True):
             mock.patch.object(machine.shutil, "which", return_value=None),
             mock.patch.object(suites, "SETTINGS", folder / "suites.toml"),
             mock.patch.multiple(cargo, suite_names=lambda: ["demo"], build=lambda *_: Job("build", [build], is_test=False)),
-            mock.patch.multiple(checks, linters=list, compiling=list),
+            mock.patch.multiple(checks, linters=lambda: linters, compiling=list),
         ):
             stack.enter_context(context)
         report = Report()
@@ -106,6 +108,20 @@ class Verdicts(unittest.TestCase):
         self.assertEqual(lines[-2], "  demo (2 tests), because this machine lacks valgrind")
         self.assertEqual(verdict("a b1 b2", settings=settings, ci="true"), (1, "1 passed, 2 failed"))
 
+    def test_a_failed_linter_stops_the_run_and_failed_then_repeats_all_of_it(self):
+        history = History(unplanned_run=["--full"])
+        self.assertEqual(verdict("a b", "--full", linter="false", history=history), (1, "0 passed, 1 failed"))
+        self.assertEqual(history.unplanned_run, ["--full"])
+        self.assertEqual(verdict("a b", "--full", linter="true", history=history), (0, "3 passed, 0 failed"))
+        self.assertIsNone(history.unplanned_run)
+
+    def test_early_tests_run_after_a_failed_linter_and_stop_the_run_too(self):
+        settings = 'tests = [{ match = ["rule*"], early = true }]'
+        self.assertEqual(verdict("a rule", "--full", settings=settings), (0, "2 passed, 0 failed"))
+        self.assertEqual(verdict("a rule_fails", "--full", settings=settings), (1, "0 passed, 1 failed"))
+        self.assertEqual(verdict("a rule", "--full", settings=settings, linter="false"), (1, "1 passed, 1 failed"))
+        self.assertEqual(verdict("a rule", "--checks", settings=settings, linter="true"), (0, "2 passed, 0 failed"))
+
     def test_the_output_of_a_failure_is_shown(self):
         self.assertIn("the cause", run("a_fails")[1])
 
@@ -120,6 +136,24 @@ class Selection(unittest.TestCase):
         counts = {"": 1, "--full": 2, "--all": 4, "--test demo": 2, "c": 1, "--variant strict": 1, "--all a": 2}
         for arguments, count in counts.items():
             self.assertEqual(verdict("a b c", *arguments.split(), settings=settings), (0, f"{count} passed, 0 failed"))
+
+    def test_parts_do_not_overlap(self):
+        settings = """tests = [
+            { match = ["b"], tier = "full", part = "faults" },
+            { match = ["c"], tier = "all", part = "faults" },
+            { match = ["d"], tier = "all" },
+            { match = ["a"], tier = "all", part = "faults", variant = "long" },
+        ]"""
+        counts = {"--all": 5, "--part suites": 2, "--part faults": 2, "--part slow": 1, "--part slow --part faults": 3}
+        for arguments, count in counts.items():
+            found = verdict("a b c d", *arguments.split(), settings=settings)
+            self.assertEqual(found, (0, f"{count} passed, 0 failed"))
+        with self.assertRaisesRegex(suites.SettingsError, "the part must be one of"):
+            run("a", settings='part = "unknown"')
+
+    def test_the_github_workflow_runs_every_part_of_full(self):
+        workflow = (ROOT / ".github/workflows/ci.yaml").read_text()
+        self.assertLessEqual(set(suites.PARTS_OF_FULL), set(re.search(r"part: \[(.*)\]", workflow)[1].split(", ")))
 
     def test_failed_repeats_only_failures_and_forgets_deleted_tests(self):
         history = History()

@@ -16,8 +16,9 @@ const PACKAGES: [&str; 7] =
 /// Modules with fewer words than this are looked into: the package, and the modules at its top.
 const DEPTH: usize = 3;
 
-/// Deeper folders that are large enough for the rule to apply to their files too.
-const LARGE_FOLDERS: [&str; 1] = ["src/engine/domain/catalog"];
+/// Deeper folders that are large enough for the rule to apply to their files too. Their subfolders only group files by
+/// subject, so the rule applies to the files of all subfolders together.
+const LARGE_FOLDERS: [&str; 2] = ["src/engine/actors/shard", "src/engine/domain/catalog"];
 
 type Module = Vec<String>;
 
@@ -55,17 +56,27 @@ fn imports(modules: &BTreeMap<Module, &Source>) -> BTreeMap<Module, Imports> {
     for (module, source) in modules {
         for path in source.paths.iter().filter(|path| !path.in_test) {
             let Some(target) = target(modules, module, path) else { continue };
-            let common = module.iter().zip(&target).take_while(|(one, other)| one == other).count();
-            let is_checked = common < DEPTH || LARGE_FOLDERS.contains(&module[..common].join("/").as_str());
-            // A folder and what is below it belong together.
-            let neighbours = module.get(common).zip(target.get(common)).filter(|_| is_checked);
-            if let Some((from, to)) = neighbours {
-                let folder = folders.entry(module[..common].to_vec()).or_default();
-                folder.entry((from.clone(), to.clone())).or_insert_with(|| (source.path.clone(), path.line));
+            if let Some((folder, from, to)) = neighbours(module, &target) {
+                let folder = folders.entry(folder).or_default();
+                folder.entry((from, to)).or_insert_with(|| (source.path.clone(), path.line));
             }
         }
     }
     folders
+}
+
+/// The folder in which the rule applies to an import, and the names of both sides within that folder.
+fn neighbours(module: &Module, target: &Module) -> Option<(Module, String, String)> {
+    let common = module.iter().zip(target).take_while(|(one, other)| one == other).count();
+    // A folder and what is below it belong together.
+    let (from, to) = module.get(common).zip(target.get(common))?;
+    if common < DEPTH {
+        return Some((module[..common].to_vec(), from.clone(), to.clone()));
+    }
+    let large =
+        (DEPTH..=common).find(|length| LARGE_FOLDERS.contains(&module[..*length].join("/").as_str()))?;
+    let file = |module: &Module| module[large..module.len().min(large + 2)].join("/");
+    (common < large + 2).then(|| (module[..large].to_vec(), file(module), file(target)))
 }
 
 /// The module that has what a path names. What a folder gives out by `use` counts for where it comes from.

@@ -7,7 +7,7 @@ use crate::tokens::Path;
 
 /// The modules of `src/` by rank. A module imports modules of lower rank only; equal ranks do not see each other.
 /// (`run` is the edge of the program and `main` the binary's entry; both count as above all.)
-const RANKS: [(usize, &[&str]); 11] = [
+const RANKS: [(usize, &[&str]); 12] = [
     (0, &["background", "console", "mqtt", "tls"]),
     (1, &["domain", "input", "message_properties"]),
     (2, &["config", "clock", "diagnosis", "observe", "pki", "verify"]),
@@ -15,10 +15,11 @@ const RANKS: [(usize, &[&str]); 11] = [
     (4, &["actors"]),
     (5, &["egress", "net", "ops"]),
     (6, &["identity", "outputs"]),
-    (7, &["api"]),
-    (8, &["app", "cli"]),
-    (9, &["demo", "doctor", "founding"]),
-    (10, &["main", "run"]),
+    (7, &["fleet"]),
+    (8, &["api"]),
+    (9, &["app", "cli"]),
+    (10, &["demo", "doctor", "founding"]),
+    (11, &["main", "run"]),
 ];
 
 /// Modules that are pure: values in, values out.
@@ -96,6 +97,7 @@ const RESERVED: &[(&str, &[&str])] = &[
             "harness",
             "load",
             "suites",
+            "proto",
         ],
     ),
     (
@@ -363,7 +365,7 @@ mod tests {
         let rule = "src/engine/store/mod.rs:1: store (rank 3) must not import actors (rank 4)";
         assert_eq!(
             check("src/engine/store/mod.rs", text),
-            [rule, "src/engine/store/mod.rs:2: store (rank 3) must not import api (rank 7)"]
+            [rule, "src/engine/store/mod.rs:2: store (rank 3) must not import api (rank 8)"]
         );
         assert_eq!(check("src/engine/net/a.rs", "use super::super::api::X;").len(), 1);
         assert_eq!(

@@ -1,9 +1,11 @@
 //! Size limits, naming rules and forbidden words.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::process::Command;
 
 use crate::repository::{Finding, files, report, root, sources};
+use crate::tokens::{Token, tokens};
 
 /// Lines of a file past which it does too much.
 const LINES_MAX: usize = 600;
@@ -71,22 +73,29 @@ fn names_say_something() {
     report(findings);
 }
 
-/// A type that its file keeps to itself may have any name, such as `State`.
+/// The folder of the package that a file belongs to.
+fn package_of(path: &str) -> &Path {
+    let mut folders = Path::new(path).ancestors().skip(1);
+    folders.find(|folder| root().join(folder).join("Cargo.toml").exists()).expect("the root is a package")
+}
+
+/// A type that is private to its file may have any name, such as `State`.
 #[test]
-fn a_type_name_means_one_thing() {
+fn a_type_name_is_unique_in_its_package() {
     let (mut known, mut findings) = (BTreeMap::new(), Vec::new());
     let is_product = |path: &str| path.starts_with("src/") || path.starts_with("cluster/src/");
     let is_test_tool = |path: &str| TEST_TOOLS.iter().any(|name| path.contains(name));
     let product =
         sources().iter().filter(|it| is_product(&it.path) && !it.is_test_file() && !is_test_tool(&it.path));
     for source in product {
+        let package = package_of(&source.path);
         for [visibility, keyword, name] in source.tokens.array_windows() {
             if ["pub", ")"].contains(&visibility.text.as_str())
                 && ["struct", "enum", "trait"].contains(&keyword.text.as_str())
                 && name.text.starts_with(char::is_uppercase)
                 && !name.in_test
                 && let Some(other) =
-                    known.insert(&name.text, &source.path).filter(|other| **other != source.path)
+                    known.insert((package, &name.text), &source.path).filter(|other| **other != source.path)
             {
                 findings.push(Finding::new(
                     &source.path,
@@ -137,6 +146,34 @@ fn nothing_is_left_undone_or_ignored() {
     report(findings);
 }
 
+/// The `sleep` calls that take real time, outside [`SLEEPING_FUNCTION`].
+///
+/// An asynchronous sleep takes none in a test with `start_paused`, or in a helper if all of the file's asynchronous
+/// tests have that option.
+fn real_sleeps(tokens: &[Token]) -> Vec<&Token> {
+    let text = |at: usize| tokens.get(at).map_or("", |token| token.text.as_str());
+    let follows = |at: usize, module: &str| at >= 2 && text(at - 2) == module && text(at - 1) == "::";
+    let is_async_test = |at: usize| text(at) == "test" && (follows(at, "tokio") || follows(at, "actix_rt"));
+    let async_tests = (0..tokens.len()).filter(|at| is_async_test(*at)).count();
+    let paused_tests = tokens.iter().filter(|token| token.text == "start_paused").count();
+    let is_file_paused = paused_tests > 0 && paused_tests >= async_tests;
+
+    let (mut function, mut is_paused, mut is_next_paused) = ("", false, false);
+    let mut sleeps = Vec::new();
+    for (at, token) in tokens.iter().enumerate() {
+        match token.text.as_str() {
+            "start_paused" => is_next_paused |= at >= 2 && is_async_test(at - 2),
+            "fn" => (function, is_paused) = (text(at + 1), std::mem::take(&mut is_next_paused)),
+            "sleep" if text(at + 1) == "(" && function != SLEEPING_FUNCTION => {
+                let is_simulated = (is_paused || is_file_paused) && !follows(at, "thread");
+                sleeps.extend((!is_simulated).then_some(token));
+            }
+            _ => {}
+        }
+    }
+    sleeps
+}
+
 #[test]
 fn tests_do_not_sleep() {
     let mut findings = Vec::new();
@@ -146,26 +183,24 @@ fn tests_do_not_sleep() {
             continue;
         }
         let is_test_file = source.is_test_file() && !is_tool;
-        let mut function = "";
-        for (at, token) in source.tokens.iter().enumerate() {
-            if token.text == "fn" {
-                function = &source.tokens[at + 1].text;
-            }
-            let is_call = source.tokens.get(at + 1).is_some_and(|token| token.text == "(");
-            if token.text == "sleep"
-                && is_call
-                && function != SLEEPING_FUNCTION
-                && (is_test_file || token.in_test)
-            {
-                findings.push(Finding::new(
-                    &source.path,
-                    token.line,
-                    "a test sleeps; wait for a condition, or call let_time_pass",
-                ));
-            }
+        for token in real_sleeps(&source.tokens).into_iter().filter(|token| is_test_file || token.in_test) {
+            let rule = "a test sleeps; wait for a condition, pause the clock, or call let_time_pass";
+            findings.push(Finding::new(&source.path, token.line, rule));
         }
     }
     report(findings);
+}
+
+#[test]
+fn only_a_paused_clock_permits_sleeping() {
+    let count = |parts: &[&str]| real_sleeps(&tokens(&parts.concat())).len();
+    let helper = "async fn helper() { sleep(A).await }";
+    let paused = "#[tokio::test(start_paused = true)] async fn paused() { sleep(A).await }";
+    let real = "#[tokio::test] async fn real() { sleep(A).await }";
+    assert_eq!(count(&[helper, paused]), 0);
+    assert_eq!(count(&[helper]), 1);
+    assert_eq!(count(&[helper, paused, real]), 2);
+    assert_eq!(count(&[paused, "fn blocking() { std::thread::sleep(A) }"]), 1);
 }
 
 #[test]

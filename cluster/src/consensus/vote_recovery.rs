@@ -37,6 +37,12 @@ pub(crate) struct VoteRecovery {
 }
 
 impl VoteRecovery {
+    /// The state of a process whose first contact with another node was at this time.
+    #[cfg(test)]
+    pub(crate) fn contacted_at(at: Instant) -> Self {
+        Self { first_contact_at: at.into(), ..Self::default() }
+    }
+
     /// Whether RPCs from a leader may be accepted.
     pub(crate) fn admits_leader(&self) -> bool {
         self.first_contact_at.get_or_init(Instant::now);

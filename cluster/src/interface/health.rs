@@ -117,6 +117,11 @@ impl SyncTimer {
         self.started_at = Some(now);
     }
 
+    /// Ends a write without an fsync, whose duration says nothing about the disk unless the write hangs.
+    pub(crate) fn cancel(&mut self) {
+        self.started_at = None;
+    }
+
     pub(crate) fn finish(&mut self, now: Instant) {
         if let Some(started_at) = self.started_at.take() {
             self.samples.rotate_right(1);

@@ -281,6 +281,10 @@ impl Changer {
             let leading = self.leading().await?;
             leading.situation.can_commit()?;
             let nodes = self.nodes();
+            if nodes.format() == 0 && leading.peers.len() == 1 {
+                // A second member would delay the first format until it has reported its own formats.
+                return Err(ChangeError::Unavailable("the cluster is still being founded".to_owned()));
+            }
             check_formats(&request, &nodes)?;
             let admitted = nodes.admitted(&request.request_id);
             if let Some(node_id) = admitted.filter(|node_id| has_run(&nodes, *node_id)) {

@@ -23,6 +23,13 @@ const FREE_PERCENT_MIN: u64 = 25;
 /// The upper limit of [`FREE_PERCENT_MIN`], in bytes.
 const FREE_BYTES_ENOUGH: u64 = 8 << 30;
 
+/// Each voter's snapshot is due this much of the budget earlier than the previous voter's, in percent. All nodes apply
+/// the same log, and a commit would otherwise find every disk busy with a snapshot at once.
+const STAGGER_PERCENT: u64 = 7;
+
+/// Limits how early a snapshot is due in a cluster with many voters.
+const STAGGERED_VOTERS_MAX: u64 = 7;
+
 /// Maximum entries per purge. The Raft core handles nothing else during a purge.
 const PURGE_STEP_ENTRIES: u64 = 10_000;
 
@@ -46,6 +53,8 @@ pub(super) struct LogMeasurements {
     pub(super) total_bytes: u64,
     /// Whether the cluster has other members.
     pub(super) has_peers: bool,
+    /// The number of voters whose ID is lower than this node's.
+    pub(super) voter_rank: u64,
 }
 
 impl LogMeasurements {
@@ -60,8 +69,10 @@ impl LogMeasurements {
     /// Whether the log after the newest snapshot has grown enough for the next one.
     pub(super) fn is_snapshot_due(&self, options: &NodeOptions) -> bool {
         let entries = self.applied_position.saturating_sub(self.snapshot_position);
+        let due_percent = 100 - self.voter_rank % STAGGERED_VOTERS_MAX * STAGGER_PERCENT;
+        let due_bytes = self.budget_bytes() * due_percent / 100;
         (entries >= options.snapshot_entries || self.bytes_since_snapshot >= options.snapshot_log_bytes)
-            && entries * ENTRY_OVERHEAD_BYTES + self.bytes_since_snapshot >= self.budget_bytes()
+            && entries * ENTRY_OVERHEAD_BYTES + self.bytes_since_snapshot >= due_bytes
     }
 }
 
@@ -133,6 +144,7 @@ mod tests {
             free_bytes: 50 * GIB,
             total_bytes: 100 * GIB,
             has_peers: true,
+            voter_rank: 0,
         }
     }
 
@@ -161,6 +173,16 @@ mod tests {
         assert!(!is_due(small(49_999)) && is_due(small(50_000)));
         let crowded = |entries| LogMeasurements { free_bytes: 9 * GIB, ..large_catalog(7, entries) };
         assert!(!is_due(crowded(49_999)) && is_due(crowded(50_000)));
+    }
+
+    #[test]
+    fn the_voters_of_a_large_catalog_take_their_snapshots_at_different_positions() {
+        let options = NodeOptions::new("unused");
+        let first_due = |voter_rank| {
+            let log = |entries| LogMeasurements { voter_rank, ..large_catalog(7, entries) };
+            (0..2_000_000).step_by(10_000).find(|entries| log(*entries).is_snapshot_due(&options))
+        };
+        assert_eq!([0, 1, 2].map(first_due), [1_050_000, 980_000, 910_000].map(Some));
     }
 
     #[test]

@@ -279,6 +279,7 @@ fn measure_log(shared: &SharedNode, generation: &Generation) -> LogMeasurements 
     let snapshots = &shared.local_member().snapshots;
     let metrics = generation.metrics();
     let metrics = metrics.borrow();
+    let membership = metrics.membership_config.membership();
     LogMeasurements {
         applied_position: position(shared.machine.applied_index()),
         snapshot_position: position(snapshots.current_index()),
@@ -289,7 +290,8 @@ fn measure_log(shared: &SharedNode, generation: &Generation) -> LogMeasurements 
         snapshot_file_bytes: snapshots.current_bytes(),
         free_bytes: shared.guard.free_bytes(),
         total_bytes: shared.guard.total_bytes(),
-        has_peers: metrics.membership_config.membership().nodes().nth(1).is_some(),
+        has_peers: membership.nodes().nth(1).is_some(),
+        voter_rank: membership.voter_ids().filter(|voter| *voter < metrics.id).count() as u64,
     }
 }
 

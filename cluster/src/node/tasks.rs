@@ -123,6 +123,10 @@ pub(crate) async fn start(
         let proposer = proposer.clone();
         Box::pin(async move { proposer.propose_system(change).await })
     });
+    if is_only_voter {
+        // No node can serve before the leases start.
+        upgrade::record_first_format(shared).await;
+    }
     let leases = shared.liveness.start(raft, log, shared.channels.clone(), propose, vote_recovery.watch());
     if is_only_voter {
         until_serving(shared, raft).await?;

@@ -1,4 +1,4 @@
-//! The leader's task that switches the cluster to a newer data format once all members can write it.
+//! Records the data format of a new cluster, and switches to a newer format once all members can write it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,30 +14,44 @@ use crate::node::shared::SharedNode;
 /// How often the leader checks. The switch is not urgent.
 const TICK: Duration = Duration::from_secs(1);
 
+/// Records the newest format of a node that has just founded a cluster, so that the cluster never serves in format 1.
+/// Does nothing in any other cluster. After a failure, [`run`] tries again.
+pub(crate) async fn record_first_format(shared: &SharedNode) {
+    let is_alone = shared.view.members.borrow().len() == 1;
+    if is_alone && shared.machine.nodes().format() == 0 {
+        let own = (shared.local_member().node_id, Some(shared.options.release.formats));
+        switch(shared, BTreeMap::from([own])).await;
+    }
+}
+
 /// Runs alongside a Raft core until it is aborted.
 pub(crate) async fn run(shared: Arc<SharedNode>) {
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let members = members(&shared);
-        let Some(format) = formats::next(shared.machine.nodes().format(), &members) else { continue };
-        let set = SetFormat { format, lease: first_lease(&shared, format) };
-        let proposed = match &shared.membership {
-            Some(membership) => {
-                let expected_members = members.into_keys().collect();
-                let changed = membership.router().changer().set_format(set, &expected_members).await;
-                changed.map_err(|error| error.to_string())
-            }
-            None => {
-                let change = SystemChange::SetFormat(set);
-                let proposed = shared.system_proposer().propose_system(change).await;
-                proposed.map(drop).map_err(|error| error.to_string())
-            }
-        };
-        if let Err(reason) = proposed {
-            tracing::debug!(format, reason, "the cluster does not write the newer format yet");
+        switch(&shared, members(&shared)).await;
+    }
+}
+
+/// Commits the newest format that all `members` can write, if it is newer than the cluster's.
+async fn switch(shared: &SharedNode, members: BTreeMap<u64, Option<Formats>>) {
+    let Some(format) = formats::next(shared.machine.nodes().format(), &members) else { return };
+    let set = SetFormat { format, lease: first_lease(shared, format) };
+    let proposed = match &shared.membership {
+        Some(membership) => {
+            let expected_members = members.into_keys().collect();
+            let changed = membership.router().changer().set_format(set, &expected_members).await;
+            changed.map_err(|error| error.to_string())
         }
+        None => {
+            let change = SystemChange::SetFormat(set);
+            let proposed = shared.system_proposer().propose_system(change).await;
+            proposed.map(drop).map_err(|error| error.to_string())
+        }
+    };
+    if let Err(reason) = proposed {
+        tracing::debug!(format, reason, "the cluster does not write the newer format yet");
     }
 }
 

@@ -29,6 +29,8 @@ pub(super) struct HostContext {
     pub(super) peers: PartitionPeers,
     pub(super) layout: PartitionLayout,
     pub(super) disk_pressure: DiskPressure,
+    /// How much of its reserve the node lacks.
+    pub(super) disk_shortfall_bytes: u64,
     /// The node is about to stop.
     pub(super) is_leaving: bool,
     /// A heartbeat must be sent in this turn, because the interval has passed or leadership has changed.

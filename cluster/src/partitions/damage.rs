@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use rookery_proto::rookery::cluster::v1::NodeHeartbeat;
 use tokio::time::Instant;
 
 use super::core::HostContext;
@@ -186,7 +187,8 @@ fn is_held(host: &HostContext, replica: u64) -> bool {
 }
 
 /// Whether every partition keeps a majority of current replicas without this node, one of which can send snapshots.
-/// Of several damaged nodes, the one with the lowest ID goes first.
+/// Of several damaged nodes, the one with the lowest ID goes first. A node that pauses its replicas could not refill
+/// them, so it keeps them and does not hold up the other nodes.
 fn is_dispensable(host: &HostContext) -> bool {
     let own_id = host.peers.own_id;
     let is_behind =
@@ -198,7 +200,10 @@ fn is_dispensable(host: &HostContext) -> bool {
             && 2 * current().count() > set.wanted.len()
             && current().any(|replica| !host.peers.is_damaged(*replica))
     };
-    !host.peers.heartbeats().any(|(node_id, heartbeat)| node_id < own_id && heartbeat.is_damaged)
+    let goes_first =
+        |(node_id, it): (u64, &NodeHeartbeat)| node_id < own_id && it.is_damaged && !it.pauses_replicas;
+    !host.peers.pauses_replicas(own_id)
+        && !host.peers.heartbeats().any(goes_first)
         && own_partitions(host)
             .all(|(partition, set)| host.peers.leader(partition).is_some() && has_majority(set))
 }

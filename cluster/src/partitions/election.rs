@@ -53,6 +53,8 @@ pub(super) struct ReplicaElection {
     answers: BTreeMap<u64, (PreVoteResponse, Instant)>,
     /// Since when a quorum has reported no leader.
     leaderless_since: Option<Instant>,
+    /// Whether every replica outside that quorum has been waited for long enough ([`PartitionPeers::is_absent`]).
+    are_others_absent: bool,
     /// Since when candidates have requested this replica's vote, which implies that they won a pre-vote. A replica that
     /// missed a membership change has no other evidence, because the voters that it knows no longer exist.
     asked_since: Option<Instant>,
@@ -77,6 +79,7 @@ impl ReplicaElection {
             heard_at: None,
             answers,
             leaderless_since: None,
+            are_others_absent: false,
             asked_since: None,
             first_contact_at: None,
             campaigned_at: None,
@@ -197,6 +200,7 @@ impl ReplicaElection {
         }
         self.is_log_verified
             || self.leaderless_since.into_iter().chain(self.asked_since).any(|since| now - since >= WAIT_MAX)
+            || self.leaderless_since.is_some() && self.are_others_absent
             || core.log.last().is_some()
                 && self.pre_vote_results(core, core.voters(), now, |_| true).supports(candidate)
     }
@@ -222,7 +226,9 @@ impl ReplicaElection {
                 return false;
             }
         }
+        let leader = node_of(vote.leader_id.node_id);
         peers.now - *self.first_contact_at.get_or_insert(peers.now) >= WAIT_MAX
+            || silent.iter().all(|voter| peers.is_absent(node_of(*voter), leader))
             || !may_have_elected(&voters, core.replica, &silent)
     }
 
@@ -293,6 +299,7 @@ impl ReplicaElection {
             return;
         }
         let leaderless = now - *self.leaderless_since.get_or_insert(now);
+        self.are_others_absent = are_others_absent(core, peers, &all, &results);
         let latencies = results.voters().map(|voter| peers.sync_latency(node_of(voter)));
         let slack = election_slack(latencies.max().unwrap_or_default());
         if self.is_election_pending(peers, slack) {
@@ -300,7 +307,7 @@ impl ReplicaElection {
         }
         // Wait one more round, so that the other voters have their pre-vote results too.
         let is_due = all.len() == 1 || !leaderless.is_zero();
-        match results.candidacy(leaderless) {
+        match results.candidacy(if self.are_others_absent { leaderless.max(WAIT_MAX) } else { leaderless }) {
             _ if founds && (results.is_complete() || leaderless >= FOUNDING_WAIT) => {
                 core.spawn(|raft, _| async move { drop(raft.initialize(all).await) });
             }
@@ -329,6 +336,22 @@ impl ReplicaElection {
         self.campaigned_at = Some(now);
         self.attempts = self.attempts.saturating_add(1);
     }
+}
+
+/// Whether some replicas have not responded, and all of them are on nodes that are absent.
+fn are_others_absent(
+    core: &ReplicaCore,
+    peers: &PartitionPeers,
+    voters: &BTreeSet<u64>,
+    results: &PreVoteResults,
+) -> bool {
+    let responded: BTreeSet<u64> = results.voters().collect();
+    let witnesses = || responded.iter().filter(|voter| **voter != core.replica).map(|voter| node_of(*voter));
+    let mut missing =
+        voters.iter().chain(&core.placed.replicas).filter(|it| !responded.contains(it)).peekable();
+    missing.peek().is_some()
+        && witnesses().next().is_some()
+        && missing.all(|replica| witnesses().all(|witness| peers.is_absent(node_of(*replica), witness)))
 }
 
 /// Whether a reachable replica outside `voters` has a longer log. That replica may have become a voter by entries that

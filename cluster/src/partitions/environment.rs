@@ -88,6 +88,8 @@ pub trait Tree: Send + Sync {
     /// Compacts the tables, and reclaims space if much of it is garbage. `removed_bytes` counts the deletions since the
     /// last call. Damage is not an error here, and is reported by [`Self::check`]. Blocks.
     fn compact(&self, removed_bytes: u64) -> io::Result<()>;
+    /// The disk space that the tree takes.
+    fn disk_bytes(&self) -> u64;
     /// How many flushes are waiting to be compacted. This and the following defaults suit a tree without files.
     fn uncompacted_runs(&self) -> usize {
         0

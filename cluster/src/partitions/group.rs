@@ -279,13 +279,14 @@ impl Group {
         0
     }
 
-    /// Whether the leader's entries conflict with entries applied here. openraft does not check this.
+    /// Whether the leader's entries conflict with entries applied here. openraft does not check this. A replica
+    /// that cannot be refilled yet only refuses the entries, so that it can still vote.
     fn contradicts<'a>(&mut self, vote: Vote, sent: impl Iterator<Item = &'a LogId>) -> bool {
-        if let Some(applied) = self.core.applied().filter(|_| vote >= self.core.log.vote()) {
-            self.has_diverged |=
-                history::compare(sent, applied, |index| self.core.log.position(index)).is_some();
-        }
-        self.has_diverged
+        let applied = self.core.applied().filter(|_| vote >= self.core.log.vote());
+        let conflict = applied
+            .and_then(|applied| history::compare(sent, applied, |index| self.core.log.position(index)));
+        self.has_diverged |= conflict.is_some() && self.pause.takes_snapshots();
+        self.has_diverged || conflict.is_some()
     }
 
     fn append(&mut self, caller: CallingReplica, append: pb::PartitionAppend) {
@@ -325,7 +326,7 @@ impl Group {
         self.needed_from = lead.needed_from;
         if self.pause.is_paused() {
             if let Some(bytes) = lead.backlog_bytes {
-                self.pause.compare(&self.core, peers, bytes, self.receiver.is_receiving());
+                self.pause.note_leader_backlog(bytes, self.receiver.is_receiving());
             }
             return;
         }

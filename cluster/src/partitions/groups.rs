@@ -25,6 +25,7 @@ use super::leadership::Leadership;
 use super::options::{PartitionOptions, VerifyOptions};
 use super::owner::{PartitionReadError, RequestOrigin, node_of};
 use super::peers::{Interruption, item};
+use super::replica_pause::restores_reserve;
 use super::storage::OpenedStorage;
 use super::survivor::Survivor;
 use super::verify::{DigestThrottle, VerifyBudget};
@@ -445,20 +446,43 @@ impl Groups {
         Ok(())
     }
 
-    /// Measures one backlog for the paused replicas, and replaces one outdated replica with an empty one.
+    /// Measures one backlog for the paused replicas, and replaces the outdated replicas if they can be refilled.
     fn tick_pauses(&mut self, host: &mut HostContext) -> io::Result<()> {
         self.next_measured = (self.next_measured + 1) % self.groups.len().max(1);
         if let Some(group) = self.groups.values_mut().nth(self.next_measured) {
             group.pause.measure(&group.core, host, group.leadership.is_some());
         }
-        let Some((partition, group)) = self.groups.extract_if(.., |_, it| it.pause.is_outdated).next() else {
+        let replaceable = self.replaceable_partitions(host);
+        if replaceable.is_empty() {
             return Ok(());
-        };
-        tracing::info!(partition, "deleting a paused replica to free the space of its consumed messages");
-        self.storage.log.clear(group.core.replica);
-        group.delete(host);
+        }
+        for (partition, group) in self.groups.extract_if(.., |partition, _| replaceable.contains(partition)) {
+            tracing::info!(partition, "deleting a paused replica to free the space of its consumed messages");
+            self.storage.log.clear(group.core.replica);
+            group.delete(host);
+        }
         self.checkpoints.is_dirty = true;
         self.place(host)
+    }
+
+    /// All outdated replicas if their space ends the pause. Otherwise only those that hold just part of a snapshot.
+    fn replaceable_partitions(&self, host: &HostContext) -> Vec<u16> {
+        let drained = |group: &Group| group.pause.drained_bytes(&group.core, &host.peers);
+        let drained_bytes: u64 = self.groups.values().filter_map(drained).sum();
+        if drained_bytes == 0 {
+            return Vec::new();
+        }
+        let held_bytes: Option<u64> = self.groups.values().map(|group| group.pause.held_bytes()).sum();
+        let ends_pause = held_bytes.is_some_and(|held_bytes| {
+            restores_reserve(
+                drained_bytes,
+                held_bytes,
+                self.storage.tree.disk_bytes(),
+                host.disk_shortfall_bytes,
+            )
+        });
+        let outdated = self.groups.values().filter(|group| drained(group).is_some());
+        outdated.filter(|it| ends_pause || it.core.log.last().is_none()).map(|it| it.core.partition).collect()
     }
 
     fn tick_verifiers(&mut self, host: &mut HostContext) {

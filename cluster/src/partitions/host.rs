@@ -111,6 +111,7 @@ pub async fn run(
             peers,
             layout,
             disk_pressure: DiskPressure::None,
+            disk_shortfall_bytes: 0,
             is_leaving: false,
             is_heartbeat_due: false,
         },
@@ -431,6 +432,8 @@ impl Host {
         let next = self.space.map(|(space, reserve)| disk_pressure.next(space.free_bytes, reserve));
         *disk_pressure = next.unwrap_or_default();
         let reserve_bytes = self.space.map_or(0, |(_, reserve)| reserve.queue_bytes);
+        self.context.disk_shortfall_bytes =
+            self.space.map_or(0, |(space, _)| reserve_bytes.saturating_sub(space.free_bytes));
         self.options.metrics.disk_reserve_bytes.store(reserve_bytes, Ordering::Relaxed);
     }
 

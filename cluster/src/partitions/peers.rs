@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::environment::PartitionEnvironment;
 use super::owner::{PartitionLayout, node_of};
 use crate::consensus::assumptions::NOBODY;
+use crate::consensus::ballot::WAIT_MAX;
 use crate::consensus::leader_contact::LEADER_TIMEOUT;
 use crate::interface::health::{OutlierDetector, SyncLatency};
 
@@ -49,6 +50,8 @@ struct Peer {
     sent_serial: u64,
     received_serial: u64,
     heard_at: Option<Instant>,
+    /// When the peer's frames began to arrive without an interruption.
+    reachable_since: Option<Instant>,
     /// The last heartbeat received from the peer.
     heartbeat: NodeHeartbeat,
     disk: OutlierDetector,
@@ -139,6 +142,9 @@ impl PartitionPeers {
         let is_next = serial == peer.received_serial.wrapping_add(1);
         peer.received_serial = serial;
         peer.heard_at = Some(now);
+        if !was_reachable {
+            peer.reachable_since = Some(now);
+        }
         if !is_next {
             self.send(node_id, node_item(Body::Missed(Empty {})));
             return Some(Interruption::Loss);
@@ -154,9 +160,21 @@ impl PartitionPeers {
 
     /// Excludes a pause of this node from the time for which its peers have been silent.
     pub(super) fn discount_pause(&mut self, pause: Duration) {
-        for heard_at in self.peers.values_mut().filter_map(|peer| peer.heard_at.as_mut()) {
-            *heard_at = (*heard_at + pause).min(self.now);
+        for at in
+            self.peers.values_mut().flat_map(|peer| [&mut peer.heard_at, &mut peer.reachable_since]).flatten()
+        {
+            *at = (*at + pause).min(self.now);
         }
+    }
+
+    /// Whether a node has been silent for [`WAIT_MAX`] during which the node `witness` was reachable. Heartbeats begin
+    /// before the replicas start, so this includes the time for which the catalog has waited for the same node.
+    pub(super) fn is_absent(&self, node_id: u64, witness: u64) -> bool {
+        let witness = self.peers.get(&witness).filter(|_| self.is_reachable(witness));
+        let Some(reachable_since) = witness.and_then(|peer| peer.reachable_since) else { return false };
+        let heard_at = self.peers.get(&node_id).and_then(|peer| peer.heard_at);
+        let silent_since = heard_at.map_or(reachable_since, |at| at.max(reachable_since));
+        node_id != self.own_id && self.now - silent_since >= WAIT_MAX
     }
 
     /// Whether a node has sent a frame recently. Any frame counts, because a slow link can delay heartbeats behind

@@ -242,6 +242,10 @@ impl Tree for MemoryDisk {
         Ok(())
     }
 
+    fn disk_bytes(&self) -> u64 {
+        self.bytes().1 as u64
+    }
+
     fn check(&self) -> io::Result<()> {
         if self.0.lock().has_read_damage { Err(damaged("simulated damage")) } else { Ok(()) }
     }

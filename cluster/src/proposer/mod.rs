@@ -42,7 +42,7 @@ use queue::CommandQueue;
 pub struct Proposer<R: Replica> {
     queue: Arc<CommandQueue<AnyResponse>>,
     format: WrittenFormat,
-    replica: PhantomData<R>,
+    replica: PhantomData<fn() -> R>,
 }
 
 impl<R: Replica> Clone for Proposer<R> {

@@ -4,7 +4,7 @@
 //! [`join_request`] the ID of a pending join request. [`local_member`] bundles the state of a node that has joined.
 //! [`log_store`] is the Raft log, [`segments`] the file format of all logs, and [`snapshot`] stores snapshots. [`disk`]
 //! keeps a reserve of free space, [`files`] has crash-safe writes, [`ownership`] gives files to the service's user, and
-//! [`lsm_files`] verifies the files of LSM trees.
+//! [`lsm_files`] verifies the files of LSM trees. [`paced_writer`] syncs large files in pieces.
 
 pub(crate) mod credentials;
 pub(crate) mod disk;
@@ -15,6 +15,7 @@ pub(crate) mod local_member;
 pub(crate) mod log_store;
 pub(crate) mod lsm_files;
 pub mod ownership;
+pub(crate) mod paced_writer;
 pub(crate) mod segments;
 pub(crate) mod snapshot;
 #[cfg(test)]

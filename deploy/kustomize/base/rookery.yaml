@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -39,7 +39,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
 spec:
   maxUnavailable: 1
   selector:
@@ -56,7 +56,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
 spec:
   maxUnavailable: 1
   selector:
@@ -73,24 +73,25 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
 ---
-# The nodes note here that their cluster exists. From then on a pod with an empty volume only joins, and founds no second one.
+# The nodes record here that their cluster exists. After that, a pod with an empty volume joins the cluster and never
+# bootstraps a second one.
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: rookery-cluster
-  # It stays as long as the volumes do.
+  # Kept on uninstall, like the volumes.
   namespace: rookery
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
   annotations:
     helm.sh/resource-policy: keep
     rookery/key: cluster-1
 ---
-# A pod that ends asks whether its set is to have fewer replicas: only then does it leave the cluster.
+# A terminating pod reads the replica count of its StatefulSet, and leaves the cluster only on a scale-down.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -99,13 +100,13 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     resourceNames: [rookery, rookery-edge]
     verbs: [get]
-  # Where the nodes note that their cluster exists.
+  # The ConfigMap in which the nodes record that their cluster exists.
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [rookery-cluster]
@@ -119,7 +120,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -129,7 +130,7 @@ subjects:
     name: rookery
     namespace: rookery
 ---
-# The nodes by name, for each other: also those that are not ready, which is when a cluster forms.
+# DNS names for peer connections. Includes unready pods, because none is ready while the cluster forms.
 apiVersion: v1
 kind: Service
 metadata:
@@ -139,7 +140,7 @@ metadata:
     app.kubernetes.io/component: peers
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -150,8 +151,8 @@ spec:
     - {name: peer, port: 8550, targetPort: peer}
     - {name: ops, port: 8080, targetPort: ops}
 ---
-# All voters under one name, through which a node with an empty volume finds its cluster. Without the edge nodes: a cluster is
-# founded only when all who answer expect the same.
+# One name for all voters, through which a node with an empty volume finds its cluster. It excludes edge nodes, because
+# a cluster bootstraps only if all responding nodes expect the same number of voters.
 apiVersion: v1
 kind: Service
 metadata:
@@ -160,7 +161,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -179,7 +180,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
 spec:
   type: ClusterIP
   selector:
@@ -198,7 +199,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
 spec:
   type: ClusterIP
   selector:
@@ -218,13 +219,13 @@ metadata:
     app.kubernetes.io/component: voter
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
   annotations:
     rookery/replicas-by-values: "3"
 spec:
   replicas: 3
   serviceName: rookery-peers
-  # The first start needs a quorum at once.
+  # The pods must start together, because none is ready until the cluster has a quorum.
   podManagementPolicy: Parallel
   updateStrategy: {type: RollingUpdate}
   minReadySeconds: 10
@@ -238,7 +239,7 @@ spec:
       app.kubernetes.io/component: voter
   template:
     metadata:
-      # Without the version of the chart, so that a newer chart alone restarts nobody.
+      # Omits the chart version, so that a chart upgrade alone does not restart the pods.
       labels:
         app.kubernetes.io/component: voter
         app.kubernetes.io/instance: rookery
@@ -266,9 +267,9 @@ spec:
               app.kubernetes.io/component: voter
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
-          # Two voters on one machine would be lost together.
+          # Spread the voters, because two on one machine would fail together.
           whenUnsatisfiable: DoNotSchedule
-          # A machine that takes no pods, such as a tainted control plane, does not count as one that is still empty.
+          # Machines that accept no pods, such as a tainted control plane, do not count toward the skew.
           nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels:
@@ -277,7 +278,7 @@ spec:
               app.kubernetes.io/component: voter
       containers:
         - name: rookery
-          image: "rookery:0.5.0"
+          image: "rookery:0.6.0"
           imagePullPolicy: IfNotPresent
           command: [rookery]
           args:
@@ -314,19 +315,19 @@ spec:
             - {name: api, containerPort: 8443}
             - {name: ops, containerPort: 8080}
             - {name: peer, containerPort: 8550}
-          # The process is up and its log is open; replaying a long one takes its time.
+          # Succeeds once the node has opened its log. Replaying a long log takes time.
           startupProbe:
             httpGet: {path: /livez, port: ops}
             periodSeconds: 1
             failureThreshold: 600
-          # It does its work. Never depends on the other nodes.
+          # Fails if the process is stuck. It never depends on other nodes.
           livenessProbe:
             httpGet: {path: /livez, port: ops}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 3
-          # It has its place in the cluster, a lease, and does not drain.
-          # Its replicas have caught up too, so rolling updates and evictions wait for them.
+          # Ready means that the node is a member, holds a lease and is not draining.
+          # Its queue replicas must have caught up too, so rolling updates and evictions wait for them.
           readinessProbe:
             httpGet: {path: "/readyz?replicas", port: ops}
             periodSeconds: 2
@@ -380,13 +381,13 @@ metadata:
     app.kubernetes.io/component: edge
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
   annotations:
     rookery/replicas-by-values: "0"
 spec:
   replicas: 0
   serviceName: rookery-peers
-  # The first start needs a quorum at once.
+  # The pods must start together, because none is ready until the cluster has a quorum.
   podManagementPolicy: Parallel
   updateStrategy: {type: RollingUpdate}
   minReadySeconds: 10
@@ -400,7 +401,7 @@ spec:
       app.kubernetes.io/component: edge
   template:
     metadata:
-      # Without the version of the chart, so that a newer chart alone restarts nobody.
+      # Omits the chart version, so that a chart upgrade alone does not restart the pods.
       labels:
         app.kubernetes.io/component: edge
         app.kubernetes.io/instance: rookery
@@ -428,9 +429,9 @@ spec:
               app.kubernetes.io/component: edge
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
-          # Two voters on one machine would be lost together.
+          # Spread the voters, because two on one machine would fail together.
           whenUnsatisfiable: ScheduleAnyway
-          # A machine that takes no pods, such as a tainted control plane, does not count as one that is still empty.
+          # Machines that accept no pods, such as a tainted control plane, do not count toward the skew.
           nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels:
@@ -439,7 +440,7 @@ spec:
               app.kubernetes.io/component: edge
       containers:
         - name: rookery
-          image: "rookery:0.5.0"
+          image: "rookery:0.6.0"
           imagePullPolicy: IfNotPresent
           command: [rookery]
           args:
@@ -473,18 +474,18 @@ spec:
             - {name: api, containerPort: 8443}
             - {name: ops, containerPort: 8080}
             - {name: peer, containerPort: 8550}
-          # The process is up and its log is open; replaying a long one takes its time.
+          # Succeeds once the node has opened its log. Replaying a long log takes time.
           startupProbe:
             httpGet: {path: /livez, port: ops}
             periodSeconds: 1
             failureThreshold: 600
-          # It does its work. Never depends on the other nodes.
+          # Fails if the process is stuck. It never depends on other nodes.
           livenessProbe:
             httpGet: {path: /livez, port: ops}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 3
-          # It has its place in the cluster, a lease, and does not drain.
+          # Ready means that the node is a member, holds a lease and is not draining.
           readinessProbe:
             httpGet: {path: "/readyz", port: ops}
             periodSeconds: 2

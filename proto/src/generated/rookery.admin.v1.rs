@@ -709,6 +709,9 @@ pub struct CallerDetails {
     /// The responding node's release; empty before 0.5.0.
     #[prost(string, tag = "3")]
     pub version: ::prost::alloc::string::String,
+    /// The data format that the cluster writes, which determines the available features; 0 before 0.6.0.
+    #[prost(uint32, tag = "250")]
+    pub data_format: u32,
 }
 impl ::prost::Name for CallerDetails {
     const NAME: &'static str = "CallerDetails";
@@ -7286,7 +7289,7 @@ impl ::prost::Name for GetUsageRequest {
         "type.googleapis.com/rookery.admin.v1.GetUsageRequest".into()
     }
 }
-/// Resource usage by folder. `used`, `limits` and `nodes` require a global role.
+/// Resource usage by folder. `used`, `limits`, `nodes` and `history` require a global role.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Usage {
     /// The whole cluster.
@@ -7303,6 +7306,8 @@ pub struct Usage {
     /// Nodes that did not respond. The queues that they lead are not counted.
     #[prost(string, repeated, tag = "5")]
     pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "6")]
+    pub history: ::core::option::Option<HistoryUsage>,
 }
 impl ::prost::Name for Usage {
     const NAME: &'static str = "Usage";
@@ -7312,6 +7317,33 @@ impl ::prost::Name for Usage {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.admin.v1.Usage".into()
+    }
+}
+/// What finished rollouts and commands hold in the memory of every node.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryUsage {
+    /// The device records of all rollouts, which `quotas.rollout_records_max` limits.
+    #[prost(uint64, tag = "1")]
+    pub rollout_records: u64,
+    #[prost(uint64, tag = "2")]
+    pub rollout_records_max: u64,
+    /// The part of `rollout_records` that belongs to finished rollouts.
+    #[prost(uint64, tag = "3")]
+    pub finished_rollout_records: u64,
+    #[prost(uint64, tag = "4")]
+    pub finished_commands: u64,
+    /// Finished commands use the part of `quotas.command_bytes_max` that pending commands leave free.
+    #[prost(uint64, tag = "5")]
+    pub finished_command_bytes: u64,
+}
+impl ::prost::Name for HistoryUsage {
+    const NAME: &'static str = "HistoryUsage";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.HistoryUsage".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.HistoryUsage".into()
     }
 }
 /// The usage of a folder that has a registry, a broker or a quota.
@@ -7355,6 +7387,9 @@ pub struct SpaceUsage {
     /// The resources of which the registry or broker has reached, or nearly reached, its fair share.
     #[prost(string, repeated, tag = "5")]
     pub at_fair_share: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The device records of the registry's finished rollouts.
+    #[prost(uint64, tag = "6")]
+    pub finished_rollout_records: u64,
 }
 impl ::prost::Name for SpaceUsage {
     const NAME: &'static str = "SpaceUsage";

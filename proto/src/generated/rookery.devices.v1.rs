@@ -1771,6 +1771,12 @@ pub struct RolloutSpec {
     /// Also patches offline devices, and counts storing the patch as success. Needs `config`, and permits only one wave.
     #[prost(bool, tag = "14")]
     pub immediate: bool,
+    /// Makes this a bulk change, which acts at once on the devices that match now, whether or not they are online. It
+    /// waits for no other rollout, and never pauses for failures. Of the other fields, set only `where`, the change and
+    /// `expires`, which is `1h` by default for a command. While a cluster is being upgraded from 0.5.0, it starts an
+    /// ordinary rollout instead, and the response has `false` here.
+    #[prost(bool, tag = "15")]
+    pub bulk: bool,
 }
 impl ::prost::Name for RolloutSpec {
     const NAME: &'static str = "RolloutSpec";
@@ -1859,6 +1865,18 @@ pub struct Rollout {
     /// Whether the failures exceed `failures_max`, so that resuming needs `accept_failures`.
     #[prost(bool, tag = "16")]
     pub failures_exceeded: bool,
+    /// Whether a bulk change is still storing its configs or commands, or canceling its commands. Afterwards,
+    /// `counts.pending` is the number of devices for which the command quota had no room. They get the command when they
+    /// connect.
+    #[prost(bool, tag = "17")]
+    pub applying: bool,
+    /// Only in the response to starting a bulk patch: the unfinished rollouts that give one of its keys another value.
+    /// They leave out the pending devices that the bulk patch changes.
+    #[prost(string, repeated, tag = "18")]
+    pub overrides: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the records of this finished rollout were discarded. Only its counts remain, and `List` omits it.
+    #[prost(bool, tag = "19")]
+    pub archived: bool,
 }
 impl ::prost::Name for Rollout {
     const NAME: &'static str = "Rollout";
@@ -1934,7 +1952,8 @@ pub struct RolloutDevice {
     /// `started`, `watching`, `succeeded`, `failed` or `skipped`.
     #[prost(string, tag = "3")]
     pub status: ::prost::alloc::string::String,
-    /// For `failed`: `reported`, `timeout`, `reverted`, `silent` or `error`. For `skipped`: `unchanged` or `removed`.
+    /// For `failed`: `reported`, `timeout`, `reverted`, `silent`, `restarting`, `replaced` or `error`. For `skipped`:
+    /// `unchanged` or `removed`.
     #[prost(string, tag = "4")]
     pub reason: ::prost::alloc::string::String,
     /// When the device got this status.
@@ -2228,7 +2247,7 @@ pub mod rollout_service_client {
             self
         }
         /// Starts a rollout. Repeating the call with the same name and specification returns the existing rollout, and a
-        /// different specification fails with ALREADY_EXISTS.
+        /// different specification fails with ALREADY_EXISTS. For a bulk change, waits up to 10 s for `applying` to end.
         pub async fn start(
             &mut self,
             request: impl tonic::IntoRequest<super::StartRolloutRequest>,
@@ -2453,7 +2472,7 @@ pub mod rollout_service_server {
     /// Starts, follows and controls rollouts. Requires the EDITOR role, because a rollout contains a payload.
     pub trait RolloutService: Send + Sync + 'static {
         /// Starts a rollout. Repeating the call with the same name and specification returns the existing rollout, and a
-        /// different specification fails with ALREADY_EXISTS.
+        /// different specification fails with ALREADY_EXISTS. For a bulk change, waits up to 10 s for `applying` to end.
         fn start(
             &self,
             request: Request<super::StartRolloutRequest>,
@@ -2617,6 +2636,10 @@ pub struct Twin {
     /// Why the stored state cannot be read. Absent if it is a JSON object, or if the device has reported none.
     #[prost(string, optional, tag = "120")]
     pub state_error: ::core::option::Option<::prost::alloc::string::String>,
+    /// Only in the response to an update: the unfinished rollouts in which the device is pending, and which will give one
+    /// of the updated keys another value.
+    #[prost(string, repeated, tag = "230")]
+    pub overwritten_by: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for Twin {
     const NAME: &'static str = "Twin";

@@ -483,6 +483,14 @@ pub struct Settings {
     /// affected.
     #[prost(bool, optional, tag = "120")]
     pub reject_expired_certificates: ::core::option::Option<bool>,
+    /// Registries only. Whether a device can read only its own `$monitoring` topic, rather than those of all devices in
+    /// the registry. Off by default. A change also applies to open subscriptions.
+    #[prost(bool, optional, tag = "250")]
+    pub private_monitoring: ::core::option::Option<bool>,
+    /// Registries only. Whether only topics that start with `$` are built-in topics, so that `devices/ID/events` and
+    /// `registries/…` are custom topics. Off by default. A change also applies to open subscriptions.
+    #[prost(bool, optional, tag = "251")]
+    pub strict_topics: ::core::option::Option<bool>,
 }
 impl ::prost::Name for Settings {
     const NAME: &'static str = "Settings";
@@ -959,6 +967,11 @@ pub struct Registry {
     pub mailbox_s: ::core::option::Option<u32>,
     #[prost(bool, optional, tag = "120")]
     pub reject_expired_certificates: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "250")]
+    pub private_monitoring: ::core::option::Option<bool>,
+    /// Must be true if `rules` has a pattern that would otherwise name built-in topics, such as `devices/{id}/events`.
+    #[prost(bool, optional, tag = "251")]
+    pub strict_topics: ::core::option::Option<bool>,
     /// The complete list of topic rules.
     #[prost(message, optional, tag = "20")]
     pub rules: ::core::option::Option<RuleList>,
@@ -2438,6 +2451,9 @@ pub struct DeviceStatus {
     /// Nodes that did not respond. Their events are missing.
     #[prost(string, repeated, tag = "9")]
     pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Up to 20 rollouts that the device has yet to finish, or has failed. Empty unless the caller has the EDITOR role.
+    #[prost(message, repeated, tag = "230")]
+    pub rollouts: ::prost::alloc::vec::Vec<DeviceRollout>,
 }
 /// Nested message and enum types in `DeviceStatus`.
 pub mod device_status {
@@ -2517,6 +2533,30 @@ impl ::prost::Name for DeviceStatus {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.fleet.v1.DeviceStatus".into()
+    }
+}
+/// The status of a device in one rollout.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeviceRollout {
+    /// The name of the rollout, in the device's registry.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// `pending`, `started`, `watching` or `failed`.
+    #[prost(string, tag = "2")]
+    pub status: ::prost::alloc::string::String,
+    /// For `failed`, as in `RolloutDevice`. For `pending`: `paused`, `older_rollout`, `offline`, `not_subscribed` or
+    /// `no_room`.
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+}
+impl ::prost::Name for DeviceRollout {
+    const NAME: &'static str = "DeviceRollout";
+    const PACKAGE: &'static str = "rookery.fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.fleet.v1.DeviceRollout".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.fleet.v1.DeviceRollout".into()
     }
 }
 /// Names the registry or broker.

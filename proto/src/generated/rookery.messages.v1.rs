@@ -321,7 +321,8 @@ pub struct TraceEvent {
     #[prost(enumeration = "trace_event::Direction", tag = "7")]
     pub direction: i32,
     /// The MQTT packet type, such as `PUBLISH`. Otherwise `CLOSED` for the end of the connection, or `NOT_STORED` if an
-    /// earlier stored message or command was rejected after all, for example by a quota.
+    /// earlier stored message or command was rejected after all, for example by a quota, or `DROPPED` for a message that
+    /// exceeds the client's Maximum Packet Size.
     #[prost(string, tag = "8")]
     pub r#type: ::prost::alloc::string::String,
     /// Flags, packet ID, filters and reasons, in English. The wording may change.

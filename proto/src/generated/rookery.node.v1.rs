@@ -493,6 +493,9 @@ pub struct DeviceHistory {
     /// Rejected clients that may be this device, without their certificates.
     #[prost(message, repeated, tag = "2")]
     pub refused: ::prost::alloc::vec::Vec<RefusedClient>,
+    /// The time of the oldest record in the node's connection log, if older records were discarded.
+    #[prost(message, optional, tag = "3")]
+    pub log_begins_at: ::core::option::Option<::prost_types::Timestamp>,
 }
 impl ::prost::Name for DeviceHistory {
     const NAME: &'static str = "DeviceHistory";

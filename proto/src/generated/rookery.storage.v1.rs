@@ -132,6 +132,12 @@ pub struct SessionSettings {
     /// From format 4 on.
     #[prost(bool, optional, tag = "120")]
     pub reject_expired_certificates: ::core::option::Option<bool>,
+    /// From format 6 on.
+    #[prost(bool, optional, tag = "250")]
+    pub private_monitoring: ::core::option::Option<bool>,
+    /// From format 6 on.
+    #[prost(bool, optional, tag = "251")]
+    pub strict_topics: ::core::option::Option<bool>,
 }
 /// Nested message and enum types in `SessionSettings`.
 pub mod session_settings {
@@ -1282,6 +1288,9 @@ pub struct Applicant {
     /// Whether a matching serial number outweighs the other identifiers. From format 5 on.
     #[prost(bool, tag = "121")]
     pub prefers_serial_numbers: bool,
+    /// The SHA-256 of the device's current certificate, if that has the same public key. From format 6 on.
+    #[prost(bytes = "bytes", tag = "270")]
+    pub same_key_as: ::prost::bytes::Bytes,
 }
 impl ::prost::Name for Applicant {
     const NAME: &'static str = "Applicant";
@@ -1391,6 +1400,9 @@ pub struct ExternalRecord {
     /// The labels that were copied from claims. From format 5 on.
     #[prost(message, repeated, tag = "4")]
     pub copied_labels: ::prost::alloc::vec::Vec<Pair>,
+    /// Whether `copied_labels` lists all copies, even if it is empty. From format 6 on.
+    #[prost(bool, tag = "270")]
+    pub lists_all_copies: bool,
 }
 /// Nested message and enum types in `ExternalRecord`.
 pub mod external_record {
@@ -2054,7 +2066,7 @@ impl ::prost::Name for ResourceQuota {
     }
 }
 /// A rollout without its records.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Rollout {
     #[prost(fixed64, tag = "1")]
     pub id: u64,
@@ -2085,6 +2097,60 @@ pub struct Rollout {
     pub accepted_failures: u64,
     #[prost(uint64, tag = "13")]
     pub accepted_successes: u64,
+    /// This field and the following ones exist from format 6 on.
+    #[prost(fixed64, repeated, tag = "14")]
+    pub independent_of: ::prost::alloc::vec::Vec<u64>,
+    #[prost(fixed64, optional, tag = "15")]
+    pub applied_at: ::core::option::Option<u64>,
+    #[prost(bool, tag = "16")]
+    pub has_deferred: bool,
+    #[prost(string, optional, tag = "17")]
+    pub canceled_up_to: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "18")]
+    pub archive: ::core::option::Option<rollout::Archive>,
+}
+/// Nested message and enum types in `Rollout`.
+pub mod rollout {
+    /// The number of devices with each status.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Counts {
+        #[prost(uint64, tag = "1")]
+        pub started: u64,
+        #[prost(uint64, tag = "2")]
+        pub watching: u64,
+        #[prost(uint64, tag = "3")]
+        pub succeeded: u64,
+        #[prost(uint64, tag = "4")]
+        pub failed: u64,
+        #[prost(uint64, tag = "5")]
+        pub skipped: u64,
+    }
+    impl ::prost::Name for Counts {
+        const NAME: &'static str = "Counts";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.Rollout.Counts".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.Rollout.Counts".into()
+        }
+    }
+    /// What remains of discarded records.
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Archive {
+        #[prost(message, repeated, tag = "1")]
+        pub waves: ::prost::alloc::vec::Vec<Counts>,
+    }
+    impl ::prost::Name for Archive {
+        const NAME: &'static str = "Archive";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.Rollout.Archive".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.Rollout.Archive".into()
+        }
+    }
 }
 impl ::prost::Name for Rollout {
     const NAME: &'static str = "Rollout";
@@ -2123,6 +2189,9 @@ pub struct RolloutSpec {
     pub keep_open: bool,
     #[prost(bool, tag = "13")]
     pub immediate: bool,
+    /// From format 6 on.
+    #[prost(bool, tag = "14")]
+    pub bulk: bool,
     #[prost(oneof = "rollout_spec::Payload", tags = "2, 3")]
     pub payload: ::core::option::Option<rollout_spec::Payload>,
 }
@@ -2240,6 +2309,9 @@ pub mod rollout_records {
         pub start_index: u64,
         #[prost(fixed64, tag = "6")]
         pub command_id: u64,
+        /// From format 6 on.
+        #[prost(uint32, tag = "7")]
+        pub steady_s: u32,
     }
     impl ::prost::Name for Entry {
         const NAME: &'static str = "Entry";
@@ -2325,7 +2397,7 @@ pub struct RolloutStep {
     /// Empty if the step is about the whole rollout.
     #[prost(string, tag = "1")]
     pub device_id: ::prost::alloc::string::String,
-    #[prost(oneof = "rollout_step::Kind", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "rollout_step::Kind", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub kind: ::core::option::Option<rollout_step::Kind>,
 }
 /// Nested message and enum types in `RolloutStep`.
@@ -2406,6 +2478,9 @@ pub mod rollout_step {
         Finish(bool),
         #[prost(bool, tag = "10")]
         PauseForQuota(bool),
+        /// From format 6 on.
+        #[prost(bool, tag = "11")]
+        Applied(bool),
     }
 }
 impl ::prost::Name for RolloutStep {
@@ -4916,6 +4991,10 @@ pub mod queue_request {
         /// From format 5 on: the connection of a lazy fetch has closed before its first page. There is no response.
         #[prost(bool, tag = "6")]
         pub is_cancelled: bool,
+        /// From format 6 on: follows the first fetch of a resumed session. Gets an empty response if the queue has nothing to
+        /// deliver. Otherwise there is no response, and the first fetch stops being lazy.
+        #[prost(bool, tag = "7")]
+        pub is_probe: bool,
     }
     impl ::prost::Name for Fetch {
         const NAME: &'static str = "Fetch";
@@ -5154,7 +5233,7 @@ impl ::prost::Name for QueueAnswer {
 pub struct SnapshotItem {
     #[prost(
         oneof = "snapshot_item::Item",
-        tags = "1, 2, 3, 61, 153, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 150, 151, 152, 200, 201, 130, 60, 170, 180"
+        tags = "1, 2, 3, 61, 153, 210, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 150, 151, 152, 200, 201, 130, 60, 170, 180"
     )]
     pub item: ::core::option::Option<snapshot_item::Item>,
 }
@@ -5174,6 +5253,9 @@ pub mod snapshot_item {
         /// Present, and true, once a command of format 5 has been applied.
         #[prost(bool, tag = "153")]
         HasFormat5(bool),
+        /// Present, and true, once a command of format 6 has been applied.
+        #[prost(bool, tag = "210")]
+        HasFormat6(bool),
         #[prost(message, tag = "4")]
         Registry(super::Registry),
         #[prost(message, tag = "5")]

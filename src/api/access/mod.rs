@@ -85,6 +85,9 @@ pub trait Tokens: Send + Sync + 'static {
     /// Returns a snapshot of the local catalog.
     fn catalog(&self) -> Catalog;
 
+    /// Whether the node has dropped its catalog, except for the tokens, to make room for a snapshot.
+    fn is_loading_catalog(&self) -> bool;
+
     /// Why the node has not joined a cluster yet, and so has no tokens. `None` once it has joined.
     fn waits_for_cluster(&self) -> Option<String>;
 
@@ -200,6 +203,14 @@ impl AccessGate {
         }
         let caller = self.tokens.find(secret).ok_or_else(unauthenticated)?;
         check_not_expired(&caller.token)?;
+        if self.tokens.is_loading_catalog() && Consistency::reads_catalog(path) {
+            // An empty catalog is not merely stale: it would deny that anything exists.
+            self.tokens.catch_up(Consistency::Linearizable.wait_max(headers)).await.map_err(|_| {
+                Status::unavailable(
+                    "this node is loading the catalog from another node; retry, or use another node",
+                )
+            })?;
+        }
         self.tokens.note_use(&caller.token);
         Ok(caller)
     }
@@ -380,6 +391,7 @@ mod tests {
     struct Known {
         here: Mutex<Vec<&'static str>>,
         elsewhere: Option<Vec<&'static str>>,
+        is_loading_catalog: bool,
     }
 
     impl Tokens for Known {
@@ -398,6 +410,10 @@ mod tests {
             fleet()
         }
 
+        fn is_loading_catalog(&self) -> bool {
+            self.is_loading_catalog
+        }
+
         fn waits_for_cluster(&self) -> Option<String> {
             None
         }
@@ -414,7 +430,11 @@ mod tests {
     const ALL: [&str; 3] = ["viewer", "editor", "admin"];
 
     fn known(here: &[&'static str], elsewhere: Option<&[&'static str]>) -> AccessGate {
-        let tokens = Known { here: Mutex::new(here.to_vec()), elsewhere: elsewhere.map(<[&str]>::to_vec) };
+        let elsewhere = elsewhere.map(<[&str]>::to_vec);
+        gate_of(Known { here: Mutex::new(here.to_vec()), elsewhere, is_loading_catalog: false })
+    }
+
+    fn gate_of(tokens: Known) -> AccessGate {
         AccessGate { tokens: Box::new(tokens), auditor: Arc::default(), request_bytes_max: 1000 }
     }
 
@@ -432,6 +452,22 @@ mod tests {
         *request.headers_mut() = headers.clone();
         let admitted = gate.admit(Method::of(path), &mut AuditedCall::default(), request).await;
         admitted.map(drop).map_err(|status| status.code())
+    }
+
+    /// A node that had dropped its catalog listed no sessions, and told stale reads that a device does not exist.
+    #[tokio::test]
+    async fn a_node_without_its_catalog_reports_only_its_status() {
+        let gate =
+            gate_of(Known { here: Mutex::new(ALL.to_vec()), elsewhere: None, is_loading_catalog: true });
+        let mut stale = headers(&["Bearer admin"]);
+        stale.insert("allow-stale", "true".parse().expect("header value"));
+        for headers in [headers(&["Bearer admin"]), stale] {
+            for path in [GET_DEVICE, LIST_SESSIONS, "/yandex.cloud.iot.devices.v1.DeviceDataService/Publish"]
+            {
+                assert_eq!(outcome_of(&gate, path, &headers).await, Err(Code::Unavailable), "{path}");
+            }
+            assert_eq!(outcome_of(&gate, GET_STATUS, &headers).await, Ok(()));
+        }
     }
 
     #[tokio::test]

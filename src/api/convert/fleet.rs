@@ -13,8 +13,9 @@ use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::log_options::{LogDestination, LogLevel, LogOptions};
 use rookery_engine::domain::name::{NAME_CHARACTERS_MAX, check_description, check_name};
 use rookery_engine::domain::refused_publish::RefusedPublish;
-use rookery_engine::domain::rule::{Rule, check_rules};
+use rookery_engine::domain::rule::{Rule, check_rules_with};
 use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::domain::topic_settings::TopicSettings;
 use rookery_engine::store::fresh_id;
 use rookery_engine::verify::hash;
 use rookery_proto::rookery::fleet::v1 as pb;
@@ -98,7 +99,11 @@ impl Context {
         let log_options = registry.log.map(|log| log_options(log, &folder_id)).transpose()?;
         let authorities = registry.authorities.map(|list| self.authorities(&list)).transpose()?;
         let rules = registry.rules.map(|list| rules_of_request(&list.rules));
-        if let Some(invalid) = check_rules(rules.as_deref().unwrap_or_default()).into_iter().next() {
+        let topics =
+            TopicSettings { strict_topics: registry.strict_topics == Some(true), ..TopicSettings::default() };
+        if let Some(invalid) =
+            check_rules_with(rules.as_deref().unwrap_or_default(), topics).into_iter().next()
+        {
             return Err(FieldViolation::new(invalid.position, invalid.error));
         }
         let (attributes, credentials) = self.common(ObjectFields {
@@ -113,6 +118,8 @@ impl Context {
             sessions: SessionSettingsPatch {
                 mailbox_s: mailbox(registry.mailbox_s)?,
                 reject_expired_certificates: registry.reject_expired_certificates,
+                private_monitoring: registry.private_monitoring,
+                strict_topics: registry.strict_topics,
                 ..sessions_patch(registry.session_expiry_s, registry.device_queue, registry.backend_queue)?
             },
         })?;
@@ -330,6 +337,8 @@ pub fn registry_to_pb(
         backend_queue: Some(limits_to_pb(registry.attributes.sessions.backend_queue)),
         mailbox_s: Some(registry.attributes.sessions.mailbox_s).filter(|seconds| *seconds > 0),
         reject_expired_certificates: registry.attributes.sessions.reject_expired_certificates.then_some(true),
+        private_monitoring: registry.attributes.sessions.topics.private_monitoring.then_some(true),
+        strict_topics: registry.attributes.sessions.topics.strict_topics.then_some(true),
         authorities: (!authorities.is_empty())
             .then(|| pb::AuthorityList { authorities: authorities.iter().map(entry_to_pb).collect() }),
         rules: (!rules.is_empty()).then(|| pb::RuleList { rules: rules.iter().map(rule).collect() }),

@@ -24,11 +24,17 @@ const KEY_CHARACTERS_MAX: usize = 128;
 /// # Errors
 /// The first invalid field.
 pub fn spec_from_pb(given: pb::RolloutSpec) -> Result<RolloutSpec, FieldViolation> {
-    let usual = RolloutSpec::new(payload_from_pb(&given)?, given.immediate);
-    complete(given, usual).map_err(|error| FieldViolation::new(format!("spec.{}", error.key), error.rule))
+    let payload = payload_from_pb(&given)?;
+    complete(given, payload).map_err(|error| FieldViolation::new(format!("spec.{}", error.key), error.rule))
 }
 
-fn complete(given: pb::RolloutSpec, usual: RolloutSpec) -> Result<RolloutSpec, RolloutSpecError> {
+fn complete(given: pb::RolloutSpec, payload: RolloutPayload) -> Result<RolloutSpec, RolloutSpecError> {
+    let expires_s =
+        (!given.expires.is_empty()).then(|| parse_duration("expires", &given.expires)).transpose()?;
+    let usual = match given.bulk {
+        true => RolloutSpec::bulk_change(payload, expires_s),
+        false => RolloutSpec::new(payload, given.immediate),
+    };
     let seconds =
         |key, text: &str, usual_s| if text.is_empty() { Ok(usual_s) } else { parse_duration(key, text) };
     let spec = RolloutSpec {
@@ -44,9 +50,10 @@ fn complete(given: pb::RolloutSpec, usual: RolloutSpec) -> Result<RolloutSpec, R
             "" => usual.failures_max,
             text => parse_failures_max(text)?,
         },
-        expires_s: seconds("expires", &given.expires, usual.expires_s)?,
+        expires_s: expires_s.unwrap_or(usual.expires_s),
         keep_open: given.keep_open,
-        immediate: given.immediate,
+        immediate: given.immediate || usual.immediate,
+        bulk: given.bulk,
     };
     spec.check().map(|()| spec)
 }
@@ -118,6 +125,7 @@ fn spec_to_pb(spec: &RolloutSpec) -> pb::RolloutSpec {
         expires: duration_text(spec.expires_s),
         keep_open: spec.keep_open,
         immediate: spec.immediate,
+        bulk: spec.bulk,
     }
 }
 
@@ -162,7 +170,16 @@ pub fn rollout(rollout: &Rollout) -> pb::Rollout {
         expires_time: Some(timestamp(rollout.expires_at())),
         finished_time: rollout.finished_at.map(timestamp),
         failures_exceeded: rollout.state == RolloutState::PausedForFailures,
+        applying: is_busy(rollout),
+        overrides: Vec::new(),
+        archived: rollout.records.is_archived(),
     }
+}
+
+/// Whether the leader is still working through the devices of a bulk change.
+pub fn is_busy(rollout: &Rollout) -> bool {
+    rollout.is_applying() && rollout.state == RolloutState::Running
+        || rollout.state == RolloutState::Canceling
 }
 
 /// The record of one device. The ID of a deleted device may have been reused in another registry, whose names the

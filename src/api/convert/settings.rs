@@ -44,8 +44,7 @@ pub fn sessions_patch(
         expiry_s,
         device_queue: limits_patch("device_queue", device_queue.unwrap_or_default())?,
         backend_queue: limits_patch("backend_queue", backend_queue.unwrap_or_default())?,
-        mailbox_s: None,
-        reject_expired_certificates: None,
+        ..SessionSettingsPatch::default()
     })
 }
 

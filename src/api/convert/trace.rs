@@ -35,6 +35,7 @@ pub fn event(event: TracedEvent) -> pb::TraceEvent {
         TracedKind::Received(packet_type) => (Direction::In, packet_type.to_string()),
         TracedKind::Sent(packet_type) => (Direction::Out, packet_type.to_string()),
         TracedKind::NotStored => (Direction::Unspecified, "NOT_STORED".to_owned()),
+        TracedKind::Dropped => (Direction::Unspecified, "DROPPED".to_owned()),
         TracedKind::Closed => (Direction::Unspecified, "CLOSED".to_owned()),
     };
     pb::TraceEvent {

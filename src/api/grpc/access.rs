@@ -45,6 +45,7 @@ impl AccessService for AccessApi {
             token: Some(token(&call.caller.token)),
             mqtts_port: self.backend.operators.mqtts_port().map_or(0, u32::from),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            data_format: self.backend.catalog.data_format(),
         }))
     }
 

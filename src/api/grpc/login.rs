@@ -8,6 +8,7 @@ use rookery_engine::clock;
 use rookery_engine::domain::id::TokenId;
 use rookery_engine::domain::identity::Issuer;
 use rookery_engine::domain::token::{ApiToken, SsoOrigin, TokenProof};
+use rookery_engine::store::Feature;
 use rookery_engine::store::fresh_id;
 use rookery_proto::rookery::admin::v1::{self as pb, login_service_server::LoginService};
 use smol_str::SmolStr;
@@ -180,7 +181,7 @@ impl LoginApi {
         let (issuer, mappings) = (&provider.issuer, &provider.settings().roles);
         let mut person = id_token::identify(claims, issuer)?;
         let name = person.name.clone();
-        if !self.backend.catalog.writes_format_5() {
+        if !self.backend.catalog.supports(Feature::PERSON_NAMES) {
             person.name = SmolStr::default();
         }
         let (roles, grants) = id_token::roles(claims, mappings);

@@ -6,6 +6,7 @@ use rookery_engine::domain::catalog::{
 use rookery_engine::domain::credential::{Certificate, Fingerprint, Password};
 use rookery_engine::domain::id::PasswordId;
 use rookery_engine::domain::token::ApiAction;
+use rookery_engine::store::Feature;
 use rookery_engine::store::fresh_id;
 use rookery_proto::yandex::cloud::operation as pb;
 use smol_str::SmolStr;
@@ -40,7 +41,7 @@ impl Backend {
 
     /// Validates and hashes a password. Nodes that do not know format 5 cannot verify a fast hash.
     async fn new_password(&self, call: &Call, password: String) -> Result<NewPassword, ApiError> {
-        let prefers_fast_hash = call.has_generated_password && self.catalog.writes_format_5();
+        let prefers_fast_hash = call.has_generated_password && self.catalog.supports(Feature::FAST_HASHES);
         hash_password(&self.passwords, PasswordId::new(fresh_id()), password, prefers_fast_hash).await
     }
 

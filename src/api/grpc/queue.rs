@@ -7,6 +7,7 @@ use rookery_engine::domain::catalog::{Catalog, PageRequest, SessionFilter};
 use rookery_engine::domain::queue::{QueueAddress, QueuedMessage};
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::domain::token::ApiAction;
+use rookery_engine::store::Feature;
 use rookery_engine::store::queues::QueueError;
 use rookery_proto::rookery::admin::v1::{self as pb, queue_service_server::QueueService};
 use rookery_proto::rookery::messages::v1::Message;
@@ -148,7 +149,7 @@ impl QueueService for QueueApi {
             let text = format!("message_id: must be an ID from `queue peek`, like 3-17 (got {message_id:?})");
             Status::invalid_argument(text)
         })?;
-        if !self.backend.catalog.writes_format_4() {
+        if !self.backend.catalog.supports(Feature::MESSAGE_REMOVAL) {
             return Err(Status::failed_precondition(
                 "removing a single message needs data format 4; finish upgrading all nodes first",
             ));

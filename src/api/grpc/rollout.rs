@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_engine::clock;
-use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::catalog::{Catalog, Rejection};
 use rookery_engine::domain::id::RegistryId;
 use rookery_engine::domain::rollout::change::{RolloutAction, RolloutChange};
 use rookery_engine::domain::rollout::progress::{Rollout, RolloutState};
 use rookery_engine::domain::rollout::record::RolloutStatus;
 use rookery_engine::domain::rollout::spec::check_name;
+use rookery_engine::store::Feature;
 use rookery_proto::rookery::devices::v1::{self as pb, rollout_service_server::RolloutService};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
@@ -19,13 +20,15 @@ use super::status::scan::{SCANS_MAX, on_own_thread};
 use crate::api::audit::DryRunResponse;
 use crate::api::convert::rollout as convert;
 use crate::api::error::ApiError;
-use crate::api::rollouts::plan::{PlanCache, RolloutPlan};
-use crate::api::rollouts::survey::Survey;
 use crate::api::validate::FieldViolation;
+use crate::fleet::rollouts::plan::{PlanCache, RolloutPlan};
+use crate::fleet::rollouts::survey::Survey;
 
 /// Maximum long-poll time. Shorter than the idle timeout of load balancers.
 const WAIT_MAX_S: u32 = 25;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const APPLY_WAIT: Duration = Duration::from_secs(10);
+const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const PAGE_SIZE_MAX: usize = 1000;
 
 pub struct RolloutApi {
@@ -36,34 +39,56 @@ pub struct RolloutApi {
 
 /// The result of validating a request to start a rollout.
 enum Prepared {
-    New(Box<Rollout>),
+    /// With the names of the unfinished rollouts that a bulk patch contradicts.
+    New(Box<Rollout>, Vec<String>),
     Existing(Arc<Rollout>),
 }
 
 /// Validates a new rollout and counts its devices. The thread needs the stack for expressions.
-fn prepare(view: Catalog, name: &str, request: pb::StartRolloutRequest) -> Result<Prepared, ApiError> {
+fn prepare(
+    view: Catalog,
+    name: &str,
+    request: pb::StartRolloutRequest,
+    has_bulk_changes: bool,
+) -> Result<Prepared, ApiError> {
     check_name(name).map_err(|error| FieldViolation::new(error.key, error.rule))?;
     let registry = view.require_registry(&request.registry_id)?.id.clone();
-    let spec = convert::spec_from_pb(request.spec.unwrap_or_default())?;
-    let plan = RolloutPlan::compile(&spec)?;
+    let mut spec = convert::spec_from_pb(request.spec.unwrap_or_default())?;
+    spec.bulk &= has_bulk_changes;
+    let plan = RolloutPlan::compile(&spec).map_err(|error| FieldViolation::new(error.field, error.rule))?;
     let mut rollout = Rollout::new(rand::random(), registry, name.into(), spec, clock::now());
     if let Some(existing) = view.check_new_rollout(&rollout)? {
         return Ok(Prepared::Existing(Arc::clone(existing)));
     }
     for (field, other) in plan.references() {
-        // A misspelled name would select no device, or every device.
-        if view.rollout(&rollout.registry, other).is_none() {
-            return Err(FieldViolation::new(field, format!("the registry has no rollout {other:?}")).into());
+        // Without the records, the expression would select no device, or every device.
+        let rule = match view.rollout(&rollout.registry, other) {
+            None => format!("the registry has no rollout {other:?}"),
+            Some(it) if it.records.is_archived() => {
+                format!("the records of rollout {other:?} were discarded")
+            }
+            Some(_) => {
+                rollout.references.push(other.into());
+                continue;
+            }
+        };
+        return Err(FieldViolation::new(field, rule).into());
+    }
+    let (mut plans, mut overrides) = (PlanCache::default(), Vec::new());
+    if has_bulk_changes && plan.patch.is_some() {
+        let open = view.rollouts_of(&rollout.registry).iter().filter(|it| !it.state.is_finished());
+        for older in open.filter(|it| it.spec.has_target_of(&rollout.spec)) {
+            if plans.get(older).is_some_and(|it| !it.contradicts(&plan)) {
+                rollout.independent_of.push(older.id);
+            } else if rollout.spec.bulk && !older.spec.bulk {
+                overrides.push(older.name.to_string());
+            }
         }
-        rollout.references.push(other.into());
     }
     let mut survey = Survey::new(view, Arc::new(rollout.clone()), rollout.created_at);
-    survey.advance(&mut PlanCache::default(), usize::MAX, |_, _| {});
-    Ok(Prepared::New(Box::new(Rollout {
-        initial_matches: survey.pending.devices,
-        pending: survey.pending,
-        ..rollout
-    })))
+    survey.advance(&mut plans, usize::MAX, |_, _| {});
+    let rollout = Rollout { initial_matches: survey.pending.devices, pending: survey.pending, ..rollout };
+    Ok(Prepared::New(Box::new(rollout), overrides))
 }
 
 fn list_devices(
@@ -76,6 +101,9 @@ fn list_devices(
         return Err(FieldViolation::new("status", rule).into());
     }
     let rollout = catalog.require_rollout(&RegistryId::new(&request.registry_id), &request.name)?;
+    if rollout.records.is_archived() {
+        return Err(Rejection::RolloutArchived { name: rollout.name.clone() }.into());
+    }
     let records = rollout.records.after(&request.page_token);
     let mut records = records.filter(|(_, record)| status.is_empty() || record.status.as_str() == status);
     let page = records.by_ref().take(limit(request.page_size).min(PAGE_SIZE_MAX));
@@ -104,7 +132,19 @@ impl RolloutApi {
             action,
         };
         let changed = self.backend.catalog_for(call).change_rollout(change).await.map_err(ApiError::from)?;
-        Ok(Response::new(convert::rollout(&changed)))
+        let applied = self.until_applied(changed).await;
+        Ok(Response::new(convert::rollout(&applied)))
+    }
+
+    /// Waits briefly until a bulk change has reached its devices, so that the caller's next change comes after it.
+    async fn until_applied(&self, mut rollout: Arc<Rollout>) -> Arc<Rollout> {
+        let begun = clock::monotonic();
+        while convert::is_busy(&rollout) && begun.elapsed() < APPLY_WAIT {
+            tokio::time::sleep(APPLY_POLL_INTERVAL).await;
+            let found = self.backend.catalog.read(|it| it.rollout(&rollout.registry, &rollout.name).cloned());
+            rollout = found.unwrap_or(rollout);
+        }
+        rollout
     }
 }
 
@@ -121,20 +161,26 @@ impl RolloutService for RolloutApi {
             name => name.to_owned(),
         };
         let (view, given_name) = (self.backend.catalog.view(), name.clone());
-        let unchanged = |rollout: &Rollout| {
-            let mut response = Response::new(convert::rollout(rollout));
-            if is_dry_run {
-                response.extensions_mut().insert(DryRunResponse);
+        let has_bulk_changes = self.backend.catalog.supports(Feature::BULK_CHANGES);
+        let prepared =
+            on_own_thread(&self.scans, move || Ok(prepare(view, &given_name, request, has_bulk_changes)?));
+        let mut response = match prepared.await? {
+            Prepared::Existing(rollout) => {
+                let applied = self.until_applied(rollout).await;
+                Response::new(convert::rollout(&applied))
             }
-            response
+            Prepared::New(rollout, overrides) if is_dry_run => {
+                Response::new(pb::Rollout { overrides, applying: false, ..convert::rollout(&rollout) })
+            }
+            Prepared::New(rollout, overrides) => {
+                let created = self.change(&call, &registry, &name, RolloutAction::Create(rollout)).await?;
+                created.map(|rollout| pb::Rollout { overrides, ..rollout })
+            }
         };
-        match on_own_thread(&self.scans, move || Ok(prepare(view, &given_name, request)?)).await? {
-            Prepared::Existing(rollout) => Ok(unchanged(&rollout)),
-            Prepared::New(rollout) if is_dry_run => Ok(unchanged(&rollout)),
-            Prepared::New(rollout) => {
-                self.change(&call, &registry, &name, RolloutAction::Create(rollout)).await
-            }
+        if is_dry_run {
+            response.extensions_mut().insert(DryRunResponse);
         }
+        Ok(response)
     }
 
     async fn list(
@@ -144,7 +190,8 @@ impl RolloutService for RolloutApi {
         let (_, request) = accept(request)?;
         let view = self.backend.catalog.view();
         let registry = view.require_registry(&request.registry_id).map_err(ApiError::from)?;
-        let rollouts = view.rollouts_of(&registry.id).iter().rev().map(|it| convert::rollout(it)).collect();
+        let kept = view.rollouts_of(&registry.id).iter().rev().filter(|it| !it.records.is_archived());
+        let rollouts = kept.map(|it| convert::rollout(it)).collect();
         Ok(Response::new(pb::ListRolloutsResponse { rollouts }))
     }
 

@@ -3,11 +3,12 @@
 use rookery_engine::domain::catalog::{Catalog, Change, Device, Rejection, SetRules};
 use rookery_engine::domain::id::RegistryId;
 use rookery_engine::domain::label_source::LabelSource;
+use rookery_engine::domain::names::Names as _;
 use rookery_engine::domain::permission::{Action, custom_rights};
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::domain::resolve::{self, TopicOptions};
 use rookery_engine::domain::rights::{Right, Rights, closest};
-use rookery_engine::domain::rule::check_rules;
+use rookery_engine::domain::rule::check_rules_with;
 use rookery_engine::mqtt::qos::QoS;
 use rookery_engine::mqtt::topic::{intersect, levels_match};
 use rookery_proto::rookery::fleet::v1::{self as pb, rule_service_server::RuleService};
@@ -48,13 +49,14 @@ impl RuleService for RuleApi {
     async fn set_rules(&self, request: Request<pb::Rules>) -> Result<Response<pb::Rules>, Status> {
         let (call, request) = accept(request)?;
         let rules = rules_of_request(&request.rules);
-        let errors = check_rules(&rules).into_iter();
+        let registry_id = RegistryId::new(&request.registry_id);
+        let settings = self.backend.catalog.read(|catalog| catalog.topic_settings(&registry_id));
+        let errors = check_rules_with(&rules, settings).into_iter();
         let violations: Vec<_> =
             errors.map(|found| FieldViolation::new(found.position, found.error)).collect();
         if !violations.is_empty() {
             return Err(ApiError::from(violations).into());
         }
-        let registry_id = RegistryId::new(&request.registry_id);
         let warnings = warnings(&rules);
         let change = Change::SetRules(SetRules { registry_id, rules, revision: request.revision });
         self.backend.mutate(call, change).await?;

@@ -27,19 +27,34 @@ impl SettingsApi {
         let found = self.backend.catalog.read(|catalog| {
             let space = catalog.principal(id).filter(|found| found.device().is_none())?.space();
             let sessions = catalog.session_settings(&space)?;
+            let is_registry = matches!(space, SpaceId::Registry(_));
             let settings = pb::Settings {
                 space_id: id.to_owned(),
                 refused_publish: refused_publish_to_pb(catalog.refused_publish(&space)?),
                 session_expiry_s: Some(sessions.expiry_s),
                 device_queue: Some(limits_to_pb(sessions.device_queue)),
                 backend_queue: Some(limits_to_pb(sessions.backend_queue)),
-                mailbox_s: Some(sessions.mailbox_s).filter(|_| matches!(space, SpaceId::Registry(_))),
-                reject_expired_certificates: matches!(space, SpaceId::Registry(_))
-                    .then_some(sessions.reject_expired_certificates),
+                mailbox_s: is_registry.then_some(sessions.mailbox_s),
+                reject_expired_certificates: is_registry.then_some(sessions.reject_expired_certificates),
+                private_monitoring: is_registry.then_some(sessions.topics.private_monitoring),
+                strict_topics: is_registry.then_some(sessions.topics.strict_topics),
             };
             Some((space, settings))
         });
         found.ok_or_else(|| Status::not_found(format!("registry or broker {id:?} not found")))
+    }
+}
+
+/// Rejects a request for a broker that turns on a setting of registries.
+fn check_no_registry_flag(request: &pb::Settings) -> Result<(), FieldViolation> {
+    let flags = [
+        ("reject_expired_certificates", request.reject_expired_certificates()),
+        ("private_monitoring", request.private_monitoring()),
+        ("strict_topics", request.strict_topics()),
+    ];
+    match flags.into_iter().find(|(_, is_on)| *is_on) {
+        Some((field, _)) => Err(FieldViolation::new(field, "applies only to registries")),
+        None => Ok(()),
     }
 }
 
@@ -63,6 +78,8 @@ impl SettingsService for SettingsApi {
         let sessions = SessionSettingsPatch {
             mailbox_s: mailbox(request.mailbox_s).map_err(ApiError::from)?,
             reject_expired_certificates: request.reject_expired_certificates,
+            private_monitoring: request.private_monitoring,
+            strict_topics: request.strict_topics,
             ..sessions
         };
         if self.find(&request.space_id).is_err() {
@@ -78,12 +95,8 @@ impl SettingsService for SettingsApi {
                 let rule = "applies only to registries: a broker has no devices";
                 return Err(ApiError::from(FieldViolation::new("mailbox_s", rule)).into());
             }
-            SpaceId::Broker(_) if request.reject_expired_certificates == Some(true) => {
-                let violation =
-                    FieldViolation::new("reject_expired_certificates", "applies only to registries");
-                return Err(ApiError::from(violation).into());
-            }
             SpaceId::Broker(id) => {
+                check_no_registry_flag(&request).map_err(ApiError::from)?;
                 Change::UpdateBroker(UpdateBroker { id, attributes, log_options: None, retained: None })
             }
         };

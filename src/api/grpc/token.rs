@@ -6,6 +6,7 @@ use rookery_engine::clock;
 use rookery_engine::domain::catalog::PageRequest;
 use rookery_engine::domain::id::TokenId;
 use rookery_engine::domain::token::{ApiToken, TokenProof};
+use rookery_engine::store::Feature;
 use rookery_engine::store::fresh_id;
 use rookery_engine::verify::service_key;
 use rookery_proto::rookery::admin::v1::{self as pb, token_service_server::TokenService};
@@ -22,8 +23,6 @@ use rookery_engine::domain::timestamp::Timestamp;
 
 /// Maximum number of tokens per page.
 const TOKENS_PAGE_SIZE_MAX: usize = 1000;
-/// The first format that stores the service account of a key.
-const FORMAT_WITH_SERVICE_ACCOUNTS: u32 = 3;
 
 /// Generates a secret of the form `t1.<public part>.<secret part>`, which Yandex clients use directly as an IAM token.
 /// The secret part has 256 random bits.
@@ -89,7 +88,7 @@ impl TokenService for TokenApi {
             public_key.map_err(|error| ApiError::from(FieldViolation::new("public_key", error)))?;
         // Earlier releases would drop the service account ID, so omit it in older formats. The response shows what was
         // stored.
-        let is_kept = self.backend.operators.overview().format >= FORMAT_WITH_SERVICE_ACCOUNTS;
+        let is_kept = self.backend.catalog.supports(Feature::SERVICE_ACCOUNT_IDS);
         let service_account_id = if is_kept { request.service_account_id.into() } else { SmolStr::default() };
         let key = ApiToken {
             id: TokenId::new(request.id),

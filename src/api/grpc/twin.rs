@@ -11,20 +11,25 @@ use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Catalog, Command, Device, Outcome, Rejection, SetPermanent};
 use rookery_engine::domain::kind::Kind;
 use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::domain::rollout::progress::Rollout;
+use rookery_engine::domain::rollout::spec::RolloutPayload;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::domain::twin::{TwinDocument, topic};
 use rookery_engine::mqtt::qos::QoS;
 use rookery_engine::store::{CatalogHandle, StoreError};
 use rookery_proto::rookery::devices::v1::{self as pb, twin_service_server::TwinService};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
+use super::status::scan::{SCANS_MAX, on_own_thread};
 use crate::api::body::convert;
 use crate::api::convert::timestamp;
 use crate::api::error::ApiError;
-use crate::api::twin::{StoredTwin, difference, document};
 use crate::api::validate::{FieldViolation, subtopic};
+use crate::fleet::rollouts::plan::{DeviceInView, PlanCache};
+use crate::fleet::rollouts::standing;
+use crate::fleet::twin::{StoredTwin, difference, document};
 
 /// The number of lock stripes.
 const LOCK_STRIPES: usize = 1024;
@@ -34,6 +39,8 @@ pub struct TwinApi {
     /// Striped locks that serialize updates of one twin on this node, so that only updates on different nodes conflict.
     locks: Vec<Mutex<()>>,
     hasher: RandomState,
+    /// Limits the threads that evaluate the `where` of rollouts.
+    evaluations: Arc<Semaphore>,
 }
 
 /// A validated config update.
@@ -41,6 +48,35 @@ struct ConfigChange {
     request: pb::UpdateTwinRequest,
     patch: TwinDocument,
     bytes_max: usize,
+}
+
+impl ConfigChange {
+    /// The patch of a rollout, if it is for the same part.
+    fn patch_of<'a>(&self, rollout: &'a Rollout) -> Option<&'a str> {
+        match &rollout.spec.payload {
+            RolloutPayload::Patch { part, patch } if part.as_str() == self.request.part => {
+                Some(patch.as_str())
+            }
+            _ => None,
+        }
+    }
+
+    /// The unfinished patches of the same part that have not started the device.
+    fn open_patches(&self, catalog: &Catalog) -> Vec<Arc<Rollout>> {
+        let device = catalog.device(&self.request.device_id);
+        let Some(device) = device.filter(|it| catalog.has_unfinished_rollout(&it.registry_id)) else {
+            return Vec::new();
+        };
+        let is_open = |it: &&Arc<Rollout>| {
+            !it.state.is_finished() && self.patch_of(it).is_some() && it.records.get(&device.id).is_none()
+        };
+        catalog.rollouts_of(&device.registry_id).iter().filter(is_open).cloned().collect()
+    }
+
+    fn contradicts(&self, rollout: &Rollout) -> bool {
+        let patch = self.patch_of(rollout).and_then(|it| TwinDocument::parse(it.as_bytes()).ok());
+        patch.is_some_and(|it| it.contradicts(&self.patch))
+    }
 }
 
 /// A snapshot of a twin.
@@ -80,6 +116,7 @@ impl TwinReading {
             state_time: self.stored.state.as_ref().map(|it| timestamp(it.at)),
             difference: difference.to_string(),
             in_sync: difference.is_empty(),
+            overwritten_by: Vec::new(),
         }
     }
 
@@ -132,7 +169,29 @@ impl TwinApi {
             backend,
             locks: (0..LOCK_STRIPES).map(|_| Mutex::default()).collect(),
             hasher: RandomState::new(),
+            evaluations: Arc::new(Semaphore::new(SCANS_MAX)),
         }
+    }
+
+    /// The unfinished rollouts that will undo a part of this change.
+    async fn overwriters(&self, change: Arc<ConfigChange>) -> Result<Vec<String>, Status> {
+        let patches = self.backend.catalog.read(|catalog| change.open_patches(catalog));
+        let bytes = patches.iter().map(|it| change.patch_of(it).map_or(0, str::len)).sum();
+        let device = change.request.device_id.clone();
+        let rivals: Vec<_> =
+            convert(bytes, move || patches.into_iter().filter(|it| change.contradicts(it)).collect()).await?;
+        if rivals.is_empty() {
+            return Ok(Vec::new());
+        }
+        let catalog = self.backend.catalog.view();
+        on_own_thread(&self.evaluations, move || {
+            let Some(device) = catalog.device(&device) else { return Ok(Vec::new()) };
+            let (seen, mut plans) =
+                (DeviceInView { catalog: &catalog, device, now: clock::now() }, PlanCache::default());
+            let pending = rivals.iter().filter(|it| standing::is_pending(it, seen, &mut plans));
+            Ok(pending.map(|it| it.name.to_string()).collect())
+        })
+        .await
     }
 
     /// Retries on version conflicts. Each conflict means that another update succeeded, so the system as a whole makes
@@ -191,7 +250,11 @@ impl TwinService for TwinApi {
                 .map_err(|error| ApiError::from(FieldViolation::new("config", error)))
         })
         .await??;
+        // This comes first, so that its failure cannot hide that the change was stored.
+        let change = Arc::new(change);
+        let overwritten_by = self.overwriters(Arc::clone(&change)).await?;
         let _guard = self.locks[stripe].lock().await;
-        Self::change(&self.backend.catalog_for(&call), Arc::new(change)).await.map(Response::new)
+        let twin = Self::change(&self.backend.catalog_for(&call), change).await?;
+        Ok(Response::new(pb::Twin { overwritten_by, ..twin }))
     }
 }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use rookery_engine::domain::catalog::{Catalog, Command};
 use rookery_engine::domain::fairness::{QuotaChanges, SharedResource, UsageLedger};
-use rookery_engine::domain::id::FolderId;
+use rookery_engine::domain::id::{FolderId, RegistryId};
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::token::ApiAction;
 use rookery_proto::rookery::admin::v1::{self as pb, usage_service_server::UsageService};
@@ -53,6 +53,7 @@ impl UsageService for UsageApi {
             if token.allows(ApiAction::Read) {
                 answer.used = Some(used(&usage, UsageLedger::total));
                 answer.limits = Some(amounts(|resource| usage[resource as usize].limit));
+                answer.history = Some(history(&catalog));
                 answer.nodes = nodes.iter().map(|(name, node)| node_memory(name, node)).collect();
             }
             answer
@@ -144,6 +145,10 @@ fn folder_usage(
             .filter(|it| it.is_at_fair_share(catalog, folder, space))
             .map(|it| it.resource.as_str().to_owned())
             .collect(),
+        finished_rollout_records: match space {
+            SpaceId::Registry(registry) => finished_rollout_records(catalog, registry),
+            SpaceId::Broker(_) => 0,
+        },
     };
     pb::FolderUsage {
         folder_id: folder.to_string(),
@@ -151,6 +156,23 @@ fn folder_usage(
         quotas: Some(amounts(|resource| catalog.folder_quota(folder, resource))),
         spaces: spaces.iter().take(spaces_max).map(space_usage).collect(),
         omitted_spaces: spaces.len().saturating_sub(spaces_max) as u64,
+    }
+}
+
+fn finished_rollout_records(catalog: &Catalog, registry: &RegistryId) -> u64 {
+    let finished = catalog.rollouts_of(registry).iter().filter(|rollout| rollout.state.is_finished());
+    finished.map(|rollout| rollout.records.count()).sum()
+}
+
+fn history(catalog: &Catalog) -> pb::HistoryUsage {
+    let (finished_commands, finished_command_bytes) = catalog.finished_command_totals();
+    let registries = catalog.all_registries();
+    pb::HistoryUsage {
+        rollout_records: catalog.rollout_record_count(),
+        rollout_records_max: catalog.limits().rollout_records_max,
+        finished_rollout_records: registries.map(|it| finished_rollout_records(catalog, &it.id)).sum(),
+        finished_commands,
+        finished_command_bytes,
     }
 }
 

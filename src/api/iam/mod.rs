@@ -61,6 +61,10 @@ impl Tokens for CatalogTokens {
         self.catalog.view()
     }
 
+    fn is_loading_catalog(&self) -> bool {
+        self.catalog.read(Catalog::is_blank)
+    }
+
     fn waits_for_cluster(&self) -> Option<String> {
         self.operators.waits_for_cluster()
     }

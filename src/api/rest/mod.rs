@@ -3,12 +3,13 @@
 //!
 //! Reading order: `routes` matches paths to methods, `request` builds the request message, and `mask` parses update
 //! masks. `response` converts responses to JSON, `failure` converts errors, and `documents` handles embedded JSON
-//! fields. `openapi` generates the OpenAPI document, and `pages` serves the console.
+//! fields. `openapi` generates the OpenAPI document, with `openapi_headers`, and `pages` serves the console.
 
 mod documents;
 mod failure;
 mod mask;
 mod openapi;
+mod openapi_headers;
 mod pages;
 mod request;
 mod response;

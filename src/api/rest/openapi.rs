@@ -10,11 +10,11 @@ use serde_json::{Map, Value as Json, json};
 use tonic::body::Body;
 use tonic::codegen::http::{Response, StatusCode};
 
-use super::documents;
 use super::response::json_response;
 use super::routes::{ROUTES, RestRoute};
+use super::{documents, openapi_headers};
 use crate::api::access;
-use crate::api::validate::{self, FieldRules, Range};
+use crate::api::validate::{self, Alphabet, FieldRules, Range};
 
 /// The document's path. It needs no token, because it reveals nothing specific to this server.
 pub const PATH: &str = "/rookery/v1/openapi.json";
@@ -67,7 +67,11 @@ impl SchemaWriter {
                 "schemas": self.schemas,
                 "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
                 "responses": {
-                    "error": { "description": "An error.", "content": { "application/json": { "schema": error } } },
+                    "error": {
+                        "description": "An error.",
+                        "headers": openapi_headers::of_response(),
+                        "content": { "application/json": { "schema": error } },
+                    },
                 },
             },
         })
@@ -86,6 +90,7 @@ impl SchemaWriter {
         if !route.has_body {
             self.query(&others, "", &rules, &mut parameters);
         }
+        parameters.extend(openapi_headers::parameters(method));
         let content_type =
             if method.is_server_streaming() { "application/x-ndjson" } else { "application/json" };
         let answer = self.message(&method.output());
@@ -95,7 +100,11 @@ impl SchemaWriter {
             "description": self.comment(&method.parent_service().parent_file(), method.path()),
             "parameters": parameters,
             "responses": {
-                "200": { "description": "Success.", "content": { content_type: { "schema": answer } } },
+                "200": {
+                    "description": "Success.",
+                    "headers": openapi_headers::of_response(),
+                    "content": { content_type: { "schema": answer } },
+                },
                 "default": { "$ref": "#/components/responses/error" },
             },
         });
@@ -137,7 +146,7 @@ impl SchemaWriter {
             "name": name,
             "in": place,
             "required": place == "path" || rule.is_some_and(|rule| rule.required),
-            "description": self.comment(&field.parent_message().parent_file(), field.path()),
+            "description": self.description(field),
             "schema": self.field(field, rule.copied()),
         })
     }
@@ -148,7 +157,7 @@ impl SchemaWriter {
         for field in fields {
             let rule = rules.get(field.name()).copied();
             let mut schema = self.field(field, rule);
-            let comment = self.comment(&field.parent_message().parent_file(), field.path());
+            let comment = self.description(field);
             if !comment.is_empty() {
                 schema["description"] = Json::from(comment);
             }
@@ -189,8 +198,10 @@ impl SchemaWriter {
     fn value(&mut self, field: &FieldDescriptor) -> Json {
         match field.kind() {
             Kind::Bool => json!({ "type": "boolean" }),
-            Kind::Double | Kind::Float => json!({ "type": "number" }),
-            Kind::String if documents::is_document(field) => json!({ "type": ["object", "null"] }),
+            Kind::Double | Kind::Float => json!({ "type": "number", "format": "double" }),
+            Kind::String if documents::is_document(field) => {
+                json!({ "type": ["object", "null"], "additionalProperties": true })
+            }
             Kind::String => json!({ "type": "string" }),
             Kind::Bytes => json!({ "type": "string", "contentEncoding": "base64" }),
             Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 | Kind::Uint64 | Kind::Fixed64
@@ -198,12 +209,14 @@ impl SchemaWriter {
             {
                 json!({ "type": "string", "format": "int64" })
             }
+            // OpenAPI has no unsigned formats, and generators read an integer without a format as 32 bits with a sign.
             Kind::Uint32 | Kind::Fixed32 | Kind::Uint64 | Kind::Fixed64 => {
-                json!({ "type": "integer", "minimum": 0 })
+                json!({ "type": "integer", "format": "int64", "minimum": 0 })
             }
+            Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => json!({ "type": "integer", "format": "int64" }),
+            Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => json!({ "type": "integer", "format": "int32" }),
             Kind::Enum(descriptor) => self.enumeration(&descriptor),
             Kind::Message(descriptor) => self.message(&descriptor),
-            _ => json!({ "type": "integer" }),
         }
     }
 
@@ -237,6 +250,21 @@ impl SchemaWriter {
             self.schemas.insert(name.to_owned(), schema);
         }
         reference(name)
+    }
+
+    /// A field's comment, and what generated clients would otherwise get wrong.
+    fn description(&mut self, field: &FieldDescriptor) -> String {
+        let comment = self.comment(&field.parent_message().parent_file(), field.path());
+        let addition = match field.kind() {
+            // Most generators ignore `contentEncoding`, and produce a plain string.
+            Kind::Bytes => "Base64-encoded.",
+            Kind::Message(message) if message.full_name() == "google.protobuf.FieldMask" => {
+                "Comma-separated names of the fields to change, such as `description,labels.site`. Without a mask, \
+                 omitted fields are reset."
+            }
+            _ => "",
+        };
+        format!("{comment} {addition}").trim().to_owned()
     }
 
     fn comment(&mut self, file: &FileDescriptor, path: &[i32]) -> String {
@@ -295,7 +323,9 @@ fn constrain(schema: &mut Json, rules: &FieldRules) {
     match schema["type"].as_str() {
         Some("string") => {
             limit(schema, "minLength", "maxLength", rules.length.as_ref());
-            if let Some(pattern) = &rules.pattern {
+            // A generated client would enforce the pattern even with `Extended-Names`.
+            if let Some(pattern) = rules.pattern.as_ref().filter(|_| !Alphabet::applies_to(&rules.descriptor))
+            {
                 schema["pattern"] = Json::from(format!("^({})$", pattern.source));
             }
             if rules.required && schema.get("minLength").is_none() && schema.get("format").is_none() {
@@ -342,7 +372,7 @@ mod tests {
         let create =
             get("/paths/~1iot-devices~1v1~1devices/post/requestBody/content/application~1json/schema");
         assert_eq!(create["required"], json!(["registryId"]));
-        assert_eq!(create["properties"]["name"]["pattern"], "^([a-zA-Z0-9_-]*)$");
+        assert_eq!(create["properties"]["name"]["maxLength"], 50);
         assert_eq!(*get("/paths/~1endpoints/get/security"), json!([]));
         let follow = get("/paths/~1rookery~1v1~1messages:follow/get");
         assert!(follow["responses"]["200"]["content"]["application/x-ndjson"].is_object());
@@ -354,5 +384,48 @@ mod tests {
         for reference in found {
             assert!(document.pointer(&reference[1..]).is_some_and(|it| !it.is_null()), "{reference}");
         }
+    }
+
+    fn each_object<'a>(json: &'a Json, found: &mut Vec<&'a Json>) {
+        match json {
+            Json::Object(fields) => {
+                found.push(json);
+                fields.values().for_each(|value| each_object(value, found));
+            }
+            Json::Array(values) => values.iter().for_each(|value| each_object(value, found)),
+            _ => {}
+        }
+    }
+
+    /// Generated clients could not choose a username or set a twin, overflowed on sizes, rejected `sensor.kitchen`, and
+    /// sent payloads without encoding them.
+    #[test]
+    fn the_document_has_what_generators_need() {
+        let document: Json = serde_json::from_slice(&DOCUMENT).expect("JSON");
+        let headers = |path: &str, verb: &str| -> Vec<&str> {
+            let parameters = document["paths"][path][verb]["parameters"].as_array().expect("a list");
+            parameters.iter().filter(|it| it["in"] == "header").filter_map(|it| it["name"].as_str()).collect()
+        };
+        let all = ["Resource-Id", "Idempotency-Key", "Extended-Names", "Generated-Password", "X-Request-Id"];
+        assert_eq!(headers("/iot-devices/v1/devices", "post"), all);
+        assert_eq!(headers("/iot-devices/v1/devices", "get"), ["Allow-Stale", "X-Request-Id"]);
+        let commands = "/rookery/v1/devices/{deviceId}/commands";
+        assert_eq!(headers(commands, "post"), ["Idempotency-Key", "X-Request-Id"]);
+
+        let body = |path: &str, verb: &str| {
+            &document["paths"][path][verb]["requestBody"]["content"]["application/json"]["schema"]["properties"]
+        };
+        assert_eq!(
+            body("/rookery/v1/devices/{deviceId}/twin", "patch")["config"]["additionalProperties"],
+            true
+        );
+        assert!(body("/iot-devices/v1/devices", "post")["name"].get("pattern").is_none());
+        assert_eq!(body(commands, "post")["payload"]["description"], "At most 64 KiB. Base64-encoded.");
+
+        let mut objects = Vec::new();
+        each_object(&document, &mut objects);
+        let integers: Vec<_> = objects.iter().filter(|it| it["type"] == "integer").collect();
+        assert!(integers.len() > 100 && integers.iter().all(|it| it["format"].is_string()));
+        assert!(objects.iter().any(|it| it["pattern"].is_string()), "other patterns stay");
     }
 }

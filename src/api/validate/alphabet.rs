@@ -4,6 +4,7 @@
 //! Its patterns therefore apply unless the caller opts out, or the resource already uses extended characters. Such a
 //! resource could not exist in Yandex IoT Core.
 
+use prost_reflect::FieldDescriptor;
 use rookery_engine::domain::id::is_value_character;
 use rookery_engine::domain::labels::Labels;
 use tonic::codegen::http::HeaderMap;
@@ -51,15 +52,17 @@ impl Alphabet {
         if is_published { Self::Published } else { Self::Extended }
     }
 
+    /// Whether the alphabet determines the valid values of a field.
+    pub fn applies_to(field: &FieldDescriptor) -> bool {
+        FIELDS.contains(&field.name()) && field.full_name().starts_with("yandex.cloud.iot.")
+    }
+
     /// The pattern of a field, if the text does not match it.
     pub(super) fn unmatched_pattern<'a>(self, rules: &'a FieldRules, text: &str) -> Option<&'a str> {
         let pattern = rules.pattern.as_ref()?;
         // Key rules share the map's descriptor and name, but have no `map_key` of their own.
         let is_key = rules.descriptor.is_map() && rules.map_key.is_none();
-        let is_extended = self == Self::Extended
-            && !is_key
-            && FIELDS.contains(&rules.name.as_str())
-            && rules.descriptor.full_name().starts_with("yandex.cloud.iot.");
+        let is_extended = self == Self::Extended && !is_key && Self::applies_to(&rules.descriptor);
         match is_extended {
             true => (!text.chars().all(is_value_character)).then_some(EXTENDED_PATTERN),
             false => (!pattern.matches(text)).then_some(&pattern.source),

@@ -81,6 +81,16 @@ pub fn add_incidents(warnings: &mut WarningSet<'_>, catalog: &Catalog, incidents
                 continue;
             }
             _ if age_s(*at) > RECENT_S => continue,
+            IncidentKind::QueueDisplaced { messages, limit } => {
+                let count =
+                    messages.map_or_else(|| "an unknown number of".to_owned(), |count| count.to_string());
+                let detail = format!(
+                    "{limit} deleted a session with {count} queued messages {} ago",
+                    duration(age_s(*at))
+                );
+                warnings.add(&WarningKind::SESSION_LIMIT, Affected::Entity(principal), at.seconds(), &detail);
+                continue;
+            }
             IncidentKind::PublishOverQuota => format!("a publish to {topic:?} exceeded a quota"),
             IncidentKind::SlowSubscriber => "disconnected as a slow subscriber".to_owned(),
         };

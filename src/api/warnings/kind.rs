@@ -21,6 +21,7 @@ pub(super) const KINDS: &[&WarningKind] = &[
     &WarningKind::ROLLOUT_PAUSED,
     &WarningKind::SESSION_STALLED,
     &WarningKind::MESSAGES_DROPPED,
+    &WarningKind::SESSION_LIMIT,
     &WarningKind::MAILBOX_FULL,
     &WarningKind::SUBSCRIPTION_REJECTED,
 ];
@@ -116,6 +117,21 @@ impl WarningKind {
         russian: [
             "Отброшенные сообщения",
             "Подключите или ускорьте подписчика, увеличьте лимит очереди или квоту либо удалите заброшенную сессию.",
+        ],
+    };
+
+    /// A persistent session was recently deleted with its messages, because its username had too many sessions.
+    pub const SESSION_LIMIT: Self = Self {
+        code: "session_limit",
+        english: [
+            "Messages discarded at a session limit",
+            "If many clients share the username, raise the quota or give each client its own device. Otherwise, make \
+             the client keep its client ID.",
+        ],
+        russian: [
+            "Сообщения удалены из-за лимита сессий",
+            "Если под одним логином работает много клиентов, увеличьте квоту или создайте каждому своё устройство. \
+             Иначе задайте клиенту постоянный идентификатор.",
         ],
     };
 

@@ -42,13 +42,15 @@ pub async fn of_device(environment: &Environment, asked: pb::AskDevice) -> Resul
         levels: Vec::new(),
         limit: RECORDS_MAX,
     };
-    let reading = tokio::task::spawn_blocking(move || log.read(&query)).await;
-    let records = reading.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+    let reading = tokio::task::spawn_blocking(move || (log.read(&query), log.oldest_after_rotation())).await;
+    let (records, oldest) = reading.map_err(|error| error.to_string())?;
+    let records = records.map_err(|error| error.to_string())?;
+    let log_begins_at = oldest.map(|record| timestamp(Timestamp::from_nanoseconds(record.at_ns)));
     let refused = refused_clients::newest(REFUSED_MAX, |client| {
         may_be_device(client, &asked) && folder.as_ref().is_none_or(|filter| is_visible(client, filter))
     });
     let refused = refused.into_iter().map(|client| converted(&client, false)).collect();
-    Ok(pb::DeviceHistory { happenings: happenings(records), refused })
+    Ok(pb::DeviceHistory { happenings: happenings(records), refused, log_begins_at })
 }
 
 /// Whether a folder may see a rejected client. An unidentified client has no folder. If its last attempt predates the

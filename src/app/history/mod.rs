@@ -53,11 +53,12 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// Records the history of this node.
 pub struct HistoryRecorder {
     path: PathBuf,
+    environment: Arc<Environment>,
     status: watch::Receiver<NodeStatus>,
     /// Locked before `ledger`.
     sampler: Mutex<HistorySampler>,
     ledger: Mutex<Ledger>,
-    /// The folder of each space at the last sample. Locked after `ledger`.
+    /// The folder of each space at the last sample or request. Locked after `ledger`.
     folders: Mutex<HashMap<SmolStr, FolderId>>,
     /// Held while the file is written. Locked before `ledger`.
     saving: Mutex<()>,
@@ -76,6 +77,7 @@ impl HistoryRecorder {
         });
         Self {
             path,
+            environment: Arc::clone(&environment),
             status: store.status(),
             sampler: Mutex::new(HistorySampler::new(environment, store.queues())),
             ledger: Mutex::new(ledger),
@@ -168,7 +170,12 @@ impl HistoryRecorder {
         self.sample(SAMPLE_AGE_MIN);
         let range = asked.range();
         let spaces = (!asked.is_total).then_some(asked.space_ids.as_slice());
-        let steps = self.ledger.lock().read(range, clock::now().seconds(), spaces);
+        let mut ledger = self.ledger.lock();
+        // An ID may have been reused since the last sample.
+        if self.environment.lease.is_valid() {
+            self.forget_deleted_spaces(&mut ledger, &self.environment.catalog.view());
+        }
+        let steps = ledger.read(range, clock::now().seconds(), spaces);
         NodeHistory { step_s: step_s(range), recorded: steps }
     }
 

@@ -19,7 +19,7 @@ pub fn samples(catalog: &CatalogHandle) -> Vec<Sample> {
         Sample::gauge(
             "rollouts_paused",
             "Rollouts that are paused for any reason",
-            count(|it| it != RolloutState::Running),
+            count(RolloutState::is_paused),
         ),
         Sample::gauge(
             "rollouts_halted",

@@ -1,5 +1,6 @@
 //! Startup steps: data directory, runtimes, file descriptors, peer listener and secrets.
 
+pub mod anonymous;
 pub mod certificates;
 pub mod descriptors;
 pub mod first_start;

@@ -6,7 +6,7 @@ use super::FolderListArguments;
 use super::credential::{CertificateCommand, PasswordCommand};
 use super::logs::LogsArguments;
 use super::registry::{ChangeLabels, CreateResource, DeleteResources, UpdateResource};
-use super::target::{BrokerOwner, Target, Targets};
+use super::target::{BrokerOwner, GetResources, Target};
 
 /// Arguments of `broker update`.
 #[derive(Args, Clone, Debug)]
@@ -28,7 +28,7 @@ pub enum BrokerCommand {
     Update(UpdateBrokerArguments),
     /// Show broker namespaces
     #[command(visible_aliases = ["describe", "show"])]
-    Get(Targets),
+    Get(GetResources),
     /// List broker namespaces
     List(FolderListArguments),
     /// Explain why a broker namespace's clients are online or offline, and how to fix it

@@ -6,7 +6,7 @@ use super::credential::{CertificateCommand, CredentialArguments, PasswordCommand
 use super::logs::LogsArguments;
 use super::presence::{FindDevices, WhyArguments};
 use super::rule::RightsArguments;
-use super::target::{DeviceOwner, OptionalRegistry, ParentRegistry, Target, Targets};
+use super::target::{DeviceOwner, GetResources, OptionalRegistry, ParentRegistry, Target, Targets};
 use super::{AsyncArgument, FolderListArguments};
 use crate::arguments::registry::{ChangeLabels, DeleteResources};
 
@@ -23,7 +23,7 @@ pub enum DeviceCommand {
     Update(UpdateDeviceArguments),
     /// Show devices
     #[command(visible_aliases = ["describe", "show"])]
-    Get(Targets),
+    Get(GetResources),
     /// List the devices in a registry, or in the whole folder
     #[command(mut_arg("all_folders", |flag| flag.conflicts_with_all(["registry", "registry_id", "registry_name"])))]
     List {

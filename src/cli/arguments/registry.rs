@@ -7,7 +7,7 @@ use super::cluster::Confirmed;
 use super::credential::{CertificateCommand, CredentialArguments, PasswordCommand};
 use super::logs::LogsArguments;
 use super::rule::RuleCommand;
-use super::target::{ParentRegistry, RegistryOwner, Target, Targets};
+use super::target::{GetResources, ParentRegistry, RegistryOwner, Target, Targets};
 use super::{AsyncArgument, FolderListArguments, LimitArgument};
 use crate::period;
 use crate::session_settings::GivenSessionSettings;
@@ -17,14 +17,14 @@ use crate::session_settings::GivenSessionSettings;
 pub enum RegistryCommand {
     /// Create a registry
     #[command(
-        after_help = "Example:\n  rookery registry create plant-7 --id plant-7 --labels site=north --generate-password"
+        after_help = "Example:\n  rookery registry create plant-7 --id plant-7 --private-monitoring --generate-password"
     )]
     Create(CreateRegistryArguments),
-    /// Change the name, description, labels, logging, session settings, mailbox, or handling of forbidden messages
+    /// Change the name, description, labels, logging, mailbox, session settings or topic settings
     Update(UpdateRegistryArguments),
     /// Show registries
     #[command(visible_aliases = ["describe", "show"])]
-    Get(Targets),
+    Get(GetResources),
     /// List registries
     List(FolderListArguments),
     /// Explain why a registry's backend is online or offline, and how to fix it
@@ -73,6 +73,7 @@ pub enum RegistryCommand {
 
 /// A new registry.
 #[derive(Args, Clone, Debug)]
+#[command(mut_group("TopicArguments", |settings| settings.conflicts_with("no_wait")))]
 pub struct CreateRegistryArguments {
     #[command(flatten)]
     pub resource: CreateResource,
@@ -84,6 +85,8 @@ pub struct CreateRegistryArguments {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(conflicts_with = "no_wait")]
     pub reject_expired_certificates: Option<bool>,
+    #[command(flatten)]
+    pub topics: TopicArguments,
 }
 
 /// Arguments of `registry update`.
@@ -98,6 +101,19 @@ pub struct UpdateRegistryArguments {
     /// Reject connections with an expired client certificate. New registries accept them
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub reject_expired_certificates: Option<bool>,
+    #[command(flatten)]
+    pub topics: TopicArguments,
+}
+
+/// The topic settings of a registry. `None` leaves a setting unchanged.
+#[derive(Args, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TopicArguments {
+    /// Let each device read only its own $monitoring topic. By default, devices can read those of the whole registry
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub private_monitoring: Option<bool>,
+    /// Treat only topics that start with $ as built-in topics. By default, devices/ID/events is one too
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub strict_topics: Option<bool>,
 }
 
 /// A new registry or broker.

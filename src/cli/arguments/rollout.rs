@@ -16,9 +16,10 @@ pub enum RolloutSubcommand {
     #[command(after_help = "Example file:\n  \
         name: firmware-2-1\n  \
         registry: plant-7\n  \
-        where: device.labels.role == \"pump\"\n  \
+        where: device.labels.role == \"pump\" && part(\"firmware\").state.version != \"2.1\"\n  \
         part: firmware\n  \
         config: {version: \"2.1\", url: \"https://files.example.com/2.1.bin\"}\n  \
+        done_when: part(\"firmware\").state.version == \"2.1\"\n  \
         waves: [5, pause, 10%, 100%]")]
     Start {
         /// Rollout file in YAML or JSON; `-` reads standard input
@@ -26,7 +27,7 @@ pub enum RolloutSubcommand {
         file: PathBuf,
         #[command(flatten)]
         text: TextArguments,
-        /// Validate the file and count the pending devices, but start nothing
+        /// Validate the file, show its change and count the pending devices, but start nothing
         #[arg(long)]
         dry_run: bool,
     },
@@ -38,7 +39,7 @@ pub enum RolloutSubcommand {
         #[command(flatten)]
         rollout: NamedRollout,
         /// Wait up to this long, such as 1h, for the rollout to stop running. Exits with 0 only if it is done without
-        /// failures
+        /// failures, and `where` had no errors
         #[arg(long = "wait", value_name = "TIME", value_parser = period::any)]
         wait_s: Option<u32>,
     },
@@ -79,7 +80,7 @@ pub struct NamedRollout {
 /// Selects devices by a search, instead of naming one.
 #[derive(Args, Clone, Debug)]
 pub struct BulkTarget {
-    /// Instead of one device, start a rollout to all devices of a registry that match this search expression
+    /// Instead of one device, change all devices of a registry that match this search expression now
     #[arg(id = "where", long, value_name = "EXPRESSION", requires = "bulk_registry",
           value_parser = NonEmptyStringValueParser::new())]
     selector: Option<String>,
@@ -89,6 +90,9 @@ pub struct BulkTarget {
     /// Registry name, for --where
     #[arg(long, visible_alias = "registry", group = "bulk_registry", requires = "where")]
     registry_name: Option<String>,
+    /// With --where, show the change and count the matching devices, but change nothing
+    #[arg(long, requires = "where")]
+    pub dry_run: bool,
 }
 
 impl BulkTarget {
@@ -96,5 +100,17 @@ impl BulkTarget {
     pub fn selection(&self) -> Option<(Reference, &str)> {
         let by_id = self.registry_id.clone().map(Reference::Id);
         by_id.or_else(|| self.registry_name.clone().map(Reference::Name)).zip(self.selector.as_deref())
+    }
+
+    /// Checks what clap does not: it waives `requires` if another argument conflicts with `--where`.
+    ///
+    /// # Errors
+    /// A usage error for `--dry-run` without `--where`, which would otherwise change a device.
+    pub fn check(&self) -> Result<(), clap::Error> {
+        if self.dry_run && self.selection().is_none() {
+            let rule = "--dry-run needs --where\n";
+            return Err(clap::Error::raw(clap::error::ErrorKind::MissingRequiredArgument, rule));
+        }
+        Ok(())
     }
 }

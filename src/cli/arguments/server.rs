@@ -57,6 +57,12 @@ pub struct ServeArguments {
     /// Admin token file [default: <DATA_DIR>/admin.token, made on the first start]
     #[arg(long, value_name = "FILE")]
     pub admin_token_file: Option<PathBuf>,
+    /// Log clients without credentials in with this username, on the --mqtt listener only [default: reject them]
+    #[arg(long, value_name = "ID")]
+    pub anonymous_username: Option<String>,
+    /// File with the password of --anonymous-username
+    #[arg(long, value_name = "FILE")]
+    pub anonymous_password_file: Option<PathBuf>,
     /// Server certificate chain (PEM) [default: made from a private CA on the first start]
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     pub tls_cert: Option<PathBuf>,

@@ -22,6 +22,17 @@ impl Reference {
     }
 }
 
+/// Whether a command finds a name outside the selected folder.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NameSearch {
+    /// Never. For commands that change something, or that scripts use to get the ID for a change.
+    SelectedFolder,
+    /// Only if the user has not selected a folder.
+    UnlessSelected,
+    /// Always, because the user passed `--all-folders`.
+    AllFolders,
+}
+
 /// Names one resource: positionally, or by `--id` or `--name`.
 #[derive(Args, Clone, Debug)]
 pub struct Target {
@@ -65,6 +76,23 @@ impl Targets {
         let by_name = self.name.iter().cloned().map(Reference::Name);
         let positional = self.names_or_ids.iter().cloned().map(Reference::Either);
         by_id.chain(by_name).chain(positional).collect()
+    }
+}
+
+/// Arguments of `registry get`, `device get` and `broker get`.
+#[derive(Args, Clone, Debug)]
+pub struct GetResources {
+    #[command(flatten)]
+    pub targets: Targets,
+    /// If the selected folder lacks a name, search all folders that the token may read
+    #[arg(short = 'A', long)]
+    pub all_folders: bool,
+}
+
+impl GetResources {
+    /// Scripts change the resource that `get` returns, so a name must not find another team's resource by default.
+    pub fn name_search(&self) -> NameSearch {
+        if self.all_folders { NameSearch::AllFolders } else { NameSearch::SelectedFolder }
     }
 }
 

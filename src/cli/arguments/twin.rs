@@ -65,6 +65,7 @@ impl SetTwin {
     /// # Errors
     /// A usage error if `--where` comes with a device, or without a patch.
     pub fn positionals(&self) -> Result<(&str, Option<&str>), clap::Error> {
+        self.bulk.check()?;
         let (first, second) = (self.device.as_deref(), self.json.as_deref());
         if self.bulk.selection().is_none() {
             return Ok((first.unwrap_or_default(), second));

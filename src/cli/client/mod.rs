@@ -6,8 +6,10 @@
 //! Reading order: [`trust`] says how the server is verified, [`tls`] connects, [`codec`] encodes messages by their
 //! descriptors, [`operation`] waits for the result of a change, [`fleet`] streams fleets through the generated client.
 //! [`saved_login`] stores the result of `rookery login`, and [`folder`] selects the folder of a command.
+//! [`features`] asks what the cluster supports.
 
 pub mod codec;
+mod features;
 mod fleet;
 pub mod folder;
 pub mod operation;
@@ -37,6 +39,7 @@ use zeroize::Zeroizing;
 use self::codec::DynamicCodec;
 use self::tls::TlsConnection;
 use super::arguments::ClientArguments;
+use super::arguments::target::NameSearch;
 use super::error::{CliError, Obstacle, innermost};
 use super::output::table::seconds;
 use super::output::{note, remark};
@@ -86,8 +89,8 @@ pub struct Client {
     given_folder: Option<String>,
     /// The token's roles and the server's release, once fetched.
     caller: Option<Box<CallerDetails>>,
-    /// Whether the command changes nothing, and may therefore find names outside the default folder.
-    pub is_read_only: bool,
+    /// Whether the command finds names outside the selected folder.
+    pub name_search: NameSearch,
     /// Whether the passwords in requests come from the generator, so that the server may store a fast hash.
     pub sends_generated_passwords: bool,
     attempts: u32,
@@ -131,7 +134,7 @@ impl Client {
             warns_if_stale: true,
             given_folder: arguments.folder_id.clone(),
             caller: None,
-            is_read_only: false,
+            name_search: NameSearch::SelectedFolder,
             sends_generated_passwords: false,
             attempts: arguments.retry,
             resource_id: None,

@@ -22,7 +22,7 @@ impl CommandContext {
                 )
                 .await
             }
-            BrokerCommand::Get(targets) => self.get_spaces(&BROKER, &targets.references()).await,
+            BrokerCommand::Get(arguments) => self.get_spaces(&BROKER, arguments).await,
             BrokerCommand::List(list) => self.list_resources(&BROKER, *list, ID_AND_NAME).await,
             BrokerCommand::Why(target) => self.why_backend(&BROKER, target).await,
             BrokerCommand::Logs(arguments) => self.logs(&BROKER, arguments).await,

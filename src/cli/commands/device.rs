@@ -7,7 +7,7 @@ use super::certificates::CREDENTIALS;
 use super::change::{Changes, insert};
 use crate::arguments::FolderListArguments;
 use crate::arguments::device::{CreateDeviceArguments, DeviceCommand, UpdateDeviceArguments};
-use crate::arguments::target::{OptionalRegistry, OwnerArguments as _, Targets};
+use crate::arguments::target::{GetResources, OptionalRegistry, OwnerArguments as _, Targets};
 use crate::error::CliError;
 use crate::output::print_object;
 use crate::output::table::ID_AND_NAME;
@@ -23,7 +23,7 @@ impl CommandContext {
         match command {
             DeviceCommand::Create(arguments) => self.create_device(arguments).await,
             DeviceCommand::Update(arguments) => self.update_device(arguments).await,
-            DeviceCommand::Get(targets) => self.get_devices(targets).await,
+            DeviceCommand::Get(arguments) => self.get_devices(arguments).await,
             DeviceCommand::Disable(targets) => self.set_access("DisableDevice", targets).await,
             DeviceCommand::Enable(targets) => self.set_access("EnableDevice", targets).await,
             DeviceCommand::List { registry, status: true, list } => {
@@ -52,9 +52,10 @@ impl CommandContext {
     }
 
     /// Prints devices with the Yandex API's fields, plus `disabled` for disabled devices.
-    async fn get_devices(&mut self, targets: &Targets) -> Result<(), CliError> {
+    async fn get_devices(&mut self, arguments: &GetResources) -> Result<(), CliError> {
+        self.client.name_search = arguments.name_search();
         let mut devices = Vec::new();
-        for reference in targets.references() {
+        for reference in arguments.targets.references() {
             let found = DEVICE.find(&mut self.client, &reference).await?;
             let mut device = Value::from_message(&found, self.format.spelling())?;
             if self.summary_of(&found).await.is_some_and(|summary| summary.disabled) {

@@ -46,10 +46,19 @@ impl CommandContext {
     pub async fn device_command(&mut self, command: &MailboxAction) -> Result<(), CliError> {
         match command {
             MailboxAction::Send(arguments) => {
+                arguments.bulk.check().unwrap_or_else(|error| error.exit());
                 let payload = payload_of(arguments)?;
                 if let Some(selection) = arguments.bulk.selection() {
                     let spec = rollout_spec(arguments, &payload);
-                    return self.start_bulk_change("command", selection, spec, arguments.wait.wait_s).await;
+                    return self
+                        .start_bulk_change(
+                            "command",
+                            selection,
+                            spec,
+                            arguments.bulk.dry_run,
+                            arguments.wait.wait_s,
+                        )
+                        .await;
                 }
                 let sent = self.send_command(arguments, &payload).await?;
                 self.report_command(sent, arguments.wait.wait_s).await

@@ -3,7 +3,7 @@
 //! Reading order: [`list`] and [`change`] have the code that most commands share. Then, by subject:
 //! * resources: [`registry`] and [`broker`], which share [`space`]; [`device`], [`credential`], [`rule`], [`export`]
 //!   (data streams), [`message`], [`output`], [`authority`], [`identity`], [`certificates`];
-//! * device management: [`twin`], [`device_command`], [`rollout`], [`search`];
+//! * device management: [`twin`], [`device_command`], [`rollout`] with its [`rollout_texts`], [`search`];
 //! * clients: [`presence`] (connection diagnosis), [`logs`], [`session`] with [`session_lookup`], [`group`],
 //!   [`queue`], [`warnings`], [`trace`];
 //! * cluster state: [`health`], which [`status`], [`top`], [`wait`] and [`cluster`] use; [`usage`] (with quotas);
@@ -38,6 +38,7 @@ mod queue;
 mod rebalance;
 pub mod registry;
 mod rollout;
+mod rollout_texts;
 pub mod rule;
 mod search;
 mod series;

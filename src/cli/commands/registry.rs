@@ -22,6 +22,7 @@ impl CommandContext {
                 let settings = RegistrySettings {
                     mailbox_s: arguments.mailbox,
                     reject_expired_certificates: arguments.reject_expired_certificates,
+                    topics: arguments.topics,
                 };
                 self.create_space(&REGISTRY, &arguments.resource, settings).await
             }
@@ -29,10 +30,11 @@ impl CommandContext {
                 let settings = RegistrySettings {
                     mailbox_s: arguments.mailbox,
                     reject_expired_certificates: arguments.reject_expired_certificates,
+                    topics: arguments.topics,
                 };
                 self.update_space(&REGISTRY, &arguments.resource, None, settings).await
             }
-            RegistryCommand::Get(targets) => self.get_spaces(&REGISTRY, &targets.references()).await,
+            RegistryCommand::Get(arguments) => self.get_spaces(&REGISTRY, arguments).await,
             RegistryCommand::List(list) => self.list_resources(&REGISTRY, *list, &[ID, NAME, STATUS]).await,
             RegistryCommand::Why(target) => self.why_backend(&REGISTRY, target).await,
             RegistryCommand::Logs(arguments) => self.logs(&REGISTRY, arguments).await,

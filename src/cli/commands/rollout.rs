@@ -1,6 +1,7 @@
 //! `rookery rollout`, and the rollouts that `--where` starts.
 
 use std::path::Path;
+use std::time::Duration;
 
 use prost_reflect::DynamicMessage;
 use rookery_engine::clock;
@@ -9,13 +10,16 @@ use rookery_proto::rookery::devices::v1 as pb;
 use serde_json::{Value as Json, json};
 
 use super::CommandContext;
+use super::rollout_texts::{
+    change_text, check_bulk_change, progress, unsuccessful_end, warn_about_start, wave_text,
+};
 use crate::arguments::Format;
 use crate::arguments::rollout::{NamedRollout, RolloutSubcommand};
 use crate::arguments::target::{OwnerArguments as _, Reference};
 use crate::error::CliError;
 use crate::output::table::{Column, SINCE_TIME};
 use crate::output::value::{Spelling, Value};
-use crate::output::{counted, document, note, print_object, remark};
+use crate::output::{document, note, print_object, remark};
 use crate::resource::{Pages, REGISTRY, entries, typed};
 use crate::rollout_file::RolloutFile;
 
@@ -23,6 +27,11 @@ const ROLLOUTS: &str = "rookery.devices.v1.RolloutService";
 const PAGE_SIZE_MAX: u32 = 1000;
 /// How often `--wait` reports progress.
 const PROGRESS_S: u64 = 2;
+const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long to wait for a bulk change that reaches no further device.
+const STALL_MAX: Duration = Duration::from_secs(60);
+/// The characters of a patch or command that the list shows.
+const CHANGE_CHARACTERS_MAX: usize = 60;
 
 const COLUMNS: &[Column] = &[
     Column::new("NAME", "name").whole(),
@@ -36,6 +45,7 @@ const COLUMNS: &[Column] = &[
     Column::new("FAILED", "failed").place(1),
     Column::new("SKIPPED", "skipped").place(3),
     Column::new("CREATED AT", "created_time").place(4),
+    Column::new("CHANGE", "change").place(1),
 ];
 
 const DEVICE_COLUMNS: &[Column] = &[
@@ -66,7 +76,10 @@ impl CommandContext {
         };
         request["registry_id"] = json!(REGISTRY.id_of(&mut self.client, &named.registry.reference()).await?);
         request["name"] = json!(named.name);
-        let answer = self.client.call(ROLLOUTS, method, request).await?;
+        let mut answer = self.client.call(ROLLOUTS, method, request).await?;
+        if matches!(command, RolloutSubcommand::Cancel(_)) {
+            self.wait_while_applying(&mut answer).await?;
+        }
         self.report_rollout(answer, wait_s).await
     }
 
@@ -77,30 +90,71 @@ impl CommandContext {
         is_dry_run: bool,
     ) -> Result<(), CliError> {
         let file = RolloutFile::read(path, encoding)?;
+        file.warnings().for_each(|warning| note(&warning));
         let request = json!({ "name": file.name, "spec": file.spec, "dry_run": is_dry_run });
         let started = self.call_start(&Reference::Either(file.registry.clone()), request).await;
-        self.print_rollout(&started.map_err(|error| file.locate(error))?)?;
-        if is_dry_run && self.format == Format::Text {
-            note("dry run: nothing was started");
-        }
-        Ok(())
+        let started = started.map_err(|error| file.locate(error))?;
+        warn_about_start(&typed(&started)?);
+        if is_dry_run { self.print_dry_run(&started) } else { self.print_rollout(&started) }
     }
 
-    /// Starts a rollout of one wave that never pauses for failures. `kind` begins its name.
+    /// Makes a bulk change, and returns when it has reached its devices. `kind` begins its name.
     pub(super) async fn start_bulk_change(
         &mut self,
         kind: &str,
         (registry, selector): (Reference, &str),
         mut spec: Json,
+        is_dry_run: bool,
         wait_s: Option<u32>,
     ) -> Result<(), CliError> {
         spec["where"] = json!(selector);
+        spec["bulk"] = json!(true);
+        // Release 0.5.0 ignores `bulk`, and needs the settings that it implies.
         spec["waves"] = json!(["100%"]);
         spec["watch"] = json!("0s");
         spec["failures_max"] = json!("100%");
         let name = format!("{kind}-{:012x}", rand::random::<u64>() >> 16);
-        let started = self.call_start(&registry, json!({ "name": name, "spec": spec })).await?;
-        self.report_rollout(started, wait_s).await
+        let request = json!({ "name": name, "spec": spec, "dry_run": is_dry_run });
+        let mut answer = self.call_start(&registry, request).await?;
+        warn_about_start(&typed(&answer)?);
+        if is_dry_run {
+            return self.print_dry_run(&answer);
+        }
+        let waited = self.wait_while_applying(&mut answer).await;
+        let rollout: pb::Rollout = typed(&answer)?;
+        if let Err(error) = waited.and_then(|()| check_bulk_change(&rollout)) {
+            self.print_rollout(&answer)?;
+            return Err(error);
+        }
+        self.report_rollout(answer, wait_s).await
+    }
+
+    /// Waits until a bulk change has stored or canceled all its commands or configs, or stops making progress.
+    async fn wait_while_applying(&mut self, answer: &mut DynamicMessage) -> Result<(), CliError> {
+        let (mut counts, mut changed_at) = (None, clock::monotonic());
+        loop {
+            let rollout: pb::Rollout = typed(answer)?;
+            if rollout.counts != counts {
+                (counts, changed_at) = (rollout.counts, clock::monotonic());
+            }
+            if !rollout.applying || changed_at.elapsed() >= STALL_MAX {
+                return Ok(());
+            }
+            tokio::time::sleep(APPLY_POLL_INTERVAL).await;
+            let request = json!({ "registry_id": rollout.registry_id, "name": rollout.name });
+            *answer = self.client.call(ROLLOUTS, "Get", request).await?;
+        }
+    }
+
+    fn print_dry_run(&self, answer: &DynamicMessage) -> Result<(), CliError> {
+        if self.format != Format::Text {
+            return self.print_rollout(answer);
+        }
+        let mut shown = summary(answer)?;
+        shown.push_text("change", &change_text(&typed(answer)?));
+        print_object(self.format, &shown)?;
+        note("dry run: nothing was started");
+        Ok(())
     }
 
     async fn call_start(
@@ -200,7 +254,7 @@ fn with_document(answer: &DynamicMessage, spelling: Spelling) -> Result<Value, C
 
 /// The text output: the progress without the specification, and without empty fields.
 fn summary(answer: &DynamicMessage) -> Result<Value, CliError> {
-    const SHOWN: [&str; 11] = [
+    const SHOWN: [&str; 12] = [
         "name",
         "state",
         "reason",
@@ -212,6 +266,7 @@ fn summary(answer: &DynamicMessage) -> Result<Value, CliError> {
         "created_time",
         "expires_time",
         "finished_time",
+        "archived",
     ];
     let (rollout, all) = (typed::<pb::Rollout>(answer)?, Value::facts(answer, Spelling::Snake)?);
     let set = Value::from_message(answer, Spelling::Snake)?;
@@ -227,40 +282,10 @@ fn row(answer: &DynamicMessage) -> Result<Value, CliError> {
     if let Some(Value::Object(counts)) = row.get("counts").cloned() {
         counts.into_iter().for_each(|(status, count)| row.push(&status, count));
     }
+    let change = change_text(&typed(answer)?);
+    match change.char_indices().nth(CHANGE_CHARACTERS_MAX) {
+        Some((end, _)) => row.push_text("change", &format!("{}…", &change[..end])),
+        None => row.push_text("change", &change),
+    }
     Ok(row)
-}
-
-fn wave_text(rollout: &pb::Rollout) -> String {
-    format!("{} of {}", rollout.wave, rollout.waves.len())
-}
-
-fn progress(rollout: &pb::Rollout) -> String {
-    let pb::RolloutCounts { pending, started, watching, succeeded, failed, skipped } =
-        rollout.counts.unwrap_or_default();
-    let older = match rollout.waiting_for.join(", ") {
-        names if names.is_empty() => names,
-        names => format!("; waiting for {names}"),
-    };
-    format!(
-        "wave {}: {pending} pending, {started} started, {watching} watching, {succeeded} succeeded, {failed} failed, \
-         {skipped} skipped{older}",
-        wave_text(rollout)
-    )
-}
-
-/// Why `--wait` fails, and what to do next.
-fn unsuccessful_end(rollout: &pb::Rollout) -> Option<String> {
-    let (name, failed) = (&rollout.name, rollout.counts.unwrap_or_default().failed);
-    let command = |verb: &str| format!("rookery rollout {verb} {name} --registry-id {}", rollout.registry_id);
-    let failures = format!("{} failed: {} --status failed", counted(failed, "device"), command("devices"));
-    Some(match (rollout.state.as_str(), rollout.reason.as_str()) {
-        ("done", _) if failed == 0 => return None,
-        ("done", _) => format!("rollout {name} is done, but {failures}"),
-        ("running", _) => format!("rollout {name} is still running: {}", command("get")),
-        ("paused", "failures") => format!("rollout {name} is paused because {failures}"),
-        ("paused", reason) => {
-            format!("rollout {name} is paused ({reason}); to continue: {}", command("resume"))
-        }
-        (state, _) => format!("rollout {name} finished with state {state}"),
-    })
 }

@@ -13,7 +13,7 @@ use crate::entity::{self, ENTITIES};
 use crate::error::CliError;
 use crate::output::table::{CONNECTED_AT, Column, ID, NAME};
 use crate::output::value::Value;
-use crate::output::{counted, note, print_facts, print_object, table, terminal, write};
+use crate::output::{counted, note, print_facts, print_object, remark, table, terminal, write};
 use crate::resource::{Pages, ResourceKind, entries, typed};
 
 pub(super) const SESSIONS: &str = "rookery.admin.v1.SessionService";
@@ -145,7 +145,14 @@ impl CommandContext {
                 "note: {node} is not responding, or runs an older release: its sessions are missing"
             ));
         }
-        self.print_flattened(TRAFFIC_COLUMNS, &entries(&answer, "sessions"))
+        self.print_flattened(TRAFFIC_COLUMNS, &entries(&answer, "sessions"))?;
+        if self.format == Format::Text {
+            remark(
+                "note: only open connections are listed; to find a client that reconnects for each burst, run \
+                 rookery message follow REGISTRY --details",
+            );
+        }
+        Ok(())
     }
 
     async fn offline_sessions(&mut self, pages: Pages, limit: u32) -> Result<(), CliError> {

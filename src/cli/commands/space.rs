@@ -7,10 +7,10 @@ use tonic::Code;
 
 use super::CommandContext;
 use super::change::folder_changes;
-use crate::arguments::registry::{CreateResource, RefusedPublishArgument, UpdateResource};
-use crate::arguments::target::Reference;
+use crate::arguments::registry::{CreateResource, RefusedPublishArgument, TopicArguments, UpdateResource};
+use crate::arguments::target::{GetResources, Reference};
 use crate::error::CliError;
-use crate::output::settings::{mailbox_field, reject_expired_field, session_fields};
+use crate::output::settings::{mailbox_field, reject_expired_field, session_fields, topic_fields};
 use crate::output::value::{Spelling, Value};
 use crate::resource::{BROKER, ResourceKind, id_in, typed};
 use crate::session_settings::GivenSessionSettings;
@@ -23,6 +23,7 @@ const SETTINGS: &str = "rookery.fleet.v1.SettingsService";
 pub(super) struct RegistrySettings {
     pub(super) mailbox_s: Option<u32>,
     pub(super) reject_expired_certificates: Option<bool>,
+    pub(super) topics: TopicArguments,
 }
 
 impl CommandContext {
@@ -44,6 +45,15 @@ impl CommandContext {
 
     /// `get`
     pub(super) async fn get_spaces(
+        &mut self,
+        kind: &'static ResourceKind,
+        arguments: &GetResources,
+    ) -> Result<(), CliError> {
+        self.client.name_search = arguments.name_search();
+        self.print_spaces(kind, &arguments.targets.references()).await
+    }
+
+    async fn print_spaces(
         &mut self,
         kind: &'static ResourceKind,
         references: &[Reference],
@@ -83,7 +93,7 @@ impl CommandContext {
         if has_others {
             return self.update_in_folder(kind, arguments).await;
         }
-        self.get_spaces(kind, &[Reference::Id(id)]).await
+        self.print_spaces(kind, &[Reference::Id(id)]).await
     }
 
     async fn check_server_supports(&mut self, settings: RegistrySettings) -> Result<(), CliError> {
@@ -92,6 +102,9 @@ impl CommandContext {
         }
         if settings.reject_expired_certificates == Some(true) {
             self.require_release_0_4("--reject-expired-certificates").await?;
+        }
+        if [settings.topics.private_monitoring, settings.topics.strict_topics].contains(&Some(true)) {
+            self.client.require_topic_settings().await?;
         }
         Ok(())
     }
@@ -129,6 +142,7 @@ impl CommandContext {
         session_fields(sessions.without_defaults(), spelling)
             .chain(mailbox_field(mailbox_s))
             .chain(reject_expired_field(settings.reject_expired_certificates, spelling))
+            .chain(topic_fields(settings.private_monitoring, settings.strict_topics, spelling))
             .for_each(|(name, value)| space.push(&name, value));
         Ok(space)
     }
@@ -167,6 +181,8 @@ fn settings_request(
         "backend_queue": limits(sessions.backend_queue),
         "mailbox_s": registry.mailbox_s,
         "reject_expired_certificates": registry.reject_expired_certificates,
+        "private_monitoring": registry.topics.private_monitoring,
+        "strict_topics": registry.topics.strict_topics,
     });
     (refused_publish.is_some()
         || registry != RegistrySettings::default()

@@ -7,6 +7,7 @@ use std::path::Path;
 use prost_reflect::DynamicMessage;
 use rookery_engine::clock;
 use rookery_engine::input::document as text_file;
+use rookery_proto::rookery::devices::v1::Twin;
 use rookery_proto::rookery::fleet::v1::DeviceSummary;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -18,9 +19,9 @@ use crate::arguments::twin::{SetTwin, TwinCommand};
 use crate::error::CliError;
 use crate::output::table::{self, Column};
 use crate::output::value::Value;
-use crate::output::{document, json, print_object, write};
+use crate::output::{document, json, note, print_object, write};
 use crate::period;
-use crate::resource::{DEVICE, id_in};
+use crate::resource::{DEVICE, id_in, typed};
 
 const TWINS: &str = "rookery.devices.v1.TwinService";
 
@@ -40,7 +41,7 @@ impl CommandContext {
                 if let Some(selection) = set.bulk.selection() {
                     let part = set.part.as_deref().unwrap_or_default();
                     let spec = json!({ "config": config, "part": part, "immediate": true });
-                    return self.start_bulk_change("twin", selection, spec, None).await;
+                    return self.start_bulk_change("twin", selection, spec, set.bulk.dry_run, None).await;
                 }
                 let request =
                     json!({ "config": config, "replace": set.replace, "if_version": set.if_version });
@@ -51,6 +52,12 @@ impl CommandContext {
         request["device_id"] = json!(id_in(&device)?);
         request["part"] = json!(part.as_deref().unwrap_or_default());
         let answer = self.client.call(TWINS, method, request).await?;
+        for rollout in typed::<Twin>(&answer)?.overwritten_by {
+            note(&format!(
+                "warning: rollout {rollout} will overwrite this change when it reaches the device; cancel the rollout, \
+                 or change the device so that it no longer matches"
+            ));
+        }
         self.print_twin(&answer, &device).await
     }
 

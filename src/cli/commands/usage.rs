@@ -188,7 +188,24 @@ fn cluster_rows(usage: &pb::Usage) -> Vec<Value> {
     let memory = usage.nodes.iter().map(|node| {
         limit_row(&format!("node {}", node.name), "memory", node.used_bytes, node.limit_bytes, rounded_bytes)
     });
-    resources.chain(memory).collect()
+    resources.chain(usage.history.iter().flat_map(history_rows)).chain(memory).collect()
+}
+
+/// Finished rollouts and commands are deleted when new ones need their room, so they have no limit of their own.
+fn history_rows(history: &pb::HistoryUsage) -> [Value; 3] {
+    let kept = |resource: &str, used: &str| {
+        let mut row = Value::Object(Vec::new());
+        row.push_text("scope", "cluster");
+        row.push_text("resource", resource);
+        row.push_text("used", used);
+        row
+    };
+    let max = Some(history.rollout_records_max);
+    [
+        limit_row("cluster", "rollout_records", history.rollout_records, max, |it| it.to_string()),
+        kept("finished_rollout_records", &history.finished_rollout_records.to_string()),
+        kept("finished_command_bytes", &rounded_bytes(history.finished_command_bytes)),
+    ]
 }
 
 fn quota_rows(folder: &pb::FolderUsage) -> Vec<Value> {

@@ -9,7 +9,7 @@ use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::read::{self, FleetFile, Object};
 use super::results::{self, ApplyResults, Supplement};
-use super::{imported, report, secrets};
+use super::{imported, imported_topics, report, secrets};
 use crate::arguments::fleet::ApplyArguments;
 use crate::client::folder::DEFAULT_FOLDER;
 use crate::commands::CommandContext;
@@ -31,13 +31,20 @@ impl CommandContext {
         report::notes(&fleet.errors);
         // Skip the comparison with earlier imports: unreadable objects would appear to have been removed.
         if fleet.errors.count() > 0 {
-            fleet.sources.clear();
+            for (position, source) in std::mem::take(&mut fleet.sources) {
+                if let Some(registry) = fleet.objects.get_mut(position) {
+                    imported_topics::assume(registry, source.new_registry);
+                }
+            }
         }
         if fleet.errors.count() == 0 && fleet.objects.iter().any(Object::has_certificate_rules) {
             self.require_release_0_4("name_from, name_pattern and reject_expired_certificates").await?;
         }
         if fleet.errors.count() == 0 && fleet.objects.iter().any(Object::needs_newer_server) {
             self.refuse_older_server("mailbox, authorities, and disabled of a device").await?;
+        }
+        if fleet.errors.count() == 0 && fleet.objects.iter().any(Object::has_topic_settings) {
+            self.client.require_topic_settings().await?;
         }
         if fleet.lists_issuers || fleet.lists_authenticators {
             self.require_identity_support().await?;

@@ -13,9 +13,11 @@ use pb::certificate::Certificate;
 use pb::fleet_object::Object as Message;
 use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::rule::{DeviceAttributes, Rule};
+use rookery_engine::domain::topic_settings::TopicSettings;
 use rookery_engine::verify::certificate::parse_pem;
 use rookery_proto::rookery::fleet::v1 as pb;
 
+use super::imported_topics;
 use super::read::{FileErrors, FleetFile, Location, Object, PackedMessage, Path};
 use super::results::{ApplyResults, ObjectResult};
 use crate::client::Client;
@@ -64,9 +66,17 @@ pub(super) async fn compare(
             if wanted.id.is_empty() { held.name == wanted.name } else { held.id == wanted.id }
         };
         let Some((registry, devices)) = folders[&folder].iter().find(|(held, _)| is_meant(held)) else {
+            let (object, chosen) = (&mut fleet.objects[position], source.new_registry);
+            if chosen == TopicSettings::default() || client.supports_topic_settings().await? {
+                imported_topics::assume(object, chosen);
+            } else {
+                note("warning: private_monitoring and strict_topics need release 0.6 or later on all nodes");
+                imported_topics::keep(object, chosen, &pb::Registry::default());
+            }
             continue;
         };
         let objects = &mut fleet.objects[position..];
+        imported_topics::keep(&mut objects[0], source.new_registry, registry);
         let count =
             objects[1..].iter().take_while(|it| matches!(it.message, PackedMessage::Device(_))).count();
         let mut comparison = SourceComparison {

@@ -3,11 +3,13 @@
 //! [`read`] parses files into objects. [`apply`] sends them twice. A dry run finds the differences and the errors that
 //! only the server can detect. The real run sends the changed objects, with the hashes of new passwords ([`secrets`]).
 //! [`results`] collects the results and [`report`] prints them. Registries written by `rookery import` first pass
-//! through [`imported`]. [`export`] writes fleet files, and [`preview`] tests an output without applying its file.
+//! through [`imported`] and [`imported_topics`]. [`export`] writes fleet files, and [`preview`] tests an output without
+//! applying its file.
 
 mod apply;
 mod export;
 mod imported;
+mod imported_topics;
 mod preview;
 mod read;
 mod report;

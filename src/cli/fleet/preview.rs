@@ -9,6 +9,7 @@ use serde_json::json;
 use super::results::ApplyResults;
 use super::{read, report};
 use crate::arguments::output::{OutputOwner, PreviewArguments};
+use crate::arguments::target::NameSearch;
 use crate::commands::CommandContext;
 use crate::error::CliError;
 use crate::resource_keys;
@@ -54,7 +55,7 @@ impl CommandContext {
             }
         };
         // Like `apply`, do not take a namesake in another folder for the owner in the file.
-        self.client.is_read_only = false;
+        self.client.name_search = NameSearch::SelectedFolder;
         let space_id = match self.output_owner(owner).await {
             // The registry or broker does not exist until the file is applied.
             Err(CliError::NotFound { .. } | CliError::Refused { code: tonic::Code::NotFound, .. }) => None,

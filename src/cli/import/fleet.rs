@@ -171,6 +171,10 @@ impl ImportedFleet {
             let parts = registry.source.complete.iter().map(|part| Value::Text(part.as_str().to_owned()));
             let mut source = WrittenFields::default();
             source.text("name", &registry.source.name).list("complete", parts.collect());
+            let mut settings = WrittenFields::default();
+            settings.flag("private_monitoring", registry.source.new_registry.private_monitoring);
+            settings.flag("strict_topics", registry.source.new_registry.strict_topics);
+            source.object("new_registry", settings);
             fields
                 .object("source", source)
                 .text("refused_publish", if registry.drops_refused { "drop" } else { "" });

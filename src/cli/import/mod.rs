@@ -22,7 +22,7 @@ mod table;
 mod values;
 mod yandex;
 
-use rookery_engine::domain::plain_text::one_line;
+use rookery_engine::domain::topic_settings::TopicSettings;
 
 use self::fleet::{ImportedDevice, ImportedFleet, ImportedRegistry, ImportedSpace};
 use self::report::{ImportReport, code, codes};
@@ -36,6 +36,15 @@ use super::source::{ImportSource, SourcePart};
 
 /// From this many devices, an import shows its progress.
 const MANY_DEVICES: usize = 500;
+
+/// The settings of a new registry for a source that has neither monitoring topics nor built-in topics without `$`.
+const STANDARD_TOPICS: TopicSettings = TopicSettings { private_monitoring: true, strict_topics: true };
+
+/// The step for sources in which a username need not belong to one device.
+const SHARED_USERNAMES: &str = "Look for usernames that many clients or a backend use, because each has the limits of one \
+    device. By default it keeps 10 persistent sessions (`quotas.sessions_per_device_max`): further clients are \
+    rejected, or delete an offline session with its queued messages. A session has at most 1,000 subscriptions \
+    (`limits.subscriptions_max`). Raise these settings before you move the clients.";
 
 /// Runs an import and prints a summary.
 ///
@@ -69,8 +78,8 @@ pub fn run(command: &ImportCommand, client: &ClientArguments) -> Result<(), CliE
         ("report".to_owned(), Value::Text(file.clone())),
     ]);
     print_object(client.format, &summary)?;
-    for heading in report.headings() {
-        note(&format!("{heading}; see {}", one_line(&file)));
+    for line in report.summary(&file) {
+        note(&line);
     }
     Ok(())
 }
@@ -92,10 +101,14 @@ fn registry_of(arguments: &RegistryArguments) -> Result<ImportedRegistry, CliErr
     Ok(ImportedRegistry { space, ..ImportedRegistry::default() })
 }
 
-/// Validates `--source` and builds the import source.
+/// Validates `--source` and builds the source of a Mosquitto or AWS import.
 fn source_of(name: &str, complete: &[SourcePart]) -> Result<ImportSource, CliError> {
     match ImportSource::is_name(name) {
-        true => Ok(ImportSource { name: name.to_owned(), complete: complete.to_vec() }),
+        true => Ok(ImportSource {
+            name: name.to_owned(),
+            complete: complete.to_vec(),
+            new_registry: STANDARD_TOPICS,
+        }),
         false => Err(CliError::Argument {
             flag: "--source",
             rule: ImportSource::NAME_RULE.to_owned(),
@@ -125,6 +138,7 @@ fn name_sources(fleet: &mut ImportedFleet, command: &ImportCommand) {
         *source = ImportSource {
             name: name.to_owned(),
             complete: SourcePart::ALL.into_iter().filter(is_given).collect(),
+            new_registry: TopicSettings::default(),
         };
     }
 }
@@ -146,6 +160,13 @@ fn report_credentials(fleet: &ImportedFleet, destination: &Destination, report: 
     ];
     for (count, one, many) in counts.into_iter().filter(|(count, ..)| *count > 0) {
         report.took(format!("{count} {}", if count == 1 { one } else { many }));
+    }
+    if registries.iter().any(|registry| registry.source.new_registry == STANDARD_TOPICS) {
+        report.took(
+            "`private_monitoring` and `strict_topics`, if the registry is new. An existing registry keeps its \
+             settings, and `rookery apply` warns if they affect these devices"
+                .to_owned(),
+        );
     }
     let advice = match destination.generate_passwords {
         true => "`rookery apply` generates a password for each and writes it to the `--secrets-out` file.",
@@ -200,8 +221,11 @@ fn report_steps(fleet: &ImportedFleet, destination: &Destination, report: &mut I
             codes(folders)
         ));
     }
-    report
-        .step("Give devices and backends the new host and CA (`pki/ca.pem` of the server's data directory).");
+    report.step(
+        "Give devices and backends the new host and CA (`pki/ca.pem` of the server's data directory). If you own the \
+         old host name and server certificate, you can keep both instead: set `security.tls_cert` and \
+         `security.tls_key`.",
+    );
     report.step(
         "Migrate a few devices first and check `rookery registry logs` for rejected usernames and topics.",
     );

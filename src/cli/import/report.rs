@@ -8,6 +8,9 @@ use rookery_engine::domain::plain_text::one_line;
 /// Longer text from an export is truncated.
 const TEXT_CHARACTERS_MAX: usize = 200;
 
+/// The terminal shows at most this many entries of a section.
+const PRINTED_ENTRIES_MAX: usize = 20;
+
 /// The parts of the report in their order.
 #[derive(Debug, Default)]
 pub struct ImportReport {
@@ -24,6 +27,20 @@ struct ReportSection {
     heading: String,
     advice: String,
     entries: Vec<String>,
+    /// Shell commands that resolve the entries.
+    commands: Vec<String>,
+    emphasis: Emphasis,
+}
+
+/// How much of a section the terminal shows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Emphasis {
+    /// Only the heading.
+    Heading,
+    /// Everything, because the user has to act.
+    Whole,
+    /// Everything, as a warning, because access is wider than in the source.
+    Warning,
 }
 
 impl ImportReport {
@@ -39,9 +56,24 @@ impl ImportReport {
 
     /// Adds a subsection with advice to "Missing or changed", unless `entries` is empty.
     pub fn missing(&mut self, heading: &str, advice: &str, entries: Vec<String>) {
+        self.add(Emphasis::Heading, heading, advice, entries);
+    }
+
+    /// Like [`Self::missing`], for items that make access wider than in the source. The terminal shows them too.
+    pub fn widened(&mut self, heading: &str, advice: &str, entries: Vec<String>) {
+        self.add(Emphasis::Warning, heading, advice, entries);
+    }
+
+    /// Adds a subsection with shell commands to run after `rookery apply`. The terminal shows it too.
+    pub fn commands(&mut self, heading: &str, advice: &str, entries: Vec<String>, commands: Vec<String>) {
+        let (heading, advice) = (heading.to_owned(), advice.to_owned());
+        self.missing.push(ReportSection { heading, advice, entries, commands, emphasis: Emphasis::Whole });
+    }
+
+    fn add(&mut self, emphasis: Emphasis, heading: &str, advice: &str, entries: Vec<String>) {
         if !entries.is_empty() {
-            let heading = format!("{heading}: {}", entries.len());
-            self.missing.push(ReportSection { heading, advice: advice.to_owned(), entries });
+            let (heading, advice) = (format!("{heading}: {}", entries.len()), advice.to_owned());
+            self.missing.push(ReportSection { heading, advice, entries, commands: Vec::new(), emphasis });
         }
     }
 
@@ -55,9 +87,25 @@ impl ImportReport {
         self.steps.push(step.into());
     }
 
-    /// The headings under "Missing or changed", for the terminal summary.
-    pub fn headings(&self) -> impl Iterator<Item = &str> {
-        self.missing.iter().map(|section| section.heading.as_str())
+    /// The summary of "Missing or changed" for the terminal, with the warnings last. `file` is the report's path.
+    pub fn summary(&self, file: &str) -> Vec<String> {
+        let (mut lines, file) = (Vec::new(), one_line(file));
+        for emphasis in [Emphasis::Heading, Emphasis::Whole, Emphasis::Warning] {
+            for section in self.missing.iter().filter(|section| section.emphasis == emphasis) {
+                let prefix = if emphasis == Emphasis::Warning { "warning: " } else { "" };
+                lines.push(format!("{prefix}{}; see {file}", section.heading));
+                if emphasis == Emphasis::Heading {
+                    continue;
+                }
+                lines.push(format!("  {}", section.advice));
+                lines.extend(section.entries.iter().take(PRINTED_ENTRIES_MAX).map(|it| format!("  - {it}")));
+                if section.entries.len() > PRINTED_ENTRIES_MAX {
+                    lines.push(format!("  - and {} more", section.entries.len() - PRINTED_ENTRIES_MAX));
+                }
+                lines.extend(section.commands.iter().map(|command| format!("    {}", one_line(command))));
+            }
+        }
+        lines
     }
 
     pub fn to_markdown(&self) -> String {
@@ -71,6 +119,13 @@ impl ImportReport {
         }
         for section in &self.missing {
             let _ = write!(out, "\n### {}\n\n{}\n\n", section.heading, section.advice);
+            // An indented code block, unlike a fenced one, cannot be closed by text from the export.
+            for command in &section.commands {
+                let _ = writeln!(out, "    {}", one_line(command));
+            }
+            if !section.commands.is_empty() && !section.entries.is_empty() {
+                out.push('\n');
+            }
             for entry in &section.entries {
                 let _ = writeln!(out, "- {entry}");
             }
@@ -143,6 +198,24 @@ mod tests {
         let expected = "# Import from a test\n\n## Imported\n\n- 1 device\n\n## Missing or changed\n\n\
                         ### Devices without a credential: 1\n\nSet a password.\n\n- `pump-1`\n\n## What to do\n\n1. Look.\n";
         assert_eq!(report.to_markdown(), expected);
-        assert_eq!(report.headings().collect::<Vec<_>>(), ["Devices without a credential: 1"]);
+        assert_eq!(report.summary("report.md"), ["Devices without a credential: 1; see report.md"]);
+    }
+
+    /// Restrictions that an import dropped were at best a count on the terminal.
+    #[test]
+    fn the_terminal_shows_wider_access_and_commands_in_full() {
+        let mut report = ImportReport::new("a test");
+        report.widened(
+            "Lost restrictions",
+            "Check them.",
+            (0..22).map(|number| number.to_string()).collect(),
+        );
+        report.commands("Next", "Run:", Vec::new(), vec!["echo 'a\nb'".to_owned()]);
+        let lines = report.summary("r.md");
+        let expected =
+            ["Next; see r.md", "  Run:", "    echo 'a\\nb'", "warning: Lost restrictions: 22; see r.md"];
+        assert_eq!(lines[..4], expected);
+        assert_eq!(lines[lines.len() - 2..], ["  - 19", "  - and 2 more"]);
+        assert!(report.to_markdown().contains("Run:\n\n    echo 'a\\nb'\n"));
     }
 }

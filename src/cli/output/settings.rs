@@ -37,6 +37,20 @@ pub fn reject_expired_field(is_on: Option<bool>, spelling: Spelling) -> Option<(
     is_on?.then(|| (name.to_owned(), Value::Bool(true)))
 }
 
+/// The keys `private_monitoring` and `strict_topics`, each unless it is off.
+pub fn topic_fields(
+    private_monitoring: Option<bool>,
+    strict_topics: Option<bool>,
+    spelling: Spelling,
+) -> impl Iterator<Item = (String, Value)> {
+    let names = match spelling {
+        Spelling::Snake => ["private_monitoring", "strict_topics"],
+        Spelling::Camel => ["privateMonitoring", "strictTopics"],
+    };
+    let fields = names.into_iter().zip([private_monitoring, strict_topics]);
+    fields.filter(|(_, is_on)| *is_on == Some(true)).map(|(name, _)| (name.to_owned(), Value::Bool(true)))
+}
+
 fn limits_value(limits: pb::QueueLimits) -> Value {
     let messages = limits.messages.map(|count| match count {
         0 => Value::Text(UNLIMITED.to_owned()),

@@ -156,6 +156,15 @@ mod tests {
         to_yaml(&serde_json::from_str(json).unwrap())
     }
 
+    /// One generated password in seven began with a digit or a dot. It was printed in quotes, and failed when pasted.
+    #[test]
+    fn generated_passwords_are_printed_without_quotes() {
+        for _ in 0..500 {
+            let password = rookery_engine::verify::generate::password();
+            assert_eq!(text(&password), *password);
+        }
+    }
+
     #[test]
     fn objects_keep_their_order_and_nest() {
         let json = r#"{"id":"are1","created_at":"2019-09-16T10:41:06.489Z","labels":{"b":"1","a":"x"},"done":true,

@@ -21,6 +21,7 @@ import { live } from '../parts/poll.js';
 import { publish } from '../parts/publish.js';
 import { waitingFor } from '../parts/queues.js';
 import { rights } from '../parts/rights.js';
+import { deviceRollouts } from '../parts/rollouts.js';
 import { addRule, ruleText } from '../parts/rules.js';
 import { setAccess } from '../parts/selection.js';
 import { sessionRows } from '../parts/session_rows.js';
@@ -109,6 +110,7 @@ async function statusOf(device, turn, unlogged, signal) {
       make('h2.sentence', status.sentence),
       status.advice && make('p.advice', status.advice),
       status.missingRule && missingRule(status),
+      deviceRollouts(status),
       status.silentNodes.length > 0 && make('ul.log', silent(status.silentNodes)),
     );
     // Clients that were rejected before they were identified are not in the device's log.

@@ -11,6 +11,7 @@ import { choice } from '../parts/form.js';
 import { failure } from '../parts/notice.js';
 import { pager } from '../parts/pager.js';
 import { keepingFocus, poll } from '../parts/poll.js';
+import { newRollout } from '../parts/rollout_form.js';
 import {
   STATUSES,
   countList,
@@ -29,6 +30,10 @@ import { link } from '../router.js';
 
 const EVERY_S = 2;
 const PAGE_SIZE = 25;
+const NAME_CHARACTERS_MAX = 63;
+
+/** @param {Rollout['counts']} counts */
+const hasChanged = ({ started, watching, succeeded, failed }) => started + watching + succeeded + failed > 0;
 
 /**
  * Returns a function that redraws `place` only if its data has changed, which preserves focus and selected text.
@@ -159,12 +164,57 @@ function buttons({ name, state, reason, failuresExceeded }, control, trouble) {
   ];
 }
 
+/**
+ * The buttons that prepare a retry of the failed devices, and a rollback of all changed devices.
+ * @param {Rollout} rollout
+ * @param {{id: string, name: string}} registry
+ * @param {unknown} patch with the digits that were sent
+ */
+function recoveryCard({ name, spec, counts, archived }, registry, patch) {
+  const status = `rollout(${JSON.stringify(name)})`;
+  /** @type {(suffix: string, where: string, preset: import('../parts/rollout_form.js').Preset) => void} */
+  const open = (suffix, where, preset) => {
+    const values = { ...preset.values, name: name.slice(0, NAME_CHARACTERS_MAX - suffix.length) + suffix };
+    newRollout([registry], { registryId: registry.id, where }, { ...preset, values });
+  };
+  const { command, part, immediate } = spec;
+  const retry = () => {
+    const keys = ['doneWhen', 'failedWhen', 'timeout', 'watch', 'failuresMax', 'parallel', 'expires'];
+    const settings = Object.fromEntries(keys.map((key) => [key, String(spec[key])]));
+    const content = command
+      ? { payload: command.payload, subtopic: command.subtopic, reply: command.reply }
+      : { config: written(patch, '  '), part, immediate };
+    const values = { ...settings, ...content, waves: spec.waves.join(', ') };
+    open('-retry', `${status} == "failed"`, { values, command });
+  };
+  const rollBack = () =>
+    open('-rollback', `!(${status} in ["", "skipped"])`, {
+      values: { part, immediate: true },
+      hint: t('rollout.roll_back_text'),
+    });
+  const offered = [
+    counts.failed > 0 && make('button.button', { onclick: retry }, t('rollout.retry')),
+    !command && hasChanged(counts) && make('button.button', { onclick: rollBack }, t('rollout.roll_back')),
+  ];
+  return (
+    !archived &&
+    offered.some(Boolean) &&
+    make(
+      'section.card',
+      make('h2', t('rollout.recovery')),
+      make('p.soft', t('rollout.recovery_text')),
+      make('div.actions.start', offered),
+    )
+  );
+}
+
 /** @param {Rollout} rollout */
 const summary = (rollout) => [
   make('div.bar', stateLabel(rollout), countList(rollout.counts)),
   knows(`rollout.advice.${rollout.reason}`) &&
     make(needsAttention(rollout) ? 'p.failure' : 'p.warning', t(`rollout.advice.${rollout.reason}`)),
-  !rollout.finishedTime && obstacles(rollout),
+  obstacles(rollout.finishedTime ? { ...rollout, waitingFor: [] } : rollout),
+  rollout.archived && make('p.soft', t('rollout.archived')),
 ];
 
 /** @param {{id: string, name: string, signal: AbortSignal}} page */
@@ -173,16 +223,19 @@ export async function rolloutPage({ id, name, signal }) {
   const registry = await get(pathOf('registry', id), {}, signal);
   const heading = make('h1', name);
   const [actions, status, trouble] = [make('div.actions'), make('div.stack'), make('div')];
-  const [waves, settings] = [make('section.card'), make('div')];
+  const [waves, settings, recovery] = [make('section.card'), make('div'), make('div')];
+  const drawRecovery = redrawer(recovery);
   const [drawActions, drawStatus, drawWaves, drawSettings] = [actions, status, waves, settings].map(redrawer);
   const devices = devicesCard(id, name, signal);
   let reads = 0;
   const read = async () => {
     const mine = ++reads;
-    const [text] = await Promise.all([exchange('GET', path, { signal }), devices.read()]);
-    if (mine !== reads) return;
+    const text = await exchange('GET', path, { signal });
     /** @type {Rollout} */
     const rollout = JSON.parse(text);
+    if (rollout.archived) devices.node.hidden = true;
+    else await devices.read();
+    if (mine !== reads) return;
     const { state, reason, counts, finishedTime } = rollout;
     drawActions([state, reason, rollout.failuresExceeded], () => buttons(rollout, control, trouble));
     drawStatus([state, reason, counts, rollout.waitingFor, rollout.errors], () => summary(rollout));
@@ -190,7 +243,10 @@ export async function rolloutPage({ id, name, signal }) {
       make('h2', t('rollout.key.waves')),
       waveList(rollout, finishedTime ? undefined : rollout.wave),
     ]);
-    drawSettings([finishedTime], () => settingsCard(rollout, registry, parse(text).get('spec').get('config')));
+    const patch = () => parse(text).get('spec').get('config');
+    const offers = [counts.failed > 0, hasChanged(counts), rollout.archived];
+    drawRecovery(offers, () => recoveryCard(rollout, registry, patch()));
+    drawSettings([finishedTime], () => settingsCard(rollout, registry, patch()));
   };
   /** @type {(verb: string, body?: object) => Promise<void>} */
   const control = async (verb, body) => {
@@ -202,5 +258,6 @@ export async function rolloutPage({ id, name, signal }) {
   };
   await read();
   poll(EVERY_S, signal, read);
-  return make('section.rollout', make('div.head', heading, actions), trouble, status, waves, devices.node, settings);
+  const cards = [waves, devices.node, recovery, settings];
+  return make('section.rollout', make('div.head', heading, actions), trouble, status, cards);
 }

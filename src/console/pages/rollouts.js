@@ -1,9 +1,10 @@
 // The list of rollouts, newest first.
 
-import { get } from '../api.js';
+import { exchange } from '../api.js';
 import { fill, make } from '../dom.js';
 import { number, when } from '../format.js';
 import { t } from '../i18n.js';
+import { parse, written } from '../json.js';
 import { nameOf, pageOf, spaces } from '../kinds.js';
 import { choice } from '../parts/form.js';
 import { live } from '../parts/poll.js';
@@ -12,12 +13,28 @@ import { progressBar, rolloutLink, rolloutPath, stateLabel, sum } from '../parts
 import { empty, table } from '../parts/table.js';
 import { go } from '../router.js';
 
-/** @typedef {import('../parts/rollouts.js').Rollout} Rollout */
+/** @typedef {import('../parts/rollouts.js').Rollout & {change: string}} Rollout */
 /** @typedef {{id: string, name: string}} Registry */
 
 const EVERY_S = 5;
 // Each registry takes one request. With more registries than this, the page shows one at a time.
 const REGISTRIES_MAX = 20;
+const CHANGE_CHARACTERS_MAX = 40;
+
+/**
+ * Adds the start of each rollout's patch or command to a list. A patch keeps the digits of its numbers.
+ * @param {string} text the response
+ * @returns {Rollout[]}
+ */
+function withChanges(text) {
+  const exact = parse(text).get('rollouts');
+  return JSON.parse(text).rollouts.map((/** @type {Rollout} */ rollout, /** @type {number} */ index) => {
+    const { command } = rollout.spec;
+    const whole = command ? command.payload || command.binaryPayload : written(exact[index].get('spec').get('config'));
+    const isLong = whole.length > CHANGE_CHARACTERS_MAX;
+    return { ...rollout, change: isLong ? `${whole.slice(0, CHANGE_CHARACTERS_MAX)}…` : whole };
+  });
+}
 
 /**
  * Omits the registries in which the caller is not an editor.
@@ -28,11 +45,11 @@ const REGISTRIES_MAX = 20;
 async function readAll(registries, signal) {
   /** @param {Registry} registry */
   const read = ({ id }) =>
-    get(rolloutPath(id), {}, signal).catch((error) => {
+    exchange('GET', rolloutPath(id), { signal }).then(withChanges, (error) => {
       if (registries.length === 1 || ![403, 404].includes(error.status)) throw error;
-      return { rollouts: /** @type {Rollout[]} */ ([]) };
+      return /** @type {Rollout[]} */ ([]);
     });
-  const found = (await Promise.all(registries.map(read))).flatMap((answer) => answer.rollouts);
+  const found = (await Promise.all(registries.map(read))).flat();
   return found.sort((one, other) => Date.parse(other.createdTime) - Date.parse(one.createdTime));
 }
 
@@ -60,6 +77,7 @@ const columns = (names) => [
     kind: 'plain.wide',
     cell: ({ registryId }) => make('a', { href: pageOf('registry', registryId) }, names.get(registryId)),
   },
+  { title: t('rollout.content'), kind: 'plain.wide', cell: ({ change }) => make('code', change) },
   { title: t('created'), kind: 'wide', cell: ({ createdTime }) => when(createdTime) },
 ];
 

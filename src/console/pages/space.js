@@ -20,6 +20,7 @@ import { publish } from '../parts/publish.js';
 import { rules } from '../parts/rules.js';
 import { mailboxSettings, sessionSettings } from '../parts/session_settings.js';
 import { facts } from '../parts/table.js';
+import { topicSettingsCard } from '../parts/topic_settings.js';
 import { link, show } from '../router.js';
 
 const COUNTS_EVERY_S = 10;
@@ -27,7 +28,7 @@ const COUNTS_EVERY_S = 10;
 export async function spacePage(kind, { id, signal }) {
   const entity = await get(pathOf(kind, id), {}, signal);
   const isRegistry = kind === 'registry';
-  const [access, log, special, refusals, persistent, counts, authorities, mailbox, expired] = await Promise.all([
+  const sections = await Promise.all([
     section(credentials(kind, entity, signal)),
     section(connectionLog(id, signal)),
     section(isRegistry ? rules(id, signal) : retained(id, signal)),
@@ -37,7 +38,9 @@ export async function spacePage(kind, { id, signal }) {
     isRegistry && section(authoritiesCard(id, signal)),
     isRegistry && section(mailboxSettings(id, signal)),
     isRegistry && section(expiredCertificatesCard(id, signal)),
+    isRegistry && section(topicSettingsCard(id, signal)),
   ]);
+  const [access, log, special, refusals, persistent, counts, authorities, mailbox, expired, topics] = sections;
   const isDisabled = entity.status === 'DISABLED';
   return make(
     'section',
@@ -64,7 +67,7 @@ export async function spacePage(kind, { id, signal }) {
     make(
       'div.columns.main',
       make('div', special, authorities, persistent, log),
-      make('div', about(kind, entity), access, mailbox, refusals, expired),
+      make('div', about(kind, entity), access, mailbox, refusals, topics, expired),
     ),
   );
 }

@@ -13,6 +13,7 @@ import { idText } from '../parts/copy.js';
 import { labels } from '../parts/pairs.js';
 import { newPassword } from '../parts/password.js';
 import { empty, table } from '../parts/table.js';
+import { makeMonitoringPrivate, privateMonitoringField } from '../parts/topic_settings.js';
 import { createResource, usernameField } from '../parts/username.js';
 import { fill } from '../dom.js';
 import { show } from '../router.js';
@@ -73,13 +74,15 @@ function create(kind) {
         {
           action: t('create'),
           cancel: close,
-          act: async (values) => {
+          act: async ({ privateMonitoring, ...values }) => {
             const password = newPassword();
             const made = await createResource(KINDS[kind].path, { ...values, generatedPassword: password });
+            const notice = privateMonitoring && (await makeMonitoringPrivate(made.id));
             fill(
               place,
               make('p', t(`new_${kind}.made`)),
               secret(made.id, password),
+              notice,
               make('div.actions', make('a.button.primary', { href: pageOf(kind, made.id) }, t('open'))),
             );
             place.closest('dialog').addEventListener('close', () => show(), { once: true });
@@ -88,6 +91,7 @@ function create(kind) {
         field({ label: t('name'), name: 'name', hint: t('name.hint') }),
         usernameField(),
         field({ label: t('description'), name: 'description', maxlength: '256' }),
+        kind === 'registry' && privateMonitoringField(),
         make(
           'details',
           make('summary', t('more')),

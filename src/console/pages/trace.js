@@ -10,6 +10,7 @@ import { choice, field, form, mistake } from '../parts/form.js';
 import { failure } from '../parts/notice.js';
 import { preview } from '../parts/payload.js';
 import { table } from '../parts/table.js';
+import { isPressing } from '../press.js';
 import { note } from '../router.js';
 
 /** @typedef {{kind: string, reason: string, sessions: number, outputs: string[], stored: boolean}} Outcome */
@@ -119,7 +120,7 @@ function traceView(request, signal) {
       }
     }
   };
-  const drawing = setInterval(() => document.hidden || draw(), DRAWN_EVERY_MS);
+  const drawing = setInterval(() => document.hidden || isPressing() || draw(), DRAWN_EVERY_MS);
   read()
     .catch((error) => error.name === 'AbortError' || fill(warnings, failure(error)))
     .finally(() => {

@@ -4,6 +4,7 @@
 import { fill, make } from '../dom.js';
 import { clock, when } from '../format.js';
 import { t } from '../i18n.js';
+import { isPressing } from '../press.js';
 import { segments } from './form.js';
 import { LiveTree } from './live_tree.js';
 import { failure } from './notice.js';
@@ -83,7 +84,7 @@ class Feed {
   }
 
   draw() {
-    if (document.hidden || (!this.seen && !this.leftOut)) return;
+    if (document.hidden || isPressing() || (!this.seen && !this.leftOut)) return;
     const counted = [t('feed.seen', { n: this.seen })];
     if (this.leftOut) counted.push(t('feed.left_out', { n: this.leftOut }));
     if (this.paused) counted.push(t('feed.paused'));

@@ -4,6 +4,7 @@ import { get } from '../api.js';
 import { fill, make } from '../dom.js';
 import { when } from '../format.js';
 import { t } from '../i18n.js';
+import { isPressing } from '../press.js';
 import { failure } from './notice.js';
 import { numberPlot, Readings } from './readings.js';
 import { keepFollowing } from './stream.js';
@@ -159,7 +160,7 @@ export async function lastValues(device, signal) {
   };
   for (const message of stored.messages) take({ ...message, retain: true });
   draw();
-  const drawing = setInterval(draw, DRAWN_EVERY_MS);
+  const drawing = setInterval(() => isPressing() || draw(), DRAWN_EVERY_MS);
   signal.addEventListener('abort', () => clearInterval(drawing));
   const query = { spaceId, filter: `${own}#`, moreFilters, publisherId: device.id };
   keepFollowing('/rookery/v1/messages:follow', query, signal, {

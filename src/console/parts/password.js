@@ -15,6 +15,6 @@ export function newPassword() {
       .slice(0, LENGTH)
       .map((byte) => ALPHABET[byte % ALPHABET.length])
       .join('');
-    if (text.length === LENGTH && GROUPS.every((group) => group.test(text)) && !text.startsWith('-')) return text;
+    if (text.length === LENGTH && GROUPS.every((group) => group.test(text)) && /^[a-z]/i.test(text)) return text;
   }
 }

@@ -12,6 +12,12 @@ import { typedObject } from './twin.js';
 
 /** @typedef {import('./rollouts.js').Rollout} Rollout */
 /** @typedef {{registryId?: string, search?: string, where?: string, presence?: string}} DeviceSearch */
+/**
+ * @typedef {object} Preset
+ * @property {Record<string, string | boolean>} values by the names of their fields
+ * @property {Record<string, unknown>} [command] the settings of a command that the form has no fields for
+ * @property {string} [hint]
+ */
 
 // The server's defaults, shown as placeholders.
 const LIMITS = { timeout: '1h', watch: '10m', failuresMax: '1%', parallel: '1000', expires: '30d' };
@@ -40,8 +46,9 @@ function expressionOf({ search = '', where = '' }) {
 /**
  * A map, because the numbers of a patch must keep their digits.
  * @param {Record<string, string>} values the fields of the chosen kind of change, and the common fields
+ * @param {Preset['command']} command
  */
-function specOf(values) {
+function specOf(values, command) {
   const texts = ['where', 'part', ...Object.keys(CONDITIONS), ...Object.keys(LIMITS)];
   /** @type {Map<string, unknown>} */
   const spec = new Map(texts.filter((key) => values[key]?.trim()).map((key) => [key, values[key].trim()]));
@@ -50,7 +57,8 @@ function specOf(values) {
     spec.set('parallel', Number(values.parallel));
   }
   const { config, payload, subtopic, reply, waves, keepOpen, immediate } = values;
-  if (config === undefined) spec.set('command', { payload, subtopic: subtopic.trim(), reply: Boolean(reply) });
+  const entered = { payload, subtopic: subtopic?.trim(), reply: Boolean(reply) };
+  if (config === undefined) spec.set('command', { ...command, ...entered });
   else spec.set('config', typedObject(config));
   spec.set('waves', waves.split(/[\s,]+/).filter(Boolean));
   return spec.set('keepOpen', Boolean(keepOpen)).set('immediate', Boolean(immediate));
@@ -59,8 +67,11 @@ function specOf(values) {
 /** @type {(name: string, text: string) => HTMLElement} */
 const checkbox = (name, text) => make('label.check', make('input', { type: 'checkbox', name }), text);
 
-/** The fields for a patch and for a command. A form omits the values of the disabled group. */
-function changeFields() {
+/**
+ * The fields for a patch and for a command. A form omits the values of the disabled group.
+ * @param {string} value the group to show first
+ */
+function changeFields(value) {
   /** @param {string} placeholder */
   const area = (placeholder) => make('textarea', { rows: '3', spellcheck: 'false', placeholder });
   const patch = area('{"firmware": "2.1"}');
@@ -81,9 +92,9 @@ function changeFields() {
   const onchange = (chosen) => {
     for (const [kind, group] of Object.entries(groups)) group.hidden = group.disabled = kind !== chosen;
   };
-  onchange('config');
+  onchange(value);
   const options = Object.keys(groups).map((kind) => [kind, t(`rollout.kind.${kind}`)]);
-  return [segments({ label: t('rollout.change'), options, value: 'config', onchange }), Object.values(groups)];
+  return [segments({ label: t('rollout.change'), options, value, onchange }), Object.values(groups)];
 }
 
 function optionFields() {
@@ -111,11 +122,13 @@ function optionFields() {
  */
 function confirmation(plan, act, back) {
   const { pending } = plan.counts;
+  const hasShares = plan.spec.waves.some((/** @type {string} */ size) => size.endsWith('%') && size !== '100%');
   const node = form(
     { action: t('rollout.start'), act },
     make('p.sentence.strong', { tabindex: '-1' }, t('rollout.matches', { n: pending })),
     make('p', plan.spec.where ? make('code', plan.spec.where) : t('rollout.all_devices')),
     obstacles(plan),
+    pending === 0 && plan.spec.keepOpen && hasShares && make('p.warning', t('rollout.no_shares')),
     pending > 0 && waveList(plan),
   );
   node.querySelector('.actions').prepend(make('button.button', { onclick: back }, t('rollout.back')));
@@ -126,8 +139,9 @@ function confirmation(plan, act, back) {
  * Opens the dialog, with the condition of a device search.
  * @param {{id: string, name: string}[]} registries
  * @param {DeviceSearch} search
+ * @param {Preset} [preset]
  */
-export function newRollout(registries, search) {
+export function newRollout(registries, search, preset = { values: {} }) {
   const place = make('div.rollout');
   /** @param {Record<string, string>} values */
   const count = async (values) => {
@@ -135,7 +149,7 @@ export function newRollout(registries, search) {
     if (!registryId) throw mistake('registryId', t('rollout.no_registry'));
     // With a name, repeating a request that got no answer cannot start a second rollout.
     if (!name) throw mistake('name', t('rollout.no_name'));
-    const request = new Map().set('name', name).set('spec', specOf(values));
+    const request = new Map().set('name', name).set('spec', specOf(values, preset.command));
     /** @type {(dryRun: boolean) => Promise<Rollout>} */
     const send = async (dryRun) =>
       JSON.parse(await exchange('POST', rolloutPath(registryId), { body: written(request.set('dryRun', dryRun)) }));
@@ -169,9 +183,16 @@ export function newRollout(registries, search) {
     ),
     field({ label: t('devices.where'), name: 'where', hint: t('rollout.hint.where'), value: expressionOf(search) }),
     Boolean(search.presence) && make('p.warning', t('rollout.presence_ignored')),
-    changeFields(),
+    Boolean(preset.hint) && make('p.warning', preset.hint),
+    changeFields(preset.command ? 'command' : 'config'),
     field({ label: t('rollout.key.waves'), name: 'waves', hint: t('rollout.hint.waves'), placeholder: '1, 10%, 100%' }),
     options,
   );
+  for (const [name, value] of Object.entries(preset.values)) {
+    /** @type {HTMLInputElement} */
+    const input = editor.querySelector(`[name=${name}]`);
+    if (typeof value === 'boolean') input.checked = value;
+    else input.value = value;
+  }
   openDialog(t('rollout.new'), () => fill(place, editor), { wide: true });
 }

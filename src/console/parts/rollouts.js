@@ -20,6 +20,7 @@ import { link } from '../router.js';
  * @property {number} errors
  * @property {string} error
  * @property {boolean} failuresExceeded
+ * @property {boolean} archived
  * @property {string} createdTime
  * @property {string} expiresTime
  * @property {string} [finishedTime]
@@ -51,9 +52,11 @@ export const needsAttention = ({ reason }) => ['failures', 'quota'].includes(rea
 /** @param {Rollout} rollout */
 export function stateLabel(rollout) {
   const { state, reason, counts } = rollout;
-  const isClean = state === 'done' && !counts.failed;
-  const tone = needsAttention(rollout) ? '.bad' : state === 'paused' ? '.warn' : isClean ? '.good' : '';
-  return make(`span.label${tone}`, term('state', state), reason && `: ${term('pause', reason)}`);
+  const hasErrors = state === 'done' && rollout.errors > 0;
+  const isClean = state === 'done' && !counts.failed && sum(counts) > 0;
+  const tone = needsAttention(rollout) || hasErrors ? '.bad' : state === 'paused' ? '.warn' : isClean ? '.good' : '';
+  const detail = hasErrors ? ` ${t('rollout.with_errors')}` : reason && `: ${term('pause', reason)}`;
+  return make(`span.label${tone}`, term('state', state), detail);
 }
 
 /** @param {Counts} counts */
@@ -124,7 +127,8 @@ export function waveList({ waves, counts: total }, current) {
  * Warnings about devices that a rollout cannot start.
  * @param {Rollout} rollout
  */
-export const obstacles = ({ registryId, waitingFor, errors, error }) => [
+export const obstacles = ({ registryId, waitingFor, errors, error, counts }) => [
+  sum(counts) === 0 && make('p.warning', t('rollout.no_matches')),
   errors > 0 && make('p.warning', t('devices.errors', { n: errors, error })),
   waitingFor.length > 0 &&
     make(
@@ -133,3 +137,25 @@ export const obstacles = ({ registryId, waitingFor, errors, error }) => [
       waitingFor.map((name, index) => [index ? ', ' : ' ', make('a', { href: rolloutLink(registryId, name) }, name)]),
     ),
 ];
+
+/**
+ * The unfinished and failed rollouts of one device.
+ * @param {{registryId: string, rollouts?: {name: string, status: string, reason: string}[]}} status of the device
+ */
+export const deviceRollouts = ({ registryId, rollouts = [] }) =>
+  rollouts.length > 0 &&
+  make(
+    'ul.log',
+    { 'aria-label': t('nav.rollouts') },
+    rollouts.map(({ name, status, reason }) =>
+      make(
+        'li',
+        make('span', make('a', { href: rolloutLink(registryId, name) }, name)),
+        make(
+          'span',
+          term('status', status),
+          reason && `: ${term(status === 'pending' ? 'obstacle' : 'reason', reason)}`,
+        ),
+      ),
+    ),
+  );

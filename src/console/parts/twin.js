@@ -165,9 +165,10 @@ async function edit(id, part, edited) {
         ['replace', true],
         ['ifVersion', twin.get('configVersion')],
       ];
-      if (patch.size || replaces) await patchTwin(id, part, patch, replaces ? whole : []);
+      const answer = patch.size || replaces ? await patchTwin(id, part, patch, replaces ? whole : []) : '{}';
+      const names = JSON.parse(answer).overwrittenBy?.join(', ');
       close();
-      say(t(patch.size || replaces ? 'twin.saved' : 'twin.unchanged'));
+      say(names ? t('rollout.overwrites', { names }) : t(patch.size || replaces ? 'twin.saved' : 'twin.unchanged'));
       await edited();
     };
     return form(

@@ -182,6 +182,20 @@ impl CloseReason {
         )
     }
 
+    /// Whether the packets that a client has sent before it left are still handled. They are not after a revocation or
+    /// a protocol error, or if the node no longer belongs to its cluster.
+    pub fn accepts_remainder(&self) -> bool {
+        matches!(
+            self,
+            Self::StreamEnded
+                | Self::ConnectionLost
+                | Self::TakenOver
+                | Self::SlowSubscriber
+                | Self::ShuttingDown
+                | Self::NotConfirmed
+        )
+    }
+
     /// Whether a client whose CONNECT is still being processed gets "server unavailable", so that it tries another
     /// node.
     pub fn reports_unavailable(&self) -> bool {

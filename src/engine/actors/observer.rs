@@ -164,6 +164,7 @@ impl ApplyObserver for Observer {
             | Event::RegistryDisabled { .. }
             | Event::CommandDone { .. }
             | Event::RolloutChanged
+            | Event::DeviceLeft { .. }
             | Event::SpoolTaken => {}
         }
     }

@@ -93,6 +93,8 @@ pub struct Applicant {
     pub identifiers: FieldValues,
     /// Whether a matching serial number outweighs the other identifiers. Always false before format 5.
     pub prefers_serial_numbers: bool,
+    /// The device's current certificate, if that has the same public key. Always `None` before format 6.
+    pub same_key_as: Option<CertificateDigest>,
     /// The device ID to use if a new device is created.
     pub fresh_id: DeviceId,
 }

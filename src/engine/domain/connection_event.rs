@@ -197,6 +197,10 @@ coded!(
         UnknownCertificate = "refused-unknown-certificate",
         /// Neither a password nor a certificate was presented.
         NothingShown = "refused-nothing-shown",
+        /// The client presented no credentials, and no entity has the username that is configured for such clients.
+        AnonymousUnknownLogin = "refused-anonymous-unknown-login",
+        /// The client presented no credentials, and the password that is configured for such clients is wrong.
+        AnonymousWrongPassword = "refused-anonymous-wrong-password",
         /// The credential was removed.
         CredentialRemoved = "refused-credential-removed",
         /// The registry is disabled.

@@ -113,11 +113,15 @@ impl FieldValues {
     ///
     /// The replicated state machine calls this, so the result must never change.
     pub fn conflict_with(&self, other: &Self) -> bool {
+        self.differ_in_serial_number(other).unwrap_or_else(|| self.differ_in_any_field(other))
+    }
+
+    /// Whether a serial number differs; `None` unless both have a serial number of the same kind.
+    ///
+    /// The replicated state machine calls this, so the result must never change.
+    pub fn differ_in_serial_number(&self, other: &Self) -> Option<bool> {
         let serials = [NameField::SerialNumber, NameField::SanHardwareSerial];
-        match serials.map(|field| self.differ_in(other, field)) {
-            [None, None] => self.differ_in_any_field(other),
-            differences => differences.contains(&Some(true)),
-        }
+        serials.into_iter().filter_map(|field| self.differ_in(other, field)).max()
     }
 
     /// Whether both have some field, but no value of it in common. In format 4, this rule alone tells machines apart.

@@ -11,6 +11,7 @@ use super::names::Names;
 use super::principal::Principal;
 use super::rights::Rules;
 use super::rule::{DeviceAttributes, Rule, check_rules};
+use super::topic_settings::TopicSettings;
 
 /// A minimal substitute for the catalog, with devices and validated aliases.
 #[derive(Debug, Default, Clone)]
@@ -20,6 +21,8 @@ pub(super) struct Fixture {
     /// The topic rules of registry `r`.
     rules: Rules,
     labels: Labels,
+    /// The topic settings of all registries.
+    pub(super) settings: TopicSettings,
 }
 
 impl Fixture {
@@ -90,6 +93,10 @@ impl Names for Fixture {
 
     fn rules_of(&self, registry: &RegistryId) -> Option<&Rules> {
         Some(&self.rules).filter(|rules| registry.as_str() == "r" && !rules.is_empty())
+    }
+
+    fn topic_settings(&self, _registry: &RegistryId) -> TopicSettings {
+        self.settings
     }
 
     /// Each device's name equals its ID.

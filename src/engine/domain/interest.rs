@@ -237,6 +237,13 @@ impl Interest {
                 .any(|it| it.scope == Scope::Lifecycle || it.kind().is_some_and(Kind::is_permanent))
     }
 
+    /// Whether the subscription selects no permanent topic other than `config`.
+    pub fn stores_only_config(&self) -> bool {
+        let kinds =
+            self.patterns.iter().map(Pattern::kind).chain(self.alias_target.as_ref().map(|it| it.kind()));
+        kinds.flatten().all(|kind| kind == Kind::Config || !kind.is_permanent())
+    }
+
     /// The devices whose current monitoring data is sent when the subscription starts (U-T23).
     pub fn monitoring(&self) -> Option<MonitoringScope<'_>> {
         self.patterns.iter().find_map(|pattern| match &pattern.scope {

@@ -2,8 +2,8 @@
 //!
 //! Reading order:
 //! * identity and time: [`id`], [`principal`], [`timestamp`], [`cluster_time`], [`running_time`], [`stamp`];
-//! * topics: [`kind`] and [`address`] define the canonical form, and [`resolve`] converts to it using [`names`] and
-//!   [`alias`];
+//! * topics: [`kind`] and [`address`] define the canonical form, and [`resolve`] converts to it using [`names`],
+//!   [`alias`] and the registry's [`topic_settings`];
 //! * authorization: [`permission`] decides, using the [`rights`] that each topic [`rule`] grants; [`refused_publish`]
 //!   is the policy for rejected messages;
 //! * subscriptions: [`narrow`] reduces a [`session`]'s [`subscription`] to an [`interest`], which the [`index`] stores;
@@ -55,6 +55,7 @@ pub mod rule;
 pub mod running_time;
 pub mod session;
 pub mod subscription;
+pub mod topic_settings;
 
 pub mod authority;
 pub mod claims;

@@ -1,8 +1,9 @@
-//! The registry data that topic resolution depends on: devices, aliases and topic rules.
+//! The registry data that topic resolution depends on: devices, aliases, topic rules and settings.
 
 use super::id::{DeviceId, RegistryId};
 use super::rights::Rules;
 use super::rule::DeviceAttributes;
+use super::topic_settings::TopicSettings;
 
 /// Lookups for topic resolution and permission checks. The catalog implements this trait.
 pub trait Names {
@@ -22,4 +23,7 @@ pub trait Names {
 
     /// The values that rules match on for a device of the registry.
     fn attributes_of(&self, registry: &RegistryId, device: &DeviceId) -> Option<DeviceAttributes<'_>>;
+
+    /// The registry's topic settings; the defaults if the registry does not exist.
+    fn topic_settings(&self, registry: &RegistryId) -> TopicSettings;
 }

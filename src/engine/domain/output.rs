@@ -13,6 +13,7 @@ use super::interest::{Rename, alias_names};
 use super::principal::SpaceId;
 use super::queue::{QueueId, QueueLimits};
 use super::timestamp::Timestamp;
+use super::topic_settings::TopicSettings;
 use crate::mqtt::topic;
 
 /// Sends messages of a registry or broker to a target.
@@ -81,12 +82,19 @@ pub fn is_client_topic(topic: &CanonicalTopic) -> bool {
 ///
 /// Unlike a subscription, an output receives messages both to and from devices. A bare `#` also matches the built-in
 /// topics that clients publish to, because users expect it to mean all messages.
-pub fn selects(filter: &str, topic: &CanonicalTopic, aliases: &[(&str, &str)]) -> bool {
+pub fn selects(
+    filter: &str,
+    topic: &CanonicalTopic,
+    aliases: &[(&str, &str)],
+    settings: TopicSettings,
+) -> bool {
     if !is_client_topic(topic) {
         return *topic.class() == TopicClass::Lifecycle && topic::matches(filter, topic.as_str());
     }
     let by_other_name = || match filter.split('/').next() {
-        Some("devices" | "registries") => topic::matches(filter, &Rename::DollarLess.name(topic)),
+        Some("devices" | "registries") if !settings.strict_topics => {
+            topic::matches(filter, &Rename::DollarLess.name(topic))
+        }
         Some("$me") => {
             matches!(topic.class(), TopicClass::Registry { .. })
                 && topic::matches(filter, &Rename::Me.name(topic))
@@ -121,7 +129,14 @@ mod tests {
             ("$monitoring/#", "$monitoring/d/json", false),
         ] {
             let topic = CanonicalTopic::parse(topic, &RegistryId::new("r")).unwrap();
-            assert_eq!(selects(filter, &topic, &aliases), expected, "{filter} {topic}");
+            assert_eq!(
+                selects(filter, &topic, &aliases, TopicSettings::default()),
+                expected,
+                "{filter} {topic}"
+            );
+            let strict = TopicSettings { strict_topics: true, ..TopicSettings::default() };
+            let expected = expected && !filter.starts_with("devices/");
+            assert_eq!(selects(filter, &topic, &aliases, strict), expected, "strict: {filter} {topic}");
         }
     }
 }

@@ -15,7 +15,12 @@ pub fn decide(principal: &Principal, topic: &CanonicalTopic, action: Action, nam
     match (topic.class(), principal) {
         (TopicClass::Custom, _) => custom_rights(principal, names).allow(action, topic.as_str()),
         (_, Principal::Broker(_)) => false,
-        (TopicClass::Monitoring { .. }, _) => action == Action::Subscribe,
+        (
+            TopicClass::Monitoring { device },
+            Principal::Registry(registry) | Principal::Device { registry, .. },
+        ) => {
+            action == Action::Subscribe && names.topic_settings(registry).shows_monitoring(principal, device)
+        }
         (TopicClass::Lifecycle, principal) => action == Action::Subscribe && principal.device().is_none(),
         (TopicClass::Device { device, kind }, Principal::Device { device: own, .. }) => {
             device == own && allows(Side::Device, *kind, action)

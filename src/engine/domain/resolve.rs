@@ -6,7 +6,7 @@ use super::address::{
     AddressError, CanonicalTopic, DEVICES, ME, MONITORING, REGISTRIES, SUBTOPIC_CHARACTERS_MAX, TopicClass,
 };
 use super::id::{DeviceId, RegistryId};
-use super::interest::{Interest, Scope};
+use super::interest::{Form, Interest, Rename, Scope};
 use super::kind::Kind;
 use super::names::Names;
 use super::narrow::narrow;
@@ -107,7 +107,7 @@ pub fn filter(
     names: &impl Names,
     options: TopicOptions,
 ) -> Result<Interest, SubscribeRefusal> {
-    let mut interest = narrow(principal, filter, options)?;
+    let mut interest = restrict(narrow(principal, filter, options)?, principal, names)?;
     let (registry, own) = match principal {
         Principal::Broker(_) => return Ok(interest),
         Principal::Registry(registry) => (registry, None),
@@ -147,6 +147,44 @@ pub fn filter(
 /// options have changed since the subscription was granted.
 pub fn granted(principal: &Principal, filter: &str, options: TopicOptions) -> Option<Interest> {
     narrow(principal, filter, options).ok()
+}
+
+/// Like [`granted`], but limited to what the registry's current topic settings let the subscription receive.
+pub fn in_effect(
+    principal: &Principal,
+    filter: &str,
+    names: &impl Names,
+    options: TopicOptions,
+) -> Option<Interest> {
+    restrict(granted(principal, filter, options)?, principal, names).ok()
+}
+
+/// Removes the patterns that the registry's topic settings exclude.
+fn restrict(
+    mut interest: Interest,
+    principal: &Principal,
+    names: &impl Names,
+) -> Result<Interest, SubscribeRefusal> {
+    let (Principal::Registry(registry) | Principal::Device { registry, .. }) = principal else {
+        return Ok(interest);
+    };
+    if interest.form.rename() == Rename::DollarLess && names.topic_settings(registry).strict_topics {
+        (interest.patterns, interest.form) = (Box::default(), Form::PLAIN);
+    }
+    if let Some(own) = principal.device()
+        && interest.is_monitoring()
+        && names.topic_settings(registry).private_monitoring
+    {
+        for pattern in &mut interest.patterns {
+            match &pattern.scope {
+                Scope::EveryMonitoring => pattern.scope = Scope::Monitoring(own.clone()),
+                // The same error whether or not the other device exists.
+                Scope::Monitoring(other) if other != own => return Err(SubscribeRefusal::NothingReadable),
+                _ => {}
+            }
+        }
+    }
+    Ok(interest)
 }
 
 /// Validates a custom topic, which must not start with `$`.
@@ -196,10 +234,12 @@ fn session_topic(
 }
 
 /// Whether a topic is a built-in topic written without `$` (U-T24). With topic rules, `devices/…` qualifies only if a
-/// known device ID and a kind follow, because many fleets have custom topics under `devices/NAME`.
+/// known device ID and a kind follow, because many fleets have custom topics under `devices/NAME`. With
+/// `strict_topics`, no topic qualifies.
 fn is_dollar_less(registry: &RegistryId, topic: &str, names: &impl Names) -> bool {
     let mut levels = topic.split('/');
     match (levels.next(), levels.next()) {
+        (Some("devices" | "registries"), _) if names.topic_settings(registry).strict_topics => false,
         (Some("registries"), _) => true,
         (Some("devices"), second) => {
             names.rules_of(registry).is_none()

@@ -12,6 +12,7 @@ use smol_str::SmolStr;
 
 use super::labels::Labels;
 use super::name::{NameError, check_description};
+use super::topic_settings::TopicSettings;
 use crate::mqtt::topic::{TopicFilterError, validate_topic_filter};
 
 /// Maximum number of rules of one registry.
@@ -30,7 +31,7 @@ pub const RULES_BYTES_MAX: usize = 256 * 1024;
 /// Maximum pattern length in characters, the same as for a custom topic.
 pub const PATTERN_CHARACTERS_MAX: usize = 1024;
 
-/// Pattern prefixes that are reserved, because they match only built-in topics written without `$`.
+/// Pattern prefixes that match only built-in topics written without `$`, unless the registry has `strict_topics`.
 const BUILT_IN: [&str; 5] = [
     "registries",
     "devices/{id}/events",
@@ -181,6 +182,14 @@ pub enum RuleError {
         /// The reserved prefix.
         beginning: &'static str,
     },
+    /// The pattern matches built-in topics written without `$`.
+    #[error(
+        "{beginning} names built-in topics, for which there are no rules; with strict_topics, it names custom topics"
+    )]
+    NeedsStrictTopics {
+        /// The reserved prefix.
+        beginning: &'static str,
+    },
     /// The note is too long.
     #[error(transparent)]
     Note(#[from] NameError),
@@ -194,8 +203,13 @@ pub struct RuleViolation {
     pub error: RuleError,
 }
 
-/// Validates the rules of one registry, and returns all errors.
+/// Validates the rules of a registry that has the default topic settings, and returns all errors.
 pub fn check_rules(rules: &[Rule]) -> Vec<RuleViolation> {
+    check_rules_with(rules, TopicSettings::default())
+}
+
+/// Validates the rules of a registry that has these topic settings, and returns all errors.
+pub fn check_rules_with(rules: &[Rule], settings: TopicSettings) -> Vec<RuleViolation> {
     let mut violations = Vec::new();
     let mut add = |position: String, error| violations.push(RuleViolation { position, error });
     if rules.len() > RULES_MAX {
@@ -227,7 +241,7 @@ pub fn check_rules(rules: &[Rule]) -> Vec<RuleViolation> {
         }
         for (field, patterns) in [("publish", &rule.publish), ("subscribe", &rule.subscribe)] {
             for (position, pattern) in patterns.iter().enumerate() {
-                if let Err(error) = check_pattern(pattern) {
+                if let Err(error) = check_pattern(pattern, settings) {
                     add(format!("rules[{number}].{field}[{position}]"), error);
                 }
             }
@@ -264,7 +278,7 @@ fn is_key(key: &str) -> bool {
     matches!(key, ID | NAME) || key.strip_prefix(LABEL).is_some_and(|label| !label.is_empty())
 }
 
-fn check_pattern(pattern: &str) -> Result<(), RuleError> {
+fn check_pattern(pattern: &str, settings: TopicSettings) -> Result<(), RuleError> {
     let characters = pattern.chars().count();
     if characters > PATTERN_CHARACTERS_MAX {
         return Err(RuleError::PatternTooLong { characters });
@@ -285,12 +299,17 @@ fn check_pattern(pattern: &str) -> Result<(), RuleError> {
     }
     text.push_str(rest);
     validate_topic_filter(&text)?;
-    for beginning in BUILT_IN {
-        if pattern.strip_prefix(beginning).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
-            return Err(RuleError::BuiltIn { beginning });
-        }
+    if let Some(beginning) = built_in_prefix(pattern).filter(|_| !settings.strict_topics) {
+        return Err(RuleError::NeedsStrictTopics { beginning });
     }
     if pattern.starts_with('$') { Err(RuleError::BuiltIn { beginning: "$" }) } else { Ok(()) }
+}
+
+/// The prefix that makes a pattern valid only in a registry with `strict_topics`, if the pattern has one.
+pub fn built_in_prefix(pattern: &str) -> Option<&'static str> {
+    BUILT_IN.into_iter().find(|prefix| {
+        pattern.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    })
 }
 
 /// Truncates user input for an error message.
@@ -344,10 +363,15 @@ mod tests {
             ("{name}#", "wildcard # does not fill its level"),
             ("#/{id}", "wildcard # is not the last level"),
             ("$devices/{id}/events", "$ names built-in topics, for which there are no rules"),
-            ("registries/+/x", "registries names built-in topics, for which there are no rules"),
+            (
+                "registries/+/x",
+                "registries names built-in topics, for which there are no rules; with strict_topics, it names \
+                 custom topics",
+            ),
             (
                 "devices/{id}/events",
-                "devices/{id}/events names built-in topics, for which there are no rules",
+                "devices/{id}/events names built-in topics, for which there are no rules; with strict_topics, it \
+                 names custom topics",
             ),
         ] {
             assert_eq!(

@@ -98,6 +98,16 @@ impl TwinDocument {
         })
     }
 
+    /// Whether this merge patch removes a key that `config` has.
+    pub fn removes_from(&self, config: &Self) -> bool {
+        self.0.iter().any(|(key, value)| match (value, config.0.get(key)) {
+            (TwinValue::Scalar(text), Some(_)) => &**text == "null",
+            (TwinValue::Object(patch), Some(TwinValue::Object(inner))) => patch.removes_from(inner),
+            (TwinValue::Object(_), Some(_)) => true,
+            _ => false,
+        })
+    }
+
     /// Whether two merge patches give a key different values.
     pub fn contradicts(&self, other: &Self) -> bool {
         self.0.iter().any(|(key, value)| match (value, other.0.get(key)) {

@@ -28,6 +28,10 @@ impl Transport for ClientStream<Stream> {
         self.has_untrusted_origin()
     }
 
+    fn is_plain_tcp(&self) -> bool {
+        !self.stream().is_tls() && self.is_unframed()
+    }
+
     fn refusal(&self) -> Option<Cause> {
         self.refusal()
     }

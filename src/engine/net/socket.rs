@@ -16,6 +16,9 @@ const USER_TIMEOUT: Duration = Duration::from_secs(60);
 /// An upper bound that the kernel accepts, and that exceeds every keep-alive timeout.
 const USER_TIMEOUT_MAX: Duration = Duration::from_secs(2 * 24 * 60 * 60);
 
+/// The time between unanswered probes of a client that may be asleep.
+const SLEEPING_PROBE_INTERVAL: Duration = Duration::from_secs(300);
+
 /// Lets the keep-alive timer fire before the TCP user timeout, so that the connection log has the right reason.
 const KEEP_ALIVE_MARGIN: Duration = Duration::from_secs(5);
 
@@ -26,8 +29,8 @@ pub struct SocketSettings {
     /// (TCP_USER_TIMEOUT). Without it a vanished peer with data in flight costs memory for about
     /// 15 minutes. Default 60 s.
     pub user_timeout: Duration,
-    /// Idle time before the first TCP keep-alive probe. It only matters for clients that announce an
-    /// MQTT keep-alive of 0. Default 300 s.
+    /// Idle time before the first TCP keep-alive probe. Probes keep a NAT mapping alive, and detect a dead client that
+    /// announces an MQTT keep-alive of 0. Default 300 s.
     pub keep_alive_idle: Duration,
     /// Time between further probes. Default 30 s.
     pub keep_alive_interval: Duration,
@@ -103,13 +106,19 @@ fn set_options(socket: &Socket, settings: &SocketSettings) -> io::Result<()> {
 
 /// Stops the kernel from closing a connection before its MQTT keep-alive expires. A modem in power saving mode
 /// acknowledges neither data nor probes. Returns whether the options had to be changed.
+///
+/// Probes continue, because a NAT forgets an idle connection. On Linux, the user timeout overrides their count.
 pub fn defer_to_keep_alive(stream: &tokio::net::TcpStream, keep_alive_s: u16) -> io::Result<bool> {
     let timeout = Duration::from_millis(u64::from(keep_alive_s) * 1500) + KEEP_ALIVE_MARGIN;
     if timeout <= USER_TIMEOUT {
         return Ok(false);
     }
     let socket = SockRef::from(stream);
-    socket.set_keepalive(false)?;
+    if cfg!(target_os = "linux") {
+        socket.set_tcp_keepalive(&TcpKeepalive::new().with_interval(SLEEPING_PROBE_INTERVAL))?;
+    } else {
+        socket.set_keepalive(false)?;
+    }
     set_user_timeout(&socket, timeout)?;
     Ok(true)
 }
@@ -137,17 +146,20 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn the_kernel_outwaits_the_keep_alive() {
-        // A modem with a keep-alive of 1,200 s was disconnected 60 s after a message was sent to it.
+        // A modem with a keep-alive of 1,200 s was disconnected 60 s after a message was sent to it. The fix for that
+        // stopped the probes, so a NAT forgot idle devices that were still shown as online.
         let listener = listen("127.0.0.1:0".parse().unwrap(), false, &SocketSettings::default()).unwrap();
-        for (keep_alive_s, timeout_s, has_probes) in
-            [(0, 60, true), (30, 60, true), (40, 65, false), (1200, 1805, false), (u16::MAX, 98_307, false)]
+        for (keep_alive_s, timeout_s, probe_interval_s) in
+            [(0, 60, 30), (30, 60, 30), (40, 65, 300), (1200, 1805, 300), (u16::MAX, 98_307, 300)]
         {
             let _client = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
             let (stream, _) = listener.accept().await.unwrap();
-            assert_eq!(defer_to_keep_alive(&stream, keep_alive_s).unwrap(), !has_probes);
+            assert_eq!(defer_to_keep_alive(&stream, keep_alive_s).unwrap(), timeout_s > 60);
             let socket = SockRef::from(&stream);
             assert_eq!(socket.tcp_user_timeout().unwrap().unwrap().as_secs(), timeout_s);
-            assert_eq!(socket.keepalive().unwrap(), has_probes);
+            assert!(socket.keepalive().unwrap());
+            assert_eq!(socket.tcp_keepalive_time().unwrap().as_secs(), 300);
+            assert_eq!(socket.tcp_keepalive_interval().unwrap().as_secs(), probe_interval_s);
             restore_user_timeout(&stream).unwrap();
             assert_eq!(socket.tcp_user_timeout().unwrap(), Some(USER_TIMEOUT));
         }

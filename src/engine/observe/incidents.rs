@@ -32,6 +32,13 @@ pub enum IncidentKind {
     PublishOverQuota,
     /// A client was disconnected because its buffer was full.
     SlowSubscriber,
+    /// A persistent session with queued messages was deleted to make room for another one of the same username.
+    QueueDisplaced {
+        /// The number of discarded messages; `None` if the queue's partition did not answer.
+        messages: Option<u64>,
+        /// The setting that was reached.
+        limit: &'static str,
+    },
 }
 
 /// The last occurrence of one event.

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, BufWriter, Write as _};
+use std::io::{self, BufRead as _, BufReader, BufWriter, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -149,6 +149,14 @@ impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
         }
         found.drain(..found.len().saturating_sub(limit));
         Ok(found)
+    }
+
+    /// The oldest record, if rotation has discarded older ones. Blocks on disk.
+    pub fn oldest_after_rotation(&self) -> Option<R> {
+        let files = files(&self.kept.as_ref()?.directory).ok()?;
+        let (_, oldest) = files.first().filter(|(serial, _)| *serial > 1)?;
+        let mut lines = BufReader::new(File::open(oldest).ok()?).split(b'\n').map_while(Result::ok);
+        lines.find_map(|line| serde_json::from_slice(&line).ok())
     }
 
     /// As [`Self::find`], but orders by timestamp, so that time-based pagination has no gaps. File order can differ,

@@ -1,5 +1,6 @@
 //! The handle through which the rest of the server reads and changes the catalog.
 
+use std::borrow::Borrow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use tracing::Instrument as _;
 
 use super::duty;
 use super::error::StoreError;
+use super::features::Feature;
 use super::hashing::IndexedHash;
 use super::memory_guard::MemoryGuard;
 use super::replica::CatalogReplica;
@@ -48,20 +50,6 @@ const HASH_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Delay before a change is proposed again after there was no leader.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
-/// How long a change waits for the cluster to switch to a newer format. Covers several of the leader's format checks.
-const FORMAT_WAIT: Duration = Duration::from_secs(3);
-/// The first format that can update single entries of a field, such as one label.
-const ENTRIES_FORMAT: u32 = 2;
-/// The first format whose log has topic rules.
-const RULES_FORMAT: u32 = 2;
-/// The first format whose log has retained messages on custom topics.
-const RETAINED_FORMAT: u32 = 2;
-/// The first format whose log has keys of service accounts.
-const KEYS_FORMAT: u32 = 2;
-/// The first format whose log has roles in folders, and other roles than viewer, editor and administrator.
-const GRANTS_FORMAT: u32 = 2;
-/// The first format whose log has sessions that API tokens have opened.
-const TOKEN_SESSIONS_FORMAT: u32 = 2;
 
 /// Name of the tokens that the server makes for its operator.
 const OPERATOR_TOKEN_NAME: &str = "administrator";
@@ -83,7 +71,9 @@ pub struct MutationContext {
 /// Reads and changes the catalog. Clones are cheap; all see the same state.
 #[derive(Clone)]
 pub struct CatalogHandle {
-    replica: Arc<CatalogReplica>,
+    /// A trait object only to shorten the build. Nearly every async function holds a handle, and the compiler would
+    /// otherwise visit all tables of the catalog several times to prove that the function's future is `Send`.
+    replica: Arc<dyn Borrow<CatalogReplica> + Send + Sync>,
     proposer: Proposer<CatalogReplica>,
     reader: StateReader,
     lease: Lease,
@@ -96,6 +86,10 @@ pub struct CatalogHandle {
 }
 
 impl CatalogHandle {
+    fn replica(&self) -> &CatalogReplica {
+        Borrow::borrow(&*self.replica)
+    }
+
     pub(super) fn new(
         replica: Arc<CatalogReplica>,
         proposer: Proposer<CatalogReplica>,
@@ -127,7 +121,7 @@ impl CatalogHandle {
 
     /// The bytes of replaced payloads that stay in memory until a running snapshot is complete.
     pub fn bytes_held_by_snapshot(&self) -> u64 {
-        self.replica.snapshot_memory.bytes()
+        self.replica().snapshot_memory.bytes()
     }
 
     pub(super) fn check_memory(&self, command: &Command) -> Result<(), StoreError> {
@@ -142,7 +136,7 @@ impl CatalogHandle {
     }
 
     pub(super) fn waits(&self) -> &Waits {
-        &self.replica.waits
+        &self.replica().waits
     }
 
     /// Notifies the receiver whenever an output may have changed.
@@ -162,7 +156,7 @@ impl CatalogHandle {
     /// Runs `read` under the catalog's lock. It must be short and must not block, and observers must not call this. Use
     /// [`Self::view`] for long work. Recent changes through other nodes may be missing; see [`Self::catch_up`].
     pub fn read<T>(&self, read: impl FnOnce(&Catalog) -> T) -> T {
-        self.replica.read(read)
+        self.replica().read(read)
     }
 
     /// A snapshot of the current state, as an independent value. Cheap at any size.
@@ -177,13 +171,13 @@ impl CatalogHandle {
 
     /// As [`Self::read`], but never in the middle of a log entry.
     pub fn read_between_entries<T>(&self, read: impl FnOnce(&Catalog) -> T) -> T {
-        self.replica.between_entries(read)
+        self.replica().between_entries(read)
     }
 
     /// The latest state hash; `None` until the first one is computed. The hash of a small catalog is current, unless
     /// another call is computing it. A large catalog is hashed only at intervals.
     pub async fn state_hash(&self) -> Option<IndexedHash> {
-        let hasher = &self.replica.hasher;
+        let hasher = &self.replica().hasher;
         if self.read(|catalog| hasher.is_due_on_request(catalog)) {
             let _is_late = tokio::time::timeout(HASH_WAIT_MAX, hasher.start(self.comparable_view())).await;
         }
@@ -225,17 +219,19 @@ impl CatalogHandle {
         context: MutationContext,
     ) -> Result<Arc<Operation>, StoreError> {
         match &mut change {
-            Change::SetRules(_) => self.until_format("topic rules", RULES_FORMAT).await?,
-            Change::UpdateBroker(input) if input.retained.is_some() => self.until_retained().await?,
+            Change::SetRules(_) => self.until_supported(Feature::TOPIC_RULES).await?,
+            Change::UpdateBroker(input) if input.retained.is_some() => {
+                self.until_supported(Feature::RETAINED_MESSAGES).await?
+            }
             // These settings are defaults, not the caller's choice. During an upgrade, use the previous release's
             // defaults instead of failing.
             Change::CreateBroker(input) => {
-                input.retained &= self.until_retained().await.is_ok();
+                input.retained &= self.until_supported(Feature::RETAINED_MESSAGES).await.is_ok();
                 input.session_expiry_s = self.new_session_expiry_s();
             }
             Change::CreateRegistry(input) => {
-                // Wait until a new cluster leaves format 1, which takes it straight to the newest format.
-                let _is_older = self.until_retained().await;
+                // A cluster that has just been upgraded from format 1 switches straight to the newest format.
+                let _is_older = self.until_supported(Feature::RETAINED_MESSAGES).await;
                 input.session_expiry_s = self.new_session_expiry_s();
             }
             _ => {}
@@ -243,7 +239,7 @@ impl CatalogHandle {
         let is_update =
             matches!(change, Change::UpdateRegistry(_) | Change::UpdateDevice(_) | Change::UpdateBroker(_));
         // Before format 2, an update reads and rewrites whole fields, so updates must run one at a time.
-        let writes_whole = is_update && self.proposer.format() < ENTRIES_FORMAT;
+        let writes_whole = is_update && !self.supports(Feature::ENTRY_UPDATES);
         let _alone = if writes_whole { Some(self.updates.lock().await) } else { None };
         let change = match writes_whole {
             true => self.read(|catalog| catalog.with_whole_fields(change))?,
@@ -268,11 +264,11 @@ impl CatalogHandle {
     /// [`StoreError`].
     pub async fn create_token(&self, token: ApiToken) -> Result<Arc<ApiToken>, StoreError> {
         if token.public_key().is_some() {
-            self.until_format("keys of service accounts", KEYS_FORMAT).await?;
+            self.until_supported(Feature::SERVICE_ACCOUNT_KEYS).await?;
         }
         let is_old = matches!(token.role, Some(Role::Viewer | Role::Editor | Role::Administrator));
         if !is_old || !token.grants.is_empty() {
-            self.until_format("roles in folders, auditors and writers", GRANTS_FORMAT).await?;
+            self.until_supported(Feature::FOLDER_ROLES).await?;
         }
         let new = NewToken { token, condition: TokenCondition::Always };
         token_of(self.propose_user_change(&Command::CreateToken(new)).await?)
@@ -330,14 +326,14 @@ impl CatalogHandle {
     pub async fn ensure_limits(&self, limits: CatalogLimits) -> Result<(), StoreError> {
         let (written, usual) = (self.proposer.format(), CatalogLimits::default());
         let mut writable = limits.clone();
-        if written < RETAINED_FORMAT {
+        if !Feature::RETAINED_LIMITS.is_in(written) {
             writable.retained_topics_per_device_max = usual.retained_topics_per_device_max;
         }
-        let (what, needed) = match writable == limits {
-            true => ("limits of persistent sessions, outputs and commands", wire::SESSIONS_FORMAT),
-            false => ("limits of retained messages", RETAINED_FORMAT),
+        let missing = match writable == limits {
+            true => Feature::SESSION_LIMITS,
+            false => Feature::RETAINED_LIMITS,
         };
-        if written < wire::SESSIONS_FORMAT {
+        if !Feature::SESSION_LIMITS.is_in(written) {
             writable.sessions_per_device_max = usual.sessions_per_device_max;
             writable.sessions_per_login_max = usual.sessions_per_login_max;
             writable.outputs_per_space_max = usual.outputs_per_space_max;
@@ -346,17 +342,17 @@ impl CatalogHandle {
             writable.commands_per_device_max = usual.commands_per_device_max;
             writable.command_bytes_max = usual.command_bytes_max;
         }
-        let (what, needed) = match writable == limits {
-            true => ("limits of rollouts", wire::FORMAT_5),
-            false => (what, needed),
+        let missing = match writable == limits {
+            true => Feature::ROLLOUT_LIMITS,
+            false => missing,
         };
-        if written < wire::FORMAT_5 {
+        if !Feature::ROLLOUT_LIMITS.is_in(written) {
             writable.rollout_records_max = usual.rollout_records_max;
         }
         if self.read(|catalog| *catalog.limits() != writable) {
             self.propose(Command::SetLimits(writable.clone())).await?;
         }
-        if writable == limits { Ok(()) } else { Err(StoreError::OldFormat { what, needed, written }) }
+        if writable == limits { Ok(()) } else { Err(StoreError::unsupported(missing, written)) }
     }
 
     /// Proposes a stored message, without waiting. `on_done` is called exactly once: on the apply thread, after the
@@ -466,47 +462,6 @@ impl CatalogHandle {
             let reason = "this node has lost its cluster".to_owned();
             StoreError::Unavailable { reason, may_have_applied: false }
         })
-    }
-
-    /// Whether the cluster's format supports MQTT 5 clients. Clients of older MQTT versions need only format 1.
-    pub fn writes_mqtt_5(&self) -> bool {
-        self.proposer.format() >= wire::MQTT_5_FORMAT
-    }
-
-    /// Waits briefly until the cluster's format supports MQTT 5 clients.
-    ///
-    /// # Errors
-    /// [`StoreError::OldFormat`] while any node runs a release without that format.
-    pub async fn until_mqtt_5(&self) -> Result<(), StoreError> {
-        self.until_format("clients of MQTT 5", wire::MQTT_5_FORMAT).await
-    }
-
-    /// Waits briefly until the cluster's format supports sessions opened with API tokens (live views).
-    ///
-    /// # Errors
-    /// [`StoreError::OldFormat`].
-    pub async fn until_token_sessions(&self) -> Result<(), StoreError> {
-        self.until_format("live views of messages", TOKEN_SESSIONS_FORMAT).await
-    }
-
-    async fn until_retained(&self) -> Result<(), StoreError> {
-        self.until_format("retained messages", RETAINED_FORMAT).await
-    }
-
-    /// Waits briefly until the cluster writes format `needed`; `what` names the feature in the error. The wait is for
-    /// new clusters, which write the oldest format until their leader has checked the members.
-    ///
-    /// # Errors
-    /// [`StoreError::OldFormat`].
-    pub async fn until_format(&self, what: &'static str, needed: u32) -> Result<(), StoreError> {
-        let begun = clock::monotonic();
-        while self.proposer.format() < needed {
-            if begun.elapsed() > FORMAT_WAIT {
-                return Err(StoreError::OldFormat { what, needed, written: self.proposer.format() });
-            }
-            tokio::time::sleep(RETRY_DELAY).await;
-        }
-        Ok(())
     }
 
     async fn put_token(&self, new: NewToken) -> Result<Arc<ApiToken>, StoreError> {

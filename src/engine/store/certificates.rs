@@ -20,6 +20,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::catalog::CatalogHandle;
 use super::duty::Background;
 use super::error::StoreError;
+use super::features::Feature;
 use crate::domain::catalog::{
     Catalog, CertificateLocation, CleanCertificates, Command, OperationResponse, Record,
 };
@@ -28,9 +29,6 @@ use crate::input::pem;
 use crate::verify::certificate::sha256;
 
 const LOG_TARGET: &str = "rookery::store::certificates";
-
-/// The first format with [`Command::CleanCertificates`].
-const FORMAT: u32 = 2;
 
 /// How often a node checks whether it is the leader and can start. The migration is not urgent.
 const TICK: Duration = Duration::from_secs(1);
@@ -57,7 +55,7 @@ pub(super) fn start_cleaning(
                 status.leader_id == Some(status.node_id)
             };
             if leads
-                && catalog.proposer().format() >= FORMAT
+                && catalog.supports(Feature::CERTIFICATE_CLEANING)
                 && let Err(error) = clean(&catalog).await
             {
                 tracing::debug!(target: LOG_TARGET, %error, "not all certificate texts are cleaned yet");

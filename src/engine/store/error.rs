@@ -2,6 +2,7 @@
 
 use rookery_cluster::{ClusterStartError, CommandOutcome, ProposeError, ReadError, UnavailableReason};
 
+use super::features::Feature;
 use crate::domain::catalog::Rejection;
 
 /// Why a change was not made, or not confirmed.
@@ -70,6 +71,11 @@ pub enum StoreError {
 }
 
 impl StoreError {
+    /// The error for a feature that format `written` lacks.
+    pub(super) fn unsupported(feature: Feature, written: u32) -> Self {
+        Self::OldFormat { what: feature.name, needed: feature.format, written }
+    }
+
     /// Like `from`, but maps transient rejections to [`Self::Unavailable`].
     pub(super) fn of_rejection(rejection: Rejection) -> Self {
         match rejection {

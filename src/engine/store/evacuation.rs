@@ -6,6 +6,7 @@ use rookery_cluster::{MemberRole, MembershipError};
 use tokio::time::timeout;
 
 use super::error::StoreError;
+use super::features::Feature;
 use super::open::Store;
 use crate::clock;
 use crate::domain::catalog::{Catalog, Command};
@@ -52,7 +53,7 @@ impl Store {
     /// [`MembershipError`] if no other node can take the replicas, or the change cannot be committed.
     pub async fn evacuate(&self, node_id: u64, evacuation: Evacuation) -> Result<(), MembershipError> {
         let (catalog, node) = (self.catalog(), node_id as u32);
-        if !catalog.writes_sessions() {
+        if !catalog.supports(Feature::PERSISTENT_SESSIONS) {
             return Ok(());
         }
         catalog.catch_up(None).await.map_err(unavailable)?;
@@ -88,7 +89,7 @@ impl Store {
     /// Moves replicas off a node before its removal. Fails if any partition would still lose its majority.
     pub(super) async fn evacuate_for_removal(&self, node_id: u64) -> Result<(), MembershipError> {
         let (catalog, Ok(node)) = (self.catalog(), u32::try_from(node_id)) else { return Ok(()) };
-        if !catalog.writes_sessions() {
+        if !catalog.supports(Feature::PERSISTENT_SESSIONS) {
             return Ok(());
         }
         if catalog.read(Catalog::partition_count) > 0 {

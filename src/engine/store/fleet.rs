@@ -4,10 +4,8 @@ use std::time::Duration;
 
 use super::catalog::CatalogHandle;
 use super::error::StoreError;
+use super::features::Feature;
 use crate::domain::catalog::{Command, Outcome, PutEntity};
-
-/// The first format with [`Command::Put`].
-const FLEET_FORMAT: u32 = 2;
 
 /// How long to wait for that format. A new or just upgraded cluster switches to its newest format within two seconds.
 const FORMAT_WAIT: Duration = Duration::from_secs(5);
@@ -19,13 +17,12 @@ impl CatalogHandle {
     /// # Errors
     /// The format that the cluster still writes.
     pub async fn until_fleet_format(&self) -> Result<(), u32> {
-        let format = || self.proposer().format();
         let reached = async {
-            while format() < FLEET_FORMAT {
+            while !self.supports(Feature::FLEET_FILES) {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        tokio::time::timeout(FORMAT_WAIT, reached).await.map_err(|_elapsed| format())
+        tokio::time::timeout(FORMAT_WAIT, reached).await.map_err(|_elapsed| self.proposer().format())
     }
 
     /// Proposes a command and waits for its outcome. Skips a [`Command::Put`] that would change nothing.

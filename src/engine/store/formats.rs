@@ -1,9 +1,12 @@
 //! Commands that need a newer format. A node of an older release would skip such a command or apply it differently, so
 //! the command is refused until all members write that format.
 
+use std::time::Duration;
+
 use super::catalog::CatalogHandle;
 use super::error::StoreError;
-use super::wire::{FORMAT_4, FORMAT_5, SESSIONS_FORMAT};
+use super::features::{FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, Feature};
+use crate::clock;
 use crate::domain::authority::Authority;
 use crate::domain::catalog::{
     Catalog, Change, Command, IdentityChange, MailboxStep, ProvisioningChange, PutEntity, SessionSettings,
@@ -17,6 +20,10 @@ use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::rule::Rule;
 use crate::verify::hash;
 
+/// How long a change waits for the cluster to switch to a newer format. Covers several of the leader's format checks.
+const FORMAT_WAIT: Duration = Duration::from_secs(3);
+const FORMAT_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
 /// The largest stored payload before format 3. With its topic and properties, it must fit into one unsplit command.
 const WHOLE_PAYLOAD_BYTES_MAX: usize = 480 * 1024;
 
@@ -27,7 +34,7 @@ impl CatalogHandle {
     /// [`StoreError::OldFormat`], which names the unsupported feature.
     pub async fn until_writable(&self, command: &Command) -> Result<(), StoreError> {
         match self.unwritable(command) {
-            Some((what, needed)) => self.until_format(what, needed).await,
+            Some(feature) => self.until_supported(feature).await,
             None => Ok(()),
         }
     }
@@ -35,48 +42,69 @@ impl CatalogHandle {
     /// As [`Self::until_writable`], without waiting.
     pub(super) fn check_writable(&self, command: &Command) -> Result<(), StoreError> {
         let written = self.proposer().format();
-        self.unwritable(command)
-            .map_or(Ok(()), |(what, needed)| Err(StoreError::OldFormat { what, needed, written }))
+        self.unwritable(command).map_or(Ok(()), |feature| Err(StoreError::unsupported(feature, written)))
     }
 
-    /// Whether the cluster's format supports persistent sessions and replicated last wills.
-    pub fn writes_sessions(&self) -> bool {
-        self.proposer().format() >= SESSIONS_FORMAT
+    /// The data format that the cluster writes.
+    pub fn data_format(&self) -> u32 {
+        self.proposer().format()
     }
 
-    /// Whether the cluster writes format 4 or a later one.
-    pub fn writes_format_4(&self) -> bool {
-        self.proposer().format() >= FORMAT_4
+    /// Whether the cluster writes a format that has `feature`.
+    pub fn supports(&self, feature: Feature) -> bool {
+        feature.is_in(self.proposer().format())
     }
 
-    /// Whether the cluster writes format 5 or a later one.
-    pub fn writes_format_5(&self) -> bool {
-        self.proposer().format() >= FORMAT_5
+    /// Waits briefly until the cluster supports `feature`. After its last node is upgraded, a cluster writes the
+    /// previous format until its leader has checked the members.
+    ///
+    /// # Errors
+    /// [`StoreError::OldFormat`].
+    pub async fn until_supported(&self, feature: Feature) -> Result<(), StoreError> {
+        let begun = clock::monotonic();
+        while !self.supports(feature) {
+            if begun.elapsed() > FORMAT_WAIT {
+                return Err(StoreError::unsupported(feature, self.proposer().format()));
+            }
+            tokio::time::sleep(FORMAT_POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// The session expiry of a new registry or broker. During an upgrade it is 0, as in the older release.
     pub(super) fn new_session_expiry_s(&self) -> u32 {
-        if self.writes_sessions() { WEEK_S } else { 0 }
+        if self.supports(Feature::PERSISTENT_SESSIONS) { WEEK_S } else { 0 }
     }
 
-    /// The feature of a command that the cluster cannot write yet, and the format that the feature needs.
-    fn unwritable(&self, command: &Command) -> Option<(&'static str, u32)> {
-        if !self.writes_format_5()
-            && let Some(what) = of_fifth_format(command)
-        {
-            return Some((what, FORMAT_5));
-        }
-        if self.writes_format_4() {
-            return None;
-        }
-        if let Some(what) = of_fourth_format(command).or_else(|| of_certificate_rules(command)) {
-            return Some((what, FORMAT_4));
-        }
-        if self.writes_sessions() {
-            return None;
-        }
-        self.read(|catalog| of_third_format(command, catalog)).map(|what| (what, SESSIONS_FORMAT))
+    /// The newest feature of a command that the cluster cannot write yet.
+    fn unwritable(&self, command: &Command) -> Option<Feature> {
+        let written = self.proposer().format();
+        (written + 1..=super::FORMATS.newest()).rev().find_map(|format| {
+            let name = match format {
+                FORMAT_6 => of_topic_settings(command),
+                FORMAT_5 => of_fifth_format(command),
+                FORMAT_4 => of_fourth_format(command).or_else(|| of_certificate_rules(command)),
+                FORMAT_3 => self.read(|catalog| of_third_format(command, catalog)),
+                _ => None,
+            };
+            Some(Feature::since(format, name?))
+        })
     }
+}
+
+/// A node of an older release would ignore the topic settings, and deliver messages that they exclude.
+fn of_topic_settings(command: &Command) -> Option<&'static str> {
+    let patch = match command {
+        Command::Mutate(mutation) => match &mutation.change {
+            Change::UpdateRegistry(update) => &update.attributes.sessions,
+            _ => return None,
+        },
+        Command::Put(put) => &put.attributes.sessions,
+        _ => return None,
+    };
+    [patch.private_monitoring, patch.strict_topics]
+        .contains(&Some(true))
+        .then_some(Feature::TOPIC_SETTINGS.name)
 }
 
 /// The feature of a command that needs format 5, as the subject of a sentence.
@@ -84,7 +112,7 @@ fn of_fifth_format(command: &Command) -> Option<&'static str> {
     if let Command::Put(put) = command
         && put.credentials.passwords.iter().any(|password| hash::is_fast(&password.hash))
     {
-        return Some("password hashes of the form $rookery-sha256$");
+        return Some(Feature::FAST_HASHES.name);
     }
     if matches!(command, Command::ChangeRollout(_)) {
         return Some("rollouts");

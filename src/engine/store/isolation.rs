@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use super::catalog::CatalogHandle;
 use super::duty::Background;
 use super::error::StoreError;
+use super::features::Feature;
 use super::queues::Queues;
 use super::queues::destinations::{SubscriberIndex, partitions_of_topic, pending_partitions};
 use crate::clock;
@@ -34,7 +35,7 @@ const BATCH_ITEMS: usize = 4096;
 /// The partitions that exist but have no leader, one bit each. Always 0 before the cluster writes format 4.
 pub fn stopped_partitions(catalog: &CatalogHandle, queues: &Queues) -> u64 {
     let leaderless = queues.leaderless();
-    if leaderless == 0 || !catalog.writes_format_4() {
+    if leaderless == 0 || !catalog.supports(Feature::STOPPED_PARTITIONS) {
         return 0;
     }
     catalog.read(|catalog| {

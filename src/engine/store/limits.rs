@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use super::catalog::CatalogHandle;
 use super::duty::{Background, until_stored};
 use super::error::StoreError;
+use super::features::Feature;
 use crate::domain::quota::CatalogLimits;
 
 const LOG_TARGET: &str = "rookery::store::limits";
@@ -51,11 +52,11 @@ impl ConfiguredLimits {
     }
 }
 
-/// Writes the limits, waiting for a newer format if needed. A new cluster briefly writes a format that lacks some.
+/// Writes the limits, waiting for a newer format if needed. An upgraded cluster briefly writes the previous one.
 async fn ensure(catalog: &CatalogHandle, limits: &CatalogLimits) -> Result<(), StoreError> {
     match catalog.ensure_limits(limits.clone()).await {
         Err(StoreError::OldFormat { what, needed, .. }) => {
-            catalog.until_format(what, needed).await?;
+            catalog.until_supported(Feature::since(needed, what)).await?;
             catalog.ensure_limits(limits.clone()).await
         }
         result => result,

@@ -2,6 +2,7 @@
 
 use super::catalog::CatalogHandle;
 use super::error::StoreError;
+use super::features::Feature;
 use crate::clock;
 use crate::domain::catalog::Command;
 
@@ -10,7 +11,7 @@ impl CatalogHandle {
     pub(super) fn recording_losses(&self, command: Command) -> Command {
         match command {
             Command::Place(changes)
-                if self.writes_format_4()
+                if self.supports(Feature::LOSS_RECORDS)
                     && self.read(|catalog| changes.iter().any(|change| catalog.loses_data(change))) =>
             {
                 Command::PlaceAfterLoss(changes, clock::now())

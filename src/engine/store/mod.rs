@@ -8,8 +8,9 @@
 //!   and [`cluster`] add methods, and [`error`] has the errors. [`waits`] notifies callers of applied changes.
 //!   [`hashing`] provides the state hash.
 //!   [`rollouts`] adds the methods for rollouts, and the [`rollout_inbox`] wakes the task that runs them.
-//! * Checks before a proposal: [`formats`] rejects commands that older nodes cannot apply, and the [`memory_guard`]
-//!   rejects growth while memory is low. [`snapshot_memory`] counts what a running snapshot keeps in memory.
+//! * Checks before a proposal: [`formats`] rejects commands with [`features`] that older nodes lack, and the
+//!   [`memory_guard`] rejects growth while memory is low. [`snapshot_memory`] counts what a running snapshot keeps in
+//!   memory.
 //! * Time: [`pauses`] keeps downtime and clock steps from expiring sessions and messages.
 //! * Startup: [`duty`] retries startup changes such as [`limits`], and [`certificates`] is a one-time migration.
 //! * [`queues`] is the other replicated state: the messages of persistent sessions, shared subscriptions and outputs.
@@ -32,6 +33,7 @@ mod devices;
 mod duty;
 pub mod error;
 mod evacuation;
+pub mod features;
 mod fleet;
 pub mod foreign_cluster;
 mod formats;
@@ -60,6 +62,7 @@ pub use catalog::{CatalogHandle, MutationContext, fresh_id};
 pub use cluster::recover;
 pub use error::{OpenError, StoreError};
 pub use evacuation::Evacuation;
+pub use features::Feature;
 pub use hashing::IndexedHash;
 pub use open::{STORAGE_DIRECTORY, Store, StoreOptions, open};
 pub use planner::replica_hosts;
@@ -76,7 +79,7 @@ pub use sessions::{ChangedSubscriptions, OpenedSession};
 /// The oldest and newest data format that this release supports in the log, in snapshots and between nodes. A release
 /// that adds a format raises the second number, but writes the new format only once the cluster has switched to it
 /// (`Proposer::format`). The following release may raise the first number. See docs/operations/upgrade.md.
-pub const FORMATS: Formats = Formats::new(1, wire::FORMAT_5);
+pub const FORMATS: Formats = Formats::new(1, features::FORMAT_6);
 
 #[cfg(test)]
 mod tests;

@@ -16,13 +16,13 @@ use super::catalog::CatalogHandle;
 use super::certificates;
 use super::duty::Background;
 use super::error::OpenError;
+use super::features::Feature;
 use super::isolation::SpoolSweeper;
 use super::leading::LeaderDuties;
 use super::limits::ConfiguredLimits;
 use super::queues::destinations::SubscriberIndex;
 use super::queues::{QueueDirectory, QueueSignals, Queues};
 use super::replica::{ApplyObserver, CatalogReplica};
-use super::wire::FORMAT_4;
 use crate::domain::memory::unsaved_queue_bytes_max;
 use crate::domain::placement::StorageSettings;
 use crate::domain::quota::CatalogLimits;
@@ -122,6 +122,7 @@ pub async fn open(
     }
     let catalog = CatalogHandle::new(replica, node.proposer(), node.reader(), node.lease());
     catalog.allow_expiry(!options.waits_for_time);
+    catalog.set_unrecorded_pause(options.waits_for_time);
     let limits = ConfiguredLimits::put(&catalog, node.lease(), options.limits, node.lease().is_valid()).await;
     let certificates = certificates::start_cleaning(&catalog, node.status());
     let queues = Queues::new(node.partitions());
@@ -186,7 +187,7 @@ impl Store {
         let proposer = self.node.proposer();
         options.disk_reserve_bytes = self.queue_reserve_bytes;
         options.verify.interval = self.verify_interval;
-        options.verify.is_supported = Arc::new(move || proposer.format() >= FORMAT_4);
+        options.verify.is_supported = Arc::new(move || Feature::REPLICA_DIGESTS.is_in(proposer.format()));
         Ok(self.node.start_partitions(owner, options)?)
     }
 

@@ -1,16 +1,17 @@
 //! Records the pauses of the running time, and holds back expiry while this node knows of an unrecorded pause.
+//!
+//! Three paths expire something by running time: a tick, a queue's leader, and the CONNECT of an overdue session.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::timeout;
-
 use super::catalog::CatalogHandle;
-use super::wire::FORMAT_5;
+use super::error::StoreError;
+use super::features::Feature;
 use crate::domain::catalog::Command;
 use crate::domain::running_time::PauseChange;
 
-const COMMIT_WAIT: Duration = Duration::from_secs(2);
+const CATCH_UP_WAIT: Duration = Duration::from_secs(10);
 
 impl CatalogHandle {
     /// Whether this node may propose ticks, and drop messages because of their age.
@@ -23,20 +24,36 @@ impl CatalogHandle {
         self.waits().is_expiry_held.store(!is_allowed, Ordering::Release);
     }
 
+    /// Sets whether this node's clock may be past a pause that the log lacks. No session opens meanwhile.
+    pub fn set_unrecorded_pause(&self, is_unrecorded: bool) {
+        self.waits().has_unrecorded_pause.store(is_unrecorded, Ordering::Release);
+    }
+
+    /// Call this after reading the time of a CONNECT. A node that cannot commit the pause could hardly commit the
+    /// session either, but the session might get through first.
+    pub(super) fn check_pauses_recorded(&self) -> Result<(), StoreError> {
+        if self.waits().has_unrecorded_pause.load(Ordering::Acquire) {
+            let reason = "this node has not recorded its downtime or a clock step yet".to_owned();
+            return Err(StoreError::Unavailable { reason, may_have_applied: false });
+        }
+        Ok(())
+    }
+
     /// Changes the pauses, and returns whether the caller is done; otherwise it should retry. Formats before 5 have no
     /// pauses, so the change is then discarded. `newest_format` is the newest format that this node may write.
+    ///
+    /// This waits as long as any other command, so that a disk on which clients can connect is fast enough.
     pub async fn change_pauses(&self, change: PauseChange, newest_format: u32) -> bool {
-        // Without a leader, the format that this node knows may be outdated.
-        if self.catch_up(Some(COMMIT_WAIT)).await.is_err() {
-            return false;
+        if !self.supports(Feature::PAUSES) {
+            // Without a leader, the format that this node knows may be outdated.
+            if self.catch_up(Some(CATCH_UP_WAIT)).await.is_err() {
+                return false;
+            }
+            // The first start after an upgrade switches the format within moments.
+            if !Feature::PAUSES.is_in(newest_format) || self.until_supported(Feature::PAUSES).await.is_err() {
+                return true;
+            }
         }
-        // The first start after an upgrade switches the format within moments.
-        if newest_format < FORMAT_5 || self.until_format("pauses", FORMAT_5).await.is_err() {
-            return true;
-        }
-        matches!(
-            timeout(COMMIT_WAIT, self.propose_essential(&Command::ChangePauses(change))).await,
-            Ok(Ok(()))
-        )
+        self.propose_essential(&Command::ChangePauses(change)).await.is_ok()
     }
 }

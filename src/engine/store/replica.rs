@@ -7,6 +7,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use rookery_cluster::{Formats, NodeChange, Replica, RestoreError, SnapshotView};
 
+use super::features::{FORMAT_4, FORMAT_5, FORMAT_6, Feature};
 use super::hashing::{StateHasher, is_agreed_index};
 use super::snapshot_memory::SnapshotMemory;
 use super::waits::Waits;
@@ -99,15 +100,18 @@ impl CatalogReplica {
         let mut events = Vec::new();
         let mut catalog = self.catalog.write();
         catalog.enter(self.term.load(Ordering::Relaxed), index);
-        if format >= wire::FORMAT_4 {
+        if format >= FORMAT_4 {
             catalog.enter_format_4();
         }
-        if format >= wire::FORMAT_5 {
+        if format >= FORMAT_5 {
             catalog.enter_format_5();
+        }
+        if format >= FORMAT_6 {
+            catalog.enter_format_6();
         }
         self.snapshot_memory.note_command(&command, &catalog);
         let result = catalog.apply(position, command, &mut events);
-        if format < wire::FORMAT_5 {
+        if !Feature::DEFERRED_EXPIRY_CAPS.is_in(format) {
             catalog.finish_expiry_caps();
         }
         self.announce(catalog, &events);

@@ -1,4 +1,4 @@
-//! Tells the task that runs rollouts which devices have subscribed, reported or finished a command.
+//! Tells the task that runs rollouts which devices have connected, left, subscribed, reported or finished a command.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
+use crate::clock;
 use crate::domain::catalog::{Catalog, Event};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::kind::Kind;
 use crate::domain::principal::{Principal, SpaceId};
-use crate::domain::timestamp::Timestamp;
+use crate::domain::rollout::health::ConnectionNews;
 
 /// The most devices that wait for the task. Further signals are dropped and counted; the next scan finds their devices.
 const DEVICES_MAX: usize = 100_000;
@@ -20,8 +21,7 @@ const DEVICES_MAX: usize = 100_000;
 pub struct DeviceSignal {
     pub registry: RegistryId,
     pub device: DeviceId,
-    /// When the device connected, if it did. The connection may have ended before the task reads the signal.
-    pub connected_at: Option<Timestamp>,
+    pub connections: ConnectionNews,
 }
 
 #[derive(Default)]
@@ -81,7 +81,7 @@ impl RolloutInbox {
         }
         let devices = &mut self.unread.lock().devices;
         if let Some(known) = devices.get_mut(&signal.device) {
-            known.connected_at = known.connected_at.max(signal.connected_at);
+            known.connections.merge(&signal.connections);
         } else if devices.len() < DEVICES_MAX {
             devices.insert(signal.device.clone(), signal);
             self.arrived.notify_one();
@@ -95,10 +95,14 @@ fn signal_of(catalog: &Catalog, event: &Event) -> Option<DeviceSignal> {
     fn of_device(principal: &Principal) -> Option<(&RegistryId, &DeviceId)> {
         if let Principal::Device { device, registry } = principal { Some((registry, device)) } else { None }
     }
-    let ((registry, device), connected_at) = match event {
+    let ((registry, device), connections) = match event {
         Event::SessionOpened { session } if !session.is_view() => {
-            (of_device(&session.principal)?, Some(session.opened_at))
+            (of_device(&session.principal)?, Some(ConnectionNews::opened(session.opened_at)))
         }
+        Event::DeviceLeft { session, end } => (
+            of_device(&session.principal)?,
+            Some(ConnectionNews::ended(session.opened_at, *end, clock::now())),
+        ),
         Event::SubscriptionsChanged { session, .. } => (of_device(&session.principal)?, None),
         Event::EntityDeleted { principal } => (of_device(principal)?, None),
         Event::PermanentSet { space: SpaceId::Registry(registry), topic, .. }
@@ -109,5 +113,9 @@ fn signal_of(catalog: &Catalog, event: &Event) -> Option<DeviceSignal> {
         Event::CommandDone { device, .. } => ((&catalog.device(device.as_str())?.registry_id, device), None),
         _ => return None,
     };
-    Some(DeviceSignal { registry: registry.clone(), device: device.clone(), connected_at })
+    Some(DeviceSignal {
+        registry: registry.clone(),
+        device: device.clone(),
+        connections: connections.unwrap_or_default(),
+    })
 }

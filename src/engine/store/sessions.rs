@@ -33,12 +33,24 @@ pub struct OpenedSession {
 /// Subscriptions that were changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangedSubscriptions {
-    /// The position of the command. The change may be confirmed when its entry is in effect on all nodes.
+    /// The position of the command.
     pub position: LogPosition,
+    /// Whether the change has a log entry, which must be in effect on all nodes before the change is confirmed.
+    pub is_logged: bool,
     /// The SUBACK code for each requested filter, in order.
     pub codes: Vec<SubackCode>,
     /// The spool item that queues the matching stored messages for a persistent session.
     pub spooled: Option<Stamp>,
+}
+
+impl ChangedSubscriptions {
+    /// The result of a change that only repeats subscriptions of a persistent session. All nodes have those already,
+    /// because the connection's CONNACK or an earlier SUBACK has waited for them.
+    pub fn repeated(change: &ChangeSubscriptions, catalog: &Catalog) -> Self {
+        let codes = change.added.iter().map(|(_, options)| SubackCode::Granted(options.qos)).collect();
+        let position = LogPosition { index: catalog.applied_index(), offset: u32::MAX };
+        Self { position, is_logged: false, codes, spooled: None }
+    }
 }
 
 impl CatalogHandle {
@@ -59,7 +71,7 @@ impl CatalogHandle {
         on_done: impl FnOnce(Result<OpenedSession, StoreError>) + Send + 'static,
     ) {
         let (id, command) = (session.id, Command::OpenSession(session));
-        if let Err(error) = self.check_memory(&command) {
+        if let Err(error) = self.check_pauses_recorded().and_then(|()| self.check_memory(&command)) {
             return on_done(Err(error));
         }
         let memory = Arc::clone(&self.memory);
@@ -80,11 +92,11 @@ impl CatalogHandle {
         urgency: Urgency,
         on_done: impl FnOnce(Result<ChangedSubscriptions, StoreError>) + Send + 'static,
     ) {
-        // The caller still waits for this index, because other nodes may not know the session or its connection yet.
-        if let Some(index) = self.read(|it| it.is_mere_resubscription(&change).then(|| it.applied_index())) {
-            let codes = change.added.iter().map(|(_, options)| SubackCode::Granted(options.qos)).collect();
-            let position = LogPosition { index, offset: u32::MAX };
-            return on_done(Ok(ChangedSubscriptions { position, codes, spooled: None }));
+        let repeated = |it: &Catalog| {
+            it.is_mere_resubscription(&change).then(|| ChangedSubscriptions::repeated(&change, it))
+        };
+        if let Some(changed) = self.read(repeated) {
+            return on_done(Ok(changed));
         }
         let command = Command::ChangeSubscriptions(change);
         if let Err(error) = self.check_memory(&command) {
@@ -93,7 +105,7 @@ impl CatalogHandle {
         self.submit_essential(&command, urgency, |result| {
             on_done(result.and_then(|outcome| match outcome {
                 Outcome::SubscriptionsChanged { position, codes, spooled } => {
-                    Ok(ChangedSubscriptions { position, codes, spooled })
+                    Ok(ChangedSubscriptions { position, is_logged: true, codes, spooled })
                 }
                 outcome => Err(unexpected(&outcome)),
             }));

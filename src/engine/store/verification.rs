@@ -7,8 +7,8 @@ use rookery_cluster::partitions::node_of;
 
 use super::catalog::CatalogHandle;
 use super::error::StoreError;
+use super::features::Feature;
 use super::queues::Queues;
-use super::wire::FORMAT_4;
 
 /// How long one request waits for results. This is below the time limit of an API call.
 const RESULT_WAIT: Duration = Duration::from_secs(20);
@@ -37,7 +37,7 @@ pub async fn verify_all(
     queues: &Queues,
     resume: bool,
 ) -> Result<Vec<PartitionVerification>, StoreError> {
-    catalog.until_format("replica digests", FORMAT_4).await?;
+    catalog.until_supported(Feature::REPLICA_DIGESTS).await?;
     let partitions = 0..catalog.read(|it| it.partition_count());
     Ok(join_all(partitions.map(|partition| verify(queues, partition, resume))).await)
 }

@@ -28,6 +28,8 @@ pub(super) struct Waits {
     pub(super) due: watch::Sender<Option<Timestamp>>,
     /// Whether this node's timers wait for a pause to be recorded.
     pub(super) is_expiry_held: AtomicBool,
+    /// Whether this node's clock may be past a pause that the log lacks.
+    pub(super) has_unrecorded_pause: AtomicBool,
     /// Signals that the placement of partitions may need to change.
     pub(super) placement: watch::Sender<()>,
     /// Signals that an output may have changed.

@@ -29,6 +29,8 @@ pub struct CertificateFacts {
     pub normalized_issuer: [u8; 32],
     /// The SHA-256 of the DER-encoded issuer name, used to look up the CA.
     pub issuer_digest: [u8; 32],
+    /// The SHA-256 of the DER-encoded public key.
+    pub public_key_digest: [u8; 32],
     /// Start of validity, in seconds since 1970.
     pub not_before_s: i64,
     /// End of validity.
@@ -52,6 +54,7 @@ impl CertificateFacts {
             normalized_subject: x509_names::normalized_digest(certificate.subject()),
             normalized_issuer: x509_names::normalized_digest(certificate.issuer()),
             issuer_digest: Sha256::digest(certificate.issuer().as_raw()).into(),
+            public_key_digest: Sha256::digest(certificate.public_key().raw).into(),
             not_before_s: certificate.validity().not_before.timestamp(),
             not_after_s: certificate.validity().not_after.timestamp(),
         })

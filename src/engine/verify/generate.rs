@@ -7,10 +7,11 @@ use zeroize::Zeroizing;
 /// in shells, URLs, YAML and C strings.
 const ALPHABET: &[u8] = b"abcdefghijkmnopqrstuvwxyzABCDEFGHJKLMNPQRSTUVWXYZ23456789-_.";
 
-/// 24 characters from an alphabet of 60 give 141 bits of entropy. [`super::hash::fast_hash`] relies on that.
+/// 24 characters from an alphabet of 60 give about 141 bits of entropy. [`super::hash::fast_hash`] relies on that.
 const CHARACTERS: usize = 24;
 
-/// A random password that satisfies the password policy with all four character groups.
+/// A random password that satisfies the password policy with all four character groups. It starts with a letter, so
+/// that YAML output prints it without quotes.
 pub fn password() -> Zeroizing<String> {
     let mut random = rand::rng();
     loop {
@@ -19,14 +20,14 @@ pub fn password() -> Zeroizing<String> {
             text.push(char::from(ALPHABET[random.random_range(0..ALPHABET.len())]));
         }
         // About half of all candidates pass.
-        if has_generated_form(&text) {
+        if text.starts_with(|first: char| first.is_ascii_alphabetic()) && has_generated_form(&text) {
             return text;
         }
     }
 }
 
-/// Whether [`password`] could have returned this text. A person can choose such a text too, so this check alone does
-/// not show that a password is random.
+/// Whether [`password`] of any release could have returned this text. A person can choose such a text too, so this
+/// check alone does not show that a password is random.
 pub fn has_generated_form(text: &str) -> bool {
     let groups =
         [u8::is_ascii_lowercase, u8::is_ascii_uppercase, u8::is_ascii_digit, u8::is_ascii_punctuation];

@@ -17,7 +17,7 @@ use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Catalog, Command};
 use rookery_engine::domain::identity::{CLIENT_SECRET, IdentityEndpoint};
 use rookery_engine::domain::principal::SpaceId;
-use rookery_engine::store::wire::FORMAT_5;
+use rookery_engine::store::Feature;
 use serde_json::Value as Json;
 
 use super::checks::SpaceResolver;
@@ -78,11 +78,7 @@ pub(crate) async fn plan(
     let (mut resource, given) = read(catalog, &mut wanted)?;
     egress.environment.catalog.until_writable(&resource.clone().put()).await?;
     if resource.endpoint().needs_format_5() {
-        egress
-            .environment
-            .catalog
-            .until_format("identity settings that are new in release 0.5", FORMAT_5)
-            .await?;
+        egress.environment.catalog.until_supported(Feature::IDENTITY_SETTINGS_0_5).await?;
     }
     check_reach(egress, resource.endpoint()).await?;
     let before = wanted.kind.find(catalog, &wanted.name);

@@ -58,8 +58,8 @@ impl Reader<'_> {
                 Datum::integer(number).map_or_else(|| self.exact(&number.to_string()), Ok)?
             }
             Type::F32 => match self.decoder.f32()? {
-                // Encoders shorten a double that fits into 32 bits, so a timestamp or counter must stay exact.
-                number if number.fract() == 0.0 => Datum::Double(number.into()),
+                // Encoders shorten a double that fits into 32 bits, so a timestamp or a short decimal must stay exact.
+                number if number.fract() == 0.0 || is_short_decimal(number) => Datum::Double(number.into()),
                 number => Datum::single_precision(number),
             },
             Type::F16 | Type::F64 => Datum::finite(self.decoder.f64()?),
@@ -163,4 +163,11 @@ fn decimal_fraction(parts: &Datum) -> Option<String> {
         [Datum::Int(exponent), mantissa] => Some(format!("{}e{exponent}", mantissa.as_integer()?)),
         _ => None,
     }
+}
+
+/// Whether nine digits give the exact value, as for 1234567.25. No 32-bit float needs more digits to be identified.
+fn is_short_decimal(number: f32) -> bool {
+    let exact = f64::from(number);
+    let rounded = smol_str::format_smolstr!("{exact:.8e}").parse::<f64>();
+    number.is_finite() && rounded.is_ok_and(|rounded| rounded.to_bits() == exact.to_bits())
 }

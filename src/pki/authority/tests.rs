@@ -206,7 +206,8 @@ fn reissuing_keeps_the_key_and_only_renewal_changes_the_dates() {
 }
 
 #[test]
-fn an_upgrade_adds_addresses_as_dns_names_and_keeps_the_key_and_all_names() {
+fn a_certificate_of_an_earlier_release_stays_until_it_is_renewed() {
+    // An upgrade reissued the certificate to add DNS names, which locked out the devices that pinned its fingerprint.
     let directory = tempfile::tempdir().unwrap();
     let paths = Paths::new(directory.path());
     create_authority(&paths).unwrap();
@@ -218,11 +219,13 @@ fn an_upgrade_adds_addresses_as_dns_names_and_keeps_the_key_and_all_names() {
     fs::write(&paths.server_certificate, [old.pem().into_bytes(), authority].concat()).unwrap();
     fs::write(&paths.server_key, key.serialize_pem()).unwrap();
 
-    let upgraded = open_or_create(directory.path(), &names(&[]), at(1)).unwrap().key();
-    let (_, parsed) = X509Certificate::from_der(&upgraded.cert[0]).unwrap();
+    let kept = open_or_create(directory.path(), &names(&[]), at(1)).unwrap().key();
+    assert_eq!(&kept.cert[0], old.der());
+
+    let renewed = open_or_create(directory.path(), &names(&["192.0.2.77"]), at(700)).unwrap().key();
+    let (_, parsed) = X509Certificate::from_der(&renewed.cert[0]).unwrap();
     let covered = &parsed.subject_alternative_name().unwrap().unwrap().value.general_names;
     assert!(covered.contains(&GeneralName::DNSName("192.0.2.77")));
     assert!(covered.contains(&GeneralName::IPAddress(&[192, 0, 2, 77])));
     assert_eq!(fs::read_to_string(&paths.server_key).unwrap(), key.serialize_pem());
-    assert_eq!(open_or_create(directory.path(), &names(&[]), at(2)).unwrap().key().cert, upgraded.cert);
 }

@@ -41,9 +41,6 @@ fn complaint(cluster: &Cluster, arguments: &[&str]) -> String {
 fn the_largest_messages_reach_every_node_and_outlive_a_restart() {
     // A busy machine may stop a node for longer than the default lease.
     on_own_nodes(options(3, &[("ROOKERY_CLUSTER__LEASE_MS", "10000")]), |cluster| {
-        cluster.wait_until("format 3", || {
-            (0..3).all(|node| cluster.status(node).is_ok_and(|it| it.format >= 3))
-        });
         let (payload, folder) = (payload(), janitor::new_directory("large-"));
         run(async {
             let (site, leader) = (Site::create(cluster).await, cluster.leader(0));

@@ -16,7 +16,7 @@ use crate::{
     },
     history::{Deed, Event, History, MessageNumber, SessionNumber, What},
     nemesis::{Limits, Nemesis},
-    workload::Workload,
+    workload::{Workload, wakers::Wakers},
 };
 
 /// Time of faults in a default run.
@@ -46,11 +46,13 @@ pub(super) fn seed() -> u64 {
 
 /// Runs a fleet under the faults of a seed and judges what it saw.
 pub(super) fn faults(cluster: &Arc<Cluster>, seed: u64, total: Duration, disks: bool) {
+    let wakers = run(Wakers::start(cluster));
     let workload = run(Workload::start(Arc::clone(cluster), seed));
     run(workload.flows());
     let limits = Limits { nodes: cluster.size(), total, disks, machines: true };
     Nemesis::start(workload.shared(), seed, limits).finish(workload.shared());
     run(workload.flows());
+    run(wakers.finish());
     expect_no_violation(workload);
 }
 

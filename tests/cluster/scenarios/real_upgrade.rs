@@ -22,13 +22,7 @@ use crate::{
 };
 
 fn previous_release() -> Release {
-    Release {
-        program: program("ROOKERY_TEST_PREVIOUS_RELEASE"),
-        oldest: 1,
-        newest: NEWEST_FORMAT - 1,
-        // Format 5 raises the format of this file, so that release 0.4.0 never opens a log in segments.
-        directory_refusal: Some("identity.json is not valid: its format is 2, newest known format is 1"),
-    }
+    Release { program: program("ROOKERY_TEST_PREVIOUS_RELEASE"), oldest: 1, newest: NEWEST_FORMAT - 1 }
 }
 
 #[test]

@@ -4,6 +4,9 @@
 //! no redundancy that is gone. The next fault starts as soon as `cluster wait` allows, so a premature answer shows as a
 //! stall or a loss. `ROOKERY_CLUSTER_SECONDS` adds faults in the order of `ROOKERY_CLUSTER_SEED`.
 //! `ROOKERY_CLUSTER_STALL_S=15` enforces the documented recovery time, which `--all` does with nothing else running.
+//!
+//! A timed run also has pairs of faults, which end with one node still missing. The other nodes must then serve every
+//! queue, and deliver what was acknowledged before.
 
 use std::{
     sync::Arc,
@@ -42,6 +45,23 @@ const BASIC_FAULTS: &[Sickness] = &[
     Sickness::BrokenLink,
 ];
 
+/// Two faults in a row.
+#[derive(Clone, Copy, Debug)]
+enum FaultPair {
+    /// Consumers drain their queues while one disk is full. Then another node fails, and the disk is freed.
+    FullDiskThenLostNode,
+    /// All nodes are down for longer than the session expiry, and one of them does not return.
+    LongShutdownThenLostNode,
+}
+
+/// A timed run begins with each pair, and repeats them after this many single faults.
+const FAULTS_BETWEEN_PAIRS: usize = 5;
+/// Enough to make a paused replica outdated once it is consumed.
+const BACKLOG_BYTES: usize = 100_000;
+/// Long enough for a node to compare all its paused replicas with their leaders.
+const COMPARISON_TIME: Duration = Duration::from_secs(6);
+const SHUTDOWN_S: i64 = 8 * 24 * 3600;
+
 #[test]
 fn one_sick_node_harms_nothing_else() {
     let nodes = usize::try_from(variable("ROOKERY_CLUSTER_NODES", 3)).expect("a small number");
@@ -65,10 +85,17 @@ fn one_sick_node_harms_nothing_else() {
         faults.retain(is_possible);
         faults.shuffle(&mut random);
         let started = Instant::now();
-        for &sickness in faults.iter().cycle().take_while(|_| started.elapsed() < total) {
-            let node =
-                if random.random_bool(0.3) { cluster.leader(0) } else { random.random_range(0..nodes) };
-            endure(&workload, &probe, sickness, node);
+        let mut choose_node =
+            || if random.random_bool(0.3) { cluster.leader(0) } else { random.random_range(0..nodes) };
+        for (round, &sickness) in faults.iter().cycle().enumerate().take_while(|_| started.elapsed() < total)
+        {
+            if round.is_multiple_of(FAULTS_BETWEEN_PAIRS) {
+                if is_possible(&Sickness::CrowdedDisk) {
+                    endure_pair(&workload, &probe, FaultPair::FullDiskThenLostNode, choose_node());
+                }
+                endure_pair(&workload, &probe, FaultPair::LongShutdownThenLostNode, choose_node());
+            }
+            endure(&workload, &probe, sickness, choose_node());
         }
         run(probe.round(&Vec::from_iter(0..nodes), WAIT));
         run(workload.flows());
@@ -79,7 +106,7 @@ fn one_sick_node_harms_nothing_else() {
 /// Injects one fault, checks liveness and status while it lasts, and waits until the cluster has recovered.
 fn endure(workload: &Workload, probe: &Probe<'_>, sickness: Sickness, node: usize) {
     let cluster = &workload.shared().cluster;
-    let limit = Duration::from_secs(variable("ROOKERY_CLUSTER_STALL_S", WAIT.as_secs()));
+    let limit = stall_limit();
     let description = format!("{}: {sickness:?}; the leader is {}", name(node), name(cluster.leader(node)));
     eprintln!("{description}");
     workload.shared().recorder.note(What::Fault(description));
@@ -103,6 +130,51 @@ fn endure(workload: &Workload, probe: &Probe<'_>, sickness: Sickness, node: usiz
 
     workload.shared().recorder.note(What::Fault("heal".to_owned()));
     wait_until_recovered(cluster);
+}
+
+/// Injects two faults, and checks that the nodes other than `lost` serve everything while that node stays away.
+///
+/// A full disk had deleted replicas that the second fault made necessary. After a long shutdown, a CONNECT had expired
+/// its session before the downtime was recorded, and queues had waited for the missing voter a second time.
+fn endure_pair(workload: &Workload, probe: &Probe<'_>, pair: FaultPair, lost: usize) {
+    let cluster = &workload.shared().cluster;
+    let description = format!("{pair:?}; {} stays away", name(lost));
+    eprintln!("{description}");
+    workload.shared().recorder.note(What::Fault(description));
+
+    let remaining: Vec<_> = (0..cluster.size()).filter(|node| *node != lost).collect();
+    match pair {
+        FaultPair::FullDiskThenLostNode => {
+            let (crowded, healthy) = (remaining[0], remaining[1]);
+            run(probe.leave_backlog(healthy, BACKLOG_BYTES));
+            Sickness::CrowdedDisk.begin(cluster, crowded);
+            expect_truthful_status(cluster, Sickness::CrowdedDisk, &[crowded], healthy);
+            run(probe.round(&[healthy], stall_limit()));
+            run(let_time_pass(COMPARISON_TIME));
+            run(probe.leave_backlog(healthy, 0));
+            cluster.kill(lost);
+            run(let_time_pass(ROUND_INTERVAL));
+            cluster.with_disk(crowded, SmallDisk::free);
+        }
+        FaultPair::LongShutdownThenLostNode => {
+            run(probe.leave_backlog(lost, 0));
+            (0..cluster.size()).for_each(|node| cluster.kill(node));
+            for &node in &remaining {
+                cluster.machine(node).set_clock_offset(SHUTDOWN_S);
+                cluster.restart(node);
+            }
+        }
+    }
+    remaining.iter().for_each(|node| cluster.wait_until_ready(*node));
+    let took = run(probe.round(&remaining, stall_limit()));
+    eprintln!("    once the nodes were ready, a round took {took:.1?}");
+
+    workload.shared().recorder.note(What::Fault("heal".to_owned()));
+    wait_until_recovered(cluster);
+}
+
+fn stall_limit() -> Duration {
+    Duration::from_secs(variable("ROOKERY_CLUSTER_STALL_S", WAIT.as_secs()))
 }
 
 fn wait_until_recovered(cluster: &Cluster) {

@@ -6,6 +6,7 @@ mod client;
 mod fleet;
 pub mod probe;
 mod script;
+pub mod wakers;
 mod writers;
 
 use std::sync::{

@@ -4,6 +4,7 @@
 //! attempt must still arrive before the device's round ends, so the probe checks that nothing is lost as well.
 
 use std::{
+    cell::Cell,
     collections::BTreeSet,
     net::SocketAddr,
     time::{Duration, Instant},
@@ -31,6 +32,8 @@ pub struct Probe<'a> {
     registry: Entity,
     devices: Vec<Entity>,
     webhook: Webhook,
+    /// The payload that [`Probe::leave_backlog`] has queued for every device, until the next round.
+    backlog: Cell<Option<String>>,
 }
 
 /// How far one device has come in a round.
@@ -65,19 +68,39 @@ impl<'a> Probe<'a> {
         let target =
             ["--registry-id", registry.id(), "--topics", "$devices/+/events", "--http", &webhook.url()];
         cluster.run(0, &[&["output", "create", "probe"], &target[..]].concat());
-        let probe = Self { cluster, registry, devices, webhook };
+        let probe = Self { cluster, registry, devices, webhook, backlog: Cell::default() };
         for node in 0..cluster.size() {
             probe.round(&[node], WAIT).await;
         }
         probe
     }
 
+    /// Queues one message of about `bytes` for each device, which is offline between rounds. The next round demands it.
+    pub async fn leave_backlog(&self, node: usize, bytes: usize) {
+        let payload = format!("(backlog {})", unique_client_id());
+        let padded = payload.clone() + &" ".repeat(bytes);
+        let publish = async |device: &Entity| {
+            let (mut progress, address) = (Progress::default(), self.cluster.node(node).address("mqtt"));
+            let mut backend =
+                progress.connect(address, Connect::new("").login(self.registry.id(), PASSWORD)).await?;
+            progress.publish(&mut backend, &format!("$devices/{}/commands", device.id()), &padded).await
+        };
+        let all = join_all(self.devices.iter().map(async |device| {
+            while publish(device).await.is_none() {
+                let_time_pass(RETRY_DELAY).await;
+            }
+        }));
+        tokio::time::timeout(WAIT, all).await.expect("the backlog is acknowledged");
+        self.backlog.set(Some(payload));
+    }
+
     /// Spreads the devices over `nodes`, and returns how long it took to serve all of them. Panics after `limit`.
     pub async fn round(&self, nodes: &[usize], limit: Duration) -> Duration {
         let started = Instant::now();
         let apis: Vec<_> = nodes.iter().map(|&node| (node, self.cluster.api(node))).collect();
+        let backlog = self.backlog.take();
         let rounds = self.devices.iter().zip(apis.iter().cycle()).map(async |(device, (node, api))| {
-            let mut progress = Progress::default();
+            let mut progress = Progress { owed: backlog.iter().cloned().collect(), ..Progress::default() };
             let attempts = async {
                 while self.attempt(device, *node, api, &mut progress).await.is_none() {
                     let_time_pass(RETRY_DELAY).await;
@@ -160,7 +183,7 @@ impl Progress {
     async fn next(&mut self, wire: &mut Wire) -> Option<Packet> {
         let packet = wire.next().await?;
         if let Packet::Publish(message) = &packet {
-            self.received.insert(message.text());
+            self.received.insert(message.text().trim_end().to_owned());
             wire.send(&packet::puback(message.packet_identifier)).await.ok()?;
         }
         Some(packet)

@@ -10,7 +10,7 @@ from traffic import Traffic
 sys.path += [str(REPOSITORY / "tests"), str(REPOSITORY / "deploy/packages")]
 
 import image
-from runner.release import BINARY, COMMIT, VERSION
+from runner.release import BINARY, COMMIT, FORMAT, VERSION
 
 
 def upgrades_and_rolls_back(release):
@@ -20,7 +20,7 @@ def upgrades_and_rolls_back(release):
     release.lab.up(image.archive(binary, f"rookery:{VERSION}", architecture, release.folder))
     release.run(f"git -C '{REPOSITORY}' archive --prefix=previous/ {COMMIT} deploy/helm | tar -x")
     values = "--set edge.replicas=1,edge.resources.requests.cpu=100m"
-    release.install(f"{values},settings.ROOKERY_CLUSTER__HOLD_FORMAT=4", chart="previous/deploy/helm/rookery")
+    release.install(f"{values},settings.ROOKERY_CLUSTER__HOLD_FORMAT={FORMAT}", chart="previous/deploy/helm/rookery")
     release.settles(voters=3, learners=1)
     traffic = Traffic(release)
 
@@ -39,6 +39,6 @@ def upgrades_and_rolls_back(release):
     release.say("rolled back")
     release.run(release.upgrading(values).replace("--reuse-values", "--reset-values"))
     assert VERSION not in versions()
-    wait(lambda: release.settles(voters=3, learners=1)["format"] > 4, "the cluster writes the new format")
+    wait(lambda: release.settles(voters=3, learners=1)["format"] > FORMAT, "the cluster writes the new format")
     release.say(f"{traffic.end()} messages were acknowledged, and none is missing")
     release.remove()

@@ -126,6 +126,28 @@ def a_new_host_name_is_a_renewal(stage):
     same(fleet.fingerprints(fleet.id_of("TX-100")), [moved.fingerprint])
 
 
+def the_same_key_is_a_renewal(stage):
+    """A machine that kept its key was locked out because its new certificate had another URI."""
+    fleet, ca = factory(stage, Node(stage, settings={HOLD_FORMAT: "5"}).up())
+
+    def issue(site, begins, key=None):
+        names = [x509.UniformResourceIdentifier(f"urn:example:site:{site}")]
+        return ca.issue("TX-100", alternative_names=names, begins=begins, key=key)
+
+    first = issue("north", -9)
+    fleet.connect(first)
+    moved = issue("south", -5, first.key)
+    # A node of the previous release would reject the entry.
+    check_refused(fleet, moved, "refused-other-machine")
+    del fleet.node.environment[HOLD_FORMAT]
+    fleet.restart()
+    until(lambda: fleet.api.get("cluster")["format"] >= 6, "the format switches")
+    check_refused(fleet, issue("south", -5), "refused-other-machine")
+    fleet.connect(moved)
+    fleet.restart()
+    same(fleet.fingerprints(fleet.id_of("TX-100")), [moved.fingerprint])
+
+
 def before_and_after_format_4(stage):
     fleet, ca = factory(stage, Node(stage, settings={HOLD_FORMAT: "3"}).up())
     fleet.connect(machine(ca, "1", -9))
@@ -136,7 +158,7 @@ def before_and_after_format_4(stage):
         assert "format 4" in fleet.api.refused(FAILED_PRECONDITION, *call)
     del fleet.node.environment[HOLD_FORMAT]
     fleet.restart()
-    fleet.until_format_4()
+    until(lambda: fleet.api.get("cluster")["format"] >= 4, "the format switches")
     for call in calls:
         fleet.api.call(*call)
     check_refused(fleet, machine(ca, "2", -5), "refused-other-machine")

@@ -1,7 +1,9 @@
-"""Rollouts to a large fleet, and while a cluster fails. ROOKERY_DEVICES_SEED repeats the choices of a run."""
+"""Rollouts to a large fleet, with faulty firmware, and while a cluster fails. ROOKERY_DEVICES_SEED repeats a run."""
 
 import os
 import random
+import signal
+import time
 
 from nodes import cluster, until_serving, until_whole
 from rollout_calls import PUMPS, Pumps, firmware
@@ -81,3 +83,35 @@ def leaders_are_killed(stage):
     same(fleet.records("update"), {it: "reported" if it in rejecting else "succeeded" for it in fleet.pumps})
     for name, device in swarm.devices.items():
         same([it["id"] for it in fleet.commands(name)], list(device.commands))
+
+
+def boot_loops_and_hangs_never_pass_the_first_wave(stage):
+    # Any open connection after `watch` counted as success.
+    fleet = Pumps(stage, 6)
+    fleet.swarm.keep_alive_s = 8
+    fleet.swarm.wake(fleet.pumps)
+    # A boot loop shows only against a connection that has lasted.
+    time.sleep(15)
+    for version, selected in (("loops", "<"), ("hangs", ">=")):
+        where = f'{PUMPS} && device.id {selected} "p0003"'
+        fleet.start(version, firmware(version, where=where, waves=[1, "100%"], watch="5s", timeout="20s"))
+    for version, reason in (("loops", "restarting"), ("hangs", "silent")):
+        fleet.until_rollout(version, "paused", "failures", pending=2, failed=1)
+        same(fleet.records(version), dict.fromkeys(fleet.swarm.given(version), reason))
+
+
+def restarting_each_node_fails_no_device(stage):
+    nodes = cluster(stage)
+    fleet = Pumps(stage, 30, nodes)
+    fleet.swarm.wake(fleet.pumps)
+    for version, ending in (("2", signal.SIGTERM), ("3", signal.SIGKILL)):
+        # With older connections, the devices must also prove that they do not restart.
+        time.sleep(30)
+        fleet.start(version, firmware(version, waves=["100%"], watch="30s", timeout="30s", failures_max=0))
+        fleet.until_rollout(version, "running", watching=30)
+        for node in nodes:
+            node.ending = ending
+            node.stop()
+            node.start()
+            until_whole(nodes)
+        fleet.until_rollout(version, "done", succeeded=30)

@@ -6,7 +6,7 @@ import os
 import socket
 
 from nodes import Node
-from raw_client import CONNECT, packet, string
+from raw_mqtt import connect
 from rest import INVALID_ARGUMENT, YANDEX, Api
 from stage import HOST, PATIENCE_S, same, until
 
@@ -20,7 +20,7 @@ PINGREQ, PINGRESP = b"\xc0\0", b"\xd0\0"
 
 def sends_connect(node, username, password):
     client = node.stage.enter_context(socket.create_connection((HOST, node.ports["mqtt"]), PATIENCE_S))
-    client.sendall(packet(CONNECT, string("MQTT") + b"\4\xc2\0\0" + string("") + string(username) + string(password)))
+    client.sendall(connect("", username, password))
     return client
 
 

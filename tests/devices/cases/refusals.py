@@ -92,7 +92,6 @@ def a_fair_share_takes_a_small_update(stage):
     """Beside an empty registry, a state that grew by one byte was dropped although the quota had room."""
     node = Node(stage, settings={"ROOKERY_QUOTAS__PERMANENT_BYTES_MAX": "1MiB"}).up()
     red, _ = Team(node, "red"), Team(node, "blue")
-    until(lambda: red.api.get("cluster")["format"] >= 5, "the cluster writes format 5")
     red.device().publish(b'{"celsius":9}', topic="$devices/red-0/state")
     red.fill_stored()
     for celsius in (10, 100):

@@ -1,4 +1,4 @@
-"""Rollouts on one node: waves, failures, sleeping devices, commands, bulk changes, errors and access."""
+"""Rollouts on one node: waves, failures, sleeping devices, commands, errors and access."""
 
 import json
 
@@ -11,7 +11,7 @@ from rest import (
     NOT_FOUND,
     PERMISSION_DENIED,
 )
-from rollout_calls import IN_PLANT, NO_COUNTS, PUMPS, ROLLOUTS, Pumps, firmware
+from rollout_calls import IN_PLANT, NO_COUNTS, ROLLOUTS, Pumps, firmware
 from stage import same, until
 from swarm import PART
 from teams import Team
@@ -28,7 +28,7 @@ part: firmware
 config: {version: "2.1", size: 1.10}
 done_when: part("firmware").state.version == "2.1"
 waves: [2, pause, 50%, pause, 100%]
-watch: 1s
+watch: 0s
 """
 
 # The keys after `name` and `registry`, and what the error must contain.
@@ -101,16 +101,18 @@ def firmware_that_dies_never_passes_the_first_wave(stage):
 def failures_retry_and_rollback(stage):
     fleet = Pumps(stage, 4)
     fleet.swarm.wake(fleet.pumps)
-    fleet.swarm.action = lambda name, version: "rejects" if name == "p0001" else version
+    fleet.swarm.action = lambda _name, version: "rejects" if len(fleet.swarm.given("2")) == 2 else version
     fleet.start("v2", firmware("2", failed_when=REJECTED, parallel=1, failures_max=0, **ONE_WAVE))
     fleet.until_rollout("v2", "paused", "failures", pending=2, succeeded=1, failed=1)
-    same(fleet.records("v2"), {"p0000": "succeeded", "p0001": "reported"})
-    same(fleet.names(where='rollout("v2") == "failed"'), ["p0001"])
+    [good], [bad] = fleet.swarm.running("2"), fleet.names(where='rollout("v2") == "failed"')
+    same(fleet.records("v2"), {good: "succeeded", bad: "reported"})
+    assert "The device failed in rollout v2 (reported)." in fleet.node.run("device", "why", bad)
 
     # The config is unchanged, and the stored state still says `rejected`. Neither may stop the retry.
     fleet.swarm.action = lambda _name, version: version
     fleet.start("retry", firmware("2", where='rollout("v2") == "failed"', failed_when=REJECTED))
     fleet.until_rollout("retry", "done", succeeded=1)
+    same(fleet.api.get(f"devices/{bad}/status")["rollouts"], [])
     fleet.control("resume", "v2", "--accept-failures")
     fleet.until_rollout("v2", "done", succeeded=3, failed=1)
     assert "1 device failed" in fleet.node.run("rollout", "get", "v2", *IN_PLANT, "--wait", "1s", code=1)
@@ -153,6 +155,10 @@ def sleepers_neither_fill_a_wave_nor_time_out(stage):
     fleet.swarm.wake(["p0003"])
     fleet.until_rollout("v2", "running", pending=3, succeeded=1)
     same(fleet.twin("p0000", part=PART)["config"], None)
+    why = fleet.node.run("device", "why", "p0000")
+    assert "Rollout v2 is waiting for the device to subscribe to $me/device/config/firmware." in why, why
+    same(fleet.api.get("devices/p0001/status")["rollouts"], [{"name": "v2", "status": "pending", "reason": "offline"}])
+    assert "v2" not in fleet.caller(name="viewer", role="VIEWER").text("GET", "devices/p0001/status")
     fleet.control("pause", "v2")
     fleet.swarm.wake(fleet.pumps[:3])
     counted = fleet.rollout("v2")["countedTime"]
@@ -205,30 +211,6 @@ def commands_for_unmodified_firmware(stage):
     same([it["status"] for it in fleet.commands("d2")], ["canceled"])
 
 
-def bulk_changes(stage):
-    fleet = Pumps(stage, 3)
-    where = (*IN_PLANT, "--where", PUMPS)
-    patch = fleet.node.json("twin", "set", *where, '{"interval": 60}')
-    fleet.until_rollout(patch["name"], "done", succeeded=3)
-    same(fleet.names(where="config.interval == 60"), fleet.pumps)
-    for wrong in ((*where, "d1", "{}"), where, ("--where", PUMPS, "{}"), (*IN_PLANT, "--where", "", "{}")):
-        fleet.node.run("twin", "set", *wrong, code=2)
-    fleet.node.run("command", "send", "d1", *where, "-m", "x", code=2)
-
-    fleet.swarm.wake(fleet.pumps[:2])
-    fleet.swarm.action = lambda name, _version: "rejects" if name == "p0001" else ""
-    sent = fleet.node.json("command", "send", *where, "-m", "selftest", "--reply")
-    same(sent["spec"]["command"]["max_attempts"], 0)
-    fleet.until_rollout(sent["name"], "running", pending=1, succeeded=1, failed=1)
-    same(fleet.commands("p0002"), [])
-    fleet.swarm.wake(["p0002"])
-    fleet.until_rollout(sent["name"], "done", succeeded=2, failed=1)
-
-    assert "state: done" in fleet.node.run("command", "send", *where, "-m", "x", "--wait", "100s")
-    absent = fleet.node.json("command", "send", *IN_PLANT, "--where", "!online", "-m", "x", "--expires", "1s")
-    fleet.until_rollout(absent["name"], "expired", pending=4)
-
-
 def bad_files_start_nothing(stage):
     fleet = Pumps(stage, 0)
     for keys, *expected in BAD_FILES:
@@ -276,7 +258,9 @@ def the_quota_pauses(stage):
     fleet.until_rollout("first", "done", succeeded=1)
     fleet.start("second", firmware("2", immediate=True))
     fleet.until_rollout("second", "paused", "quota", pending=1, succeeded=3)
-    fleet.api.refused(NOT_FOUND, "GET", f"{ROLLOUTS}/first")
+    assert fleet.until_rollout("first", "done", succeeded=1)["archived"]
+    fleet.api.refused(FAILED_PRECONDITION, "GET", f"{ROLLOUTS}/first/devices")
+    same([it["name"] for it in fleet.api.get(ROLLOUTS)["rollouts"]], ["second"])
     same([it["kind"] for it in fleet.api.get("warnings")["warnings"]], ["rollout_paused"])
     fleet.node.environment["ROOKERY_QUOTAS__ROLLOUT_RECORDS_MAX"] = "4"
     fleet.restart()

@@ -13,7 +13,8 @@ from clients import PASSWORD, Client, properties
 from fleet_calls import Fleet, with_quotas
 from nodes import TOKEN, cluster
 from plant import REGISTRY
-from raw_client import CONNECT, PUBLISH, RawClient, packet, string
+from raw_client import RawClient
+from raw_mqtt import connect, packet, publish
 from receiver import Receiver
 from rest import INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, UNAUTHENTICATED, Api
 from stage import HOST, PATIENCE_S, same, until
@@ -27,13 +28,12 @@ FLOOD_BURSTS_MAX = 3000
 def plant(stage, node=None):
     fleet = Fleet(stage, node)
     fleet.change(rules=RULES)
-    until(lambda: fleet.api.get("cluster")["format"] >= 5, "the cluster writes format 5")
     return fleet
 
 
 def plain(topic, payload=b"x"):
     """A QoS 0 PUBLISH of MQTT 3.1.1."""
-    return packet(PUBLISH, string(topic) + payload)
+    return publish(topic, payload, qos=0)
 
 
 def stream(node, path, token=TOKEN, **query):
@@ -117,6 +117,21 @@ def rejections_after_the_packet(stage):
     until(lambda: crash in fleet.node.run("registry", "logs", "plant"), "the cause in the connection log")
 
 
+def messages_above_the_maximum_packet_size(stage):
+    # The trace showed nothing for a message that the client's own limit kept from it.
+    fleet = plant(stage)
+    for is_kept in (False, True):
+        trace = Trace(fleet.node, clientId=f"small-{is_kept}")
+        device = fleet.connect(version=5, is_kept=is_kept, client_id=f"small-{is_kept}", MaximumPacketSize=100)
+        device.subscribe("news/#")
+        for payload, qos in ((b"n" * 200, 0), (b"n" * 200, 1), (b"fits", 1)):
+            fleet.publish("news/today", payload, qos=qos)
+        device.until_got(b"fits")
+        device.leave()
+        dropped = [it["details"] for it in trace.until_closed() if it["type"] == "DROPPED"]
+        same(["Maximum Packet Size" in it for it in dropped], [True, True])
+
+
 def access_and_credentials(stage):
     fleet = plant(stage)
     node, path = fleet.node, "messages:trace"
@@ -129,18 +144,20 @@ def access_and_credentials(stage):
     for query in ({}, {"ipAddress": "pump"}, {"entityId": "d1", "durationS": 3601}):
         fleet.api.refused(INVALID_ARGUMENT, "GET", path, **query)
 
-    everything, own = (Trace(node, token, ipAddress=HOST) for token in (TOKEN, editor["secret"]))
-    foreign = Trace(node, stranger, ipAddress=HOST, durationS=3)
+    everything, own, foreign = (Trace(node, token, ipAddress=HOST) for token in (TOKEN, editor["secret"], stranger))
     for username, entity in (("secret-username", ""), ("d1", "d1")):
         with socket.create_connection((HOST, node.ports["mqtt"]), PATIENCE_S) as client:
-            fields = string("esp") + string(username) + string("secret-password")
-            client.sendall(packet(CONNECT, string("MQTT") + b"\4\xc2\0\0" + fields))
+            client.sendall(connect("esp", username, "secret-password"))
             events = everything.until_closed()
         same([(it["type"], it["entityId"]) for it in events], [(it, entity) for it in ("CONNECT", "CONNACK", "CLOSED")])
         same(outcomes(events)[0]["kind"], "REJECTED")
         assert "secret" not in json.dumps(events), events
     same(own.until_closed(), events)
-    same([it for it in foreign.responses if it["events"] or it["skipped"]], [])
+    # The first connection that the stranger sees is a later one in their own folder, so their trace ran all along.
+    node.run("broker", "create", "theirs", "--id", "theirs", "--folder-id", "elsewhere")
+    with socket.create_connection((HOST, node.ports["mqtt"]), PATIENCE_S) as client:
+        client.sendall(connect("esp", "theirs", "wrong-password"))
+        same(({it["entityId"] for it in foreign.until_closed()}, foreign.skipped), ({"theirs"}, 0))
     fleet.api.call("DELETE", f"tokens/{editor['token']['id']}")
     same(list(own.responses)[-1]["error"]["code"], UNAUTHENTICATED)
     audited = node.json("audit", "--resource", HOST)

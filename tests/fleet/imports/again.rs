@@ -123,3 +123,33 @@ fn a_certificate_that_was_revoked_meanwhile_does_not_stay() {
     let device = &migration.devices()[0];
     assert!(device["certificates"].is_null() && device["passwords"].is_null(), "{device}");
 }
+
+#[test]
+fn only_a_new_registry_gets_the_topic_settings_of_an_import() {
+    let settings = |migration: &Migration| {
+        let registry = migration.must("registry get fleet");
+        ["private_monitoring: true", "strict_topics: true"].map(|line| registry.contains(line))
+    };
+    let new = Migration::new("settings-new");
+    broker(&new, &[("van-1", "registries/x")]);
+    new.import(MOSQUITTO);
+    assert_eq!((settings(&new), publishes("van-1").as_str()), ([true; 2], "registries/x"));
+    new.must("registry update fleet --private-monitoring=false");
+    new.import(MOSQUITTO);
+    assert_eq!((settings(&new), publishes("van-1").as_str()), ([false, true], "registries/x"));
+
+    let old = Migration::new("settings-old");
+    old.must("registry create fleet");
+    broker(&old, &[("van-2", "registries/x"), ("van-3", "gate")]);
+    old.must(&format!("import {MOSQUITTO}"));
+    let (code, _, warnings) = old.run("apply -f fleet");
+    assert!(code == 0 && warnings.contains("update fleet --private-monitoring"), "{warnings}");
+    assert!(warnings.contains("\"registries/x\" do not apply"), "{warnings}");
+    assert_eq!(
+        (settings(&old), ["van-2", "van-3"].map(publishes)),
+        ([false; 2], ["", "gate"].map(String::from))
+    );
+    old.must("registry update fleet --strict-topics");
+    old.must("apply -f fleet");
+    assert_eq!(publishes("van-2"), "registries/x");
+}

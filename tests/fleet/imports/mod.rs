@@ -5,6 +5,7 @@
 mod again;
 mod aws;
 mod aws_evaluator;
+mod delivery;
 mod mosquitto;
 mod sessions;
 

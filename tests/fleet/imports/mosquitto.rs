@@ -20,15 +20,15 @@ use crate::PASSWORD;
 const USERS: usize = 4;
 
 /// A broker with two listeners: one with the files, and one without any checks, for an observer.
-struct Mosquitto {
+pub(super) struct Mosquitto {
     process: Child,
-    guarded: SocketAddr,
+    pub(super) guarded: SocketAddr,
     open: SocketAddr,
 }
 
 impl Mosquitto {
     /// Writes `mosquitto.conf` with these options for the guarded listener.
-    fn start(migration: &Migration, options: &str) -> Self {
+    pub(super) fn start(migration: &Migration, options: &str) -> Self {
         let mut log = String::new();
         // Another test may take a port between the look and the start.
         for _ in 0..5 {
@@ -250,7 +250,7 @@ fn a_client_of_mosquitto_works_as_before() {
     migration.write("more", &format!("before-2:{HASH}\n"));
     migration.write("acl", "pattern write devices/%u/#\nuser before-2\ntopic read devices/+/status\n");
     let report = migration.import("mosquitto --passwords passwd --passwords more --acl acl");
-    assert!(report.contains("publish `devices/{id}/state/#` of `before-1`, `before-2`"), "{report}");
+    assert!(!report.contains("Topics that no rule allows"), "{report}");
     run(async {
         let mut retired = Client::tcp(node().address("mqtt")).await;
         assert_ne!(retired.connect(&Connect::new("r").login("before-1", PASSWORD)).await, 0);

@@ -20,6 +20,7 @@ use rookery_engine::domain::principal::Principal;
 use rookery_engine::domain::resolve::{self, TopicOptions};
 use rookery_engine::domain::rights::Rules;
 use rookery_engine::domain::rule::DeviceAttributes;
+use rookery_engine::domain::topic_settings::TopicSettings;
 use rookery_engine::mqtt::qos::QoS;
 use rookery_engine::mqtt::topic::{has_wildcard, levels_match, validate_topic_name};
 
@@ -99,6 +100,10 @@ impl Names for Registry {
 
     fn rules_of(&self, _registry: &RegistryId) -> Option<&Rules> {
         None
+    }
+
+    fn topic_settings(&self, _registry: &RegistryId) -> TopicSettings {
+        TopicSettings::default()
     }
 
     fn attributes_of(&self, _registry: &RegistryId, _device: &DeviceId) -> Option<DeviceAttributes<'_>> {

@@ -1,4 +1,4 @@
-"""Nodes as their operator sees them: processes, the command line and REST."""
+"""Starts nodes, and controls them through the CLI and REST."""
 
 import http.client
 import json
@@ -21,10 +21,10 @@ class Node(Server):
         own = ["--data-dir", self.data, "--node-name", name, "--admin-token-file", self.token_file]
         super().__init__(stage, name, [stage.program, "serve", *own, *listeners, *arguments], environment=settings)
 
-    def is_ready(self):
+    def is_ready(self, query=""):
         connection = http.client.HTTPConnection(HOST, self.ports["ops"], timeout=2)
         try:
-            connection.request("GET", "/readyz")
+            connection.request("GET", f"/readyz{query}")
             return connection.getresponse().status == 200
         except OSError:
             return False
@@ -46,7 +46,7 @@ class Node(Server):
         return float(re.search(rf"^rookery_{name} (\S+)$", self.metrics(), re.MULTILINE)[1])
 
     def variables(self, token=None):
-        """The environment in which the command line talks to this node."""
+        """The environment variables that point the CLI at this node."""
         return self.stage.environment | {
             "ROOKERY_ENDPOINT": f"{HOST}:{self.ports['api']}",
             "ROOKERY_CA_FILE": str(self.data / "pki/ca.pem"),
@@ -58,7 +58,7 @@ class Node(Server):
         return subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S, check=False, **options)
 
     def run(self, *arguments, code=0, token=None):
-        """All that a command prints. It must exit with `code`."""
+        """Runs a CLI command, which must exit with `code`. Returns its standard output and error."""
         ended = self.attempt(*arguments, token=token)
         assert ended.returncode == code, f"{arguments} exits with {ended.returncode}:\n{ended.stdout}{ended.stderr}"
         return ended.stdout + ended.stderr
@@ -69,7 +69,7 @@ class Node(Server):
         return json.loads(ended.stdout)
 
     def rest(self, method, path, body=None, token=TOKEN):
-        """The status and the JSON of the answer."""
+        """Returns the status code and the JSON body of the response."""
         trust = ssl.create_default_context(cafile=self.data / "pki/ca.pem")
         connection = http.client.HTTPSConnection(HOST, self.ports["api"], context=trust, timeout=PATIENCE_S)
         try:
@@ -85,7 +85,7 @@ class Node(Server):
 
 
 def cluster(stage, hosts=(HOST,) * 3, *, long_lease=False, settings=None):
-    """Three nodes that all vote. They talk to each other from and to `hosts`.
+    """Starts three voters, whose peer listeners use `hosts`.
 
     Use `long_lease` unless the case tests failover: on a busy machine the default lease can expire, which disconnects
     the node's clients."""
@@ -106,7 +106,7 @@ def cluster(stage, hosts=(HOST,) * 3, *, long_lease=False, settings=None):
 
 
 def until_whole(nodes):
-    """Waits until the cluster can lose a node: all vote, and each partition has its copies. Returns its status."""
+    """Waits until the cluster can lose a node: all vote, and each partition is replicated. Returns its status."""
 
     def status():
         return nodes[0].attempt("cluster", "status", "--format", "json")
@@ -124,7 +124,7 @@ def until_whole(nodes):
 
 
 def until_serving(survivors):
-    """Waits until one of them leads. Before that they may refuse a client, or end its connection."""
+    """Waits until one of the survivors leads. Until then, they may reject or disconnect clients."""
 
     def leader():
         printed = survivors[0].attempt("cluster", "status", "--format", "json", "--retry", "1").stdout

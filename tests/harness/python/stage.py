@@ -1,4 +1,4 @@
-"""What a case stands on: a temporary directory, ports and processes, all of which end with it."""
+"""The resources of one test case: a temporary directory, ports and processes. All are released when the case ends."""
 
 import contextlib
 import itertools
@@ -19,15 +19,15 @@ PATIENCE_S = 120
 CASE_S = 900
 # Set while a case has the machine to itself, and must make no allowance for starvation.
 IS_STRICT = bool(os.environ.get("ROOKERY_TEST_STRICT"))
-# Below the ports that the system hands out, and reserved as tests/harness/src/cluster/proxy.rs does it.
+# Below the ephemeral range. Ports are reserved in the same way as in tests/harness/src/cluster/proxy.rs.
 PORTS = range(10_000, 30_000)
 
 
 def until(condition, what):
-    """Returns the first true value of `condition`. `what` is a text, or a function that says what there is instead."""
+    """Returns the first true value of `condition`. `what` is the failure message, or a function that returns it."""
     end = time.monotonic() + PATIENCE_S
     while not (value := condition()):
-        assert time.monotonic() < end, f"waited in vain: {what() if callable(what) else what}"
+        assert time.monotonic() < end, f"timed out waiting: {what() if callable(what) else what}"
         time.sleep(0.1)
     return value
 
@@ -55,10 +55,10 @@ def listens(port):
 
 
 class Server:
-    """A process that can be ended and started again."""
+    """A process that can be stopped and restarted."""
 
     def __init__(self, stage, name, command, *, ending=signal.SIGKILL, through=(), environment=None):
-        # The system ends it even if this script is killed.
+        # The kernel stops the process even if this script is killed.
         self.command = ["setpriv", *through, "--pdeathsig", ending.name, *command]
         self.name, self.log, self.ending = name, stage.folder / f"{name}.log", ending
         self.environment, self.process = stage.environment | (environment or {}), None
@@ -78,7 +78,7 @@ class Server:
 
     @contextlib.contextmanager
     def paused(self):
-        """With its children: PostgreSQL has one for each connection."""
+        """Also pauses child processes, because PostgreSQL has one for each connection."""
         pid = self.process.pid
         os.kill(pid, signal.SIGSTOP)
         children = [int(it) for it in pathlib.Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
@@ -110,7 +110,7 @@ class Stage(contextlib.ExitStack):
         self.untried = (PORTS[(os.getpid() * 101 + step) % len(PORTS)] for step in range(len(PORTS)))
 
     def port(self):
-        """A port that stays ours while nothing listens on it: the same port of UDP tells other suites so."""
+        """A free TCP port. Binding the same UDP port reserves it against other suites while nothing listens."""
         for port in self.untried:
             reservation = socket.socket(type=socket.SOCK_DGRAM)
             try:
@@ -132,11 +132,11 @@ class Stage(contextlib.ExitStack):
         return path
 
     def secret(self, text):
-        """As a fleet file names it."""
+        """Writes a secret to a file, and returns the reference that a fleet file uses."""
         return {"file": str(self.file(f"secret-{next(self.numbers)}", text))}
 
     def certificate(self):
-        """The files of a new authority, and of a certificate for this machine that it has signed, with its key."""
+        """Creates a CA and a certificate for localhost. Returns the paths of the CA, the certificate and its key."""
         number = next(self.numbers)
         ca, ca_key, certificate, key = (self.folder / f"{it}-{number}.pem" for it in ("ca", "ca-key", "cert", "key"))
         new = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
@@ -155,7 +155,7 @@ class Stage(contextlib.ExitStack):
 @contextlib.contextmanager
 def case_stage():
     """The stage of one case, for the `program` in the JSON on standard input. A failure prints the end of each log."""
-    # As an exception, so that the servers are ended and the directory is removed.
+    # Raise an exception, so that the servers are stopped and the directory is removed.
     for ending in (signal.SIGALRM, signal.SIGTERM):
         signal.signal(ending, lambda number, _: sys.exit(f"ended by {signal.Signals(number).name}"))
     signal.alarm(CASE_S)

@@ -47,7 +47,7 @@ impl Interceptor for Bearer {
     }
 }
 
-/// Who owns a credential or publishes through the API.
+/// The entity that owns a credential or publishes through the API.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Entity {
     /// A registry by id.
@@ -59,7 +59,7 @@ pub enum Entity {
 }
 
 impl Entity {
-    /// The id, which is also the MQTT login.
+    /// The ID, which is also the MQTT username.
     pub fn id(&self) -> &str {
         match self {
             Self::Registry(id) | Self::Device(id) | Self::Broker(id) => id,
@@ -130,7 +130,7 @@ impl Api {
         Ok(Entity::Registry(result::<devices::Registry>(operation).id))
     }
 
-    /// Creates a device without a name and returns all of it.
+    /// Creates a device without a name, and returns the whole resource.
     pub async fn create_device(
         &self,
         registry: &Entity,
@@ -330,7 +330,7 @@ fn alias_map(aliases: &[(&str, &str)]) -> HashMap<String, String> {
     aliases.iter().map(|&(alias, prefix)| (alias.to_owned(), prefix.to_owned())).collect()
 }
 
-/// The response inside a finished operation (U-P1: every operation is done when it is answered).
+/// The response of a finished operation (U-P1: every returned operation is already done).
 pub fn result<T: prost::Message + Default>(operation: Operation) -> T {
     assert!(operation.done, "operation {} is done when answered", operation.id);
     match operation.result {

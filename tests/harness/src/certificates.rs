@@ -1,4 +1,4 @@
-//! Client certificates, made by the `openssl` command as users make them.
+//! Client certificates, generated with the `openssl` command as a user would.
 
 use std::{
     fs,
@@ -9,7 +9,7 @@ use std::{
 
 use crate::janitor;
 
-/// A certificate with its private key, as PEM text and as files (foreign clients want files).
+/// A certificate with its private key, as PEM text and as files for third-party clients.
 #[derive(Clone, Debug)]
 pub struct Certificate {
     /// The certificate in PEM.
@@ -31,7 +31,7 @@ impl Certificate {
         digits.replace(':', "").to_lowercase()
     }
 
-    /// What `openssl x509 -text` says, for checks that a certificate is what it is meant to be.
+    /// The output of `openssl x509 -text`, for checking the properties of a test certificate.
     pub fn describe(&self) -> String {
         openssl(&self.directory(), &["x509", "-in", "cert.pem", "-noout", "-text"])
     }
@@ -110,7 +110,7 @@ pub fn rsa(bits: u16) -> Certificate {
     request(&["-newkey", &format!("rsa:{bits}"), "-days", "365"])
 }
 
-/// The vendor's recipe, literally (RSA-4096). Made once per process, as the key takes seconds.
+/// An RSA-4096 certificate from the vendor's documented command. Cached, because the key takes seconds to generate.
 pub fn vendor_recipe() -> Certificate {
     static MADE: OnceLock<Certificate> = OnceLock::new();
     MADE.get_or_init(|| request(&["-newkey", "rsa:4096", "-days", "365"])).clone()
@@ -162,7 +162,7 @@ pub fn with_alternative_name() -> Certificate {
     ])
 }
 
-/// Makes an authority and a server's certificate for localhost in `directory`: `ca.pem`, `server.pem`, `server.key`.
+/// Creates a CA and a server certificate for localhost in `directory`: `ca.pem`, `server.pem` and `server.key`.
 pub fn issue_for_server(directory: &Path) {
     fs::create_dir_all(directory).expect("the directory is writable");
     let key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"];
@@ -190,7 +190,7 @@ fn signing_request(directory: &Path) {
     openssl(directory, &[&arguments[..], &output[..]].concat());
 }
 
-/// `openssl req` knows only durations from today; `openssl ca` takes dates.
+/// Uses `openssl ca`, because `openssl req` accepts only durations from today, not dates.
 fn with_validity(start: &str, end: &str) -> Certificate {
     let directory = janitor::new_directory("certificate-");
     signing_request(&directory);

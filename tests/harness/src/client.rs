@@ -1,5 +1,5 @@
-//! A raw MQTT client: sends any bytes and looks at every packet that comes back. It speaks MQTT 3.1.1, or MQTT 5 if its
-//! CONNECT does.
+//! A raw MQTT client that sends arbitrary bytes and exposes every received packet. It uses the protocol version of its
+//! CONNECT: MQTT 3.1.1 or 5.
 
 use std::{
     collections::{HashSet, VecDeque},
@@ -21,15 +21,15 @@ pub use crate::wire::new_source;
 /// The outcome of a QoS 1 or 2 publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The PUBACK came, or the PUBCOMP.
+    /// The server sent PUBACK or PUBCOMP.
     Acknowledged,
-    /// The PUBACK or PUBREC of MQTT 5 came with this reason, which is an error.
+    /// An MQTT 5 PUBACK or PUBREC had this error code.
     Refused(u8),
-    /// The server closed the connection without one.
+    /// The server closed the connection without an acknowledgement.
     Closed,
 }
 
-/// A connection with what was received on it. Closed abruptly when dropped.
+/// A connection and its received messages. Dropping it closes the socket without DISCONNECT.
 pub struct Client {
     wire: Wire,
     inbox: VecDeque<Message>,
@@ -39,16 +39,16 @@ pub struct Client {
     /// Whether the CONNECT had clean session 0.
     asks_to_resume: bool,
     session_present: bool,
-    /// The reason of a DISCONNECT, which MQTT 5 has.
+    /// The reason code of the server's DISCONNECT (MQTT 5).
     end_reason: Option<u8>,
-    /// Messages of QoS 2 that were received, and that the server may repeat until it has released them.
+    /// Received QoS 2 messages, which the server may retransmit until it sends PUBREL.
     unreleased: HashSet<u16>,
-    /// Whether received messages are acknowledged at once, as clients do.
+    /// Whether received messages are acknowledged automatically.
     pub acknowledges: bool,
 }
 
 impl Client {
-    /// Opens a plain TCP connection from an address of its own and sends nothing.
+    /// Opens a plain TCP connection from a unique source address, and sends nothing.
     pub async fn tcp(address: SocketAddr) -> Self {
         Self::tcp_from(new_source(), address).await
     }
@@ -59,7 +59,7 @@ impl Client {
         Self::over(opened.expect("the listener accepts connections"))
     }
 
-    /// Opens a TLS connection from an address of its own; an error is a failed handshake.
+    /// Opens a TLS connection from a unique source address. An error means that the handshake failed.
     pub async fn tls(address: SocketAddr, ca_pem: &str, options: &TlsOptions) -> io::Result<Self> {
         within("a TLS handshake", Wire::tls(address, ca_pem, options)).await.map(Self::over)
     }
@@ -100,7 +100,7 @@ impl Client {
         }
     }
 
-    /// Sends bytes as they are. An error is ignored: the server may have closed, which the next read tells.
+    /// Sends raw bytes. Errors are ignored, because the next read reports a closed connection.
     pub async fn send(&mut self, bytes: &[u8]) {
         let _ = within("the server to take our bytes", self.wire.send(bytes)).await;
     }
@@ -193,7 +193,7 @@ impl Client {
         self.subscribe_with(filters, &[]).await
     }
 
-    /// As [`Client::subscribe`]; MQTT 5 with these encoded properties.
+    /// Like [`Client::subscribe`], with these encoded MQTT 5 properties.
     pub async fn subscribe_with(&mut self, filters: &[(&str, u8)], properties: &[u8]) -> Vec<u8> {
         let identifier = self.identifier();
         self.send(&self.versioned(packet::subscribe(identifier, filters), properties)).await;
@@ -220,7 +220,7 @@ impl Client {
         self.try_publish_message(Message::new(topic, payload, 1)).await
     }
 
-    /// Publishes a message with QoS 1 or 2, whose packet identifier is filled in, and waits as above.
+    /// Publishes with QoS 1 or 2 and a new packet ID, and waits for the acknowledgement or the end of the connection.
     pub async fn try_publish_message(&mut self, mut message: Message) -> Outcome {
         let identifier = self.identifier();
         message.packet_identifier = identifier;
@@ -250,19 +250,19 @@ impl Client {
         self.versioned(message.encode(), &message.properties)
     }
 
-    /// Sends a message of QoS 2 with the packet identifier that it has; the PUBREC must come.
+    /// Sends a QoS 2 message with its given packet ID, and expects PUBREC.
     pub async fn begin_exchange(&mut self, message: &Message) {
         self.send(&self.encode(message)).await;
         assert_eq!(self.next_control().await, Some(Packet::PubRec(message.packet_identifier)), "{message:?}");
     }
 
-    /// Sends PUBREL for an exchange that is open; the PUBCOMP must come.
+    /// Sends PUBREL for an open exchange, and expects PUBCOMP.
     pub async fn release(&mut self, identifier: u16) {
         self.send(&packet::acknowledgement(packet::PUBREL, identifier)).await;
         assert_eq!(self.next_control().await, Some(Packet::PubComp(identifier)), "answer to PUBREL");
     }
 
-    /// Publishes with QoS 1; the PUBACK must come.
+    /// Publishes with QoS 1, and expects PUBACK.
     pub async fn publish(&mut self, topic: &str, payload: &[u8]) {
         assert_eq!(self.try_publish(topic, payload).await, Outcome::Acknowledged, "publish to {topic}");
     }
@@ -312,7 +312,7 @@ impl Client {
         }
     }
 
-    /// Makes sure that nothing was received, behind a [`Client::fence`].
+    /// Asserts that no message has arrived by the end of a [`Client::fence`].
     pub async fn expect_nothing(&mut self) {
         self.fence().await;
         assert!(self.inbox.is_empty(), "expected no message, got {:?}", self.inbox);
@@ -335,29 +335,29 @@ impl Client {
         self.ended
     }
 
-    /// The reason with which the server has closed the connection of a client of MQTT 5.
+    /// The reason code with which the server disconnected this MQTT 5 client.
     pub fn end_reason(&self) -> Option<u8> {
         self.end_reason
     }
 
-    /// Closes the sending half only: the server sees the end of its input, answers can still be read.
+    /// Half-closes the connection: the server reads EOF, and its responses can still be read.
     pub async fn end_of_input(&mut self) {
         self.wire.end_of_input().await;
     }
 
-    /// Sends nothing and closes the connection, which the server must take as abnormal.
+    /// Closes the connection without DISCONNECT.
     pub async fn abort(mut self) {
         self.end_of_input().await;
     }
 
-    /// As [`Client::abort`], and waits until the server has read all and closed too. Its last packets are ignored.
+    /// Like [`Client::abort`], but waits until the server has closed its side. Remaining packets are ignored.
     pub async fn hang_up(mut self) {
         self.acknowledges = false;
         self.end_of_input().await;
         while self.next().await.is_some() {}
     }
 
-    /// A packet identifier that was not used on this connection lately.
+    /// A packet ID that this connection has not used recently.
     pub fn identifier(&mut self) -> u16 {
         let identifier = self.next_identifier;
         self.next_identifier = identifier.checked_add(1).unwrap_or(1);

@@ -1,7 +1,7 @@
-//! Exchanges of QoS 2 with persistent sessions, interrupted at each step and taken up again.
+//! QoS 2 exchanges of persistent sessions, interrupted at each step and then resumed.
 //!
-//! There is a client for each step, on either side and in both versions, so one kill interrupts them all. The caller
-//! says how a client connects, with a login that may use free topics.
+//! There is a publisher and a subscriber for each step and MQTT version, so one kill interrupts them all. The caller
+//! supplies the connect function, whose identity must be allowed to use custom topics.
 
 use crate::{
     client::{Client, Outcome},
@@ -9,19 +9,19 @@ use crate::{
     packet::{self, Connect, Message, PUBCOMP, PUBREC, PUBREL, Packet},
 };
 
-/// Selects what the publishers send.
+/// The filter that matches the publishers' messages.
 pub const SENT: &str = "sent/#";
 
-/// The packet identifier of all that they send.
+/// The packet ID of all their messages.
 const IDENTIFIER: u16 = 7;
 /// What the subscribers subscribe to.
 const RECEIVED: &str = "received";
 
-/// How far a publisher has come.
+/// The step at which a publisher is interrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Sending {
     PublishSent,
-    /// The server has answered, and the client has not heard it.
+    /// The server has responded, but the client has not read the response.
     PubrecLost,
     PubrecRead,
     PubrelSent,
@@ -29,7 +29,7 @@ enum Sending {
     PubcompRead,
 }
 
-/// How far a subscriber has come.
+/// The step at which a subscriber is interrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Receiving {
     Away,
@@ -52,11 +52,11 @@ struct Subscriber {
     message: Option<Message>,
 }
 
-/// The clients with what they remember.
+/// The clients and their session state.
 pub struct Exchanges {
     publishers: Vec<Publisher>,
     subscribers: Vec<Subscriber>,
-    /// Has subscribed to [`SENT`], and is away.
+    /// An offline session that is subscribed to [`SENT`].
     witness: Connect,
     connections: Vec<Client>,
     /// The server has read all that was sent.
@@ -76,7 +76,7 @@ impl Exchanges {
         subscribed(open(exchanges.witness.clone()).await, SENT).await.disconnect().await;
         let mut last_words = exchanges.begin_subscribers(&open).await;
         last_words.extend(exchanges.begin_publishers(&open).await);
-        // At the very end, so that a kill finds the server at work on them.
+        // Sent last, so that a kill interrupts the server while it handles these packets.
         for (mut client, bytes) in last_words {
             client.send(&bytes).await;
             exchanges.connections.push(client);
@@ -122,7 +122,7 @@ impl Exchanges {
         last_words
     }
 
-    /// As [`Self::begin_subscribers`]. Retained messages take another way through the server, so each step has both.
+    /// Like [`Self::begin_subscribers`]. Retained messages take another code path, so each step has both kinds.
     async fn begin_publishers(&mut self, open: impl AsyncFn(Connect) -> Client) -> Vec<(Client, Vec<u8>)> {
         use Sending::{PubcompLost, PubcompRead, PublishSent, PubrecLost, PubrecRead, PubrelSent};
         let mut last_words = Vec::new();
@@ -151,7 +151,7 @@ impl Exchanges {
         last_words
     }
 
-    /// Ends the connections without DISCONNECT, and waits until the server has read them to their ends.
+    /// Closes the connections without DISCONNECT, and waits until the server has read everything.
     pub async fn close(&mut self) {
         for client in self.connections.drain(..) {
             client.hang_up().await;
@@ -159,7 +159,7 @@ impl Exchanges {
         self.are_closed = true;
     }
 
-    /// All return and go on as MQTT prescribes; each message must have arrived once.
+    /// Reconnects all clients and resumes their exchanges. Each message must arrive exactly once.
     pub async fn finish(&self, open: impl AsyncFn(Connect) -> Client) {
         let resume = async |connect: &Connect| {
             let client = open(connect.clone()).await;
@@ -185,7 +185,7 @@ impl Exchanges {
         }
     }
 
-    /// A subscriber to [`SENT`] has got the two messages of each publisher, once and in order.
+    /// Asserts that a subscriber to [`SENT`] receives both messages of each publisher, once and in order.
     pub async fn expect_sent_once(&self, subscriber: &mut Client) {
         let received = subscriber.receive_exactly(2 * self.publishers.len()).await;
         for Publisher { message: Message { topic, .. }, .. } in &self.publishers {
@@ -217,8 +217,8 @@ impl Publisher {
 }
 
 impl Subscriber {
-    /// Judges what comes before the second message, and completes all exchanges. `was_heard`: the server has read the
-    /// last packet of the connection before.
+    /// Checks the packets before the second message, and completes all exchanges. `was_heard` says whether the server
+    /// read the last packet of the previous connection.
     async fn finish(&self, mut client: Client, was_heard: bool) {
         client.acknowledges = false;
         let mut before = Vec::new();

@@ -90,12 +90,12 @@ impl<'node> Fixture<'node> {
         Self { node, api, speaks_5: false, entities, certificates: Default::default() }
     }
 
-    /// The entity behind a role.
+    /// The entity that plays a role.
     pub fn entity(&self, role: Role) -> &Entity {
         &self.entities[Self::index(role)]
     }
 
-    /// The id behind a role.
+    /// The ID of the entity that plays a role.
     pub fn id(&self, role: Role) -> &str {
         self.entity(role).id()
     }
@@ -118,7 +118,7 @@ impl<'node> Fixture<'node> {
         within("a registered certificate", self.certificates[Self::index(role)].get_or_init(make)).await
     }
 
-    /// Connects over TLS with the role's certificate and a client identifier of its own.
+    /// Connects over TLS with the role's certificate and a unique client ID.
     pub async fn connect(&self, role: Role) -> Client {
         self.connect_with(role, &Connect::new(&unique_client_id()).version_5(self.speaks_5)).await
     }

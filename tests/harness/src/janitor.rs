@@ -1,8 +1,8 @@
 //! Cleans up after the test process, however it ends.
 //!
-//! Statics are not dropped at exit and a killed process drops nothing, so a small shell reads a pipe whose
-//! other end only this process holds: at its end the shell kills the nodes that are still registered, each by
-//! its process id, deletes the network namespaces and removes the working directory.
+//! Statics are not dropped at exit, and a killed process drops nothing. A small shell therefore reads a pipe that only
+//! this process writes to. At EOF, the shell kills the registered nodes by process ID, deletes the network namespaces
+//! and removes the working directory.
 
 use std::{
     io::Write,
@@ -72,22 +72,22 @@ pub fn new_directory(prefix: &str) -> PathBuf {
         .keep()
 }
 
-/// Has the process killed if this one ends before [`release`].
+/// Registers a process to be killed if this process ends before [`release`].
 pub fn guard(process_id: u32) {
     tell("guard", &process_id.to_string());
 }
 
-/// Forgets a process that was waited for.
+/// Unregisters a process that has been reaped.
 pub fn release(process_id: u32) {
     tell("release", &process_id.to_string());
 }
 
-/// Has the network namespace deleted when this process ends.
+/// Registers a network namespace to be deleted when this process ends.
 pub fn guard_namespace(name: &str) {
     tell("namespace", name);
 }
 
-/// Has the network bridge deleted when this process ends.
+/// Registers a network bridge to be deleted when this process ends.
 pub fn guard_bridge(name: &str) {
     tell("bridge", name);
 }

@@ -1,5 +1,4 @@
-//! What the black-box suites share: they start the real binary and talk to it in bytes, over sockets and gRPC,
-//! and know nothing of its inside.
+//! The shared code of the black-box suites. They start the real binary and use only its sockets and gRPC API.
 //!
 //! Reading order: [`node`] (the process), [`api`] (its management) with [`rules`] and [`sessions`], [`fixture`]
 //! (entities for one test), [`client`] with [`packet`], [`packet_5`] and [`tls`] (raw MQTT on [`wire`]), [`websocket`],
@@ -7,6 +6,7 @@
 //! [`cluster`] (several nodes and faults between them), [`script`] (programs in other languages), [`skip`] (what a
 //! machine cannot check), [`paths`], [`runtime`], [`log`] and [`janitor`]. [`machine`] breaks the disk or clock of a
 //! node, and [`webhook`] is a target for outputs. Python tests start their nodes with `python/nodes.py`.
+//! [`latency`] makes disks and networks as slow as real ones.
 //!
 //! Everything here panics with a message when an expectation fails: the callers are tests.
 
@@ -17,6 +17,7 @@ pub mod cluster;
 pub mod exchanges;
 pub mod fixture;
 pub mod janitor;
+pub mod latency;
 pub mod log;
 pub mod machine;
 pub mod members;

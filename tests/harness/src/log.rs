@@ -22,8 +22,8 @@ struct State {
 }
 
 impl Lines {
-    /// Reads `stream` to its end on a thread of its own. Escapes of quotes and colours are undone, so that a
-    /// line can be compared with the text in the specification whatever the log format is.
+    /// Reads `stream` on a background thread. Removes colours and unescapes quotes, so that lines match the
+    /// specification's text in every log format.
     pub fn collect(stream: impl Read + Send + 'static) -> Self {
         let lines = Self::default();
         let writer = lines.clone();
@@ -53,8 +53,7 @@ impl Lines {
         lines[lines.len().saturating_sub(count)..].join("\n")
     }
 
-    /// Blocks until a line satisfies `wanted` and returns it; `None` when the stream ended or nothing came in
-    /// time.
+    /// Blocks until a line satisfies `wanted`, and returns that line. Returns `None` at EOF or after a timeout.
     pub fn wait_for(&self, wanted: impl Fn(&str) -> bool) -> Option<String> {
         let deadline = Instant::now() + WAIT;
         let mut seen = 0;

@@ -1,4 +1,5 @@
-/* Preloaded into a node under test, to give it a wrong clock or a faulty disk. machine.rs writes the control file. */
+/* Preloaded into a node under test, to give it a wrong clock, or a slow or faulty disk.
+   machine.rs writes the control file. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -23,6 +24,8 @@ static const volatile struct control {
     int64_t delay_ms;
     /* The disk fault affects the files whose path contains this text. */
     char path[64];
+    /* Added to every fsync, with or without a fault. */
+    int64_t fsync_us;
 } *control;
 
 static int (*real_clock_gettime)(clockid_t, struct timespec *);
@@ -59,11 +62,17 @@ static int fails(enum operation operation, int file) {
     return 0;
 }
 
+static void wait_for_disk(void) {
+    if (control && control->fsync_us > 0) usleep(control->fsync_us);
+}
+
 int fsync(int file) {
+    wait_for_disk();
     return fails(FSYNC, file) ? -1 : syscall(SYS_fsync, file);
 }
 
 int fdatasync(int file) {
+    wait_for_disk();
     return fails(FSYNC, file) ? -1 : syscall(SYS_fdatasync, file);
 }
 

@@ -3,14 +3,15 @@
 
 use std::{fs, os::unix::fs::FileExt as _, path::PathBuf, process::Command, sync::LazyLock, time::Duration};
 
-use crate::{janitor, script};
+use crate::{janitor, latency::Latency, script};
 
 // The layout of `struct control`.
 const CLOCK_OFFSET: u64 = 0;
 const OPERATION: u64 = 8;
 const DELAY: u64 = 16;
 const PATH: u64 = 24;
-const CONTROL_BYTES: usize = 88;
+const FSYNC_TIME: u64 = 88;
+const CONTROL_BYTES: usize = 96;
 
 static LIBRARY: LazyLock<PathBuf> = LazyLock::new(|| {
     let library = janitor::new_directory("machine-").join("machine.so");
@@ -59,11 +60,13 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// A machine without faults.
+    /// A machine without faults, whose disk has the [latency of the test run](Latency::of_run).
     pub fn healthy() -> Self {
         let control = janitor::new_directory("machine-").join("control");
         fs::write(&control, [0; CONTROL_BYTES]).expect("the directory is writable");
-        Self { control }
+        let machine = Self { control };
+        machine.set_fsync_time(Latency::of_run().fsync);
+        machine
     }
 
     /// The environment variables that put a process on this machine.
@@ -75,6 +78,12 @@ impl Machine {
     /// Steps the time of day to this distance from the real time. Monotonic clocks are not affected.
     pub fn set_clock_offset(&self, seconds: i64) {
         self.write(CLOCK_OFFSET, &seconds.to_ne_bytes());
+    }
+
+    /// Adds this time to every fsync. It is not a fault, so [`Machine::heal`] keeps it.
+    pub fn set_fsync_time(&self, time: Duration) {
+        let microseconds = i64::try_from(time.as_micros()).expect("the time is short");
+        self.write(FSYNC_TIME, &microseconds.to_ne_bytes());
     }
 
     /// Starts a disk fault.

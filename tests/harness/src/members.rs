@@ -9,7 +9,7 @@ use crate::{
 
 /// The next message that any member gets, with the index of that member.
 pub async fn receive_any(members: &mut [Client]) -> (usize, Message) {
-    // A wait that is dropped in the middle of its PUBACK would lose its message, so the PUBACK is sent afterwards.
+    // Send the PUBACK afterwards: a future that is cancelled while it sends one would lose its message.
     let habits: Vec<_> = members.iter_mut().map(|member| mem::take(&mut member.acknowledges)).collect();
     let mut waits: Vec<_> = members.iter_mut().map(|member| Box::pin(member.receive())).collect();
     let (index, message) = poll_fn(|context| {
@@ -29,7 +29,7 @@ pub async fn receive_any(members: &mut [Client]) -> (usize, Message) {
     (index, message)
 }
 
-/// The members get these payloads between them, each once and in any order, and no others. Returns the messages.
+/// Asserts that the members together receive exactly these payloads, in any order. Returns the messages.
 pub async fn expect_shared(
     members: &mut [Client],
     texts: impl IntoIterator<Item = impl Display>,

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{janitor, log::Lines, runtime::WAIT};
+use crate::{janitor, latency::Latency, log::Lines, machine::Machine, runtime::WAIT};
 
 /// The listeners that a test node opens on free ports of the loopback address.
 const LISTENERS: [&str; 4] = ["mqtts", "mqtt", "api", "ops"];
@@ -24,7 +24,7 @@ pub struct Launch {
     pub data_directory: PathBuf,
     /// A wrapper command that execs the program, such as `nsenter`; empty for none.
     pub through: Vec<String>,
-    /// Address of the listeners for clients, API and operators; ports are free ones.
+    /// The IP address of the MQTT, API and operations listeners, which use free ports.
     pub host: IpAddr,
     /// Further arguments of `serve`.
     pub arguments: Vec<String>,
@@ -35,7 +35,7 @@ pub struct Launch {
 }
 
 impl Launch {
-    /// A node on the loopback address that makes its own token.
+    /// A node on the loopback address that generates its own admin token.
     pub fn new(binary: &Path, data_directory: &Path) -> Self {
         Self {
             binary: binary.to_path_buf(),
@@ -60,6 +60,9 @@ impl Launch {
         }
         // Exercise cross-thread delivery even on machines where the default is one thread.
         command.env("ROOKERY_NODE__CONNECTION_THREADS", "2");
+        if Latency::asked().is_some() {
+            command.envs(Machine::healthy().environment());
+        }
         command.args(&self.arguments).envs(self.environment.iter().map(|(name, value)| (name, value)));
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command
@@ -98,7 +101,7 @@ impl Node {
         Launch::new(binary, data_directory).command()
     }
 
-    /// Starts a node and waits until it has said `ready`.
+    /// Starts a node, and waits until it prints `ready`.
     pub fn launch(launch: Launch) -> Self {
         let node = Self::spawn(launch);
         node.wait_until_listening();
@@ -127,7 +130,7 @@ impl Node {
             );
         }
         let listeners = self.output.all().iter().filter_map(|line| listener(line)).collect();
-        // Another waiter may have been quicker with the same result.
+        // Another thread may already have stored the same result.
         let _ = self.listeners.set(listeners);
     }
 
@@ -263,7 +266,7 @@ impl Drop for Node {
     }
 }
 
-/// Takes name and address out of a line such as `mqtts 127.0.0.1:40123`.
+/// Parses the name and address in a line such as `mqtts 127.0.0.1:40123`.
 fn listener(line: &str) -> Option<(String, SocketAddr)> {
     let trim = |token: &str| token.trim_matches(|character: char| ",;\"()=".contains(character)).to_owned();
     let tokens: Vec<String> = line.split([' ', '\t', '=']).map(trim).collect();

@@ -1,4 +1,4 @@
-//! The operators' HTTP listener: metrics and health.
+//! A client of the operations listener: metrics and health checks.
 
 use std::{
     io::{self, Read, Write},
@@ -13,7 +13,7 @@ pub fn get(node: &Node, path: &str) -> (u16, String) {
     try_get(node, path, WAIT).expect("the ops listener answers")
 }
 
-/// As [`get`] for a node that may be dead or paused: waits at most `patience` for each step.
+/// Like [`get`], for a node that may be dead or paused. `patience` is the timeout of each step.
 ///
 /// # Errors
 /// The connection was refused, ended early or was silent for too long.

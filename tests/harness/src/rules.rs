@@ -16,7 +16,7 @@ impl Rule {
         Self(pb::Rule { publish: texts(publish), subscribe: texts(subscribe), ..Default::default() })
     }
 
-    /// Only for devices with this value.
+    /// Restricts the rule to devices with this value.
     #[must_use]
     pub fn only(mut self, key: &str, value: &str) -> Self {
         self.0.devices.insert(key.to_owned(), value.to_owned());
@@ -31,7 +31,7 @@ impl Api {
         RuleServiceClient::with_interceptor(channel, bearer)
     }
 
-    /// Replaces the rules of a registry, whatever they are.
+    /// Replaces all rules of a registry unconditionally.
     pub async fn set_rules(&self, registry: &Entity, rules: &[Rule]) -> Result<pb::Rules, Status> {
         let registry_id = registry.id().to_owned();
         let request = pb::GetRulesRequest { registry_id: registry_id.clone() };

@@ -4,7 +4,7 @@ use std::{future::Future, sync::OnceLock, time::Duration};
 
 use tokio::runtime::{Builder, Runtime};
 
-/// How long any single wait may take before the test fails. Generous: it bounds a hang, it is no assertion.
+/// The timeout of any single wait. It is generous, because it only detects hangs.
 pub const WAIT: Duration = Duration::from_secs(60);
 
 fn runtime() -> &'static Runtime {
@@ -19,7 +19,7 @@ pub fn run<T>(future: impl Future<Output = T>) -> T {
     runtime().block_on(Box::pin(future))
 }
 
-/// Waits at most [`WAIT`] for a future; `what` says in the panic what was missing.
+/// Waits at most [`WAIT`] for a future. `what` describes it in the panic message.
 pub async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     match tokio::time::timeout(WAIT, future).await {
         Ok(value) => value,

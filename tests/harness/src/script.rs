@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::skip;
 
-/// What a script has written.
+/// The output of a script.
 pub struct Printed {
     /// To standard output.
     pub output: String,
@@ -40,7 +40,7 @@ pub fn run(interpreter: &Path, script: &Path, arguments: &[&str], plan: &Value) 
     finish(Command::new(interpreter).arg(script).args(arguments), &plan.to_string());
 }
 
-/// Runs a command with `input` on its standard input; it must exit with 0. What it could not check goes to [`skip`].
+/// Runs a command with `input` on standard input, and expects exit code 0. Skipped checks are reported to [`skip`].
 pub fn finish(command: &mut Command, input: &str) -> Printed {
     let program = command.get_program().to_owned();
     let started = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();

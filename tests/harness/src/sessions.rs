@@ -36,7 +36,7 @@ impl Api {
         self.settings_service().get_settings(request).await.expect("the settings are read").into_inner()
     }
 
-    /// Changes what is present in `settings`.
+    /// Updates the fields that are set in `settings`.
     pub async fn change_settings(&self, space: &Entity, settings: Settings) {
         let request = Settings { space_id: space.id().into(), ..settings };
         self.settings_service().update_settings(request).await.expect("the settings are changed");
@@ -47,7 +47,7 @@ impl Api {
         self.change_settings(space, Settings { session_expiry_s: Some(seconds), ..Default::default() }).await;
     }
 
-    /// The persistent sessions of a login that have no connection.
+    /// The offline persistent sessions of an identity.
     pub async fn offline_sessions(&self, login: &Entity) -> Vec<admin::Session> {
         let request = admin::ListSessionsRequest {
             entity_id: login.id().into(),
@@ -58,13 +58,13 @@ impl Api {
         self.session_service().list(request).await.expect("the sessions are listed").into_inner().sessions
     }
 
-    /// Waits until a login has exactly `count` sessions without a connection.
+    /// Waits until an identity has exactly `count` offline sessions.
     pub async fn until_offline(&self, login: &Entity, count: usize) -> Vec<admin::Session> {
         let look = async || Some(self.offline_sessions(login).await).filter(|found| found.len() == count);
         eventually(&format!("{count} sessions are offline"), look).await
     }
 
-    /// Waits until a login has one session without a connection, with exactly `messages` in its queue.
+    /// Waits until an identity has one offline session, with exactly `messages` in its queue.
     pub async fn until_queued(&self, login: &Entity, messages: u64) -> admin::QueueState {
         let look = async || {
             let queue = self.until_offline(login, 1).await.remove(0).persistence?.queue?;

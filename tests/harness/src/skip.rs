@@ -10,13 +10,13 @@ use std::{
     thread,
 };
 
-/// How a script begins the line with its reason.
+/// The prefix of the line in which a script gives its reason.
 pub const SCRIPT_PREFIX: &str = "not checked, because ";
 
 /// Reports that the current test skips a check. Fails the test if `CI` is set.
 pub fn because(reason: &str) {
     let line = format!("\nnot checked: {}, because {reason}\n", thread::current().name().unwrap_or("a test"));
-    // In one piece, and not by `eprint!`: what that prints is only shown for tests that fail.
+    // A single write. The test harness captures `eprint!`, and shows it only for failed tests.
     io::stderr().write_all(line.as_bytes()).expect("standard error is open");
     assert!(env::var_os("CI").is_none_or(|value| value.is_empty()), "CI is set, so nothing may be left out");
 }

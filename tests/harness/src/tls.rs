@@ -1,4 +1,4 @@
-//! TLS for the test client: verifies the node against its own authority and may present any certificate.
+//! TLS for the test client, which verifies the node against the node's CA and can present any certificate.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub struct TlsOptions {
     pub wrong_key: Option<Certificate>,
     /// Offer TLS 1.2 only.
     pub only_tls12: bool,
-    /// Leave the server name indication out, as a client does that connects to a bare address.
+    /// Omit SNI, like a client that connects to an IP address.
     pub without_server_name: bool,
 }
 
@@ -51,8 +51,8 @@ pub fn client_config(ca_pem: &str, options: &TlsOptions) -> Arc<ClientConfig> {
     Arc::new(config)
 }
 
-/// Presents its certificate whatever the server's hints are. rustls' own resolver refuses to load version 1
-/// certificates; this one does not look inside.
+/// Presents its certificate regardless of the server's CA hints. Unlike the resolver of rustls, it does not parse the
+/// certificate, so it accepts X.509 v1.
 #[derive(Debug)]
 struct Always(Arc<CertifiedKey>);
 

@@ -1,4 +1,4 @@
-//! A raw WebSocket client: sends any frame and looks at each that comes back.
+//! A raw WebSocket client that sends arbitrary frames and exposes every received frame.
 
 use crate::{
     packet::{self, Packet},
@@ -8,16 +8,16 @@ use crate::{
 
 /// First bytes of final frames.
 pub const TEXT: u8 = 0x81;
-/// MQTT travels in these.
+/// A binary frame, which carries MQTT.
 pub const BINARY: u8 = 0x82;
 /// Ends the connection.
 pub const CLOSE: u8 = 0x88;
-/// Wants a [`PONG`].
+/// A ping, which requires a [`PONG`].
 pub const PING: u8 = 0x89;
 /// Answers a [`PING`].
 pub const PONG: u8 = 0x8a;
 
-/// The bit that ends a message.
+/// The FIN bit.
 const FINAL: u8 = 0x80;
 
 /// A request as browsers send it, with further headers.
@@ -52,14 +52,14 @@ pub fn frame(first_byte: u8, payload: &[u8]) -> Vec<u8> {
 /// An open WebSocket.
 pub struct WebSocket {
     wire: Wire,
-    /// Read and not yet taken.
+    /// Received bytes that are not parsed yet.
     received: Vec<u8>,
-    /// The payload of binary frames that is no whole packet yet.
+    /// The payload of binary frames that does not form a whole packet yet.
     payload: Vec<u8>,
 }
 
 impl WebSocket {
-    /// Opens one with the sub-protocol `mqtt`.
+    /// Opens a WebSocket with the subprotocol `mqtt`.
     pub async fn open(wire: Wire, headers: &[&str]) -> Self {
         let headers = [&["Sec-WebSocket-Protocol: mqtt"], headers].concat();
         let (status, mut socket) = Self::ask(wire, request("/mqtt", &headers).as_bytes()).await;
@@ -70,7 +70,7 @@ impl WebSocket {
         socket
     }
 
-    /// Sends any request and returns the head of the response; what follows it is in the socket.
+    /// Sends a request, and returns the response's headers. The remaining bytes can be read from the WebSocket.
     pub async fn ask(wire: Wire, request: &[u8]) -> (String, Self) {
         let mut socket = Self { wire, received: Vec::new(), payload: Vec::new() };
         socket.send(request).await;
@@ -83,7 +83,7 @@ impl WebSocket {
         }
     }
 
-    /// Sends bytes as they are. An error is ignored: the server may have closed, which the next read tells.
+    /// Sends raw bytes. Errors are ignored, because the next read reports a closed connection.
     pub async fn send(&mut self, bytes: &[u8]) {
         let _ = within("the server to take our bytes", self.wire.send(bytes)).await;
     }
@@ -116,7 +116,7 @@ impl WebSocket {
         }
     }
 
-    /// The next packet of MQTT; any other than binary frames fail the test.
+    /// The next MQTT packet. Any non-binary frame fails the test.
     pub async fn packet(&mut self) -> Packet {
         loop {
             if let Some((packet, length)) = packet::decode(&self.payload) {
@@ -131,7 +131,7 @@ impl WebSocket {
     }
 }
 
-/// First byte, beginning and end of the payload of the frame that stands at the front.
+/// The first byte of the first buffered frame, and the start and end of its payload.
 fn complete(bytes: &[u8]) -> Option<(u8, usize, usize)> {
     let (first_byte, length) = (*bytes.first()?, *bytes.get(1)?);
     assert!(first_byte & FINAL != 0 && length < 0x80, "the server sends whole messages without a mask");

@@ -18,13 +18,13 @@ use crate::{
     tls::{TlsOptions, client_config},
 };
 
-/// How much room for reading is kept, in bytes.
+/// The spare capacity of the read buffer, in bytes.
 const READ_BYTES: usize = 16 * 1024;
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// An open connection with the bytes that were read and not yet taken. Closed abruptly when dropped.
+/// An open connection and its read buffer. Dropping it closes the socket abruptly.
 pub struct Wire {
     stream: Box<dyn Stream>,
     buffer: Vec<u8>,
@@ -32,10 +32,10 @@ pub struct Wire {
 }
 
 impl Wire {
-    /// Opens a plain TCP connection from an address of its own.
+    /// Opens a plain TCP connection from a unique source address.
     ///
     /// # Errors
-    /// As the system reports them.
+    /// Any socket error.
     pub async fn tcp(address: SocketAddr) -> io::Result<Self> {
         Self::tcp_from(new_source(), address).await
     }
@@ -43,15 +43,15 @@ impl Wire {
     /// Opens a plain TCP connection from the given loopback address.
     ///
     /// # Errors
-    /// As the system reports them.
+    /// Any socket error.
     pub async fn tcp_from(source: Ipv4Addr, address: SocketAddr) -> io::Result<Self> {
         Ok(Self::over(Box::new(open(source, address).await?)))
     }
 
-    /// Opens a TLS connection from an address of its own.
+    /// Opens a TLS connection from a unique source address.
     ///
     /// # Errors
-    /// As the system reports them; a failed handshake is one, too.
+    /// Any socket error, or a failed handshake.
     pub async fn tls(address: SocketAddr, ca_pem: &str, options: &TlsOptions) -> io::Result<Self> {
         Self::tls_behind(&[], new_source(), address, ca_pem, options).await
     }
@@ -78,7 +78,7 @@ impl Wire {
         Self { stream, buffer: Vec::new(), decode: packet::decode }
     }
 
-    /// From now on the server speaks MQTT 5.
+    /// Decodes all further packets as MQTT 5.
     pub fn expect_version_5(&mut self) {
         self.decode = packet_5::decode;
     }
@@ -92,7 +92,7 @@ impl Wire {
         self.stream.flush().await
     }
 
-    /// The next packet, `None` at the end of the connection. Nothing is lost when the future is dropped early.
+    /// The next packet, or `None` at the end of the connection. This is cancellation safe.
     pub async fn next(&mut self) -> Option<Packet> {
         loop {
             if let Some((packet, length)) = (self.decode)(&self.buffer) {
@@ -117,15 +117,15 @@ impl Wire {
         std::mem::take(&mut self.buffer)
     }
 
-    /// Closes the sending half only: the server sees the end of its input, answers can still be read.
+    /// Half-closes the connection: the server reads EOF, and its responses can still be read.
     pub async fn end_of_input(&mut self) {
         // The peer may have closed already.
         let _ = self.stream.shutdown().await;
     }
 }
 
-/// A loopback address that no other connection of this process has. The server slows clients down by address
-/// (U-A10), and tests must not slow each other down.
+/// A loopback address that no other connection of this process uses. The server throttles clients by address (U-A10),
+/// and tests must not throttle each other.
 pub fn new_source() -> Ipv4Addr {
     static NEXT: AtomicU32 = AtomicU32::new(0x7f01_0001);
     Ipv4Addr::from(NEXT.fetch_add(1, Ordering::Relaxed))
@@ -134,7 +134,7 @@ pub fn new_source() -> Ipv4Addr {
 async fn open(source: Ipv4Addr, address: SocketAddr) -> io::Result<TcpStream> {
     let socket = TcpSocket::new_v4()?;
     if address.ip() == IpAddr::from(Ipv4Addr::LOCALHOST) {
-        // Only Linux owns all of 127.0.0.0/8; elsewhere the system chooses.
+        // Only Linux routes all of 127.0.0.0/8 to loopback. On other systems, the kernel picks the address.
         let _ = socket.bind((source, 0).into());
     }
     let stream = socket.connect(address).await?;

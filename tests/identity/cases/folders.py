@@ -88,7 +88,8 @@ def ambiguous_references(stage: Stage) -> None:
 
     assert "write default/plant or other/plant" in apply("plant", code=1)
     apply("default/plant")
-    apply("plant", registries=[other])
+    assert "write default/plant or other/plant" in apply("plant", registries=[other], code=1)
+    apply("plant", registries=[other, {"name": "plant"}])
     same(fleet.get("authenticators/legacy")["registry"], "plant")
     assert "sends clients to folder other" in apply("other/plant", "--dry-run", code=3)
     # An empty prefix does not claim the local usernames of other folders.

@@ -53,6 +53,9 @@ def fleet_files(stage):
     same(node.json("apply", "-f", fleet.file(registries=None))["unchanged"], 4)
     added = [fleet.legacy | {"name": "added", "username_prefix": "added-"}]
     assert "several folders" in node.run("apply", "-f", fleet.file(registries=None, authenticators=added), code=1)
+    # Regression: a file that moved its registry to another folder left the clients in the old one, without a message.
+    moved = [{"name": "plant", "folder": "other"}]
+    assert "several folders" in node.run("apply", "-f", fleet.file(registries=moved), code=1)
     assert 'used by issuer "factory"' in node.run("broker", "delete", "lab", code=1)
 
     node.run("apply", "-f", fleet.file(issuers=[]))

@@ -146,7 +146,7 @@ def other_credentials(stage: Stage) -> None:
 def before_format_5(stage: Stage) -> None:
     hold = "ROOKERY_CLUSTER__HOLD_FORMAT"
     node = Node(stage, settings={hold: "4"}).up()
-    app = App(stage, node=node, data_format=4)
+    app = App(stage, node=node)
     # Nodes of the previous release know only the device's labels, and all nodes must decide alike.
     phone = app.connect("oslo", session="phone")
     app.connect("riga")

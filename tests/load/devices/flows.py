@@ -5,13 +5,13 @@ import json
 import selectors
 import socket
 import ssl
-import struct
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
+import raw_mqtt
 from nodes import TOKEN, Node
 from plant import PASSWORD
-from publishers import packet, receive, text
+from publishers import receive
 from stage import HOST, PATIENCE_S
 
 # Messages that a publisher has in flight.
@@ -27,19 +27,19 @@ def opened(node: Node, listener: str) -> socket.socket:
 
 def logged_in(node: Node, login: str) -> socket.socket:
     connection, name = opened(node, "mqtt"), f"c{next(node.stage.numbers)}"
-    connection.sendall(packet(0x10, text("MQTT") + b"\4\xc2\0\0" + text(name) + text(login) + text(PASSWORD)))
+    connection.sendall(raw_mqtt.connect(name, login, PASSWORD))
     assert receive(connection, 4)[3] == 0, "the login is refused"
     return connection
 
 
 def subscribe(connection: socket.socket, topic: str) -> socket.socket:
-    connection.sendall(packet(0x82, b"\0\1" + text(topic) + b"\1"))
+    connection.sendall(raw_mqtt.subscribe(topic))
     assert receive(connection, 5) == b"\x90\3\0\1\1", "the subscription is refused"
     return connection
 
 
 def message(topic: str, payload: bytes, number: int) -> bytes:
-    return packet(0x32, text(topic) + struct.pack("!H", number % 65535 + 1) + payload)
+    return raw_mqtt.publish(topic, payload, number % 65535 + 1)
 
 
 def request(method: str, path: str, body: object) -> bytes:
@@ -112,19 +112,13 @@ class Caller(Flow):
 
 
 class Taker(Flow):
-    """A subscriber that acknowledges at once. Its messages have QoS 1 and less than 16 KiB."""
+    """A subscriber that acknowledges at once. Its messages have QoS 1."""
 
     def take(self) -> None:
         data, at, pubacks = self.rest, 0, []
-        while at + 3 <= len(data):
-            short = data[at + 1] < 128
-            body = at + (2 if short else 3)
-            end = body + (data[at + 1] if short else data[at + 1] - 128 + data[at + 2] * 128)
-            if end > len(data):
-                break
-            number = body + 2 + data[body] * 256 + data[body + 1]
-            pubacks.append(b"\x40\2" + data[number : number + 2])
-            at = end
+        while (bounds := raw_mqtt.body_bounds(data, at)) and bounds[1] <= len(data):
+            start, at = bounds
+            pubacks.append(raw_mqtt.puback(data[start:at]))
         self.connection.sendall(b"".join(pubacks))
         self.done, self.rest = self.done + len(pubacks), data[at:]
 

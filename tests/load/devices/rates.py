@@ -11,7 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 from certificates import authority
 from fleet_calls import Fleet, with_quotas
 from plant import REGISTRY
-from publishers import packet, payload, text
+from publishers import payload
+from raw_mqtt import DISCONNECT, connect, packet
 from stage import HOST, Stage, until
 
 from .bench import Figures, Options, Rate, measured, populate
@@ -103,9 +104,9 @@ def onboarding(stage: Stage, options: Options) -> Figures:
         plain = socket.create_connection((HOST, fleet.node.ports["mqtts"]))
         plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         with context.wrap_socket(plain, server_hostname=HOST) as connection:
-            connection.sendall(packet(0x10, text("MQTT") + b"\4\2\0\0" + text("meter")))
+            connection.sendall(connect("meter"))
             assert connection.recv(4) == b"\x20\2\0\0", "the certificate is refused"
-            connection.sendall(packet(0xE0, b""))
+            connection.sendall(packet(DISCONNECT))
         return 1
 
     def visits() -> int:

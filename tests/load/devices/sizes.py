@@ -10,7 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 from fleet_calls import Fleet
 from nodes import Node
 from plant import REGISTRY, Plant
-from publishers import packet, receive, text
+from publishers import receive
+from raw_mqtt import publish
 from rest import Api
 from stage import Stage
 
@@ -74,7 +75,7 @@ def state(number: int) -> bytes:
 def delays_during(node: Node, work: Callable[[], object]) -> list[float]:
     """Of a message each millisecond from a device to a back end. One that is late counts from when it was due."""
     device, backend, topic = logged_in(node, "d1"), logged_in(node, REGISTRY), "$devices/d1/events"
-    sent, has_ended = packet(0x30, text(topic) + b"x" * 64), threading.Event()
+    sent, has_ended = publish(topic, b"x" * 64, qos=0), threading.Event()
     subscribe(backend, topic)
 
     def exchange() -> list[float]:

@@ -6,9 +6,21 @@ import struct
 import time
 from dataclasses import dataclass, field
 
+import raw_mqtt
+from raw_mqtt import (
+    CONNACK,
+    PUBACK,
+    PUBLISH,
+    SUBACK,
+    puback,
+    publish,
+    split_packet,
+    subscribe,
+)
+from stage import HOST
+
 PASSWORD = "Correct-Horse-9"
-CONNACK, PUBLISH, PUBACK, SUBACK = 0x20, 0x30, 0x40, 0x90
-DISCONNECT = b"\xe0\0"
+DISCONNECT = raw_mqtt.packet(raw_mqtt.DISCONNECT)
 # Real devices do not wake in the order of their IDs. This prime visits each device once per round.
 STRIDE = 15_485_863
 WAKE_TIMEOUT_S = 120
@@ -18,65 +30,21 @@ def device_id(number: int) -> str:
     return f"meter-{number:07}"
 
 
-def text(value: str) -> bytes:
-    return struct.pack(">H", len(value)) + value.encode()
-
-
-def packet(kind: int, body: bytes) -> bytes:
-    header, length = bytearray([kind]), len(body)
-    while length > 127:
-        header.append(length & 127 | 128)
-        length >>= 7
-    return bytes([*header, length]) + body
-
-
 def connect(username: str, client_id: str, is_clean: bool) -> bytes:
-    flags = bytes([4, 0xC0 | is_clean << 1, 0, 240])
-    return packet(0x10, text("MQTT") + flags + text(client_id) + text(username) + text(PASSWORD))
-
-
-def subscribe(*filters: str) -> bytes:
-    return packet(0x82, b"\0\1" + b"".join(text(each) + b"\1" for each in filters))
-
-
-def publish(topic: str, payload: bytes, packet_id: int = 2) -> bytes:
-    return packet(PUBLISH | 2, text(topic) + struct.pack(">H", packet_id) + payload)
-
-
-def acknowledgement(message: bytes) -> bytes:
-    end_of_topic = 2 + int.from_bytes(message[:2], "big")
-    return b"\x40\2" + message[end_of_topic : end_of_topic + 2]
-
-
-def split_packet(received: bytes) -> tuple[int, bytes, bytes] | None:
-    """The type and body of the first packet, which is below 16 KiB, and the remaining bytes."""
-    if len(received) < 4:
-        return None
-    start, length = (2, received[1]) if received[1] < 128 else (3, received[1] & 127 | received[2] << 7)
-    end = start + length
-    return (received[0] & 0xF0, received[start:end], received[end:]) if len(received) >= end else None
+    return raw_mqtt.connect(client_id, username, PASSWORD, is_clean=is_clean, keep_alive_s=240)
 
 
 class Client:
     def __init__(self, port: int, username: str, client_id: str, is_clean: bool = True) -> None:
-        self.socket = socket.create_connection(("127.0.0.1", port), WAKE_TIMEOUT_S)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.received = b""
+        self.connection = raw_mqtt.Connection(HOST, port, WAKE_TIMEOUT_S)
+        self.socket: socket.socket = self.connection.socket
         self.socket.sendall(connect(username, client_id, is_clean))
         if code := self.receive(CONNACK)[1]:
             raise ConnectionError(f"CONNACK {code}")
 
     def receive(self, wanted: int) -> bytes:
         """The body of the next packet of this type."""
-        while True:
-            if found := split_packet(self.received):
-                kind, body, self.received = found
-                if kind == wanted:
-                    return body
-            elif more := self.socket.recv(65536):
-                self.received += more
-            else:
-                raise ConnectionError("the server closed the connection")
+        return self.connection.skip_to(wanted)
 
     def close(self) -> None:
         with self.socket:
@@ -135,13 +103,13 @@ class Wakes:
     def begin(self, number: int) -> Wake:
         wake = Wake(socket.socket(), time.monotonic())
         wake.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        wake.socket.connect(("127.0.0.1", self.ports[number % len(self.ports)]))
+        wake.socket.connect((HOST, self.ports[number % len(self.ports)]))
         wake.socket.send(connect(device_id(number), device_id(number), is_clean=False))
         return wake
 
     def state(self) -> bytes:
         payload = b'{"firmware":"2.1","interval":900,"battery":87,"rssi":-71,"reading":%d,"series":%d}'
-        return publish("$me/device/state", payload % (time.time_ns(), self.series))
+        return publish("$me/device/state", payload % (time.time_ns(), self.series), packet_id=2)
 
     def advance(self, wake: Wake) -> bool:
         """Handles the server's packets. Returns false when the wake is over."""
@@ -152,7 +120,8 @@ class Wakes:
         wake.received += more
         answer = b""
         while found := split_packet(wake.received):
-            kind, body, wake.received = found
+            first_byte, body, wake.received = found
+            kind = first_byte & 0xF0
             if kind == CONNACK and body[1] or kind == SUBACK and max(body[2:]) > 2:
                 raise ConnectionError(f"a device was refused: packet {kind:#x}, {body.hex()}")
             if kind == CONNACK and self.subscribes:
@@ -161,7 +130,7 @@ class Wakes:
                 answer += self.state()
             elif kind == PUBLISH:
                 wake.messages += 1
-                answer += acknowledgement(body)
+                answer += puback(body)
             wake.is_published |= kind == PUBACK
         if not wake.is_leaving:
             wake.is_leaving = wake.is_published and wake.messages >= self.expected

@@ -7,8 +7,9 @@ import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from fleet_clients import PUBLISH, SUBACK, Client, acknowledgement, publish, subscribe
+from fleet_clients import Client
 from fleet_nodes import Cluster
+from raw_mqtt import PUBLISH, SUBACK, puback, publish, subscribe
 
 MIB = 1 << 20
 COLUMNS = "{:<38}{:>7}{:>8}{:>7}{:>7}{:>21}  {}"
@@ -38,7 +39,7 @@ class Bystander(threading.Thread):
         self.client.socket.sendall(publish(self.kind, mark, random.randrange(1, 65536)))
         while not message.endswith(mark):
             message = self.client.receive(PUBLISH)
-            self.client.socket.sendall(acknowledgement(message))
+            self.client.socket.sendall(puback(message))
 
     def run(self) -> None:
         waiting_since = None
@@ -66,6 +67,8 @@ class Row:
     count: int = 0
     notes: list[str] = field(default_factory=list)
     peak_bytes: int = 0
+    # The longest wait of each kind of bystander, once the work has ended.
+    waits_s: dict[str, float] = field(default_factory=dict)
 
 
 @contextlib.contextmanager
@@ -95,6 +98,7 @@ def measured(cluster: Cluster, title: str, has_bystanders: bool = True) -> Itera
             bystander.ending.set()
     seconds, cpu_s = time.monotonic() - began, sum(node.cpu_s() for node in cluster.nodes) - cpu_before
     waits = "/".join(bystander.result() for bystander in bystanders)
+    row.waits_s = {bystander.kind: bystander.longest_s for bystander in bystanders}
     if row.count:
         row.notes.insert(0, f"{row.count} x {cpu_s / row.count * 1e6:.0f} us")
     if cluster.cli_bytes > 100 * MIB:

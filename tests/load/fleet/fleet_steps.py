@@ -2,19 +2,22 @@
 
 import base64
 import hashlib
+import json
 import random
 import re
 import statistics
 import time
 from collections.abc import Callable
 
-from fleet_clients import PASSWORD, PUBACK, Client, Wakes, device_id, publish
+from fleet_clients import PASSWORD, Client, Wakes, device_id
 from fleet_meter import MIB, Row, measured
 from fleet_nodes import Cluster, wait_for
+from raw_mqtt import PUBACK, publish
 
 CONFIG = b'{"interval":900,"tariff":"night-1","limits":{"amperes":63}}'
 PACED_RATE, PACED_SECONDS = 500, 20
 SAMPLE_DEVICES = 50_000
+LIVE_DELAY_MAX_S = 0.1
 OVERVIEW = (
     *("fleet", "cluster", "warnings", "history?range=HOUR", "refusedClients?limit=5"),
     *("certificates?endsWithinS=2592000&pageSize=5", "devices?presence=OFFLINE&order=LATEST&pageSize=5"),
@@ -197,6 +200,24 @@ def rollout(fleet: Fleet) -> None:
         cluster.cli("rollout", "cancel", "tariff", "--registry-name", "meters")
 
 
+def bulk(fleet: Fleet) -> None:
+    """A bulk command enters every mailbox, and is canceled. Neither may hold up the live messages of other clients."""
+    cluster, registry = fleet.cluster, ("--registry-name", "meters")
+    if "--dry-run" not in cluster.cli("command", "send", "--help"):
+        return
+    with measured(cluster, "a bulk command to all") as sending:
+        printed = cluster.cli("command", "send", *registry, "--where", "true", "-m", "read", "--format", "json")
+        sent = json.loads(printed[printed.index("{") :])
+        sending.count = fleet.devices
+    fleet.idle("idle, a bulk command waiting")
+    with measured(cluster, "cancel the bulk command") as canceling:
+        cluster.cli("rollout", "cancel", sent["name"], *registry)
+    if sent["counts"]["started"] + sent["counts"]["pending"] != fleet.devices:
+        raise AssertionError(f"the command has missed devices: {sent['counts']}")
+    if (delay_s := max(row.waits_s["live"] for row in (sending, canceling))) > LIVE_DELAY_MAX_S:
+        raise AssertionError(f"a live message was delayed by {delay_s * 1000:.0f} ms")
+
+
 def verify(fleet: Fleet) -> None:
     """Broadcasts, wakes a sample, kills a node, and wakes the rest. All states and messages must survive."""
     cluster, sample = fleet.cluster, min(fleet.devices // 2, SAMPLE_DEVICES)
@@ -237,5 +258,5 @@ def delete(fleet: Fleet) -> None:
 
 
 STEPS: dict[str, Callable[[Fleet], None]] = {
-    step.__name__: step for step in (wakes, status, rollout, waiting, restart, verify, files, delete)
+    step.__name__: step for step in (wakes, status, rollout, bulk, waiting, restart, verify, files, delete)
 }

@@ -7,15 +7,16 @@ connects, publishes the state and disconnects. The fleet is built on one node, a
 """
 
 import argparse
-import contextlib
 import signal
 import sys
-import tempfile
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "harness/python"))
 
 from fleet_meter import HEADER
 from fleet_nodes import Cluster
 from fleet_steps import STEPS, Fleet
+from stage import Stage
 
 
 def main() -> None:
@@ -32,11 +33,8 @@ def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(2))
     for program in filter(None, (arguments.before, arguments.program)):
         print(f"== {program}: {arguments.devices} devices, {arguments.nodes} nodes\n{HEADER}", flush=True)
-        with (
-            tempfile.TemporaryDirectory(prefix="rookery-fleet-") as folder,
-            contextlib.closing(Cluster(program.resolve(), Path(folder), arguments.memory)) as cluster,
-        ):
-            fleet = Fleet(cluster, arguments.devices)
+        with Stage(program.resolve()) as stage:
+            fleet = Fleet(Cluster(stage, arguments.memory), arguments.devices)
             fleet.build(arguments.nodes)
             for name, step in STEPS.items():
                 if name in arguments.steps:

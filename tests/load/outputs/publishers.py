@@ -1,9 +1,9 @@
 """Publishers that cost little: they send packets that are made once."""
 
 import socket
-import struct
 from collections.abc import Iterable, Iterator
 
+import raw_mqtt
 from plant import DEVICES, PASSWORD
 from stage import HOST
 
@@ -15,21 +15,12 @@ WINDOW = 100
 Publisher = tuple[socket.socket, str]
 
 
-def text(value: str) -> bytes:
-    return struct.pack("!H", len(value)) + value.encode()
-
-
-def packet(kind: int, body: bytes) -> bytes:
-    length = bytes([len(body)]) if len(body) < 128 else bytes([len(body) % 128 + 128, len(body) // 128])
-    return bytes([kind]) + length + body
-
-
 def payload(number: int = 0) -> str:
     return f'{{"n":{number},"t":21.5,"h":40,"padding":"'.ljust(254, "x") + '"}'
 
 
 def publish(topic: str, number: int) -> bytes:
-    return packet(0x32, text(topic) + struct.pack("!H", number % 65535 + 1) + payload(number).encode())
+    return raw_mqtt.publish(topic, payload(number).encode(), number % 65535 + 1)
 
 
 def receive(connection: socket.socket, count: int) -> bytes:
@@ -44,9 +35,7 @@ def connected(port: int) -> Iterator[Publisher]:
     for number in range(COUNT):
         login, connection = logins[number % len(logins)], socket.create_connection((HOST, port))
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        connection.sendall(
-            packet(0x10, text("MQTT") + b"\4\xc2\0\0" + text(f"p{number}") + text(login) + text(PASSWORD))
-        )
+        connection.sendall(raw_mqtt.connect(f"p{number}", login, PASSWORD))
         assert receive(connection, 4)[3] == 0, "the login is refused"
         yield connection, login
 

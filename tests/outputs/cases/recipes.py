@@ -10,7 +10,7 @@ from clients import Client
 from nodes import Node
 from plant import Plant
 from receiver import Receiver
-from stage import HOST, same, succeed
+from stage import HOST, same, succeed, until
 from targets import PASSWORD
 
 from cases.bridge import until_subscribed
@@ -117,5 +117,12 @@ def tasmota_rollout(stage):
     device.until_heard("cmnd/plug/Backlog", re.search(r'payload: "(.*)"', rollout)[1].encode())
     device.drop()
     device = boot("15.1.0")
-    status = node.json("rollout", "get", "tasmota-15-1", "--registry-name", "home", "--wait", "50s")
+
+    def has_ended():
+        # Tasmota's telemetry is the sign of life that the rollout waits for.
+        device.paho.publish("tele/plug/STATE", b"{}")
+        found = node.json("rollout", "get", "tasmota-15-1", "--registry-name", "home")
+        return found["state"] != "running" and found
+
+    status = until(has_ended, "the rollout ends")
     same((status["state"], status["counts"]["succeeded"], device.heard()), ("done", 1, []))

@@ -8,7 +8,8 @@
 | Save this as `NAME`: | writes the next block to that file |
 | `<password of NAME>` | substitutes the password that an earlier command printed |
 
-Only ports, passwords and the way to become PostgreSQL's superuser differ from the pages.
+Only ports, passwords and the way to become PostgreSQL's superuser differ from the pages. Python and npm packages are
+already installed.
 """
 
 import contextlib
@@ -131,11 +132,13 @@ def in_reading_order(stage):
     binary = stage.folder / "target/debug/rookery"
     binary.parent.mkdir(parents=True)
     binary.symlink_to(stage.program)
+    (stage.folder / "node_modules").symlink_to(ROOT / "tests/clients/node_modules")
     # This interpreter has Paho installed.
     path = f"{pathlib.Path(sys.executable).parent}:{os.environ['PATH']}"
     terminal = Terminal(stage, node.variables() | {"PATH": path, "PGPORT": str(database.port)})
     replacements = {
         "8883": str(node.ports["mqtts"]),
+        "8443": str(node.ports["api"]),
         "8000": str(stage.port()),
         "5432": str(database.port),
         "sudo -u postgres": f"PGHOST={database.home} PGUSER=postgres",

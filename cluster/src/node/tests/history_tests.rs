@@ -1,7 +1,10 @@
 //! Tests data directories restored from old copies: acknowledged writes survive, and no node serves a diverged state.
 
+use super::membership_tests::three;
 use super::testbed::{Machines, until};
 use super::*;
+use crate::consensus::ballot::WAIT_MAX;
+use crate::consensus::vote_recovery::VoteRecovery;
 use crate::interface::lease::LeaseState;
 
 /// Regression test: a leader with a rolled-back volume resumed its leadership and lost acknowledged writes.
@@ -123,4 +126,22 @@ async fn a_restored_node_does_not_reuse_incarnation_numbers() {
         until("lease", || lease.is_valid().then_some(())).await;
     }
     machines.shutdown().await;
+}
+
+/// A node that took longer than the timeout to load its catalog followed a leader without waiting for any voter.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_start_still_waits_for_a_silent_voter() {
+    let (mut peers, _dirs) = three().await;
+    let shared = Arc::clone(&peers[0].node.shared);
+    let raft = shared.raft.borrow().clone().unwrap();
+    let recover = |patience| {
+        let recovery = Arc::new(VoteRecovery::contacted_at(tokio::time::Instant::now() - WAIT_MAX));
+        tokio::time::timeout(patience, recovery.run(shared.elections.voters(&raft)))
+    };
+    assert!(recover(WAIT_MAX).await.is_ok(), "all voters respond");
+    peers.pop().unwrap().end().await;
+    assert!(recover(Duration::from_millis(500)).await.is_err(), "the stopped voter may know a newer vote");
+    for peer in peers {
+        peer.end().await;
+    }
 }

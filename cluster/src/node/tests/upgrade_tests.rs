@@ -98,6 +98,17 @@ async fn a_node_alone_writes_the_newest_format_and_keeps_to_it() {
     node.end().await;
 }
 
+/// A new cluster served in format 1 for its first second.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_founder_writes_its_newest_format_before_it_serves() {
+    for formats in [OLD, NEW] {
+        let dir = tempfile::tempdir().unwrap();
+        let node = start_release("a", dir.path(), settings(listener().0, &[], None), formats).await;
+        assert_eq!((node.recorded(), node.format()), (formats.newest(), formats.newest()));
+        node.end().await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_begins_with_a_short_lease_unless_another_is_configured() {
     for (configured, expected) in [(None, 2), (Some(Duration::from_secs(3)), 3)] {

@@ -144,7 +144,10 @@ impl Verifier {
             }
         }
 
-        let must_rebuild = comparison.is_outvoted(peers) && core.voters() == [comparison.voters.clone()];
+        // A node that pauses its replicas could not refill this one.
+        let must_rebuild = comparison.is_outvoted(peers)
+            && core.voters() == [comparison.voters.clone()]
+            && !peers.pauses_replicas(peers.own_id);
         if must_rebuild {
             tracing::error!(
                 partition,

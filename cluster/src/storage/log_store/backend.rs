@@ -18,6 +18,12 @@ pub(super) trait LogBackend: Send + Sync {
     /// Writes and fsyncs the changes. After an error the log must be opened again.
     fn write(&self, changes: LogChanges) -> Result<(), LogError>;
 
+    /// Writes the commit position without an fsync, so that it survives a crash of the process. The next
+    /// [`Self::write`] must repeat the position. Returns false if the log cannot do this now.
+    fn write_unsynced(&self, _committed: LogId) -> Result<bool, LogError> {
+        Ok(false)
+    }
+
     /// [`Self::records`], decoded.
     fn entries(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<Entry>, LogError> {
         let records = self.records(start, end, bytes_max)?;

@@ -21,7 +21,7 @@ impl LogStore {
             // Read under the writer's lock, so that an older commit index cannot be queued after a newer one.
             let _closed = self.with_writer(|writer| {
                 if let Some(committed) = self.committed() {
-                    writer.committed(committed);
+                    writer.probe(committed);
                 }
             });
         }

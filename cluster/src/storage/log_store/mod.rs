@@ -88,6 +88,14 @@ impl LogStore {
         LogStore::start(path, open_files(path, covered)?, covers, syncs)
     }
 
+    /// Deletes a log that was never completely created. Only for a log that is not known to have held a vote.
+    ///
+    /// # Errors
+    /// When the files cannot be deleted.
+    pub(crate) fn discard_unfinished(path: &Path) -> Result<(), ClusterStartError> {
+        legacy::discard_unfinished(path).map_err(io_error("remove", path))
+    }
+
     fn start(
         path: &Path,
         opened: OpenedLog,

@@ -227,4 +227,13 @@ impl LogBackend for SegmentLog {
     fn write(&self, changes: LogChanges) -> Result<(), LogError> {
         Ok(self.commit(changes, true)?)
     }
+
+    /// The record lies beyond the synced length, so after a power loss it is either valid or truncated.
+    fn write_unsynced(&self, committed: LogId) -> Result<bool, LogError> {
+        let record =
+            CommitRecord { committed: Some(LogIdRecord::from(&committed)), ..CommitRecord::default() };
+        let Some(write) = self.appender.lock().provisional(&record) else { return Ok(false) };
+        self.files.write(write.segment, write.offset, &write.bytes)?;
+        Ok(true)
+    }
 }

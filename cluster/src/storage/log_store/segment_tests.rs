@@ -4,6 +4,8 @@ use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
@@ -14,9 +16,11 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::backend::{LogBackend, LogChanges, LogState, next_index};
 use super::conversion::{self, Conversion};
 use super::legacy::LegacyLog;
+use super::segment_log::SegmentLog;
 use super::{LogStore, open_files};
 use crate::entries::raft::{Entry, LogId, Vote};
 use crate::entries::record;
+use crate::storage::segments::SegmentDirectory;
 use crate::storage::test_damage::{FileDamage, files_below};
 
 fn log_id(term: u64, index: u64) -> LogId {
@@ -216,4 +220,73 @@ async fn a_running_log_is_converted_only_when_allowed_and_survives_a_truncation(
     );
     assert_eq!(log.vote(), Some(Vote::new(1, 1)));
     log.close();
+}
+
+/// A lone commit took two fsyncs: one for its entry, and one for the commit position 100 ms later.
+#[tokio::test]
+async fn a_lone_commit_takes_one_fsync_and_its_position_survives_a_crash() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log");
+    drop(converted(&path, 1));
+    let syncs = Arc::new(AtomicU64::new(0));
+    let counter = Arc::clone(&syncs);
+    let observer = Arc::new(move |_time| {
+        counter.fetch_add(1, Ordering::Relaxed);
+    });
+    let mut log = LogStore::open(&path, None, Arc::new(|_| true), observer).unwrap();
+    let after_crash = || {
+        let copy = tempfile::tempdir().unwrap();
+        for segment in segments(&path) {
+            fs::copy(&segment, copy.path().join(segment.file_name().unwrap())).unwrap();
+        }
+        let files = Arc::new(SegmentDirectory::new(copy.path().to_owned()));
+        SegmentLog::open(files).unwrap().state().unwrap()
+    };
+    for index in 1..=3 {
+        let position = Some(log_id(1, index));
+        log.blocking_append([entry(1, index)]).await.unwrap();
+        log.save_committed(position).await.unwrap();
+        let written = async {
+            while after_crash().committed != position {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), written).await.unwrap();
+        assert_eq!((syncs.load(Ordering::Relaxed), after_crash().last), (index, position));
+    }
+    log.close();
+}
+
+#[test]
+fn an_unsynced_commit_position_never_damages_the_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log");
+    let log = converted(&path, 1);
+    // Enough for several segments. A position with a large term is longer than the record that overwrites it.
+    for index in 1..200 {
+        log.write(append(1, index..index + 1)).unwrap();
+        log.write_unsynced(log_id(u64::MAX, index)).unwrap();
+        log.write(LogChanges { committed: Some(log_id(1, index)), ..LogChanges::default() }).unwrap();
+    }
+    let expected = content(&*log);
+    drop(log);
+    assert!(segments(&path).len() > 2);
+    assert_eq!(content(&*open_files(&path, None).unwrap().backend), expected);
+}
+
+/// A node that was killed while fjall created its files failed every later start with "File exists".
+#[test]
+fn only_a_log_that_was_never_completely_created_is_discarded() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log");
+    fs::create_dir_all(path.join("keyspaces")).unwrap();
+    for name in ["lock", "0.jnl"] {
+        fs::write(path.join(name), "").unwrap();
+    }
+    LogStore::discard_unfinished(&path).unwrap();
+    let vote = Some(Vote::new(1, 1));
+    LegacyLog::open(&path).unwrap().write(LogChanges { vote, ..LogChanges::default() }).unwrap();
+
+    LogStore::discard_unfinished(&path).unwrap();
+    assert_eq!(LegacyLog::open(&path).unwrap().state().unwrap().vote, vote);
 }

@@ -25,7 +25,7 @@ use crate::interface::options::SyncObserver;
 
 /// Maximum number of requests written as one group.
 const GROUP_REQUESTS_MAX: usize = 64;
-/// Idle time after which a pending commit position gets its own fsync. Also the polling interval of an idle writer.
+/// Idle time after which a pending commit position is written alone. Also the polling interval of an idle writer.
 const QUIET: Duration = Duration::from_millis(100);
 /// The delay before an abandoned conversion starts again.
 const CONVERSION_RETRY: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 60 });
@@ -47,7 +47,7 @@ enum WriteRequest {
         vote: Vote,
         done: Done,
     },
-    Committed(LogId),
+    Committed(LogId, IdleWrite),
     /// Removes the entries of `start..end` from the end of the log.
     Truncate {
         start: u64,
@@ -66,6 +66,15 @@ enum WriteRequest {
     },
     #[cfg(test)]
     FailNextWrite,
+}
+
+/// What the writer does with the commit position if no other write follows.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum IdleWrite {
+    Nothing,
+    /// The position becomes durable with the next fsync, or when the kernel writes the page back.
+    Unsynced,
+    Synced,
 }
 
 /// Handle to the writer thread.
@@ -109,6 +118,7 @@ impl LogWriter {
             sync_timer: Arc::clone(&sync_timer),
             syncs,
             committed: None,
+            idle_write: IdleWrite::Nothing,
             written_at: Instant::now(),
             failed: None,
             #[cfg(test)]
@@ -137,7 +147,12 @@ impl LogWriter {
 
     /// Does not wake the writer. That would double its wake-ups, and the commit position waits for the next write.
     pub(super) fn committed(&self, committed: LogId) {
-        self.enqueue(WriteRequest::Committed(committed));
+        self.enqueue(WriteRequest::Committed(committed, IdleWrite::Unsynced));
+    }
+
+    /// Makes an idle log fsync, to measure its disk.
+    pub(super) fn probe(&self, committed: LogId) {
+        self.enqueue(WriteRequest::Committed(committed, IdleWrite::Synced));
     }
 
     pub(super) fn truncate(&self, start: u64, end: u64) -> oneshot::Receiver<Result<(), String>> {
@@ -197,8 +212,10 @@ struct Worker {
     failure: Arc<watch::Sender<Option<String>>>,
     syncs: SyncObserver,
     sync_timer: Arc<Mutex<SyncTimer>>,
-    /// The newest commit position. It is written with the next group, or alone after [`QUIET`] without writes.
+    /// The newest commit position, until it is fsynced with the next group.
     committed: Option<LogId>,
+    /// Due after [`QUIET`] without writes.
+    idle_write: IdleWrite,
     written_at: Instant,
     failed: Option<String>,
     #[cfg(test)]
@@ -243,10 +260,29 @@ impl Worker {
                 next => return next.ok(),
             }
             match (self.committed, QUIET.checked_sub(self.written_at.elapsed())) {
-                (Some(_), None) => self.commit(WriteGroup::default()),
+                (Some(committed), None) if self.idle_write != IdleWrite::Nothing => {
+                    self.write_alone(committed)
+                }
                 (_, rest) => park_timeout(rest.unwrap_or(QUIET)),
             }
         }
+    }
+
+    fn write_alone(&mut self, committed: LogId) {
+        if self.idle_write == IdleWrite::Unsynced && self.failed.is_none() {
+            self.sync_timer.lock().start(Instant::now().into());
+            let written = self.backend().and_then(|backend| backend.write_unsynced(committed));
+            self.sync_timer.lock().cancel();
+            match written {
+                Ok(true) => {
+                    self.idle_write = IdleWrite::Nothing;
+                    return;
+                }
+                Ok(false) => {}
+                Err(error) => self.fail(&error),
+            }
+        }
+        self.commit(WriteGroup::default());
     }
 
     /// Writes the requests in order, and returns `false` after a stop request. Each removal forms its own group.
@@ -262,7 +298,10 @@ impl Worker {
                     group.changes.vote = Some(vote);
                     group.confirm.done.push(done);
                 }
-                WriteRequest::Committed(committed) => self.committed = Some(committed),
+                WriteRequest::Committed(committed, idle_write) => {
+                    self.committed = Some(committed);
+                    self.idle_write = self.idle_write.max(idle_write);
+                }
                 WriteRequest::Truncate { start, end, done } => {
                     self.abandon_conversion();
                     self.remove(
@@ -300,6 +339,7 @@ impl Worker {
 
     fn commit(&mut self, WriteGroup { mut changes, confirm }: WriteGroup) {
         changes.committed = self.committed.take();
+        self.idle_write = IdleWrite::Nothing;
         let last_index = changes.entries.last().map(|(index, _)| *index);
         if self.failed.is_none() && !changes.is_empty() {
             let begun = Instant::now();
@@ -426,7 +466,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_commit_position_is_synced_although_no_write_follows() {
+    async fn a_legacy_log_syncs_a_commit_position_although_no_write_follows() {
         let (dir, (synced, syncs)) = (tempfile::tempdir().unwrap(), channel());
         let observer = Arc::new(move |_time| synced.send(()).unwrap());
         let mut log = LogStore::open(&dir.path().join("log"), None, Arc::new(|_| true), observer).unwrap();

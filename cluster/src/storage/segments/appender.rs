@@ -111,6 +111,15 @@ impl SegmentAppender {
         place
     }
 
+    /// Encodes a record for the end of the log without advancing that end, so the next write overwrites the record.
+    /// Returns `None` if the record could outlast the active segment, which must end with its last real record.
+    pub(crate) fn provisional(&self, record: &impl Message) -> Option<SegmentWrite> {
+        let (segment, end) = self.end();
+        let mut write = SegmentWrite::new(segment, end);
+        write.push(record);
+        (self.pending.is_empty() && write.end() <= self.segment_bytes).then_some(write)
+    }
+
     /// Schedules the deletion of the segments before `needed`. The active segment always stays.
     pub(crate) fn drop_before(&mut self, needed: u64) {
         while self.segments.len() > 1

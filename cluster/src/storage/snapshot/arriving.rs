@@ -5,18 +5,18 @@
 //! a log that is reconciled with it at startup ([`crate::storage::log_store`]). A snapshot holds only committed state,
 //! whichever node sends it, so keeping it is safe even if the Raft core then rejects it.
 
-use std::fs::File;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::store::{SnapshotStore, meta};
 use crate::entries::raft::{LogId, Snapshot, SnapshotFile};
+use crate::storage::paced_writer::PacedWriter;
 
 /// A partly received snapshot file. It is deleted on drop unless `keep` succeeds. All methods block on disk.
 pub(crate) struct Arriving {
     snapshots: Arc<SnapshotStore>,
-    file: File,
+    file: PacedWriter,
     path: PathBuf,
 }
 
@@ -35,7 +35,7 @@ impl Arriving {
     /// Creates an empty temporary file.
     pub(crate) fn begin(snapshots: Arc<SnapshotStore>) -> io::Result<Arriving> {
         let (file, path) = snapshots.create_temporary()?;
-        Ok(Arriving { snapshots, file, path })
+        Ok(Arriving { snapshots, file: PacedWriter::new(file), path })
     }
 
     /// Appends a received chunk.

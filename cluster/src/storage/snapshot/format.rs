@@ -22,6 +22,7 @@ use crate::entries::record::SnapshotHeader;
 use crate::interface::replica::SnapshotView;
 use crate::storage::disk::{DiskGuard, Importance};
 use crate::storage::files::read_array;
+use crate::storage::paced_writer::PacedWriter;
 
 const MAGIC: &[u8; 8] = b"RKSNAP\r\n";
 /// The format this version writes; also the newest it reads.
@@ -140,7 +141,7 @@ pub(crate) fn write(
     view: &dyn SnapshotView,
     limits: WriteLimits<'_>,
 ) -> io::Result<()> {
-    let file = BufWriter::with_capacity(COPY_BYTES, File::create(path)?);
+    let file = BufWriter::with_capacity(COPY_BYTES, PacedWriter::new(File::create(path)?));
     let mut sink = Hashing { inner: Limited { inner: file, limits, unchecked: 0 }, sha: Sha256::new() };
     let header = header.encode_to_vec();
     let header_bytes = u32::try_from(header.len()).map_err(io::Error::other)?;
@@ -155,7 +156,7 @@ pub(crate) fn write(
     let digest = sink.sha.clone().finalize();
     sink.inner.write_all(&digest)?;
     let file = sink.inner.inner.into_inner().map_err(io::IntoInnerError::into_error)?;
-    file.sync_all()
+    file.into_inner().sync_all()
 }
 
 /// A reader or writer that hashes its bytes.

@@ -1,20 +1,21 @@
-{{- /* The variables of a node, for the arguments of "rookery.nodes". Those of `settings` replace the chart's own: Helm 4
-refuses a list with a name twice. */ -}}
+{{- /* The environment variables of a node. Takes the arguments of "rookery.nodes". Entries of `settings`
+replace the chart's variables, because Helm 4 rejects duplicate names. */ -}}
 {{- define "rookery.environment" -}}
 {{- $root := .root -}}
 {{- $values := $root.Values -}}
 {{- $settings := $values.settings | default dict -}}
 {{- $own := dict "ROOKERY_LOG__FORMAT" "json" "ROOKERY_LOG_ONLY" "true" "ROOKERY_NODE__DRAIN_RATE" $values.drain.sessionsPerSecond -}}
 
-{{- /* Not as flags, so that `rookery doctor` in the pod sees them too. */ -}}
+{{- /* These are variables rather than flags, so that `rookery doctor` in the pod sees them too. */ -}}
 {{- $_ := set $own "ROOKERY_SECURITY__TLS_CERT" "/etc/rookery/tls/tls.crt" -}}
 {{- $_ = set $own "ROOKERY_SECURITY__TLS_KEY" "/etc/rookery/tls/tls.key" -}}
 {{- if include "rookery.isRecent" $root -}}
-{{- /* Without it, `rookery doctor` would take the settings of the cluster below for mistakes. */ -}}
+{{- /* Without this variable, `rookery doctor` would report the cluster settings below as errors. */ -}}
 {{- $_ = set $own "ROOKERY_CLUSTER__JOIN" (include "rookery.join" $root) -}}
 {{- end -}}
 
-{{- /* For the commands that run in the pod. It knows its own certificate, whoever issued it and for whatever name. */ -}}
+{{- /* For CLI commands that run in the pod. They trust the node's own certificate, whatever its issuer and
+names. */ -}}
 {{- $_ = set $own "ROOKERY_DATA_DIR" "/var/lib/rookery" -}}
 {{- $_ = set $own "ROOKERY_ENDPOINT" (ternary "[::1]:8443" "127.0.0.1:8443" (hasPrefix "[" $values.listen)) -}}
 {{- $_ = set $own "ROOKERY_TOKEN_FILE" "/etc/rookery/secrets/admin.token" -}}
@@ -22,10 +23,10 @@ refuses a list with a name twice. */ -}}
 
 {{- $fields := dict "POD_NAME" "metadata.name" "POD_NAMESPACE" "metadata.namespace" -}}
 {{- if eq .component "edge" -}}
-{{- /* A node that never votes holds no replicas either, so scaling these moves no data. */ -}}
+{{- /* A non-voting node holds no queue replicas, so scaling edge nodes moves no data. */ -}}
 {{- $_ = set $own "ROOKERY_CLUSTER__VOTE" "false" -}}
 {{- else -}}
-{{- /* With five nodes five voters, and back, without a restart. */ -}}
+{{- /* Lets the cluster grow to five voters, and shrink again, without a restart. */ -}}
 {{- $_ = set $own "ROOKERY_CLUSTER__VOTERS" "5" -}}
 {{- if include "rookery.isRecent" $root -}}
 {{- $_ = set $fields "ROOKERY_QUEUES__ZONE" (.nodes.zoneFrom | default "metadata.labels['topology.kubernetes.io/zone']") -}}

@@ -68,7 +68,7 @@ annotations: {{- . | nindent 2 }}
 {{- .Values.tls.secretName | default (printf "%s-tls" (include "rookery.fullname" .)) -}}
 {{- end -}}
 
-{{- /* Not empty unless the rendering is blind, as those of `helm template` and Argo CD are. */ -}}
+{{- /* Non-empty if `lookup` can reach the cluster. It cannot in `helm template` and Argo CD. */ -}}
 {{- define "rookery.seesCluster" -}}
 {{- if lookup "v1" "ServiceAccount" .Release.Namespace "default" -}}
 true
@@ -77,8 +77,8 @@ true
 {{- end -}}
 {{- end -}}
 
-{{- /* Stops a blind rendering that would make new secrets without being told: each would replace those that the nodes and the
-devices trust. */ -}}
+{{- /* Fails if the chart cannot look up existing secrets, unless secrets.generate is set. Otherwise every
+rendering would replace the secrets that nodes and devices trust. */ -}}
 {{- define "rookery.mayGenerate" -}}
 {{- if not .Values.secrets.generate -}}
 {{- if not (include "rookery.seesCluster" .) -}}
@@ -87,8 +87,8 @@ devices trust. */ -}}
 {{- end -}}
 {{- end -}}
 
-{{- /* The annotations of a secret that the chart makes once, and that is the operator's from then on. As a hook it is no part of
-any revision, so `helm rollback` cannot bring back what was replaced. */ -}}
+{{- /* Annotations for a secret that the chart generates once and then leaves to the operator. A hook belongs to
+no revision, so `helm rollback` cannot restore a secret that was replaced. */ -}}
 {{- define "rookery.madeOnce" -}}
 helm.sh/resource-policy: keep
 {{- if include "rookery.seesCluster" . }}
@@ -96,8 +96,9 @@ helm.sh/hook: pre-install,pre-upgrade
 {{- end }}
 {{- end -}}
 
-{{- /* Where nodes find their cluster on their first start: the first voters, and through a Service all others, which the
-values know nothing of after `kubectl scale`. Only a change to or from one voter changes the list, and restarts pods. */ -}}
+{{- /* The addresses that a new node joins: the first voters by name, and a Service for all voters, because the
+values do not reflect `kubectl scale`. The list changes, and restarts the pods, only when you scale to or from
+one voter. */ -}}
 {{- define "rookery.join" -}}
 {{- $full := include "rookery.fullname" . -}}
 {{- $rest := printf "$(POD_NAMESPACE).svc.%s:8550" .Values.clusterDomain -}}
@@ -119,7 +120,7 @@ true
 {{- end -}}
 {{- end -}}
 
-{{- /* The spec of a claim, from values with size and storageClass. */ -}}
+{{- /* The spec of a PersistentVolumeClaim, from values with size and storageClass. */ -}}
 {{- define "rookery.claim" -}}
 accessModes: [ReadWriteOnce]
 {{- with .storageClass }}
@@ -133,8 +134,8 @@ resources:
 {{- .Values.backup.existingClaim | default (printf "%s-backups" (include "rookery.fullname" .)) -}}
 {{- end -}}
 
-{{- /* The key under which the nodes note their cluster. An installation that finds no volume of an earlier one takes the next
-key, and so may found a cluster again. */ -}}
+{{- /* The ConfigMap key under which the nodes record their cluster. If an installation finds no volumes of an
+earlier one, it uses the next key, which allows it to bootstrap a new cluster. */ -}}
 {{- define "rookery.recordKey" -}}
 {{- $record := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-cluster" (include "rookery.fullname" .)) -}}
 {{- $key := dig "metadata" "annotations" "rookery/key" "cluster-1" $record -}}

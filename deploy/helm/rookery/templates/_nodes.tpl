@@ -1,4 +1,4 @@
-{{- /* One set of nodes: .component is voter or edge, .nodes its values. */ -}}
+{{- /* The StatefulSet of one kind of node. .component is voter or edge, and .nodes is its values. */ -}}
 {{- define "rookery.nodes" -}}
 {{- $root := .root -}}
 {{- $full := include "rookery.fullname" $root -}}
@@ -20,7 +20,7 @@ spec:
   replicas: {{ $replicas.count }}
   {{- end }}
   serviceName: {{ $full }}-peers
-  # The first start needs a quorum at once.
+  # The pods must start together, because none is ready until the cluster has a quorum.
   podManagementPolicy: Parallel
   updateStrategy: {type: RollingUpdate}
   minReadySeconds: 10
@@ -28,7 +28,7 @@ spec:
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     {{- if and $isVoter (eq (.nodes.replicas | int) 0) }}
-    # The cluster is stopped, and these are all there is of it.
+    # With zero voters the cluster is stopped, and its volumes hold the only copy of the data.
     {{- end }}
     whenScaled: {{ ternary "Retain" .nodes.persistence.whenScaled (and $isVoter (eq (.nodes.replicas | int) 0)) }}
   {{- end }}
@@ -37,7 +37,7 @@ spec:
       app.kubernetes.io/component: {{ .component }}
   template:
     metadata:
-      # Without the version of the chart, so that a newer chart alone restarts nobody.
+      # Omits the chart version, so that a chart upgrade alone does not restart the pods.
       {{- $labels := set (include "rookery.selector" $root | fromYaml) "app.kubernetes.io/component" .component }}
       {{- include "rookery.podMetadata" (dict "root" $root "pod" .nodes "labels" $labels) | nindent 6 }}
     spec:
@@ -56,9 +56,9 @@ spec:
               app.kubernetes.io/component: {{ .component }}
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
-          # Two voters on one machine would be lost together.
+          # Spread the voters, because two on one machine would fail together.
           whenUnsatisfiable: {{ ternary "DoNotSchedule" "ScheduleAnyway" $isVoter }}
-          # A machine that takes no pods, such as a tainted control plane, does not count as one that is still empty.
+          # Machines that accept no pods, such as a tainted control plane, do not count toward the skew.
           nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels: {{- include "rookery.selector" $root | nindent 14 }}
@@ -98,20 +98,20 @@ spec:
             - {name: api, containerPort: 8443}
             - {name: ops, containerPort: 8080}
             - {name: peer, containerPort: 8550}
-          # The process is up and its log is open; replaying a long one takes its time.
+          # Succeeds once the node has opened its log. Replaying a long log takes time.
           startupProbe:
             httpGet: {path: /livez, port: ops}
             periodSeconds: 1
             failureThreshold: {{ mul 5 $values.startup.failureThreshold }}
-          # It does its work. Never depends on the other nodes.
+          # Fails if the process is stuck. It never depends on other nodes.
           livenessProbe:
             httpGet: {path: /livez, port: ops}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 3
-          # It has its place in the cluster, a lease, and does not drain.
+          # Ready means that the node is a member, holds a lease and is not draining.
           {{- if $isVoter }}
-          # Its replicas have caught up too, so rolling updates and evictions wait for them.
+          # Its queue replicas must have caught up too, so rolling updates and evictions wait for them.
           {{- end }}
           readinessProbe:
             httpGet: {path: {{ ternary "/readyz?replicas" "/readyz" $isVoter | quote }}, port: ops}

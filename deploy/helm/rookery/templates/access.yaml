@@ -5,7 +5,7 @@ metadata:
   name: {{ $full }}
   {{- include "rookery.metadata" (dict "root" . "annotations" .Values.serviceAccount.annotations) | nindent 2 }}
 ---
-# A pod that ends asks whether its set is to have fewer replicas: only then does it leave the cluster.
+# A terminating pod reads the replica count of its StatefulSet, and leaves the cluster only on a scale-down.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -16,7 +16,7 @@ rules:
     resources: [statefulsets]
     resourceNames: [{{ $full }}, {{ $full }}-edge]
     verbs: [get]
-  # Where the nodes note that their cluster exists.
+  # The ConfigMap in which the nodes record that their cluster exists.
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [{{ $full }}-cluster]

@@ -1,5 +1,5 @@
 {{- $full := include "rookery.fullname" . -}}
-{{- /* `--reuse-values` brings no defaults of a newer chart. */ -}}
+{{- /* `--reuse-values` does not add the defaults of a newer chart. */ -}}
 {{- $files := .Values.backup.files | default dict -}}
 {{- with .Values.backup }}
 {{- if and (or .enabled $files.enabled) (not .existingClaim) }}
@@ -21,7 +21,7 @@ metadata:
   namespace: {{ toYaml $.Release.Namespace }}
   {{- include "rookery.jobPodMetadata" (dict "root" $ "name" "files") | nindent 2 }}
 spec:
-  # sleep takes no notice of SIGTERM.
+  # `sleep` ignores SIGTERM.
   terminationGracePeriodSeconds: 1
   {{- /* A pod's spec is immutable, so an existing pod keeps its placement and security contexts. */}}
   {{- $live := (lookup "v1" "Pod" $.Release.Namespace (printf "%s-files" $full)).spec }}

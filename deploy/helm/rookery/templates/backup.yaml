@@ -56,11 +56,12 @@ spec:
 {{- if and (ne (include "rookery.voters" .) "0") (not (and $isScheduled $isBound)) }}
 {{- $pod := include "rookery.backupPod" (dict "root" . "restartPolicy" "OnFailure") }}
 ---
-# A first backup shows that backups work. And most storage binds a claim only when a pod uses it, which `helm --wait` waits for.
+# An initial backup verifies the setup. It also binds the claim: most storage classes bind only when a pod uses the
+# claim, and `helm --wait` waits for that.
 apiVersion: batch/v1
 kind: Job
 metadata:
-  # The pod of a job cannot be changed, so another pod is another job.
+  # A Job's pod template is immutable, so the name changes with the template.
   name: {{ $full }}-backup-first-{{ sha256sum $pod | trunc 5 }}
   {{- include "rookery.metadata" (dict "root" . "component" "backup") | nindent 2 }}
 spec:

@@ -1,4 +1,4 @@
-{{- /* The certificate that clients see, and the CA that issues it again when its names change. */ -}}
+{{- /* The server certificate, and the CA that reissues it when tls.names changes. */ -}}
 {{- if not .Values.tls.secretName }}
 {{- include "rookery.mayGenerate" . }}
 {{- $full := include "rookery.fullname" . }}
@@ -26,10 +26,12 @@
 {{- $isForeign := and $data (or (not $ca) (ne (get $data "ca.crt") (get $ca "tls.crt"))) }}
 
 {{- if $isForeign }}
-{{- /* An earlier chart has discarded the CA's key, or somebody has put their own certificate there. It has to do as it is. */}}
+{{- /* The certificate cannot be reissued: an earlier chart discarded the CA's key, or the operator replaced the
+certificate. Only check its names. */}}
 {{- $certificate := regexReplaceAll "-----[A-Z ]+-----|\\s" (get $data "tls.crt" | b64dec | splitList "-----END" | first) "" | b64dec }}
 {{- range .Values.tls.names }}
-{{- /* A DNS name is in there as text after its length. An address may be there as bytes, which a template cannot read. */}}
+{{- /* DER stores a DNS name as text after a length byte. IP addresses are binary, so a template cannot check
+them. */}}
 {{- if not (or (regexMatch "^[0-9.]+$|:" .) (contains (printf "%c%s" (len .) .) $certificate)) }}
 {{- fail (printf "the certificate in the secret %s-tls lacks %s of tls.names, and the key of its CA is not in the secret %s-ca. Take the name out, or give a certificate of yours in tls.secretName, or delete the secret %s-tls: the next upgrade then makes one with another CA, which every device must be given" $full . $full $full) }}
 {{- end }}
@@ -41,7 +43,7 @@
 {{- else }}
 {{- $authority = genCA (printf "%s CA" $full) (max $days 3650 | int) }}
 ---
-# No pod gets this one.
+# The CA's private key. No pod mounts this secret.
 apiVersion: v1
 kind: Secret
 metadata:

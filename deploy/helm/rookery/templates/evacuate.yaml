@@ -2,11 +2,11 @@
 {{- $staying := include "rookery.voters" . | int -}}
 {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace $full -}}
 {{- $leaving := list -}}
-{{- /* A set that is scaled to 0 keeps its replicas. */ -}}
+{{- /* A StatefulSet that is scaled to 0 keeps its queue replicas. */ -}}
 {{- if and $staying (include "rookery.isRecent" .) -}}
 {{- range $ordinal := untilStep $staying (dig "spec" "replicas" 0 $live | int) 1 -}}
 {{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $full $ordinal) -}}
-{{- /* A pod that is not ready may never have joined, and one of an earlier release has no queues. */ -}}
+{{- /* Skip unready pods, which may never have joined, and pods of releases without queues. */ -}}
 {{- range dig "status" "conditions" list $pod -}}
 {{- if and (eq .type "Ready") (eq .status "True") (contains "ROOKERY_QUEUES__ZONE" (toJson $pod.spec)) -}}
 {{- $leaving = append $leaving $pod.metadata.name -}}
@@ -16,7 +16,8 @@
 {{- end -}}
 {{- if $leaving }}
 {{- $seconds := .Values.drain.evacuationSeconds | default 3600 | int }}
-# Moves the replicas of the pods that this upgrade ends. Their own hooks would too, but have only the grace period.
+# Moves queue replicas off the pods that this upgrade removes. Their preStop hooks do that too, but only within the
+# grace period.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -35,7 +36,7 @@ spec:
         - name: evacuate
           {{- include "rookery.image" . | nindent 10 }}
           command: [rookery]
-          # With a duration, so that the nodes get their share again if the upgrade is given up.
+          # The evacuation expires, so that the nodes receive replicas again if the upgrade is abandoned.
           args: [node, evacuate, {{ join ", " $leaving }}, --timeout={{ $seconds }}, --duration={{ add $seconds (int .Values.drain.terminationGracePeriodSeconds) }}]
           env: {{- include "rookery.caller.env" . | nindent 12 }}
           {{- include "rookery.confined" . | nindent 10 }}

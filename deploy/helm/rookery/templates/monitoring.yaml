@@ -14,7 +14,7 @@ spec:
     - port: ops
       path: /metrics
       interval: {{ .Values.serviceMonitor.interval }}
-      # The alerts look for this name, whatever release and chart are called.
+      # The alerts select this name, whatever the release and chart are called.
       relabelings: [{targetLabel: job, replacement: rookery}]
 {{- end }}
 {{- if .Values.prometheusRule.enabled }}

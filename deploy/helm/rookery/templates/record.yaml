@@ -3,16 +3,18 @@
 {{- $key := include "rookery.recordKey" . }}
 {{- $live := lookup "v1" "ConfigMap" .Release.Namespace $name }}
 {{- $noted := dig "data" $key "" $live }}
-{{- /* A cluster that is restored into an empty namespace exists before a node has noted it. So the chart does, and goes on
-repeating what is there: Helm would remove a key that it no longer renders. */}}
+{{- /* A cluster that is restored into an empty namespace exists before any node has recorded it, so the chart
+writes the record. Later revisions repeat the live value, because Helm would remove a key that it no longer
+renders. */}}
 {{- $restoresAnew := and .Values.restore.enabled (not $noted) (include "rookery.seesCluster" .) }}
 {{- $isRestored := or $restoresAnew (and $noted (dig "metadata" "annotations" "rookery/restored" "" $live)) }}
-# The nodes note here that their cluster exists. From then on a pod with an empty volume only joins, and founds no second one.
+# The nodes record here that their cluster exists. After that, a pod with an empty volume joins the cluster and never
+# bootstraps a second one.
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
-  # It stays as long as the volumes do.
+  # Kept on uninstall, like the volumes.
   {{- $annotations := dict "helm.sh/resource-policy" "keep" "rookery/key" $key }}
   {{- if $isRestored }}{{ $_ := set $annotations "rookery/restored" "true" }}{{ end }}
   {{- include "rookery.metadata" (dict "root" . "annotations" $annotations) | nindent 2 }}

@@ -16,14 +16,14 @@
 {{- if ne (dig "metadata" "annotations" "rookery/checksum" $checksum $live) $checksum }}
 {{- fail (printf "the job %s-restore exists with other values, and Kubernetes cannot change it. Delete the job to restore again, or set restore.enabled=false" $full) }}
 {{- end }}
-# Makes the volume of the first voter that of the first node of a new cluster.
+# Restores a backup into the first voter's volume, as the first node of a new cluster.
 apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ $full }}-restore
   {{- include "rookery.metadata" (dict "root" $ "component" "restore" "annotations" (dict "rookery/checksum" $checksum)) | nindent 2 }}
 spec:
-  # The first attempts may find that the node has not ended yet.
+  # The first attempts can fail while the old node is still terminating.
   backoffLimit: 6
   template:
     metadata: {{- include "rookery.jobPodMetadata" (dict "root" $ "name" "restore") | nindent 6 }}

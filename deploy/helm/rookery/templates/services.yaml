@@ -47,7 +47,7 @@ spec:
 {{- end -}}
 
 {{- $full := include "rookery.fullname" . -}}
-# The nodes by name, for each other: also those that are not ready, which is when a cluster forms.
+# DNS names for peer connections. Includes unready pods, because none is ready while the cluster forms.
 apiVersion: v1
 kind: Service
 metadata:
@@ -62,8 +62,8 @@ spec:
     - {name: peer, port: 8550, targetPort: peer}
     - {name: ops, port: 8080, targetPort: ops}
 ---
-# All voters under one name, through which a node with an empty volume finds its cluster. Without the edge nodes: a cluster is
-# founded only when all who answer expect the same.
+# One name for all voters, through which a node with an empty volume finds its cluster. It excludes edge nodes, because
+# a cluster bootstraps only if all responding nodes expect the same number of voters.
 apiVersion: v1
 kind: Service
 metadata:

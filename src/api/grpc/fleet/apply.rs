@@ -18,6 +18,7 @@ use rookery_engine::domain::catalog::{
     Rejection,
 };
 use rookery_engine::domain::id::{FolderId, OperationId, RegistryId};
+use rookery_engine::store::Feature;
 use rookery_engine::store::{CatalogHandle, StoreError, fresh_id};
 use rookery_identity::settings::plan::WantedIdentity;
 use rookery_proto::google::rpc;
@@ -364,7 +365,7 @@ impl Apply {
                     id: result.id.to_string(),
                     new_passwords: result.new_passwords().map(ToString::to_string).collect(),
                     accepts_fast_hashes: result.new_passwords().next().is_some()
-                        && self.shared.catalog.writes_format_5(),
+                        && self.shared.catalog.supports(Feature::FAST_HASHES),
                     superseded_certificates,
                     ..pb::ApplyResponse::default()
                 };

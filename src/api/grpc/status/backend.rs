@@ -7,7 +7,7 @@ use rookery_engine::domain::principal::SpaceId;
 use rookery_proto::rookery::fleet::v1 as pb;
 use tonic::Status;
 
-use super::events::{DiagnosedIdentity, reason};
+use super::events::{DiagnosedIdentity, log_begins_at, reason};
 use crate::api::error::ApiError;
 use crate::api::grpc::call::{Backend, run_blocking, space_of};
 use crate::diagnosis::language::{self, Language};
@@ -42,8 +42,10 @@ async fn inquire(backend: &Backend, id: &str) -> Result<(pb::BackendStatus, bool
     let stale_since = backend.operators.stale_since();
     run_blocking(move || {
         let identity = DiagnosedIdentity { catalog: &catalog, principal: &principal };
+        let log_begins_at = log_begins_at(&answers.responses);
         let (happenings, evidence) = identity.merge(answers.responses);
         let known = DeviceFacts {
+            log_begins_at,
             happenings,
             stale_since,
             silent_nodes: answers.silent_nodes,
@@ -51,7 +53,7 @@ async fn inquire(backend: &Backend, id: &str) -> Result<(pb::BackendStatus, bool
         };
         let finding = diagnose(&known);
         let refused = refused_message(&known, &finding);
-        let words = language::say_of_backend(&finding, refused.as_ref());
+        let words = language::say_of_backend(&finding, &known, refused.as_ref());
         let blames_node =
             known.silent_nodes.is_empty() && matches!(finding, Finding::Ended { end: End::NodeLost, .. });
         let status = pb::BackendStatus {

@@ -10,21 +10,27 @@ use rookery_engine::domain::principal::Principal;
 use rookery_engine::domain::resolve;
 use rookery_engine::domain::rule::Rule;
 use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::domain::token::{ApiAction, ApiToken};
 use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_proto::rookery::node::v1 as node;
+use tokio::sync::Semaphore;
 use tonic::Status;
 
-use super::events::{DiagnosedIdentity, reason};
+use super::events::{DiagnosedIdentity, log_begins_at, reason};
+use super::scan::on_own_thread;
 use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::grpc::call::Backend;
 use crate::api::operators::ClusterAnswers;
 use crate::api::queue_reports::QueueReports;
-use crate::api::twin::StoredTwin;
 use crate::diagnosis::language::{self, Language};
 use crate::diagnosis::message::{RefusedMessage, refused_message};
+use crate::diagnosis::rollouts::{RolloutFacts, with_rollouts};
 use crate::diagnosis::sessions::{CommandObstacle, PersistentSessionFacts, QueueFacts, WaitingCommands};
 use crate::diagnosis::{DeviceFacts, Finding, Happening, Permission, Rival, diagnose};
+use crate::fleet::rollouts::plan::DeviceInView;
+use crate::fleet::rollouts::standing;
+use crate::fleet::twin::StoredTwin;
 use rookery_engine::domain::address::DEVICES;
 use rookery_engine::domain::device_command::CommandStatus;
 
@@ -38,23 +44,52 @@ const REBOOT_LOOP_ATTEMPTS: u32 = 3;
 pub async fn status(
     backend: &Backend,
     request: &pb::GetDeviceStatusRequest,
+    reader: &ApiToken,
+    permits: &Arc<Semaphore>,
 ) -> Result<pb::DeviceStatus, Status> {
     if backend.catalog.read(|catalog| catalog.device(&request.device_id).is_none()) {
         // The access layer caught up only on a best-effort basis, so a new device may still be missing.
         backend.catalog.catch_up(None).await.map_err(ApiError::from)?;
     }
-    match inquire(backend, request).await? {
+    let rollouts = rollouts_of(backend, &request.device_id, reader, permits).await?;
+    match inquire(backend, request, &rollouts).await? {
         // A device that disconnects during the inquiry has no session and no logged disconnect, as if its node had
         // failed. The second inquiry finds the disconnect.
-        (status, true) if status.silent_nodes.is_empty() => Ok(inquire(backend, request).await?.0),
+        (status, true) if status.silent_nodes.is_empty() => Ok(inquire(backend, request, &rollouts).await?.0),
         (status, _) => Ok(status),
     }
+}
+
+/// Empty unless the caller may read rollouts, and while this node is not serving.
+async fn rollouts_of(
+    backend: &Backend,
+    device: &str,
+    reader: &ApiToken,
+    permits: &Arc<Semaphore>,
+) -> Result<Vec<RolloutFacts>, Status> {
+    let catalog = backend.catalog.view();
+    let is_shown = |device: &&Arc<Device>| {
+        let registry = catalog.registry(device.registry_id.as_str());
+        registry.is_some_and(|it| reader.allows_in(&it.attributes.folder_id, ApiAction::Change))
+            && !catalog.rollouts_of(&device.registry_id).is_empty()
+            && backend.operators.stale_since().is_none()
+    };
+    let Some(device) = catalog.device(device).filter(is_shown).cloned() else { return Ok(Vec::new()) };
+    let topics = backend.operators.topic_options();
+    on_own_thread(permits, move || {
+        Ok(standing::rollouts_of(
+            DeviceInView { catalog: &catalog, device: &device, now: clock::now() },
+            topics,
+        ))
+    })
+    .await
 }
 
 /// The status, and whether it blames a failed node.
 async fn inquire(
     backend: &Backend,
     request: &pb::GetDeviceStatusRequest,
+    rollouts: &[RolloutFacts],
 ) -> Result<(pb::DeviceStatus, bool), Status> {
     let catalog = backend.catalog.view();
     let device = Arc::clone(catalog.require_device(&request.device_id).map_err(ApiError::from)?);
@@ -66,8 +101,8 @@ async fn inquire(
     // Take a new snapshot, because the events may be newer than the first one. The diagnosis can be slow, so it runs on
     // a blocking thread.
     let catalog = backend.catalog.view();
-    let inquiry =
-        DiagnosisInput { catalog, device, principal, sessions, stale_since: backend.operators.stale_since() };
+    let (rollouts, stale_since) = (rollouts.to_vec(), backend.operators.stale_since());
+    let inquiry = DiagnosisInput { catalog, device, principal, sessions, rollouts, stale_since };
     let task = tokio::task::spawn_blocking(move || inquiry.answer(answers, language));
     task.await.map_err(|_| Status::internal("the status could not be determined"))
 }
@@ -100,6 +135,7 @@ struct DiagnosisInput {
     device: Arc<Device>,
     principal: Principal,
     sessions: Vec<PersistentSessionFacts>,
+    rollouts: Vec<RolloutFacts>,
     stale_since: Option<Timestamp>,
 }
 
@@ -111,8 +147,9 @@ impl DiagnosisInput {
     ) -> (pb::DeviceStatus, bool) {
         let ClusterAnswers { responses, silent_nodes } = answers;
         let identity = DiagnosedIdentity { catalog: &self.catalog, principal: &self.principal };
+        let log_begins_at = log_begins_at(&responses);
         let (happenings, evidence) = identity.merge(responses);
-        let known = self.known(happenings, silent_nodes);
+        let known = DeviceFacts { log_begins_at, ..self.known(happenings, silent_nodes) };
         let mut finding = diagnose(&known);
         let looping = self.looping_command();
         if looping.is_some()
@@ -144,6 +181,15 @@ impl DiagnosisInput {
             looping.or_else(|| self.waiting_commands(known.online_since.is_some())).as_ref(),
             language,
         );
+        let words = with_rollouts(words, &self.rollouts, language);
+        let rollouts = self.rollouts.iter().map(|facts| {
+            let (status, reason) = facts.standing.codes();
+            pb::DeviceRollout {
+                name: facts.name.clone(),
+                status: status.to_owned(),
+                reason: reason.to_owned(),
+            }
+        });
         let status = pb::DeviceStatus {
             device_id: self.device.id.to_string(),
             device_name: self.device.name.to_string(),
@@ -154,6 +200,7 @@ impl DiagnosisInput {
             evidence,
             missing_rule: rule.as_ref().map(convert::rule::rule),
             silent_nodes: known.silent_nodes,
+            rollouts: rollouts.collect(),
         };
         (status, matches!(finding, Finding::Ended { end: End::NodeLost, .. }))
     }
@@ -180,6 +227,7 @@ impl DiagnosisInput {
             monitoring: catalog.monitoring(&device.id).unwrap_or_default(),
             happenings,
             silent_nodes,
+            log_begins_at: None,
             now: clock::now(),
         }
     }

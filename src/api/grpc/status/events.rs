@@ -28,6 +28,12 @@ struct DescribedEvent {
     text: String,
 }
 
+/// The time from which the connection logs of all nodes are complete, if any node has discarded older records.
+pub(super) fn log_begins_at(histories: &[(String, node::DeviceHistory)]) -> Option<Timestamp> {
+    let begins = histories.iter().filter_map(|(_, history)| history.log_begins_at.as_ref());
+    begins.map(convert::nanoseconds).max().map(Timestamp::from_nanoseconds)
+}
+
 /// The identity to diagnose.
 pub(super) struct DiagnosedIdentity<'a> {
     pub catalog: &'a Catalog,
@@ -185,7 +191,9 @@ pub(super) fn reason(finding: &Finding) -> Reason {
         Finding::NoMajority { .. } => Reason::NoMajority,
         Finding::Online { .. } | Finding::SubscriptionRefused { .. } => Reason::Online,
         Finding::Refused { .. } => Reason::Refused,
-        Finding::Ended { .. } | Finding::Unexplained { .. } => Reason::Disconnected,
+        Finding::Ended { .. } | Finding::Unexplained { .. } | Finding::BeforeLog { .. } => {
+            Reason::Disconnected
+        }
         Finding::NeverSeen { .. } => Reason::NeverSeen,
     }
 }

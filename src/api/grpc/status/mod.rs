@@ -40,11 +40,14 @@ pub struct StatusApi {
     backend: Backend,
     directory: Arc<DirectoryCache>,
     scans: Arc<Semaphore>,
+    /// Limits the threads that evaluate rollouts for one device, which must not wait for searches.
+    inquiries: Arc<Semaphore>,
 }
 
 impl StatusApi {
     pub fn new(backend: Backend) -> Self {
-        Self { backend, directory: Arc::default(), scans: Arc::new(Semaphore::new(scan::SCANS_MAX)) }
+        let [scans, inquiries] = [(); 2].map(|()| Arc::new(Semaphore::new(scan::SCANS_MAX)));
+        Self { backend, directory: Arc::default(), scans, inquiries }
     }
 }
 
@@ -77,8 +80,8 @@ impl StatusService for StatusApi {
         &self,
         request: Request<pb::GetDeviceStatusRequest>,
     ) -> Result<Response<pb::DeviceStatus>, Status> {
-        let (_, request) = accept(request)?;
-        device::status(&self.backend, &request).await.map(Response::new)
+        let (call, request) = accept(request)?;
+        device::status(&self.backend, &request, &call.caller.token, &self.inquiries).await.map(Response::new)
     }
 
     async fn get_backend_status(

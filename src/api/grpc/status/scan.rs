@@ -17,9 +17,9 @@ use tokio::sync::{Semaphore, oneshot};
 use tonic::Status;
 
 use crate::api::access::decision::denied;
-use crate::api::device_variables;
 use crate::api::error::ApiError;
 use crate::api::validate::FieldViolation;
+use crate::fleet::device_variables;
 
 /// Maximum number of concurrent scans per node. Further scans wait.
 pub const SCANS_MAX: usize = 2;

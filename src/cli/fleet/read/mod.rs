@@ -42,7 +42,7 @@ use crate::source::ImportSource;
 pub use crate::tree::location::{FileErrors, Location, Path};
 use crate::tree::node::{self, Fields, Node};
 
-const REGISTRY_KEYS: [&str; 22] = [
+const REGISTRY_KEYS: [&str; 24] = [
     "id",
     "name",
     "folder",
@@ -57,6 +57,8 @@ const REGISTRY_KEYS: [&str; 22] = [
     "devices",
     "devices_from",
     "reject_expired_certificates",
+    "private_monitoring",
+    "strict_topics",
     "refused_publish",
     "session_expiry",
     "device_queue",
@@ -159,6 +161,11 @@ impl Object {
             || authorities.any(|it| !it.name_from.is_empty() || !it.name_pattern.is_empty())
     }
 
+    /// Whether the object turns on a topic setting, which a server before 0.6.0 would silently ignore.
+    pub fn has_topic_settings(&self) -> bool {
+        matches!(self.message.other(), Some(Message::Registry(it)) if it.private_monitoring() || it.strict_topics())
+    }
+
     /// The position of a field, or of the object.
     pub fn location_of(&self, field: &str) -> Location {
         let field = match field {
@@ -238,11 +245,14 @@ impl FleetFile {
         let mailbox_s = sessions::value(&mut fields, "mailbox", path, &mut self.errors, period::mailbox);
         let authorities = self.authorities(&mut fields, directory, path);
         let disabled = self.flag(&mut fields, "disabled", path);
-        let rules = rules::rules(&mut fields, path, &mut self.errors);
-        if let Some(node) = fields.take("source") {
-            let source = source::source(node, &Path::Key(path, "source"), &mut self.errors);
-            self.sources.push((self.objects.len(), source));
-        }
+        let strict_topics = self.flag(&mut fields, "strict_topics", path);
+        let source = fields
+            .take("source")
+            .map(|node| source::source(node, &Path::Key(path, "source"), &mut self.errors));
+        let mut topics = source.as_ref().map(|source| source.new_registry).unwrap_or_default();
+        topics.strict_topics = strict_topics.unwrap_or(topics.strict_topics);
+        let rules = rules::rules(&mut fields, topics, path, &mut self.errors);
+        self.sources.extend(source.map(|source| (self.objects.len(), source)));
         let word = common.word().to_owned();
         self.check_unique(&mut common, format!("registry in folder {folder_id:?}"), path);
         let EntityFields { location, fields: locations, sources, is_identified, .. } = common;
@@ -263,6 +273,8 @@ impl FleetFile {
             backend_queue: sessions.backend_queue,
             mailbox_s,
             reject_expired_certificates: self.flag(&mut fields, "reject_expired_certificates", path),
+            private_monitoring: self.flag(&mut fields, "private_monitoring", path),
+            strict_topics,
             rules: rules.map(|rules| pb::RuleList { rules }),
             authorities,
         });

@@ -1,19 +1,30 @@
 //! The key `source` of a registry, which `rookery import` writes.
 
+use rookery_engine::domain::topic_settings::TopicSettings;
+
 use crate::source::{ImportSource, SourcePart};
 use crate::tree::location::{FileErrors, Path};
 use crate::tree::node::Node;
 
-const SOURCE_KEYS: [&str; 2] = ["name", "complete"];
+const SOURCE_KEYS: [&str; 3] = ["name", "complete", "new_registry"];
+const NEW_REGISTRY_KEYS: [&str; 2] = ["private_monitoring", "strict_topics"];
 
 /// Parses the `source` map.
 pub(super) fn source(node: Node, path: &Path<'_>, errors: &mut FileErrors) -> ImportSource {
     let location = node.location;
     let mut fields = node.into_fields(&SOURCE_KEYS, path, errors);
     let name = fields.take("name").and_then(|node| node.into_text(&Path::Key(path, "name"), errors));
-    let mut source = ImportSource { name: name.unwrap_or_default(), complete: Vec::new() };
+    let mut source = ImportSource { name: name.unwrap_or_default(), ..ImportSource::default() };
     if !ImportSource::is_name(&source.name) {
         errors.add(location, &Path::Key(path, "name"), ImportSource::NAME_RULE);
+    }
+    if let Some(node) = fields.take("new_registry") {
+        let path = Path::Key(path, "new_registry");
+        let mut settings = node.into_fields(&NEW_REGISTRY_KEYS, &path, errors);
+        let [private_monitoring, strict_topics] = NEW_REGISTRY_KEYS.map(|key| {
+            settings.take(key).and_then(|node| node.into_flag(&Path::Key(&path, key), errors)) == Some(true)
+        });
+        source.new_registry = TopicSettings { private_monitoring, strict_topics };
     }
     let path = Path::Key(path, "complete");
     for node in fields.take("complete").map(|node| node.into_list(&path, errors)).unwrap_or_default() {

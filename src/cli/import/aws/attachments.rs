@@ -46,7 +46,10 @@ impl<'a> Attachments<'a> {
             true => "This is the only policy, so it was applied to every certificate.",
             false => "Their Allow statements are ignored, and their Deny statements apply to every device.",
         };
-        report.missing(
+        // Applying a policy to every certificate may grant more than AWS did.
+        let add = if is_only { ImportReport::widened } else { ImportReport::missing };
+        add(
+            report,
             "Policies with unknown targets",
             &format!(
                 "{effect} Save the output of `aws iot list-targets-for-policy --policy-name NAME` as \

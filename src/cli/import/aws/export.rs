@@ -125,6 +125,15 @@ pub fn read(
             }
         }
     }
+    let arns = principals.iter().chain(&targets).flat_map(|list| &list.arns);
+    let others: BTreeSet<&String> =
+        arns.filter(|arn| certificate_of(arn).is_none() && !arn.contains(":thinggroup/")).collect();
+    report.missing(
+        "Principals that are not certificates",
+        "These principals, such as Cognito identities, were skipped. Give their clients passwords, or create an \
+         issuer for their tokens (docs/security/jwt.md).",
+        others.into_iter().map(|arn| code(arn)).collect(),
+    );
     export.assign(principals, targets, errors);
     report.missing("Truncated lists", "Export again without `--max-items` and `--no-paginate`.", cut);
     report.missing("Ignored files", "These files are not the output of a required command.", unknown);

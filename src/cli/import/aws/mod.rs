@@ -81,9 +81,20 @@ pub fn import(arguments: &AwsArguments) -> Result<(ImportedFleet, ImportReport),
          client. Set `refused_publish: drop` on the registry to keep it connected. Those messages, including Basic \
          Ingest telemetry (`$aws/rules/...`), are then acknowledged and discarded.",
     );
+    let restrictions = [
+        "a device may connect with any client ID, whatever `iot:Connect` allows",
+        "a device may retain messages wherever it may publish, even without `iot:RetainPublish`",
+        "an expired certificate still connects, unless you add `reject_expired_certificates: true` to the registry in \
+         `fleet.yaml`",
+    ];
+    report.widened(
+        "Restrictions that were not imported",
+        "Topic rules cannot express these restrictions of AWS.",
+        restrictions.map(str::to_owned).to_vec(),
+    );
     report.unrestricted(
-        "A device may choose any client ID, may retain where it may publish, and has its built-in topics. No \
-         wildcard gives it `$aws` topics: there are none.",
+        "A device has its built-in topics, and can read its own `$monitoring` topic. No wildcard gives it `$aws` \
+         topics: there are none.",
     );
     Ok((ImportedFleet { registries: vec![registry], brokers: Vec::new() }, report))
 }
@@ -226,7 +237,7 @@ impl<'a> ThingLogins<'a> {
             "These certificates and their policies were skipped because of `iot:Connect`.",
             locked_out,
         );
-        report.missing(
+        report.widened(
             "Certificates with an unclear connect permission",
             "These certificates can authenticate, but no rule grants them topics. `iot:Connect` has an \
              unsupported condition, or is in a policy that may not be attached to them.",
@@ -243,7 +254,7 @@ impl<'a> ThingLogins<'a> {
              certificate for the other.",
             shared,
         );
-        report.missing(
+        report.widened(
             "Certificates whose status is not in the export",
             "They can log in, even if they were revoked. Add the output of `aws iot list-certificates`, and import again.",
             undescribed,

@@ -86,7 +86,7 @@ fn usual_policies_are_converted_without_loss() {
             (rule.publish.join(" ").as_str(), rule.subscribe.join(" ").as_str()),
             (publish, subscribe)
         );
-        assert!(publish == "#" || !report.contains("Topics that no rule allows"), "{statements:?}: {report}");
+        assert!(!report.contains("Topics that no rule allows"), "{statements:?}: {report}");
     }
 }
 
@@ -167,4 +167,17 @@ fn inconsistent_exports_are_reported() {
         assert!(error.contains(part), "{part}: {error}");
     }
     assert!(imported(&[("a.json", "{}".to_owned())]).unwrap_err().contains("contains no things"));
+}
+
+/// Cognito identities were dropped silently, and nothing said that expired certificates connect.
+#[test]
+fn skipped_principals_and_restrictions_are_reported() {
+    let targets = r#"{"targets":["eu-west-1:0b1c"]}"#.to_owned();
+    let (registry, report) = with_policy(&[], &[("more-targets-own.json", targets)]);
+    assert!(registry.source.new_registry.private_monitoring && registry.source.new_registry.strict_topics);
+    for part in
+        ["Principals that are not certificates: 1", "- `eu-west-1:0b1c`", "reject_expired_certificates"]
+    {
+        assert!(report.contains(part), "{part}: {report}");
+    }
 }

@@ -1,8 +1,8 @@
 //! Parses Mosquitto's ACL file, which has `user`, `topic` and `pattern` lines.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use super::entry::{AccessEntry, Placeholders};
+use super::entry::{ANONYMOUS, AccessEntry, Placeholders};
 use crate::import::errors::{FileLine, ImportErrors};
 
 /// A parsed `acl_file`.
@@ -12,8 +12,8 @@ pub(super) struct AccessList {
     pub(super) users: BTreeMap<String, Vec<AccessLine>>,
     /// The `pattern` lines, which apply to all users regardless of their position in the file.
     patterns: Vec<AccessLine>,
-    /// Topics of anonymous clients: the `topic` lines before the first `user` line.
-    pub(super) anonymous: BTreeSet<String>,
+    /// The `topic` lines before the first `user` line, which apply to anonymous clients.
+    anonymous: Vec<AccessLine>,
 }
 
 /// A `topic` or `pattern` line.
@@ -28,10 +28,21 @@ impl AccessList {
     pub(super) fn entries(&self, user: &str, is_publish: bool) -> impl Iterator<Item = &AccessEntry> {
         // Mosquitto applies no patterns to usernames that contain wildcards.
         let patterns = Some(&self.patterns).filter(|_| !user.contains(['+', '#']));
-        let lines = self.users.get(user).into_iter().chain(patterns).flatten();
+        let own = if user == ANONYMOUS { Some(&self.anonymous) } else { self.users.get(user) };
+        let lines = own.into_iter().chain(patterns).flatten();
         lines
             .filter(move |line| if is_publish { line.is_for_publish } else { line.is_for_read })
             .map(|line| &line.entry)
+    }
+
+    /// The topics that `topic` lines allow anonymous clients.
+    pub(super) fn anonymous_topics(&self) -> impl Iterator<Item = &str> {
+        self.anonymous.iter().filter(|line| line.entry.is_allow).map(|line| line.entry.topic.as_str())
+    }
+
+    /// The `pattern` lines.
+    pub(super) fn patterns(&self) -> impl Iterator<Item = &AccessEntry> {
+        self.patterns.iter().map(|line| &line.entry)
     }
 }
 
@@ -56,12 +67,12 @@ pub(super) fn read(text: &str, location: &FileLine, errors: &mut ImportErrors) -
                 ),
                 (Some(line), _) if word == "pattern" => list.patterns.push(line),
                 (Some(line), Some(user)) => list.users.entry(user.to_owned()).or_default().push(line),
-                (Some(line), None) => list.anonymous.extend(line.entry.is_allow.then_some(line.entry.topic)),
+                (Some(line), None) => list.anonymous.push(line),
             },
             _ => errors.add(&location.at(number), "must begin with user, topic or pattern"),
         }
     }
-    for lines in list.users.values_mut().chain([&mut list.patterns]) {
+    for lines in list.users.values_mut().chain([&mut list.patterns, &mut list.anonymous]) {
         lines.sort_by_key(|line| line.entry.is_allow);
     }
     list

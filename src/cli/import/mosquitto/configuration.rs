@@ -1,29 +1,23 @@
-//! Parses `mosquitto.conf` to find the password and ACL files and the persistent session limits.
+//! Parses `mosquitto.conf`. Every line is converted, known to be harmless, or reported.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use rookery_engine::input::document::{self, TextEncoding};
 use rookery_engine::input::file;
 
+use super::options::{self, OptionEffect};
+use super::paths;
 use super::sessions::SessionOptions;
 use crate::import::errors::{FileLine, ImportErrors};
 use crate::import::files::FILE_BYTES_MAX;
-use crate::import::report::code;
+use crate::import::report::{ImportReport, code};
 
 /// Advice for a configuration that cannot be imported as a single fleet.
 const BY_HAND: &str = "import each listener separately, with --passwords, --acl and --dynsec";
 
-/// Options that affect authentication or topics, but have no equivalent in a fleet file.
-const UNSUPPORTED_OPTIONS: [&str; 7] = [
-    "allow_anonymous",
-    "psk_file",
-    "use_identity_as_username",
-    "use_subject_as_username",
-    "use_username_as_clientid",
-    "clientid_prefixes",
-    "connection",
-];
+const OTHER_PLUGIN: &str = "this plugin may deny what the files allow, and cannot be imported: for JWTs, create an \
+    issuer (docs/security/jwt.md); for a database or an HTTP service, an authenticator \
+    (docs/security/http-authentication.md); import any files with --passwords, --acl and --dynsec";
 
 /// The files that together define users and their permissions.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -33,6 +27,73 @@ pub(super) struct SecurityFiles {
     pub(super) dynsec: Option<PathBuf>,
 }
 
+/// Which username Mosquitto gives a client that has a certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum CertificateUsername {
+    /// The certificate is required, but is not the username.
+    Unrelated,
+    /// `use_subject_as_username`.
+    Subject,
+    /// `use_identity_as_username`, which takes precedence.
+    CommonName,
+}
+
+/// What a configuration and its included files say.
+#[derive(Default)]
+pub(super) struct MosquittoConfiguration {
+    pub(super) files: SecurityFiles,
+    pub(super) sessions: SessionOptions,
+    /// Whether any listener has `allow_anonymous true`.
+    pub(super) allows_anonymous: bool,
+    /// `None` if no listener asks for client certificates.
+    pub(super) certificates: Option<CertificateUsername>,
+    has_listener: bool,
+    /// Each option that is not imported: its position, its name, and the effect.
+    skipped: Vec<(FileLine, String, OptionEffect)>,
+}
+
+impl MosquittoConfiguration {
+    /// Whether Mosquitto may have accepted connections on only some of the machine's addresses.
+    pub(super) fn restricts_addresses(&self) -> bool {
+        let is_address = |effect: &OptionEffect| *effect == OptionEffect::Widens(options::ADDRESS);
+        !self.has_listener || self.skipped.iter().any(|(.., effect)| is_address(effect))
+    }
+
+    /// Lists the options that were not imported. Values are omitted, because they may be secrets.
+    pub(super) fn report(&self, report: &mut ImportReport) {
+        let has_passwords = !self.files.passwords.is_empty() || self.files.dynsec.is_some();
+        let (mut different, mut wider) = (Vec::new(), Vec::new());
+        for (location, option, effect) in &self.skipped {
+            let entry = |advice: &str| format!("{}: {}: {advice}", code(&location.to_string()), code(option));
+            match effect {
+                OptionEffect::Harmless => {}
+                _ if option == "require_certificate" && !has_passwords => {
+                    different.push(entry("see \"Clients with certificates\""));
+                }
+                OptionEffect::Differs(advice) => different.push(entry(advice)),
+                OptionEffect::Widens(advice) => wider.push(entry(advice)),
+            }
+        }
+        if !self.has_listener {
+            wider.push(
+                "there is no `listener`, so Mosquitto 2 accepts only local clients: Rookery listens on all addresses \
+                 by default; set the address in `listen.mqtts`"
+                    .to_owned(),
+            );
+        }
+        report.widened(
+            "Restrictions that were not imported",
+            "Rookery allows more than Mosquitto did, unless you act on each item.",
+            wider,
+        );
+        report.missing(
+            "Options that were not imported",
+            "Names with a dot are settings of the node (docs/reference/configuration.md).",
+            different,
+        );
+    }
+}
+
 struct ConfigurationReader<'a> {
     /// The directory of the main configuration file.
     folder: &'a Path,
@@ -40,122 +101,121 @@ struct ConfigurationReader<'a> {
     is_per_listener: bool,
     /// One entry for each listener with `per_listener_settings`, otherwise one in total.
     listeners: Vec<SecurityFiles>,
-    sessions: &'a mut SessionOptions,
-    unsupported: &'a mut Vec<String>,
+    found: MosquittoConfiguration,
     errors: &'a mut ImportErrors,
 }
 
-/// Reads the configuration and its includes. Adds relevant but unsupported options to `unsupported`.
+/// Reads the configuration and its includes.
 pub(super) fn read(
     path: &Path,
     encoding: Option<TextEncoding>,
-    sessions: &mut SessionOptions,
-    unsupported: &mut Vec<String>,
     errors: &mut ImportErrors,
-) -> SecurityFiles {
+) -> MosquittoConfiguration {
     let path = file::expand(path);
-    let (folder, listeners) = (path.parent().unwrap_or(Path::new("")), vec![SecurityFiles::default()]);
     let mut reader = ConfigurationReader {
-        folder,
+        folder: path.parent().unwrap_or(Path::new("")),
         encoding,
         is_per_listener: false,
-        listeners,
-        sessions,
-        unsupported,
+        listeners: vec![SecurityFiles::default()],
+        found: MosquittoConfiguration::default(),
         errors,
     };
-    let is_read = reader.file(&path, true);
-    let location = FileLine::file(path.display().to_string());
-    let mut listeners = reader.listeners.into_iter().filter(|files| *files != SecurityFiles::default());
-    let Some(mut files) = listeners.next() else {
-        if is_read {
-            errors.add(
-                &location,
-                "has no password_file, acl_file or plugin_opt_config_file: there are no users",
-            );
-        }
-        return SecurityFiles::default();
-    };
+    reader.file(&path, true);
+    let ConfigurationReader { listeners, found, .. } = reader;
+    let mut listeners = listeners.into_iter().filter(|files| *files != SecurityFiles::default());
+    let mut files = listeners.next().unwrap_or_default();
     for other in listeners {
         if (&other.acl, &other.dynsec) != (&files.acl, &files.dynsec) {
+            let location = FileLine::file(path.display().to_string());
             errors.add(&location, format!("its listeners grant different permissions: {BY_HAND}"));
         }
         files.passwords.extend(other.passwords);
     }
     files.passwords.sort();
     files.passwords.dedup();
-    files
+    MosquittoConfiguration { files, ..found }
 }
 
 impl ConfigurationReader<'_> {
-    /// Parses one file, and returns whether it was readable. Only the main file may include others.
-    fn file(&mut self, path: &Path, is_main: bool) -> bool {
+    /// Parses one file. Only the main file may include others.
+    fn file(&mut self, path: &Path, is_main: bool) {
         let location = FileLine::file(path.display().to_string());
-        let Ok(text) = document::read(path, FILE_BYTES_MAX, self.encoding)
-            .map_err(|error| self.errors.add(&location, error))
-        else {
-            return false;
+        let text = match document::read(path, FILE_BYTES_MAX, self.encoding) {
+            Ok(text) => text,
+            Err(error) => return self.errors.add(&location, error),
         };
-        for (number, line) in (1..).zip(text.lines()) {
-            let (option, value) = line.trim().split_once([' ', '\t']).unwrap_or((line.trim(), ""));
+        for (number, line) in (1..).zip(text.lines().map(str::trim)) {
+            let (option, value) = line.split_once([' ', '\t']).unwrap_or((line, ""));
             match option {
+                _ if line.is_empty() || line.starts_with('#') => {}
                 "include_dir" if is_main => self.include(value.trim(), &location.at(number)),
                 _ => self.option(option, value.trim(), &location.at(number)),
             }
         }
-        true
     }
 
     fn option(&mut self, option: &str, value: &str, location: &FileLine) {
-        let folder = self.folder;
-        let path = || found(folder, value);
-        let files = self.listeners.last_mut().expect("there is one from the start");
         match option {
-            "per_listener_settings" => self.is_per_listener = value == "true",
-            "listener" if self.is_per_listener => self.listeners.push(SecurityFiles::default()),
-            "password_file" => files.passwords = vec![path()],
-            "acl_file" => files.acl = Some(path()),
-            "plugin_opt_config_file" | "auth_opt_config_file" => files.dynsec = Some(path()),
+            "per_listener_settings" => self.is_per_listener = is_true(value),
+            "password_file" => self.files().passwords = self.resolve(value, location).into_iter().collect(),
+            "acl_file" => self.files().acl = self.resolve(value, location),
+            "plugin_opt_config_file" | "auth_opt_config_file" => {
+                self.files().dynsec = self.resolve(value, location)
+            }
             "plugin" | "auth_plugin" if value.contains("dynamic_security") => {}
             "global_plugin" if value.contains("dynamic_security") && !self.is_per_listener => {}
             "plugin" | "auth_plugin" | "global_plugin" | "plugin_load" => {
-                self.errors.add(location, format!("this plugin may deny what the files allow: {BY_HAND}"));
+                self.errors.add(location, OTHER_PLUGIN)
             }
             "mount_point" => {
                 self.errors.add(location, format!("mount_point keeps listeners apart: {BY_HAND}"))
             }
-            _ if UNSUPPORTED_OPTIONS.contains(&option) && value != "false" => {
-                self.unsupported.push(format!("{}: {}", code(&location.to_string()), code(option)));
-            }
-            _ => {
-                if let Err(rule) = self.sessions.read(option, value) {
-                    self.errors.add(location, format!("{option} {rule}"));
-                }
-            }
+            _ => match self.found.sessions.read(option, value) {
+                Ok(true) => {}
+                Ok(false) => self.skip(option, value, location),
+                Err(rule) => self.errors.add(location, format!("{option} {rule}")),
+            },
         }
     }
 
+    /// Notes an option that has no place in a fleet file.
+    fn skip(&mut self, option: &str, value: &str, location: &FileLine) {
+        let found = &mut self.found;
+        found.has_listener |= ["listener", "port", "bind_address"].contains(&option);
+        found.allows_anonymous |=
+            ["allow_anonymous", "listener_allow_anonymous"].contains(&option) && is_true(value);
+        let username = match option {
+            "require_certificate" => Some(CertificateUsername::Unrelated),
+            "use_subject_as_username" => Some(CertificateUsername::Subject),
+            "use_identity_as_username" => Some(CertificateUsername::CommonName),
+            _ => None,
+        };
+        found.certificates = found.certificates.max(username.filter(|_| is_true(value)));
+        found.skipped.push((location.clone(), option.to_owned(), options::effect(option, value)));
+        if option == "listener" && self.is_per_listener {
+            self.listeners.push(SecurityFiles::default());
+        }
+    }
+
+    /// The files of the current listener.
+    fn files(&mut self) -> &mut SecurityFiles {
+        self.listeners.last_mut().expect("there is one from the start")
+    }
+
+    fn resolve(&mut self, written: &str, location: &FileLine) -> Option<PathBuf> {
+        paths::resolve(self.folder, written).map_err(|error| self.errors.add(location, error)).ok()
+    }
+
     fn include(&mut self, folder: &str, location: &FileLine) {
-        let folder = found(self.folder, folder);
-        let entries =
-            fs::read_dir(&folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
-        let mut paths: Vec<PathBuf> = entries.unwrap_or_else(|error| {
-            self.errors.add(location, format!("cannot read {}: {error}", folder.display()));
-            Vec::new()
-        });
-        paths.retain(|path| path.extension().is_some_and(|extension| extension == "conf"));
-        paths.sort_by_cached_key(|path| (path.to_string_lossy().to_lowercase(), path.clone()));
-        for path in paths {
-            self.file(&path, false);
+        let Some(folder) = self.resolve(folder, location) else { return };
+        match paths::included_files(&folder) {
+            Ok(paths) => paths.iter().for_each(|path| self.file(path, false)),
+            Err(error) => self.errors.add(location, format!("cannot read {}: {error}", folder.display())),
         }
     }
 }
 
-/// Resolves a path in the configuration, which may have been copied from a container or another machine. If the path
-/// does not exist, uses its longest suffix that exists in the configuration's directory.
-fn found(folder: &Path, written: &str) -> PathBuf {
-    let path = folder.join(written);
-    let parts: Vec<_> = Path::new(written).iter().collect();
-    let ends = (1..parts.len()).map(|skipped| folder.join(parts[skipped..].iter().collect::<PathBuf>()));
-    std::iter::once(path.clone()).chain(ends).find(|path| path.exists()).unwrap_or(path)
+/// Mosquitto reads only the first word of a value.
+fn is_true(value: &str) -> bool {
+    matches!(value.split_whitespace().next(), Some("true" | "1"))
 }

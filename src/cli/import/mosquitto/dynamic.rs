@@ -32,12 +32,15 @@ pub(super) struct DynamicSecurity {
     pub(super) clients: BTreeMap<String, PluginClient>,
     /// The group of anonymous clients; may be empty.
     pub(super) anonymous_group: String,
+    /// The roles of that group, as a client.
+    pub(super) anonymous: PluginClient,
     roles: BTreeMap<String, PluginRole>,
     /// The actions that are allowed if no entry matches.
     defaults: Vec<PluginAction>,
 }
 
 /// A user defined in the plugin.
+#[derive(Default)]
 pub(super) struct PluginClient {
     pub(super) description: String,
     pub(super) hash: Option<Zeroizing<String>>,
@@ -121,9 +124,15 @@ pub(super) fn read(text: &str, location: &FileLine, errors: &mut ImportErrors) -
         (PluginAction::Subscribe, "subscribe"),
     ];
     let is_default = |key| member(&root, "defaultACLAccess").is_some_and(|it| flag(it, key) == Some(true));
+    let anonymous_group = word(&root, "anonymousGroup");
+    let anonymous_roles = groups.get(anonymous_group).into_iter().flat_map(|group| roles_of(group));
     Some(DynamicSecurity {
         clients: clients.collect(),
-        anonymous_group: word(&root, "anonymousGroup").to_owned(),
+        anonymous_group: anonymous_group.to_owned(),
+        anonymous: PluginClient {
+            roles: anonymous_roles.map(str::to_owned).collect(),
+            ..PluginClient::default()
+        },
         roles: roles.into_iter().map(|(name, node)| (name.to_owned(), role(node, placeholders))).collect(),
         defaults: defaults.into_iter().filter(|(_, key)| is_default(key)).map(|(action, _)| action).collect(),
     })

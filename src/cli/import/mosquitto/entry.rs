@@ -2,6 +2,9 @@
 
 use crate::import::rights::topics::{SourceFilter, TopicSet};
 
+/// The username of a client that has none.
+pub(super) const ANONYMOUS: &str = "";
+
 /// The username placeholder.
 const USER: &str = "%u";
 
@@ -99,6 +102,10 @@ pub(super) fn first_match<'a>(
         topics.add(allowed);
     };
     for entry in entries {
+        // Mosquitto skips entries with the username for a client that has none.
+        if login.name == ANONYMOUS && entry.is_pattern() && entry.topic.contains(USER) {
+            continue;
+        }
         match (entry.filter(login), entry.is_allow) {
             ((filter, None), true) => allow(TopicSet::of(filter), &denied),
             ((filter, Some(reason)), true) => allow(TopicSet::part_of(filter, &entry.topic, reason), &denied),

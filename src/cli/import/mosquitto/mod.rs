@@ -1,15 +1,19 @@
 //! `rookery import mosquitto`: converts each user to a device with the username as its ID and the same password.
 //!
-//! [`configuration`] finds the files. [`passwords`] and [`access_list`] parse the broker's own files, and [`dynamic`]
-//! parses the dynamic security plugin's. Both ACL formats become an ordered list that [`entry`] evaluates. [`sessions`]
-//! converts the persistent session limits.
+//! [`configuration`] finds the files through [`paths`], and [`options`] classifies its other lines. [`passwords`] and
+//! [`access_list`] parse the broker's own files, and [`dynamic`] parses the dynamic security plugin's. Both ACL formats
+//! become an ordered list that [`entry`] evaluates. [`sessions`] converts the persistent session limits, and
+//! [`unlisted`] prints the commands for clients that no file lists.
 
 mod access_list;
 mod configuration;
 mod dynamic;
 mod entry;
+mod options;
 mod passwords;
+mod paths;
 mod sessions;
+mod unlisted;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -19,21 +23,23 @@ use rookery_engine::verify::stored::StoredHash;
 use zeroize::Zeroizing;
 
 use self::access_list::AccessList;
-use self::configuration::SecurityFiles;
+use self::configuration::{CertificateUsername, MosquittoConfiguration, SecurityFiles};
 use self::dynamic::{DynamicSecurity, PluginAction, PluginClient};
-use self::entry::{MosquittoLogin, first_match};
-use self::sessions::SessionOptions;
+use self::entry::{ANONYMOUS, MosquittoLogin, first_match};
 use super::errors::{FileLine, ImportErrors};
 use super::files::FILE_BYTES_MAX;
-use super::fleet::{ImportedDevice, ImportedFleet, ImportedPassword, ImportedRegistry};
+use super::fleet::{ImportedDevice, ImportedFleet, ImportedPassword, ImportedRegistry, ImportedSpace};
 use super::names::NameMapper;
 use super::report::{ImportReport, code, codes};
 use super::rights::topics::TopicSet;
 use super::rights::{self, SourceRights};
-use super::{registry_of, source_of};
+use super::{SHARED_USERNAMES, registry_of, source_of};
 use crate::arguments::import::MosquittoArguments;
 use crate::error::CliError;
 use crate::source::SourcePart;
+
+/// Stands for the username of any client that only a certificate identifies.
+const ANY_NAME: &str = "name-in-certificate";
 
 /// The combined contents of the password, ACL and plugin files.
 #[derive(Default)]
@@ -53,29 +59,30 @@ pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportRe
     registry.source = source_of(&arguments.source, &[SourcePart::Devices, SourcePart::Passwords])?;
     registry.drops_refused = true;
     let (mut errors, mut report) = (ImportErrors::default(), ImportReport::new("Mosquitto"));
+    let configuration =
+        arguments.conf.as_ref().map(|path| configuration::read(path, arguments.text.encoding, &mut errors));
     let MosquittoArguments { passwords, acl, dynsec, .. } = arguments.clone();
-    let (mut sessions, mut unsupported) = (SessionOptions::default(), Vec::new());
-    let files = match &arguments.conf {
-        Some(path) => {
-            configuration::read(path, arguments.text.encoding, &mut sessions, &mut unsupported, &mut errors)
-        }
-        None => SecurityFiles { passwords, acl, dynsec },
-    };
+    let files =
+        configuration.as_ref().map_or(SecurityFiles { passwords, acl, dynsec }, |it| it.files.clone());
     let users = MosquittoUsers::read(&files, arguments.text.encoding, &mut errors, &mut report);
     errors.check()?;
-    if arguments.conf.is_some() {
-        registry.space.sessions = sessions.settings(&mut report);
+    if let Some((configuration, path)) = configuration.as_ref().zip(arguments.conf.as_ref()) {
+        if files == SecurityFiles::default() && configuration.certificates.is_none() {
+            return Err(CliError::NotDone(unlisted::without_users(
+                &path.display().to_string(),
+                configuration.restricts_addresses(),
+            )));
+        }
+        registry.space.sessions = configuration.sessions.settings(&mut report);
         for path in files.passwords.iter().chain(&files.acl).chain(&files.dynsec) {
             report.took(format!("the file {}", code(&path.display().to_string())));
         }
+        configuration.report(&mut report);
     }
-    report.missing(
-        "Options that were not imported",
-        "In Rookery every client needs its own password or certificate. Configure bridges on the remote broker.",
-        unsupported,
-    );
     users.add_to(&mut registry, &mut report);
     users.report(&mut report);
+    users.report_unlisted(configuration.as_ref(), &registry.space, &mut report);
+    report.step(SHARED_USERNAMES);
     Ok((ImportedFleet { registries: vec![registry], brokers: Vec::new() }, report))
 }
 
@@ -125,7 +132,8 @@ impl MosquittoUsers {
     }
 
     fn client(&self, name: &str) -> Option<&PluginClient> {
-        self.plugin.as_ref()?.clients.get(name)
+        let plugin = self.plugin.as_ref()?;
+        if name == ANONYMOUS { Some(&plugin.anonymous) } else { plugin.clients.get(name) }
     }
 
     fn add_to(&self, registry: &mut ImportedRegistry, report: &mut ImportReport) {
@@ -187,7 +195,11 @@ impl MosquittoUsers {
 
     fn report(&self, report: &mut ImportReport) {
         if self.access_list.is_none() && self.plugin.is_none() {
-            report.took("no ACL, so every device may use all topics except those listed below".to_owned());
+            report.widened(
+                "Missing ACL",
+                "If Mosquitto had an `acl_file`, add it to the import. Otherwise this is the same as before.",
+                vec!["no ACL was found, so every device may use all topics".to_owned()],
+            );
         }
         report.missing(
             "Disabled users",
@@ -195,23 +207,60 @@ impl MosquittoUsers {
             self.clients().filter(|(_, client)| client.is_disabled).map(|(name, _)| code(name)).collect(),
         );
         let active = self.clients().filter(|(_, client)| !client.is_disabled);
-        report.missing(
+        report.widened(
             "Users that were bound to a client ID",
             "Here their password is accepted with any client ID. User and `clientid`:",
             active.filter_map(|(name, client)| Some(codes([name, client.client_id.as_deref()?]))).collect(),
         );
-        let topics = self.access_list.iter().flat_map(|list| &list.anonymous).map(|topic| code(topic));
-        let groups =
-            self.plugin.iter().map(|plugin| &plugin.anonymous_group).filter(|group| !group.is_empty());
         report.missing(
             "Topics of anonymous clients",
-            "Rookery has no anonymous access. Create devices for these clients, and a rule for the topics.",
-            topics.chain(groups.map(|group| format!("those of the group {}", code(group)))).collect(),
+            "The import creates no rules for these topics. Anonymous clients need `security.anonymous_username`.",
+            self.anonymous_topics(),
         );
         report.unrestricted(
-            "A device has its built-in topics, such as `devices/ID/events` and `devices/ID/commands`, which it \
-             shares only with the registry's backend.",
+            "A device has its built-in topics, such as `$devices/ID/events` and `$devices/ID/commands`, which it \
+             shares only with the registry's backend, and can read its own `$monitoring` topic.",
         );
+    }
+
+    /// Report entries for the topics that the files give only to anonymous clients.
+    fn anonymous_topics(&self) -> Vec<String> {
+        let topics = self.access_list.iter().flat_map(AccessList::anonymous_topics).map(code);
+        let groups =
+            self.plugin.iter().map(|plugin| &plugin.anonymous_group).filter(|group| !group.is_empty());
+        topics.chain(groups.map(|group| format!("those of the group {}", code(group)))).collect()
+    }
+
+    /// Reports the commands for anonymous clients and for certificates. Without a configuration, the files suggest
+    /// whether there are such clients.
+    fn report_unlisted(
+        &self,
+        configuration: Option<&MosquittoConfiguration>,
+        registry: &ImportedSpace,
+        report: &mut ImportReport,
+    ) {
+        let rights = |name| self.rights(MosquittoLogin { name, is_id: true, client_id: None });
+        let patterns = || self.access_list.iter().flat_map(AccessList::patterns);
+        let has_passwords = !self.hashes.is_empty() || self.plugin.is_some();
+        let (has_anonymous, username) = match configuration {
+            Some(configuration) => (configuration.allows_anonymous, configuration.certificates),
+            None => (
+                !self.anonymous_topics().is_empty(),
+                (!has_passwords && patterns().next().is_some()).then_some(CertificateUsername::CommonName),
+            ),
+        };
+        // If Mosquitto required both, the password identified the client, and a CA would admit it without one.
+        let username = username.filter(|it| *it != CertificateUsername::Unrelated || !has_passwords);
+        if let Some(username) = username {
+            let name = if username == CertificateUsername::Unrelated { ANONYMOUS } else { ANY_NAME };
+            let has_denials = patterns().any(|entry| !entry.is_allow);
+            unlisted::report_certificates(registry, (username, has_denials), rights(name), report);
+        }
+        // Clients that needed a certificate and no username are not anonymous in Rookery.
+        if has_anonymous && username != Some(CertificateUsername::Unrelated) {
+            let restricts_addresses = configuration.is_none_or(MosquittoConfiguration::restricts_addresses);
+            unlisted::report_anonymous(registry, restricts_addresses, rights(ANONYMOUS), report);
+        }
     }
 }
 

@@ -21,11 +21,11 @@ pub(super) struct SessionOptions {
 }
 
 impl SessionOptions {
-    /// Parses an option if it concerns sessions, and ignores any other.
+    /// Parses an option if it concerns sessions, and returns whether it does.
     ///
     /// # Errors
     /// The requirement that the value violates.
-    pub(super) fn read(&mut self, option: &str, value: &str) -> Result<(), &'static str> {
+    pub(super) fn read(&mut self, option: &str, value: &str) -> Result<bool, &'static str> {
         // Mosquitto reads only the first word, and treats negative numbers as 0.
         let value = value.split_whitespace().next().unwrap_or_default();
         let count = || match value.parse::<i64>() {
@@ -40,9 +40,9 @@ impl SessionOptions {
             }
             "max_queued_messages" => self.messages = Some(count()?),
             "max_queued_bytes" => self.bytes = count()?,
-            _ => {}
+            _ => return Ok(false),
         }
-        Ok(())
+        Ok(true)
     }
 
     /// The registry's session settings. Mosquitto's implicit default of 1000 queued messages is not carried over.

@@ -91,7 +91,7 @@ pattern write c/%c
         "Topics of anonymous clients: 1",
         "publish `c/+/#` (from `c/%c`) of `old`, `pump-2-",
         "subscribe `$SYS/#` of `homeassistant`",
-        "publish and subscribe `devices/+/state/#` of `homeassistant`",
+        "--devices id=anonymous --subscribe='news/#'",
     ] {
         assert!(report.contains(part), "{part}: {report}");
     }
@@ -141,8 +141,11 @@ fn a_configuration_names_the_files_also_if_it_was_copied_from_elsewhere() {
     assert_eq!(rules(&registry), ["label.import-source: {id}; "]);
     assert!(report.contains("mosquitto.conf:1`: `allow_anonymous`"), "{report}");
     for (configuration, part) in [
-        ("listener 1883\n", "has no password_file"),
-        ("include_dir conf.d\nplugin /go-auth.so\n", "mosquitto.conf:2: this plugin may deny"),
+        ("listener 1883\nallow_anonymous true\n", "rookery broker create anonymous --id anonymous"),
+        (
+            "include_dir conf.d\nplugin /go-auth.so\n",
+            "mosquitto.conf:2: this plugin may deny what the files allow, and cannot be imported: for JWTs",
+        ),
         (
             "per_listener_settings true\ninclude_dir conf.d\nlistener 1\npassword_file passwd\n",
             "different permissions",
@@ -174,4 +177,96 @@ fn broken_files_are_named_together_and_without_any_password() {
         assert!(error.contains(part), "{part}: {error}");
     }
     assert!(!error.contains("secret"), "{error}");
+}
+
+/// The entries of a section of the report.
+fn section<'a>(report: &'a str, heading: &str) -> &'a str {
+    let (_, rest) =
+        report.split_once(&format!("### {heading}")).unwrap_or_else(|| panic!("{heading}: {report}"));
+    rest.split("\n#").next().unwrap()
+}
+
+/// All but seven options were dropped silently, including `require_certificate` and listener addresses.
+#[test]
+fn every_option_is_converted_harmless_or_reported() {
+    let configuration = "\
+# a comment
+log_dest syslog
+max_queued_messages 10
+listener 8883 10.0.0.1
+certfile server.crt
+require_certificate true
+password_file passwd
+message_size_limit 1024
+future_option 7
+connection cloud
+remote_password Bridge-secret
+";
+    let (_, report) = imported(&[("mosquitto.conf", configuration), ("passwd", PASSWORDS)]).unwrap();
+    let wider = section(&report, "Restrictions that were not imported: 4");
+    for part in
+        [":4`: `listener`", ":6`: `require_certificate`", ":8`: `message_size_limit`", ":9`: `future_option`"]
+    {
+        assert!(wider.contains(part), "{part}: {wider}");
+    }
+    let others = section(&report, "Options that were not imported: 2");
+    assert!(others.contains("`security.tls_cert`") && others.contains("create an MQTT bridge"), "{others}");
+    assert!(report.contains("### Missing ACL") && report.contains("sessions_per_device_max"), "{report}");
+    assert!(!report.contains("Bridge-secret") && !report.contains("authority add"), "{report}");
+}
+
+/// The importing machine's own `conf.d` was preferred to the copy, so the ACL was skipped and every user got `#`.
+#[test]
+fn a_path_that_exists_both_here_and_in_the_copy_must_have_the_same_content() {
+    let local = tempfile::tempdir().unwrap();
+    let included = local.path().join("conf.d");
+    fs::create_dir(&included).unwrap();
+    let configuration = format!("password_file passwd\ninclude_dir {}\n", included.display());
+    let files = [
+        ("mosquitto.conf", configuration.as_str()),
+        ("conf.d/a.conf", "acl_file acl\n"),
+        ("passwd", PASSWORDS),
+        ("acl", "pattern write %u"),
+    ];
+    let error = imported(&files).unwrap_err();
+    assert!(error.contains("mosquitto.conf:2: ") && error.contains("both exist and differ"), "{error}");
+    fs::write(included.join("a.conf"), "acl_file acl\n").unwrap();
+    assert_eq!(rules(&imported(&files).unwrap().0), ["label.import-source: {id}; "]);
+}
+
+/// Patterns were evaluated only for listed users, so a certificate fleet got no rules and no report.
+#[test]
+fn patterns_for_certificates_are_reported_as_commands() {
+    let configuration =
+        "listener 8883\nrequire_certificate true\nuse_identity_as_username true\nacl_file acl\n";
+    let list = "pattern write meters/%u/it's\npattern read c/%c\npattern read all/#\n";
+    for files in [&[("mosquitto.conf", configuration), ("acl", list)][..], &[("acl", list)]] {
+        let (_, report) = imported(files).unwrap();
+        let commands = section(&report, "Clients with certificates");
+        for part in [
+            "rookery registry authority add mosquitto --registry-name plant-7 --certificate-file ca.crt",
+            r"--devices label.ca=mosquitto --publish='meters/{name}/it'\''s' --subscribe='all/#'",
+            "no rule allows subscribe `c/+/#`: `%c` is the client ID",
+        ] {
+            assert!(commands.contains(part), "{part}: {commands}");
+        }
+        assert!(!report.contains("Restrictions that were not imported"), "{report}");
+    }
+}
+
+#[test]
+fn anonymous_clients_get_commands_with_their_own_permissions_only() {
+    let list = "topic read news/#\ntopic deny news/internal\ntopic write inbox\npattern write dt/%u\npattern read time\n";
+    let with = |option: &str| {
+        let configuration = format!("listener 1883\npassword_file passwd\nacl_file acl\n{option}\n");
+        imported(&[("mosquitto.conf", &configuration), ("passwd", PASSWORDS), ("acl", list)]).unwrap()
+    };
+    let (registry, report) = with("allow_anonymous true");
+    assert_eq!(registry.devices.len(), 2, "the import itself admits nobody");
+    let commands = section(&report, "Anonymous clients");
+    assert!(commands.contains("--devices id=anonymous --publish='inbox' --subscribe='time'\n"), "{commands}");
+    assert!(commands.contains("no rule allows subscribe `news/#`: a part of it is denied"), "{commands}");
+    assert!(commands.contains("--mqtt 0.0.0.0:1883"), "{commands}");
+    assert!(with("allow_anonymous true\nlistener 1884 10.0.0.1").1.contains("--mqtt 127.0.0.1:1883"));
+    assert!(!with("allow_anonymous false").1.contains("--anonymous-username"));
 }

@@ -1,11 +1,12 @@
 //! Converts a device's allowed filters to rule patterns, and reports the permissions that rules cannot express.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 
 use rookery_engine::domain::kind::Kind;
-use rookery_engine::domain::rule::{Rule, check_rules};
+use rookery_engine::domain::rule::{Rule, check_rules_with};
 
 use super::topics::{DeniedTopics as _, LostTopics, SourceFilter, TopicSet};
+use crate::import::STANDARD_TOPICS;
 use crate::import::fleet::{ImportedDevice, ImportedRegistry};
 use crate::import::report::{ImportReport, code, codes};
 
@@ -14,7 +15,6 @@ const NAMED_MAX: usize = 20;
 
 const OF_THE_SERVER: &str = "topics that begin with `$` are reserved, and devices have only their built-in permissions there; `$SYS`, \
      `$CONTROL` and `$aws` do not exist";
-const BUILT_IN: &str = "these are built-in topics, on which a device talks only to the registry's backend";
 const BRACKETS: &str = "braces are reserved for device placeholders in a rule";
 const NO_PATTERN: &str = "no rule can have this pattern";
 
@@ -24,30 +24,20 @@ type LossKey = (String, String, &'static str, bool);
 /// The permissions that a registry's devices lose in the import.
 pub(super) struct Losses {
     registry_id: String,
-    ids: HashSet<String>,
-    /// Filters for the built-in topics in their form without `$`.
-    taken: Vec<SourceFilter>,
     /// Caches pattern validity, because most devices use the same few patterns.
     patterns: HashMap<String, bool>,
     /// The indexes of the devices that each loss affects.
     found: BTreeMap<LossKey, Vec<usize>>,
 }
 
+/// Whether the registry that an import creates accepts this pattern in a rule.
+pub fn is_valid_pattern(pattern: &str) -> bool {
+    check_rules_with(&[Rule { publish: vec![pattern.into()], ..Rule::default() }], STANDARD_TOPICS).is_empty()
+}
+
 impl Losses {
     pub(super) fn new(registry: &ImportedRegistry) -> Self {
-        let ids = registry.devices.iter().map(|device| device.id.clone());
-        let ids: HashSet<String> = ids.filter(|id| !id.is_empty()).collect();
-        // Server-generated device IDs cannot occur in the source's topics, so they cause no conflict.
-        let kinds = Kind::ALL.iter().filter(|_| !ids.is_empty()).map(|kind| format!("devices/+/{kind}/#"));
-        let taken =
-            kinds.chain(["registries/#".to_owned()]).map(|text| SourceFilter::literal(&text)).collect();
-        Self {
-            registry_id: registry.space.id.clone(),
-            ids,
-            taken,
-            patterns: HashMap::new(),
-            found: BTreeMap::new(),
-        }
+        Self { registry_id: registry.space.id.clone(), patterns: HashMap::new(), found: BTreeMap::new() }
     }
 
     /// Returns the rule patterns for one action of a device, and records the topics that they do not cover.
@@ -65,12 +55,9 @@ impl Losses {
             if filter.text.contains(['{', '}']) {
                 lose(filter, BRACKETS);
             } else if self.is_pattern(&filter.template) {
-                self.built_in_parts(&filter).for_each(|part| lose(part, BUILT_IN));
                 patterns.push(filter.template);
             } else {
-                let reason =
-                    if self.built_in_parts(&filter).next().is_some() { BUILT_IN } else { NO_PATTERN };
-                lose(filter, reason);
+                lose(filter, NO_PATTERN);
             }
         }
         for LostTopics { filter, written, reason } in lost {
@@ -87,22 +74,14 @@ impl Losses {
         patterns
     }
 
-    /// Whether the server accepts this pattern in a rule.
+    /// [`is_valid_pattern`], with a cache.
     pub(super) fn is_pattern(&mut self, pattern: &str) -> bool {
         if let Some(known) = self.patterns.get(pattern) {
             return *known;
         }
-        let is_taken = check_rules(&[Rule { publish: vec![pattern.into()], ..Rule::default() }]).is_empty();
+        let is_taken = is_valid_pattern(pattern);
         self.patterns.insert(pattern.to_owned(), is_taken);
         is_taken
-    }
-
-    fn built_in_parts(&self, filter: &SourceFilter) -> impl Iterator<Item = SourceFilter> {
-        let is_built_in = |part: &SourceFilter| match part.text.strip_prefix("devices/") {
-            Some(rest) => rest.split('/').next().is_some_and(|id| id == "+" || self.ids.contains(id)),
-            None => true,
-        };
-        self.taken.iter().filter_map(move |taken| filter.intersect(taken)).filter(is_built_in)
     }
 
     /// Whether every device has this permission on its own built-in topics or those of its registry.

@@ -9,10 +9,12 @@ pub mod topics;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use rookery_engine::domain::rule::{GENERAL_RULES_MAX, PATTERNS_PER_RULE_MAX, Rule, check_rules};
+use rookery_engine::domain::rule::{GENERAL_RULES_MAX, PATTERNS_PER_RULE_MAX, Rule, check_rules_with};
 
 use self::losses::Losses;
+pub use self::losses::is_valid_pattern;
 use self::topics::TopicSet;
+use super::STANDARD_TOPICS;
 use super::fleet::{ImportedDevice, ImportedRegistry, ImportedRule};
 use super::names::digest;
 use super::report::ImportReport;
@@ -64,7 +66,7 @@ pub fn grant(registry: &mut ImportedRegistry, rights: Vec<SourceRights>, report:
         device.labels.insert(SOURCE_LABEL.to_owned(), registry.source.name.clone());
     }
     let rules = rules(&mut registry.devices, patterns, &registry.source.name);
-    let errors = check_rules(&rules.iter().map(as_on_server).collect::<Vec<_>>());
+    let errors = check_rules_with(&rules.iter().map(as_on_server).collect::<Vec<_>>(), STANDARD_TOPICS);
     report.missing(
         "Too many topic rules",
         "`rookery apply` will reject them. Give devices with the same permissions topics that differ only by ID, \
@@ -186,7 +188,10 @@ mod tests {
         let mut report = ImportReport::default();
         grant(&mut registry, rights, &mut report);
         let rules = registry.rules.unwrap();
-        assert_eq!(check_rules(&rules.iter().map(as_on_server).collect::<Vec<_>>()), []);
+        assert_eq!(
+            check_rules_with(&rules.iter().map(as_on_server).collect::<Vec<_>>(), STANDARD_TOPICS),
+            []
+        );
         let text = |rule: &ImportedRule| {
             format!("{} {}", rule.devices.keys().next().unwrap(), rule.publish.join(" "))
         };
@@ -200,6 +205,17 @@ mod tests {
         assert_eq!(rules, ["label.import-source all", "label.import-rights x/{id}/up", "id y"]);
     }
 
+    /// These topics were built-in topics in every registry, so messages on them were acknowledged and lost.
+    #[test]
+    fn topics_that_resemble_built_in_ones_are_granted() {
+        let (rules, report) = granted(&[
+            ("a", &["devices/a/events", "registries/#"]),
+            ("b", &["devices/b/events", "registries/#"]),
+        ]);
+        assert_eq!(rules, ["label.import-source devices/{id}/events registries/#"]);
+        assert!(report.contains("Nothing."), "{report}");
+    }
+
     #[test]
     fn long_lists_are_split() {
         let topics: Vec<String> = (10..60).map(|number| format!("t/{number}")).collect();
@@ -210,19 +226,9 @@ mod tests {
 
     #[test]
     fn topics_with_a_meaning_here_are_reported_unless_the_device_has_them_anyway() {
-        let filters = [
-            "$SYS/#",
-            "x/{id}",
-            "registries/a",
-            "devices/+/state",
-            "$devices/a/events/#",
-            "$devices/b/events",
-        ];
+        let filters = ["$SYS/#", "x/{id}", "$devices/a/events/#", "$devices/b/events"];
         let (rules, report) = granted(&[("a", &filters)]);
-        assert!(
-            rules.iter().all(|rule| !rule.contains(['$', '{']) && !rule.contains("registries")),
-            "{rules:?}"
-        );
+        assert!(rules.is_empty(), "{rules:?}");
         for filter in filters {
             let is_named = report.contains(&format!("publish `{filter}` of `a`"));
             assert_eq!(is_named, filter != "$devices/a/events/#", "{filter}: {report}");

@@ -22,9 +22,9 @@ use super::fleet::{ImportedCertificate, ImportedDevice, ImportedFleet, ImportedP
 use super::folder;
 use super::labels::{self, Changed};
 use super::names::NameMapper;
-use super::registry_of;
 use super::report::{ImportReport, code, codes};
 use super::values::is_time;
+use super::{SHARED_USERNAMES, registry_of};
 use crate::arguments::import::CsvArguments;
 use crate::error::CliError;
 use crate::output::progress::ProgressLine;
@@ -66,6 +66,7 @@ pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport),
     }
     check_unique(&registry.devices, &table, &location, reader.errors);
     reader.report(&table, &mut report);
+    report.step(SHARED_USERNAMES);
     let passwords = reader.passwords;
     errors.check()?;
     let earlier = folder::earlier_hashes(&arguments.destination);
@@ -74,6 +75,14 @@ pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport),
         registry.devices[device].passwords.push(ImportedPassword::Hash(hash));
     }
     Ok((ImportedFleet { registries: vec![registry], brokers: Vec::new() }, report))
+}
+
+/// Whether a column's name suggests that it says which devices may connect.
+fn may_restrict(column: &str) -> bool {
+    const PARTS: [&str; 10] =
+        ["activ", "allow", "banned", "block", "delet", "disab", "enab", "expir", "revok", "status"];
+    let column = column.to_lowercase();
+    PARTS.iter().any(|part| column.contains(part))
 }
 
 fn names(table: &DeviceTable<'_>, field: &Field) -> NameMapper {
@@ -209,6 +218,13 @@ impl RowReader<'_> {
             "Columns that were not imported",
             "Import again with `--map FIELD=COLUMN` if one of them matters, for example `--map label.site=COLUMN`.",
             others.collect(),
+        );
+        let skipped = table.columns.iter().filter(|column| column.fields.is_empty());
+        report.widened(
+            "Columns that may restrict access",
+            "These columns were not imported, so every row becomes a device that can connect. Remove the rows that \
+             must not, or run `rookery device disable` for them.",
+            skipped.filter(|column| may_restrict(&column.name)).map(|column| code(&column.name)).collect(),
         );
         report.missing(
             "Skipped or suspicious lines",

@@ -115,3 +115,10 @@ fn unsupported_values_are_reported_without_failing() {
     }
     assert!(!report.contains("Secret"), "{report}");
 }
+
+/// A column that locked devices out in the source was only one of the columns that were not imported.
+#[test]
+fn a_skipped_column_that_may_restrict_access_is_a_warning() {
+    let (_, report) = import_bytes(b"name,colour,Is Enabled\np1,red,no\n", &[]).unwrap();
+    assert!(report.contains("Columns that may restrict access: 1"), "{report}");
+}

@@ -226,6 +226,16 @@ fn report_rest(export: &YandexExport, foreign: Vec<String>, report: &mut ImportR
          Registry, name and stream of each:",
         export.streams.iter().map(|parts| codes(parts.iter().map(String::as_str))).collect(),
     );
+    report.widened(
+        "Objects that were not active",
+        "They were imported and can connect. Remove them from the fleet file, or disable them. ID and status:",
+        export.inactive.iter().map(|parts| codes(parts.iter().map(String::as_str))).collect(),
+    );
+    report.missing(
+        "Unrecognized fields",
+        "These fields of registries, devices or brokers were skipped. Check whether they matter.",
+        export.unknown_fields.iter().map(|key| code(key)).collect(),
+    );
     report.missing(
         "Unrecognized objects",
         "These objects were skipped.",

@@ -1,7 +1,7 @@
 //! Identifies Yandex IoT Core objects by their keys, regardless of file layout and nesting. Supports the `yc` output
 //! from Yandex's export guide, REST responses, and backups from Yandex support, whose format is not public.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_engine::domain::name::check_name;
 
@@ -15,6 +15,22 @@ const MASK: &str = "********";
 
 /// Default list limits of `yc` and the API. A list of exactly this length may be truncated.
 const PAGES: [usize; 2] = [1000, 100];
+
+/// The fields of registries, devices and brokers that are imported, or that hold only statistics.
+const KNOWN_FIELDS: [&str; 12] = [
+    "id",
+    "name",
+    "description",
+    "labels",
+    "created_at",
+    "folder_id",
+    "registry_id",
+    "status",
+    "log_group_id",
+    "log_options",
+    "topic_aliases",
+    "monitoring_data",
+];
 
 /// All objects of an export.
 #[derive(Default)]
@@ -36,6 +52,10 @@ pub struct YandexExport {
     pub contradictions: Vec<[String; 4]>,
     /// Positions of unrecognized objects.
     pub unknown: Vec<FileLine>,
+    /// The keys of registries, devices and brokers that are not in [`KNOWN_FIELDS`].
+    pub unknown_fields: BTreeSet<String>,
+    /// The ID and status of each object that could not connect, but is imported as active.
+    pub inactive: BTreeSet<[String; 2]>,
 }
 
 /// IDs that are known to be registries or brokers, each with the position of the evidence.
@@ -285,6 +305,7 @@ impl ObjectReader<'_> {
     fn space(&mut self, node: &Node, around: Surroundings<'_>) {
         let Some(id) = self.id(node) else { return };
         let location = self.location.at(node.line());
+        self.note_skipped(node, &id, &["DELETING"]);
         let log = node.get("log_options");
         if node.has_any(&["log_group_id"]) || node.text("status") == "DISABLED" {
             self.export.named.registries.entry(id.clone()).or_insert_with(|| location.clone());
@@ -314,6 +335,8 @@ impl ObjectReader<'_> {
                 ];
                 merge(&mut self.export.contradictions, &id, pairs);
                 found.is_broker = found.is_broker.or(is_broker);
+                found.space.disabled |= space.disabled;
+                merge_labels(&mut self.export.contradictions, &id, &mut found.space.labels, &space.labels);
             }
             None => {
                 self.export.spaces.insert(id.clone(), FoundSpace { location, space, is_broker });
@@ -337,6 +360,7 @@ impl ObjectReader<'_> {
     fn device(&mut self, node: &Node, around: Surroundings<'_>) {
         let Some(id) = self.id(node) else { return };
         let location = self.location.at(node.line());
+        self.note_skipped(node, &id, &["DELETING", "DISABLED"]);
         let registry = match node.text("registry_id") {
             "" => around.owner,
             registry => registry,
@@ -362,6 +386,7 @@ impl ObjectReader<'_> {
                     ("created_at", &mut found.device.created_at, &device.created_at),
                 ];
                 merge(&mut self.export.contradictions, &id, pairs);
+                merge_labels(&mut self.export.contradictions, &id, &mut found.device.labels, &device.labels);
                 for (alias, target) in device.topic_aliases {
                     self.export.aliases.push(FoundAlias { device: id.clone(), alias, target });
                 }
@@ -372,6 +397,22 @@ impl ObjectReader<'_> {
             }
         }
         self.visit_inside(node, &id);
+    }
+
+    /// Notes a status in which the object could not connect, and the fields that the import does not know.
+    fn note_skipped(&mut self, node: &Node, id: &str, inactive: &[&str]) {
+        let status = node.text("status");
+        if inactive.contains(&status) {
+            self.export.inactive.insert([id.to_owned(), status.to_owned()]);
+        }
+        let known = KNOWN_FIELDS.map(|key| node.get(key));
+        for (key, value) in node.fields() {
+            let is_known = known.iter().flatten().any(|known| std::ptr::eq(*known, value));
+            // Lists are visited, and report their own content.
+            if !is_known && !matches!(value.content, Content::List(_) | Content::Nothing) {
+                self.export.unknown_fields.insert(key.text.clone());
+            }
+        }
     }
 
     /// Visits an object's nested lists, such as a registry's devices or a device's certificates.
@@ -412,6 +453,22 @@ fn has_objects(node: &Node) -> bool {
 
 fn owned<'a>(texts: impl Iterator<Item = (&'a str, &'a str)>) -> BTreeMap<String, String> {
     texts.map(|(key, text)| (key.to_owned(), text.to_owned())).collect()
+}
+
+/// [`merge`] for labels.
+fn merge_labels(
+    contradictions: &mut Vec<[String; 4]>,
+    id: &str,
+    kept: &mut BTreeMap<String, String>,
+    others: &BTreeMap<String, String>,
+) {
+    for (key, other) in others {
+        merge(
+            contradictions,
+            id,
+            [(format!("labels.{key}").as_str(), kept.entry(key.clone()).or_default(), other)],
+        );
+    }
 }
 
 /// Fills empty fields from a duplicate object. On a conflict, keeps the first value and records the difference.

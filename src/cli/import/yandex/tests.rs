@@ -248,3 +248,25 @@ fn conflicting_values_are_reported() {
     }
     assert_eq!(fleet.registries[0].devices[1].name, "first");
 }
+
+/// A status, unknown fields, and the labels and status of an object's second occurrence were dropped silently.
+#[test]
+fn nothing_about_an_object_is_dropped_silently() {
+    let folder = tempfile::tempdir().unwrap();
+    let registries = format!(
+        r#"[{{"id":"{REGISTRY}","folderId":"f"}},{{"id":"{REGISTRY}","folderId":"f","status":"DISABLED","labels":{{"a":"b"}}}}]"#
+    );
+    let devices = format!(
+        r#"[{{"id":"{FIRST}","registryId":"{REGISTRY}","status":"DELETING","allowedIp":"10.0.0.1"}}]"#
+    );
+    write(folder.path(), &[("registries.json", &registries), ("devices.json", &devices)]);
+    let (fleet, report) = import(&arguments(folder.path(), &[], &[])).unwrap();
+    let space = &fleet.registries[0].space;
+    assert!(space.disabled && space.labels["a"] == "b", "{space:?}");
+    let printed = report.summary("report.md").join("\n");
+    assert!(
+        printed.contains("warning: Objects that were not active: 1") && printed.contains(FIRST),
+        "{printed}"
+    );
+    assert!(report.to_markdown().contains("Unrecognized fields: 1"), "{printed}");
+}

@@ -57,6 +57,8 @@ pub enum TracedKind {
     Sent(PacketType),
     /// The catalog has rejected an earlier publish.
     NotStored,
+    /// A message for the client was too large to send.
+    Dropped,
     /// The end of the connection.
     Closed,
 }

@@ -7,20 +7,18 @@ use std::time::Duration;
 use actix::prelude::{ActorContext, Context};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::{ConnectionActor, Flow, LiveSession, Phase};
+use super::{ConnectionActor, LiveSession, Phase};
 use crate::actors::address::post::post_always;
 use crate::actors::close::CloseReason;
 use crate::actors::refusal::sendable;
 use crate::actors::session::event_log;
 use crate::actors::session::lease::{DisconnectDetails, SessionLease};
 use crate::actors::shard::link::Link;
-use crate::actors::shard::wills::SentWill;
+use crate::actors::shard::sent_wills::SentWill;
 use crate::actors::shard::{self, ShardState, flusher};
 use crate::actors::space_actor::messages::DeviceDisconnected;
 use crate::domain::catalog::{Catalog, WillStage};
-use crate::mqtt::frame::{FrameLimits, next_frame};
 use crate::mqtt::packet::control::{DisconnectRef, encode_disconnect};
-use crate::mqtt::packet::{ClientPacket, decode_client_packet};
 use crate::mqtt::reason::Reason;
 use crate::mqtt::violation::Violation;
 
@@ -35,52 +33,15 @@ const DISCARDED_BYTES_MAX: u64 = 64 * 1024;
 
 impl ConnectionActor {
     pub(super) fn close(&mut self, reason: &CloseReason, context: &mut Context<Self>) {
-        let found = self.finish_received(reason);
+        let found = self.handle_remainder(reason, context);
         self.end(found.as_ref().unwrap_or(reason));
         context.stop();
-    }
-
-    /// Publishes the packets that were still buffered when the client disconnected. Some clients pipeline CONNECT,
-    /// SUBSCRIBE and PUBLISH, and disconnect while the PUBLISH still waits for the SUBACK. Returns a new close reason
-    /// if one of these packets ends the connection.
-    fn finish_received(&mut self, reason: &CloseReason) -> Option<CloseReason> {
-        let Phase::Live(session) = &mut self.phase else { return None };
-        if !matches!(reason, CloseReason::StreamEnded | CloseReason::ConnectionLost) {
-            return None;
-        }
-        let shard = shard::current();
-        if !shard.borrow_mut().check_lease() {
-            return None;
-        }
-        // Stop enforcing the order of retained and live messages: reordering is better than losing them.
-        session.logged.forget();
-        let tail = self.link.tail.take();
-        self.link.with_tap(|tap| tap.skip_packets(&tail));
-        let limits = FrameLimits { packet_bytes_max: self.packet_bytes_max };
-        let mut rest = &tail[..];
-        while let Ok(Some(frame)) = next_frame(rest, limits) {
-            rest = &rest[frame.len..];
-            match decode_client_packet(&frame, self.link.version.get()) {
-                Ok(ClientPacket::Publish(packet)) => {
-                    let mut shard = shard.borrow_mut();
-                    match session.publish(&self.environment, &mut shard, self.slot, &packet, None) {
-                        Flow::Close(reason) => return Some(reason),
-                        // A disconnected client cannot wait out backpressure, so its remaining packets are lost.
-                        Flow::Later | Flow::Unnumbered => break,
-                        Flow::Continue | Flow::Pause => {}
-                    }
-                }
-                Ok(ClientPacket::Disconnect(packet)) => return Some(by_client(&packet, session)),
-                Ok(_) => {}
-                Err(_) => break,
-            }
-        }
-        None
     }
 
     fn end(&mut self, reason: &CloseReason) {
         let shard = shard::current();
         let mut shard = shard.borrow_mut();
+        shard.release_responses(self.slot.into());
         shard.return_commands(self.slot.into());
         self.trace_rejection(None, reason);
         let mut after_will = None;
@@ -133,7 +94,7 @@ impl ConnectionActor {
             None => shard.remove(self.slot),
         }
         drop(shard);
-        if !matches!(reason, CloseReason::ConnectionLost) {
+        if !matches!(reason, CloseReason::ConnectionLost) && !self.link.is_unwritable.get() {
             send_disconnect(&self.link);
         }
     }

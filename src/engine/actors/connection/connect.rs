@@ -54,6 +54,7 @@ use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
 use crate::mqtt::violation::ConnectError;
 use crate::observe::traces;
+use crate::store::Feature;
 use crate::store::isolation;
 
 /// The state of a CONNECT that is being processed.
@@ -220,6 +221,7 @@ impl ConnectionActor {
                 .map(Into::into),
             token: self.token.clone(),
             has_untrusted_origin: self.link.transport.borrow().has_untrusted_origin(),
+            is_plain_tcp: self.link.transport.borrow().is_plain_tcp(),
             peer: self.peer,
         };
         let has_options = packet.version.has_properties() || announces_bridge(frame);
@@ -230,7 +232,7 @@ impl ConnectionActor {
     /// Waits briefly until the data format supports subscription options. Only a serving node knows the current format.
     fn await_format(&mut self, attempt: LoginAttempt, context: &mut Context<Self>) -> Flow {
         let catalog = self.environment.catalog.clone();
-        let until = async move { catalog.until_mqtt_5().await }.into_actor(self);
+        let until = async move { catalog.until_supported(Feature::MQTT_5).await }.into_actor(self);
         context.spawn(until.map(move |written, actor, context| {
             let shard = shard::current();
             let flow = match written {
@@ -255,7 +257,7 @@ impl ConnectionActor {
             }
         };
         match stage {
-            ConnectStage::Format(attempt) if !self.environment.catalog.writes_mqtt_5() => {
+            ConnectStage::Format(attempt) if !self.environment.catalog.supports(Feature::MQTT_5) => {
                 self.await_format(attempt, context)
             }
             ConnectStage::Format(attempt) | ConnectStage::Verify(attempt) => {
@@ -305,7 +307,7 @@ impl ConnectionActor {
         match flow {
             Flow::Close(reason) => self.close(&reason, context),
             Flow::Continue => self.resume(),
-            Flow::Pause | Flow::Later | Flow::Unnumbered => {}
+            Flow::Pause | Flow::Later | Flow::Unnumbered | Flow::Pipelined => {}
         }
     }
 
@@ -347,7 +349,7 @@ impl ConnectionActor {
         let space = environment.spaces.space(&identity.principal.space());
         let space_actor = environment.space_actors.get_or_start(space, &environment.space_services);
         self.link.epoch.set(session_lease.epoch);
-        connecting.is_all_logged = environment.catalog.writes_sessions();
+        connecting.is_all_logged = environment.catalog.supports(Feature::PERSISTENT_SESSIONS);
         let request = connecting.request(environment);
         if request.is_some() {
             // QoS 0 messages for a resumed session can arrive before the CONNACK is written, so hold them back.
@@ -462,11 +464,8 @@ impl ConnectionActor {
         shard.handle().counters.connects_accepted.add(1);
         self.trace_connect(&connecting, &identity.principal, &granted.client_id);
         self.accept(shard, &connecting, session_lease.id, &granted);
-        if let Some(attachment) = granted.persistent
-            && let Some(address) = QueueAddress::of(attachment.session)
-        {
-            let is_lazy = session_lease.is_wake() && self.environment.catalog.writes_format_5();
-            shard.feeds().begin(self.slot.into(), address, attachment.attached, is_lazy);
+        if let Some(attachment) = granted.persistent {
+            self.begin_feed(shard, attachment, &session_lease, connecting.queue);
         }
         shard.release(self.slot.into());
         let Connecting { session_expiry_s, will, is_all_logged, is_bridge, span, .. } = *connecting;

@@ -2,7 +2,8 @@
 //!
 //! The read stream drives the actor, which handles all complete packets of one read in order and without blocking.
 //! Asynchronous work (authentication, requests to the space actor, disk writes) either pauses the stream or leaves an
-//! acknowledgement pending, and its result arrives as a message.
+//! acknowledgement pending, and its result arrives as a message. Each pause has exactly one event that ends it; see
+//! "Why a connection pauses" in `src/engine/DESIGN.md`.
 //!
 //! Reading order:
 //!
@@ -12,8 +13,10 @@
 //! - [`publish`] handles messages, with [`topic_aliases`], [`incoming`] (QoS 2) and [`order`] (of retained and live
 //!   messages). [`refuse`] rejects messages, and [`mailbox`] handles device commands and replies.
 //! - [`queued`] publishes to queues and delivers from them.
-//! - [`subscribe`] changes subscriptions, and [`retained`] sends the matching retained messages.
-//! - [`close`] ends the connection, and [`expiry`] does so when a JWT expires.
+//! - [`subscribe`] changes subscriptions for [`pipelined`] packets, and [`retained`] sends the matching retained
+//!   messages.
+//! - [`close`] ends the connection, and [`expiry`] does so when a JWT expires. [`remainder`] handles the packets of a
+//!   client that has already left.
 //! - [`traced`] handles the packets of a connection while it is traced.
 //!
 //! Invariants: the actor writes to sockets through its shard only; its topic space is fixed when CONNECT is accepted.
@@ -27,9 +30,11 @@ mod expiry;
 mod incoming;
 mod mailbox;
 mod order;
+mod pipelined;
 mod publish;
 mod queued;
 mod refuse;
+mod remainder;
 mod retained;
 mod session;
 mod stream;
@@ -91,6 +96,8 @@ enum Flow {
     Later,
     /// As [`Self::Later`], for a QoS 2 message whose serial (deduplication key) must be committed first.
     Unnumbered,
+    /// The packet is a SUBSCRIBE or UNSUBSCRIBE, which is handled together with the packets of its type that follow.
+    Pipelined,
     /// End the connection.
     Close(CloseReason),
 }
@@ -273,6 +280,13 @@ impl ConnectionActor {
                     self.link.paused.set(true);
                     break;
                 }
+                Flow::Pipelined => {
+                    consumed -= frame.len;
+                    consumed += self.change_subscriptions(shard, &bytes[consumed..], context);
+                    if self.link.paused.get() {
+                        break;
+                    }
+                }
                 Flow::Close(reason) => {
                     self.begin_close(shard, reason);
                     return bytes.len();
@@ -339,7 +353,7 @@ impl ConnectionActor {
                     self.link.wake_for_tail();
                     return self.skip(bytes.len());
                 }
-                Some(Flow::Pause | Flow::Later | Flow::Unnumbered) => {
+                Some(Flow::Pause | Flow::Later | Flow::Unnumbered | Flow::Pipelined) => {
                     self.link.paused.set(true);
                     return 0;
                 }
@@ -420,10 +434,12 @@ impl ConnectionActor {
                 shard.send_acknowledgement(self.slot, PacketType::Pubcomp, packet_identifier);
                 Flow::Continue
             }
-            Ok(ClientPacket::Subscribe(packet)) => {
-                session.subscribe(&self.environment, shard, self.slot, &packet, context)
+            Ok(ClientPacket::Subscribe(_) | ClientPacket::Unsubscribe(_) | ClientPacket::Pingreq)
+                if self.link.wait_for_backlog() =>
+            {
+                Flow::Later
             }
-            Ok(ClientPacket::Unsubscribe(packet)) => session.unsubscribe(shard, self.slot, &packet, context),
+            Ok(ClientPacket::Subscribe(_) | ClientPacket::Unsubscribe(_)) => Flow::Pipelined,
             Ok(ClientPacket::Pingreq) => {
                 session.note(shard, Activity::Other);
                 shard.send_control(self.slot, encode_pingresp);
@@ -456,6 +472,9 @@ impl ConnectionActor {
             let violation =
                 Violation::UnexpectedAcknowledgement { packet_identifier: packet_identifier.get() };
             return Flow::Close(self.violated(shard, violation));
+        }
+        if is_persistent {
+            shard.feeds().settle_bypassed(self.slot.into());
         }
         self.link.note_room();
         Flow::Continue

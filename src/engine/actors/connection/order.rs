@@ -169,7 +169,7 @@ impl RetainedOrder {
         self.settle(shard) && self.count.is_awaited.swap(false, Ordering::SeqCst)
     }
 
-    /// Whether the client is gone, so that a message that waits would be lost.
+    /// Whether the connection is closing, so that a message that waits would be lost.
     pub fn is_forgotten(&self) -> bool {
         self.is_forgotten
     }

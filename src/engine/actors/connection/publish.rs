@@ -18,7 +18,7 @@ use crate::actors::routing::dispatcher::OwnedMessage;
 use crate::actors::routing::fan_out;
 use crate::actors::routing::lookup;
 use crate::actors::shard::outbox::PublishAnswer;
-use crate::actors::shard::wills::SentWill;
+use crate::actors::shard::sent_wills::SentWill;
 use crate::actors::shard::{Control, ShardState};
 use crate::actors::space_actor::activity::Activity;
 use crate::domain::queue::once::PublishTag;

@@ -5,10 +5,10 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::Flow;
 use super::publish::storing_max;
 use super::refuse::{over_rate, version};
-use super::session::LiveSession;
+use super::session::{LiveSession, PersistentAttachment};
+use super::{ConnectionActor, Flow};
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::close::CloseReason;
 use crate::actors::environment::Environment;
@@ -16,16 +16,18 @@ use crate::actors::message::OutgoingMessage;
 use crate::actors::message::route::{PacketOptions, QueuedRoute, Route};
 use crate::actors::refusal::{MessageRefusal, RefusalResponse};
 use crate::actors::routing::fan_out;
+use crate::actors::session::lease::SessionLease;
 use crate::actors::shard::frame::{AcknowledgedFrame, encode_acknowledged, encode_plain};
 use crate::actors::shard::link::BacklogState;
 use crate::actors::shard::outbox::PublishAnswer;
 use crate::actors::shard::{QueuePublisher, ShardState};
 use crate::actors::space_actor::activity::Activity;
+use crate::domain::catalog::Catalog;
 use crate::domain::placement::home;
-use crate::domain::queue::QueuedMessage;
 use crate::domain::queue::feed::NextMessage;
 use crate::domain::queue::ledger::DropReason;
 use crate::domain::queue::once::PublishTag;
+use crate::domain::queue::{QueueAddress, QueueId, QueuedMessage};
 use crate::mqtt::frame::{FrameLimits, next_frame};
 use crate::mqtt::packet::publish::{self, PublishRef};
 use crate::mqtt::packet_type::PacketType;
@@ -34,6 +36,7 @@ use crate::mqtt::qos::{PacketIdentifier, QoS};
 use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
 use crate::store::queues::PartitionLoad;
+use crate::store::{Feature, Urgency, isolation};
 
 /// The maximum number of queued messages sent before yielding to the thread's other connections.
 const SENT_AT_ONCE_MAX: usize = 256;
@@ -55,6 +58,34 @@ pub(super) fn identifiers_ahead(
     messages.filter(|it| it.qos == QoS::ExactlyOnce).filter_map(|it| it.packet_identifier).map(|it| it.get())
 }
 
+impl ConnectionActor {
+    /// Starts delivering the queue of a persistent session. A session that is not resumed has `new_queue`.
+    pub(super) fn begin_feed(
+        &self,
+        shard: &mut ShardState,
+        attachment: PersistentAttachment,
+        session_lease: &SessionLease,
+        new_queue: QueueId,
+    ) {
+        let Environment { catalog, queues, .. } = &*self.environment;
+        let Some(address) = QueueAddress::of(attachment.session) else { return };
+        let is_resumed = address.queue != new_queue;
+        let is_lazy = (is_resumed || session_lease.is_wake()) && catalog.supports(Feature::LAZY_ATTACHMENT);
+        let urgency = if is_lazy { session_lease.urgency() } else { Urgency::Immediate };
+        shard.feeds().begin(self.slot.into(), address, attachment.attached, is_lazy, urgency);
+        let is_stopped = || isolation::stopped_partitions(catalog, queues) >> address.partition & 1 == 1;
+        if !is_resumed || !catalog.supports(Feature::BACKLOG_PROBES) || is_stopped() {
+            return;
+        }
+        let consumed_through = |catalog: &Catalog| {
+            catalog.first_unconsumed(address.partition).map_or(catalog.applied_index(), |it| it.index - 1)
+        };
+        // The previous connection may have received a value that this node has not applied yet.
+        let consumed_through = (!session_lease.has_taken_over()).then(|| catalog.read(consumed_through));
+        shard.feeds().await_backlog(self.slot.into(), consumed_through);
+    }
+}
+
 impl LiveSession {
     /// Publishes a QoS 1 or 2 message whose route includes queues. It is acknowledged once all queues have committed
     /// it.
@@ -73,7 +104,7 @@ impl LiveSession {
             return self.refuse_full(environment, shard, slot, packet, load.1);
         }
         if load.0 == PartitionLoad::Congested {
-            shard.wait_for_partitions(slot);
+            shard.wait_for_partition(slot, load.1, self.session_lease.epoch);
             return Flow::Later;
         }
         if let Some(node_id) = shard.congested_node(&route.direct, packet.qos) {

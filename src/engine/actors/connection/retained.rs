@@ -15,8 +15,9 @@ use crate::actors::shard::frame::{encode_acknowledged, encode_plain};
 use crate::actors::shard::held::HeldMessage;
 use crate::actors::shard::link::BacklogState;
 use crate::actors::shard::{self, ShardState, flusher};
-use crate::actors::space_actor::messages::Subscribed;
-use crate::domain::catalog::{Catalog, DueMessage, RetainedReader, StoredMessage};
+use crate::actors::space_actor::messages::{FilterRequest, StoredDelivery};
+use crate::domain::catalog::{Catalog, DueMessage, LogPosition, RetainedReader, StoredMessage};
+use crate::domain::connection_event::SubscriptionFault;
 use crate::domain::label_source::LabelSource;
 use crate::domain::principal::SpaceId;
 use crate::domain::subscription::SubscriptionOptions;
@@ -43,6 +44,11 @@ impl CatchUp {
         let held_from_index = environment.catalog.read(Catalog::applied_index);
         flusher::drain_inbox(shard);
         Self { reader: RetainedReader::new(labels.clone()), held_from_index, has_used_window: false }
+    }
+
+    /// Records the stored messages that were sent with a SUBACK.
+    pub(super) fn note_sent(&mut self, stored: &[StoredDelivery]) {
+        self.has_used_window |= stored.iter().any(|stored| stored.qos != QoS::AtMostOnce);
     }
 
     /// Stops sending retained messages for a filter.
@@ -91,6 +97,7 @@ impl ConnectionActor {
                 turn = Some(session.send_queued(&self.environment, shard, target))
                     .filter(|it| *it != BacklogState::Over)
                     .unwrap_or(turn);
+                shard.feeds().note_backlog_started(target);
             }
         }
         self.link.retained.set(turn);
@@ -98,18 +105,17 @@ impl ConnectionActor {
 }
 
 impl LiveSession {
-    /// Starts reading the retained messages for newly granted filters.
-    pub(super) fn begin_retained(
+    /// Starts reading the retained messages for the filters that were granted at `position`.
+    pub(super) fn begin_retained<'a>(
         &mut self,
         environment: &Environment,
         shard: &mut ShardState,
         slot: OutboxSlot,
-        message: &Subscribed,
+        asked: impl Iterator<Item = (&'a FilterRequest, &'a Result<QoS, SubscriptionFault>)>,
+        position: LogPosition,
     ) {
         let Some(catch_up) = &mut self.catch_up else { return };
-        catch_up.has_used_window |= message.stored.iter().any(|stored| stored.qos != QoS::AtMostOnce);
         let is_persistent = self.persistent.is_some();
-        let asked = message.requests.iter().zip(&message.decisions);
         let granted = asked.filter_map(|(asked, decision)| {
             let is_wanted = asked.retain_handling != RetainHandling::DoNotSend;
             let options = SubscriptionOptions { qos: (*decision).ok()?, ..asked.options };
@@ -125,7 +131,7 @@ impl LiveSession {
         flusher::drain_inbox(shard);
         let catalog = environment.catalog.view();
         for (filter, options) in granted {
-            catch_up.reader.add(&catalog, &self.identity.principal, filter, options, message.position);
+            catch_up.reader.add(&catalog, &self.identity.principal, filter, options, position);
         }
         catch_up.skip_held(shard, slot.into(), &catalog, &self.space.id);
     }
@@ -152,7 +158,7 @@ impl LiveSession {
     }
 
     /// Sends the next retained messages. Returns `None` once all are sent.
-    fn send_retained(
+    pub(super) fn send_retained(
         &mut self,
         environment: &Environment,
         shard: &mut ShardState,

@@ -120,14 +120,14 @@ impl Stream for ReadStream {
             // The wake-up may mean that the socket is writable again.
             shard::current().borrow_mut().mark_dirty(this.slot.index);
         }
-        if this.link.paused.get()
-            || this.link.is_draining.get()
-            || this.link.is_live.get() && shard::current().borrow().is_fenced()
-        {
+        if this.link.is_live.get() && shard::current().borrow().is_fenced() {
             return Poll::Pending;
         }
-        if this.link.retained.get() == BacklogState::Due {
+        if this.link.retained.get() == BacklogState::Due && this.link.may_send_backlog() {
             return Poll::Ready(Some(ReadEvent::Retained));
+        }
+        if this.link.paused.get() || this.link.is_draining.get() {
+            return Poll::Pending;
         }
         if this.link.take_resumed() {
             shard::current().borrow_mut().restart_keep_alive(this.slot);
@@ -137,6 +137,7 @@ impl Stream for ReadStream {
         }
         let Some(bytes_max) = this.readable_bytes() else { return Poll::Pending };
         let reason = match std::task::ready!(this.poll_read(task, bytes_max)) {
+            Ok((0, _)) if this.link.is_unwritable.get() => CloseReason::ConnectionLost,
             Ok((0, _)) => CloseReason::StreamEnded,
             Ok((length, received)) => return Poll::Ready(Some(ReadEvent::Bytes { length, received })),
             Err(_) => match this.link.transport.borrow().refusal() {
@@ -147,6 +148,7 @@ impl Stream for ReadStream {
                 None => CloseReason::ConnectionLost,
             },
         };
+        this.link.has_input_ended.set(true);
         this.link.note_close(reason);
         let Some(reason) = take_due_close(&this.link) else { return Poll::Pending };
         this.ended = true;

@@ -3,16 +3,18 @@
 //!
 //! Reading pauses meanwhile, so that a PUBLISH sent after the SUBSCRIBE sees the new subscription. Messages for the
 //! session are held back, so that the SUBACK goes first, then stored messages, then live ones
-//! ([`super::retained`]).
+//! ([`super::retained`]). Packets that arrive together form one request ([`super::pipelined`]).
 
 use std::sync::Arc;
 
 use actix::fut::WrapFuture;
 use actix::prelude::{ActorFutureExt, AsyncContext, Context, Handler};
+use smol_str::SmolStr;
 
+use super::pipelined::{self, PacketRun};
 use super::retained::CatchUp;
 use super::session::LiveSession;
-use super::{ConnectionActor, Flow, Phase};
+use super::{ConnectionActor, Phase};
 use crate::actors::address::post::{offer, post};
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::close::CloseReason;
@@ -25,89 +27,103 @@ use crate::actors::shard::link::BacklogState;
 use crate::actors::shard::{self, ShardState};
 use crate::actors::space_actor::activity::Activity;
 use crate::actors::space_actor::messages::{
-    FilterRequest, StoredDelivery, Subscribe, Subscribed, Unsubscribe, Unsubscribed,
+    FilterRequest, RequestPacket, StoredDelivery, Subscribe, Subscribed, Unsubscribe, Unsubscribed,
 };
 use crate::clock;
 use crate::domain::connection_event::SubscriptionFault;
-use crate::domain::subscription::SubscriptionOptions;
+use crate::mqtt::frame::FrameLimits;
 use crate::mqtt::packet::acknowledge::encode_unsuback;
-use crate::mqtt::packet::subscribe::{SubscribeRef, encode_suback};
-use crate::mqtt::packet::unsubscribe::UnsubscribeRef;
+use crate::mqtt::packet::subscribe::encode_suback;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::{PacketIdentifier, QoS};
 use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
 use crate::observe::traces;
 
+impl ConnectionActor {
+    /// Handles the run of SUBSCRIBE or UNSUBSCRIBE packets at the start of `bytes`, and returns its size.
+    #[cold]
+    pub(super) fn change_subscriptions(
+        &mut self,
+        shard: &mut ShardState,
+        bytes: &[u8],
+        context: &Context<Self>,
+    ) -> usize {
+        let Phase::Live(session) = &mut self.phase else { return 0 };
+        let framing = (self.link.version.get(), FrameLimits { packet_bytes_max: self.packet_bytes_max });
+        session.note(shard, Activity::Subscribe);
+        let subscribes = pipelined::subscribes(bytes, framing, session.is_bridge);
+        if let size @ 1.. = subscribes.bytes {
+            let is_pending = session.subscribe(&self.environment, shard, self.slot, subscribes, context);
+            self.link.paused.set(is_pending);
+            return size;
+        }
+        let unsubscribes = pipelined::unsubscribes(bytes, framing);
+        let size = unsubscribes.bytes;
+        session.unsubscribe(shard, self.slot, unsubscribes, context);
+        self.link.paused.set(true);
+        size
+    }
+}
+
 impl LiveSession {
-    pub(super) fn subscribe(
+    /// Returns whether the space actor has taken the request.
+    fn subscribe(
         &mut self,
         environment: &Environment,
         shard: &mut ShardState,
         slot: OutboxSlot,
-        packet: &SubscribeRef<'_>,
+        run: PacketRun<FilterRequest>,
         context: &Context<ConnectionActor>,
-    ) -> Flow {
-        self.note(shard, Activity::Subscribe);
+    ) -> bool {
         let begun = self
             .catch_up
             .is_none()
             .then(|| Box::new(CatchUp::new(environment, shard, self.identity.credential.labels())));
-        let asked = packet.requests().map(|request| FilterRequest {
-            filter: request.filter.into(),
-            options: SubscriptionOptions {
-                qos: request.qos,
-                no_local: request.options.no_local || self.is_bridge,
-                retain_as_published: request.options.retain_as_published || self.is_bridge,
-                identifier: packet.identifier,
-            },
-            retain_handling: request.options.retain_handling,
-        });
-        let requests = asked.collect();
         let message = Subscribe {
             session_lease: Arc::clone(&self.session_lease),
-            packet_identifier: packet.packet_identifier,
-            requests,
+            span: traces::subscribe(run.filters.len()),
+            packets: run.packets,
+            requests: run.filters,
+            delivered_through: shard.feeds().delivered_through(slot.into()),
             at: clock::monotonic(),
-            span: traces::subscribe(packet.requests().count()),
             reply: Reply::new(context.address().recipient(), shard.shards(), slot),
         };
         let Err((_, message)) = offer(&self.space_actor, message) else {
             self.catch_up = self.catch_up.take().or(begun);
             shard.hold(slot.into());
-            return Flow::Pause;
+            return true;
         };
         // The actor is overloaded: refuse, and the client may ask again.
         message.reply.release();
-        let refused = message.requests.iter().map(|_| Reason::ImplementationSpecificError);
-        send_suback(shard, slot, packet.packet_identifier, refused);
-        Flow::Continue
+        for RequestPacket { identifier, filters } in message.packets {
+            send_suback(shard, slot, identifier, filters.map(|_| Reason::ImplementationSpecificError));
+        }
+        false
     }
 
-    pub(super) fn unsubscribe(
+    fn unsubscribe(
         &mut self,
-        shard: &mut ShardState,
+        shard: &ShardState,
         slot: OutboxSlot,
-        packet: &UnsubscribeRef<'_>,
+        run: PacketRun<SmolStr>,
         context: &Context<ConnectionActor>,
-    ) -> Flow {
-        self.note(shard, Activity::Subscribe);
+    ) {
         if let Some(catch_up) = &mut self.catch_up {
-            packet.filters().for_each(|filter| catch_up.unsubscribe(filter));
+            run.filters.iter().for_each(|filter| catch_up.unsubscribe(filter));
         }
         let message = Unsubscribe {
             session_lease: Arc::clone(&self.session_lease),
-            packet_identifier: packet.packet_identifier,
-            filters: packet.filters().map(Into::into).collect(),
+            packets: run.packets,
+            filters: run.filters,
             reply: Reply::new(context.address().recipient(), shard.shards(), slot),
         };
         // UNSUBACK cannot refuse (MQTT-3.10.4-4), so the session is closed if the request fails: dropping the reply
         // does that.
         let _ = post(&self.space_actor, message);
-        Flow::Pause
     }
 
-    /// Sends the SUBACK and the first stored messages, once the space actor has responded.
+    /// Sends the SUBACKs and the first stored messages, once the space actor has responded.
     fn subscribed(
         &mut self,
         shard: &mut ShardState,
@@ -115,9 +131,45 @@ impl LiveSession {
         slot: OutboxSlot,
         message: &Subscribed,
     ) {
-        environment.subscribe_times.record(message.at.elapsed());
+        for (number, packet) in message.packets.iter().enumerate() {
+            // Held messages may belong to the later packets, and a crowded outbox would send them before their SUBACKs.
+            if number > 0 && shard.held(slot.into()).next().is_none() {
+                self.send_retained(environment, shard, slot.into());
+            }
+            environment.subscribe_times.record(message.at.elapsed());
+            let requests = &message.requests[packet.filters.clone()];
+            let decisions = &message.decisions[packet.filters.clone()];
+            self.log_refusals(shard, environment, slot, requests, decisions);
+            send_suback(shard, slot, packet.identifier, decisions.iter().map(reason_of));
+            let stored = message.stored.get(number).map_or(&[][..], Vec::as_slice);
+            // All filters of a SUBSCRIBE have the same subscription identifier.
+            let identifier = requests.first().and_then(|asked| asked.options.identifier);
+            let left_out =
+                shard.ahead_of_held(slot.into(), |shard| shard.send_stored(slot, stored, identifier));
+            if message.bypasses_queue && !stored.is_empty() {
+                let filters = requests.iter().map(|asked| asked.filter.clone());
+                shard.feeds().note_bypassed(slot.into(), filters, message.position, left_out == 0);
+            } else if left_out > 0 {
+                shard.handle().counters.stored_messages_left_out.add(left_out as u64);
+                environment.event_log.stored_messages_left_out(&self.identity, left_out);
+            }
+            if let Some(catch_up) = &mut self.catch_up {
+                catch_up.note_sent(stored);
+            }
+            self.begin_retained(environment, shard, slot, requests.iter().zip(decisions), message.position);
+        }
+    }
+
+    fn log_refusals(
+        &self,
+        shard: &ShardState,
+        environment: &Environment,
+        slot: OutboxSlot,
+        requests: &[FilterRequest],
+        decisions: &[Result<QoS, SubscriptionFault>],
+    ) {
         for &fault in SubscriptionFault::ALL {
-            let decided = message.requests.iter().zip(&message.decisions);
+            let decided = requests.iter().zip(decisions);
             let refused = decided.filter(|(_, decision)| **decision == Err(fault));
             let filters: Vec<&str> = refused.map(|(asked, _)| asked.filter.as_str()).collect();
             if !filters.is_empty() {
@@ -126,26 +178,19 @@ impl LiveSession {
                 environment.event_log.subscriptions_refused(&self.identity, connection, fault, &filters);
             }
         }
-        let reasons = message.decisions.iter().map(|decision| match decision {
-            Ok(QoS::AtMostOnce) => Reason::Success,
-            Ok(QoS::AtLeastOnce) => Reason::GrantedQos1,
-            Ok(QoS::ExactlyOnce) => Reason::GrantedQos2,
-            Err(SubscriptionFault::NotAllowed | SubscriptionFault::UnknownDevice) => Reason::NotAuthorized,
-            Err(SubscriptionFault::Malformed) => Reason::TopicFilterInvalid,
-            Err(SubscriptionFault::Limit | SubscriptionFault::GroupFull) => Reason::QuotaExceeded,
-            Err(SubscriptionFault::SharedUnsupported) => Reason::SharedSubscriptionsNotSupported,
-            Err(SubscriptionFault::Unavailable) => Reason::UnspecifiedError,
-        });
-        send_suback(shard, slot, message.packet_identifier, reasons);
-        // All filters of a SUBSCRIBE have the same subscription identifier.
-        let identifier = message.requests.first().and_then(|asked| asked.options.identifier);
-        let left_out =
-            shard.ahead_of_held(slot.into(), |shard| shard.send_stored(slot, &message.stored, identifier));
-        if left_out > 0 {
-            shard.handle().counters.stored_messages_left_out.add(left_out as u64);
-            environment.event_log.stored_messages_left_out(&self.identity, left_out);
-        }
-        self.begin_retained(environment, shard, slot, message);
+    }
+}
+
+fn reason_of(decision: &Result<QoS, SubscriptionFault>) -> Reason {
+    match decision {
+        Ok(QoS::AtMostOnce) => Reason::Success,
+        Ok(QoS::AtLeastOnce) => Reason::GrantedQos1,
+        Ok(QoS::ExactlyOnce) => Reason::GrantedQos2,
+        Err(SubscriptionFault::NotAllowed | SubscriptionFault::UnknownDevice) => Reason::NotAuthorized,
+        Err(SubscriptionFault::Malformed) => Reason::TopicFilterInvalid,
+        Err(SubscriptionFault::Limit | SubscriptionFault::GroupFull) => Reason::QuotaExceeded,
+        Err(SubscriptionFault::SharedUnsupported) => Reason::SharedSubscriptionsNotSupported,
+        Err(SubscriptionFault::Unavailable) => Reason::UnspecifiedError,
     }
 }
 
@@ -194,14 +239,15 @@ fn send_answer(shard: &mut ShardState, slot: OutboxSlot, encode: impl FnOnce(&mu
     }
 }
 
-/// Sends the UNSUBACK, once the space actor has responded.
+/// Sends the UNSUBACKs, once the space actor has responded.
 pub(super) fn unsubscribed(shard: &mut ShardState, slot: OutboxSlot, message: &Unsubscribed) {
-    let reasons = message.existed.iter().map(|existed| match existed {
-        true => Reason::Success,
-        false => Reason::NoSubscriptionExisted,
-    });
-    let packet_identifier = message.packet_identifier;
-    send_answer(shard, slot, |out, version| encode_unsuback(out, version, packet_identifier, reasons));
+    for packet in &message.packets {
+        let reasons = message.existed[packet.filters.clone()].iter().map(|existed| match existed {
+            true => Reason::Success,
+            false => Reason::NoSubscriptionExisted,
+        });
+        send_answer(shard, slot, |out, version| encode_unsuback(out, version, packet.identifier, reasons));
+    }
 }
 
 impl ShardState {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf};
 
 use super::*;
+use crate::store::Feature;
 use crate::store::{self, Lease, StoreOptions};
 
 mod forwarding;
@@ -97,11 +98,9 @@ impl World {
             .expect("an empty store opens");
         foundation.own_node.set(u32::try_from(store.status().borrow().node_id).expect("a small number"));
         let catalog = store.catalog();
-        if formats != FIRST_FORMAT {
-            sessions::until("the format is raised", || catalog.writes_sessions()).await;
-        }
         let certificate = PeerCertificate { digest: [7; 32], fingerprint: Fingerprint::from_sha1(&[7; 20]) };
-        let broker = create_broker(&certificate, if catalog.writes_sessions() { 60 } else { 0 });
+        let broker =
+            create_broker(&certificate, if catalog.supports(Feature::PERSISTENT_SESSIONS) { 60 } else { 0 });
         catalog.propose(Command::Mutate(broker)).await.expect("the broker is created");
         let verifier = Arc::new(PasswordVerifier::start(passwords).expect("threads"));
         let throttle = Arc::new(Throttle::new(ThrottleSettings::default()));

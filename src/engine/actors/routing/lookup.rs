@@ -33,6 +33,7 @@ use crate::mqtt::qos::QoS;
 use crate::mqtt::topic;
 use crate::mqtt::version::Version;
 use crate::store::CatalogHandle;
+use crate::store::Feature;
 
 /// The size of a thread's route cache. A full cache is cleared.
 const CACHED_ROUTES_MAX: usize = 16_384;
@@ -94,7 +95,7 @@ pub fn compute(
     labels: &LabelSource,
     topic: &str,
 ) -> Result<Route, PublishRefusal> {
-    let sends_authors = catalog.writes_format_5();
+    let sends_authors = catalog.supports(Feature::MESSAGE_AUTHORS);
     let (begun, retains, mailbox) = catalog.read(|catalog| {
         let canonical = resolve::publish(principal, topic, &catalog.with_labels(labels))?;
         let retains = canonical.is_custom() && catalog.keeps_retained(&space.id);

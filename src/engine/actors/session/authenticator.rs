@@ -11,10 +11,11 @@ use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Weak};
 
-use futures::future::{Either, select};
+use futures::future::{Either, FutureExt as _, select};
 use smol_str::SmolStr;
 use zeroize::Zeroizing;
 
+use crate::actors::session::anonymous::AnonymousLogin;
 use crate::actors::session::external::{
     CATCH_UP_MAX, ExternalLogin, ExternalLogins, IdentityResolver, PasswordRequest,
 };
@@ -36,6 +37,7 @@ use crate::verify::pool::PoolError;
 use crate::verify::throttle::Throttle;
 
 const WRONG_LOGIN: &str = "wrong login or password";
+const NO_CREDENTIALS: &str = "neither password nor certificate";
 
 /// The certificate whose key the peer has proven to hold; it is looked up only when CONNECT has no password.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,7 +72,19 @@ pub struct LoginAttempt {
     /// Whether the client is a web page of an untrusted origin. Browsers present certificates without asking the user,
     /// so a certificate alone says nothing about who wrote the page.
     pub has_untrusted_origin: bool,
+    /// Whether the client uses neither TLS nor WebSocket. Only such a client can be anonymous: any web page can open a
+    /// WebSocket to a private network, and the TLS listener is often public.
+    pub is_plain_tcp: bool,
     pub peer: SocketAddr,
+}
+
+impl LoginAttempt {
+    /// Whether the client may log in anonymously. Some libraries send empty strings when no credentials are set.
+    fn is_anonymous(&self) -> bool {
+        self.is_plain_tcp
+            && self.username.as_ref().is_none_or(String::is_empty)
+            && self.password.as_ref().is_none_or(|password| password.is_empty())
+    }
 }
 
 /// How a client has authenticated.
@@ -81,6 +95,8 @@ pub enum LoginMethod {
     Token(TokenId),
     /// Through an issuer or authenticator.
     External(Box<ExternalLogin>),
+    /// Without credentials, through the password of the [`AnonymousLogin`].
+    Anonymous,
 }
 
 /// An authenticated client.
@@ -121,9 +137,13 @@ pub struct LoginRefusal {
 }
 
 impl LoginRefusal {
-    /// The CONNACK's Reason String, which does not reveal whether an external service checked the password.
+    /// The CONNACK's Reason String, which reveals neither an external password check nor the node's settings.
     pub fn public_reason(&self) -> &'static str {
-        if self.why == Refusal::AuthenticatorDenied { WRONG_LOGIN } else { self.reason }
+        match self.why {
+            Refusal::AuthenticatorDenied => WRONG_LOGIN,
+            Refusal::AnonymousUnknownLogin | Refusal::AnonymousWrongPassword => NO_CREDENTIALS,
+            _ => self.reason,
+        }
     }
 
     /// The refusal for an authenticated client that must not have a session.
@@ -172,6 +192,7 @@ pub struct Authenticator {
     throttle: Arc<Throttle>,
     provisioner: Provisioner,
     external: ExternalLogins,
+    anonymous: Option<Arc<AnonymousLogin>>,
 }
 
 fn refusal(code: Reason, reason: &'static str, why: Refusal, known_entity: Option<&str>) -> LoginRefusal {
@@ -186,6 +207,28 @@ fn wrong(why: Refusal, known_entity: Option<&str>) -> LoginRefusal {
 /// The refusal for a password that was not checked because the verifier is busy.
 fn overloaded(reason: &'static str, known_entity: Option<&str>) -> LoginRefusal {
     refusal(Reason::ServerUnavailable, reason, Refusal::ServerUnavailable, known_entity)
+}
+
+/// Marks the result of a login with the [`AnonymousLogin`], so that the logs blame the settings and not the client.
+fn as_anonymous(decision: LoginDecision) -> LoginDecision {
+    let refused = match decision {
+        Ok(mut identity) => {
+            match &mut identity.login {
+                LoginMethod::External(login) => login.description.push_str(", anonymous: true"),
+                login => *login = LoginMethod::Anonymous,
+            }
+            return Ok(identity);
+        }
+        Err(refused) => refused,
+    };
+    let (why, reason) = match refused.why {
+        Refusal::UnknownLogin => (Refusal::AnonymousUnknownLogin, "security.anonymous_username is unknown"),
+        Refusal::WrongPassword | Refusal::AuthenticatorDenied => {
+            (Refusal::AnonymousWrongPassword, "the password in security.anonymous_password_file is wrong")
+        }
+        _ => return Err(refused),
+    };
+    Err(LoginRefusal { code: Reason::NotAuthorized, reason, why, ..refused })
 }
 
 /// Whether a token was rejected without a verified signature. Anyone can forge such a token, so its rejection must cost
@@ -213,7 +256,14 @@ impl Authenticator {
             catalog,
             verifier,
             throttle,
+            anonymous: None,
         }
+    }
+
+    /// Logs clients without credentials in with `login`. `None` rejects them.
+    #[must_use]
+    pub fn with_anonymous(self, login: Option<Arc<AnonymousLogin>>) -> Self {
+        Self { anonymous: login, ..self }
     }
 
     /// Records each automatically created device in `audit_log`.
@@ -244,6 +294,13 @@ impl Authenticator {
         if let Some(login) = attempt.token {
             return self.by_newest_state(move |this| this.by_token(&login));
         }
+        if let Some(login) = self.anonymous.as_ref().filter(|_| attempt.is_anonymous()) {
+            let (username, password) = login.credentials();
+            return match self.by_password(username, password, attempt.client_id, attempt.peer, departure) {
+                LoginVerdict::Now(decision) => LoginVerdict::Now(as_anonymous(decision)),
+                LoginVerdict::Later(pending) => LoginVerdict::Later(Box::pin(pending.map(as_anonymous))),
+            };
+        }
         match attempt.password {
             Some(password) => self.by_password(
                 attempt.username.unwrap_or_default(),
@@ -273,15 +330,12 @@ impl Authenticator {
                         }),
                     }
                 }
-                None => {
-                    let code = Reason::NotAuthorized;
-                    LoginVerdict::Now(Err(refusal(
-                        code,
-                        "neither password nor certificate",
-                        Refusal::NothingShown,
-                        None,
-                    )))
-                }
+                None => LoginVerdict::Now(Err(refusal(
+                    Reason::NotAuthorized,
+                    NO_CREDENTIALS,
+                    Refusal::NothingShown,
+                    None,
+                ))),
             },
         }
     }

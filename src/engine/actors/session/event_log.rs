@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use crate::actors::close::CloseReason;
 use crate::actors::refusal::MessageRefusal;
 use crate::actors::session::authenticator::{ClientIdentity, LoginMethod, LoginRefusal};
+use crate::actors::session::displaced_queues::DisplacedQueues;
 use crate::actors::session::repeats::Repeats;
 use crate::clock;
 use crate::domain::connection_event::{
@@ -78,13 +79,21 @@ pub struct EventLog {
     pub records: ConnectionLog,
     /// The events that status warnings report.
     pub incidents: IncidentTable,
+    /// The queue sizes of the sessions that may be deleted at a quota.
+    pub displaced_queues: DisplacedQueues,
     repeats: Mutex<Repeats>,
 }
 
 impl EventLog {
     /// Writes to `records`, subject to each entity's log options in the catalog.
     pub fn new(catalog: CatalogHandle, records: ConnectionLog) -> Self {
-        Self { catalog, records, incidents: IncidentTable::default(), repeats: Mutex::default() }
+        Self {
+            catalog,
+            records,
+            incidents: IncidentTable::default(),
+            displaced_queues: DisplacedQueues::default(),
+            repeats: Mutex::default(),
+        }
     }
 
     /// Writes an event to the node's log, and to the entity's connection log if its log options permit.
@@ -155,11 +164,14 @@ impl EventLog {
         let credential = match &identity.login {
             LoginMethod::Certificate(fingerprint) => format!("cert: \"{fingerprint}\""),
             // A password client is logged with its username (U-A12).
-            LoginMethod::Password(_) => format!("login: \"{entity}\""),
+            LoginMethod::Password(_) | LoginMethod::Anonymous => format!("login: \"{entity}\""),
             LoginMethod::External(login) => one_line(&login.description),
             LoginMethod::Token(id) => format!("token: \"{id}\""),
         };
-        let message = format!("connected, {credential}, address: \"{peer}\", clientID: \"{client_id}\"");
+        // The mark comes last, so that the rest of the line keeps its documented form.
+        let mark = if identity.login == LoginMethod::Anonymous { ", anonymous: true" } else { "" };
+        let message =
+            format!("connected, {credential}, address: \"{peer}\", clientID: \"{client_id}\"{mark}");
         let (event, subject) = (Some(ConnectionEvent::Connected), String::new());
         self.note_session(Level::Info, identity, EventRecord { message, event, subject });
     }
@@ -277,6 +289,11 @@ impl EventLog {
             (DisplacementCause::SessionQuota, Some(_)) => "quotas.sessions_per_device_max",
             (DisplacementCause::SessionQuota, None) => "quotas.sessions_per_login_max",
         };
+        if cause == DisplacementCause::SessionQuota
+            && let Some(messages) = self.displaced_queues.take(session.id)
+        {
+            self.incident(&session.principal, IncidentKind::QueueDisplaced { messages, limit }, "");
+        }
         let subject = one_line(&session.client_id);
         let message = format!("persistent session \"{subject}\" deleted: a new client reached {limit}");
         let event = Some(ConnectionEvent::SessionDisplaced);
@@ -367,6 +384,9 @@ fn named(filters: &[&str]) -> String {
 fn remedy(refusal: &LoginRefusal) -> Option<&'static str> {
     match refusal.code {
         _ if refusal.why.is_external() => Some("run `rookery refused` for advice"),
+        _ if matches!(refusal.why, Refusal::AnonymousUnknownLogin | Refusal::AnonymousWrongPassword) => Some(
+            "anonymous clients need the ID and a valid password of a broker namespace, device or registry",
+        ),
         _ if refusal.why == Refusal::NotListed => {
             Some("create a device with that name (`rookery refused` shows it)")
         }

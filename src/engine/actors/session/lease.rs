@@ -53,6 +53,7 @@ pub struct SessionLease {
     pub epoch: u64,
     stage: AtomicU8,
     is_wake: AtomicBool,
+    has_taken_over: AtomicBool,
 }
 
 /// The session is being opened.
@@ -70,12 +71,23 @@ impl SessionLease {
 
     /// A session that is requested but not yet open.
     pub fn new(id: SessionId, epoch: u64) -> Arc<Self> {
-        Arc::new(Self { id, epoch, stage: AtomicU8::new(ASKED), is_wake: AtomicBool::new(false) })
+        Arc::new(Self {
+            id,
+            epoch,
+            stage: AtomicU8::new(ASKED),
+            is_wake: AtomicBool::new(false),
+            has_taken_over: AtomicBool::new(false),
+        })
     }
 
     /// Whether a device has opened the session after a long sleep.
     pub fn is_wake(&self) -> bool {
         self.is_wake.load(Ordering::Relaxed)
+    }
+
+    /// Whether opening the session has ended another connection.
+    pub fn has_taken_over(&self) -> bool {
+        self.has_taken_over.load(Ordering::Relaxed)
     }
 
     /// How soon the session's commands must be committed. Wakes share the commits of a busy node, because a commit
@@ -136,6 +148,7 @@ impl SessionLeases {
                 {
                     this.close(session_lease.id, session_lease.epoch, DisconnectDetails::default());
                 } else {
+                    session_lease.has_taken_over.store(opened.replaced.is_some(), Ordering::Relaxed);
                     let takes_over = takes_over || opened.replaced.is_some();
                     let after =
                         this.catalog.read(|it| this.awaited(it, session_lease.id, opened.index, takes_over));

@@ -11,11 +11,12 @@ use crate::domain::authority::{Applicant, ProvisioningError};
 use crate::domain::catalog::admission::NotAdmitted;
 use crate::domain::catalog::{Catalog, Command, Owner, ProvisioningChange, Rejection};
 use crate::domain::connection_event::Refusal;
-use crate::domain::credential::{Certificate, Fingerprint};
+use crate::domain::credential::{Certificate, CertificateDigest, Fingerprint};
 use crate::domain::device_naming::{FieldValues, NamingRule, NoDeviceName};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::input::pem;
 use crate::observe::audit_log::{AuditLog, AuditRecord};
+use crate::store::Feature;
 use crate::store::{CatalogHandle, StoreError, fresh_id};
 use crate::verify::authority::{CertificateFacts, SignatureFault};
 use crate::verify::certificate;
@@ -123,11 +124,12 @@ impl Provisioner {
     /// [`ProvisioningRefusal`].
     pub async fn provision(&self, der: &Arc<[u8]>, peer: IpAddr) -> Result<(), ProvisioningRefusal> {
         let (registry, mut applicant) = self.applicant(der).await?;
-        if !self.catalog.writes_format_4() {
+        if !self.catalog.supports(Feature::MACHINE_IDENTIFIERS) {
             // An older node would ignore the identifiers when it applies the command.
             applicant.identifiers = FieldValues::default();
         }
-        applicant.prefers_serial_numbers = self.catalog.writes_format_5();
+        applicant.prefers_serial_numbers = self.catalog.supports(Feature::SERIAL_NUMBER_RENEWAL);
+        applicant.same_key_as.take_if(|_| !self.catalog.supports(Feature::SAME_KEY_RENEWAL));
         let refused = |rejection: &Rejection| {
             let named = |it: &Catalog| Some(it.device_by_name(&registry, &applicant.name)?.id.clone());
             ProvisioningRefusal {
@@ -224,7 +226,8 @@ fn checked(
     }
     let name = name.map_err(ProvisioningRefusal::unnamed)?;
     let identifiers = authority.naming.machine_identifiers(&facts.fields, &name);
-    if unrecorded_identifiers(catalog, registry, &name).is_some_and(|held| held.conflict_with(&identifiers)) {
+    let current = CurrentCertificate::of(catalog, registry, &name);
+    if current.as_ref().is_some_and(|it| it.contradicts_unrecorded(&name, facts, &identifiers)) {
         let refusal = ProvisioningRefusal::of_rejection(&ProvisioningError::OtherMachine.into());
         return Err(ProvisioningRefusal { device, ..refusal });
     }
@@ -241,17 +244,50 @@ fn checked(
         name,
         identifiers,
         prefers_serial_numbers: false,
+        same_key_as: current.filter(|it| it.has_key_of(facts)).map(|it| it.digest),
         fresh_id: DeviceId::new(fresh_id()),
     };
     Ok((registry.clone(), applicant))
 }
 
-/// The catalog has no identifiers for a machine provisioned before format 4, so they are read from its certificate.
-fn unrecorded_identifiers(catalog: &Catalog, registry: &RegistryId, name: &str) -> Option<FieldValues> {
-    let provisioned =
-        catalog.name_record(registry, name)?.provisioned.as_ref().filter(|it| it.identifiers.0.is_empty())?;
-    let held = catalog.certificates_of(&Owner::Device(provisioned.device.clone())).ok()?;
-    let certificate = held.iter().find(|it| it.digest == provisioned.certificate)?;
-    let facts = CertificateFacts::of_pem(&certificate.certificate_data)?;
-    Some(NamingRule::default().machine_identifiers(&facts.fields, name))
+/// The certificate with which a device name was last provisioned.
+struct CurrentCertificate {
+    digest: CertificateDigest,
+    facts: CertificateFacts,
+    /// Whether the catalog has the machine's identifiers, which it lacks for a machine provisioned before format 4.
+    has_recorded_identifiers: bool,
+}
+
+impl CurrentCertificate {
+    fn of(catalog: &Catalog, registry: &RegistryId, name: &str) -> Option<Self> {
+        let provisioned = catalog.name_record(registry, name)?.provisioned.as_ref()?;
+        let held = catalog.certificates_of(&Owner::Device(provisioned.device.clone())).ok()?;
+        let certificate = held.iter().find(|it| it.digest == provisioned.certificate)?;
+        Some(Self {
+            digest: certificate.digest,
+            facts: CertificateFacts::of_pem(&certificate.certificate_data)?,
+            has_recorded_identifiers: !provisioned.identifiers.0.is_empty(),
+        })
+    }
+
+    fn has_key_of(&self, other: &CertificateFacts) -> bool {
+        self.facts.public_key_digest == other.public_key_digest
+    }
+
+    /// Whether `other` belongs to a different machine, by identifiers that the state machine cannot compare.
+    fn contradicts_unrecorded(
+        &self,
+        name: &str,
+        other: &CertificateFacts,
+        identifiers: &FieldValues,
+    ) -> bool {
+        if self.has_recorded_identifiers {
+            return false;
+        }
+        let own = NamingRule::default().machine_identifiers(&self.facts.fields, name);
+        match self.has_key_of(other) {
+            true => own.differ_in_serial_number(identifiers) == Some(true),
+            false => own.conflict_with(identifiers),
+        }
+    }
 }

@@ -153,7 +153,7 @@ impl ShardState {
         let target = LocalSlot::from(slot);
         let Some(outbox) = self.get(target) else { return };
         let is_next = outbox.acknowledgements.as_ref().is_none_or(|state| state.pending.is_empty());
-        if is_next && missing == 0 {
+        if is_next && missing == 0 && !outbox.holds_responses() {
             let (packet, length) = answer.packet(outbox.version());
             self.send_packet(slot, &packet[..length]);
         } else {
@@ -212,11 +212,11 @@ impl ShardState {
     }
 
     /// Sends pending PUBACKs in order, up to the first one that still waits for a destination.
-    fn send_due(&mut self, target: LocalSlot) {
+    pub(super) fn send_due(&mut self, target: LocalSlot) {
         let tick = self.wheel.now();
         let mut pubacks = std::mem::take(&mut self.pubacks);
         pubacks.clear();
-        if let Some(outbox) = self.get(target) {
+        if let Some(outbox) = self.get(target).filter(|outbox| !outbox.holds_responses()) {
             let (link, version) = (outbox.link.clone(), outbox.version());
             let state = outbox.acknowledgements();
             let pending_before = state.pending.len();

@@ -2,8 +2,10 @@
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
+use std::ops::Range;
 
 use super::inbox::Inspection;
+use super::meter::MeterPage;
 use super::state::ShardState;
 use crate::actors::address::slot::OutboxSlot;
 
@@ -36,6 +38,19 @@ impl Largest {
 }
 
 impl ShardState {
+    /// The meters of the established connections in a range of slots, with their current rates.
+    pub(super) fn meters(&self, slots: Range<u32>) -> MeterPage {
+        let is_last = slots.end as usize >= self.outboxes.len();
+        let outboxes = slots.map_while(|index| Some((index, self.outboxes.get(index as usize)?)));
+        let connections = outboxes.filter(|(_, outbox)| outbox.is_live()).map(|(index, outbox)| {
+            let mut meters = outbox.meters;
+            meters.received.advance(self.tick());
+            meters.sent.advance(self.tick());
+            (OutboxSlot { shard: self.number, index, generation: outbox.generation }, meters)
+        });
+        MeterPage { connections: connections.collect(), is_last }
+    }
+
     /// The live connections with the most bytes waiting, largest first. Visits each connection once, and allocates only
     /// for those that it returns.
     pub(super) fn largest_backlogs(&self, count: usize) -> Vec<(OutboxSlot, Inspection)> {

@@ -40,6 +40,8 @@ pub(super) struct Queueing {
     pub(super) is_progress_timed: bool,
     /// Connections that are not read until a batch is applied.
     pub(super) paused: Vec<LocalSlot>,
+    /// The congested partitions for which this shard has submitted a barrier, one bit each.
+    pub(super) draining: u64,
     /// Connections whose publishes go unacknowledged for lack of disk space, with the partition and allowance to
     /// recheck.
     pub(super) withheld: BTreeMap<LocalSlot, (u16, Arc<QueueAllowance>)>,

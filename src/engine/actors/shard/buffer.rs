@@ -28,6 +28,11 @@ pub trait Transport: AsyncRead + AsyncWrite + Unpin {
         false
     }
 
+    /// Whether the client uses neither TLS nor WebSocket. Known once CONNECT has arrived.
+    fn is_plain_tcp(&self) -> bool {
+        false
+    }
+
     /// After a read error, the client's protocol violation that caused it, if any.
     fn refusal(&self) -> Option<Cause> {
         None

@@ -20,6 +20,7 @@ use crate::domain::device_command::{Handover, MailboxCommand};
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::reason::Reason;
+use crate::store::Feature;
 
 fn target_of(handover: &Handover) -> LocalSlot {
     OutboxSlot::from(handover.carrier.connection).into()
@@ -87,7 +88,12 @@ impl ShardState {
     /// Reports a PUBACK with an error code, if it answers a command. Before format 4 the command counts as delivered.
     #[cold]
     pub fn reject_command(&mut self, target: LocalSlot, packet_identifier: u16, reason: Reason) {
-        if !self.groups.context.as_ref().is_some_and(|context| context.catalog.writes_format_4()) {
+        if !self
+            .groups
+            .context
+            .as_ref()
+            .is_some_and(|context| context.catalog.supports(Feature::REJECTED_COMMANDS))
+        {
             return;
         }
         let Some(state) = self.get(target).and_then(|outbox| outbox.acknowledgements.as_mut()) else {

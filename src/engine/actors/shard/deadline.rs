@@ -55,6 +55,11 @@ impl ShardState {
             link.request_close(*reason);
             return;
         }
+        if link.is_unwritable.get() {
+            // The packets of a client that has left have taken too long.
+            link.request_close(CloseReason::ConnectionLost);
+            return;
+        }
         // While a connection is not read, its keep-alive does not run.
         if congested || link.is_held_up() || fenced && link.is_live.get() {
             outbox.deadlines.last_read_tick = tick;
@@ -71,6 +76,8 @@ impl ShardState {
             link.request_close(CloseReason::KeepAliveTimeout);
             return;
         }
+        // The partition has not sent a page in time.
+        self.release_responses(target);
         self.drop_expired(target);
         self.redeliver(target);
         // Held messages and blocked queue deliveries have timeouts, so wake the connection to recheck them.

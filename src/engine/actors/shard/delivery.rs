@@ -69,7 +69,7 @@ impl ShardState {
         }
         if bytes > outbox.packet_bytes_max as usize {
             self.handle().counters.messages_dropped_too_large.add(1);
-            return;
+            return self.trace_too_large(target, bytes);
         }
         if outbox.held.is_some() {
             return self.hold_plain(target, head, payload);
@@ -115,7 +115,7 @@ impl ShardState {
         if bytes > outbox.packet_bytes_max as usize {
             // Discard the message as if it had been delivered (MQTT5-3.1.2-25).
             self.handle().counters.messages_dropped_too_large.add(1);
-            return;
+            return self.trace_too_large(target, bytes);
         }
         if outbox.held.is_some() {
             return self.hold_acknowledged(target, frame);

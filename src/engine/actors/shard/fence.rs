@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::inbox::Control;
 use super::link::Link;
 use super::state::ShardState;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
@@ -42,8 +43,21 @@ impl ShardState {
             }
             // Connections with unwritten output are still in the dirty list.
             self.wake_flusher();
+        } else if !was_fenced && !is_valid {
+            self.await_lease();
         }
         is_valid
+    }
+
+    /// Wakes the flusher, which checks the lease, as soon as the node may serve again.
+    #[cold]
+    fn await_lease(&self) {
+        let Some(lease) = self.lease.clone() else { return };
+        let handle = Arc::clone(&self.shards[usize::from(self.number)]);
+        actix_rt::spawn(async move {
+            lease.until_valid().await;
+            handle.control(Control::Continue);
+        });
     }
 
     /// Whether the node could not serve at the last check: live clients are neither read nor written.

@@ -12,10 +12,14 @@ use std::time::Duration;
 use rookery_background::task;
 
 use super::inbox::Control;
+use super::link::Link;
 use super::state::ShardState;
 use super::wheel::TICK_MS;
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::close::CloseReason;
+
+/// How long the packets of a client that has left may take, in ticks (10 s). Its last will waits meanwhile.
+const DEPARTED_TICKS_MAX: u32 = 20;
 
 /// Starts the flusher and the clock of the shard on the current thread. The clock calls `on_tick` at each tick.
 pub fn start(state: &Rc<RefCell<ShardState>>, on_tick: fn()) {
@@ -98,7 +102,7 @@ pub fn drain_inbox(shard: &mut ShardState) {
     shard.note_acknowledged(&received.settled);
 }
 
-fn turn(shard: &mut ShardState) {
+pub(super) fn turn(shard: &mut ShardState) {
     drain_inbox(shard);
     let was_congested = shard.congested();
     shard.hand_over();
@@ -109,6 +113,7 @@ fn turn(shard: &mut ShardState) {
     shard.finish_wills();
     if was_congested && !shard.congested() {
         shard.wake_all();
+        shard.resume_handovers();
     }
     // Check the lease after all packets are handled, and before any acknowledgement is written.
     shard.check_lease();
@@ -154,6 +159,9 @@ fn apply(shard: &mut ShardState, control: Control) {
         Control::SharedSubscriptionChanged(id) => shard.persistent_shared_subscriptions().update_members(id),
         Control::Taken(page) => shard.persistent_shared_subscriptions().take_page(*page),
         Control::Fed(target, page) => shard.fed(target, page),
+        Control::NoBacklog(target, consumed_through) => {
+            shard.feeds().note_no_backlog(target, consumed_through)
+        }
         Control::Command(handover) => shard.take_command(handover),
         Control::NextRound => shard.next_round(),
         Control::ReportProgress => shard.report_progress(),
@@ -209,6 +217,9 @@ fn write_output(shard: &mut ShardState, index: u32) {
     let outbox = shard.outbox_at(index);
     outbox.dirty = false;
     let Some(link) = outbox.link.clone() else { return };
+    if link.is_unwritable.get() {
+        return discard_output(shard, index);
+    }
     if link.is_traced() {
         outbox.trace_output(&link);
     }
@@ -229,8 +240,30 @@ fn write_output(shard: &mut ShardState, index: u32) {
     link.write_blocked.set(result.is_pending());
     link.note_room();
     if let Poll::Ready(Err(_)) = result {
-        link.request_close(CloseReason::ConnectionLost);
+        write_failed(shard, index, &link);
     }
+}
+
+/// An established connection reads on, because its client may have sent messages and a DISCONNECT before it left. The
+/// kernel keeps those bytes even after a reset.
+#[cold]
+fn write_failed(shard: &mut ShardState, index: u32, link: &Link) {
+    if !link.is_live.get() {
+        link.request_close(CloseReason::ConnectionLost);
+        return;
+    }
+    let target = LocalSlot { index, generation: shard.outbox_at(index).generation };
+    link.is_unwritable.set(true);
+    link.wake();
+    shard.release_responses(target);
+    shard.schedule_check(target, DEPARTED_TICKS_MAX);
+    discard_output(shard, index);
+}
+
+#[cold]
+fn discard_output(shard: &mut ShardState, index: u32) {
+    let output = std::mem::take(&mut shard.outbox_at(index).output);
+    shard.note_lost(output.pending_bytes());
 }
 
 /// Writes as much output as the socket accepts without blocking. Used just before a connection closes.

@@ -199,6 +199,8 @@ pub enum Control {
     Command(Arc<Handover>),
     /// The next page of the connection's queue.
     Fed(LocalSlot, QueuePage),
+    /// A resumed session's queue is empty. Carries the log index up to which its partition had consumed the spool.
+    NoBacklog(LocalSlot, Option<u64>),
     /// The thread has polled its sockets, so the next round of paced work can start.
     NextRound,
     /// The members of a shared subscription have changed, or it has ended.
@@ -227,7 +229,7 @@ pub enum Control {
     LinkChanged,
 }
 
-/// QoS 2 state that a persistent session's queue has committed.
+/// What a partition has committed for a connection.
 #[derive(Debug, Clone, Copy)]
 pub enum Recorded {
     /// The PUBRECs in the progress report with this number.
@@ -236,6 +238,10 @@ pub enum Recorded {
     Serials(u64),
     /// The rejection of the message with this serial.
     Refusal(u64),
+    /// The connection's messages in this partition, up to the pending PUBACK with the number `end`.
+    Messages { partition: u16, end: u32 },
+    /// The earlier commands for this partition, which was congested.
+    Drained(u16),
 }
 
 /// Messages from one queue of a shared subscription.

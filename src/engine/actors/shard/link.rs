@@ -20,6 +20,16 @@ pub enum BacklogState {
     Waits,
 }
 
+/// Whether the responses of a resumed session wait for the start of its backlog ([`super::resumption`]).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ResponseGate {
+    Open,
+    /// Acknowledgements of publishes are held back.
+    Closed,
+    /// The connection is also paused, before a packet that has another kind of response.
+    Awaited,
+}
+
 /// The pacing state of a new connection, whose reads are rationed until it has a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadTurn {
@@ -78,6 +88,11 @@ pub struct Link {
     pub large_packet: Cell<LargePacket>,
     /// The outbox has bytes that the socket did not take.
     pub write_blocked: Cell<bool>,
+    /// A write has failed, so the client has left. Output is discarded, but what the client has sent is still read.
+    pub is_unwritable: Cell<bool>,
+    /// The transport has reported the end of the stream, or an error.
+    pub has_input_ended: Cell<bool>,
+    pub responses: Cell<ResponseGate>,
     pub retained: Cell<BacklogState>,
     pub read_turn: Cell<ReadTurn>,
     /// Set while the connection is traced.
@@ -102,6 +117,9 @@ impl Link {
             tail: RefCell::new(Vec::new()),
             large_packet: Cell::new(LargePacket::None),
             write_blocked: Cell::new(false),
+            is_unwritable: Cell::new(false),
+            has_input_ended: Cell::new(false),
+            responses: Cell::new(ResponseGate::Open),
             retained: Cell::new(BacklogState::Over),
             read_turn: Cell::new(ReadTurn::None),
             tap: RefCell::new(None),
@@ -153,6 +171,22 @@ impl Link {
             self.retained.set(BacklogState::Due);
             self.wake();
         }
+    }
+
+    /// Whether a backlog may be sent now. A pause normally stops that too, because a SUBACK must precede its messages.
+    /// No SUBSCRIBE is under way while responses wait for the backlog.
+    pub fn may_send_backlog(&self) -> bool {
+        let is_stopped = self.paused.get() || self.is_draining.get();
+        !self.is_unwritable.get() && (!is_stopped || self.responses.get() != ResponseGate::Open)
+    }
+
+    /// Whether the connection must pause before it responds. If so, it is resumed when its backlog has started.
+    pub fn wait_for_backlog(&self) -> bool {
+        let waits = self.responses.get() != ResponseGate::Open;
+        if waits {
+            self.responses.set(ResponseGate::Awaited);
+        }
+        waits
     }
 
     /// Asks the connection to close. The first reason wins, unless it must wait for a lease and the new one need not.

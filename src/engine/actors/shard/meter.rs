@@ -1,8 +1,5 @@
 //! Counts the traffic of each connection, once per socket read or write.
 
-use std::ops::Range;
-
-use super::state::ShardState;
 use super::wheel::TICK_MS;
 use crate::actors::address::slot::OutboxSlot;
 
@@ -35,7 +32,7 @@ impl TrafficMeter {
     }
 
     #[cold]
-    fn advance(&mut self, tick: u32) {
+    pub(super) fn advance(&mut self, tick: u32) {
         let decay = DECAY_PER_TICK.powf(tick.wrapping_sub(self.tick) as f32);
         self.recent_messages *= decay;
         self.recent_bytes *= decay;
@@ -76,21 +73,6 @@ pub struct MeterPage {
     pub connections: Vec<(OutboxSlot, ConnectionMeters)>,
     /// Whether the shard has no slots after the requested ones.
     pub is_last: bool,
-}
-
-impl ShardState {
-    /// The meters of the established connections in a range of slots, with their current rates.
-    pub(super) fn meters(&self, slots: Range<u32>) -> MeterPage {
-        let is_last = slots.end as usize >= self.outboxes.len();
-        let outboxes = slots.map_while(|index| Some((index, self.outboxes.get(index as usize)?)));
-        let connections = outboxes.filter(|(_, outbox)| outbox.is_live()).map(|(index, outbox)| {
-            let mut meters = outbox.meters;
-            meters.received.advance(self.tick());
-            meters.sent.advance(self.tick());
-            (OutboxSlot { shard: self.number, index, generation: outbox.generation }, meters)
-        });
-        MeterPage { connections: connections.collect(), is_last }
-    }
 }
 
 #[cfg(test)]

@@ -7,18 +7,22 @@
 //! Reading order:
 //!
 //! - [`state`] has one [`outbox`] per connection, which keeps [`frame`]s in a [`buffer`] and writes to a [`link`].
-//! - [`delivery`] fills outboxes and the [`flusher`] drains them. [`held`] delays live messages for new subscriptions,
-//!   and [`acknowledgement`] tracks QoS 1 and 2.
+//! - [`delivery`] fills outboxes and the [`flusher`] drains them. [`holding`] delays live messages ([`held`]) for new
+//!   subscriptions, and [`acknowledgement`] tracks QoS 1 and 2.
 //! - [`transfer`] and [`inbox`] reach other shards, and [`forwarding`] reaches other nodes.
 //! - [`queueing`] submits [`batches`] to the queue partitions, as urgently as [`publish_pace`] decides.
 //! - There are four delivery [`components`]. [`session_feeds`] delivers the queues of persistent sessions, and
 //!   [`numbering`] deduplicates their QoS 2 publishes. [`clean_shared_subscriptions`] and
 //!   [`persistent_shared_subscriptions`] serve shared subscriptions without and with queues.
+//! - [`resumption`] holds back the responses of a resumed session until its backlog has started.
 //! - [`commands`] delivers device commands. [`pacing`] keeps a reconnecting fleet from stalling other clients.
-//! - [`deadline`] runs timeouts on a timer [`wheel`]. [`wills`] tracks last wills, and [`fence`] handles a lost lease.
-//! - [`counters`], [`sampler`], [`meter`] and [`backlog`] provide metrics.
-//! - [`read_budget`] pauses large packets while memory is short, and [`shedding`] frees memory.
+//! - [`deadline`] runs timeouts on a timer [`wheel`]. [`wills`] tracks [`sent_wills`], and [`fence`] handles a lost
+//!   lease.
+//! - [`counters`], [`sampler`] with its [`sample`], [`meter`] and [`backlog`] provide metrics.
+//! - [`large_packets`] pause when the [`read_budget`] is spent, and [`shedding`] frees memory.
 //! - [`taps`] traces the packets of selected connections.
+//!
+//! Imports point one way: a file either defines data that [`state`] holds, or adds methods to the state.
 //!
 //! Invariants: a shard never waits for a client. It resolves no topics, and reads the catalog only to check device
 //! commands and the permissions of shared subscriptions. The path from a PUBLISH to an outbox on the same thread takes
@@ -39,7 +43,9 @@ pub mod flusher;
 mod forwarding;
 pub mod frame;
 pub mod held;
+mod holding;
 pub mod inbox;
+mod large_packets;
 pub mod link;
 pub mod meter;
 mod numbering;
@@ -49,14 +55,17 @@ mod persistent_shared_subscriptions;
 mod publish_pace;
 mod queueing;
 pub mod read_budget;
+mod resumption;
+mod sample;
 mod sampler;
+pub mod sent_wills;
 mod session_feeds;
 mod shedding;
 pub mod state;
 mod taps;
 mod transfer;
 pub mod wheel;
-pub mod wills;
+mod wills;
 
 use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
@@ -104,5 +113,7 @@ pub fn shards(count: u16) -> Shards {
 
 #[cfg(test)]
 mod memory_tests;
+#[cfg(test)]
+mod pause_tests;
 #[cfg(test)]
 mod tests;

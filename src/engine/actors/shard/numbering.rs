@@ -10,12 +10,16 @@ use super::inbox::Recorded;
 use super::outbox::{ConnectionFeed, Outbox};
 use super::state::ShardState;
 use crate::actors::address::slot::{LocalSlot, PendingSlot};
+use crate::clock;
 use crate::domain::queue::QueueId;
 use crate::domain::queue::command::{QueueChange, QueueCommand};
 use crate::domain::queue::once::{Numbering, PublishTag, SerialStatus};
 use crate::domain::stamp::Stamp;
 use crate::mqtt::packet::publish::PublishRef;
 use crate::store::Urgency;
+
+/// Maximum number of abandoned identifiers that one PUBREL releases.
+const ABANDONED_AT_ONCE_MAX: usize = 16;
 
 /// Assigns and releases QoS 2 serials for the connections of a shard.
 pub struct PublishSerials<'a> {
@@ -143,7 +147,18 @@ impl PublishSerials<'_> {
         if let Some((serial, identifier)) = reserved {
             self.record_serials(pending.target, serial, &[identifier]);
         }
+        self.release_abandoned(pending.target);
         Some(1)
+    }
+
+    fn release_abandoned(mut self, target: LocalSlot) {
+        let now_us = clock::now().nanoseconds / 1000;
+        for _ in 0..ABANDONED_AT_ONCE_MAX {
+            let Some(identifier) = self.numbering(target).and_then(|it| it.take_abandoned(now_us)) else {
+                return;
+            };
+            PublishSerials { shard: self.shard }.release_refused(target, identifier);
+        }
     }
 
     /// Frees the identifier of a refused (MQTT5-4.3.3-9) or forgotten message, for which no PUBREL will come.

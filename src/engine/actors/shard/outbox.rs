@@ -9,13 +9,14 @@ use super::buffer::OutputBuffer;
 use super::frame::AcknowledgedFrame;
 use super::held::Held;
 use super::inbox::Inspection;
-use super::link::Link;
+use super::link::{Link, ResponseGate};
 use super::meter::ConnectionMeters;
 use super::publish_pace::PublishPace;
 use super::wheel::TICK_MS;
 use crate::actors::close::CloseReason;
 use crate::actors::space::traffic::Presence;
 use crate::domain::device_command::Handover;
+use crate::domain::queue::command::Backfill;
 use crate::domain::queue::feed::Feed;
 use crate::domain::queue::once::Numbering;
 use crate::domain::queue::shared_subscription_feed::SharedQueuePosition;
@@ -99,7 +100,8 @@ pub struct Acknowledgements {
     pub closing: Option<Box<CloseReason>>,
     /// The tick of the last scan for expired messages. No more messages expire until the next tick.
     pub searched_tick: Option<u32>,
-    /// A bit mask of the partitions that the client has published to since `pending` was last empty.
+    /// A bit mask of the partitions that the client has published to since its messages were last known to be
+    /// committed.
     pub partitions: u64,
     /// The in-flight messages that come from a shared subscription's queue or the device's mailbox.
     pub taken: VecDeque<TakenMessage>,
@@ -212,6 +214,12 @@ pub struct ConnectionFeed {
     pub numbering: Option<Numbering>,
     /// Whether the connection is paused until its serials are loaded, or until more serials are committed.
     pub is_awaited: bool,
+    /// The unanswered question whether a resumed session has a backlog.
+    pub probe: Option<PendingRequest>,
+    /// Set while the queue has been empty throughout the connection: no stored message up to this log index will come.
+    pub delivered_through: Option<u64>,
+    /// Queues the stored messages that were sent past the queue, if the connection ends before they are acknowledged.
+    pub bypassed: Option<Box<Backfill>>,
 }
 
 /// Deadlines of a connection, in ticks of the shard's wheel.
@@ -289,6 +297,12 @@ impl Outbox {
     /// Whether the connection is established. From then on, writing to it requires a lease.
     pub fn is_live(&self) -> bool {
         self.link.as_ref().is_some_and(|link| link.is_live.get())
+    }
+
+    /// Whether acknowledgements wait for the start of the session's backlog.
+    #[inline]
+    pub fn holds_responses(&self) -> bool {
+        self.link.as_ref().is_some_and(|link| link.responses.get() != ResponseGate::Open)
     }
 
     /// The version of MQTT that the client speaks.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::batches::{PartitionBatch, Queueing};
 use super::frame::SharedPayload;
 use super::inbox::{Control, Recorded};
+use super::outbox::Outbox;
 use super::state::ShardState;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::close::CloseReason;
@@ -58,6 +59,8 @@ impl ShardState {
         if self.queueing.epoch != epoch {
             self.submit_batches();
             self.queueing.epoch = epoch;
+            // The barriers of an earlier epoch never complete.
+            self.queueing.draining = 0;
         }
         self.wake_queueing();
         let batch = self.queueing.batches.entry(partition).or_default();
@@ -141,23 +144,46 @@ impl ShardState {
         partitions.count_ones() as u16
     }
 
-    /// Whether a connection has messages that may not be committed yet. If so, the connection is resumed when that may
-    /// have changed.
+    /// Whether a connection has messages that may not be committed yet. If so, it is resumed once they are.
     pub(super) fn waits_for_queues(&mut self, slot: OutboxSlot) -> bool {
-        let Some(state) = self.get(slot.into()).and_then(|outbox| outbox.acknowledgements.as_mut()) else {
+        let Some(Outbox { acknowledgements: Some(state), link: Some(link), .. }) = self.get(slot.into())
+        else {
             return false;
         };
         state.partitions = state.awaited_partitions();
-        let waits = state.partitions != 0;
-        if waits {
-            self.wait_for_partitions(slot);
+        let (partitions, end, epoch) = (state.partitions, state.next_pending(), link.epoch.get());
+        for partition in each_partition(partitions) {
+            self.batch(partition, epoch, Urgency::Immediate)
+                .recorded
+                .push((slot.into(), Recorded::Messages { partition, end }));
         }
-        waits
+        partitions != 0
     }
 
-    /// Pauses reading the connection until a batch of this shard is applied, or until the next tick.
-    pub fn wait_for_partitions(&mut self, slot: OutboxSlot) {
+    /// Ends one partition's part of [`Self::waits_for_queues`], unless the connection has published since.
+    fn messages_committed(&mut self, target: LocalSlot, partition: u16, end: u32) {
+        if let Some(Outbox { acknowledgements: Some(state), link: Some(link), .. }) = self.get(target)
+            && state.next_pending() == end
+        {
+            state.partitions &= !(1 << partition);
+            if state.partitions == 0 {
+                link.resume();
+            }
+        }
+    }
+
+    /// Resumes a paused connection when a batch of this shard is applied. The congestion may come from other shards, so
+    /// an empty batch waits behind their commands. A space that is only over its rate is resumed by the next tick.
+    pub fn wait_for_partition(&mut self, slot: OutboxSlot, partition: u16, epoch: u64) {
         self.queueing.paused.push(slot.into());
+        let is_congested =
+            self.queueing.queues.as_ref().is_some_and(|it| it.load(partition) == PartitionLoad::Congested);
+        if is_congested && (self.queueing.draining >> partition & 1 == 0 || self.queueing.epoch != epoch) {
+            self.batch(partition, epoch, Urgency::Immediate)
+                .recorded
+                .push((slot.into(), Recorded::Drained(partition)));
+            self.queueing.draining |= 1 << partition;
+        }
     }
 
     /// Stops accepting and acknowledging the connection's messages for queues. When the partition has disk space again,
@@ -188,7 +214,11 @@ impl ShardState {
 
     pub(super) fn check_packet_size(&mut self, target: LocalSlot, bytes: usize) -> Result<(), DropReason> {
         let fits = self.get(target).is_none_or(|outbox| bytes <= outbox.packet_bytes_max as usize);
-        if fits { Ok(()) } else { Err(DropReason::TooLarge) }
+        if fits {
+            return Ok(());
+        }
+        self.trace_too_large(target, bytes);
+        Err(DropReason::TooLarge)
     }
 
     /// Counts a queued message that is dropped instead of sent. With a ledger, the leader updates the queue metrics.
@@ -285,6 +315,8 @@ impl ShardState {
                 Recorded::Report(report) => self.feeds().send_releases(target, report),
                 Recorded::Serials(end) => self.serials().serials_recorded(target, end),
                 Recorded::Refusal(serial) => self.serials().refusal_recorded(target, serial),
+                Recorded::Messages { partition, end } => self.messages_committed(target, partition, end),
+                Recorded::Drained(partition) => self.queueing.draining &= !(1 << partition),
             }
         }
         pending.into_iter().for_each(|pending| self.settle(pending));
@@ -292,12 +324,8 @@ impl ShardState {
     }
 
     fn resume_paused(&mut self) {
-        for target in mem::take(&mut self.queueing.paused) {
-            self.get(target)
-                .and_then(|outbox| outbox.link.as_ref())
-                .into_iter()
-                .for_each(|link| link.resume());
-        }
+        let paused = mem::take(&mut self.queueing.paused);
+        self.resume_each(paused);
     }
 
     /// Rechecks the connections that wait for partitions.

@@ -5,6 +5,7 @@
 
 use std::time::{Duration, Instant};
 
+use super::sample::Followed;
 use super::state::ShardState;
 use crate::actors::address::slot::LocalSlot;
 use crate::clock;
@@ -15,24 +16,6 @@ const SAMPLE_INTERVAL: u32 = 64;
 
 /// After this time an unfinished sample is recorded as it is, because its subscriber is not reading.
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The state of a shard's current sample.
-#[derive(Debug, Default)]
-pub struct Sampler {
-    /// PUBLISH packets handled since the last sample was due.
-    handled: u32,
-    /// When the sampled message was read. Cleared once its first copy is in an outbox.
-    read_at: Option<Instant>,
-    followed: Option<Followed>,
-}
-
-#[derive(Debug)]
-struct Followed {
-    read_at: Instant,
-    target: LocalSlot,
-    /// Bytes left to write up to the end of the message.
-    pending_bytes: usize,
-}
 
 impl ShardState {
     /// Counts packets that are about to be delivered together, and may start a sample. [`Self::end_sample`] must

@@ -42,7 +42,14 @@ pub struct SessionFeeds<'a> {
 impl SessionFeeds<'_> {
     /// Starts delivering a queue to a connection, which was opened at `connection`. With `is_lazy`, the first page
     /// arrives only when there is a message, or after [`Self::require_first_page`].
-    pub fn begin(mut self, target: LocalSlot, address: QueueAddress, connection: Stamp, is_lazy: bool) {
+    pub fn begin(
+        mut self,
+        target: LocalSlot,
+        address: QueueAddress,
+        connection: Stamp,
+        is_lazy: bool,
+        urgency: Urgency,
+    ) {
         let exactly_once_max = self.shard.limits.qos2_in_flight_messages_max;
         let Some(outbox) = self.shard.get(target) else { return };
         let epoch = outbox.link.as_ref().map_or(0, |link| link.epoch.get());
@@ -55,9 +62,12 @@ impl SessionFeeds<'_> {
             request: None,
             is_lazy,
             has_first_page: is_lazy.then(Arc::default),
-            urgency: if is_lazy { Urgency::Deferrable } else { Urgency::Immediate },
+            urgency,
             numbering: None,
             is_awaited: false,
+            probe: None,
+            delivered_through: None,
+            bypassed: None,
         }));
         self.fetch(target);
     }
@@ -89,9 +99,14 @@ impl SessionFeeds<'_> {
     /// Reports the progress of a closed connection, so that the next connection resumes from there.
     #[cold]
     pub(super) fn end(self, ended: &mut ConnectionFeed) {
+        self.shard.queue_bypassed(ended);
         if ended.is_lazy {
             self.shard.queueing.closed_lazily.push((ended.address, ended.connection));
-            return self.shard.schedule_progress_report();
+            // A client that was not asleep may be back at once, and would wait for this connection to be detached.
+            return match ended.urgency {
+                Urgency::Immediate => self.send_cancellations(),
+                _ => self.shard.schedule_progress_report(),
+            };
         }
         for change in ended.feed.report().changes {
             self.shard.change_queue(ended.address, ended.epoch, change, Urgency::Background);
@@ -137,6 +152,9 @@ impl SessionFeeds<'_> {
         let Some(outbox) = self.shard.get(target) else { return };
         let (Some(fed), Some(link)) = (&mut outbox.feed, &outbox.link) else { return };
         (fed.is_lazy, fed.has_first_page, fed.request) = (false, None, None);
+        if !page.messages.is_empty() {
+            (fed.probe, fed.delivered_through) = (None, None);
+        }
         let is_first = fed.numbering.is_none();
         fed.numbering.get_or_insert_with(|| {
             let serials = page.exchanges.as_mut().map(|it| std::mem::take(&mut it.serials));
@@ -201,6 +219,7 @@ impl SessionFeeds<'_> {
         if let Some(frame) = frame {
             // MQTT5-3.1.2-25.
             if frame.bytes() > outbox.packet_bytes_max as usize {
+                self.shard.trace_too_large(target, frame.bytes());
                 return self.skip(target, next, DropReason::TooLarge);
             }
             let flags = if next.is_repeated { DUP_FLAG } else { 0 };

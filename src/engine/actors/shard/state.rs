@@ -10,9 +10,9 @@ use super::inbox::{ShardBatch, ShardHandle, Shards};
 use super::link::Link;
 use super::outbox::Outbox;
 use super::read_budget::ReadBudget;
-use super::sampler::Sampler;
+use super::sample::Sampler;
+use super::sent_wills::Wills;
 use super::wheel::Wheel;
-use super::wills::Wills;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::forward::Forwarding;
 use crate::actors::forward::outgoing::Outgoing;
@@ -66,7 +66,9 @@ pub struct ShardState {
     /// Bulk work that is deferred so that it does not stall other clients.
     pub(super) pacing: Pacing,
     pub(super) congested: bool,
-    /// Connections that exceed their rate, or wait for another shard; they are read again from the next tick on.
+    /// Connections that are paused until this shard is no longer congested.
+    pub(super) awaiting_handover: Vec<LocalSlot>,
+    /// Connections that exceed their rate; they are read again from the next tick on.
     pub(super) slowed: Vec<LocalSlot>,
     /// Whether this node may serve; none before the first connection.
     pub(super) lease: Option<Lease>,
@@ -120,6 +122,7 @@ impl ShardState {
             commands: BTreeMap::new(),
             pacing: Pacing::default(),
             congested: false,
+            awaiting_handover: Vec::new(),
             slowed: Vec::new(),
             lease: None,
             fenced: false,
@@ -265,7 +268,7 @@ impl ShardState {
         self.handle().counters.outbox_bytes.set(self.bytes as u64);
     }
 
-    /// Adjusts the count of bytes in outboxes by what a panic has dropped.
+    /// Adjusts the count of bytes in outboxes by output that was discarded.
     pub(super) fn note_lost(&mut self, bytes: usize) {
         self.bytes -= bytes;
     }
@@ -313,7 +316,13 @@ impl ShardState {
 
     /// Resumes reading the connections that were slowed down.
     pub(super) fn resume_slowed(&mut self) {
-        for target in std::mem::take(&mut self.slowed) {
+        let slowed = std::mem::take(&mut self.slowed);
+        self.resume_each(slowed);
+    }
+
+    /// Resumes paused connections, unless they have closed.
+    pub(super) fn resume_each(&mut self, targets: Vec<LocalSlot>) {
+        for target in targets {
             if let Some(link) = self.get(target).and_then(|outbox| outbox.link.as_ref()) {
                 link.resume();
             }

@@ -46,6 +46,16 @@ impl ShardState {
             link.with_tap(|tap| tap.record(TracedPacket::new(TracedKind::NotStored, text)));
         }
     }
+
+    /// Traces that a message was not sent, because it exceeds the client's Maximum Packet Size.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn trace_too_large(&mut self, target: LocalSlot, bytes: usize) {
+        if let Some(link) = self.link(target) {
+            let text = || format!("a PUBLISH of {bytes} bytes exceeds the client's Maximum Packet Size");
+            link.with_tap(|tap| tap.record(TracedPacket::new(TracedKind::Dropped, &text())));
+        }
+    }
 }
 
 impl Outbox {

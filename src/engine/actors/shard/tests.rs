@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use super::frame::{AcknowledgedFrame, encode_acknowledged};
 use super::link::Link;
+use super::sent_wills::SentWill;
 use super::wheel::TICK_MS;
-use super::wills::SentWill;
 use super::{OutboxLimits, ShardState, shards};
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::close::CloseReason;
@@ -29,9 +29,9 @@ use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::{PacketIdentifier, QoS};
 use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
-use crate::store::{EffectGuard, Effects, Lease};
+use crate::store::{EffectGuard, Effects, Lease, Urgency};
 
-const LIMITS: OutboxLimits = OutboxLimits {
+pub(super) const LIMITS: OutboxLimits = OutboxLimits {
     plain_bytes_max: 1000,
     window: WindowLimits { in_flight_messages_max: 2, messages_max: 4, bytes_max: 1000 },
     shard_bytes_max: 100_000,
@@ -44,7 +44,7 @@ const BACKLOG: usize = 1024 * 1024;
 
 const NONE: [u8; 0] = [];
 
-fn shard_with_one() -> (ShardState, Rc<Link>, OutboxSlot) {
+pub(super) fn shard_with_one() -> (ShardState, Rc<Link>, OutboxSlot) {
     let (shard, link, slot, _) = shard_with_links();
     (shard, link, slot)
 }
@@ -58,7 +58,7 @@ fn shard_with_links() -> (ShardState, Rc<Link>, OutboxSlot, FakeLinks) {
     (shard, link, slot, links)
 }
 
-fn tick(shard: &mut ShardState, ticks: u64) {
+pub(super) fn tick(shard: &mut ShardState, ticks: u64) {
     for _ in 0..ticks {
         for (index, generation) in shard.wheel.advance() {
             shard.check_deadlines(LocalSlot { index, generation });
@@ -162,7 +162,7 @@ fn expired_messages_do_not_stay_in_memory_until_the_queue_is_full() {
     assert_eq!((left.in_flight_messages, left.queued_messages, left.bytes), (2, 0, shard.bytes));
 }
 
-fn puback(packet_identifier: PacketIdentifier) -> PublishAnswer {
+pub(super) fn puback(packet_identifier: PacketIdentifier) -> PublishAnswer {
     PublishAnswer::new(QoS::AtLeastOnce, packet_identifier, Reason::Success)
 }
 
@@ -307,8 +307,8 @@ fn a_snapshot_closes_sessions_that_it_does_not_contain() {
 }
 
 /// A client must not time out while the server is not allowed to read.
-#[test]
-fn keep_alive_does_not_expire_without_a_lease() {
+#[actix_rt::test]
+async fn keep_alive_does_not_expire_without_a_lease() {
     let (mut shard, link, slot) = shard_with_one();
     shard.get(slot.into()).expect("it is there").deadlines.silence_ticks_max = 4;
     link.is_live.set(true);
@@ -481,12 +481,12 @@ fn a_live_message_does_not_wait_behind_a_fleet_that_wakes() {
         QueuePage { messages: vec![Arc::new(message)], ..QueuePage::default() }
     };
     let address = QueueAddress { partition: 0, queue: QueueId(1) };
-    shard.feeds().begin(awake.into(), address, Stamp::default(), false);
+    shard.feeds().begin(awake.into(), address, Stamp::default(), false, Urgency::Immediate);
     shard.feeds().take_page(awake.into(), QueuePage::default());
     actix_rt::System::new().block_on(async {
         for _ in 0..100 {
             let waking = shard.insert(Rc::new(Link::new(Box::new(tokio::io::duplex(64).0))));
-            shard.feeds().begin(waking.into(), address, Stamp::default(), false);
+            shard.feeds().begin(waking.into(), address, Stamp::default(), false, Urgency::Immediate);
             shard.fed(waking.into(), page());
         }
         shard.fed(awake.into(), page());

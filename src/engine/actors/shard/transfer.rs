@@ -54,7 +54,7 @@ impl ShardState {
 
     /// Sends all buffered messages now, so that a message that goes through the Raft log cannot overtake them. Returns
     /// the tickets that other nodes must still acknowledge. Returns `None` if another shard's inbox is full or earlier
-    /// messages are not yet committed to queues; the connection then resumes by the next tick.
+    /// messages are not yet committed to queues; the connection is resumed when that has changed.
     pub fn send_ahead(&mut self, slot: OutboxSlot) -> Option<Vec<Ticket>> {
         if self.waits_for_queues(slot) {
             return None;
@@ -64,11 +64,17 @@ impl ShardState {
             self.hand_over();
         }
         if self.congested {
-            self.slowed.push(LocalSlot::from(slot));
+            self.awaiting_handover.push(LocalSlot::from(slot));
             return None;
         }
         self.nodes.ship();
         Some(self.nodes.in_flight())
+    }
+
+    /// Resumes the connections that [`Self::send_ahead`] has paused for another shard.
+    pub(super) fn resume_handovers(&mut self) {
+        let awaiting = std::mem::take(&mut self.awaiting_handover);
+        self.resume_each(awaiting);
     }
 
     pub(super) fn hand_over(&mut self) {

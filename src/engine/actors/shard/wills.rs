@@ -8,10 +8,10 @@
 //! Only then does the session close, and do the entries that ended it take effect. So a client that reconnects to any
 //! node gets its CONNACK after the will, and no subscriber receives the will after the client's new messages.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::inbox::Control;
+use super::sent_wills::{SentWill, WaitingWill};
 use super::state::ShardState;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::forward::Forwarding;
@@ -22,35 +22,6 @@ use crate::store::EffectGuard;
 /// evicts a node after twice this time without progress. A failed destination node is evicted sooner, and a slow one
 /// gets the will late.
 const WAIT_TICKS_MAX: u32 = 10;
-
-/// A will that was just published, or that the catalog is about to publish.
-#[derive(Debug, Clone, Copy)]
-pub struct SentWill {
-    /// The will's position in the connection's sequence of pending PUBACKs.
-    pub pending: PendingSlot,
-    /// The number of destinations that have not confirmed the will, or the messages before it. Each settles `pending`.
-    pub missing: u16,
-    /// Whether the Raft entries that end the session wait for the will. False if the will may wait for a partition.
-    pub holds_entries: bool,
-}
-
-/// A shard's last wills in flight.
-#[derive(Default)]
-pub(super) struct Wills {
-    /// The wills, by closed connection.
-    waiting: BTreeMap<LocalSlot, Waiting>,
-    /// Fully confirmed wills that only wait for the handover to this node's other shards.
-    taken: Vec<LocalSlot>,
-}
-
-struct Waiting {
-    sent: SentWill,
-    since_tick: u32,
-    /// Guards of the Raft entries that ended the session. Dropping them lets the entries take effect.
-    ended_by: Vec<Arc<EffectGuard>>,
-    /// Proposes the end of the session.
-    leave: Box<dyn FnOnce()>,
-}
 
 impl ShardState {
     /// Starts waiting for a connection's earlier messages, which must be delivered before the catalog publishes its
@@ -95,7 +66,7 @@ impl ShardState {
             .map(|outbox| std::mem::take(&mut outbox.ended_by))
             .unwrap_or_default();
         self.remove(slot);
-        let waiting = Waiting { sent, since_tick: self.wheel.now(), ended_by, leave };
+        let waiting = WaitingWill { sent, since_tick: self.wheel.now(), ended_by, leave };
         self.wills.waiting.insert(target, waiting);
         if sent.missing == 0 {
             self.wills.taken.push(target);
@@ -148,7 +119,7 @@ impl ShardState {
     /// Stops waiting for wills that a receiver does not acknowledge in time.
     pub(super) fn time_out_wills(&mut self) {
         let tick = self.wheel.now();
-        let is_late = |waiting: &Waiting| tick.wrapping_sub(waiting.since_tick) >= WAIT_TICKS_MAX;
+        let is_late = |waiting: &WaitingWill| tick.wrapping_sub(waiting.since_tick) >= WAIT_TICKS_MAX;
         let waiting = self.wills.waiting.iter();
         let late: Vec<LocalSlot> =
             waiting.filter(|(_, waiting)| is_late(waiting)).map(|(target, _)| *target).collect();
@@ -158,7 +129,7 @@ impl ShardState {
     }
 
     fn finish_will(&mut self, target: LocalSlot) {
-        if let Some(Waiting { ended_by, leave, .. }) = self.wills.waiting.remove(&target) {
+        if let Some(WaitingWill { ended_by, leave, .. }) = self.wills.waiting.remove(&target) {
             leave();
             drop(ended_by);
         }

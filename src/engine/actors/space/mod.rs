@@ -27,7 +27,7 @@ use crate::actors::space::reindex::Reindexing;
 use crate::actors::space::shared_subscriptions::LiveSharedSubscriptions;
 use crate::actors::space::traffic::Traffic;
 use crate::clock;
-use crate::domain::address::CanonicalTopic;
+use crate::domain::address::{CanonicalTopic, TopicClass};
 use crate::domain::catalog::Catalog;
 use crate::domain::index::{Matches, SubscriptionIndex};
 use crate::domain::interest::Interest;
@@ -210,7 +210,16 @@ impl Space {
         let aliases = topic.device().map(|device| catalog.aliases_of(device)).unwrap_or_default();
         let may_be_outdated = topic.is_custom() && self.reindexing.is_running();
         let mut found = Matches::default();
-        self.index.read().matches(topic, &aliases, &mut found);
+        let settings = || catalog.topic_settings_of(&self.id);
+        self.index.read().matches_with(topic, &aliases, || settings().strict_topics, &mut found);
+        if let TopicClass::Monitoring { device } = topic.class() {
+            let settings = settings();
+            if settings.private_monitoring {
+                found.retain(|id| {
+                    catalog.session(id).is_some_and(|it| settings.shows_monitoring(&it.principal, device))
+                });
+            }
+        }
         if may_be_outdated {
             // Other nodes check their own sessions.
             let own_node = self.own_node();

@@ -1,6 +1,7 @@
 //! The requests, responses and notifications of a topic space's actor.
 
 use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -134,12 +135,22 @@ pub struct FilterRequest {
     pub retain_handling: RetainHandling,
 }
 
+/// One of the SUBSCRIBE or UNSUBSCRIBE packets that share a request.
+#[derive(Debug, Clone)]
+pub struct RequestPacket {
+    pub identifier: PacketIdentifier,
+    /// The positions of the packet's filters in the request.
+    pub filters: Range<usize>,
+}
+
 /// Add subscriptions.
 pub struct Subscribe {
     pub session_lease: Arc<SessionLease>,
-    pub packet_identifier: PacketIdentifier,
+    pub packets: Vec<RequestPacket>,
     /// The filters, in packet order.
     pub requests: Vec<FilterRequest>,
+    /// If set, the session's queue holds nothing, and will get nothing, that was stored up to this log index.
+    pub delivered_through: Option<u64>,
     /// When the SUBSCRIBE arrived.
     pub at: Instant,
     /// The trace span, which ends with the SUBACK.
@@ -153,15 +164,17 @@ impl Message for Subscribe {
 
 /// The response to [`Subscribe`], sent once all serving nodes have the subscriptions.
 pub struct Subscribed {
-    pub packet_identifier: PacketIdentifier,
+    pub packets: Vec<RequestPacket>,
     /// The filters of the request.
     pub requests: Vec<FilterRequest>,
     /// For each request the QoS that was granted, or why none was.
     pub decisions: Vec<Result<QoS, SubscriptionFault>>,
     /// The Raft log position of the command that added the subscriptions, if any were added.
     pub position: LogPosition,
-    /// The stored messages to send right after the SUBACK.
-    pub stored: Vec<StoredDelivery>,
+    /// For each packet, the stored messages to send right after its SUBACK. Empty if nothing was granted.
+    pub stored: Vec<Vec<StoredDelivery>>,
+    /// Whether `stored` has messages that a persistent session normally gets through its queue.
+    pub bypasses_queue: bool,
     /// When the SUBSCRIBE arrived.
     pub at: Instant,
     /// The trace span, which ends with the SUBACK.
@@ -189,7 +202,7 @@ pub struct StoredDelivery {
 /// End subscriptions.
 pub struct Unsubscribe {
     pub session_lease: Arc<SessionLease>,
-    pub packet_identifier: PacketIdentifier,
+    pub packets: Vec<RequestPacket>,
     /// The filters as they were subscribed.
     pub filters: Vec<SmolStr>,
     pub reply: Reply<Unsubscribed>,
@@ -201,7 +214,7 @@ impl Message for Unsubscribe {
 
 /// The response to [`Unsubscribe`].
 pub struct Unsubscribed {
-    pub packet_identifier: PacketIdentifier,
+    pub packets: Vec<RequestPacket>,
     /// For each filter, whether it was subscribed to.
     pub existed: Vec<bool>,
 }

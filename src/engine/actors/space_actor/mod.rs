@@ -5,12 +5,13 @@
 //! [`crate::actors::observer`] updates the space's index. Clients' messages never pass through the actor.
 //!
 //! [`messages`] defines its requests and responses. `sessions` handles CONNECT, and `subscriptions` handles SUBSCRIBE
-//! and UNSUBSCRIBE. `monitoring` tracks when devices were last seen, from the reports of [`activity`]. `running` starts
-//! and finds the actors.
+//! and UNSUBSCRIBE, with a shortcut for a `repeated_config`. `monitoring` tracks when devices were last seen, from the
+//! reports of [`activity`]. `running` starts and finds the actors.
 
 pub mod activity;
 pub mod messages;
 mod monitoring;
+mod repeated_config;
 mod running;
 mod sessions;
 mod subscriptions;

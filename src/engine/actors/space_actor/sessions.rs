@@ -14,6 +14,7 @@ use super::messages::{
 };
 use crate::actors::address::post::post_always;
 use crate::actors::session::authenticator::{ClientIdentity, LoginRefusal};
+use crate::actors::session::event_log::EventLog;
 use crate::actors::session::takeovers::{TakeoverPermit, TooMany};
 use crate::actors::space::connection_share;
 use crate::actors::space::traffic::Presence;
@@ -25,6 +26,7 @@ use crate::domain::fairness::SharedResource;
 use crate::domain::queue::QueueAddress;
 use crate::domain::session::{ClientName, DisplacementCandidate};
 use crate::mqtt::reason::Reason;
+use crate::store::Feature;
 use crate::store::StoreError;
 use crate::store::queues::Queues;
 
@@ -34,13 +36,16 @@ const QUEUE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The first candidate whose queue is empty or, failing that, the first of all.
 async fn prefer_empty(
     queues: Queues,
+    event_log: Arc<EventLog>,
     candidates: Vec<DisplacementCandidate>,
 ) -> Option<DisplacementCandidate> {
-    let queues = &queues;
+    let (queues, event_log) = (&queues, &event_log);
     let if_empty = |candidate: DisplacementCandidate| async move {
         let address = [QueueAddress::of(candidate.session)?];
-        let reports = tokio::time::timeout(QUEUE_WAIT_MAX, queues.describe(&address)).await.ok()?.ok()?;
-        (reports.first()?.messages == 0).then_some(candidate)
+        let reports = tokio::time::timeout(QUEUE_WAIT_MAX, queues.describe(&address)).await;
+        let messages = reports.ok().and_then(|reports| Some(reports.ok()?.first()?.messages));
+        event_log.displaced_queues.note(candidate.session, messages);
+        (messages == Some(0)).then_some(candidate)
     };
     let empty = join_all(candidates.iter().copied().map(if_empty)).await;
     empty.into_iter().flatten().next().or(candidates.first().copied())
@@ -50,7 +55,9 @@ impl SpaceActor {
     /// The persistent sessions that could be evicted to make room for this client. Empty unless a quota is reached.
     fn displacement_candidates(&self, attach: &Attach) -> Vec<DisplacementCandidate> {
         let principal = &attach.identity.principal;
-        if attach.request.is_none_or(|it| it.expiry_s == 0) || !self.services.catalog.writes_format_4() {
+        if attach.request.is_none_or(|it| it.expiry_s == 0)
+            || !self.services.catalog.supports(Feature::SESSION_DISPLACEMENT)
+        {
             return Vec::new();
         }
         self.services.catalog.read(|catalog| {
@@ -97,7 +104,7 @@ impl SpaceActor {
             version,
             request,
             will,
-            notes_use: self.services.catalog.writes_sessions(),
+            notes_use: self.services.catalog.supports(Feature::USAGE_TIMES),
         };
         let space = Arc::clone(&self.space);
         self.services.session_leases.open(&session_lease, command, move |result| {
@@ -206,7 +213,9 @@ impl Handler<Attach> for SpaceActor {
         if candidates.is_empty() {
             return self.attach(message, context);
         }
-        let choice = prefer_empty(self.services.dispatcher.queues.clone(), candidates).into_actor(self);
+        let (queues, event_log) =
+            (self.services.dispatcher.queues.clone(), Arc::clone(&self.services.event_log));
+        let choice = prefer_empty(queues, event_log, candidates).into_actor(self);
         context.spawn(choice.map(move |displace, actor, context| {
             message.request = message.request.map(|request| SessionRequest { displace, ..request });
             actor.attach(message, context);

@@ -1,5 +1,6 @@
 //! Applies SUBSCRIBE and UNSUBSCRIBE through the Raft log. SUBACK waits until the change is in effect on all serving
-//! nodes. Repeating a persistent session's subscription needs no log entry, unless stored messages must be sent.
+//! nodes. Repeating a persistent session's subscription needs no log entry, unless stored messages must be
+//! queued. Packets that arrive together form one request, and so share one command.
 //!
 //! A subscription begins when its entry is applied here: under the catalog's write lock the observer puts it into the
 //! index, and keeps a snapshot of the catalog for the stored messages. A permanent message is applied, and delivered
@@ -13,7 +14,8 @@
 //! that stored messages are queued before later publishes. A shared subscription gets no stored messages (MQTT5-4.8.2).
 
 use std::collections::HashSet;
-use std::sync::Arc;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actix::prelude::{AsyncContext, Context, Handler, Message};
@@ -33,12 +35,13 @@ use crate::domain::catalog::{Catalog, LogPosition};
 use crate::domain::connection_event::SubscriptionFault;
 use crate::domain::credential::CredentialReference;
 use crate::domain::interest::Interest;
-use crate::domain::principal::SpaceId;
+use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::resolve::{self, SubscribeRefusal, TopicOptions};
 use crate::domain::session::Session;
 use crate::domain::subscription::split_shared;
 use crate::mqtt::packet::subscribe::{RetainHandling, SubackCode};
 use crate::mqtt::qos::QoS;
+use crate::store::Feature;
 use crate::store::{ChangedSubscriptions, StoreError};
 
 /// Filters up to this total size are resolved under the catalog's lock, which is cheaper than taking a snapshot. Larger
@@ -144,7 +147,7 @@ impl SpaceActor {
     /// Resolves each filter, and logs the filters that can never match.
     fn interests(&self, session: &Session, request: &Subscribe) -> Vec<Result<Interest, SubscriptionFault>> {
         let (services, principal) = (&self.services, &session.principal);
-        let options = (services.settings.topics, services.catalog.writes_sessions());
+        let options = (services.settings.topics, services.catalog.supports(Feature::PERSISTENT_SESSIONS));
         let filters = || request.requests.iter().map(|asked| asked.filter.as_str());
         let mut unmatchable = Vec::new();
         let mut resolve_all = |catalog: &Catalog| {
@@ -193,7 +196,7 @@ impl SpaceActor {
         wants.collect()
     }
 
-    fn subscribe(&self, mut request: Subscribe, context: &Context<Self>) {
+    fn subscribe(&mut self, mut request: Subscribe, context: &Context<Self>) {
         let (services, id) = (&self.services, request.session_lease.id);
         let Some(session) = self.subscriber(&request.session_lease) else {
             // The session has ended, so the connection is normally already closing. This reason is only a fallback.
@@ -218,7 +221,7 @@ impl SpaceActor {
             interests.iter().map(|interest| interest.as_ref().err().copied()).collect();
         if !refused.contains(&None) {
             let decisions = refused.into_iter().flatten().map(Err).collect();
-            return answer(request, decisions, Vec::new(), LogPosition::default());
+            return refuse(request, decisions);
         }
         let added = request.requests.iter().zip(&refused).filter(|(_, refused)| refused.is_none());
         let subscriptions_max = match session.principal.device() {
@@ -233,6 +236,16 @@ impl SpaceActor {
             removed: Vec::new(),
             subscriptions_max: u32::try_from(subscriptions_max).unwrap_or(u32::MAX),
         };
+        if let Some((changed, catalog)) = self.repeat_config(&session, &request, &interests, &command) {
+            let snapshot = Some(Arc::new(OnceLock::from(Some(Box::new(catalog)))));
+            return self.changed(SubscriptionsApplied {
+                session,
+                request,
+                refused,
+                snapshot,
+                result: Ok(changed),
+            });
+        }
         let snapshot = selects_stored.then(|| self.space.snapshot_at_change(id));
         let actor = context.address();
         services.catalog.change_subscriptions_async(
@@ -257,7 +270,7 @@ impl SpaceActor {
             Err(_) => {
                 let decisions =
                     refused.into_iter().map(|why| Err(why.unwrap_or(SubscriptionFault::Unavailable)));
-                return answer(request, decisions.collect(), Vec::new(), LogPosition::default());
+                return refuse(request, decisions.collect());
             }
         };
         let mut of_log = changed.codes.into_iter();
@@ -274,9 +287,30 @@ impl SpaceActor {
         let decisions: Vec<Result<QoS, SubscriptionFault>> =
             refused.into_iter().zip(&request.requests).map(decide).collect();
         let at_change = snapshot.as_ref().and_then(|snapshot| snapshot.get()?.as_deref());
-        let stored = self.stored_for(&session, &request, &decisions, at_change);
-        let position = changed.position;
-        let answer = move || answer(request, decisions, stored, position);
+        let bypasses_queue = !changed.is_logged && at_change.is_some();
+        let uses_queue = session.id != request.session_lease.id && !bypasses_queue;
+        let stored = request.packets.iter().map(|packet| {
+            let Range { start, end } = packet.filters;
+            let decided = request.requests[start..end].iter().zip(&decisions[start..end]);
+            self.stored_for(&session.principal, decided, uses_queue, at_change)
+        });
+        let (stored, position) = (stored.collect(), changed.position);
+        let Subscribe { packets, requests, at, span, reply, .. } = request;
+        let answer = move || {
+            reply.send(Subscribed {
+                packets,
+                requests,
+                decisions,
+                position,
+                stored,
+                bypasses_queue,
+                at,
+                span,
+            });
+        };
+        if !changed.is_logged {
+            return answer();
+        }
         let Some(stamp) = changed.spooled else { return self.services.barrier.wait(position.index, answer) };
         let services = Arc::clone(&self.services);
         actix_rt::spawn(async move {
@@ -289,32 +323,32 @@ impl SpaceActor {
         });
     }
 
-    /// The stored and monitoring messages to send right after the SUBACK.
-    fn stored_for(
+    /// The stored and monitoring messages to send right after the SUBACK of one packet.
+    fn stored_for<'a>(
         &mut self,
-        session: &Session,
-        request: &Subscribe,
-        decisions: &[Result<QoS, SubscriptionFault>],
+        principal: &Principal,
+        decided: impl Iterator<Item = (&'a FilterRequest, &'a Result<QoS, SubscriptionFault>)>,
+        uses_queue: bool,
         at_change: Option<&Catalog>,
     ) -> Vec<StoredDelivery> {
         let services = Arc::clone(&self.services);
-        let (settings, principal) = (&services.settings, &session.principal);
-        let is_persistent = session.id != request.session_lease.id;
+        let settings = &services.settings;
         let mut stored: Vec<StoredDelivery> = Vec::new();
         let mut monitoring = Vec::new();
-        for (asked, decision) in request.requests.iter().zip(decisions) {
+        for (asked, decision) in decided {
             let (filter, Ok(granted)) = (&asked.filter, decision) else { continue };
             if asked.retain_handling == RetainHandling::DoNotSend {
                 continue;
             }
-            if let Some(catalog) = at_change.filter(|_| !is_persistent || *granted == QoS::AtMostOnce)
+            if let Some(catalog) = at_change.filter(|_| !uses_queue || *granted == QoS::AtMostOnce)
                 && let Ok(interest) = resolve::filter(principal, filter, catalog, settings.topics)
             {
                 let room = settings.stored_messages_per_subscribe_max.saturating_sub(stored.len());
                 let retain = settings.retain_flag_on_stored;
                 stored.extend(stored_messages(&interest, *granted, &self.space.id, catalog, retain, room));
             }
-            let interest = resolve::granted(principal, filter, settings.topics);
+            let interest =
+                services.catalog.read(|it| resolve::in_effect(principal, filter, it, settings.topics));
             monitoring.extend(interest.filter(Interest::is_monitoring));
         }
         deduplicate(&mut stored);
@@ -329,7 +363,7 @@ impl SpaceActor {
     }
 
     fn unsubscribe(&self, request: Unsubscribe) {
-        let Unsubscribe { session_lease, packet_identifier, filters, reply } = request;
+        let Unsubscribe { session_lease, packets, filters, reply } = request;
         let catalog = &self.services.catalog;
         let Some(session) = self.subscriber(&session_lease) else {
             return reply.close(CloseReason::NodeGone);
@@ -339,7 +373,7 @@ impl SpaceActor {
         let existed: Vec<bool> = filters.iter().map(|filter| known.remove(filter.as_str())).collect();
         let removed = filters.into_iter().zip(&existed).filter(|(_, existed)| **existed);
         let removed: Vec<_> = removed.map(|(filter, _)| filter).collect();
-        let answer = Unsubscribed { packet_identifier, existed };
+        let answer = Unsubscribed { packets, existed };
         if removed.is_empty() {
             return reply.send(answer);
         }
@@ -357,14 +391,20 @@ impl SpaceActor {
     }
 }
 
-fn answer(
-    request: Subscribe,
-    decisions: Vec<Result<QoS, SubscriptionFault>>,
-    stored: Vec<StoredDelivery>,
-    position: LogPosition,
-) {
-    let Subscribe { packet_identifier, requests, at, span, reply, .. } = request;
-    reply.send(Subscribed { packet_identifier, requests, decisions, position, stored, at, span });
+/// Answers a request that has changed nothing.
+fn refuse(request: Subscribe, decisions: Vec<Result<QoS, SubscriptionFault>>) {
+    let Subscribe { packets, requests, at, span, reply, .. } = request;
+    let (position, stored) = (LogPosition::default(), Vec::new());
+    reply.send(Subscribed {
+        packets,
+        requests,
+        decisions,
+        position,
+        stored,
+        bypasses_queue: false,
+        at,
+        span,
+    });
 }
 
 fn finish_unsubscribe(

@@ -3,8 +3,8 @@
 use super::command::{Change, Command, LogPosition, Mutation};
 use super::entity::Resource;
 use super::event::{Event, Outcome};
-use super::registries::Changed;
 use super::rejection::Rejection;
+use super::resources::registries::Changed;
 use super::state::Catalog;
 use crate::domain::timestamp::Timestamp;
 
@@ -91,7 +91,7 @@ impl Catalog {
             Change::DisableRegistry { id } => self.disable_registry(id, events),
             Change::EnableRegistry { id } => self.enable_registry(id),
             Change::CreateDevice(input) => self.create_device(at, input, events),
-            Change::UpdateDevice(input) => self.update_device(input, events),
+            Change::UpdateDevice(input) => self.update_device_by_operator(input, events),
             Change::DeleteDevice { id } => self.delete_device(id, events),
             Change::CreateBroker(input) => self.create_broker(at, input, events),
             Change::UpdateBroker(input) => self.update_broker(input, events),

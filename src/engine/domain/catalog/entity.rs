@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smol_str::SmolStr;
 
-use super::session_settings::SessionSettings;
+use super::session_state::session_settings::SessionSettings;
 use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, RegistryId};
 use crate::domain::label_source::LabelClaims;
 use crate::domain::labels::Labels;

@@ -7,9 +7,9 @@ use smol_str::SmolStr;
 
 use super::command::LogPosition;
 use super::entity::Owner;
-use super::operation::Operation;
-use super::put_result::PutResult;
-use super::will_table::{PendingWill, WillFate};
+use super::resources::operation::Operation;
+use super::resources::put_result::PutResult;
+use super::session_state::will_table::{PendingWill, WillFate};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::credential::CredentialReference;
 use crate::domain::device_command::{Handover, MailboxCommand};
@@ -17,6 +17,7 @@ use crate::domain::id::{BrokerId, DeviceId, RegistryId};
 use crate::domain::lifecycle::LifecycleEvent;
 use crate::domain::output::Output;
 use crate::domain::principal::{Principal, SpaceId};
+use crate::domain::rollout::health::BlamelessEnd;
 use crate::domain::rollout::progress::Rollout;
 use crate::domain::session::{CloseCause, DisplacementCause, Session, SessionId};
 use crate::domain::stamp::Stamp;
@@ -162,6 +163,9 @@ pub enum Event {
     CommandDone { device: DeviceId, command: Arc<MailboxCommand> },
     /// A rollout was created or changed.
     RolloutChanged,
+    /// The connection of a device has ended without a sign of bad firmware. Emitted only while its registry has an
+    /// unfinished rollout.
+    DeviceLeft { session: Arc<Session>, end: BlamelessEnd },
     /// The spool has a new item.
     Spooled,
     /// Partitions have consumed more of the spool, or items were discarded.

@@ -11,153 +11,84 @@
 //! Reading order:
 //! * the state machine: [`entity`] and [`state`] define the data; [`apply`] dispatches a [`command`], which yields an
 //!   [`event`] or a [`rejection`]; [`record`] defines the contents of snapshots, and [`portable`] those of backups;
-//! * resources: [`registries`], [`devices`] and [`brokers`], with [`attributes`], [`entries`], [`aliases`],
-//!   [`credentials`] ([`credential_table`]) and [`rules`]; [`tokens`] with their [`login_index`]; [`put`] for
-//!   fleet files; [`parts`] for commands that exceed one log entry; [`operation`] and [`history`] record API
-//!   changes;
-//! * clients: [`admission`], [`sessions`] in their [`session_table`], [`monitoring`], and stored [`messages`], with
-//!   [`retained`] and [`backfill`] for new subscribers;
-//! * state that outlives connections: [`persistent`] sessions in their [`persistent_table`], with [`session_settings`]
-//!   and [`displacement`] at the quota; [`expiry_caps`] after a lowered setting; [`resubscription`] without a log
-//!   entry; shared subscriptions ([`shared_subscriptions`]); last [`wills`];
-//! * queues: the [`spool`] passes messages to partitions; [`placement`] tracks their replicas, and [`losses`] their
-//!   data losses;
-//! * device commands: the [`mailbox`] ([`mailbox_table`]) stores them, [`handover`] assigns them to connections, and
-//!   [`mailbox_load`] applies backpressure;
-//! * [`rollouts`] in their [`rollout_table`], with the leader's [`rollout_steps`] and [`rollout_query`];
-//! * provisioning: CAs ([`authorities`]) and the devices that they register ([`provisioning`]); issuers and
-//!   authenticators ([`identities`]) and their clients ([`external`], [`external_table`], [`session_labels`]);
-//! * outgoing data: [`outputs`], and [`lifecycle`] events;
-//! * fairness: [`accounting`] fills the [`usage_table`], and [`sharing`] enforces shares and folder quotas;
-//! * queries: [`query`], [`listing`] and [`record_index`] in [`orders`], by [`page`],
-//!   [`device_search`], [`recently_offline`], [`session_query`], [`stored_query`];
-//!   `reference` resolves text that may be an ID or a name.
+//! * [`resources`]: registries, devices, brokers, credentials, rules and API tokens;
+//! * [`clients`]: admission, connections and stored messages;
+//! * [`session_state`]: persistent sessions, shared subscriptions and last wills;
+//! * [`queues`]: the spool, and the placement of partitions;
+//! * [`device_commands`] and [`rollouts`];
+//! * [`provisioning`]: CAs, issuers and authenticators;
+//! * [`outgoing`]: outputs and lifecycle events;
+//! * [`fairness`]: fair shares and folder quotas;
+//! * [`queries`]: lists, search and their indices.
 
+mod apply;
 pub mod command;
 pub mod entity;
 pub mod event;
-pub mod operation;
-mod orders;
-pub mod page;
-pub mod record;
-mod record_index;
-pub mod rejection;
-
-mod accounting;
-mod activity_table;
-pub mod admission;
-mod aliases;
-mod apply;
-mod attributes;
-mod authorities;
-mod backfill;
-mod brokers;
-mod credential_table;
-mod credentials;
-mod device_search;
-mod devices;
-mod displacement;
-mod entries;
-mod expiry_caps;
-mod external;
-mod external_table;
-mod handover;
-mod history;
-mod identities;
-mod identity_table;
-mod lifecycle;
-mod listing;
-mod login_index;
-mod losses;
-mod mailbox;
-mod mailbox_change;
-mod mailbox_load;
-mod mailbox_table;
-mod message_table;
-mod messages;
-mod monitoring;
-mod new_credentials;
-mod output_table;
-mod outputs;
-mod parts;
-mod persistent;
-mod persistent_table;
-mod placement;
 mod portable;
-mod provisioning;
-mod provisioning_table;
-mod put;
-mod put_command;
-mod put_result;
-mod query;
-mod recently_offline;
-mod reference;
-mod registries;
-mod resubscription;
-mod retained;
-mod rollout_query;
-mod rollout_steps;
-mod rollout_table;
-mod rollouts;
-mod rules;
-mod session_labels;
-mod session_query;
-mod session_settings;
-mod session_table;
-mod sessions;
-mod shared_subscription_table;
-mod shared_subscriptions;
-mod sharing;
-mod spool;
-mod spool_table;
+pub mod record;
+pub mod rejection;
 mod state;
-mod stored_query;
-mod tokens;
-mod usage_table;
-mod will_table;
-mod wills;
+
+mod clients;
+mod device_commands;
+mod fairness;
+mod outgoing;
+mod provisioning;
+mod queries;
+mod queues;
+mod resources;
+mod rollouts;
+mod session_state;
 
 #[cfg(test)]
 mod tests;
 
-pub use aliases::AliasMatch;
-pub use backfill::BackfillSettings;
+pub use clients::admission;
+pub use clients::backfill::BackfillSettings;
+pub use clients::messages::Selection;
+pub use clients::retained::{DueMessage, RetainedReader};
 pub use command::{
     AttributesPatch, CertificateLocation, Change, ChangeSubscriptions, CleanCertificates, CloseSession,
     Command, CommandPart, CreateBroker, CreateDevice, CreateRegistry, Edits, EntriesPatch, LastSeen,
     LogPosition, Mutation, NewExport, NewToken, OpenSession, SessionRequest, SetPermanent, SetRules,
     TokenCondition, UpdateBroker, UpdateDevice, UpdateRegistry,
 };
-pub use device_search::{DeviceDirectory, DevicePosition, DeviceSearch, FoundDevices};
+pub use device_commands::mailbox_change::{MailboxChange, MailboxStep};
 pub use entity::{
     Broker, Device, Export, Owner, Registry, RegistryRules, RegistryStatus, Resource, SpaceAttributes,
     StoredMessage, StoredPublisher, TopicAliases,
 };
 pub use event::{Event, Outcome};
-pub use external::ExternalPlan;
-pub use external_table::{ExternalOwner, ExternalRecord};
-pub use identity_table::IdentityChange;
-pub use mailbox_change::{MailboxChange, MailboxStep};
-pub use messages::Selection;
-pub use new_credentials::{NewCertificate, NewCredentials, NewPassword};
-pub use operation::{IdempotencyKey, IdempotencyRecord, Operation, OperationMetadata, OperationResponse};
-pub use output_table::OutputChange;
-pub use page::{Page, PageError, PageRequest, PageToken};
-pub use persistent_table::ExpiryCap;
+pub use outgoing::output_table::OutputChange;
 pub use portable::PortableRecords;
-pub use provisioning_table::{NameRecord, Provisioned, ProvisioningChange, ProvisioningItem, PutAuthorities};
-pub use put_command::{Put, PutAttributes, PutCredentials, PutEntity, RegistryReference};
-pub use put_result::{Difference, PutChange, PutResult};
-pub use query::{CertificateMatch, Login, Refused};
+pub use provisioning::external::ExternalPlan;
+pub use provisioning::external_table::{ExternalOwner, ExternalRecord};
+pub use provisioning::identity_table::IdentityChange;
+pub use provisioning::provisioning_table::{
+    NameRecord, Provisioned, ProvisioningChange, ProvisioningItem, PutAuthorities,
+};
+pub use queries::device_search::{DeviceDirectory, DevicePosition, DeviceSearch, FoundDevices};
+pub use queries::page;
+pub use queries::page::{Page, PageError, PageRequest, PageToken};
+pub use queries::query::{CertificateMatch, Login, Refused};
+pub use queries::reference::{SpaceReference, SpaceReferenceError};
+pub use queries::session_query::SessionFilter;
+pub use queries::stored_query::{StoredPage, StoredQuery};
+pub use queues::spool_table::{SPOOL_BYTES_MAX, SpoolEntry, SpoolItem};
 pub use record::{ImportError, Record};
-pub use reference::{SpaceReference, SpaceReferenceError};
 pub use rejection::{Limit, Rejection};
-pub use retained::{DueMessage, RetainedReader};
-pub use session_query::SessionFilter;
-pub use session_settings::{QueueLimitsPatch, SessionSettings, SessionSettingsPatch};
-pub use shared_subscription_table::SharedSubscription;
-pub use shared_subscriptions::SHARED_SUBSCRIPTION_MEMBERS_MAX;
-pub use spool_table::{SPOOL_BYTES_MAX, SpoolEntry, SpoolItem};
+pub use resources::aliases::AliasMatch;
+pub use resources::new_credentials::{NewCertificate, NewCredentials, NewPassword};
+pub use resources::operation;
+pub use resources::operation::{
+    IdempotencyKey, IdempotencyRecord, Operation, OperationMetadata, OperationResponse,
+};
+pub use resources::put_command::{Put, PutAttributes, PutCredentials, PutEntity, RegistryReference};
+pub use resources::put_result::{Difference, PutChange, PutResult};
+pub use session_state::persistent_table::ExpiryCap;
+pub use session_state::session_settings::{QueueLimitsPatch, SessionSettings, SessionSettingsPatch};
+pub use session_state::shared_subscription_table::SharedSubscription;
+pub use session_state::shared_subscriptions::SHARED_SUBSCRIPTION_MEMBERS_MAX;
+pub use session_state::will_table::{PendingWill, WillFate, WillKey, WillStage};
 pub use state::Catalog;
-pub use stored_query::{StoredPage, StoredQuery};
-pub use will_table::{PendingWill, WillFate, WillKey, WillStage};

@@ -6,14 +6,14 @@ use smol_str::SmolStr;
 
 use super::command::CommandPart;
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, Resource, StoredMessage};
-use super::operation::{IdempotencyRecord, Operation, OperationResponse};
-use super::persistent_table::ExpiryCap;
-use super::provisioning_table::ProvisioningItem;
+use super::provisioning::provisioning_table::ProvisioningItem;
+use super::queues::spool_table::SpoolEntry;
 use super::rejection::Rejection;
-use super::shared_subscription_table::SharedSubscription;
-use super::spool_table::SpoolEntry;
+use super::resources::operation::{IdempotencyRecord, Operation, OperationResponse};
+use super::session_state::persistent_table::ExpiryCap;
+use super::session_state::shared_subscription_table::SharedSubscription;
+use super::session_state::will_table::PendingWill;
 use super::state::{Catalog, NameScope};
-use super::will_table::PendingWill;
 use crate::domain::credential::{Certificate, Password};
 use crate::domain::device_command::MailboxCommand;
 use crate::domain::fairness::FolderQuotas;
@@ -47,6 +47,8 @@ pub enum Record {
     Format4,
     /// Commands are applied by the rules of format 5.
     Format5,
+    /// Commands are applied by the rules of format 6.
+    Format6,
     /// The quotas of a folder.
     Quotas(FolderId, FolderQuotas),
     Registry(Arc<Registry>),
@@ -202,6 +204,7 @@ impl Catalog {
         std::iter::once(Record::Limits(self.limits.clone()))
             .chain(self.has_format_4.then_some(Record::Format4))
             .chain(self.has_format_5.then_some(Record::Format5))
+            .chain(self.has_format_6.then_some(Record::Format6))
             .chain(self.folder_quotas().map(|(folder, it)| Record::Quotas(folder.clone(), it.clone())))
             .chain(self.registries.values().cloned().map(Record::Registry))
             .chain(self.devices.values().cloned().map(Record::Device))
@@ -322,6 +325,7 @@ impl Catalog {
             Record::Limits(limits) => self.limits = limits,
             Record::Format4 => self.enter_format_4(),
             Record::Format5 => self.enter_format_5(),
+            Record::Format6 => self.enter_format_6(),
             Record::Quotas(folder, quotas) => drop(self.usage.quotas.insert(folder, quotas)),
             Record::Registry(registry) => {
                 self.check_id_is_free(registry.id.as_str())?;
@@ -454,7 +458,9 @@ impl Catalog {
 }
 
 fn records_of_rollout(rollout: &Rollout) -> impl Iterator<Item = Record> {
-    let head = Rollout { records: RolloutRecords::default(), ..rollout.clone() };
+    let records =
+        if rollout.records.is_archived() { rollout.records.clone() } else { RolloutRecords::default() };
+    let head = Rollout { records, ..rollout.clone() };
     let mut rest = rollout.records.after("").map(|(device, record)| (device.clone(), *record)).fuse();
     let items = std::iter::from_fn(move || {
         let records: Vec<_> = rest.by_ref().take(ROLLOUT_RECORDS_PER_ITEM).collect();

@@ -69,6 +69,9 @@ pub enum Rejection {
         /// The owner of the alias.
         device: DeviceId,
     },
+    /// Without `strict_topics`, a pattern of a rule would name built-in topics and grant nothing.
+    #[error("strict_topics: the topic rule {pattern:?} needs this setting; remove the rule first")]
+    RuleNeedsStrictTopics { pattern: SmolStr },
     /// Another change has replaced the rules meanwhile.
     #[error("revision: the rules of registry {registry} have revision {current} now (got {given})")]
     OldRevision {
@@ -140,6 +143,9 @@ pub enum Rejection {
     /// The name belongs to a rollout with another specification.
     #[error("rollout {name:?} already exists with different content: choose another name")]
     RolloutExists { name: SmolStr },
+    /// Only the counts of an old rollout remain.
+    #[error("the device records of rollout {name:?} were discarded")]
+    RolloutArchived { name: SmolStr },
     /// A finished rollout cannot be paused, resumed or canceled.
     #[error("rollout {name:?} has already finished: its state is {state}")]
     RolloutFinished { name: SmolStr, state: &'static str },
@@ -246,6 +252,8 @@ pub enum Limit {
     CommandBytes,
     /// Running and paused rollouts of one registry.
     UnfinishedRollouts,
+    /// Running and paused bulk changes of one registry.
+    UnfinishedBulkChanges,
     /// CAs of one registry.
     Authorities,
 }
@@ -319,6 +327,7 @@ impl std::fmt::Display for Limit {
             Self::Authenticators => "number of authenticators",
             Self::CommandsPerDevice => "number of pending commands of the device",
             Self::CommandBytes => "bytes of all pending commands",
+            Self::UnfinishedBulkChanges => "number of unfinished bulk changes of the registry",
             Self::UnfinishedRollouts => "number of unfinished rollouts of the registry",
             Self::Authorities => "number of CAs of the registry",
         })

@@ -8,28 +8,30 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use smol_str::SmolStr;
 
-use super::activity_table::ActivityTable;
+use super::clients::activity_table::ActivityTable;
+use super::clients::message_table::Messages;
+use super::clients::session_table::Sessions;
 use super::command::CommandPart;
-use super::credential_table::CredentialTable;
+use super::device_commands::mailbox_table::Mailboxes;
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, Resource};
-use super::identity_table::IdentityTable;
-use super::listing::Listing;
-use super::login_index::LoginIndex;
-use super::mailbox_table::Mailboxes;
-use super::message_table::Messages;
-use super::operation::{IdempotencyKey, IdempotencyRecord};
-use super::orders::{DevicesByAge, DevicesByName, OperationsByAge, OperationsByEntity, OperationsById};
-use super::output_table::OutputTable;
-use super::persistent_table::PersistentSessions;
-use super::provisioning_table::ProvisioningTable;
-use super::record_index::RecordIndex;
+use super::fairness::usage_table::UsageTable;
+use super::outgoing::output_table::OutputTable;
+use super::provisioning::identity_table::IdentityTable;
+use super::provisioning::provisioning_table::ProvisioningTable;
+use super::queries::listing::Listing;
+use super::queries::orders::{
+    DevicesByAge, DevicesByName, OperationsByAge, OperationsByEntity, OperationsById,
+};
+use super::queries::record_index::RecordIndex;
+use super::queues::spool_table::Spool;
 use super::rejection::Rejection;
-use super::rollout_table::RolloutTable;
-use super::session_table::Sessions;
-use super::shared_subscription_table::SharedSubscriptionTable;
-use super::spool_table::Spool;
-use super::usage_table::UsageTable;
-use super::will_table::WillTable;
+use super::resources::credential_table::CredentialTable;
+use super::resources::login_index::LoginIndex;
+use super::resources::operation::{IdempotencyKey, IdempotencyRecord};
+use super::rollouts::rollout_table::RolloutTable;
+use super::session_state::persistent_table::PersistentSessions;
+use super::session_state::shared_subscription_table::SharedSubscriptionTable;
+use super::session_state::will_table::WillTable;
 use crate::domain::credential::CertificateDigest;
 use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, RegistryId, TokenId};
 use crate::domain::placement::{DataLoss, Placement, StorageSettings};
@@ -87,6 +89,8 @@ pub struct Catalog {
     pub(super) running_time: RunningTime,
     /// See [`Self::has_format_5`].
     pub(super) has_format_5: bool,
+    /// See [`Self::has_format_6`].
+    pub(super) has_format_6: bool,
     pub(super) index: Indices,
 }
 
@@ -179,6 +183,17 @@ impl Catalog {
         self.has_format_5 = true;
     }
 
+    /// Whether a command of format 6 has been applied. Until then, every command must have the effect that it has in
+    /// release 0.5.0.
+    pub fn has_format_6(&self) -> bool {
+        self.has_format_6
+    }
+
+    /// Switches to the rules of format 6 for the next command and all later ones.
+    pub fn enter_format_6(&mut self) {
+        self.has_format_6 = true;
+    }
+
     pub(super) fn next_stamp(&mut self) -> Stamp {
         self.stamp.serial += 1;
         self.stamp
@@ -254,6 +269,7 @@ impl Catalog {
             tokens: self.tokens.clone(),
             has_format_4: self.has_format_4,
             has_format_5: self.has_format_5,
+            has_format_6: self.has_format_6,
             ..Self::default()
         };
         rest.index.tokens_by_hash = self.index.tokens_by_hash.clone();

@@ -66,6 +66,14 @@ impl<K: Copy + Ord> Matches<K> {
         });
     }
 
+    /// Discards the collected subscribers of one rename rule, if there are any and `condition` holds.
+    pub(super) fn discard_collected_if(&mut self, rename: Rename, condition: impl FnOnce() -> bool) {
+        let collected = &mut self.collected[rename as usize];
+        if !collected.is_empty() && condition() {
+            collected.clear();
+        }
+    }
+
     /// Moves the collected subscribers into groups. `name` supplies the topic name for each rename rule.
     pub(super) fn name_collected(&mut self, name: impl Fn(Rename) -> Arc<str>) {
         for rename in Rename::ALL {

@@ -4,6 +4,7 @@
 //! Invariants:
 //! * One index serves all topic forms: canonical, `$me`, and without `$`.
 //! * Filters are narrowed to the subscriber's permissions before insertion, so a match needs no permission check.
+//!   The exception is `private_monitoring`, which the caller applies (see [`super::topic_settings`]).
 //! * Removing a subscription frees all its entries.
 //! * No change blocks readers for long. The maps are therefore trees: growing a hash map of half a million devices
 //!   would hold the write lock for 100 ms.
@@ -29,7 +30,7 @@ use self::filters::FilterIndex;
 use self::subscribers::{Subscriber, SubscriberSet};
 use super::address::{CanonicalTopic, TopicClass};
 use super::id::DeviceId;
-use super::interest::{AliasReader, Form, Interest, Scope, alias_names};
+use super::interest::{AliasReader, Form, Interest, Rename, Scope, alias_names};
 use super::narrow::CustomSelection;
 use super::permission::{Side, reads};
 use super::subscription::Grant;
@@ -184,6 +185,18 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
     /// filters (U-T7). `aliases` has the (alias, target) pairs of the topic's device, if any. Clears `out` first, and
     /// reuses its memory.
     pub fn matches(&self, topic: &CanonicalTopic, aliases: &[(&str, &str)], out: &mut Matches<K>) {
+        self.matches_with(topic, aliases, || false, out);
+    }
+
+    /// Like [`Self::matches`], but omits the form without `$` if the registry `has_strict_topics`. The closure is
+    /// called only if a subscriber uses that form.
+    pub fn matches_with(
+        &self,
+        topic: &CanonicalTopic,
+        aliases: &[(&str, &str)],
+        has_strict_topics: impl FnOnce() -> bool,
+        out: &mut Matches<K>,
+    ) {
         out.clear();
         let suffix = topic.suffix();
         match topic.class() {
@@ -208,6 +221,7 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
                 self.registry_aliases.visit(suffix, &mut |set| out.collect(set));
             }
         }
+        out.discard_collected_if(Rename::DollarLess, has_strict_topics);
         out.name_collected(|rename| rename.name(topic));
         if let Some(filters) = self.alias_filters(topic) {
             for name in alias_names(topic, aliases) {

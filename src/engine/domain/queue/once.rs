@@ -9,6 +9,10 @@
 //!
 //! A client that restarts may reuse an unreleased identifier for a new message. The queue therefore also records a
 //! *fingerprint* of each message, and a different message gets a new serial.
+//!
+//! After a crash, an identifier can stay open although the client knows nothing of it. Receivers could then never
+//! forget a later serial. A client resends its open messages as soon as it reconnects (MQTT-4.4.0-1), so an identifier
+//! that the client has ignored through a week of other exchanges is *abandoned*, and is released.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +22,9 @@ use super::QueueAddress;
 
 /// The maximum number of serial ranges that a receiver remembers. A client has no more packet identifiers than this.
 const SEEN_RUNS_MAX: usize = 1 << 16;
+
+/// A week. Serials follow the time of day in microseconds, so this is also a distance between serials.
+const ABANDONED_AFTER_US: u64 = 7 * 24 * 60 * 60 * 1_000_000;
 
 /// Identifies one QoS 2 message of a persistent session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,6 +112,12 @@ pub struct Numbering {
     recorded_below: u64,
     /// Lower serials were assigned by earlier connections.
     inherited_below: u64,
+    /// The inherited serials, with their identifiers, that the client has not mentioned on this connection.
+    ignored: BTreeMap<u64, u16>,
+    started_at_us: u64,
+    /// Whether the client has released a message that it first sent on this connection. By then, the messages that it
+    /// resent after CONNACK have arrived.
+    has_completed_exchange: bool,
     /// The identifiers that this connection has reserved, and the client has not used.
     reserved: BTreeSet<u16>,
     /// The last identifier that got a serial.
@@ -129,6 +142,7 @@ impl Numbering {
     /// keep rising even if the session's partition is restored to an older state than the receivers have.
     pub fn new(mut serials: Serials, now_us: u64) -> Self {
         let open = serials.unreleased.values().copied().collect();
+        let ignored = serials.unreleased.iter().map(|(identifier, serial)| (*serial, *identifier)).collect();
         let recorded_below = serials.next;
         serials.next = serials.next.max(now_us);
         Self {
@@ -136,6 +150,9 @@ impl Numbering {
             open,
             recorded_below,
             inherited_below: recorded_below,
+            ignored,
+            started_at_us: now_us,
+            has_completed_exchange: false,
             reserved: BTreeSet::new(),
             last: None,
             skips_identifiers: false,
@@ -157,6 +174,7 @@ impl Numbering {
     /// Looks up the packet identifier of a received message.
     pub fn find(&mut self, identifier: u16) -> SerialStatus {
         self.reserved.remove(&identifier);
+        self.note_mention(identifier);
         match self.serials.unreleased.get(&identifier) {
             None => SerialStatus::Unassigned,
             Some(serial) if *serial >= self.recorded_below => SerialStatus::Pending,
@@ -203,14 +221,37 @@ impl Numbering {
 
     /// Handles a PUBREL. Returns whether the release must be committed in the queue.
     pub fn release(&mut self, identifier: u16) -> bool {
-        !self.reserved.contains(&identifier)
-            && self.serials.release(identifier).is_some_and(|serial| self.open.remove(&serial))
+        if self.reserved.contains(&identifier) {
+            return false;
+        }
+        self.note_mention(identifier);
+        let Some(serial) = self.serials.release(identifier) else { return false };
+        self.has_completed_exchange |= serial >= self.inherited_below;
+        self.open.remove(&serial)
+    }
+
+    fn note_mention(&mut self, identifier: u16) {
+        if !self.ignored.is_empty()
+            && let Some(serial) = self.serials.unreleased.get(&identifier)
+        {
+            self.ignored.remove(serial);
+        }
+    }
+
+    /// Takes the oldest abandoned identifier, for [`Self::refuse`]. Time offline does not count: either an earlier
+    /// connection has published a week after the identifier was opened, or this connection has lasted a week.
+    pub fn take_abandoned(&mut self, now_us: u64) -> Option<u16> {
+        let oldest = self.ignored.first_entry().filter(|_| self.has_completed_exchange)?;
+        let by_earlier_us = self.inherited_below.saturating_sub(*oldest.key());
+        let ignored_us = by_earlier_us.max(now_us.saturating_sub(self.started_at_us));
+        (ignored_us >= ABANDONED_AFTER_US).then(|| oldest.remove())
     }
 
     /// Frees the identifier of a rejected message, which the client may reuse immediately. Returns the serial, which
     /// stays open until [`Self::forget`]: another node could still find the serial in the queue and use it for the next
     /// message.
     pub fn refuse(&mut self, identifier: u16) -> Option<u64> {
+        self.note_mention(identifier);
         self.serials.release(identifier)
     }
 
@@ -245,6 +286,60 @@ mod tests {
         (1..=SEEN_RUNS_MAX as u64 + 9).for_each(|run| assert!(seen.insert(&tag(2 * run, 1))));
         assert_eq!(seen.serials.len(), SEEN_RUNS_MAX);
         assert!(seen.insert(&tag(1, 1)));
+    }
+
+    /// Publishes and releases one message, and returns its tag.
+    fn exchange(numbering: &mut Numbering, identifier: u16) -> PublishTag {
+        let (serial, _) = numbering.number([identifier].into_iter());
+        numbering.recorded(serial + 1);
+        let SerialStatus::Committed(serial, lowest) = numbering.find(identifier) else { panic!("committed") };
+        assert!(numbering.release(identifier));
+        tag(serial, lowest)
+    }
+
+    /// A reservation that a crash had left open made every later connection add a range to `Seen`, forever.
+    #[test]
+    fn an_identifier_that_the_client_ignores_for_a_week_is_released() {
+        const HOUR_US: u64 = 3_600_000_000;
+        let (mut serials, mut seen, mut longest) = (Serials::default(), Seen::default(), 0);
+        serials.receive(1, &[2]);
+        for now_us in (1..1000).map(|hour| hour * HOUR_US) {
+            let mut numbering = Numbering::new(serials, now_us);
+            assert!(seen.insert(&exchange(&mut numbering, 1)));
+            if let Some(identifier) = numbering.take_abandoned(now_us) {
+                numbering.refuse(identifier);
+            }
+            longest = longest.max(seen.serials.len());
+            serials = numbering.serials;
+        }
+        assert_eq!((longest, seen.serials.len(), serials.unreleased.len()), (7 * 24 + 1, 1, 0));
+    }
+
+    #[test]
+    fn a_client_that_resends_keeps_its_serial_however_long_it_was_offline() {
+        let year_us = 52 * ABANDONED_AFTER_US;
+        let mut serials = Serials::default();
+        serials.receive(1, &[5]);
+        // The client sends a new message first, and loses the connection before it resends the old one.
+        let mut first = Numbering::new(serials, year_us);
+        exchange(&mut first, 6);
+        assert_eq!(first.take_abandoned(year_us), None);
+
+        let mut second = Numbering::new(first.serials, 2 * year_us);
+        assert_eq!(second.take_abandoned(2 * year_us), None, "the resend may still be on its way");
+        assert_eq!(second.find(5), SerialStatus::Committed(1, 1));
+        exchange(&mut second, 7);
+        assert_eq!(second.take_abandoned(3 * year_us), None, "the client has yet to send PUBREL");
+    }
+
+    #[test]
+    fn a_connection_that_lasts_a_week_releases_what_it_has_ignored() {
+        let mut serials = Serials::default();
+        serials.receive(1, &[5]);
+        let mut numbering = Numbering::new(serials, 10);
+        exchange(&mut numbering, 1);
+        let taken = [9, 10, 11].map(|us| numbering.take_abandoned(ABANDONED_AFTER_US + us));
+        assert_eq!(taken, [None, Some(5), None]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The changes to rollouts that the log carries. All of them need format 5.
+//! The changes to rollouts that the log carries. All of them need format 5, and bulk changes need format 6.
 
 use bytes::Bytes;
 use smol_str::SmolStr;
@@ -41,7 +41,7 @@ pub enum RolloutStep {
     /// Creates the record of a device and makes its change, or does neither. The device must have no record, and the
     /// rollout must be running and have room.
     Start(DeviceId, DeviceStart),
-    /// Changes the status of a started or watched device.
+    /// Changes the status of a started or watched device, or fails one that has succeeded while later waves are closed.
     Move { device: DeviceId, from: RolloutStatus, to: RolloutStatus },
     /// Replaces the count of pending devices, which was taken when the rollout had `records` records.
     Count { pending: PendingCount, records: u64 },
@@ -51,6 +51,8 @@ pub enum RolloutStep {
     Finish,
     /// Pauses because a node lacks memory or disk space.
     PauseForQuota,
+    /// A bulk change has reached the devices that matched. Those that are still counted as pending are deferred.
+    Applied,
 }
 
 /// How a device starts.

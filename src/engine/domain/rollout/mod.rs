@@ -1,16 +1,20 @@
 //! Rollouts: one twin patch or one command for many devices, applied in waves.
 //!
 //! Reading order: [`spec`] is what the user asks for. [`record`] is the status of one device, and [`progress`] is the
-//! state of a whole rollout. [`decision`] gives the next status of a device, and [`change`] has the log's commands.
+//! state of a whole rollout. [`health`] judges a device's connections, [`decision`] gives its next status, and
+//! [`change`] has the log's commands.
 //!
 //! The catalog stores rollouts and enforces their limits, but evaluates no expression and parses no JSON. The catalog's
 //! leader does both, and proposes conditional steps. A step that is repeated or outdated has no effect.
 
 pub mod change;
 pub mod decision;
+pub mod health;
 pub mod progress;
 pub mod record;
 pub mod spec;
 
+#[cfg(test)]
+mod firmware_tests;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -11,6 +11,9 @@ use super::spec::RolloutSpec;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::timestamp::Timestamp;
 
+/// A device that was created just before a bulk change, but on another node, may have a slightly later time.
+const CLOCK_SKEW_MAX_S: u64 = 10;
+
 /// A rollout's state together with the reason for a pause. The numbers are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RolloutState {
@@ -23,11 +26,13 @@ pub enum RolloutState {
     Done = 7,
     Canceled = 8,
     Expired = 9,
+    /// A canceled bulk command, whose commands are being withdrawn in pieces. From format 6 on.
+    Canceling = 10,
 }
 
 impl RolloutState {
     /// Every state.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Running,
         Self::PausedForFailures,
         Self::PausedForApproval,
@@ -37,6 +42,7 @@ impl RolloutState {
         Self::Done,
         Self::Canceled,
         Self::Expired,
+        Self::Canceling,
     ];
 
     /// The state in the API.
@@ -44,7 +50,7 @@ impl RolloutState {
         match self {
             Self::Running => "running",
             Self::Done => "done",
-            Self::Canceled => "canceled",
+            Self::Canceled | Self::Canceling => "canceled",
             Self::Expired => "expired",
             _ => "paused",
         }
@@ -58,13 +64,18 @@ impl RolloutState {
             Self::PausedByOperator => "operator",
             Self::PausedForQuota => "quota",
             Self::PausedByRestore => "restored",
-            Self::Running | Self::Done | Self::Canceled | Self::Expired => "",
+            Self::Running | Self::Done | Self::Canceled | Self::Expired | Self::Canceling => "",
         }
     }
 
     /// Whether the state is final.
     pub const fn is_finished(self) -> bool {
         matches!(self, Self::Done | Self::Canceled | Self::Expired)
+    }
+
+    /// Whether the rollout is paused, for any reason.
+    pub const fn is_paused(self) -> bool {
+        !self.reason().is_empty()
     }
 
     /// Whether the rollout has paused itself because of a problem.
@@ -97,6 +108,9 @@ pub struct Rollout {
     pub spec: Arc<RolloutSpec>,
     /// The rollouts that the expressions read. They are kept until this rollout has finished.
     pub references: Vec<SmolStr>,
+    /// The IDs of the patches that were unfinished when this patch was created, and that it does not contradict. Any
+    /// other older patch of the same part needs this rollout's records until it has finished.
+    pub independent_of: Vec<u64>,
     pub created_at: Timestamp,
     pub finished_at: Option<Timestamp>,
     pub state: RolloutState,
@@ -109,7 +123,19 @@ pub struct Rollout {
     pub accepted_failures: u64,
     /// The succeeded devices at that time.
     pub accepted_successes: u64,
+    pub bulk: BulkProgress,
     pub records: RolloutRecords,
+}
+
+/// The state that only bulk changes have.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct BulkProgress {
+    /// When the change had reached the devices that matched.
+    pub applied_at: Option<Timestamp>,
+    /// Whether the command quota had no room for some devices, which get the command when they connect.
+    pub has_deferred: bool,
+    /// While the state is [`RolloutState::Canceling`], the last device whose command was withdrawn.
+    pub canceled_up_to: Option<DeviceId>,
 }
 
 /// The records of a rollout, with the counts and the index that are derived from them.
@@ -120,9 +146,32 @@ pub struct RolloutRecords {
     active: OrdSet<(bool, DeviceId)>,
     by_wave: Vec<StatusCounts>,
     total: StatusCounts,
+    is_archived: bool,
 }
 
 impl RolloutRecords {
+    /// What remains when the records are discarded: the counts of each wave.
+    pub fn archive(by_wave: Vec<StatusCounts>) -> Self {
+        let total = by_wave.iter().fold(StatusCounts::default(), |sum, wave| StatusCounts {
+            started: sum.started + wave.started,
+            watching: sum.watching + wave.watching,
+            succeeded: sum.succeeded + wave.succeeded,
+            failed: sum.failed + wave.failed,
+            skipped: sum.skipped + wave.skipped,
+        });
+        Self { by_wave, total, is_archived: true, ..Self::default() }
+    }
+
+    /// Whether the records were discarded.
+    pub fn is_archived(&self) -> bool {
+        self.is_archived
+    }
+
+    /// The counts of the waves up to the last one that has a record.
+    pub fn waves(&self) -> &[StatusCounts] {
+        &self.by_wave
+    }
+
     /// The record of one device.
     pub fn get(&self, device: &DeviceId) -> Option<&RolloutRecord> {
         self.by_device.get(device)
@@ -177,6 +226,16 @@ impl RolloutRecords {
             self.active.insert(key(record.status));
         }
     }
+
+    /// Removes the record of a device, if it has one.
+    pub fn remove(&mut self, device: &DeviceId) {
+        let Some(old) = self.by_device.remove(device) else { return };
+        *self.total.of(old.status) -= 1;
+        *self.by_wave[usize::from(old.wave)].of(old.status) -= 1;
+        self.active.remove(&(old.status == RolloutStatus::Watching, device.clone()));
+        // A copy from a snapshot must be equal.
+        while self.by_wave.pop_if(|it| *it == StatusCounts::default()).is_some() {}
+    }
 }
 
 impl Rollout {
@@ -188,6 +247,7 @@ impl Rollout {
             name,
             spec: Arc::new(spec),
             references: Vec::new(),
+            independent_of: Vec::new(),
             created_at: at,
             finished_at: None,
             state: RolloutState::Running,
@@ -196,8 +256,45 @@ impl Rollout {
             pending: PendingCount::default(),
             accepted_failures: 0,
             accepted_successes: 0,
+            bulk: BulkProgress::default(),
             records: RolloutRecords::default(),
         }
+    }
+
+    /// The record of a device, unless the record belongs to an earlier device with the same ID. The catalog removes
+    /// such records from unfinished rollouts.
+    pub fn record_of(&self, device: &DeviceId, created_at: Timestamp) -> Option<&RolloutRecord> {
+        let is_earlier = |it: &RolloutRecord| self.finished_at.is_some_and(|at| at.max(it.at) < created_at);
+        self.records.get(device).filter(|it| !is_earlier(it))
+    }
+
+    /// Whether this is a bulk change, or another rollout whose name was generated. Nobody repeats such a name.
+    pub fn is_unnamed(&self) -> bool {
+        let is_generated = |(kind, number): (&str, &str)| {
+            ["twin", "command", "rollout"].contains(&kind)
+                && number.len() == 12
+                && number.bytes().all(|it| it.is_ascii_hexdigit())
+        };
+        self.spec.bulk || self.name.split_once('-').is_some_and(is_generated)
+    }
+
+    /// Whether a bulk change has yet to reach the devices that matched.
+    pub fn is_applying(&self) -> bool {
+        self.spec.bulk && self.bulk.applied_at.is_none() && !self.state.is_finished()
+    }
+
+    /// Whether a device that was created at this time can be pending. A bulk change takes no later devices.
+    pub fn admits_device(&self, created_at: Timestamp) -> bool {
+        let latest = self.created_at.plus_seconds(CLOCK_SKEW_MAX_S);
+        match self.bulk.applied_at {
+            None => !self.spec.bulk || created_at <= latest,
+            Some(at) => self.bulk.has_deferred && created_at <= at.min(latest),
+        }
+    }
+
+    /// Whether a device that has succeeded still fails if `failed_when` holds: until the last wave opens.
+    pub fn rechecks_successes(&self) -> bool {
+        !self.spec.failed_when.is_empty() && usize::from(self.wave) + 1 < self.spec.waves.len()
     }
 
     /// When the rollout expires, unless it finishes earlier.
@@ -224,6 +321,9 @@ impl Rollout {
         if self.state != RolloutState::Running {
             return 0;
         }
+        if self.spec.bulk {
+            return u64::MAX;
+        }
         self.room_in_wave().min(u64::from(self.spec.parallel).saturating_sub(self.records.total.started))
     }
 
@@ -234,7 +334,7 @@ impl Rollout {
 
     /// Whether the rollout is done, provided that no device is pending.
     pub fn can_finish(&self) -> bool {
-        self.is_idle() && !self.spec.keep_open
+        self.is_idle() && !self.spec.keep_open && !self.is_applying()
     }
 
     fn is_idle(&self) -> bool {
@@ -247,6 +347,7 @@ impl Rollout {
         let total = self.records.total;
         let failed = total.failed.saturating_sub(self.accepted_failures);
         let started = total.unskipped().saturating_sub(self.accepted_failures + self.accepted_successes);
-        self.spec.failures_max.is_exceeded(failed, started)
+        // A device whose success was part of the old tally can fail later.
+        self.spec.failures_max.is_exceeded(failed, started.max(failed))
     }
 }

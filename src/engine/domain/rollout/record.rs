@@ -17,7 +17,7 @@ pub enum RolloutStatus {
     TimedOut = 5,
     /// `done_when` stopped holding while the device was watched.
     Reverted = 6,
-    /// The device was not connected after it had been watched.
+    /// The device sent nothing after it had been watched.
     Silent = 7,
     /// An expression failed, or the change could not be made.
     Error = 8,
@@ -25,11 +25,15 @@ pub enum RolloutStatus {
     Unchanged = 9,
     /// The device was deleted or disabled after its start.
     Removed = 10,
+    /// The device kept reconnecting, although its connection used to last. From format 6 on.
+    Restarting = 11,
+    /// A newer command with the same key has replaced a bulk command. From format 6 on.
+    Replaced = 12,
 }
 
 impl RolloutStatus {
     /// Every status.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 12] = [
         Self::Started,
         Self::Watching,
         Self::Succeeded,
@@ -40,6 +44,8 @@ impl RolloutStatus {
         Self::Error,
         Self::Unchanged,
         Self::Removed,
+        Self::Restarting,
+        Self::Replaced,
     ];
 
     /// The status in the API and in expressions.
@@ -48,8 +54,8 @@ impl RolloutStatus {
             Self::Started => "started",
             Self::Watching => "watching",
             Self::Succeeded => "succeeded",
-            Self::Reported | Self::TimedOut | Self::Reverted | Self::Silent | Self::Error => "failed",
             Self::Unchanged | Self::Removed => "skipped",
+            _ => "failed",
         }
     }
 
@@ -64,10 +70,17 @@ impl RolloutStatus {
             Self::Error => "error",
             Self::Unchanged => "unchanged",
             Self::Removed => "removed",
+            Self::Restarting => "restarting",
+            Self::Replaced => "replaced",
         }
     }
 
-    /// Whether the status can still change.
+    /// Whether the device has failed, for any reason.
+    pub fn is_failed(self) -> bool {
+        self.as_str() == "failed"
+    }
+
+    /// Whether the device has yet to succeed or fail.
     pub const fn is_active(self) -> bool {
         matches!(self, Self::Started | Self::Watching)
     }
@@ -85,6 +98,8 @@ pub struct RolloutRecord {
     pub start_index: u64,
     /// The device's command; 0 in a rollout of a patch.
     pub command: CommandId,
+    /// How long one connection must last for the device to succeed. See [`super::health::steady_s`].
+    pub steady_s: u32,
 }
 
 /// The number of records with each status.
@@ -109,10 +124,8 @@ impl StatusCounts {
             Status::Started => &mut self.started,
             Status::Watching => &mut self.watching,
             Status::Succeeded => &mut self.succeeded,
-            Status::Reported | Status::TimedOut | Status::Reverted | Status::Silent | Status::Error => {
-                &mut self.failed
-            }
             Status::Unchanged | Status::Removed => &mut self.skipped,
+            _ => &mut self.failed,
         }
     }
 }

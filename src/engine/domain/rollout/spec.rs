@@ -6,7 +6,8 @@ use bytes::Bytes;
 use smol_str::SmolStr;
 
 use crate::domain::amount::{self, TIME_UNITS};
-use crate::domain::device_command::{LIFETIME_MAX_S, PAYLOAD_BYTES_MAX};
+use crate::domain::device_command::{CommandId, LIFETIME_MAX_S, MailboxCommand, PAYLOAD_BYTES_MAX};
+use crate::domain::timestamp::Timestamp;
 
 /// The size limit of a rollout file, and therefore of a patch.
 pub const FILE_BYTES_MAX: usize = 128 * 1024;
@@ -128,6 +129,19 @@ pub struct CommandTemplate {
     pub attempts_max: u32,
 }
 
+impl CommandTemplate {
+    /// One device's copy.
+    pub fn command(&self, id: CommandId, created_at: Timestamp, lifetime_s: u32) -> MailboxCommand {
+        MailboxCommand {
+            subtopic: (!self.subtopic.is_empty()).then(|| self.subtopic.as_str().into()),
+            key: self.key.as_str().into(),
+            expects_reply: self.expects_reply,
+            attempts_max: self.attempts_max,
+            ..MailboxCommand::new(id, self.payload.clone(), created_at, lifetime_s)
+        }
+    }
+}
+
 /// What a rollout does. An empty expression selects the default.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RolloutSpec {
@@ -145,6 +159,8 @@ pub struct RolloutSpec {
     pub expires_s: u32,
     pub keep_open: bool,
     pub immediate: bool,
+    /// Whether this is a bulk change, which acts like a loop over the devices that match now. From format 6 on.
+    pub bulk: bool,
 }
 
 impl RolloutSpec {
@@ -165,6 +181,23 @@ impl RolloutSpec {
             expires_s: 30 * DAY_S,
             keep_open: false,
             immediate,
+            bulk: false,
+        }
+    }
+
+    /// The specification of a bulk change. A command ends when a single command would expire.
+    pub fn bulk_change(payload: RolloutPayload, expires_s: Option<u32>) -> Self {
+        let is_patch = matches!(payload, RolloutPayload::Patch { .. });
+        let usual = Self::new(payload, true);
+        let expires_s = expires_s.unwrap_or(if is_patch { usual.expires_s } else { usual.timeout_s });
+        Self {
+            timeout_s: if is_patch { usual.timeout_s } else { expires_s },
+            watch_s: 0,
+            failures_max: Portion::ALL,
+            expires_s,
+            immediate: is_patch,
+            bulk: true,
+            ..usual
         }
     }
 
@@ -199,6 +232,9 @@ impl RolloutSpec {
                 return invalid(key, format!("must be from {min} to {max} (got {given:?})"));
             }
         }
+        if self.bulk {
+            self.check_bulk_change()?;
+        }
         let parallel_max = match &self.payload {
             RolloutPayload::Patch { patch, .. } => self.check_patch(patch).map(|()| PARALLEL_MAX)?,
             RolloutPayload::Command(command) => {
@@ -209,6 +245,24 @@ impl RolloutSpec {
             return invalid("parallel", format!("must be from 1 to {parallel_max} (got {})", self.parallel));
         }
         Ok(())
+    }
+
+    fn check_bulk_change(&self) -> Result<(), RolloutSpecError> {
+        let fixed = Self::bulk_change(self.payload.clone(), Some(self.expires_s));
+        let keys = [
+            ("done_when", self.done_when == fixed.done_when),
+            ("failed_when", self.failed_when == fixed.failed_when),
+            ("waves", self.waves == fixed.waves),
+            ("parallel", self.parallel == fixed.parallel),
+            ("timeout", self.timeout_s == fixed.timeout_s),
+            ("watch", self.watch_s == fixed.watch_s),
+            ("failures_max", self.failures_max == fixed.failures_max),
+            ("keep_open", self.keep_open == fixed.keep_open),
+        ];
+        match keys.into_iter().find(|(_, is_fixed)| !is_fixed) {
+            Some((key, _)) => invalid(key, "cannot be set for a bulk change"),
+            None => Ok(()),
+        }
     }
 
     fn check_patch(&self, patch: &str) -> Result<(), RolloutSpecError> {

@@ -1,6 +1,7 @@
 //! Tests of specifications and of the decision about one device.
 
 use super::decision::{CommandProgress, ConditionValue, DeviceObservation, decide};
+use super::health::{BlamelessEnd, ConnectionNews};
 use super::record::{RolloutRecord, RolloutStatus};
 use super::spec::{CommandTemplate, Portion, RolloutPayload, RolloutSpec, check_name, parse_waves};
 use crate::domain::device_command::CommandId;
@@ -28,7 +29,7 @@ fn at(seconds: u64) -> Timestamp {
 
 /// The device got its status at 1000 s.
 fn record(status: RolloutStatus) -> RolloutRecord {
-    RolloutRecord { status, wave: 0, at: at(1000), start_index: 1, command: CommandId(0) }
+    RolloutRecord { status, wave: 0, at: at(1000), start_index: 1, command: CommandId(0), steady_s: 0 }
 }
 
 fn next(
@@ -83,6 +84,7 @@ fn contradictory_keys_are_named() {
         (RolloutSpec { immediate: true, ..command_spec("100%") }, "immediate"),
         (RolloutSpec { immediate: true, ..patch_spec("1 100%") }, "waves"),
         (RolloutSpec { immediate: true, done_when: "in_sync".to_owned(), ..one_wave() }, "done_when"),
+        (RolloutSpec { keep_open: true, ..RolloutSpec::bulk_change(one_wave().payload, None) }, "keep_open"),
         (RolloutSpec { timeout_s: 0, ..one_wave() }, "timeout"),
         (RolloutSpec { expires_s: 366 * 86_400, ..one_wave() }, "expires"),
         (RolloutSpec { parallel: 0, ..one_wave() }, "parallel"),
@@ -114,20 +116,55 @@ fn failure_wins_over_success_and_a_final_status_stays() {
         (DeviceObservation { is_removed: true, ..done() }, RolloutStatus::Removed),
     ] {
         for from in RolloutStatus::ALL {
-            assert_eq!(next(&spec, from, device, 1001), from.is_active().then_some(status));
+            let is_late_failure = (from, status) == (RolloutStatus::Succeeded, RolloutStatus::Reported);
+            assert_eq!(
+                next(&spec, from, device, 1001),
+                (from.is_active() || is_late_failure).then_some(status)
+            );
         }
     }
 }
 
 #[test]
-fn a_watched_device_must_be_connected_after_the_watch() {
+fn a_watched_device_must_be_heard_after_the_watch() {
     let (spec, from) = (patch_spec("100%"), RolloutStatus::Watching);
-    let connected = |seconds| DeviceObservation { connected_at: Some(at(seconds)), ..done() };
+    let connected = |seconds| DeviceObservation { active_at: Some(at(seconds)), ..done() };
     assert_eq!(next(&spec, from, connected(1009), 1109), None);
     assert_eq!(next(&spec, from, connected(1009), 1110), Some(RolloutStatus::Silent));
     assert_eq!(next(&spec, from, connected(1010), 1010), Some(RolloutStatus::Succeeded));
     let reverted = DeviceObservation { done: ConditionValue::DoesNotHold, ..connected(1010) };
     assert_eq!(next(&spec, from, reverted, 1010), Some(RolloutStatus::Reverted));
+}
+
+#[test]
+fn a_quiet_device_passes_at_the_deadline_even_if_its_node_has_just_stopped() {
+    let (spec, from) = (patch_spec("100%"), RolloutStatus::Watching);
+    let open = DeviceObservation { connected_since: Some(at(0)), ..done() };
+    assert_eq!([1109, 1110].map(|now| next(&spec, from, open, now)), [None, Some(RolloutStatus::Succeeded)]);
+    let mut cut_off = done();
+    cut_off.history.note(&ConnectionNews::ended(at(0), BlamelessEnd::Outage, at(1109)), 0);
+    assert_eq!([1208, 1209].map(|now| next(&spec, from, cut_off, now)), [None, Some(RolloutStatus::Silent)]);
+}
+
+#[test]
+fn only_reconnects_after_a_possible_crash_are_a_boot_loop() {
+    let (spec, watching) =
+        (patch_spec("100%"), RolloutRecord { steady_s: 10, ..record(RolloutStatus::Watching) });
+    for end in [None, Some(BlamelessEnd::Orderly), Some(BlamelessEnd::Outage), Some(BlamelessEnd::Closed)] {
+        let mut device = done();
+        let verdict = (1000..1300).find_map(|second| {
+            if let Some(end) = end.filter(|_| second < 1150) {
+                device.history.note(&ConnectionNews::ended(at(second - 1), end, at(second)), 10);
+            }
+            if second < 1150 {
+                device.history.note(&ConnectionNews::opened(at(second)), 10);
+                device.connected_since = Some(at(second));
+            }
+            decide(&spec, &watching, &device, at(second), at(0))
+        });
+        let expected = if end.is_some() { RolloutStatus::Succeeded } else { RolloutStatus::Restarting };
+        assert_eq!(verdict, Some(expected), "{end:?}");
+    }
 }
 
 #[test]

@@ -83,6 +83,11 @@ impl<S> ClientStream<S> {
         &mut self.stream
     }
 
+    /// Whether the client is known to send MQTT without WebSocket framing.
+    pub fn is_unframed(&self) -> bool {
+        matches!(self.framing, Framing::Plain)
+    }
+
     /// Whether the client is a web page whose origin is not in [`WebSockets::origins`].
     pub fn has_untrusted_origin(&self) -> bool {
         matches!(&self.framing, Framing::WebSocket(carrier) if carrier.has_untrusted_origin())

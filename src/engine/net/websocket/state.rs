@@ -95,12 +95,7 @@ impl WebSocketState {
         match self.stage {
             WebSocketStage::Ending(_) => return self.poll_end(stream, task),
             WebSocketStage::Ended(_) => return Pin::new(stream).poll_read(task, buffer),
-            // Ignore `Pending`: a blocked write must not stop the client's packets from being read.
-            WebSocketStage::Requested { .. } | WebSocketStage::Open(_) => {
-                if let Poll::Ready(Err(error)) = self.poll_answers(stream, task) {
-                    return Poll::Ready(Err(error));
-                }
-            }
+            WebSocketStage::Requested { .. } | WebSocketStage::Open(_) => self.try_answers(stream, task),
         }
         let start = buffer.filled().len();
         ready!(Pin::new(&mut *stream).poll_read(task, buffer))?;
@@ -126,12 +121,16 @@ impl WebSocketState {
         if let WebSocketStage::Ending(_) = self.stage {
             return self.poll_end(stream, task);
         }
-        if let Poll::Ready(Err(error)) = self.poll_answers(stream, task) {
-            return Poll::Ready(Err(error));
-        }
+        self.try_answers(stream, task);
         // Yield before reading more, so that a client that sends only pings cannot monopolize the thread.
         task.waker().wake_by_ref();
         Poll::Pending
+    }
+
+    /// A blocked or failed write must not stop the client's packets from being read. The reader gets its own error once
+    /// it has read everything.
+    fn try_answers(&mut self, stream: &mut (impl AsyncWrite + Unpin), task: &mut Context<'_>) {
+        let _outcome = self.poll_answers(stream, task);
     }
 
     /// Processes request or frame bytes. Moves their payload to the front of `bytes`, and returns its length.

@@ -3,8 +3,11 @@
 //! Pages contain only applied messages and requests can be repeated, so losing a leader or a frame loses nothing.
 //! Backlog and live messages take the same path, which keeps them in order.
 //!
-//! Attaching and detaching a connection are log entries. A waking device usually has no messages, so its fetch is
+//! Attaching and detaching a connection are log entries. A resumed session usually has no messages, so its fetch is
 //! *lazy*: the leader holds it in memory, and attaches the connection only if the queue gets something to deliver.
+//!
+//! A resumed session also sends a *probe*, because its responses wait for the start of its backlog. The leader answers
+//! the probe from memory if there is no backlog.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -37,6 +40,8 @@ pub(super) struct Feeds {
     awaiting_detach: VecDeque<(Duration, QueueId)>,
     /// Cancelled fetches, and whether this leader has proposed to attach each. Emptied in every turn.
     cancelled: Vec<(Fetch, bool)>,
+    /// At most one probe per connection. Emptied in every turn.
+    probes: Vec<(RequestOrigin, Fetch)>,
 }
 
 struct Waiting {
@@ -50,7 +55,9 @@ struct Waiting {
 impl Feeds {
     pub(super) fn add_request(&mut self, requester: RequestOrigin, fetch: Fetch) {
         let known = self.waiting.get(&fetch.queue);
-        if fetch.kind == FetchKind::Cancelled {
+        if fetch.kind == FetchKind::Probe {
+            self.probes.push((requester, fetch));
+        } else if fetch.kind == FetchKind::Cancelled {
             let own =
                 known.filter(|known| known.fetch.connection == fetch.connection).map(|it| it.is_attaching);
             self.cancelled.push((fetch, own == Some(true)));
@@ -83,6 +90,7 @@ impl Feeds {
 
     /// Answers fetches whose next page is in memory. Returns whether any must wait for the next turn.
     pub(super) fn serve(&mut self, turn: &mut LeaderTurn<'_>) -> io::Result<bool> {
+        self.answer_probes(turn);
         for (Fetch { queue: id, connection, .. }, is_attaching) in std::mem::take(&mut self.cancelled) {
             let is_attached =
                 |queue: &Queue| queue.state.connection == connection && queue.state.node.is_some();
@@ -106,6 +114,20 @@ impl Feeds {
             }
         }
         Ok(!self.ready.is_empty())
+    }
+
+    fn answer_probes(&mut self, turn: &mut LeaderTurn<'_>) {
+        for (requester, Fetch { queue: id, connection, .. }) in std::mem::take(&mut self.probes) {
+            if turn.saved.machine.queue(id).is_none_or(|queue| !has_backlog(&queue.state)) {
+                turn.actions.answer(requester, QueueAnswer::default().encode());
+            } else if let Some(waiting) =
+                self.waiting.get_mut(&id).filter(|it| it.fetch.connection == connection)
+            {
+                // The connection now needs a page, even if acknowledgements or limits empty the queue first.
+                waiting.fetch.kind = FetchKind::Eager;
+                self.mark_ready(id);
+            }
+        }
     }
 
     /// Answers fetches whose next page is on disk, within this turn's budget.
@@ -170,10 +192,14 @@ impl Feeds {
 
 /// Whether a new connection would get nothing from this queue, and need not take over from another.
 fn is_idle(Queue { state, .. }: &Queue) -> bool {
-    state.head.number == state.end.number
-        && state.node.is_none()
-        && state.exchanges.is_none()
-        && state.drop_history().is_none_or(|drops| drops.missed.is_empty())
+    !has_backlog(state) && state.node.is_none() && state.exchanges.is_none()
+}
+
+/// Whether a new connection would be sent a PUBLISH or PUBREL.
+fn has_backlog(state: &QueueState) -> bool {
+    state.head.number < state.end.number
+        || state.exchanges.as_ref().is_some_and(|exchanges| !exchanges.abandoned.is_empty())
+        || state.drop_history().is_some_and(|drops| !drops.missed.is_empty())
 }
 
 /// Whether the epoch in which a connection was opened is known to have ended.

@@ -100,6 +100,14 @@ impl Queues {
         Self { partitions, metrics: Arc::default() }
     }
 
+    /// Queues that never answer, with more commands pending for `partition` than it accepts.
+    #[cfg(test)]
+    pub fn congested(partition: u16) -> (Self, impl Sized) {
+        let (partitions, inbox) = Partitions::new();
+        partitions.submit(partition, 1, vec![0; 8 << 20].into(), Urgency::Immediate, None);
+        (Self::new(partitions), inbox)
+    }
+
     /// The state machine for this node's replicas, and its options.
     pub(super) fn owner(
         &self,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::turn::{CheckedQueue, LeaderTurn, MaintenanceStep, READ_BYTES};
+use super::turn::{CheckedQueue, LeaderTurn, MaintenanceStep, READ_BYTES, is_connected};
 use crate::domain::catalog::{Catalog, StoredMessage};
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::command::{Backfill, QueueChange, QueueCommand};
@@ -58,7 +58,11 @@ impl Refiller {
         self.forget(id);
         // While the client is offline, the limits would only drop the values again.
         let has_missed = state.drop_history().filter(|drops| !drops.missed.is_empty());
-        let is_due = if has_missed.is_some() { state.node.is_some() } else { !state.backfills.is_empty() };
+        let is_due = if has_missed.is_some() {
+            is_connected(state, Some(session), turn.catalog())
+        } else {
+            !state.backfills.is_empty()
+        };
         if !is_due || state.messages() >= page_messages(limits) || state.bytes() > limits.bytes_max / 4 {
             return MaintenanceStep::Idle;
         }

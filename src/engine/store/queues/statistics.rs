@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::scan::QueueScan;
+use super::turn::is_connected;
 use crate::domain::catalog::Catalog;
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::partition::Partition;
@@ -143,7 +144,11 @@ impl BacklogStatistics {
         if space.is_none() && state.created > catalog.stamp() {
             self.changed.insert(id);
         }
-        if state.node.is_some() {
+        if is_connected(state, Some(address.session()), catalog) {
+            // A connection that is not attached ends without changing its queue.
+            if state.node.is_none() {
+                self.changed.insert(id);
+            }
             let delivered = state.ledger.as_ref().map_or(state.head.number, |it| it.delivered);
             let unchanged = progress.filter(|(before, _)| *before == delivered);
             self.progress.insert(id, unchanged.unwrap_or((delivered, now)));

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::refill::record_missed;
-use super::turn::{CheckedQueue, LeaderTurn, MaintenanceStep, READ_BYTES, SCANNED_BYTES_MAX};
+use super::turn::{CheckedQueue, LeaderTurn, MaintenanceStep, READ_BYTES, SCANNED_BYTES_MAX, is_connected};
 use crate::domain::queue::command::{Discard, NewHead, QueueChange, QueueCommand, TrimReason};
 use crate::domain::queue::ledger::DropReason;
 use crate::domain::queue::{QueueId, QueueLimits, QueuePosition, QueuedMessage, READ_AHEAD_MAX};
@@ -125,9 +125,10 @@ impl Trimmer {
         waiting: Amount,
         turn: &LeaderTurn<'_>,
     ) -> Result<Amount, Timestamp> {
-        let CheckedQueue { id, queue, limits, .. } = checked;
+        let CheckedQueue { id, queue, limits, session } = checked;
         let state = &queue.state;
-        let is_consumed = state.node.is_some() || turn.member_connections(id).any(|it| it.is_some());
+        let is_consumed = is_connected(state, session, turn.catalog())
+            || turn.member_connections(id).any(|it| it.is_some());
         let tolerance = Amount { messages: READ_AHEAD_MAX, bytes: limits.bytes_max };
         if !is_consumed || waiting.minus(tolerance).exceeds(limits) {
             return Ok(waiting);

@@ -13,7 +13,7 @@ use super::directory::QueueDirectory;
 use super::saved::SavedPartition;
 use crate::domain::catalog::Catalog;
 use crate::domain::queue::command::{QueueBatch, QueueCommand, appended_bytes};
-use crate::domain::queue::state::Queue;
+use crate::domain::queue::state::{Queue, QueueState};
 use crate::domain::queue::{QueueId, QueueLimits, QueuePosition, QueuedMessage};
 use crate::domain::session::SessionId;
 use crate::domain::stamp::Stamp;
@@ -42,6 +42,14 @@ pub(super) struct CheckedQueue<'a> {
     pub(super) limits: QueueLimits,
     /// The owner, if that is a session rather than a shared subscription or an output.
     pub(super) session: Option<SessionId>,
+}
+
+/// Whether the session of a queue has a connection. Attachment alone does not tell, because a waking device is attached
+/// only for its first delivery. The catalog alone does not either, because the last acknowledgements of a closed
+/// connection arrive when it detaches.
+pub(super) fn is_connected(state: &QueueState, session: Option<SessionId>, catalog: &Catalog) -> bool {
+    state.node.is_some()
+        || session.and_then(|id| catalog.persistence(id)).is_some_and(|it| it.connection.is_some())
 }
 
 /// The outcome of one check of a queue.

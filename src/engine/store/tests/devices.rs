@@ -86,6 +86,7 @@ fn provisioning() -> Vec<Command> {
         name: "pump".into(),
         identifiers: FieldValues::default(),
         prefers_serial_numbers: false,
+        same_key_as: None,
         fresh_id: DeviceId::new("d9"),
     };
     vec![

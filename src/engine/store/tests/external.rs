@@ -13,7 +13,8 @@ use crate::domain::identity::{DeviceAdmission, HttpAuthenticator, IdentityEndpoi
 use crate::domain::label_source::LabelSource;
 use crate::domain::principal::Principal;
 use crate::domain::timestamp::Timestamp;
-use crate::store::wire::{self, FORMAT_4, FORMAT_5};
+use crate::store::features::{FORMAT_4, FORMAT_5};
+use crate::store::wire;
 
 #[test]
 fn every_state_reads_back_and_a_changed_authenticator_admits_no_earlier_client() {

@@ -11,9 +11,10 @@ use crate::domain::quota::CatalogLimits;
 use crate::domain::sleeping_fleet::{BROADCAST, SleepingFleet, at, space};
 use crate::mqtt::qos::QoS;
 use crate::store::FORMATS;
+use crate::store::features::{FORMAT_4, FORMAT_5};
 use crate::store::hashing::{IndexedHash, StateHasher, is_agreed_index, state_hash};
 use crate::store::replica::CatalogReplica;
-use crate::store::wire::{self, FORMAT_4, FORMAT_5};
+use crate::store::wire;
 
 fn replica_of(catalog: &Catalog, format: u32) -> CatalogReplica {
     let mut bytes = Vec::new();

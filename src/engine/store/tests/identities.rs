@@ -11,7 +11,8 @@ use crate::domain::identity::{
 };
 use crate::domain::timestamp::Timestamp;
 use crate::domain::token::{FolderGrant, Role};
-use crate::store::wire::{self, FORMAT_4};
+use crate::store::features::FORMAT_4;
+use crate::store::wire;
 
 fn endpoint(url: &str) -> IdentityEndpoint {
     IdentityEndpoint {

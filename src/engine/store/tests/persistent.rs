@@ -41,7 +41,7 @@ pub(super) fn configure(expiry_s: u32) -> Change {
         device_queue: QueueLimitsPatch { messages_max: Some(None), bytes_max: Some(5), age_max_s: None },
         backend_queue: QueueLimitsPatch { messages_max: Some(Some(0)), bytes_max: None, age_max_s: Some(6) },
         mailbox_s: None,
-        reject_expired_certificates: None,
+        ..SessionSettingsPatch::default()
     };
     let attributes = AttributesPatch { sessions, ..AttributesPatch::default() };
     Change::UpdateRegistry(UpdateRegistry { id: RegistryId::new("r1"), attributes, log_options: None })
@@ -276,7 +276,6 @@ async fn until(catalog: &CatalogHandle, what: &str, condition: impl Fn(&Catalog)
 async fn with_session(directory: &std::path::Path) -> Store {
     let (store, _) = start(directory, FORMATS).await;
     let catalog = store.catalog();
-    until(&catalog, "the newest format", |_| catalog.writes_sessions()).await;
     fill(&catalog).await;
     catalog.mutate(configure(1_000), context()).await.unwrap();
     catalog.propose(open(1, epoch(&store), 0)).await.unwrap();
@@ -289,7 +288,7 @@ async fn older_formats_refuse_the_settings_and_give_new_registries_no_expiry() {
         let directory = tempfile::tempdir().unwrap();
         let (store, _) = start(directory.path(), Formats::new(1, newest)).await;
         let catalog = store.catalog();
-        until(&catalog, "its format", |_| store.format() == newest).await;
+        assert_eq!(store.format(), newest);
         catalog.mutate(sample::create_registry("r1"), context()).await.unwrap();
         let settings = catalog.read(|it| it.session_settings(&SpaceId::Registry(RegistryId::new("r1"))));
         assert_eq!(settings.map(|it| it.expiry_s), Some(expiry_s));
@@ -364,7 +363,8 @@ async fn a_restart_keeps_the_session_and_publishes_its_will_and_a_restored_backu
     // The restored snapshot was labelled format 4, so release 0.4.0 would open it and drop the newer fields.
     let mut older = StoreOptions::new(restored.join(crate::store::STORAGE_DIRECTORY), "test");
     older.node.reserve_bytes = Some(0);
-    older.node.release = Release { version: "test".to_owned(), formats: Formats::new(1, wire::FORMAT_4) };
+    older.node.release =
+        Release { version: "test".to_owned(), formats: Formats::new(1, crate::store::features::FORMAT_4) };
     let opened = crate::store::open(older, Arc::new(Recorder::default()), Effects::new(), Arc::new(NoPeers));
     let error = opened.await.err().expect("an older release rejects the directory").to_string();
     assert!(error.contains("format"), "{error}");

@@ -5,12 +5,13 @@ use crate::domain::catalog::Command;
 use crate::domain::device_command::CommandId;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::rollout::change::{DeviceStart, RolloutAction, RolloutChange, RolloutStep};
-use crate::domain::rollout::progress::{PendingCount, Rollout};
-use crate::domain::rollout::record::RolloutStatus;
+use crate::domain::rollout::progress::{BulkProgress, PendingCount, Rollout, RolloutRecords};
+use crate::domain::rollout::record::{RolloutStatus, StatusCounts};
 use crate::domain::rollout::spec::{Portion, RolloutSpec};
 use crate::domain::rollout::tests::{command_spec, patch_spec};
 use crate::domain::timestamp::Timestamp;
-use crate::store::wire::{self, FORMAT_5};
+use crate::store::features::{FORMAT_5, FORMAT_6};
+use crate::store::wire;
 
 const NOW: Timestamp = Timestamp::from_nanoseconds(7_000_000_000_000_000);
 
@@ -60,4 +61,33 @@ fn every_change_of_a_rollout_and_every_state_reads_back() {
         assert_eq!(wire::read_snapshot(&mut &bytes[..], FORMAT_5).unwrap().0, state, "after entry {index}");
     }
     assert!(state.rollout_record_count() > 0);
+}
+
+#[test]
+fn bulk_changes_and_archived_rollouts_read_back() {
+    let spec = RolloutSpec::bulk_change(command_spec("100%").payload, None);
+    let counts = StatusCounts { started: 1, watching: 2, succeeded: 3, failed: 4, skipped: 5 };
+    let rollout = Rollout {
+        independent_of: vec![3, u64::MAX],
+        bulk: BulkProgress {
+            applied_at: Some(NOW),
+            has_deferred: true,
+            canceled_up_to: Some(DeviceId::new("d1")),
+        },
+        records: RolloutRecords::archive(vec![StatusCounts::default(), counts]),
+        ..Rollout::new(9, RegistryId::new("r1"), "a".into(), spec, NOW)
+    };
+    let applied = RolloutChange::steps(&rollout, NOW, vec![RolloutStep::Applied]);
+    let create = RolloutChange { action: RolloutAction::Create(Box::new(rollout)), ..applied.clone() };
+    let mut state = sample::state();
+    for (command, index) in [create, applied].map(Command::ChangeRollout).into_iter().zip(200..) {
+        assert_eq!(
+            sample::decode_up_to(wire::encode_command(&command, FORMAT_6), FORMAT_6).as_ref(),
+            Ok(&command)
+        );
+        state.apply(index, command, &mut Vec::new()).unwrap();
+    }
+    let mut bytes = Vec::new();
+    wire::write_snapshot(&state, FORMAT_6, &mut bytes).unwrap();
+    assert_eq!(wire::read_snapshot(&mut &bytes[..], FORMAT_6).unwrap().0, state);
 }

@@ -100,6 +100,21 @@ async fn sessions_are_opened_changed_and_closed_through_the_handle() {
     assert_eq!(open(&catalog, session).await, Err(StoreError::Closing));
 }
 
+/// A CONNECT overtook the record of the downtime, found its session expired, and deleted the queue.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_session_opens_while_a_pause_is_unrecorded() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (store, _) = start(directory.path()).await;
+    let (catalog, session) = (store.catalog(), sample::open_session(1, epoch(&store)));
+    fill(&catalog).await;
+    catalog.set_unrecorded_pause(true);
+    let refused = open(&catalog, session.clone()).await;
+    assert!(matches!(refused, Err(StoreError::Unavailable { may_have_applied: false, .. })), "{refused:?}");
+    catalog.set_unrecorded_pause(false);
+    open(&catalog, session).await.expect("admitted");
+    store.shutdown().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn no_session_outlives_its_process() {
     let directory = tempfile::tempdir().expect("a directory");

@@ -27,7 +27,7 @@ use super::session::{
     close_from_wire, close_to_wire, id_from_wire, id_to_wire, open_from_wire, open_to_wire,
     subscriptions_from_wire, subscriptions_to_wire,
 };
-use super::{MQTT_5_FORMAT, WireError, is_known, required};
+use super::{WireError, is_known, required};
 use crate::domain::catalog::{
     CertificateLocation, CleanCertificates, Command, CommandPart, LastSeen, Mutation, NewToken, SetPermanent,
     TokenCondition,
@@ -35,6 +35,7 @@ use crate::domain::catalog::{
 use crate::domain::id::{DeviceId, OperationId, TokenId};
 use crate::domain::running_time::PauseChange;
 use crate::domain::session::SessionId;
+use crate::store::Feature;
 use pb::clean_certificates::text::Place;
 use pb::command::Body;
 
@@ -205,7 +206,7 @@ fn permanent_to_wire(message: &SetPermanent, format: u32) -> pb::SetPermanent {
         origin_node,
         origin_number,
         publisher: publisher_to_wire(message.publisher.as_ref()),
-        properties: if format < MQTT_5_FORMAT { Bytes::new() } else { message.properties.clone() },
+        properties: if Feature::MQTT_5.is_in(format) { message.properties.clone() } else { Bytes::new() },
         tag: message.tag.map(tag_to_wire),
     }
 }

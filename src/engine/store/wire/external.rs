@@ -102,6 +102,7 @@ pub(super) fn record_to_wire(device: &DeviceId, record: &ExternalRecord) -> pb::
         }),
         label_keys: record.label_keys.iter().map(ToString::to_string).collect(),
         copied_labels: record.copied_labels.iter().map(|(key, value)| pair(key, value)).collect(),
+        lists_all_copies: record.lists_all_copies,
     }
 }
 
@@ -113,6 +114,11 @@ pub(super) fn record_from_wire(wire: pb::ExternalRecord) -> Result<ProvisioningI
     let copied_labels = Labels::from_checked(wire.copied_labels.into_iter().map(pair_from_wire));
     Ok(ProvisioningItem::External(
         DeviceId::new(wire.device_id),
-        ExternalRecord { owner: owner.transpose()?, label_keys, copied_labels },
+        ExternalRecord {
+            owner: owner.transpose()?,
+            label_keys,
+            copied_labels,
+            lists_all_copies: wire.lists_all_copies,
+        },
     ))
 }

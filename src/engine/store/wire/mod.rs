@@ -34,18 +34,6 @@ pub use command::{decode_command, encode_command};
 pub use snapshot::{SnapshotError, read_snapshot, read_snapshot_sharing, write_snapshot};
 pub(super) use snapshot::{encode_records, scan_snapshot};
 
-/// The first format with QoS 2, properties of messages, and options of subscriptions.
-pub const MQTT_5_FORMAT: u32 = 2;
-
-/// The first format with persistent sessions, and with wills in the catalog.
-pub const SESSIONS_FORMAT: u32 = 3;
-
-/// The first format of release 0.4.0. Whatever a 0.3.0 node would skip or apply differently waits for this format.
-pub const FORMAT_4: u32 = 4;
-
-/// The first format of release 0.5.0. Whatever a 0.4.0 node would skip or apply differently waits for this format.
-pub const FORMAT_5: u32 = 5;
-
 /// Whether a release whose newest format is `newest` can read `format`. It reads all older formats too.
 fn is_known(format: u32, newest: u32) -> bool {
     (1..=newest).contains(&format)

@@ -67,6 +67,8 @@ pub(super) fn settings_to_wire(settings: SessionSettings) -> Option<pb::SessionS
         backend_queue: whole(settings.backend_queue),
         mailbox_s: Some(settings.mailbox_s).filter(|seconds| *seconds > 0),
         reject_expired_certificates: settings.reject_expired_certificates.then_some(true),
+        private_monitoring: settings.topics.private_monitoring.then_some(true),
+        strict_topics: settings.topics.strict_topics.then_some(true),
     };
     settings_patch_to_wire(patch).filter(|_| settings != SessionSettings::default())
 }
@@ -88,6 +90,8 @@ pub(super) fn settings_patch_to_wire(patch: SessionSettingsPatch) -> Option<pb::
         backend_queue: Some(limits(patch.backend_queue)),
         mailbox_s: patch.mailbox_s,
         reject_expired_certificates: patch.reject_expired_certificates,
+        private_monitoring: patch.private_monitoring,
+        strict_topics: patch.strict_topics,
     })
 }
 
@@ -104,6 +108,8 @@ pub(super) fn settings_patch_from_wire(patch: Option<pb::SessionSettings>) -> Se
         backend_queue: limits(patch.backend_queue.unwrap_or_default()),
         mailbox_s: patch.mailbox_s,
         reject_expired_certificates: patch.reject_expired_certificates,
+        private_monitoring: patch.private_monitoring,
+        strict_topics: patch.strict_topics,
     }
 }
 

@@ -91,6 +91,7 @@ pub(super) fn provisioning_change_to_wire(
             name: applicant.name.to_string(),
             fresh_id: applicant.fresh_id.to_string(),
             identifiers: identifiers_to_wire(&applicant.identifiers),
+            same_key_as: applicant.same_key_as.map(|it| Bytes::copy_from_slice(&it)).unwrap_or_default(),
             prefers_serial_numbers: applicant.prefers_serial_numbers,
         }),
     };
@@ -112,6 +113,10 @@ pub(super) fn provisioning_change_from_wire(wire: pb::OnboardingChange) -> Resul
             name: applicant.name.into(),
             fresh_id: DeviceId::new(applicant.fresh_id),
             identifiers: identifiers_from_wire(applicant.identifiers)?,
+            same_key_as: match applicant.same_key_as.is_empty() {
+                true => None,
+                false => Some(digest(&applicant.same_key_as, "digest of the renewed certificate")?),
+            },
             prefers_serial_numbers: applicant.prefers_serial_numbers,
         })),
     };

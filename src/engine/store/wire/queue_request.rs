@@ -44,6 +44,9 @@ pub enum FetchKind {
     Lazy,
     /// Ends a lazy fetch whose connection has closed before its first page. There is no response.
     Cancelled,
+    /// Follows the first fetch, and gets an empty page if the queue has nothing to deliver. Otherwise there is no
+    /// response, and the first fetch becomes eager. A probe needs no log entry.
+    Probe,
 }
 
 /// Asks for messages of an output, or for its dead letters.
@@ -95,6 +98,7 @@ impl QueueRequest {
                 bytes_max: *bytes_max,
                 is_lazy: *kind == FetchKind::Lazy,
                 is_cancelled: *kind == FetchKind::Cancelled,
+                is_probe: *kind == FetchKind::Probe,
             }),
             Self::Take(take) => Body::Take(request::Take {
                 queue: take.queue.0,
@@ -141,10 +145,11 @@ impl QueueRequest {
                 connection: stamp_from_wire(fetch.connection)?,
                 from: fetch.from.map(position_from_wire),
                 bytes_max: fetch.bytes_max,
-                kind: match (fetch.is_cancelled, fetch.is_lazy) {
-                    (true, _) => FetchKind::Cancelled,
-                    (false, true) => FetchKind::Lazy,
-                    (false, false) => FetchKind::Eager,
+                kind: match fetch {
+                    request::Fetch { is_cancelled: true, .. } => FetchKind::Cancelled,
+                    request::Fetch { is_probe: true, .. } => FetchKind::Probe,
+                    request::Fetch { is_lazy: true, .. } => FetchKind::Lazy,
+                    _ => FetchKind::Eager,
                 },
             }),
             Body::Take(take) => Self::Take(Take {

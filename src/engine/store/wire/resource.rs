@@ -9,7 +9,7 @@ use smol_str::SmolStr;
 
 use super::external::{claims_from_wire, claims_to_wire};
 use super::persistent::{settings_from_wire, settings_to_wire};
-use super::{MQTT_5_FORMAT, WireError, required};
+use super::{WireError, required};
 use crate::domain::catalog::{
     Broker, Device, Export, IdempotencyKey, IdempotencyRecord, Owner, Registry, RegistryStatus,
     SpaceAttributes, StoredMessage, StoredPublisher, TopicAliases,
@@ -27,6 +27,7 @@ use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::timestamp::Timestamp;
 use crate::domain::token::{ApiToken, FolderGrant, Person, Role, SsoOrigin, TokenProof};
 use crate::mqtt::qos::QoS;
+use crate::store::Feature;
 
 pub(super) fn time(nanoseconds: u64) -> Timestamp {
     Timestamp::from_nanoseconds(nanoseconds)
@@ -392,7 +393,7 @@ pub(super) fn qos_from_wire(qos: u32) -> Result<QoS, WireError> {
 
 /// Caps the QoS at 1 in format 1. Releases with that format cannot decode QoS 2, and would stop at every start.
 pub(super) fn qos_to_wire(qos: QoS, format: u32) -> u32 {
-    let known = if format < MQTT_5_FORMAT { qos.min(QoS::AtLeastOnce) } else { qos };
+    let known = if Feature::MQTT_5.is_in(format) { qos } else { qos.min(QoS::AtLeastOnce) };
     known.bits().into()
 }
 

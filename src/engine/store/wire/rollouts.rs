@@ -11,9 +11,10 @@ use crate::domain::catalog::Record;
 use crate::domain::device_command::CommandId;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::rollout::change::{DeviceStart, RolloutAction, RolloutChange, RolloutStep};
-use crate::domain::rollout::progress::{PendingCount, Rollout, RolloutRecords, RolloutState};
-use crate::domain::rollout::record::{RolloutRecord, RolloutStatus};
+use crate::domain::rollout::progress::{BulkProgress, PendingCount, Rollout, RolloutRecords, RolloutState};
+use crate::domain::rollout::record::{RolloutRecord, RolloutStatus, StatusCounts};
 use crate::domain::rollout::spec::{CommandTemplate, Portion, RolloutPayload, RolloutSpec, parse_waves};
+use pb::rollout::{Archive, Counts};
 use pb::rollout_change::{Action, Steps};
 use pb::rollout_spec::{Patch, Payload, Template};
 use pb::rollout_step::{Config, Count, Kind, Transition};
@@ -34,7 +35,34 @@ pub(super) fn rollout_to_wire(rollout: &Rollout) -> pb::Rollout {
         pending: Some(pending_to_wire(&rollout.pending)),
         accepted_failures: rollout.accepted_failures,
         accepted_successes: rollout.accepted_successes,
+        independent_of: rollout.independent_of.clone(),
+        applied_at: rollout.bulk.applied_at.map(|at| at.nanoseconds),
+        has_deferred: rollout.bulk.has_deferred,
+        canceled_up_to: rollout.bulk.canceled_up_to.as_ref().map(DeviceId::to_string),
+        archive: rollout.records.is_archived().then(|| archive_to_wire(&rollout.records)),
     }
+}
+
+fn archive_to_wire(records: &RolloutRecords) -> Archive {
+    let counts = |&StatusCounts { started, watching, succeeded, failed, skipped }: &StatusCounts| Counts {
+        started,
+        watching,
+        succeeded,
+        failed,
+        skipped,
+    };
+    Archive { waves: records.waves().iter().map(counts).collect() }
+}
+
+fn archive_from_wire(archive: Archive) -> RolloutRecords {
+    let counts = |Counts { started, watching, succeeded, failed, skipped }: Counts| StatusCounts {
+        started,
+        watching,
+        succeeded,
+        failed,
+        skipped,
+    };
+    RolloutRecords::archive(archive.waves.into_iter().map(counts).collect())
 }
 
 pub(super) fn rollout_from_wire(rollout: pb::Rollout) -> Result<Rollout, WireError> {
@@ -53,7 +81,13 @@ pub(super) fn rollout_from_wire(rollout: pb::Rollout) -> Result<Rollout, WireErr
         pending: pending_from_wire(rollout.pending)?,
         accepted_failures: rollout.accepted_failures,
         accepted_successes: rollout.accepted_successes,
-        records: RolloutRecords::default(),
+        independent_of: rollout.independent_of,
+        bulk: BulkProgress {
+            applied_at: rollout.applied_at.map(time),
+            has_deferred: rollout.has_deferred,
+            canceled_up_to: rollout.canceled_up_to.map(DeviceId::new),
+        },
+        records: rollout.archive.map(archive_from_wire).unwrap_or_default(),
     })
 }
 
@@ -82,6 +116,7 @@ fn spec_to_wire(spec: &RolloutSpec) -> pb::RolloutSpec {
         expires_s: spec.expires_s,
         keep_open: spec.keep_open,
         immediate: spec.immediate,
+        bulk: spec.bulk,
     }
 }
 
@@ -108,6 +143,7 @@ fn spec_from_wire(spec: pb::RolloutSpec) -> Result<RolloutSpec, WireError> {
         expires_s: spec.expires_s,
         keep_open: spec.keep_open,
         immediate: spec.immediate,
+        bulk: spec.bulk,
     })
 }
 
@@ -147,6 +183,7 @@ pub(super) fn rollout_records_to_wire(
         at: record.at.nanoseconds,
         start_index: record.start_index,
         command_id: record.command.0,
+        steady_s: record.steady_s,
     });
     pb::RolloutRecords {
         registry_id: registry.to_string(),
@@ -163,6 +200,7 @@ pub(super) fn rollout_records_from_wire(stored: pb::RolloutRecords) -> Result<Re
             at: time(entry.at),
             start_index: entry.start_index,
             command: CommandId(entry.command_id),
+            steady_s: entry.steady_s,
         };
         Ok((DeviceId::new(entry.device_id), record))
     });
@@ -220,6 +258,7 @@ fn step_to_wire(step: &RolloutStep) -> pb::RolloutStep {
         RolloutStep::Advance { wave } => (None, Kind::Advance((*wave).into())),
         RolloutStep::Finish => (None, Kind::Finish(true)),
         RolloutStep::PauseForQuota => (None, Kind::PauseForQuota(true)),
+        RolloutStep::Applied => (None, Kind::Applied(true)),
     };
     pb::RolloutStep { device_id: device.map(DeviceId::to_string).unwrap_or_default(), kind: Some(kind) }
 }
@@ -254,5 +293,6 @@ fn step_from_wire(step: pb::RolloutStep) -> Result<RolloutStep, WireError> {
         Kind::Advance(wave) => RolloutStep::Advance { wave: wave_from_wire(wave)? },
         Kind::Finish(_) => RolloutStep::Finish,
         Kind::PauseForQuota(_) => RolloutStep::PauseForQuota,
+        Kind::Applied(_) => RolloutStep::Applied,
     })
 }

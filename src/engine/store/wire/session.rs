@@ -8,7 +8,7 @@ use smol_str::SmolStr;
 
 use super::persistent::{request_from_wire, request_to_wire, will_from_wire, will_to_wire};
 use super::resource::{digest, qos_from_wire, qos_to_wire, space_from_wire, space_to_wire, time};
-use super::{MQTT_5_FORMAT, WireError, external, required};
+use super::{WireError, external, required};
 use crate::domain::catalog::{ChangeSubscriptions, CloseSession, OpenSession};
 use crate::domain::connection_event::End;
 use crate::domain::credential::CredentialReference;
@@ -17,6 +17,7 @@ use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::session::{Session, SessionId};
 use crate::domain::subscription::{SubscriptionOptions, Subscriptions};
 use crate::mqtt::version::Version;
+use crate::store::Feature;
 use pb::session::Credential;
 
 pub(super) fn id_to_wire(id: SessionId) -> pb::SessionId {
@@ -127,7 +128,7 @@ pub(super) fn open_to_wire(open: &OpenSession, format: u32) -> pb::OpenSession {
         peer: open.peer.map(address_to_wire).unwrap_or_default(),
         opened_at: open.at.nanoseconds,
         subscriptions: Vec::new(),
-        protocol_level: if format < MQTT_5_FORMAT { 0 } else { version_to_wire(open.version) },
+        protocol_level: if Feature::MQTT_5.is_in(format) { version_to_wire(open.version) } else { 0 },
     };
     let (request, will) = (open.request.map(request_to_wire), open.will.as_ref().map(will_to_wire));
     pb::OpenSession { session: Some(session), request, will, notes_use: open.notes_use }
@@ -158,7 +159,7 @@ pub(super) fn open_from_wire(open: pb::OpenSession) -> Result<OpenSession, WireE
 
 pub(super) fn close_to_wire(close: &CloseSession, format: u32) -> pb::CloseSession {
     let CloseSession { id, epoch, at, publishes_will, expiry_s, reason } = *close;
-    let reason = reason.filter(|_| format >= super::SESSIONS_FORMAT).map_or("", End::code).to_owned();
+    let reason = reason.filter(|_| Feature::CLOSE_REASONS.is_in(format)).map_or("", End::code).to_owned();
     pb::CloseSession { id: Some(id_to_wire(id)), epoch, at: at.nanoseconds, publishes_will, expiry_s, reason }
 }
 
@@ -214,7 +215,7 @@ pub(super) fn session_to_wire(session: &Session) -> pb::Session {
         subscriptions: session
             .subscriptions
             .iter()
-            .map(|(filter, options)| subscription_to_wire(filter, options, MQTT_5_FORMAT))
+            .map(|(filter, options)| subscription_to_wire(filter, options, Feature::MQTT_5.format))
             .collect(),
         protocol_level: version_to_wire(session.version),
     }

@@ -39,11 +39,12 @@ use super::rollouts::{
 };
 use super::rules::{rules_from_wire, rules_to_wire};
 use super::session::{session_from_wire, session_to_wire};
-use super::{SESSIONS_FORMAT, WireError, is_known, required};
+use super::{WireError, is_known, required};
 use crate::domain::catalog::{Catalog, ImportError, Record, RegistryRules};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::rights::Rules;
 use crate::domain::stamp::Stamp;
+use crate::store::Feature;
 use pb::snapshot_item::Item;
 
 /// The size limit of an item. The largest item is a stored message with a 4 MiB payload.
@@ -99,7 +100,8 @@ pub enum SnapshotError {
 pub fn write_snapshot(catalog: &Catalog, format: u32, sink: &mut dyn Write) -> std::io::Result<()> {
     let mut sink = std::io::BufWriter::with_capacity(64 * 1024, sink);
     let mut buffer = Vec::new();
-    let stamp = if format < SESSIONS_FORMAT { catalog.applied_index().into() } else { catalog.stamp() };
+    let stamp =
+        if Feature::SNAPSHOT_STAMPS.is_in(format) { catalog.stamp() } else { catalog.applied_index().into() };
     let Stamp { term, index: applied_index, serial } = stamp;
     let header = pb::SnapshotHeader { version: format, applied_index, term, serial };
     write_item(Item::Header(header), &mut buffer, &mut sink)?;
@@ -263,6 +265,7 @@ fn record_to_wire(record: &Record) -> Item {
     match record {
         Record::Format4 => Item::HasFormat4(true),
         Record::Format5 => Item::HasFormat5(true),
+        Record::Format6 => Item::HasFormat6(true),
         Record::Limits(limits) => Item::Limits(limits_to_wire(limits)),
         Record::Registry(registry) => Item::Registry(registry_to_wire(registry)),
         Record::Device(device) => Item::Device(device_to_wire(device)),
@@ -331,6 +334,7 @@ fn record_from_wire(item: Item) -> Result<Record, WireError> {
         Item::Header(_) | Item::End(_) => return Err(WireError::Malformed { field: "item" }),
         Item::HasFormat4(_) => Record::Format4,
         Item::HasFormat5(_) => Record::Format5,
+        Item::HasFormat6(_) => Record::Format6,
         Item::Limits(limits) => Record::Limits(limits_from_wire(limits)),
         Item::Registry(registry) => Record::Registry(Arc::new(registry_from_wire(registry)?)),
         Item::Device(device) => Record::Device(Arc::new(device_from_wire(device))),

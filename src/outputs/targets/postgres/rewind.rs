@@ -8,6 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rookery_egress::failure::{Blame, SendFailure};
 use rookery_engine::domain::queue::{QueueId, QueuePosition};
+use rookery_engine::store::Feature;
 use rookery_engine::store::queues::QueueRead;
 
 use super::progress::{TermKey, TermPositions};
@@ -29,7 +30,7 @@ impl RewindCheck {
     pub async fn check(&self, key: TermKey, position: i64) -> Result<(), SendFailure> {
         let environment = &self.host.environment;
         if self.ahead.lock().get(&key) != Some(&position) {
-            if environment.catalog.writes_format_4() {
+            if environment.catalog.supports(Feature::OUTPUT_TERMS) {
                 return Ok(());
             }
             // A read beyond the end of a queue is answered from its head.

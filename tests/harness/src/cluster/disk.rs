@@ -1,4 +1,4 @@
-//! A small file system for a node's data, to be filled.
+//! A small file system for a node's data, for full-disk tests.
 
 use std::{
     fs::{self, File},
@@ -12,7 +12,7 @@ use crate::{janitor, skip};
 /// The file that fills the disk.
 const FILLER: &str = "filler";
 
-/// A memory file system of its own. Unmounted when dropped, or when the process ends.
+/// A private tmpfs. It is unmounted when dropped, or when the process ends.
 pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
@@ -46,7 +46,7 @@ impl SmallDisk {
         file.set_len(bytes.saturating_sub(left)).expect("it can be made shorter");
     }
 
-    /// As [`Self::fill`], but does not take the last free byte on the way.
+    /// Like [`Self::fill`], but the disk is never completely full in between.
     pub fn leave_free(&self, left: u64) {
         let df = Command::new("df").args(["--output=avail", "-B1"]).arg(&self.0).output().expect("df runs");
         let free =
@@ -58,14 +58,14 @@ impl SmallDisk {
 
     /// Deletes the filler file.
     pub fn free(&self) {
-        // It is not there when nothing was filled.
+        // The file does not exist if the disk was never filled.
         let _ = fs::remove_file(self.0.join(FILLER));
     }
 }
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Lazily, as the node may still be dying; failure leaves a mount that the janitor reports by not removing it.
+        // A lazy unmount, because the node may still be exiting. After a failure, the janitor leaves the mount behind.
         let _ = Command::new("umount").arg("-l").arg(&self.0).status();
     }
 }

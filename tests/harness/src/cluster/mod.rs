@@ -1,7 +1,7 @@
 //! A cluster of real processes, with faults.
 //!
-//! [`Cluster`] starts nodes on one [`Network`](network::Network), kills, pauses and restarts them, and asks them how
-//! they are. Nodes are numbered from 0; node `i` is called `n<i+1>`.
+//! [`Cluster`] starts nodes on one [`Network`](network::Network), kills, pauses and restarts them, and queries their
+//! status. Nodes are numbered from 0, and node `i` is named `n<i+1>`.
 
 pub mod disk;
 pub mod namespaces;
@@ -28,6 +28,7 @@ use self::{
 use crate::{
     api::Api,
     janitor,
+    latency::Latency,
     machine::Machine,
     node::{Launch, Node},
     ops,
@@ -40,7 +41,7 @@ pub(crate) const PEER_PORT: u16 = 8550;
 /// Maximum number of nodes, including those that join later.
 const PLACES: usize = 8;
 
-/// How long a command of the command line may take. A paused node answers nothing.
+/// The timeout of a CLI command, since a paused node never responds.
 const COMMAND_WAIT: &str = "20";
 /// Timeout for a command that must succeed, which may wait for replicas to move.
 const RUN_WAIT: &str = "120";
@@ -58,9 +59,9 @@ pub struct Options {
     pub voters: usize,
     /// Nodes that join it afterwards.
     pub learners: usize,
-    /// How faults are made.
+    /// How network faults are injected.
     pub way: Way,
-    /// Size of each data directory's file system in mebibytes; `None`: the common one.
+    /// The size of each node's own file system in MiB, or `None` to use the shared one.
     pub disk_mebibytes: Option<u32>,
     /// Further environment variables of the nodes.
     pub environment: Vec<(String, String)>,
@@ -151,7 +152,7 @@ impl Cluster {
         let files = ["--admin-token-file", &token, "--join-secret-file", &secret];
         launch.arguments =
             [&own[..], &files[..], arguments].concat().iter().map(|&it| it.to_owned()).collect();
-        // A flag that is given twice is refused, so a caller's own file replaces the common one.
+        // Duplicate flags are rejected, so the caller's file replaces the default one.
         without_repetition(&mut launch.arguments);
         launch.environment.clone_from(&self.options.environment);
         let names = ("ROOKERY_SECURITY__TLS_NAMES".to_owned(), format!("[\"{}\"]", launch.host));
@@ -161,6 +162,12 @@ impl Cluster {
         let process = Arc::new(Node::spawn(launch.clone()));
         slots.push(Arc::new(Slot { launch, disk, machine, processes: Mutex::new(vec![process]) }));
         node
+    }
+
+    /// Gives the current nodes an fsync time and a round-trip time, which outlast [`Cluster::heal`].
+    pub fn set_latency(&self, latency: Latency) {
+        self.network.set_round_trip(latency.round_trip);
+        (0..self.size()).for_each(|node| self.machine(node).set_fsync_time(latency.fsync));
     }
 
     /// The network between the nodes.
@@ -195,12 +202,12 @@ impl Cluster {
         process.wait();
     }
 
-    /// Starts a node that has ended again, with the same program and directory, and waits until it listens.
+    /// Restarts a stopped node with the same program and directory, and waits until it listens.
     pub fn restart(&self, node: usize) {
         self.take_up(node, self.node(node).launched_as().clone());
     }
 
-    /// Like [`Cluster::restart`], as another program.
+    /// Like [`Cluster::restart`], with another program.
     pub fn restart_as(&self, node: usize, binary: &str) {
         self.take_up(node, self.launch_as(node, binary));
     }
@@ -217,7 +224,7 @@ impl Cluster {
     fn take_up(&self, node: usize, launch: Launch) {
         self.node(node).wait();
         let process = Arc::new(Node::spawn(launch));
-        // Only now do clients find it: they need its addresses.
+        // Publish the process only now, because clients need its addresses.
         process.wait_until_listening();
         self.slot(node).processes().push(process);
     }
@@ -227,12 +234,12 @@ impl Cluster {
         self.node(node).signal("STOP");
     }
 
-    /// Lets a paused node go on.
+    /// Resumes a paused node.
     pub fn resume(&self, node: usize) {
         self.node(node).signal("CONT");
     }
 
-    /// The file system of a node's own, if the options asked for it.
+    /// The node's own file system, if the options asked for one.
     pub fn with_disk<T>(&self, node: usize, use_disk: impl FnOnce(&SmallDisk) -> T) -> Option<T> {
         self.slot(node).disk.as_ref().map(use_disk)
     }
@@ -242,7 +249,7 @@ impl Cluster {
         Arc::clone(&self.slot(node).machine)
     }
 
-    /// Whether the node says so on `/readyz`.
+    /// Whether `/readyz` succeeds.
     pub fn is_ready(&self, node: usize) -> bool {
         let process = self.node(node);
         process.is_running()
@@ -295,19 +302,19 @@ impl Cluster {
         }
     }
 
-    /// Runs a command of the command line against a node's API.
+    /// Runs a CLI command against a node's API.
     pub fn command(&self, node: usize, arguments: &[&str]) -> Output {
         self.command_within(&self.binary, COMMAND_WAIT, node, arguments)
     }
 
-    /// As [`Self::command`], with the command line of another program.
+    /// Like [`Self::command`], with another program as the CLI.
     pub fn command_of(&self, program: &str, node: usize, arguments: &[&str]) -> Output {
         self.command_within(Path::new(program), COMMAND_WAIT, node, arguments)
     }
 
     fn command_within(&self, program: &Path, seconds: &str, node: usize, arguments: &[&str]) -> Output {
         let process = self.node(node);
-        // Bounded from outside: the command itself may wait for an answer for a minute.
+        // An external timeout, because the command itself may wait a minute for a response.
         Command::new("timeout")
             .args(["--kill-after=1", seconds])
             .arg(program)
@@ -335,7 +342,7 @@ impl Cluster {
     /// The command's error output.
     pub fn status(&self, node: usize) -> Result<Status, String> {
         let output = self.command(node, &["cluster", "status", "--format", "json"]);
-        // The command may fail to say that the cluster is unhealthy; what it printed counts.
+        // The command exits with an error if the cluster is unhealthy, so only its output matters.
         let printed = String::from_utf8_lossy(&output.stdout);
         if printed.trim().is_empty() {
             return Err(String::from_utf8_lossy(&output.stderr).into_owned());
@@ -368,7 +375,7 @@ impl Cluster {
         states
     }
 
-    /// The leader as `asked` sees it; waits until there is one that runs.
+    /// The leader according to node `asked`. Waits until that leader is a running node.
     pub fn leader(&self, asked: usize) -> usize {
         let mut leader = None;
         self.wait_until("there is a leader", || {
@@ -384,8 +391,8 @@ impl Cluster {
         Api::connect(&self.node(node))
     }
 
-    /// Waits until every ready node has applied what was answered through `api` before. A node may be a moment behind
-    /// the one that answered a change.
+    /// Waits until every ready node has applied all changes that `api` has acknowledged. A node may lag briefly behind
+    /// the node that handled a change.
     pub async fn wait_until_applied(&self, api: &Api) {
         let marker = api.create_registry().await.expect("a registry is created");
         for node in (0..self.size()).filter(|node| self.is_ready(*node)) {
@@ -443,7 +450,7 @@ pub fn name(node: usize) -> String {
     format!("n{}", node + 1)
 }
 
-/// Looks at a condition until it is true; `false` after `patience`.
+/// Polls a condition until it is true. Returns `false` after `patience`.
 pub fn holds_within(patience: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let deadline = Instant::now() + patience;
     loop {
@@ -453,7 +460,7 @@ pub fn holds_within(patience: Duration, mut condition: impl FnMut() -> bool) -> 
         if Instant::now() >= deadline {
             return false;
         }
-        // A look costs a process or a connection, so they are not taken without a pause.
+        // Each check costs a process or a connection, so pause between checks.
         std::thread::park_timeout(LOOK);
     }
 }

@@ -1,7 +1,7 @@
-//! Each node in a network namespace of its own, all on one bridge that this process is on, too.
+//! A network namespace for each node, on one bridge that the test process shares.
 //!
-//! A cut is a wrong link address of the receiver in the sender's neighbour table: packets leave and nobody takes
-//! them. A blackhole route would be no silent loss, because the kernel tells the sender at once.
+//! To cut a link, the sender's neighbour table gets a wrong MAC address for the receiver, so packets are silently lost.
+//! A blackhole route would not be silent, because the kernel reports an error to the sender.
 
 use std::{
     io::ErrorKind,
@@ -14,7 +14,7 @@ use std::{
 
 use crate::janitor;
 
-/// First words of the names that this process gives. The process id follows, so that leftovers can be told.
+/// The prefix of interface and namespace names. The process ID follows, so that leftovers can be identified.
 const NAMESPACE: &str = "rookery-";
 const BRIDGE: &str = "rkb";
 const PORT: &str = "rkv";
@@ -24,7 +24,7 @@ const NETWORKS: u32 = 2048;
 const NETWORK_BASE: u32 = 0xc612_0000;
 const NETWORK_SIZE: u32 = 32;
 
-/// Last place of a network is the bridge; its broadcast address is behind it.
+/// The bridge has the last address before the broadcast address.
 const BRIDGE_PLACE: u32 = 30;
 
 /// An unassigned MAC address.
@@ -37,7 +37,7 @@ pub struct Namespaces {
 }
 
 impl Namespaces {
-    /// Makes them.
+    /// Creates the namespaces and the bridge.
     ///
     /// # Errors
     /// The error output of `ip`.
@@ -66,7 +66,7 @@ impl Namespaces {
         Ok(this)
     }
 
-    /// Tries whether a namespace can be made and reached.
+    /// Checks that a namespace can be created and reached.
     ///
     /// # Errors
     /// Says what failed.
@@ -84,7 +84,7 @@ impl Namespaces {
         }
     }
 
-    /// How many nodes there is room for.
+    /// The maximum number of nodes.
     pub fn places(&self) -> usize {
         self.places
     }
@@ -108,7 +108,7 @@ impl Namespaces {
 
     /// Ends [`Namespaces::cut`].
     pub fn heal(&self, from: usize, to: usize) {
-        // There is no entry where nothing was cut.
+        // The entry does not exist if the link was not cut.
         let _ = ip(&format!("-n {} neigh del {} dev eth0", self.namespace(from), self.address(to)));
     }
 
@@ -136,7 +136,7 @@ impl Namespaces {
 
 impl Drop for Namespaces {
     fn drop(&mut self) {
-        // What fails here is left to the janitor and to the next run.
+        // After a failure, the janitor or the next run cleans up.
         for node in 0..self.places {
             let _ = ip(&format!("netns delete {}", self.namespace(node)));
         }
@@ -144,7 +144,7 @@ impl Drop for Namespaces {
     }
 }
 
-/// Deletes what runs have left whose janitor was killed as well.
+/// Deletes the leftovers of runs whose janitor was killed too.
 fn delete_leftovers() {
     let lines = |arguments: &str| ip(arguments).unwrap_or_default();
     for line in lines("netns list").lines() {
@@ -190,7 +190,7 @@ mod tests {
         }
     }
 
-    /// What a node's attempt to dial another comes to: `1` refused, `124` no answer.
+    /// The exit code of a connection attempt between nodes: `1` if refused, `124` on a timeout.
     fn dial(namespaces: &Namespaces, from: usize, to: usize) -> Option<i32> {
         let through = namespaces.through(from);
         let script = format!("exec 3<>/dev/tcp/{}/1", namespaces.address(to));

@@ -3,32 +3,35 @@
 use std::{env, net::IpAddr, sync::OnceLock, time::Duration};
 
 use super::{namespaces::Namespaces, proxy::Proxy};
-use crate::skip;
+use crate::{latency::Latency, skip};
 
-/// Chooses the way for all clusters of a test run: `netns` or `proxy`.
+/// Selects the backend for all clusters of a test run: `netns` or `proxy`.
 pub const VARIABLE: &str = "ROOKERY_CLUSTER_NETWORK";
 
-/// How nodes are kept apart.
+/// The backend that injects network faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
-    /// Each node in a network namespace of its own. Needs root on Linux. Packets are lost, as on a broken wire.
+    /// A network namespace for each node. Needs root on Linux. A cut drops packets silently.
     Namespaces,
     /// All peer connections go through a process-wide relay, which can also delay. Works everywhere.
     Proxy,
 }
 
 impl Way {
-    /// What the environment asks for, otherwise namespaces where they work, otherwise the proxy.
+    /// The backend that the environment selects. The default is namespaces if they work, and otherwise the proxy.
     pub fn of_nature() -> Self {
         Self::asked().unwrap_or_else(|| if works_with_namespaces() { Self::Namespaces } else { Self::Proxy })
     }
 
-    /// What the environment asks for, otherwise the proxy.
+    /// The backend that the environment selects. The default is the proxy.
     pub fn of_choice() -> Self {
         Self::asked().unwrap_or(Self::Proxy)
     }
 
     fn asked() -> Option<Self> {
+        if !Latency::of_run().round_trip.is_zero() {
+            return Some(Self::Proxy);
+        }
         match env::var(VARIABLE).ok()?.as_str() {
             "netns" => Some(Self::Namespaces),
             "proxy" => Some(Self::Proxy),
@@ -51,12 +54,12 @@ fn works_with_namespaces() -> bool {
     })
 }
 
-/// How much later bytes arrive: `fixed` and a random part of `random`.
+/// The added latency: `fixed`, plus a random fraction of `random`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Delay {
-    /// Added to everything.
+    /// The minimum delay.
     pub fixed: Duration,
-    /// At most so much more, evenly distributed.
+    /// The maximum of an additional, uniformly distributed delay.
     pub random: Duration,
 }
 
@@ -118,7 +121,8 @@ impl Network {
         }
     }
 
-    /// Ends all connections from `from` to `to` and refuses new ones. Only the proxy can; says whether it does.
+    /// Closes all connections from `from` to `to`, and refuses new ones. Returns `false` unless the backend is the
+    /// proxy.
     pub fn refuse(&self, from: usize, to: usize) -> bool {
         match self {
             Self::Namespaces(_) => false,
@@ -129,7 +133,7 @@ impl Network {
         }
     }
 
-    /// Delays everything between nodes. Only the proxy can; says whether it does.
+    /// Delays all traffic between nodes. Returns `false` unless the backend is the proxy.
     pub fn delay(&self, delay: Delay) -> bool {
         match self {
             Self::Namespaces(_) => false,
@@ -140,7 +144,15 @@ impl Network {
         }
     }
 
-    /// How many nodes there is room for.
+    /// Sets the time of a round trip between healthy nodes. Only the proxy can add any.
+    pub fn set_round_trip(&self, time: Duration) {
+        match self {
+            Self::Namespaces(_) => assert!(time.is_zero(), "a round-trip time needs Way::Proxy"),
+            Self::Proxy(proxy) => proxy.change(|table| table.round_trip = time),
+        }
+    }
+
+    /// The maximum number of nodes.
     pub fn places(&self) -> usize {
         match self {
             Self::Namespaces(namespaces) => namespaces.places(),

@@ -1,8 +1,8 @@
 //! A relay between nodes, in this process, that can hold bytes back, refuse connections and delay.
 //!
-//! Node `i` listens on 127.0.1.(i+1) and advertises its *door* on 127.0.2.(i+1). Nodes dial from the address that
-//! they listen on, so the relay knows who dials whom. Bytes that a cut holds back arrive after it, as with TCP,
-//! which sends again what a broken wire has lost.
+//! Node `i` listens on 127.0.1.(i+1) and advertises its *door*, the relay's listener on 127.0.2.(i+1). Nodes connect
+//! from their listening address, so the relay knows both ends. Bytes that a cut holds back arrive when it heals, like
+//! TCP retransmissions.
 
 use std::{
     io,
@@ -22,14 +22,15 @@ use tokio::{
 };
 
 use super::network::Delay;
+use crate::latency::Latency;
 
 /// Bytes read at once.
 const CHUNK_BYTES: usize = 16 * 1024;
-/// Chunks of one direction that wait for their time; then the sender is not read any more. 4 MiB.
+/// The delayed chunks of one direction (4 MiB). Beyond this, the relay stops reading from the sender.
 const CHUNKS_MAX: usize = 256;
-/// How long a connection that was dialled into a cut is kept.
+/// How long the relay keeps a connection that was opened during a cut.
 const HELD: Duration = Duration::from_secs(60);
-/// Ports of nodes: below those that the system gives to outgoing connections.
+/// The ports of nodes, below the ephemeral range.
 const PORTS: std::ops::Range<u16> = 10_000..30_000;
 
 /// The link state of one ordered pair of nodes.
@@ -37,7 +38,7 @@ const PORTS: std::ops::Range<u16> = 10_000..30_000;
 pub(super) struct PairFault {
     /// Bytes are held back, new connections hang.
     pub(super) cut: bool,
-    /// Connections of this dialler end, new ones are refused.
+    /// The source's connections are closed, and new ones are refused.
     pub(super) refuse: bool,
 }
 
@@ -47,11 +48,14 @@ pub(super) struct Table {
     places: usize,
     pairs: Vec<PairFault>,
     pub(super) delay: Delay,
+    /// The time that a healthy network takes.
+    pub(super) round_trip: Duration,
 }
 
 impl Table {
     fn new(places: usize) -> Self {
-        Self { places, pairs: vec![PairFault::default(); places * places], delay: Delay::default() }
+        let pairs = vec![PairFault::default(); places * places];
+        Self { places, pairs, delay: Delay::default(), round_trip: Latency::of_run().round_trip }
     }
 
     /// The entry of an ordered pair.
@@ -61,10 +65,10 @@ impl Table {
 
     /// Removes all faults.
     pub(super) fn clear(&mut self) {
-        *self = Self::new(self.places);
+        *self = Self { round_trip: self.round_trip, ..Self::new(self.places) };
     }
 
-    /// The fault between two ends; strangers (`None`) have none.
+    /// The fault between two ends. Ends that are not nodes (`None`) have no faults.
     fn fault(&self, from: Option<usize>, to: usize) -> PairFault {
         from.map_or_else(PairFault::default, |from| self.pairs[from * self.places + to])
     }
@@ -104,7 +108,7 @@ impl Proxy {
         Self { table, doors, targets, _reserved: reserved, _stop: stop }
     }
 
-    /// How many nodes there is room for.
+    /// The maximum number of nodes.
     pub fn places(&self) -> usize {
         self.doors.len()
     }
@@ -125,8 +129,8 @@ impl Proxy {
     }
 }
 
-/// A port that is free on the address now and that nobody is given by chance. The same port of UDP reserves it
-/// against the suites that run beside this one, also while its node is down.
+/// A free port outside the ephemeral range. Binding the same UDP port reserves it against concurrent suites, even while
+/// its node is down.
 fn free_port(host: Ipv4Addr) -> (SocketAddr, UdpSocket) {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let count = u32::from(PORTS.end - PORTS.start);
@@ -164,7 +168,7 @@ fn serve(
                 }
             });
         }
-        // The sender is never used: it ends with the proxy.
+        // Nothing is ever sent: the channel closes when the proxy is dropped.
         let _ = stopped.await;
     });
 }
@@ -178,7 +182,7 @@ fn place(address: IpAddr, table: &watch::Receiver<Table>) -> Option<usize> {
     }
 }
 
-/// Who dials whom.
+/// The source and destination of a connection.
 #[derive(Clone)]
 struct Pair {
     from: Option<usize>,
@@ -187,7 +191,7 @@ struct Pair {
 }
 
 impl Pair {
-    /// Carries one connection to its end.
+    /// Relays one connection until it closes.
     async fn relay(self, near: TcpStream, target: SocketAddr) {
         let mut refusal = self.table.clone();
         let (from, to) = (self.from, self.to);
@@ -214,7 +218,7 @@ impl Pair {
         Ok(())
     }
 
-    /// Carries one direction: reads as fast as the queue allows, writes each chunk when its time has come.
+    /// Relays one direction: reads as fast as the queue allows, and writes each chunk after its delay.
     async fn direction(
         &self,
         mut read: tcp::OwnedReadHalf,
@@ -226,9 +230,14 @@ impl Pair {
             loop {
                 let mut chunk = Vec::with_capacity(CHUNK_BYTES);
                 let length = read.read_buf(&mut chunk).await.unwrap_or(0);
-                let delay = self.table.borrow().delay;
+                let (delay, one_way) = {
+                    let table = self.table.borrow();
+                    (table.delay, table.round_trip / 2)
+                };
                 let random = rand::rng().random_range(Duration::ZERO..=delay.random);
-                if length == 0 || queue.send((Instant::now() + delay.fixed + random, chunk)).await.is_err() {
+                if length == 0
+                    || queue.send((Instant::now() + one_way + delay.fixed + random, chunk)).await.is_err()
+                {
                     break;
                 }
             }
@@ -243,7 +252,7 @@ impl Pair {
                     return;
                 }
             }
-            // The end travels like bytes do.
+            // EOF is delayed and held back like data.
             if table.wait_for(|table| !is_cut(table)).await.is_ok() {
                 let _ = write.shutdown().await;
             }

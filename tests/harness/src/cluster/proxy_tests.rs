@@ -9,7 +9,7 @@ use socket2::{Domain, Socket, Type};
 use super::{Delay, Proxy};
 use crate::runtime::WAIT;
 
-/// Short enough to look at silence, long enough to be no accident. Only "nothing came" depends on it.
+/// How long a test waits to confirm that nothing arrives. No other assertion depends on it.
 const SILENCE: Duration = Duration::from_millis(200);
 
 /// A connection that node 0 opens to node 1, and node 1's end of it.

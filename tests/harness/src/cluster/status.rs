@@ -1,5 +1,5 @@
-//! What `rookery cluster status` and `rookery session list` print with `--format json`. The shape is a contract with
-//! tools outside of this repository, so a test reads it by its words.
+//! Parses the JSON output of `rookery cluster status` and `rookery session list`. External tools depend on that format,
+//! so the tests read it by field name.
 
 use serde_json::Value;
 
@@ -135,7 +135,7 @@ fn text_of(value: &Value, name: &str) -> Result<String, String> {
     value[name].as_str().map(str::to_owned).ok_or_else(|| format!("{name} is no text in {value}"))
 }
 
-/// Numbers of 64 bits may be printed as text; zeros may be left out.
+/// 64-bit numbers may be printed as strings, and zeros may be omitted.
 fn number(value: &Value, name: &str) -> Result<u64, String> {
     match &value[name] {
         Value::Null => Ok(0),

@@ -11,7 +11,7 @@ use super::{Cluster, name};
 const READ_BY_CLIENTS: &str = "pki";
 
 impl Cluster {
-    /// Copies the data directory of a node at one moment, in place of the copy before. The node may run.
+    /// Takes a point-in-time copy of a node's data directory, replacing the previous copy. The node may be running.
     pub fn copy_volume(&self, node: usize) {
         let copy = self.copy_path(node);
         if copy.exists() {
@@ -27,8 +27,8 @@ impl Cluster {
         }
     }
 
-    /// Puts the last copy in the place of the data directory of a node that does not run. What clients read there
-    /// stays, because they may do so meanwhile; it is the same in the copy.
+    /// Replaces the data directory of a stopped node with the last copy. The files that clients read stay in place,
+    /// because clients may be reading them, and the copy has the same ones.
     pub fn put_volume_back(&self, node: usize) {
         let data_directory = self.data_directory(node);
         for entry in fs::read_dir(&data_directory).expect("the directory can be read") {

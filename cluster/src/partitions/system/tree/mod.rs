@@ -208,6 +208,10 @@ impl Tree for LsmTree {
         }
     }
 
+    fn disk_bytes(&self) -> u64 {
+        self.tree.disk_space()
+    }
+
     fn uncompacted_runs(&self) -> usize {
         self.tree.l0_run_count()
     }

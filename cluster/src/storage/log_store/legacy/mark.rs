@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use sha2::{Digest, Sha256};
 
 use crate::interface::error::ClusterStartError;
-use crate::storage::files::io_error;
+use crate::storage::files::{io_error, sync_parent};
 
 const MAGIC: &[u8; 8] = b"RKMARK1\0";
 const LENGTH: usize = 24;
@@ -31,6 +31,7 @@ impl Mark {
     /// Opens the mark beside the log directory and compares it with the last index found in the log.
     pub(crate) fn open(log_path: &Path, last_index: Option<u64>) -> Result<Mark, ClusterStartError> {
         let path = log_path.with_extension("mark");
+        let is_new = !exists(log_path).map_err(io_error("read", &path))?;
         let file = OpenOptions::new()
             .create(true)
             .truncate(false)
@@ -38,6 +39,9 @@ impl Mark {
             .write(true)
             .open(&path)
             .map_err(io_error("open", &path))?;
+        if is_new {
+            sync_parent(&path).map_err(io_error("sync the directory of", &path))?;
+        }
         let found_next = last_index.map_or(0, |index| index + 1);
         let expected_next = read(&file).unwrap_or_else(|| {
             tracing::debug!(path = %path.display(), "no valid end marker; not checking the length of the Raft log");
@@ -82,6 +86,11 @@ impl Mark {
             tracing::warn!(path = %self.path.display(), %error, "cannot write the end marker of the Raft log");
         }
     }
+}
+
+/// Whether the file exists. It is created durably after the database, and before the first write to the log.
+pub(super) fn exists(log_path: &Path) -> std::io::Result<bool> {
+    log_path.with_extension("mark").try_exists()
 }
 
 /// Reads the mark: all entries before the returned index were durable. `None` if the mark is missing or invalid.

@@ -70,6 +70,15 @@ impl LogBackend for LegacyLog {
     }
 }
 
+/// Deletes a database whose creation was interrupted, because fjall can neither open nor complete such a database.
+pub(super) fn discard_unfinished(path: &Path) -> io::Result<()> {
+    if path.try_exists()? && !mark::exists(path)? {
+        tracing::info!(path = %path.display(), "the first start was interrupted; creating the Raft log again");
+        fs::remove_dir_all(path)?;
+    }
+    Ok(())
+}
+
 /// Whether `path` holds a database that has not been retired.
 pub(super) fn exists(path: &Path) -> io::Result<bool> {
     version_path(path).try_exists()

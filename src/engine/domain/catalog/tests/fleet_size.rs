@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use crate::domain::catalog::expiry_caps::CAPPED_AT_ONCE;
+use crate::domain::catalog::session_state::expiry_caps::CAPPED_AT_ONCE;
 use crate::domain::catalog::{
     Catalog, ChangeSubscriptions, Command, Device, DeviceSearch, LastSeen, Operation, StoredMessage,
 };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Fixture;
-use crate::domain::catalog::tokens::{LOGINS_MAX, LOGINS_PER_PERSON_MAX};
+use crate::domain::catalog::resources::tokens::{LOGINS_MAX, LOGINS_PER_PERSON_MAX};
 use crate::domain::catalog::{Catalog, Command, Limit, NewToken, Rejection, TokenCondition};
 use crate::domain::id::TokenId;
 use crate::domain::timestamp::Timestamp;
@@ -74,4 +74,30 @@ fn logins_have_a_limit_that_is_separate_from_tokens_max() {
     }
     assert!(matches!(add(LOGINS_MAX + 1, true), Err(Rejection::TooMany { limit: Limit::Logins, .. })));
     add(LOGINS_MAX + 2, false).unwrap();
+}
+
+/// Expired tokens counted against the quota forever, so a pipeline with short-lived tokens blocked everyone.
+#[test]
+fn a_new_token_replaces_the_token_that_expired_first() {
+    let create_at = |second: u64, number: u64| {
+        let mut command = create(number, "a", "s", false);
+        if let Command::CreateToken(new) = &mut command {
+            new.token.created_at = at(second);
+        }
+        command
+    };
+    let too_many = Some(Rejection::TooMany { limit: Limit::Tokens, max: 3 });
+    let mut fixture = Fixture::empty();
+    fixture.catalog.limits.tokens_max = 3;
+    for number in [20, 10, 900] {
+        fixture.apply(create_at(0, number)).unwrap();
+    }
+    assert_eq!(fixture.apply(create_at(50, 901)).err(), too_many, "a log of format 5 replays unchanged");
+
+    fixture.catalog.enter_format_6();
+    assert_eq!(fixture.apply(create_at(5, 901)).err(), too_many);
+    fixture.apply(create_at(50, 901)).unwrap();
+    assert_eq!([10, 20, 900, 901].map(|number| exists(&fixture, number)), [false, true, true, true]);
+    fixture.catalog.limits.tokens_max = 2;
+    assert!(fixture.apply(create_at(50, 902)).is_err(), "one expired token does not make room");
 }

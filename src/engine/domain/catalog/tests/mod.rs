@@ -1,6 +1,7 @@
 //! Tests of the catalog as a whole. The fixture has the same devices and aliases as the fixture of the topic tests.
 
 mod alias_cases;
+mod copied_labels;
 mod determinism;
 mod device_search;
 mod entries;

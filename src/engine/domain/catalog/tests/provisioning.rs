@@ -47,6 +47,7 @@ pub(super) fn admit(registry: &str, name: &str, number: u8) -> Command {
         name: name.into(),
         identifiers: FieldValues::default(),
         prefers_serial_numbers: false,
+        same_key_as: None,
         fresh_id: DeviceId::new(name),
     };
     Command::ChangeOnboarding(RegistryId::new(registry), ProvisioningChange::Admit(Box::new(applicant)))
@@ -80,6 +81,31 @@ fn the_entry_decides_whether_a_serial_number_outweighs_a_new_host_name() {
         commands.map(|it| refusal(&mut fixture, it)),
         [None, Some(ProvisioningError::OtherMachine), None]
     );
+}
+
+/// A renewal with the same private key and a new URI was refused as another machine.
+#[test]
+fn the_same_key_outweighs_all_identifiers_but_a_serial_number() {
+    for (field, same_key_as, expected) in [
+        (NameField::SanUri, Some(1), None),
+        (NameField::SanUri, None, Some(ProvisioningError::OtherMachine)),
+        (NameField::SanUri, Some(9), Some(ProvisioningError::OtherMachine)),
+        (NameField::SerialNumber, Some(1), Some(ProvisioningError::OtherMachine)),
+    ] {
+        let admit_with = |number: u8, same_key_as: Option<u8>| {
+            let mut command = admit("r", "pump", number);
+            if let Command::ChangeOnboarding(_, ProvisioningChange::Admit(applicant)) = &mut command {
+                applicant.identifiers.0 = vec![(field, number.to_string().into())];
+                applicant.prefers_serial_numbers = true;
+                applicant.same_key_as = same_key_as.map(|number| stored(number).digest);
+            }
+            command
+        };
+        let mut fixture = Fixture::new();
+        fixture.apply(add_authority("r")).expect("a first authority");
+        assert_eq!(refusal(&mut fixture, admit_with(1, None)), None);
+        assert_eq!(refusal(&mut fixture, admit_with(2, same_key_as)), expected, "{field:?} {same_key_as:?}");
+    }
 }
 
 #[test]

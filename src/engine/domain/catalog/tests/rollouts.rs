@@ -9,7 +9,7 @@ use crate::domain::quota::CatalogLimits;
 use crate::domain::rollout::change::{DeviceStart, RolloutAction, RolloutChange, RolloutStep};
 use crate::domain::rollout::progress::{PendingCount, Rollout, RolloutState};
 use crate::domain::rollout::record::RolloutStatus;
-use crate::domain::rollout::spec::{Portion, RolloutSpec};
+use crate::domain::rollout::spec::{CommandTemplate, Portion, RolloutPayload, RolloutSpec};
 use crate::domain::rollout::tests::{command_spec, patch_spec};
 use crate::domain::timestamp::Timestamp;
 
@@ -227,4 +227,129 @@ fn names_are_unique_and_the_number_of_rollouts_is_limited() {
     let results: Vec<_> =
         (0..20).map(|number| fixture.apply(create(new(&format!("u{number}")))).err()).collect();
     assert_eq!(results[18..], [None, Some(Rejection::TooMany { limit: Limit::UnfinishedRollouts, max: 20 })]);
+}
+
+fn bulk_command(key: &str) -> RolloutSpec {
+    let command = CommandTemplate { payload: "open".into(), key: key.into(), ..CommandTemplate::default() };
+    RolloutSpec::bulk_change(RolloutPayload::Command(command), None)
+}
+
+impl Fixture {
+    fn with_format_6(spec: RolloutSpec) -> Self {
+        let mut fixture = Self::with_rollout(spec);
+        fixture.catalog.enter_format_6();
+        fixture
+    }
+
+    /// Creates a rollout, gives it one record, and cancels it.
+    fn run_through(&mut self, rollout: Rollout) {
+        let name = rollout.name.clone();
+        self.apply(create(rollout)).unwrap();
+        self.apply(change("r", &name, RolloutAction::Steps { id: 1, steps: vec![skip("e0")] })).unwrap();
+        self.apply(change("r", &name, RolloutAction::Cancel)).unwrap();
+    }
+
+    fn record_count_of(&self, name: &str) -> Option<u64> {
+        self.catalog.rollout(&RegistryId::new("r"), name).map(|it| it.records.count())
+    }
+}
+
+#[test]
+fn a_success_can_still_fail_until_the_last_wave_opens() {
+    // A first wave that reported a failure while it awaited approval stayed `succeeded`.
+    let late = |device| RolloutStep::Move {
+        device: DeviceId::new(device),
+        from: RolloutStatus::Succeeded,
+        to: RolloutStatus::Reported,
+    };
+    let mut fixture =
+        Fixture::with_rollout(RolloutSpec { failed_when: "x".to_owned(), ..patch_spec("2 pause 100%") });
+    let advance = || RolloutStep::Advance { wave: 0 };
+    fixture.steps(["e0", "e1"].map(patch));
+    fixture.steps(["e0", "e1"].map(|it| finish(it, RolloutStatus::Succeeded)));
+    assert_eq!(fixture.steps([advance(), late("e0")]).state, RolloutState::PausedForApproval, "format 5");
+    fixture.catalog.enter_format_6();
+    assert_eq!(fixture.steps([late("e0")]).state, RolloutState::PausedForFailures);
+    fixture.act("a", RolloutAction::Resume { accept_failures: true }).unwrap();
+    assert_eq!(fixture.steps([advance()]).state, RolloutState::PausedForApproval);
+    fixture.act("a", RolloutAction::Resume { accept_failures: false }).unwrap();
+    assert_eq!(fixture.steps([late("e1")]).records.total().failed, 1);
+}
+
+#[test]
+fn a_device_that_reuses_an_id_is_pending_again() {
+    // It stayed `succeeded`, without a config.
+    let mut fixture = Fixture::with_format_6(patch_spec("100%"));
+    fixture.steps([patch("e0"), finish("e0", RolloutStatus::Succeeded)]);
+    fixture.done(Change::DeleteDevice { id: DeviceId::new("e0") });
+    fixture.done(Change::CreateDevice(device("e0", "r")));
+    assert_eq!(fixture.steps([]).records.total().succeeded, 0);
+    fixture.steps([patch("e0")]);
+    assert!(fixture.has_config("e0"));
+}
+
+#[test]
+fn bulk_changes_neither_use_up_the_limit_nor_push_out_named_rollouts() {
+    // Twenty open bulk commands blocked every rollout, and a hundred finished ones erased the history.
+    let mut fixture = Fixture::with_format_6(command_spec("100%"));
+    fixture.run_through(new_rollout("r", "firmware", patch_spec("100%")));
+    for number in 0..25 {
+        fixture.apply(create(new_rollout("r", &format!("open{number}"), bulk_command("")))).unwrap();
+    }
+    for number in 0..105 {
+        fixture.run_through(new_rollout("r", &format!("twin-{number:012x}"), patch_spec("100%")));
+    }
+    assert_eq!(fixture.record_count_of("firmware"), Some(1));
+    assert_eq!(fixture.rollout_names().len(), 2 + 25 + 100);
+}
+
+#[test]
+fn an_archived_rollout_does_not_run_again() {
+    // The name of a discarded rollout was free, so repeating its file downgraded the fleet.
+    let mut fixture = Fixture::with_format_6(command_spec("100%"));
+    let new = |name: &str| new_rollout("r", name, patch_spec("100%"));
+    (0..101).for_each(|number| fixture.run_through(new(&format!("v{number}"))));
+    let again = fixture.act("v0", RolloutAction::Create(Box::new(new("v0")))).unwrap();
+    assert_eq!(
+        (again.state, again.records.count(), again.records.total().skipped),
+        (RolloutState::Canceled, 0, 1)
+    );
+    let rollback = fixture.apply(create(Rollout { references: vec!["v0".into()], ..new("rollback") }));
+    assert!(matches!(rollback, Err(Rejection::NotFound { .. })));
+
+    fixture.apply(create(new_rollout("r", "v0", patch_spec("1 100%")))).unwrap();
+    assert_eq!(fixture.rollout_names()[100..], ["v100", "v0"]);
+}
+
+#[test]
+fn a_patch_keeps_its_records_while_an_older_patch_could_undo_it() {
+    // Without the records, the older rollout set devices back.
+    let mut fixture = Fixture::with_format_6(patch_spec("100%"));
+    let new = |name: &str| new_rollout("r", name, patch_spec("100%"));
+    fixture.run_through(new("fix"));
+    for number in 0..101 {
+        fixture.run_through(Rollout { independent_of: vec![1], ..new(&format!("v{number}")) });
+    }
+    assert_eq!(["fix", "v0"].map(|it| fixture.record_count_of(it)), [Some(1), Some(0)]);
+    fixture
+        .apply(Command::SetLimits(CatalogLimits { rollout_records_max: 1, ..CatalogLimits::default() }))
+        .unwrap();
+    assert_eq!(fixture.steps([skip("e1")]).state, RolloutState::PausedForQuota);
+    assert_eq!(fixture.catalog.rollout_record_count(), 1);
+    assert_eq!(fixture.record_count_of("fix"), Some(1));
+}
+
+#[test]
+fn a_bulk_command_is_canceled_in_pieces() {
+    let mut fixture = Fixture::with_format_6(bulk_command(""));
+    let devices: Vec<_> = (0..300).map(|number| format!("m{number:03}")).collect();
+    for id in &devices {
+        fixture.done(Change::CreateDevice(device(id, "r")));
+    }
+    fixture.steps(devices.iter().map(|it| send(it)).collect::<Vec<_>>());
+    assert_eq!(fixture.act("a", RolloutAction::Cancel).unwrap().state, RolloutState::Canceling);
+    assert_eq!(fixture.catalog.command_totals().0, 50);
+    assert!(fixture.act("a", RolloutAction::Resume { accept_failures: false }).is_err());
+    assert_eq!(fixture.steps([send("e0")]).state, RolloutState::Canceled);
+    assert_eq!(fixture.catalog.command_totals().0, 0);
 }

@@ -160,6 +160,7 @@ fn a_stored_broadcast_reaches_every_queue_in_bounded_turns() {
         let (of_publisher, partitions) =
             visits::during(|| partitions_of_topic(&fleet.catalog, &node, &space(), BROADCAST, None));
         assert_eq!(partitions, 0b11);
+        assert!(of_turn > 0 && of_publisher > 0, "visits are counted: {of_turn}, {of_publisher}");
         (of_turn, of_publisher)
     });
     assert_eq!(work[0], work[1]);

@@ -81,7 +81,7 @@ impl Receivers {
     }
 }
 
-fn create_broker(world: &mut World) {
+pub(super) fn create_broker(world: &mut World) {
     let password = NewPassword { id: PasswordId::new("p"), hash: "hash".into() };
     let change = Change::CreateBroker(CreateBroker {
         id: BrokerId::new("b"),
@@ -104,6 +104,42 @@ fn create_broker(world: &mut World) {
             change,
         }))
         .unwrap();
+}
+
+/// Opens the session of connection number `serial`. Without a client ID, it is a clean session with a last will.
+pub(super) fn open_session(
+    world: &mut World,
+    node: u32,
+    serial: u32,
+    persistent: Option<&str>,
+) -> (SessionId, u64) {
+    let id = SessionId { node, shard: 0, index: serial, generation: 0 };
+    let (epoch, queue) = (world.catalog.epoch_of_node(node).unwrap(), QueueId(world.chance.random()));
+    let (payload, qos) = (payload((serial, WILL), 0), QoS::AtLeastOnce);
+    let will =
+        Will { topic: "live".into(), payload, properties: Bytes::new(), qos, retain: false, delay_s: 0 };
+    let open = OpenSession {
+        id,
+        epoch,
+        principal: Principal::Broker(BrokerId::new("b")),
+        client_id: persistent.map_or(format!("publisher-{}", serial).into(), Into::into),
+        credential: CredentialReference::Password(PasswordId::new("p")),
+        peer: None,
+        at: world.now(),
+        version: Version::V5,
+        request: persistent.map(|_| SessionRequest {
+            clean_start: false,
+            expiry_s: 3600,
+            queue,
+            partitions: PARTITIONS,
+            stopped_partitions: 0,
+            displace: None,
+        }),
+        will: persistent.is_none().then_some(will),
+        notes_use: false,
+    };
+    world.apply(Command::OpenSession(open)).unwrap();
+    (id, epoch)
 }
 
 impl Clients {
@@ -165,33 +201,7 @@ impl Clients {
     /// Opens a persistent session with the given client ID or, without one, the session of a new publisher.
     fn open(&mut self, world: &mut World, node: u32, persistent: Option<&str>) -> (SessionId, u64) {
         self.serial += 1;
-        let id = SessionId { node, shard: 0, index: self.serial, generation: 0 };
-        let (epoch, queue) = (world.catalog.epoch_of_node(node).unwrap(), QueueId(world.chance.random()));
-        let (payload, qos) = (payload((self.serial, WILL), 0), QoS::AtLeastOnce);
-        let will =
-            Will { topic: "live".into(), payload, properties: Bytes::new(), qos, retain: false, delay_s: 0 };
-        let open = OpenSession {
-            id,
-            epoch,
-            principal: Principal::Broker(BrokerId::new("b")),
-            client_id: persistent.map_or(format!("publisher-{}", self.serial).into(), Into::into),
-            credential: CredentialReference::Password(PasswordId::new("p")),
-            peer: None,
-            at: world.now(),
-            version: Version::V5,
-            request: persistent.map(|_| SessionRequest {
-                clean_start: false,
-                expiry_s: 3600,
-                queue,
-                partitions: PARTITIONS,
-                stopped_partitions: 0,
-                displace: None,
-            }),
-            will: persistent.is_none().then_some(will),
-            notes_use: false,
-        };
-        world.apply(Command::OpenSession(open)).unwrap();
-        (id, epoch)
+        open_session(world, node, self.serial, persistent)
     }
 
     /// Advances all clients. They publish and go offline only while `is_busy`.

@@ -72,7 +72,8 @@ impl Consumer {
             assert_eq!(connection.feed.answered(identifier, answer), Ok(false));
         }
         if is_busy && world.chance.random_ratio(1, 400) {
-            return connection.close(world);
+            connection.close(world);
+            return;
         }
         if connection.feed.is_urgent() || connection.feed.has_unreported() && world.chance.random_ratio(1, 25)
         {

@@ -1,6 +1,7 @@
 //! Disks without room: one harms no more than a dead node, and a majority refuses messages but lets queues drain.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use rookery_cluster::partitions::{PartitionLoad, PartitionStatus, node_of};
 
@@ -8,8 +9,8 @@ use super::clients::{Clients, PARTITIONS};
 use super::connection::Applied;
 use super::world::World;
 use super::{digests, place_on, until};
-use crate::domain::queue::command::{QueueBatch, QueueCommand};
-use crate::domain::queue::{QueueAddress, QueuedMessage};
+use crate::domain::queue::command::{QueueBatch, QueueChange, QueueCommand};
+use crate::domain::queue::{QueueAddress, QueueId, QueuedMessage};
 use crate::mqtt::qos::QoS;
 
 /// A node that holds no replica.
@@ -48,11 +49,15 @@ fn disk_bytes(world: &World, id: u32) -> usize {
 
 /// Appends a message to the first session's queue, and waits until it is committed.
 async fn append(world: &mut World, payload_bytes: usize) {
-    let session = world.catalog.all_persistent_sessions().next().unwrap().id;
-    let QueueAddress { partition, queue } = QueueAddress::of(session).unwrap();
     let payload = vec![1; payload_bytes].into();
     let message = QueuedMessage::new(world.now(), "t".into(), QoS::AtLeastOnce, "".into(), payload);
-    let commands = vec![QueueCommand::Append(vec![queue], Arc::new(message))];
+    commit(world, |queue| QueueCommand::Append(vec![queue], Arc::new(message))).await;
+}
+
+async fn commit(world: &mut World, command: impl FnOnce(QueueId) -> QueueCommand) {
+    let session = world.catalog.all_persistent_sessions().next().unwrap().id;
+    let QueueAddress { partition, queue } = QueueAddress::of(session).unwrap();
+    let commands = vec![command(queue)];
     let (process, epoch) = world.serving(OBSERVER).unwrap();
     let batch = QueueBatch { stamp: world.catalog.stamp(), commands };
     let applied = Applied::submit(&process.queues, partition, epoch, &batch);
@@ -102,4 +107,40 @@ async fn without_a_majority_with_room_messages_are_refused_and_commands_still_co
         set_full(&mut world, 3, false);
         until(&mut world, |world| all_have_load(world, PartitionLoad::Free)).await;
     }
+}
+
+/// Pauses node 3, whose disk has this size, while it holds a backlog that then leaves the partition.
+async fn outdated_replica(disk_bytes: u64) -> (World, Clients) {
+    let (mut world, clients) = three_replicas().await;
+    for _ in 0..5 {
+        append(&mut world, PAYLOAD_BYTES).await;
+    }
+    world.node(3).process.as_ref().unwrap().port.lock().disk_bytes = disk_bytes;
+    set_full(&mut world, 3, true);
+    until(&mut world, |world| !leads(world, 3) && !status(world, OBSERVER).leaders.contains(&None)).await;
+    commit(&mut world, |queue| QueueCommand::Change(queue, QueueChange::Drop)).await;
+    let end = world.elapsed() + Duration::from_secs(8);
+    until(&mut world, |world| world.elapsed() > end).await;
+    (world, clients)
+}
+
+/// A replica was deleted to gain a few kilobytes on a disk that other files had filled. It could then not vote, so
+/// after a second failure two healthy nodes had no leader.
+#[tokio::test(start_paused = true)]
+async fn a_paused_replica_stays_if_deleting_it_would_not_end_the_pause() {
+    let (mut world, _clients) = outdated_replica(1 << 30).await;
+    assert!(disk_bytes(&world, 3) > 5 * PAYLOAD_BYTES);
+    world.crash(2);
+    set_full(&mut world, 3, false);
+    until(&mut world, |world| !leads(world, 2) && !status(world, OBSERVER).leaders.contains(&None)).await;
+    append(&mut world, 10).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_replica_is_replaced_if_its_consumed_messages_fill_the_disk() {
+    let (mut world, _clients) = outdated_replica(400 * 1024).await;
+    until(&mut world, |world| world.nodes[&3].disk.bytes().1 < PAYLOAD_BYTES).await;
+    set_full(&mut world, 3, false);
+    until(&mut world, |world| leads(world, 3) && status(world, OBSERVER).behind.is_empty()).await;
+    assert!(digests::are_equal(&mut world).await);
 }

@@ -90,7 +90,7 @@ impl Meter {
             });
         }
         match is_busy && world.chance.random_ratio(1, 60) {
-            true => connection.close(world),
+            true => drop(connection.close(world)),
             false => self.connection = Some(connection),
         }
     }

@@ -5,7 +5,8 @@
 //! are delayed and lost, and disks lose unsynced writes. [`faults`] overlap while [`clients`] publish and consume. The
 //! [`meter`] and each [`consumer`] use a [`connection`], and each [`worker`] is a member of a shared subscription. The
 //! [`checker`] verifies what they received. Each run ends with one long fault of a single node, during which
-//! [`liveness`] requires progress. [`damage`] has scenarios with single unreadable records.
+//! [`liveness`] requires progress. [`damage`] has scenarios with single unreadable records, and [`wakes`] has
+//! devices that connect only briefly.
 //!
 //! `ROOKERY_SIMULATION_RUNS` sets the number of seeds, and `ROOKERY_TEST_SEED` the first one.
 
@@ -21,6 +22,7 @@ mod group_commit;
 mod liveness;
 mod meter;
 mod node;
+mod wakes;
 mod worker;
 mod world;
 
@@ -185,6 +187,29 @@ async fn a_restarted_replica_waits_for_a_missing_voter_before_it_follows() {
     until(&mut world, |world| world.elapsed() >= later).await;
     assert!(is_behind(&world), "{}", world.describe());
     until(&mut world, |world| !is_behind(world)).await;
+}
+
+/// Two nodes of three waited 15 s for the third before they served, and their replicas then waited 15 s more.
+#[tokio::test(start_paused = true)]
+async fn replicas_count_the_time_for_which_the_catalog_has_waited_for_a_missing_voter() {
+    for (catalog_wait_s, has_leaders) in [(16, true), (1, false)] {
+        let mut world = World::new(0, None);
+        let _sessions = Clients::new(&mut world);
+        place_on(&mut world, [1, 2, 3]).await;
+        for id in [1, 2, 3] {
+            world.crash(id);
+        }
+        for (loses_lease_at, seconds) in [(Some(Duration::ZERO), catalog_wait_s), (None, 6)] {
+            for id in [1, 2] {
+                world.node(id).impairments.loses_lease_at = loses_lease_at;
+                world.start(id);
+            }
+            let later = world.elapsed() + Duration::from_secs(seconds);
+            until(&mut world, |world| world.elapsed() >= later).await;
+        }
+        let leaders = world.serving(1).unwrap().0.partitions.status().leaders;
+        assert!(leaders.iter().all(|leader| leader.is_some() == has_leaders), "{}", world.describe());
+    }
 }
 
 /// Regression test: a restarted replica voted only if a quorum of its known voters reported no leader. If those voters

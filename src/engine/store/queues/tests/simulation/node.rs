@@ -43,6 +43,8 @@ pub(super) struct Port {
     pub(super) jobs: Vec<Box<dyn FnOnce() + Send>>,
     pub(super) commands: Vec<Command>,
     pub(super) is_full: bool,
+    /// The size of the disk, which decides the reserve.
+    pub(super) disk_bytes: u64,
     /// The error of the machine's wall clock.
     pub(super) clock_offset_ms: i64,
     /// While set, the host loop does not run, as when a read hangs on its thread. Holds the waker that resumes the
@@ -87,6 +89,7 @@ impl Process {
             jobs,
             commands,
             is_full: false,
+            disk_bytes: DISK_BYTES,
             clock_offset_ms: 0,
             blocked: None,
             chance,
@@ -127,9 +130,10 @@ impl PartitionEnvironment for Seam {
     }
 
     fn space(&self) -> Option<DiskSpace> {
+        let port = self.port.lock();
         Some(DiskSpace {
-            free_bytes: if self.port.lock().is_full { 0 } else { DISK_BYTES },
-            total_bytes: DISK_BYTES,
+            free_bytes: if port.is_full { 0 } else { port.disk_bytes },
+            total_bytes: port.disk_bytes,
         })
     }
 

@@ -1,0 +1,60 @@
+//! Asks whether the cluster supports a feature. A server of an older release silently ignores unknown fields.
+
+use std::time::Duration;
+
+use rookery_engine::store::Feature;
+use rookery_proto::rookery::admin::v1::CallerDetails;
+use serde_json::json;
+use tonic::Code;
+
+use super::Client;
+use crate::error::CliError;
+
+const ACCESS: &str = "rookery.admin.v1.AccessService";
+
+/// Together five seconds, which covers several of the leader's format checks.
+const FORMAT_POLLS_MAX: usize = 20;
+const FORMAT_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+impl Client {
+    /// Whether registries can have `private_monitoring` and `strict_topics`. Waits briefly for a cluster that has just
+    /// started or been upgraded, because its leader switches to the newest format only after checking the members.
+    ///
+    /// # Errors
+    /// [`CliError`] if the server cannot be asked.
+    pub async fn supports_topic_settings(&mut self) -> Result<bool, CliError> {
+        for _ in 0..FORMAT_POLLS_MAX {
+            match self.data_format().await? {
+                None => return Ok(false),
+                Some(format) if Feature::TOPIC_SETTINGS.is_in(format) => return Ok(true),
+                Some(_) => tokio::time::sleep(FORMAT_POLL_INTERVAL).await,
+            }
+        }
+        Ok(false)
+    }
+
+    /// The format that the cluster writes; `None` if the node runs a release before 0.6.
+    async fn data_format(&mut self) -> Result<Option<u32>, CliError> {
+        let caller: CallerDetails = match self.call(ACCESS, "GetCaller", json!({})).await {
+            Ok(answer) => answer.transcode_to().map_err(|error| CliError::Answer(error.to_string()))?,
+            Err(CliError::Refused { code: Code::Unimplemented, .. }) => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        Ok(Some(caller.data_format).filter(|format| *format > 0))
+    }
+
+    /// Fails unless [`Self::supports_topic_settings`].
+    ///
+    /// # Errors
+    /// [`CliError`], which tells the user to upgrade.
+    pub async fn require_topic_settings(&mut self) -> Result<(), CliError> {
+        match self.supports_topic_settings().await? {
+            true => Ok(()),
+            false => Err(CliError::NotDone(format!(
+                "{} need data format {}: upgrade all nodes to release 0.6 or later first",
+                Feature::TOPIC_SETTINGS.name,
+                Feature::TOPIC_SETTINGS.format
+            ))),
+        }
+    }
+}

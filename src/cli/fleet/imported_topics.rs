@@ -1,0 +1,125 @@
+//! Applies `source.new_registry`: the topic settings that an import chooses for a registry that does not exist yet.
+//!
+//! An existing registry keeps its settings, and so does a new one in a cluster that cannot store them yet. The user is
+//! then told how the registry differs from the source.
+
+use pb::fleet_object::Object as Message;
+use rookery_engine::domain::kind::Kind;
+use rookery_engine::domain::rule::built_in_prefix;
+use rookery_engine::domain::topic_settings::TopicSettings;
+use rookery_engine::mqtt::topic::intersect;
+use rookery_proto::rookery::fleet::v1 as pb;
+
+use super::read::{Object, PackedMessage};
+use crate::output::note;
+
+/// Gives a new registry the settings that its file does not state.
+pub(super) fn assume(object: &mut Object, chosen: TopicSettings) {
+    let Some(registry) = registry_of(object) else { return };
+    registry.private_monitoring = registry.private_monitoring.or(chosen.private_monitoring.then_some(true));
+    registry.strict_topics = registry.strict_topics.or(chosen.strict_topics.then_some(true));
+}
+
+/// Fits an imported registry to the settings of `held`, the registry on the server, and prints the differences.
+pub(super) fn keep(object: &mut Object, chosen: TopicSettings, held: &pb::Registry) {
+    let Some(registry) = registry_of(object) else { return };
+    for text in fit(registry, chosen, held) {
+        note(&text);
+    }
+}
+
+fn registry_of(object: &mut Object) -> Option<&mut pb::Registry> {
+    let PackedMessage::Other(message) = &mut object.message else { return None };
+    let Message::Registry(registry) = &mut **message else { return None };
+    Some(registry)
+}
+
+/// Returns the warnings for the user.
+fn fit(registry: &mut pb::Registry, chosen: TopicSettings, held: &pb::Registry) -> Vec<String> {
+    let name = if registry.name.is_empty() { registry.id.clone() } else { registry.name.clone() };
+    let mut warnings = Vec::new();
+    if chosen.private_monitoring && registry.private_monitoring.is_none() && !held.private_monitoring() {
+        warnings.push(format!(
+            "warning: devices of registry {name} can read each other's IDs, IP addresses and activity on \
+             $monitoring/#; to prevent this, run `rookery registry update {name} --private-monitoring`"
+        ));
+    }
+    if !chosen.strict_topics || registry.strict_topics.is_some() {
+        return warnings;
+    }
+    if held.strict_topics() {
+        // The server accepts patterns such as `devices/{id}/events` only together with the setting.
+        registry.strict_topics = Some(true);
+        return warnings;
+    }
+    let Some(pb::RuleList { rules }) = &mut registry.rules else { return warnings };
+    let mut patterns = rules.iter().flat_map(|rule| rule.publish.iter().chain(&rule.subscribe));
+    if let Some(pattern) = patterns.find(|pattern| covers_built_in_topics(pattern)) {
+        warnings.push(format!(
+            "warning: in registry {name}, devices/ID/events, state, commands and config, and registries/..., are \
+             built-in topics, so imported rules such as {pattern:?} do not apply to them; to make them custom \
+             topics, run `rookery registry update {name} --strict-topics` and apply the file again"
+        ));
+    }
+    for rule in &mut *rules {
+        rule.publish.retain(|pattern| built_in_prefix(pattern).is_none());
+        rule.subscribe.retain(|pattern| built_in_prefix(pattern).is_none());
+    }
+    rules.retain(|rule| !rule.publish.is_empty() || !rule.subscribe.is_empty());
+    warnings
+}
+
+/// Whether a pattern can match a built-in topic that is written without `$`.
+fn covers_built_in_topics(pattern: &str) -> bool {
+    let levels: Vec<&str> = pattern
+        .split('/')
+        .enumerate()
+        .map(|(position, level)| if position == 1 && level.contains('{') { "+" } else { level })
+        .collect();
+    let filter = levels.join("/");
+    let of_devices = Kind::ALL.iter().map(|kind| format!("devices/+/{kind}/#"));
+    of_devices.chain(["registries/#".to_owned()]).any(|built_in| intersect(&filter, &built_in).is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BOTH: TopicSettings = TopicSettings { private_monitoring: true, strict_topics: true };
+
+    fn with_rules(rules: &[&[&str]]) -> pb::Registry {
+        let rule = |patterns: &&[&str]| pb::Rule {
+            publish: patterns.iter().map(|pattern| (*pattern).to_owned()).collect(),
+            ..pb::Rule::default()
+        };
+        let rules = Some(pb::RuleList { rules: rules.iter().map(rule).collect() });
+        pb::Registry { name: "plant".to_owned(), rules, ..pb::Registry::default() }
+    }
+
+    #[test]
+    fn an_existing_registry_keeps_its_settings_and_gets_only_the_rules_that_it_accepts() {
+        let mut registry = with_rules(&[&["dt/{id}", "devices/{id}/events"], &["registries/#"]]);
+        let warnings = fit(&mut registry, BOTH, &pb::Registry::default());
+        assert_eq!(registry, with_rules(&[&["dt/{id}"]]));
+        assert!(warnings[0].contains("update plant --private-monitoring"), "{warnings:?}");
+        assert!(warnings[1].contains("\"devices/{id}/events\" do not apply"), "{warnings:?}");
+
+        let mut registry = with_rules(&[&["dt/{id}/#", "{id}/x", "devices/{id}/position"]]);
+        assert_eq!(fit(&mut registry, BOTH, &pb::Registry::default()).len(), 1);
+    }
+
+    #[test]
+    fn a_registry_with_both_settings_gets_all_rules_and_no_warning() {
+        let held = pb::Registry {
+            private_monitoring: Some(true),
+            strict_topics: Some(true),
+            ..pb::Registry::default()
+        };
+        let mut registry = with_rules(&[&["devices/{id}/events"]]);
+        assert_eq!(fit(&mut registry, BOTH, &held), [""; 0]);
+        assert_eq!(
+            registry,
+            pb::Registry { strict_topics: Some(true), ..with_rules(&[&["devices/{id}/events"]]) }
+        );
+    }
+}

@@ -1,0 +1,245 @@
+//! Classifies the options of `mosquitto.conf` that have no place in a fleet file.
+//!
+//! Only options that are known to be harmless are ignored. An unknown option may be a restriction, so it is reported
+//! like one.
+
+/// What it means that an option is not imported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OptionEffect {
+    /// Clients notice no difference.
+    Harmless,
+    /// Clients may notice a difference. Has the advice for the report.
+    Differs(&'static str),
+    /// Rookery may allow what Mosquitto rejected. Has the advice for the report.
+    Widens(&'static str),
+}
+
+use OptionEffect::{Differs, Harmless, Widens};
+
+/// Logging, storage, and tuning of the process.
+const HARMLESS: [&str; 24] = [
+    "auth_plugin_deny_special_chars",
+    "auto_id_prefix",
+    "autosave_interval",
+    "autosave_on_changes",
+    "connection_messages",
+    "dhparamfile",
+    "log_dest",
+    "log_facility",
+    "log_timestamp",
+    "log_timestamp_format",
+    "log_type",
+    "packet_buffer_size",
+    "persistence",
+    "persistence_file",
+    "persistence_location",
+    "pid_file",
+    "retain_expiry_interval",
+    "retained_persistence",
+    "retry_interval",
+    "set_tcp_nodelay",
+    "store_clean_interval",
+    "user",
+    "websockets_headers_size",
+    "websockets_log_level",
+];
+
+/// The options of a bridge, besides those that start with `bridge_`. The report names the bridge's `connection` line.
+const OF_A_BRIDGE: [&str; 24] = [
+    "address",
+    "addresses",
+    "cleansession",
+    "clientid",
+    "idle_timeout",
+    "keepalive_interval",
+    "local_cleansession",
+    "local_clientid",
+    "local_password",
+    "local_username",
+    "notification_topic",
+    "notifications",
+    "notifications_local_only",
+    "password",
+    "remote_clientid",
+    "remote_password",
+    "remote_username",
+    "restart_timeout",
+    "round_robin",
+    "start_type",
+    "threshold",
+    "topic",
+    "try_private",
+    "username",
+];
+
+/// Options with the value at which Mosquitto behaves like Rookery, or restricts nothing.
+const NEUTRAL_VALUES: [(&str, &str); 22] = [
+    ("allow_anonymous", "false"),
+    ("allow_duplicate_messages", "false"),
+    ("allow_zero_length_clientid", "true"),
+    ("check_retain_source", "true"),
+    ("global_max_clients", "-1"),
+    ("global_max_connections", "-1"),
+    ("listener_allow_anonymous", "false"),
+    ("max_connections", "-1"),
+    ("max_inflight_bytes", "0"),
+    ("max_keepalive", "0"),
+    ("max_keepalive", "65535"),
+    ("max_qos", "2"),
+    ("memory_limit", "0"),
+    ("protocol", "mqtt"),
+    ("queue_qos0_messages", "false"),
+    ("require_certificate", "false"),
+    ("retain_available", "true"),
+    ("sys_interval", "0"),
+    ("upgrade_outgoing_qos", "false"),
+    ("use_identity_as_username", "false"),
+    ("use_subject_as_username", "false"),
+    ("use_username_as_clientid", "false"),
+];
+
+const PORT: &str = "set the port in `listen.mqtts`, or without TLS in `listen.mqtt`";
+pub(super) const ADDRESS: &str =
+    "Rookery listens on all addresses by default; set the address in `listen.mqtts` or `listen.mqtt`";
+
+/// The effect of not importing an option that has this value.
+pub(super) fn effect(option: &str, value: &str) -> OptionEffect {
+    let mut words = value.split_whitespace();
+    let (first, second) = (words.next().unwrap_or_default(), words.next());
+    let is_harmless = HARMLESS.contains(&option)
+        || OF_A_BRIDGE.contains(&option)
+        || option.starts_with("bridge_")
+        || NEUTRAL_VALUES.contains(&(option, first));
+    match option {
+        _ if is_harmless => Harmless,
+        "listener" if second.is_some_and(|it| !["0.0.0.0", "::"].contains(&it) && !it.starts_with('#')) => {
+            Widens(ADDRESS)
+        }
+        "listener" | "port" => Differs(PORT),
+        "bind_address" | "bind_interface" | "socket_domain" => Widens(ADDRESS),
+        "message_size_limit" | "max_packet_size" if first == "0" => {
+            Differs("Rookery always limits the size of messages; check `limits.payload_bytes_max`")
+        }
+        _ => of_authentication(option)
+            .or_else(|| of_messages(option))
+            .unwrap_or(Widens("the import does not know this option; check whether it restricts clients")),
+    }
+}
+
+/// The options that decide who may connect.
+fn of_authentication(option: &str) -> Option<OptionEffect> {
+    Some(match option {
+        "allow_anonymous" | "listener_allow_anonymous" => {
+            Differs("an import never turns anonymous access on; see \"Anonymous clients\"")
+        }
+        "certfile" | "keyfile" => Differs(
+            "to keep the server certificate, so that clients need no new CA, set `security.tls_cert` and \
+             `security.tls_key`",
+        ),
+        "cafile" | "capath" => Differs(
+            "if this CA issues client certificates, add it with `rookery registry authority add`; otherwise nothing \
+             is needed",
+        ),
+        "require_certificate" => Widens(
+            "Rookery accepts either a password or a certificate and cannot require both, so an imported password \
+             alone now connects; to require certificates, add them to the devices and delete the passwords",
+        ),
+        "use_identity_as_username" | "use_subject_as_username" => {
+            Differs("see \"Clients with certificates\"")
+        }
+        "crlfile" => Widens(
+            "Rookery reads no revocation lists, so a provisioning CA also admits revoked certificates; use \
+             `--admit listed`, or disable those devices",
+        ),
+        "psk_file" | "psk_hint" => {
+            Differs("TLS-PSK is not supported; give these clients passwords or certificates")
+        }
+        "tls_version" | "ciphers" | "ciphers_tls1.3" => {
+            Widens("Rookery accepts TLS 1.2 and 1.3, with a fixed list of cipher suites")
+        }
+        "tls_engine" | "tls_engine_kpass_sha1" | "tls_keyform" => {
+            Differs("Rookery reads the server's private key from the file in `security.tls_key`")
+        }
+        "clientid_prefixes" | "allow_zero_length_clientid" => Widens("Rookery accepts any client ID"),
+        "use_username_as_clientid" => Widens(
+            "Rookery keeps the client's own ID, so one username can connect several times; a client still cannot take \
+             over the session of another username",
+        ),
+        "accept_protocol_versions" => Widens("Rookery accepts MQTT 3.1, 3.1.1 and 5"),
+        "websockets_origin" => Widens("Rookery accepts a valid password from web pages of any origin"),
+        "max_connections" | "global_max_connections" | "global_max_clients" => {
+            Widens("set `limits.connections_max`, which applies to all listeners of a node")
+        }
+        "enable_proxy_protocol" => Differs("list the load balancers in `listen.proxies`"),
+        _ => return None,
+    })
+}
+
+/// The options that affect connected clients.
+fn of_messages(option: &str) -> Option<OptionEffect> {
+    Some(match option {
+        "connection" => {
+            Differs("create an MQTT bridge with this connection's options (docs/integrations/mqtt-bridge.md)")
+        }
+        "protocol" => Differs(
+            "Rookery serves WebSocket on its MQTT ports; add this port to `listen.mqtts` or `listen.mqtt`",
+        ),
+        "http_dir" => Differs("Rookery serves no files; use a web server"),
+        "message_size_limit" | "max_packet_size" => Widens("set `limits.payload_bytes_max`"),
+        "max_qos" => Widens("Rookery allows QoS 0, 1 and 2"),
+        "retain_available" => Widens("a Rookery device may retain messages wherever it may publish"),
+        "max_keepalive" => Widens("Rookery accepts any keep-alive"),
+        "max_inflight_messages" | "max_inflight_bytes" => Differs("set `limits.in_flight_messages_max`"),
+        "max_topic_alias" | "max_topic_alias_broker" => {
+            Differs("Rookery has a fixed limit of MQTT 5 topic aliases")
+        }
+        "memory_limit" => Differs("set `node.memory_bytes_max`"),
+        "queue_qos0_messages" => {
+            Differs("Rookery queues no QoS 0 messages for offline clients; publish and subscribe with QoS 1")
+        }
+        "upgrade_outgoing_qos" => {
+            Differs("Rookery never raises a message's QoS; publish with the QoS that you need")
+        }
+        "allow_duplicate_messages" => {
+            Differs("Rookery sends a message once to a session, even if several subscriptions match")
+        }
+        "check_retain_source" => {
+            Differs("Rookery withholds a retained message once its publisher has lost the permission")
+        }
+        "sys_interval" => Differs("Rookery has no `$SYS` topics; use its Prometheus metrics"),
+        "include_dir" => Differs("only the main file can include others, so this directory was not read"),
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_effect_depends_on_the_value() {
+        for (line, expected) in [
+            ("log_dest syslog", "harmless"),
+            ("remote_password secret", "harmless"),
+            ("require_certificate false", "harmless"),
+            ("require_certificate true", "widens"),
+            ("listener 1883", "differs"),
+            ("listener 1883 0.0.0.0", "differs"),
+            ("listener 1883 127.0.0.1", "widens"),
+            ("listener 0 /run/mosquitto.sock", "widens"),
+            ("message_size_limit 0", "differs"),
+            ("message_size_limit 1024", "widens"),
+            ("max_qos 2", "harmless"),
+            ("max_qos 1", "widens"),
+            ("option_of_a_later_release 1", "widens"),
+        ] {
+            let (option, value) = line.split_once(' ').unwrap();
+            let found = match effect(option, value) {
+                Harmless => "harmless",
+                Differs(_) => "differs",
+                Widens(_) => "widens",
+            };
+            assert_eq!(found, expected, "{line}");
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Handles the last packets of a client that has left, when its connection cannot wait any longer.
+//!
+//! Many devices send their packets and leave without waiting for responses. Their connection normally reads on to the
+//! end of the stream, with the usual pauses. If it must close earlier, for example because the device is already back
+//! and takes the session over, the remaining packets are handled here without pausing.
+
+use std::pin::Pin;
+use std::task::Poll;
+
+use actix::prelude::Context;
+use tokio::io::ReadBuf;
+
+use super::{ConnectionActor, Flow, Phase};
+use crate::actors::close::CloseReason;
+use crate::actors::shard;
+use crate::mqtt::frame::{Frame, FrameLimits, next_frame};
+use crate::mqtt::packet_type::PacketType;
+
+/// At most this much is read at the close, which blocks the thread's other connections.
+const READ_BYTES_MAX: usize = 256 * 1024;
+
+/// The complete packets at the start of `bytes`, each with its raw form.
+fn frames(mut bytes: &[u8], limits: FrameLimits) -> impl Iterator<Item = (&[u8], Frame<'_>)> {
+    std::iter::from_fn(move || {
+        let frame = next_frame(bytes, limits).ok()??;
+        let (packet, rest) = bytes.split_at(frame.len);
+        bytes = rest;
+        Some((packet, frame))
+    })
+}
+
+/// Whether a packet is a PUBLISH with QoS 1 or 2.
+fn awaits_acknowledgement(packet: &[u8], frame: &Frame<'_>) -> bool {
+    const QOS_BITS: u8 = 0b0110;
+    frame.header.packet_type == PacketType::Publish && packet[0] & QOS_BITS != 0
+}
+
+impl ConnectionActor {
+    /// Returns a new close reason if one of the packets ends the connection. A client that is still there loses its
+    /// unhandled packets, and resends those that need an acknowledgement.
+    pub(super) fn handle_remainder(
+        &mut self,
+        reason: &CloseReason,
+        context: &mut Context<Self>,
+    ) -> Option<CloseReason> {
+        let shard = shard::current();
+        let shard = &mut *shard.borrow_mut();
+        if !matches!(self.phase, Phase::Live(_))
+            || !reason.accepts_remainder()
+            || self.link.is_draining.get()
+            || !shard.check_lease()
+        {
+            return None;
+        }
+        let mut bytes = self.link.tail.take();
+        let buffered = bytes.len();
+        let has_ended = self.link.has_input_ended.get() || self.read_available(&mut bytes);
+        shard.handle().counters.bytes_received.add((bytes.len() - buffered) as u64);
+        let bytes = &bytes[self.skip(bytes.len())..];
+        let limits = FrameLimits { packet_bytes_max: self.packet_bytes_max };
+        let has_left = has_ended
+            || self.link.is_unwritable.get()
+            || frames(bytes, limits).any(|(_, frame)| frame.header.packet_type == PacketType::Disconnect);
+        let (true, Phase::Live(session)) = (has_left, &mut self.phase) else { return None };
+        // Stop enforcing the order of retained and live messages: reordering is better than losing them.
+        session.logged.forget();
+        self.link.with_tap(|tap| tap.skip_packets(bytes));
+        // Later messages must not overtake one that cannot be accepted now, and that the client may resend.
+        let mut has_gap = false;
+        for (packet, frame) in frames(bytes, limits) {
+            let may_be_resent = awaits_acknowledgement(packet, &frame);
+            if has_gap && may_be_resent {
+                continue;
+            }
+            match self.handle_packet(shard, packet, &frame, context) {
+                Flow::Close(reason) => return Some(reason),
+                Flow::Later | Flow::Unnumbered => has_gap |= may_be_resent,
+                // Subscriptions need a commit, and the session may already have ended.
+                Flow::Continue | Flow::Pause | Flow::Pipelined => {}
+            }
+        }
+        None
+    }
+
+    /// Appends what the transport has received, without waiting. Returns whether the stream has ended.
+    fn read_available(&self, bytes: &mut Vec<u8>) -> bool {
+        let (waker, mut transport) = (self.link.waker(), self.link.transport.borrow_mut());
+        let mut task = std::task::Context::from_waker(&waker);
+        let (mut chunk, end) = ([0; 4096], bytes.len() + READ_BYTES_MAX);
+        while bytes.len() < end {
+            let mut buffer = ReadBuf::new(&mut chunk);
+            match Pin::new(&mut **transport).poll_read(&mut task, &mut buffer) {
+                Poll::Pending => return false,
+                Poll::Ready(Ok(())) if !buffer.filled().is_empty() => {
+                    bytes.extend_from_slice(buffer.filled())
+                }
+                Poll::Ready(_) => return true,
+            }
+        }
+        false
+    }
+}

@@ -1,0 +1,136 @@
+//! Backfill: reads stored messages in pages, to queue them for a persistent session's new subscriptions.
+//!
+//! Only values stored before the subscription are included. A topic that has changed since is skipped, because its new
+//! value reaches the queue through the [`crate::domain::catalog::queues::spool`].
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use smol_str::SmolStr;
+
+use super::retained::{is_valid, patterns};
+use crate::domain::address::CanonicalTopic;
+use crate::domain::catalog::entity::StoredMessage;
+use crate::domain::catalog::state::Catalog;
+use crate::domain::interest::StoredFilter;
+use crate::domain::principal::SpaceId;
+use crate::domain::queue::QueuedMessage;
+use crate::domain::queue::command::Backfill;
+use crate::domain::queue::copies::{encode_identifiers, name_of};
+use crate::domain::resolve::{self, TopicOptions};
+use crate::domain::session::{Session, SessionId};
+use crate::domain::subscription::SubscriptionOptions;
+use crate::mqtt::qos::QoS;
+
+/// Maximum number of topics examined per page.
+const SCANNED_TOPICS_MAX: usize = 1024;
+
+/// The node settings that affect the delivery of stored messages.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct BackfillSettings {
+    pub topics: TopicOptions,
+    /// Whether messages of permanent topics are sent with RETAIN (U-T19).
+    pub retain_flag_on_stored: bool,
+}
+
+/// A filter over canonical topics, with the next message that it selects.
+struct Cursor<'a> {
+    filter: SmolStr,
+    /// Set for filters on permanent topics; `None` for custom topics.
+    stored: Option<StoredFilter>,
+    asked: SubscriptionOptions,
+    /// The position of the subscription among the filters of the backfill.
+    rank: usize,
+    next: Option<&'a Arc<StoredMessage>>,
+}
+
+impl Catalog {
+    /// The next messages, up to about `count` and `bytes_max`, and the topic after which any following page begins.
+    /// Within a page, messages follow the order in which the client has subscribed.
+    pub fn backfill(
+        &self,
+        session: SessionId,
+        backfill: &Backfill,
+        count: usize,
+        bytes_max: usize,
+        settings: BackfillSettings,
+    ) -> (Vec<QueuedMessage>, Option<SmolStr>) {
+        let Some(session) = self.session(session) else { return (Vec::new(), None) };
+        let space = session.principal.space();
+        let mut cursors = self.cursors(session, backfill, settings.topics);
+        let (mut messages, mut bytes, mut after) = (Vec::new(), 0, None);
+        for looks in 1.. {
+            let Some(stored) = cursors.iter().filter_map(|it| it.next).min_by_key(|it| &it.topic) else {
+                break;
+            };
+            let mut names: BTreeMap<Arc<str>, Vec<SubscriptionOptions>> = BTreeMap::new();
+            let mut rank = usize::MAX;
+            for cursor in
+                cursors.iter_mut().filter(|it| it.next.is_some_and(|next| Arc::ptr_eq(next, stored)))
+            {
+                if let Some(name) = self.name_for(cursor, &space, stored) {
+                    names.entry(name).or_default().push(cursor.asked);
+                    rank = rank.min(cursor.rank);
+                }
+                cursor.next = self.stored_after(&space, &cursor.filter, &stored.topic);
+            }
+            let properties =
+                stored.sendable_at(stored.at).filter(|_| (stored.index, stored.offset) <= backfill.since);
+            for ((name, asked), properties) in names.iter().zip(properties.iter().cycle()) {
+                let topic = Bytes::copy_from_slice(stored.topic.as_bytes());
+                let message = QueuedMessage {
+                    name: name_of(&stored.topic, name),
+                    retain: settings.retain_flag_on_stored || !stored.topic.starts_with('$'),
+                    identifiers: encode_identifiers(asked.iter()),
+                    ..QueuedMessage::new(
+                        stored.at,
+                        topic,
+                        asked.iter().map(|asked| asked.qos.min(stored.qos)).max().unwrap_or_default(),
+                        properties.clone(),
+                        stored.payload.clone(),
+                    )
+                };
+                bytes += message.bytes();
+                messages.push((rank, message));
+            }
+            let is_full = messages.len() >= count || bytes >= bytes_max || looks == SCANNED_TOPICS_MAX;
+            if is_full && cursors.iter().any(|cursor| cursor.next.is_some()) {
+                after = Some(SmolStr::new(&*stored.topic));
+                break;
+            }
+        }
+        messages.sort_by_key(|(rank, _)| *rank);
+        (messages.into_iter().map(|(_, message)| message).collect(), after)
+    }
+
+    fn cursors(&self, session: &Session, backfill: &Backfill, topics: TopicOptions) -> Vec<Cursor<'_>> {
+        let (principal, space, mut cursors) = (&session.principal, session.principal.space(), Vec::new());
+        let ranks: BTreeMap<&str, usize> = backfill.filters.iter().map(SmolStr::as_str).zip(0..).collect();
+        for (filter, asked) in session.subscriptions.iter() {
+            let Some(&rank) = ranks.get(filter).filter(|_| asked.qos != QoS::AtMostOnce) else { continue };
+            let permanent = resolve::filter(principal, filter, self, topics).ok().and_then(|it| it.stored());
+            let permanent =
+                permanent.into_iter().flat_map(|it| it.filters).map(|it| (it.filter().into(), Some(it)));
+            let custom = if self.keeps_retained(&space) {
+                patterns(&self.with_labels(session.credential.labels()), principal, &filter.into())
+            } else {
+                Vec::new()
+            };
+            for (filter, stored) in permanent.chain(custom.into_iter().map(|pattern| (pattern, None))) {
+                let next = self.stored_after(&space, &filter, &backfill.after);
+                cursors.push(Cursor { filter, stored, asked, rank, next });
+            }
+        }
+        cursors
+    }
+
+    fn name_for(&self, cursor: &Cursor<'_>, space: &SpaceId, message: &StoredMessage) -> Option<Arc<str>> {
+        match (&cursor.stored, space) {
+            (Some(stored), SpaceId::Registry(registry)) => {
+                CanonicalTopic::parse(&message.topic, registry).ok().map(|topic| stored.name(&topic))
+            }
+            _ => is_valid(self, space, message).then(|| Arc::clone(&message.topic)),
+        }
+    }
+}

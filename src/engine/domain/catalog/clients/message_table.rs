@@ -1,0 +1,436 @@
+//! The table of stored messages: quotas, expiry, and lookup by topic filter.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use imbl::{OrdMap, OrdSet};
+use smol_str::SmolStr;
+
+use crate::domain::address::DEVICES;
+use crate::domain::catalog::entity::StoredMessage;
+use crate::domain::catalog::rejection::{Limit, Rejection};
+use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::principal::SpaceId;
+use crate::domain::quota::CatalogLimits;
+use crate::domain::timestamp::Timestamp;
+use crate::mqtt::characters::is_sendable;
+use crate::mqtt::properties::Properties;
+
+/// The fixed overhead that each stored message adds to the byte quota.
+pub const MESSAGE_OVERHEAD_BYTES: u64 = 128;
+
+/// An entity with at most this many topics has no entry in [`Messages::counts`]; nearly all devices have two.
+const UNCOUNTED_TOPICS_MAX: usize = 8;
+
+/// The topics of one space in string order.
+type SpaceMessages = OrdMap<Arc<str>, Arc<StoredMessage>>;
+
+/// All stored messages, with their indices and totals.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(in crate::domain::catalog) struct Messages {
+    pub(super) by_space: OrdMap<SpaceId, SpaceMessages>,
+    /// Topics per holder.
+    counts: OrdMap<Holder, u64>,
+    /// The custom topics whose retained message each device published. They are cleared when the device is deleted.
+    published: OrdSet<(DeviceId, Arc<str>)>,
+    /// Messages with an expiry interval, by expiry time.
+    expiring: OrdSet<(Timestamp, SpaceId, Arc<str>)>,
+    pub(in crate::domain::catalog) bytes: u64,
+}
+
+/// The entity whose topic quota a stored message counts toward.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Holder {
+    /// The device or registry that a permanent topic belongs to.
+    Entity(SmolStr),
+    /// The device that published the message to a custom topic.
+    Publisher(DeviceId),
+}
+
+impl Holder {
+    fn uncounted_max(&self) -> u64 {
+        match self {
+            Self::Entity(_) => UNCOUNTED_TOPICS_MAX as u64,
+            Self::Publisher(_) => 0,
+        }
+    }
+
+    /// `None` if a backend or broker client published to a custom topic. Only the byte quota applies then.
+    fn of(message: &StoredMessage) -> Option<Self> {
+        if message.topic.starts_with('$') {
+            return message.topic.split('/').nth(1).map(|id| Self::Entity(id.into()));
+        }
+        message.publishing_device().cloned().map(Self::Publisher)
+    }
+}
+
+impl Messages {
+    /// Every message with its space, in order.
+    pub(in crate::domain::catalog) fn iter(&self) -> impl Iterator<Item = (&SpaceId, &Arc<StoredMessage>)> {
+        self.by_space.iter().flat_map(|(space, topics)| topics.values().map(move |message| (space, message)))
+    }
+
+    pub(in crate::domain::catalog) fn get(
+        &self,
+        space: &SpaceId,
+        topic: &str,
+    ) -> Option<&Arc<StoredMessage>> {
+        self.by_space.get(space)?.get(topic)
+    }
+
+    /// Returns by how many bytes the table would grow. With `limits_only_growth`, a table that exceeds a lowered limit
+    /// still accepts a replacement that is no larger.
+    pub(in crate::domain::catalog) fn check_room(
+        &self,
+        space: &SpaceId,
+        message: &StoredMessage,
+        limits: &CatalogLimits,
+        limits_only_growth: bool,
+    ) -> Result<u64, Rejection> {
+        let old = self.get(space, &message.topic);
+        // If the same publisher replaces a message, the topic is already counted.
+        if old.is_none_or(|old| old.publishing_device() != message.publishing_device())
+            && let Some(holder) = &Holder::of(message)
+        {
+            let (limit, max) = match holder {
+                Holder::Entity(_) => {
+                    (Limit::PermanentTopicsPerEntity, limits.permanent_topics_per_entity_max)
+                }
+                Holder::Publisher(_) => {
+                    (Limit::RetainedTopicsPerDevice, limits.retained_topics_per_device_max)
+                }
+            };
+            if self
+                .counts
+                .get(holder)
+                .copied()
+                .unwrap_or_else(|| self.uncounted_topics(space, &message.topic))
+                >= max
+            {
+                return Err(Rejection::TooMany { limit, max });
+            }
+        }
+        let bytes = self.bytes - old.map_or(0, |old| old.counted_bytes()) + message.counted_bytes();
+        let max = limits.permanent_bytes_max;
+        if bytes > max && (bytes > self.bytes || !limits_only_growth) {
+            return Err(Rejection::TooMany { limit: Limit::PermanentBytes, max });
+        }
+        Ok(bytes.saturating_sub(self.bytes))
+    }
+
+    pub(in crate::domain::catalog) fn insert(&mut self, space: &SpaceId, message: StoredMessage) {
+        self.bytes += message.counted_bytes();
+        let topics = self.by_space.entry(space.clone()).or_default();
+        let message = Arc::new(message);
+        let old = topics.insert(Arc::clone(&message.topic), Arc::clone(&message));
+        if let Some(at) = old.as_ref().and_then(|old| old.expires_at()) {
+            self.expiring.remove(&(at, space.clone(), Arc::clone(&message.topic)));
+        }
+        if let Some(at) = message.expires_at() {
+            self.expiring.insert((at, space.clone(), Arc::clone(&message.topic)));
+        }
+        match old {
+            Some(old) if old.publishing_device() == message.publishing_device() => {
+                self.bytes -= old.counted_bytes()
+            }
+            Some(old) => {
+                self.bytes -= old.counted_bytes();
+                self.release(&old);
+                self.count(space, &message);
+            }
+            None => self.count(space, &message),
+        }
+    }
+
+    pub(in crate::domain::catalog) fn remove(&mut self, space: &SpaceId, topic: &str) {
+        let Some(topics) = self.by_space.get_mut(space) else { return };
+        let Some(old) = topics.remove(topic) else { return };
+        if topics.is_empty() {
+            self.by_space.remove(space);
+        }
+        if let Some(at) = old.expires_at() {
+            self.expiring.remove(&(at, space.clone(), Arc::clone(&old.topic)));
+        }
+        self.bytes -= old.counted_bytes();
+        self.release(&old);
+    }
+
+    /// The space and topic of the message that expired first, if any has expired.
+    pub(super) fn first_expired(&self, now: Timestamp) -> Option<(SpaceId, Arc<str>)> {
+        let (at, space, topic) = self.expiring.get_min()?;
+        (*at <= now).then(|| (space.clone(), Arc::clone(topic)))
+    }
+
+    /// The expired messages, in the order of their expiry.
+    pub(in crate::domain::catalog) fn expired(
+        &self,
+        now: Timestamp,
+    ) -> impl Iterator<Item = &Arc<StoredMessage>> {
+        let expired = self.expiring.iter().take_while(move |(at, ..)| *at <= now);
+        expired.filter_map(|(_, space, topic)| self.get(space, topic))
+    }
+
+    /// The topics of the entity that a permanent topic belongs to, up to one more than [`UNCOUNTED_TOPICS_MAX`].
+    fn uncounted_topics(&self, space: &SpaceId, topic: &str) -> u64 {
+        let end_of_id = topic.match_indices('/').nth(1).filter(|_| topic.starts_with('$'));
+        let (Some(topics), Some((end, _))) = (self.by_space.get(space), end_of_id) else { return 0 };
+        let prefix = &topic[..=end];
+        let later = topics.range::<_, str>((Bound::Included(prefix), Bound::Unbounded));
+        later.take_while(|(topic, _)| topic.starts_with(prefix)).take(UNCOUNTED_TOPICS_MAX + 1).count() as u64
+    }
+
+    /// Adds the topic of a message that was just inserted to its holder's count.
+    fn count(&mut self, space: &SpaceId, message: &StoredMessage) {
+        let Some(holder) = Holder::of(message) else { return };
+        let known = self.counts.get(&holder).map(|count| count + 1);
+        let count = match &holder {
+            Holder::Publisher(device) => {
+                self.published.insert((device.clone(), Arc::clone(&message.topic)));
+                known.unwrap_or(1)
+            }
+            Holder::Entity(_) => known.unwrap_or_else(|| self.uncounted_topics(space, &message.topic)),
+        };
+        if count > holder.uncounted_max() {
+            self.counts.insert(holder, count);
+        }
+    }
+
+    /// Undoes [`Self::count`].
+    fn release(&mut self, message: &StoredMessage) {
+        let Some(holder) = Holder::of(message) else { return };
+        if let Holder::Publisher(device) = &holder {
+            self.published.remove(&(device.clone(), Arc::clone(&message.topic)));
+        }
+        match self.counts.get(&holder).copied() {
+            Some(count) if count - 1 > holder.uncounted_max() => self.counts.insert(holder, count - 1),
+            _ => self.counts.remove(&holder),
+        };
+    }
+
+    /// Removes the stored messages on a deleted device's topics (U-T21). Also removes the device's retained messages on
+    /// custom topics, unless another publisher has replaced them.
+    pub(in crate::domain::catalog) fn remove_device(&mut self, registry: &RegistryId, device: &DeviceId) {
+        let space = SpaceId::Registry(registry.clone());
+        let prefix = format!("{DEVICES}/{device}/");
+        let Some(topics) = self.by_space.get(&space) else { return };
+        let range = topics.range::<_, str>((Bound::Included(prefix.as_str()), Bound::Unbounded));
+        let own = range.map(|(topic, _)| topic).take_while(|topic| topic.starts_with(&prefix));
+        let published = self.published.range((device.clone(), Arc::from(""))..);
+        let published = published.take_while(|(publisher, _)| publisher == device).map(|(_, topic)| topic);
+        let doomed: Vec<Arc<str>> = own.chain(published).cloned().collect();
+        for topic in doomed {
+            self.remove(&space, &topic);
+        }
+    }
+
+    /// Removes all messages of a space. A registry's devices must already be deleted.
+    pub(in crate::domain::catalog) fn remove_space(&mut self, space: &SpaceId) {
+        let Some(topics) = self.by_space.remove(space) else { return };
+        self.bytes -= topics.values().map(|message| message.counted_bytes()).sum::<u64>();
+        for (at, message) in topics.values().filter_map(|it| Some((it.expires_at()?, it))) {
+            self.expiring.remove(&(at, space.clone(), Arc::clone(&message.topic)));
+        }
+        self.counts.remove(&Holder::Entity(space.as_str().into()));
+    }
+}
+
+impl StoredMessage {
+    /// The size that counts toward the byte quota.
+    pub fn counted_bytes(&self) -> u64 {
+        let claims = self.claims().into_iter().flat_map(|claims| claims.iter());
+        let claim_bytes: usize =
+            claims.map(|(key, value)| key.len() + value.as_deref().map_or(0, str::len)).sum();
+        (self.topic.len() + self.payload.len() + self.properties.len() + claim_bytes) as u64
+            + MESSAGE_OVERHEAD_BYTES
+    }
+
+    /// When the message expires, if it has an expiry interval.
+    pub fn expires_at(&self) -> Option<Timestamp> {
+        let seconds = Properties::from_checked(&self.properties).expiry_s()?;
+        Some(self.at.plus_seconds(seconds.into()))
+    }
+
+    /// The properties to send at `now`; `None` if the message has expired or its topic cannot be sent. Older releases
+    /// stored topics and properties with characters that make clients disconnect.
+    pub fn sendable_at(&self, now: Timestamp) -> Option<Bytes> {
+        let properties = self.properties_at(now).filter(|_| is_sendable(&self.topic))?;
+        Some(Properties::from_checked(&properties).without_unsendable().map_or(properties, Bytes::from))
+    }
+
+    /// The properties with the expiry interval counted down to `now`; `None` if the message has expired.
+    pub fn properties_at(&self, now: Timestamp) -> Option<Bytes> {
+        let Some(end) = self.expires_at() else { return Some(Bytes::copy_from_slice(&self.properties)) };
+        let left = end.nanoseconds.saturating_sub(now.nanoseconds).div_ceil(1_000_000_000);
+        if left == 0 {
+            return None;
+        }
+        let mut properties = Vec::with_capacity(self.properties.len());
+        let left = u32::try_from(left).unwrap_or(u32::MAX);
+        Properties::from_checked(&self.properties).write_with_expiry(left, &mut properties);
+        Some(properties.into())
+    }
+}
+
+/// The messages whose topics a filter matches, in string order.
+///
+/// This is a skip scan: when a topic differs from the filter at some level, the scan seeks to the next possible match.
+/// Non-matching subtrees are skipped regardless of their size.
+pub(in crate::domain::catalog) fn matches<'a>(
+    topics: &'a SpaceMessages,
+    filter: &str,
+) -> impl Iterator<Item = &'a Arc<StoredMessage>> {
+    matches_from(topics, filter, Bound::Included(String::new()))
+}
+
+/// Like [`matches()`], but starts at `position`.
+pub(super) fn matches_from<'a>(
+    topics: &'a SpaceMessages,
+    filter: &str,
+    mut position: Bound<String>,
+) -> impl Iterator<Item = &'a Arc<StoredMessage>> {
+    let levels: Vec<String> = filter.split('/').map(str::to_owned).collect();
+    std::iter::from_fn(move || {
+        loop {
+            let from = position.as_ref().map(String::as_str);
+            let (topic, message) = topics.range::<_, str>((from, Bound::Unbounded)).next()?;
+            match compare(topic, &levels) {
+                Step::Match => {
+                    position = Bound::Excluded(String::from(&**topic));
+                    return Some(message);
+                }
+                Step::Continue(next) => position = next,
+                Step::End => return None,
+            }
+        }
+    })
+}
+
+/// The result of comparing one topic with the filter.
+enum Step {
+    Match,
+    /// The topic does not match. The scan continues at this position.
+    Continue(Bound<String>),
+    /// Neither this topic nor any later topic matches.
+    End,
+}
+
+fn compare(topic: &str, levels: &[String]) -> Step {
+    if topic.starts_with('$') && levels.first().is_some_and(|first| first == "+" || first == "#") {
+        // A wildcard at the beginning selects no built-in topic (MQTT-4.7.2-1), and `%` follows `$` in ASCII.
+        return Step::Continue(Bound::Included("%".to_owned()));
+    }
+    let mut start = 0;
+    let mut rest = Some(topic);
+    for level in levels {
+        if level == "#" {
+            return Step::Match;
+        }
+        let Some(text) = rest else { return Step::Continue(Bound::Excluded(topic.to_owned())) };
+        let (own, after) = text.split_once('/').map_or((text, None), |(own, after)| (own, Some(after)));
+        if level != "+" && own != level {
+            return seek(topic, &topic[..start], level);
+        }
+        start += own.len() + 1;
+        rest = after;
+    }
+    match rest {
+        None => Step::Match,
+        // The topic has more levels than the filter, so skip its subtree.
+        Some(_) => Step::Continue(after_subtree(&topic[..start])),
+    }
+}
+
+/// The first position after `topic` that could have `level` under `parent`. `parent` includes its trailing slash.
+fn seek(topic: &str, parent: &str, level: &str) -> Step {
+    let exact = format!("{parent}{level}");
+    if topic < exact.as_str() {
+        return Step::Continue(Bound::Included(exact));
+    }
+    let subtree = format!("{exact}/");
+    if topic < subtree.as_str() {
+        return Step::Continue(Bound::Included(subtree));
+    }
+    if parent.is_empty() { Step::End } else { Step::Continue(after_subtree(parent)) }
+}
+
+/// The lowest string above all strings with `prefix`. The prefix ends with a slash, and `0` follows `/` in ASCII.
+fn after_subtree(prefix: &str) -> Bound<String> {
+    Bound::Included(format!("{}0", &prefix[..prefix.len() - 1]))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::{Strategy, prop_assert_eq, proptest};
+
+    use super::*;
+    use crate::mqtt::qos::QoS;
+    use crate::mqtt::topic::filter;
+
+    fn space_of<'a>(topics: impl IntoIterator<Item = &'a str>) -> SpaceMessages {
+        let message = |topic: &str| StoredMessage {
+            topic: Arc::from(topic),
+            payload: Bytes::from_static(b"x"),
+            properties: Box::default(),
+            qos: QoS::AtLeastOnce,
+            index: 1,
+            offset: 0,
+            at: Timestamp::default(),
+            publisher: None,
+        };
+        topics.into_iter().map(|topic| (Arc::from(topic), Arc::new(message(topic)))).collect()
+    }
+
+    fn selected(topics: &SpaceMessages, filter: &str) -> Vec<String> {
+        matches(topics, filter).map(|message| message.topic.to_string()).collect()
+    }
+
+    #[test]
+    fn wildcards_find_stored_topics() {
+        let topics = space_of([
+            "$devices/d1/state",
+            "$devices/d1/state/a",
+            "$devices/d1/state-x",
+            "$devices/d1/state/b",
+            "$devices/d1/config",
+            "$devices/d2/state",
+            "$devices/d2/state/",
+            "$registries/r/config",
+        ]);
+        let under_d1 = ["$devices/d1/state", "$devices/d1/state/a", "$devices/d1/state/b"];
+        assert_eq!(selected(&topics, "$devices/d1/state/#"), under_d1);
+        assert_eq!(selected(&topics, "$devices/+/state"), ["$devices/d1/state", "$devices/d2/state"]);
+        assert_eq!(selected(&topics, "$devices/d2/state/+"), ["$devices/d2/state/"]);
+        assert_eq!(selected(&topics, "$registries/r/config/#"), ["$registries/r/config"]);
+        assert!(selected(&topics, "$registries/r/state").is_empty());
+    }
+
+    #[test]
+    fn a_literal_level_behind_a_plus_is_found_by_seeking() {
+        // Many topics, and a wildcard over all of them. The steps are bounded by the devices, not by the topics.
+        let many: Vec<String> =
+            (0..50).flat_map(|d| (0..200).map(move |t| format!("$devices/d{d}/state/{t}"))).collect();
+        let topics = space_of(many.iter().map(String::as_str));
+        assert_eq!(selected(&topics, "$devices/+/state/7").len(), 50);
+        assert_eq!(selected(&topics, "$devices/+/config/7").len(), 0);
+    }
+
+    fn text(levels: &'static [&'static str]) -> impl Strategy<Value = String> {
+        proptest::collection::vec(proptest::sample::select(levels), 1..5).prop_map(|levels| levels.join("/"))
+    }
+
+    proptest! {
+        #[test]
+        fn selection_equals_matching_one_by_one(
+            topics in proptest::collection::btree_set(text(&["", "!", "$a", "%", "a", "a-", "a0", "b", "~", "é"]), 0..40),
+            head in text(&["", "!", "$a", "a", "a-", "+", "b", "~"]),
+            hash in proptest::bool::ANY,
+        ) {
+            let filter = if hash { format!("{head}/#") } else { head };
+            let space = space_of(topics.iter().map(String::as_str));
+            let expected: Vec<String> =
+                topics.iter().filter(|topic| filter::matches(&filter, topic)).cloned().collect();
+            prop_assert_eq!(selected(&space, &filter), expected);
+        }
+    }
+}

@@ -1,0 +1,252 @@
+//! Reads and writes stored messages: the last message of each `state` or `config` topic, and retained messages.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use imbl::OrdMap;
+
+use super::message_table::{matches, matches_from};
+use crate::domain::address::CanonicalTopic;
+use crate::domain::catalog::command::{LogPosition, SetPermanent};
+use crate::domain::catalog::entity::StoredPublisher;
+use crate::domain::catalog::entity::{Resource, StoredMessage};
+use crate::domain::catalog::event::Event;
+use crate::domain::catalog::queues::spool_table::SpoolItem;
+use crate::domain::catalog::rejection::{Limit, Rejection};
+use crate::domain::catalog::state::{Catalog, not_found};
+use crate::domain::fairness::{SharedResource, is_small_update};
+use crate::domain::id::DeviceId;
+use crate::domain::label_source::LabelSource;
+use crate::domain::names::Names as _;
+use crate::domain::principal::SpaceId;
+use crate::domain::timestamp::Timestamp;
+
+/// Maximum number of expired messages removed at once, which bounds the time to apply a command.
+const EXPIRED_MAX: usize = 32;
+
+/// The stored messages that a filter matches.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Selection {
+    /// In string order of the topics.
+    pub messages: Vec<Arc<StoredMessage>>,
+    /// Whether more messages match than were requested. Yandex IoT Core guarantees at most 1,000.
+    pub truncated: bool,
+}
+
+impl Catalog {
+    /// The stored message of one canonical topic.
+    pub fn stored_message(&self, space: &SpaceId, topic: &str) -> Option<&Arc<StoredMessage>> {
+        self.messages.by_space.get(space)?.get(topic)
+    }
+
+    /// Up to `max` stored messages that match a valid canonical filter. The cost is proportional to the number of
+    /// matches plus the number of distinct levels at each `+`.
+    pub fn stored_messages(&self, space: &SpaceId, filter: &str, max: usize) -> Selection {
+        let mut selection = Selection { messages: Vec::new(), truncated: false };
+        let Some(topics) = self.messages.by_space.get(space) else { return selection };
+        for message in matches(topics, filter) {
+            if selection.messages.len() == max {
+                selection.truncated = true;
+                break;
+            }
+            selection.messages.push(Arc::clone(message));
+        }
+        selection
+    }
+
+    /// The number of stored messages, and their quota bytes.
+    pub fn stored_message_totals(&self) -> (u64, u64) {
+        let count = self.messages.by_space.values().map(OrdMap::len).sum::<usize>();
+        (count as u64, self.messages.bytes)
+    }
+
+    /// Whether the space stores retained messages on custom topics.
+    pub fn keeps_retained(&self, space: &SpaceId) -> bool {
+        match space {
+            SpaceId::Broker(id) => self.brokers.get(id).is_some_and(|broker| broker.retained),
+            SpaceId::Registry(id) => self.rules_of(id).is_some(),
+        }
+    }
+
+    /// Whether any topic of a space has a stored message.
+    pub fn has_stored_messages(&self, space: &SpaceId) -> bool {
+        self.messages.by_space.contains_key(space)
+    }
+
+    /// Whether a new subscription has to look for retained messages in a space.
+    pub fn may_have_retained(&self, space: &SpaceId) -> bool {
+        self.has_stored_messages(space) && self.keeps_retained(space)
+    }
+
+    /// The stored message of the first topic after `after` that a valid filter over canonical topics matches.
+    pub(super) fn stored_after(
+        &self,
+        space: &SpaceId,
+        filter: &str,
+        after: &str,
+    ) -> Option<&Arc<StoredMessage>> {
+        matches_from(self.messages.by_space.get(space)?, filter, Bound::Excluded(after.to_owned())).next()
+    }
+
+    /// The stored messages after the topic `after` that a valid filter over canonical topics matches, in string order;
+    /// all if the filter is empty.
+    pub(in crate::domain::catalog) fn stored_messages_after<'a>(
+        &'a self,
+        space: &SpaceId,
+        filter: &'a str,
+        after: &str,
+    ) -> Box<dyn Iterator<Item = &'a Arc<StoredMessage>> + 'a> {
+        let Some(topics) = self.messages.by_space.get(space) else { return Box::new(std::iter::empty()) };
+        let from = Bound::Excluded(after.to_owned());
+        if filter.is_empty() {
+            let range = (from.as_ref().map(String::as_str), Bound::Unbounded);
+            return Box::new(topics.range::<_, str>(range).map(|(_, message)| message));
+        }
+        Box::new(matches_from(topics, filter, from))
+    }
+
+    pub(in crate::domain::catalog) fn set_permanent(
+        &mut self,
+        position: LogPosition,
+        input: SetPermanent,
+        events: &mut Vec<Event>,
+    ) -> Result<(), Rejection> {
+        let tag = input.tag.filter(|tag| self.persistence(tag.publisher.session()).is_some());
+        if tag.is_some_and(|tag| self.seen.get(&tag.publisher.session()).is_some_and(|seen| seen.has(&tag))) {
+            return Ok(());
+        }
+        let item = self.has_queues(&input.space).then(|| {
+            let origin = input.origin.and_then(|connection| self.persistent_session_of(connection));
+            let connection = input.origin.and_then(|connection| self.sessions.get(connection));
+            SpoolItem::message(
+                &input,
+                !input.topic.starts_with('$'),
+                true,
+                false,
+                (origin, self.publisher_of(&input)),
+                self.client_id_for_outputs(&input.space, connection.map(|it| &it.client_id)),
+            )
+        });
+        item.as_ref().map_or(Ok(()), |item| self.spool.check_room(item))?;
+        let connection = input.publisher.as_ref().and(input.origin).and_then(|id| self.sessions.get(id));
+        let labels = connection.map(|it| it.credential.labels().clone()).unwrap_or_default();
+        let (topic, index) = (self.store_message(position, &input, &labels)?, position.index);
+        if let Some(tag) = tag {
+            Arc::make_mut(self.seen.entry(tag.publisher.session()).or_default()).insert(&tag);
+        }
+        let SetPermanent { space, payload, properties, qos, at, origin, publisher, .. } = input;
+        events.push(Event::PermanentSet {
+            space,
+            topic,
+            payload,
+            properties,
+            qos,
+            index,
+            at,
+            origin,
+            publisher,
+        });
+        if let Some(item) = item {
+            self.add_to_spool(item, None, events);
+        }
+        Ok(())
+    }
+
+    /// Stores a message, or clears the topic if the payload is empty.
+    pub(in crate::domain::catalog) fn store_message(
+        &mut self,
+        LogPosition { index, offset }: LogPosition,
+        input: &SetPermanent,
+        publisher_labels: &LabelSource,
+    ) -> Result<CanonicalTopic, Rejection> {
+        let SetPermanent { space, topic, payload, properties, qos, at, publisher, .. } = input.clone();
+        let canonical = self.storable_topic(&space, &topic, publisher.as_ref())?;
+        // Messages that were retained while the registry had topic rules can still be cleared.
+        if canonical.is_custom() && !payload.is_empty() && !self.keeps_retained(&space) {
+            return Err(Rejection::NotPermanent { topic });
+        }
+        // This is safe even if the command is then rejected, because expired messages are already invisible.
+        self.remove_expired_messages(at);
+        let publisher = publisher
+            .map(|device| Arc::new(StoredPublisher { device, claims: publisher_labels.claims().cloned() }));
+        let properties = properties[..].into();
+        let message = StoredMessage { topic, payload, properties, qos, index, offset, at, publisher };
+        if message.payload.is_empty() {
+            self.change_messages(&space, |messages| messages.remove(&space, &message.topic));
+        } else {
+            let growth = self.messages.check_room(&space, &message, &self.limits, self.has_format_4())?;
+            match self.check_share(&space, SharedResource::StoredBytes, growth) {
+                Err(Rejection::TooMany { limit: Limit::FairShare(_), .. })
+                    if self.has_format_5() && self.is_small_update(input) => {}
+                result => result?,
+            }
+            self.change_messages(&space, |messages| messages.insert(&space, message));
+        }
+        Ok(canonical)
+    }
+
+    /// Whether a message replaces a stored one, and is at most slightly larger.
+    pub fn is_small_update(&self, new: &SetPermanent) -> bool {
+        let bytes = |payload: &[u8], properties: &[u8]| (payload.len() + properties.len()) as u64;
+        self.stored_message(&new.space, &new.topic).is_some_and(|old| {
+            is_small_update(bytes(&old.payload, &old.properties), bytes(&new.payload, &new.properties))
+        })
+    }
+
+    /// The bytes of the expired messages that storing any message would remove.
+    pub fn removable_bytes(&self, now: Timestamp) -> u64 {
+        self.messages.expired(now).take(EXPIRED_MAX).map(|message| message.counted_bytes()).sum()
+    }
+
+    /// Removes some expired messages. Until then they are only hidden from readers.
+    fn remove_expired_messages(&mut self, now: Timestamp) {
+        for _ in 0..EXPIRED_MAX {
+            let Some((space, topic)) = self.messages.first_expired(now) else { return };
+            self.change_messages(&space, |messages| messages.remove(&space, &topic));
+        }
+    }
+
+    /// Restores a message from a snapshot. Retained messages are kept even if the registry no longer has topic rules.
+    pub(in crate::domain::catalog) fn insert_message(
+        &mut self,
+        space: &SpaceId,
+        message: StoredMessage,
+    ) -> Result<(), Rejection> {
+        self.storable_topic(space, &message.topic, message.publishing_device())?;
+        self.change_messages(space, |messages| messages.insert(space, message));
+        Ok(())
+    }
+
+    /// Parses the topic, and checks that it can be stored and that its space, device and publisher exist.
+    fn storable_topic(
+        &self,
+        space: &SpaceId,
+        topic: &Arc<str>,
+        publisher: Option<&DeviceId>,
+    ) -> Result<CanonicalTopic, Rejection> {
+        let refused = || Rejection::NotPermanent { topic: Arc::clone(topic) };
+        let registry = match space {
+            SpaceId::Registry(registry) => registry,
+            SpaceId::Broker(broker) => {
+                let is_custom =
+                    !topic.starts_with('$') && publisher.is_none() && self.brokers.contains_key(broker);
+                return if is_custom { Ok(CanonicalTopic::custom(topic)) } else { Err(refused()) };
+            }
+        };
+        self.existing_registry(registry)?;
+        let existing = |device: &DeviceId| match self.device_in_registry(registry, device.as_str()) {
+            true => Ok(()),
+            false => Err(not_found(Resource::Device, device.as_str())),
+        };
+        if !topic.starts_with('$') {
+            publisher.map_or(Ok(()), existing)?;
+            return Ok(CanonicalTopic::custom(topic));
+        }
+        let canonical = CanonicalTopic::parse(topic, registry).map_err(|_| refused())?;
+        if !canonical.is_permanent() || publisher.is_some() {
+            return Err(refused());
+        }
+        canonical.device().map_or(Ok(()), existing)?;
+        Ok(canonical)
+    }
+}

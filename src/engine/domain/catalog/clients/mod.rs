@@ -1,0 +1,14 @@
+//! Connected clients, and the messages that they store.
+//!
+//! Reading order: [`admission`]; [`sessions`] in their [`session_table`]; [`monitoring`] and the [`activity_table`];
+//! stored [`messages`] in their [`message_table`], with [`retained`] and [`backfill`] for new subscribers.
+
+pub(super) mod activity_table;
+pub mod admission;
+pub(super) mod backfill;
+pub(super) mod message_table;
+pub(super) mod messages;
+pub(super) mod monitoring;
+pub(super) mod retained;
+pub(super) mod session_table;
+pub(super) mod sessions;

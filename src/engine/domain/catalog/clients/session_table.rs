@@ -1,0 +1,277 @@
+//! The table of sessions, with its indices and the epochs of the nodes.
+//!
+//! Every node holds the sessions of all nodes, so memory use matters. The indices store hashes instead of strings, and
+//! each lookup verifies its matches against the session. The hash may differ between releases, so no observable
+//! behaviour may depend on the hash order.
+
+use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::ops::Bound;
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+
+use crate::domain::address::LIFECYCLE;
+use crate::domain::credential::CredentialReference;
+use crate::domain::id::{RegistryId, TokenId};
+use crate::domain::principal::{Principal, SpaceId};
+use crate::domain::session::{Session, SessionId};
+use crate::domain::subscription::Subscriptions;
+use crate::domain::visits;
+
+/// All sessions of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(in crate::domain::catalog) struct Sessions {
+    /// The current epoch of each serving node. All of the node's sessions were opened in that epoch.
+    epochs: OrdMap<u32, u64>,
+    table: OrdMap<SessionId, Arc<Session>>,
+    /// By hash of the space, then of the entity, then of the client ID.
+    by_owner: OrdSet<(u32, u32, u32, SessionId)>,
+    /// Live views, by the API token that opened them. There are only a few.
+    by_token: OrdSet<(TokenId, SessionId)>,
+    counts_by_space: OrdMap<SpaceId, u64>,
+    counts_by_node: OrdMap<u32, u64>,
+    /// The number of sessions that subscribe to lifecycle events.
+    lifecycle_readers: OrdMap<SpaceId, u64>,
+    /// The number of online devices, not counting live views.
+    online: OrdMap<RegistryId, u64>,
+}
+
+/// How many sessions [`Sessions::deduplicated`] compares.
+const COMPARED_SESSIONS: usize = 8;
+
+const FIRST: SessionId = SessionId::first_of(0);
+const LAST: SessionId = SessionId::last_of(u32::MAX);
+
+impl Sessions {
+    pub(in crate::domain::catalog) fn epoch(&self, node: u32) -> Option<u64> {
+        self.epochs.get(&node).copied()
+    }
+
+    pub(super) fn set_epoch(&mut self, node: u32, epoch: Option<u64>) {
+        match epoch {
+            Some(epoch) => self.epochs.insert(node, epoch),
+            None => self.epochs.remove(&node),
+        };
+    }
+
+    /// The serving nodes with their epochs, sorted by node ID.
+    pub(in crate::domain::catalog) fn epochs(&self) -> impl Iterator<Item = (u32, u64)> {
+        self.epochs.iter().map(|(node, epoch)| (*node, *epoch))
+    }
+
+    pub(in crate::domain::catalog) fn get(&self, id: SessionId) -> Option<&Arc<Session>> {
+        visits::note();
+        self.table.get(&id)
+    }
+
+    pub(in crate::domain::catalog) fn count(&self) -> usize {
+        self.table.len()
+    }
+
+    /// All sessions in order.
+    pub(in crate::domain::catalog) fn iter(&self) -> impl Iterator<Item = &Arc<Session>> {
+        self.table.values().inspect(|_| visits::note())
+    }
+
+    /// The sessions from `first` to `last` in order.
+    pub(in crate::domain::catalog) fn range(
+        &self,
+        first: SessionId,
+        last: SessionId,
+    ) -> impl Iterator<Item = &Arc<Session>> {
+        self.table.range(first..=last).map(|(_, session)| session).inspect(|_| visits::note())
+    }
+
+    /// An equal list of a session near `id`, or else `list` itself. Devices with the same firmware often have the same
+    /// filters, so this saves most copies without a table of all lists.
+    pub(in crate::domain::catalog) fn deduplicated(
+        &self,
+        id: SessionId,
+        list: Subscriptions,
+    ) -> Subscriptions {
+        let mut near = self.table.range(..=id).rev().take(COMPARED_SESSIONS).map(|(_, it)| &it.subscriptions);
+        near.find(|known| **known == list).cloned().unwrap_or(list)
+    }
+
+    /// A device's only session with this non-empty client ID. Returns `None` for registries and brokers, which may have
+    /// several (U-M6).
+    pub(in crate::domain::catalog) fn of_client(
+        &self,
+        principal: &Principal,
+        client_id: &str,
+    ) -> Option<SessionId> {
+        if client_id.is_empty() || principal.device().is_none() {
+            return None;
+        }
+        self.with_client_id(principal, client_id).next()
+    }
+
+    /// The sessions of an entity with this client ID, in no particular order.
+    pub(in crate::domain::catalog) fn with_client_id(
+        &self,
+        principal: &Principal,
+        client_id: &str,
+    ) -> impl Iterator<Item = SessionId> {
+        let (space, entity) = (hash(&principal.space()), hash(principal.id()));
+        let client = hash(client_id);
+        let same_hash = self.by_owner.range((space, entity, client, FIRST)..=(space, entity, client, LAST));
+        same_hash.map(|(.., id)| *id).filter(move |id| {
+            self.table
+                .get(id)
+                .is_some_and(|session| session.client_id == client_id && session.principal == *principal)
+        })
+    }
+
+    /// The sessions of one registry, device or broker itself, in order.
+    pub(in crate::domain::catalog) fn of_entity(&self, principal: &Principal) -> Vec<SessionId> {
+        let (space, entity) = (hash(&principal.space()), hash(principal.id()));
+        let same_hash = self.by_owner.range((space, entity, 0, FIRST)..=(space, entity, u32::MAX, LAST));
+        self.sorted(same_hash.map(|(.., id)| *id), |found| found == principal)
+    }
+
+    /// Whether a registry, device or broker itself has a session that is not a live view.
+    pub(in crate::domain::catalog) fn has_client(&self, principal: &Principal) -> bool {
+        let (space, entity) = (hash(&principal.space()), hash(principal.id()));
+        let same_hash = self.by_owner.range((space, entity, 0, FIRST)..=(space, entity, u32::MAX, LAST));
+        same_hash.filter_map(|(.., id)| self.get(*id)).any(|it| it.principal == *principal && !it.is_view())
+    }
+
+    /// The sessions that an API token has opened, in order.
+    pub(super) fn of_token(&self, token: &TokenId) -> Vec<SessionId> {
+        let range = (token.clone(), FIRST)..=(token.clone(), LAST);
+        self.by_token.range(range).map(|(_, id)| *id).collect()
+    }
+
+    /// The sessions in a space, sorted by ID. The cost grows with their number.
+    pub(in crate::domain::catalog) fn of_space(&self, space: &SpaceId) -> Vec<SessionId> {
+        let hash = hash(space);
+        let same_hash = self.by_owner.range((hash, 0, 0, FIRST)..=(hash, u32::MAX, u32::MAX, LAST));
+        self.sorted(same_hash.map(|(.., id)| *id), |found| found.space() == *space)
+    }
+
+    /// The sessions of principals that pass `check`, in order.
+    fn sorted(
+        &self,
+        ids: impl Iterator<Item = SessionId>,
+        check: impl Fn(&Principal) -> bool,
+    ) -> Vec<SessionId> {
+        let passes = |id: &SessionId| self.get(*id).is_some_and(|session| check(&session.principal));
+        let mut found: Vec<SessionId> = ids.filter(passes).collect();
+        found.sort_unstable();
+        found
+    }
+
+    /// The sessions of a node in order.
+    pub(in crate::domain::catalog) fn of_node(&self, node: u32) -> Vec<SessionId> {
+        self.range(SessionId::first_of(node), SessionId::last_of(node)).map(|session| session.id).collect()
+    }
+
+    pub(in crate::domain::catalog) fn count_of_space(&self, space: &SpaceId) -> u64 {
+        self.counts_by_space.get(space).copied().unwrap_or_default()
+    }
+
+    /// The spaces after `after` that have sessions, in order, with the count of each.
+    pub(in crate::domain::catalog) fn spaces(
+        &self,
+        after: Option<&SpaceId>,
+    ) -> impl Iterator<Item = (&SpaceId, u64)> {
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.counts_by_space
+            .range::<_, SpaceId>((start, Bound::Unbounded))
+            .map(|(space, count)| (space, *count))
+    }
+
+    pub(in crate::domain::catalog) fn count_of_node(&self, node: u32) -> u64 {
+        self.counts_by_node.get(&node).copied().unwrap_or_default()
+    }
+
+    /// Whether a session of the space subscribes to lifecycle events.
+    pub(in crate::domain::catalog) fn reads_lifecycle(&self, space: &SpaceId) -> bool {
+        self.lifecycle_readers.contains_key(space)
+    }
+
+    fn count_reader(&mut self, before: Option<&Session>, after: Option<&Session>) {
+        let reads = |session: &&Session| {
+            matches!(session.principal, Principal::Registry(_))
+                && session.subscriptions.iter().any(|(filter, _)| filter.starts_with(LIFECYCLE))
+        };
+        if let Some(before) = before.filter(reads) {
+            count_down(&mut self.lifecycle_readers, before.principal.space());
+        }
+        if let Some(after) = after.filter(reads) {
+            *self.lifecycle_readers.entry(after.principal.space()).or_insert(0) += 1;
+        }
+    }
+
+    pub(in crate::domain::catalog) fn devices_online(&self, registry: &RegistryId) -> u64 {
+        self.online.get(registry).copied().unwrap_or_default()
+    }
+
+    /// The device's registry, if the device has no connection other than `session`. `session` must not be in the table.
+    fn registry_if_alone(&self, session: &Session) -> Option<RegistryId> {
+        let Principal::Device { registry, .. } = &session.principal else { return None };
+        if session.id.node == 0 || session.is_view() {
+            return None;
+        }
+        let (space, entity, ..) = owner_key(session);
+        let same_hash = self.by_owner.range((space, entity, 0, FIRST)..=(space, entity, u32::MAX, LAST));
+        let mut others = same_hash.filter_map(|(.., id)| self.table.get(id));
+        others.all(|other| other.principal != session.principal || other.is_view()).then(|| registry.clone())
+    }
+
+    /// Adds a session, whose ID must be unused.
+    pub(in crate::domain::catalog) fn insert(&mut self, session: Arc<Session>) {
+        let id = session.id;
+        if let Some(registry) = self.registry_if_alone(&session) {
+            *self.online.entry(registry).or_insert(0) += 1;
+        }
+        self.by_owner.insert(owner_key(&session));
+        if let CredentialReference::Token(token) = &session.credential {
+            self.by_token.insert((token.clone(), id));
+        }
+        *self.counts_by_space.entry(session.principal.space()).or_insert(0) += 1;
+        *self.counts_by_node.entry(id.node).or_insert(0) += 1;
+        self.count_reader(None, Some(&session));
+        self.table.insert(id, session);
+    }
+
+    /// Replaces a session with a new version that has the same identity, client ID and API token.
+    pub(in crate::domain::catalog) fn update(&mut self, session: Arc<Session>) {
+        let before = self.table.get(&session.id).cloned();
+        self.count_reader(before.as_deref(), Some(&session));
+        self.table.insert(session.id, session);
+    }
+
+    pub(in crate::domain::catalog) fn remove(&mut self, id: SessionId) -> Option<Arc<Session>> {
+        let session = self.table.remove(&id)?;
+        self.by_owner.remove(&owner_key(&session));
+        if let Some(registry) = self.registry_if_alone(&session) {
+            count_down(&mut self.online, registry);
+        }
+        if let CredentialReference::Token(token) = &session.credential {
+            self.by_token.remove(&(token.clone(), id));
+        }
+        count_down(&mut self.counts_by_space, session.principal.space());
+        count_down(&mut self.counts_by_node, id.node);
+        self.count_reader(Some(&session), None);
+        Some(session)
+    }
+}
+
+pub(in crate::domain::catalog) fn count_down<Key: Ord + Clone>(counts: &mut OrdMap<Key, u64>, key: Key) {
+    match counts.get(&key).copied() {
+        Some(count) if count > 1 => counts.insert(key, count - 1),
+        _ => counts.remove(&key),
+    };
+}
+
+fn owner_key(session: &Session) -> (u32, u32, u32, SessionId) {
+    let principal = &session.principal;
+    (hash(&principal.space()), hash(principal.id()), hash(session.client_id.as_str()), session.id)
+}
+
+fn hash(value: &(impl Hash + ?Sized)) -> u32 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    (hasher.finish() >> 32) as u32
+}

@@ -1,0 +1,486 @@
+//! Opens and closes sessions, and changes their subscriptions.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use smol_str::SmolStr;
+
+use super::admission::admitted;
+use crate::domain::catalog::command::{ChangeSubscriptions, CloseSession, LogPosition, OpenSession};
+use crate::domain::catalog::entity::{Owner, Resource};
+use crate::domain::catalog::event::{Event, Outcome};
+use crate::domain::catalog::queues::spool_table::SpoolItem;
+use crate::domain::catalog::rejection::{Limit, Rejection};
+use crate::domain::catalog::state::Catalog;
+use crate::domain::connection_event::End;
+use crate::domain::credential::CredentialReference;
+use crate::domain::fairness::SharedResource;
+use crate::domain::id::TokenId;
+use crate::domain::lifecycle::LifecycleKind;
+use crate::domain::principal::{Principal, SpaceId};
+use crate::domain::session::{ClientName, CloseCause, DisplacementCause, Session, SessionId};
+use crate::domain::stamp::Stamp;
+use crate::domain::subscription::{SubscriptionOptions, Subscriptions, split_shared};
+use crate::domain::timestamp::Timestamp;
+use crate::mqtt::packet::subscribe::SubackCode;
+use crate::mqtt::qos::QoS;
+
+/// Maximum bytes of all topic filters of one session; beyond it filters are rejected.
+pub const SUBSCRIPTION_BYTES_MAX: usize = 512 * 1024;
+
+/// From format 4 on, a backend may exceed [`SUBSCRIPTION_BYTES_MAX`] up to this stored size. A session is one snapshot
+/// record, and a record is limited to 5 MiB.
+const BACKEND_STORED_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// The most that a snapshot stores for a subscription in addition to its filter.
+const SUBSCRIPTION_OVERHEAD_BYTES: usize = 64;
+
+impl Catalog {
+    /// Records that a node began an epoch or stopped serving (`None`), and ends the sessions of its other epochs.
+    /// `index` is the log index of the change.
+    pub fn node_changed(&mut self, index: u64, node: u32, epoch: Option<u64>, events: &mut Vec<Event>) {
+        self.enter(self.stamp.term, index);
+        if self.partition_count() > 0 {
+            if self.sessions.epoch(node).is_some_and(|ending| Some(ending) != epoch) {
+                self.add_to_spool(SpoolItem::Fence { node }, None, events);
+            }
+            events.push(Event::PlacementChanged);
+        }
+        self.sessions.set_epoch(node, epoch);
+        self.end_wills_of_node(node, epoch);
+        for id in self.sessions.of_node(node) {
+            if self.sessions.get(id).is_some_and(|session| Some(session.epoch) != epoch) {
+                self.end_session(id, CloseCause::NodeGone, None, events);
+            }
+        }
+    }
+
+    /// Whether another session has the same username and the same non-empty client ID.
+    pub fn has_duplicate_client_id(&self, id: SessionId) -> bool {
+        let Some(session) = self.sessions.get(id).filter(|it| !it.client_id.is_empty()) else { return false };
+        self.sessions.with_client_id(&session.principal, &session.client_id).any(|other| other != id)
+    }
+
+    pub(in crate::domain::catalog) fn open_session(
+        &mut self,
+        position: LogPosition,
+        mut input: OpenSession,
+        events: &mut Vec<Event>,
+    ) -> Result<Outcome, Rejection> {
+        self.check_epoch(input.id, input.epoch)?;
+        admitted(self, &input.principal, &input.credential)?;
+        // A reused slot means that the previous connection closed. If the node could not log that, end the session
+        // here. A request for a persistent session can still be rejected below, and a rejection must change nothing. It
+        // is therefore rejected now, and the client retries with another slot.
+        if input.request.is_some() && self.sessions.get(input.id).is_some() {
+            return Err(Rejection::IdTaken { resource: Resource::Session, id: input.id.to_string().into() });
+        }
+        self.end_session(input.id, CloseCause::Closed, Some(input.at), events);
+        let Opening { persistent, ended, displaced, taken_over } = self.plan_opening(&mut input)?;
+        self.check_clients(&input.principal, taken_over.len())?;
+        let space = input.principal.space();
+        let replaces_session = ended.is_some() || displaced.is_some();
+        let adds_session = !replaces_session && persistent.is_some_and(|id| self.persistence(id).is_none());
+        self.check_share(&space, SharedResource::Connections, taken_over.is_empty().into())?;
+        self.check_share(&space, SharedResource::PersistentSessions, adds_session.into())?;
+
+        if let (true, CredentialReference::Certificate(digest)) = (input.notes_use, &input.credential) {
+            self.note_certificate_use(digest, input.at);
+        }
+        let OpenSession {
+            id, epoch, principal, client_id, credential, peer, at, version, request, will, ..
+        } = input;
+        self.withdraw_will((id, epoch), events);
+        for previous in &taken_over {
+            self.end_session(*previous, CloseCause::TakenOver { by: id }, Some(at), events);
+        }
+        if let Some(ended) = ended {
+            self.end_persistent(ended, CloseCause::TakenOver { by: id }, events);
+        }
+        if let Some(displaced) = displaced {
+            self.displace(displaced, id, DisplacementCause::SessionQuota, events);
+        }
+        if !client_id.is_empty() && self.has_wills() && !matches!(credential, CredentialReference::Token(_)) {
+            self.settle_wills(&ClientName::new(&principal, &client_id), (position, at), events);
+        }
+        let subscriptions = Subscriptions::default();
+        let session = Session {
+            id,
+            epoch,
+            principal,
+            client_id,
+            credential,
+            peer,
+            opened_at: at,
+            version,
+            subscriptions,
+        };
+        let session = Arc::new(session);
+        self.sessions.insert(Arc::clone(&session));
+        if let Some((persistent, request)) = persistent.zip(request) {
+            self.begin_partitions(request.partitions, events);
+            let expiry_s = self.granted_expiry_s(&session.principal.space(), request.expiry_s);
+            self.attach(persistent, &session, expiry_s, events);
+        }
+        if let Some(will) = will {
+            self.add_will(&session, will);
+        }
+        self.note_connection(&session, LifecycleKind::Connected, Some(at), events);
+        let resumed = session.principal.device().filter(|_| persistent.is_some()).cloned();
+        events.push(Event::SessionOpened { session });
+        if let Some(device) = resumed {
+            self.hand_over(&device, Some(at), events);
+        }
+        Ok(Outcome::SessionOpened { index: position.index, replaced: taken_over.first().copied() })
+    }
+
+    /// Decides which persistent session a new connection gets, and which sessions it ends. Assigns a client ID if a new
+    /// persistent session has none.
+    fn plan_opening(&self, input: &mut OpenSession) -> Result<Opening, Rejection> {
+        // A live view must not affect the persistent session of a client with the same client ID.
+        let is_client = !matches!(input.credential, CredentialReference::Token(_));
+        let known = self.persistent.of_client(&input.principal, &input.client_id).filter(|_| is_client);
+        let mut opening = Opening { persistent: None, ended: known, displaced: None, taken_over: Vec::new() };
+        if let Some(request) = input.request.filter(|_| is_client) {
+            if known.is_some_and(|known| self.resumes(known, &request, input.at)) {
+                opening.persistent = opening.ended.take();
+            } else if self.granted_expiry_s(&input.principal.space(), request.expiry_s) > 0 {
+                if input.client_id.is_empty() {
+                    input.client_id = format!("auto-{}", request.queue).into();
+                }
+                opening.persistent = Some(self.new_session_id(input, &request)?);
+                if known.is_none() {
+                    opening.displaced = self.displaced_session(&input.principal, &request)?;
+                }
+            }
+        }
+        let (principal, client_id) = (&input.principal, &input.client_id);
+        if opening.persistent.is_some() {
+            opening.taken_over.extend(self.sessions.with_client_id(principal, client_id));
+            opening.taken_over.sort_unstable();
+        } else {
+            let attached = known.and_then(|known| self.persistence(known)?.connection);
+            opening.taken_over.extend(self.sessions.of_client(principal, client_id).or(attached));
+        }
+        Ok(opening)
+    }
+
+    fn check_clients(&self, principal: &Principal, leaving: usize) -> Result<(), Rejection> {
+        let (Principal::Broker(_), Some(max)) = (principal, self.limits.clients_per_broker_max) else {
+            return Ok(());
+        };
+        match self.sessions.count_of_space(&principal.space()) - (leaving as u64) < max {
+            true => Ok(()),
+            false => Err(Rejection::TooMany { limit: Limit::ClientsPerBroker, max }),
+        }
+    }
+
+    pub(in crate::domain::catalog) fn close_session(
+        &mut self,
+        position: LogPosition,
+        input: &CloseSession,
+        events: &mut Vec<Event>,
+    ) {
+        if let Some(session) = self.sessions.get(input.id).filter(|session| session.epoch == input.epoch) {
+            if let Some((id, asked_s)) = self.persistent_session_of(input.id).zip(input.expiry_s) {
+                let expiry_s = self.granted_expiry_s(&session.principal.space(), asked_s);
+                self.persistent.change(id, |it| it.expiry_s = expiry_s);
+            }
+            let reason = input.reason.unwrap_or(End::Unnamed);
+            self.end_session_because(input.id, (CloseCause::Closed, reason), Some(input.at), events);
+        }
+        self.report_will((input.id, input.epoch), input.publishes_will, (position, input.at), events);
+    }
+
+    pub(in crate::domain::catalog) fn change_subscriptions(
+        &mut self,
+        position: LogPosition,
+        input: &ChangeSubscriptions,
+        events: &mut Vec<Event>,
+    ) -> Result<Outcome, Rejection> {
+        let connection = self.sessions.get(input.id).filter(|session| session.epoch == input.epoch);
+        let subscriber = connection.and_then(|connection| self.subscriber_of(connection.id));
+        let before = Arc::clone(subscriber.ok_or(Rejection::SessionOver { id: input.id })?);
+        let is_persistent = before.id != input.id;
+        let mut edit =
+            Edit::new(&before.subscriptions, self.has_format_4() && before.principal.device().is_none());
+        for filter in &input.removed {
+            edit.remove(filter);
+        }
+        let max = usize::try_from(input.subscriptions_max).unwrap_or(usize::MAX);
+        let mut add = |filter, options: SubscriptionOptions| match split_shared(SmolStr::as_str(filter)) {
+            None => edit.add(filter, options, max),
+            Some(_) if !self.admits_member(&before, filter) => SubackCode::Failure,
+            // Cap at QoS 1, because a started QoS 2 delivery cannot move to another member (MQTT5-4.8.2-5).
+            Some(_) => edit.add(
+                filter,
+                SubscriptionOptions { qos: options.qos.min(QoS::AtLeastOnce), ..options },
+                max,
+            ),
+        };
+        let codes: Vec<_> = input.added.iter().map(|(filter, options)| add(filter, *options)).collect();
+        let item = is_persistent.then(|| self.wanted_stored(&before, input, &codes, position)).flatten();
+        item.as_ref().map_or(Ok(()), |item| self.spool.check_room(item))?;
+
+        let Edit { list, added, removed, .. } = edit;
+        if !added.is_empty() || !removed.is_empty() {
+            let subscriptions =
+                Subscriptions::new(list.iter().flatten().copied()).expect("filters with U+0000 were refused");
+            let table = if is_persistent { &self.persistent.sessions } else { &self.sessions };
+            let subscriptions = table.deduplicated(before.id, subscriptions);
+            let session = Arc::new(Session { subscriptions, ..Session::clone(&before) });
+            if is_persistent {
+                self.restamp(session.id, list.iter().map(Option::is_some));
+                self.persistent.sessions.update(Arc::clone(&session));
+            } else {
+                self.sessions.update(Arc::clone(&session));
+            }
+            for (filter, _) in removed.iter().filter(|(it, _)| split_shared(it).is_some()) {
+                if session.subscriptions.get(filter).is_none() {
+                    self.leave_shared_subscription(&session, filter, events);
+                }
+            }
+            added.iter().for_each(|(filter, _)| self.join_shared_subscription(&session, filter, events));
+            added
+                .iter()
+                .for_each(|(filter, _)| self.trim_shared_subscription(&session, filter, input.id, events));
+            events.push(Event::SubscriptionsChanged { session, added, removed });
+            if let Some(device) = before.principal.device() {
+                self.hand_over(device, None, events);
+            }
+        }
+        let spooled = item.map(|item| self.add_to_spool(item, None, events));
+        Ok(Outcome::SubscriptionsChanged { position, codes, spooled })
+    }
+
+    /// The spool item that queues stored messages for a persistent session's new subscriptions, if any are needed.
+    fn wanted_stored(
+        &self,
+        session: &Session,
+        input: &ChangeSubscriptions,
+        codes: &[SubackCode],
+        position: LogPosition,
+    ) -> Option<SpoolItem> {
+        let added = input.added.iter().zip(codes).zip(&input.wants_stored);
+        let queued = added.filter(|((_, code), wants)| {
+            **wants && matches!(code, SubackCode::Granted(QoS::AtLeastOnce | QoS::ExactlyOnce))
+        });
+        let filters: Vec<SmolStr> = queued.map(|(((filter, _), _), _)| filter.clone()).collect();
+        let is_needed = !filters.is_empty() && self.has_stored_messages(&session.principal.space());
+        is_needed.then_some(SpoolItem::Subscribed { session: session.id, filters, position })
+    }
+
+    /// Updates the start stamps of a persistent session's subscriptions. `are_kept` has a flag for each old
+    /// subscription, followed by one for each new subscription.
+    fn restamp(&mut self, id: SessionId, are_kept: impl Iterator<Item = bool>) {
+        let now: Stamp = self.next_stamp();
+        self.persistent.change(id, |state| {
+            let stamps = state.subscribed.iter().copied().chain(std::iter::repeat(now));
+            state.subscribed =
+                stamps.zip(are_kept).filter_map(|(since, is_kept)| is_kept.then_some(since)).collect();
+        });
+    }
+
+    /// Ends all sessions of a deleted entity, including persistent sessions.
+    pub(in crate::domain::catalog) fn end_sessions_of(
+        &mut self,
+        principal: &Principal,
+        events: &mut Vec<Event>,
+    ) {
+        for id in self.sessions.of_entity(principal) {
+            self.end_session(id, CloseCause::Revoked, None, events);
+        }
+        for id in self.persistent.sessions.of_entity(principal) {
+            self.end_persistent(id, CloseCause::Revoked, events);
+        }
+    }
+
+    /// Ends the sessions in a space: of a registry and of its devices.
+    pub(in crate::domain::catalog) fn end_sessions_of_space(
+        &mut self,
+        space: &SpaceId,
+        events: &mut Vec<Event>,
+    ) {
+        for id in self.sessions.of_space(space) {
+            self.end_session(id, CloseCause::Revoked, None, events);
+        }
+    }
+
+    /// Ends the sessions that authenticated with a credential. The owner must still exist.
+    pub(in crate::domain::catalog) fn end_sessions_of_credential(
+        &mut self,
+        owner: &Owner,
+        credential: &CredentialReference,
+        events: &mut Vec<Event>,
+    ) {
+        let Some(principal) = self.principal(owner.id()) else { return };
+        for id in self.sessions.of_entity(&principal) {
+            if self.sessions.get(id).is_some_and(|session| session.credential == *credential) {
+                self.end_session(id, CloseCause::Revoked, None, events);
+            }
+        }
+    }
+
+    /// Ends the sessions that an API token has opened.
+    pub(in crate::domain::catalog) fn end_sessions_of_token(
+        &mut self,
+        token: &TokenId,
+        events: &mut Vec<Event>,
+    ) {
+        for id in self.sessions.of_token(token) {
+            self.end_session(id, CloseCause::Revoked, None, events);
+        }
+    }
+
+    /// Restores an epoch from a snapshot.
+    pub(in crate::domain::catalog) fn insert_epoch(
+        &mut self,
+        node: u32,
+        epoch: u64,
+    ) -> Result<(), Rejection> {
+        if self.sessions.epoch(node).is_some() {
+            return Err(Rejection::EpochOver { node });
+        }
+        self.sessions.set_epoch(node, Some(epoch));
+        Ok(())
+    }
+
+    /// Restores a session from a snapshot.
+    pub(in crate::domain::catalog) fn insert_session(
+        &mut self,
+        session: Arc<Session>,
+    ) -> Result<(), Rejection> {
+        self.check_epoch(session.id, session.epoch)?;
+        admitted(self, &session.principal, &session.credential)?;
+        let is_new = self.sessions.get(session.id).is_none()
+            && self.sessions.of_client(&session.principal, &session.client_id).is_none();
+        if !is_new {
+            let id = SmolStr::new(session.id.to_string());
+            return Err(Rejection::IdTaken { resource: Resource::Session, id });
+        }
+        self.sessions.insert(session);
+        Ok(())
+    }
+
+    fn check_epoch(&self, id: SessionId, epoch: u64) -> Result<(), Rejection> {
+        if self.sessions.epoch(id.node) == Some(epoch) {
+            Ok(())
+        } else {
+            Err(Rejection::EpochOver { node: id.node })
+        }
+    }
+
+    /// Ends a connection's session, and marks its persistent session as offline. `at` is the disconnect time, if known.
+    pub(in crate::domain::catalog) fn end_session(
+        &mut self,
+        id: SessionId,
+        cause: CloseCause,
+        at: Option<Timestamp>,
+        events: &mut Vec<Event>,
+    ) {
+        self.end_session_because(id, (cause, cause.end()), at, events);
+    }
+
+    fn end_session_because(
+        &mut self,
+        id: SessionId,
+        (cause, reason): (CloseCause, End),
+        at: Option<Timestamp>,
+        events: &mut Vec<Event>,
+    ) {
+        let Some(session) = self.sessions.remove(id) else { return };
+        self.note_connection(&session, LifecycleKind::Disconnected(reason), at, events);
+        self.note_end_for_rollouts(&session, reason, events);
+        if cause == CloseCause::Revoked {
+            self.withdraw_will((id, session.epoch), events);
+        }
+        self.take_back_commands(&session, at, events);
+        self.leave_shared_subscriptions(&session, events);
+        events.push(Event::SessionClosed { session, cause });
+        if let Some(persistent) = self.persistent_session_of(id) {
+            self.detach(persistent, at, events);
+        }
+    }
+}
+
+/// The planned effects of opening a session.
+struct Opening {
+    /// The persistent session that the connection gets, old or new.
+    persistent: Option<SessionId>,
+    /// The client's own persistent session, if it ends.
+    ended: Option<SessionId>,
+    /// The persistent session that is evicted to stay within the quota.
+    displaced: Option<SessionId>,
+    /// The connections that are taken over.
+    taken_over: Vec<SessionId>,
+}
+
+/// The subscriptions of one session while a command changes them.
+struct Edit<'a> {
+    /// The subscriptions in order, with `None` for removed ones.
+    list: Vec<Option<(&'a str, SubscriptionOptions)>>,
+    positions: HashMap<&'a str, FilterPosition>,
+    bytes: usize,
+    /// Whether [`BACKEND_STORED_BYTES_MAX`] applies.
+    may_be_large: bool,
+    added: Vec<(SmolStr, SubscriptionOptions)>,
+    removed: Vec<(SmolStr, SubscriptionOptions)>,
+}
+
+/// The indices of a filter in the lists of an [`Edit`].
+#[derive(Clone, Copy)]
+struct FilterPosition {
+    in_list: usize,
+    /// Set if the current command added the filter.
+    in_added: Option<usize>,
+}
+
+impl<'a> Edit<'a> {
+    fn new(subscriptions: &'a Subscriptions, may_be_large: bool) -> Self {
+        let list: Vec<_> = subscriptions.iter().map(Some).collect();
+        let filters = list.iter().flatten().map(|(filter, _)| *filter).enumerate();
+        let positions: HashMap<_, _> =
+            filters.map(|(in_list, filter)| (filter, FilterPosition { in_list, in_added: None })).collect();
+        let bytes = positions.keys().map(|filter| filter.len()).sum();
+        Self { list, positions, bytes, may_be_large, added: Vec::new(), removed: Vec::new() }
+    }
+
+    fn remove(&mut self, filter: &str) {
+        let found = self.positions.remove(filter);
+        if let Some((filter, options)) = found.and_then(|found| self.list[found.in_list].take()) {
+            self.bytes -= filter.len();
+            self.removed.push((SmolStr::new(filter), options));
+        }
+    }
+
+    fn add(&mut self, filter: &'a SmolStr, options: SubscriptionOptions, max: usize) -> SubackCode {
+        let in_list = match self.positions.get(filter.as_str()).copied() {
+            Some(FilterPosition { in_list, in_added: Some(in_added) }) => {
+                self.list[in_list] = Some((filter, options));
+                self.added[in_added].1 = options;
+                return SubackCode::Granted(options.qos);
+            }
+            Some(FilterPosition { in_list, in_added: None }) => {
+                let before = self.list[in_list].replace((filter, options));
+                self.removed.extend(before.map(|(filter, options)| (SmolStr::new(filter), options)));
+                in_list
+            }
+            None => {
+                let (count, bytes) = (self.positions.len() + 1, self.bytes + filter.len());
+                let stored_bytes = bytes + count * SUBSCRIPTION_OVERHEAD_BYTES;
+                let has_room = count <= max
+                    && (bytes <= SUBSCRIPTION_BYTES_MAX
+                        || self.may_be_large && stored_bytes <= BACKEND_STORED_BYTES_MAX);
+                if !has_room || filter.contains('\0') {
+                    return SubackCode::Failure;
+                }
+                self.bytes += filter.len();
+                self.list.push(Some((filter, options)));
+                self.list.len() - 1
+            }
+        };
+        self.positions.insert(filter, FilterPosition { in_list, in_added: Some(self.added.len()) });
+        self.added.push((filter.clone(), options));
+        SubackCode::Granted(options.qos)
+    }
+}

@@ -1,0 +1,335 @@
+//! Accepts device commands, and updates their status from the reports of connections.
+//!
+//! The status stays accurate because it changes only through the log. The entry that assigns a command to a connection
+//! also marks it as sent. Every disconnect is a log entry too, even if the node fails.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::mailbox_change::{MailboxChange, MailboxStep};
+use crate::domain::address::{CanonicalTopic, TopicClass};
+use crate::domain::catalog::entity::Resource;
+use crate::domain::catalog::event::{Event, Outcome};
+use crate::domain::catalog::queues::spool_table::SpoolItem;
+use crate::domain::catalog::rejection::{Limit, Rejection};
+use crate::domain::catalog::resources::registries::check_count;
+use crate::domain::catalog::state::{Catalog, not_found};
+use crate::domain::device_command::{CommandEnding, CommandId, CommandStatus, MailboxCommand, MailboxUse};
+use crate::domain::fairness::SharedResource;
+use crate::domain::id::DeviceId;
+use crate::domain::kind::Kind;
+use crate::domain::principal::SpaceId;
+use crate::domain::session::{Session, SessionId};
+use crate::domain::timestamp::Timestamp;
+use crate::mqtt::qos::QoS;
+
+/// The number of finished commands kept per device, even if the command quota is lower.
+const DONE_PER_DEVICE_MIN: u64 = 20;
+/// How long finished commands are kept, in seconds.
+const DONE_KEPT_S: u64 = 7 * 24 * 60 * 60;
+
+impl Catalog {
+    /// The commands of a device, in the order of their acceptance.
+    pub fn commands_of(&self, device: &DeviceId) -> &[Arc<MailboxCommand>] {
+        self.mailboxes.of(device)
+    }
+
+    /// Looks up one command of a device.
+    ///
+    /// # Errors
+    /// [`Rejection::NotFound`].
+    pub fn require_command(
+        &self,
+        device: &DeviceId,
+        id: CommandId,
+    ) -> Result<&Arc<MailboxCommand>, Rejection> {
+        self.existing_device(device)?;
+        self.mailboxes.get(device, id).ok_or_else(|| not_found(Resource::Command, &id.to_string()))
+    }
+
+    /// The number of finished commands that are still kept, and their quota bytes.
+    pub fn finished_command_totals(&self) -> (u64, u64) {
+        (self.mailboxes.done.count, self.mailboxes.done.bytes)
+    }
+
+    /// The number of pending commands, and the quota bytes of all commands, including finished ones.
+    pub fn command_totals(&self) -> (u64, u64) {
+        let (open, done) = (&self.mailboxes.open, &self.mailboxes.done);
+        (open.count, open.bytes + done.bytes)
+    }
+
+    /// Whether a connection has commands that it has not reported on.
+    pub fn carries_commands(&self, session: &Session) -> bool {
+        session.principal.device().is_some_and(|device| self.carried(device, session.id).next().is_some())
+    }
+
+    /// Whether a publish to this topic creates a command or replies to one.
+    #[inline]
+    pub fn mailbox_use(&self, space: &SpaceId, topic: &CanonicalTopic) -> Option<MailboxUse> {
+        match topic.class() {
+            TopicClass::Device { kind: Kind::Commands, .. } => {
+                Some(self.session_settings(space)?.mailbox_s).filter(|it| *it > 0).map(MailboxUse::Command)
+            }
+            TopicClass::Device { kind: Kind::Events, .. } => {
+                CommandId::of_reply(topic.suffix()).map(|(id, has_failed)| MailboxUse::Reply(id, has_failed))
+            }
+            _ => None,
+        }
+    }
+
+    pub(in crate::domain::catalog) fn change_mailbox(
+        &mut self,
+        MailboxChange { device, id, at, step }: MailboxChange,
+        events: &mut Vec<Event>,
+    ) -> Result<Outcome, Rejection> {
+        match step {
+            MailboxStep::Send(command) => {
+                self.accept_command(&device, &command, events).map(Outcome::Command)
+            }
+            MailboxStep::Cancel => {
+                let status = self.require_command(&device, id)?.status;
+                let cancel = |command: &mut MailboxCommand| command.finish(CommandStatus::Canceled, Some(at));
+                let may_cancel =
+                    status == CommandStatus::Waiting || status == CommandStatus::Sent && self.has_format_4();
+                let canceled = may_cancel.then(|| self.change_command(&device, id, cancel, events)).flatten();
+                canceled.map(Outcome::Command).ok_or(Rejection::NotWaiting { id, status })
+            }
+            report => {
+                self.change_command(&device, id, |command| apply_report(command, report, at), events);
+                Ok(Outcome::Done)
+            }
+        }
+    }
+
+    fn accept_command(
+        &mut self,
+        device: &DeviceId,
+        command: &Arc<MailboxCommand>,
+        events: &mut Vec<Event>,
+    ) -> Result<Arc<MailboxCommand>, Rejection> {
+        let (id, at) = (command.id, command.created_at);
+        let owner = Arc::clone(self.existing_device(device)?);
+        if let Some(first) = self.mailboxes.get(device, id) {
+            return Ok(Arc::clone(first));
+        }
+        let replaced = self.check_room_for(device, command)?;
+        let copy = self.copy_for_outputs(device, command);
+        copy.as_ref().map_or(Ok(()), |item| self.spool.check_room(item))?;
+
+        for older in replaced {
+            let replace = |older: &mut MailboxCommand| {
+                older.ending = Some(Box::new(CommandEnding::ReplacedBy(id)));
+                older.finish(CommandStatus::Canceled, Some(at));
+            };
+            self.change_command(device, older, replace, events);
+        }
+        self.mark_superseded(device, command, events);
+        if let Some(item) = copy {
+            self.add_to_spool(item, None, events);
+        }
+        self.show_command(&owner, command, events);
+        self.put_command(device, command);
+        self.evict_finished_commands();
+        self.hand_over(device, Some(at), events);
+        self.require_command(device, id).cloned()
+    }
+
+    /// Checks the quotas for a new command. Returns the commands that it replaces, which do not count toward the
+    /// quotas.
+    fn check_room_for(&self, device: &DeviceId, new: &MailboxCommand) -> Result<Vec<CommandId>, Rejection> {
+        let open = self.mailboxes.pending(device);
+        // Superseded commands on a dead connection must not keep the latest one out.
+        let is_full = open.clone().count() as u64 >= self.limits.commands_per_device_max;
+        let is_replaced = |it: &&Arc<MailboxCommand>| {
+            it.status == CommandStatus::Waiting && !new.key.is_empty() && it.key == new.key
+                || is_full && self.is_superseded(it, new)
+        };
+        let (replaced, kept): (Vec<_>, Vec<_>) = open.partition(is_replaced);
+        check_count(kept.len(), Some(self.limits.commands_per_device_max), Limit::CommandsPerDevice)?;
+        let freed: u64 = replaced.iter().map(|command| command.counted_bytes()).sum();
+        let max = self.limits.command_bytes_max;
+        if self.mailboxes.open.bytes - freed + new.counted_bytes() > max {
+            return Err(Rejection::TooMany { limit: Limit::CommandBytes, max });
+        }
+        let space = SpaceId::Registry(self.existing_device(device)?.registry_id.clone());
+        self.check_share(&space, SharedResource::CommandBytes, new.counted_bytes().saturating_sub(freed))?;
+        Ok(replaced.iter().map(|command| command.id).collect())
+    }
+
+    /// A copy of a command for outputs, which must keep receiving `commands` messages when the mailbox is enabled.
+    fn copy_for_outputs(&self, device: &DeviceId, command: &MailboxCommand) -> Option<SpoolItem> {
+        let registry = &self.devices.get(device).filter(|_| self.has_outputs())?.registry_id;
+        let topic = CanonicalTopic::parse(&command.topic(device), registry).ok()?;
+        let space = SpaceId::Registry(registry.clone());
+        (!self.outputs_matching(&space, &topic).is_empty()).then(|| SpoolItem::Message {
+            client_id: "".into(),
+            space,
+            topic: topic.shared(),
+            payload: command.payload.clone(),
+            properties: Bytes::copy_from_slice(&command.properties),
+            qos: QoS::AtLeastOnce,
+            retain: false,
+            is_stored: false,
+            is_will: false,
+            at: command.created_at,
+            origin: None,
+            publisher: None,
+        })
+    }
+
+    /// The number of finished commands to keep. A device that drains a full mailbox must not evict those commands'
+    /// statuses.
+    fn done_per_device_max(&self) -> u64 {
+        let quota = if self.has_format_4() { self.limits.commands_per_device_max } else { 0 };
+        quota.max(DONE_PER_DEVICE_MIN)
+    }
+
+    /// Whether a command is in flight, and must not be sent again once `new` is accepted.
+    fn is_superseded(&self, older: &MailboxCommand, new: &MailboxCommand) -> bool {
+        self.has_format_4() && older.carrier.is_some() && !new.key.is_empty() && older.key == new.key
+    }
+
+    /// The device may still acknowledge the superseded commands, so they keep their status for now.
+    fn mark_superseded(&mut self, device: &DeviceId, new: &MailboxCommand, events: &mut Vec<Event>) {
+        let older = self.mailboxes.pending(device);
+        let unmarked = older.filter(|it| self.is_superseded(it, new) && it.successor().is_none());
+        for id in unmarked.map(|it| it.id).collect::<Vec<_>>() {
+            let ending = Some(Box::new(CommandEnding::ReplacedBy(new.id)));
+            self.change_command(device, id, |it| it.ending = ending, events);
+        }
+    }
+
+    /// Updates a pending command, and returns the new version.
+    pub(super) fn change_command(
+        &mut self,
+        device: &DeviceId,
+        id: CommandId,
+        change: impl FnOnce(&mut MailboxCommand),
+        events: &mut Vec<Event>,
+    ) -> Option<Arc<MailboxCommand>> {
+        let mut command = MailboxCommand::clone(self.mailboxes.get(device, id).filter(|it| !it.is_done())?);
+        change(&mut command);
+        let command = Arc::new(command);
+        self.put_command(device, &command);
+        if command.is_done() {
+            self.note_command(device, &command, events);
+            events.push(Event::CommandDone { device: device.clone(), command: Arc::clone(&command) });
+            let others = self.mailboxes.of(device).iter().filter(|it| it.is_done() && it.id != id);
+            if self.mailboxes.finished_count(device) > self.done_per_device_max()
+                && let Some(oldest) = others.min_by_key(|it| it.done_at).map(|it| it.id)
+            {
+                self.remove_command(device, oldest);
+            }
+            self.evict_finished_commands();
+        }
+        Some(command)
+    }
+
+    fn evict_finished_commands(&mut self) {
+        while self.command_totals().1 > self.limits.command_bytes_max
+            && let Some((device, id)) = self.command_to_evict()
+        {
+            self.remove_command(&device, id);
+        }
+    }
+
+    fn carried(&self, device: &DeviceId, connection: SessionId) -> impl Iterator<Item = CommandId> {
+        let pending = self.mailboxes.pending(device);
+        pending.filter(move |it| it.carrier.is_some_and(|by| by.connection == connection)).map(|it| it.id)
+    }
+
+    /// Releases the unacknowledged commands of a closed connection, and reassigns them if another connection
+    /// subscribes.
+    pub(in crate::domain::catalog) fn take_back_commands(
+        &mut self,
+        ended: &Session,
+        at: Option<Timestamp>,
+        events: &mut Vec<Event>,
+    ) {
+        let Some(device) = ended.principal.device() else { return };
+        for id in self.carried(device, ended.id).collect::<Vec<_>>() {
+            self.change_command(device, id, |command| command.leave_carrier(at), events);
+        }
+        self.hand_over(device, at, events);
+    }
+
+    /// The next time at which a pending command expires or a finished command is deleted.
+    pub(in crate::domain::catalog) fn next_command_due(&self) -> Option<Timestamp> {
+        let expires = self.mailboxes.open.first().map(|(at, ..)| *at);
+        let forgotten = self.mailboxes.done.first().map(|(at, ..)| at.plus_seconds(DONE_KEPT_S));
+        expires.into_iter().chain(forgotten).min()
+    }
+
+    /// Expires one pending command, or deletes one old finished command. Returns whether any was due.
+    pub(in crate::domain::catalog) fn advance_commands(
+        &mut self,
+        now: Timestamp,
+        events: &mut Vec<Event>,
+    ) -> bool {
+        let (open, done) = (self.mailboxes.open.first(), self.mailboxes.done.first());
+        if let Some((at, device, id)) = open.filter(|(at, ..)| *at <= now).cloned() {
+            self.change_command(&device, id, |it| it.finish(CommandStatus::Expired, Some(at)), events);
+        } else if let Some((_, device, id)) = done.filter(|it| it.0.plus_seconds(DONE_KEPT_S) <= now).cloned()
+        {
+            self.remove_command(&device, id);
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// Restores a command from a snapshot.
+    pub(in crate::domain::catalog) fn insert_command(
+        &mut self,
+        device: &DeviceId,
+        command: &Arc<MailboxCommand>,
+    ) -> Result<(), Rejection> {
+        self.existing_device(device)?;
+        if self.mailboxes.get(device, command.id).is_some() {
+            return Err(Rejection::IdTaken {
+                resource: Resource::Command,
+                id: command.id.to_string().into(),
+            });
+        }
+        self.put_command(device, command);
+        Ok(())
+    }
+}
+
+fn apply_report(command: &mut MailboxCommand, report: MailboxStep, at: Timestamp) {
+    let carrier = command.carrier.map(|carrier| carrier.connection);
+    match report {
+        MailboxStep::Written(by) if carrier == Some(by) => command.leave_carrier(Some(at)),
+        MailboxStep::Skipped(by) if carrier == Some(by) => {
+            // A command that was never written has not used up one of its limited attempts.
+            command.attempts = command.attempts.saturating_sub(u32::from(command.attempts_max > 0));
+            command.requeue(Some(at));
+        }
+        // The deadline has passed, but the tick that expires the command has not run yet.
+        MailboxStep::Acknowledged | MailboxStep::Rejected(_) | MailboxStep::Replied(..)
+            if at >= command.expires_at =>
+        {
+            command.finish(CommandStatus::Expired, None);
+        }
+        // Accept the PUBACK even if the log has since ended its connection, because the device has the command.
+        MailboxStep::Acknowledged if command.attempts > 0 => {
+            (command.status, command.carrier) = (CommandStatus::Delivered, None);
+            command.delivered_at.get_or_insert(at);
+            if !command.expects_reply {
+                command.finish(CommandStatus::Delivered, Some(at));
+            }
+        }
+        MailboxStep::Rejected(reason) if command.attempts > 0 && command.delivered_at.is_none() => {
+            command.ending = Some(Box::new(CommandEnding::Rejected(reason)));
+            command.finish(CommandStatus::Failed, Some(at));
+        }
+        MailboxStep::Replied(reply, has_failed) if command.awaits_reply() => {
+            command.ending = CommandEnding::of_reply(&reply);
+            command.delivered_at.get_or_insert(at);
+            command
+                .finish(if has_failed { CommandStatus::Failed } else { CommandStatus::Succeeded }, Some(at));
+        }
+        _ => {}
+    }
+}

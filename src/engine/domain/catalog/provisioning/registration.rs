@@ -1,0 +1,271 @@
+//! Just-in-time provisioning: admits a client whose certificate is unknown, but signed by a trusted CA.
+
+use std::sync::Arc;
+
+use smol_str::SmolStr;
+
+use super::provisioning_table::{NameRecord, Provisioned, ProvisioningChange};
+use crate::domain::authority::{Applicant, ProvisioningError, identity};
+use crate::domain::catalog::command::CreateDevice;
+use crate::domain::catalog::entity::{Device, Owner, RegistryStatus, Resource, TopicAliases};
+use crate::domain::catalog::event::Event;
+use crate::domain::catalog::queries::page::PageRequest;
+use crate::domain::catalog::rejection::{Limit, NotAdmitted, Rejection};
+use crate::domain::catalog::resources::new_credentials::NewCredentials;
+use crate::domain::catalog::resources::operation::OperationMetadata;
+use crate::domain::catalog::resources::registries::check_count;
+use crate::domain::catalog::state::{Catalog, not_found};
+use crate::domain::credential::Certificate;
+use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::timestamp::Timestamp;
+
+/// The changes needed to provision an [`Applicant`].
+struct Admission {
+    /// The device and its new certificate.
+    provisioned: Provisioned,
+    /// Whether the device must be created.
+    is_new: bool,
+    /// The certificate being renewed, if the device still has it.
+    replaced: Option<Arc<Certificate>>,
+    /// The index of the CA in the registry's list.
+    authority: usize,
+    /// The CA's new [`Authority::rested_at`].
+    rested_at: Timestamp,
+}
+
+impl Catalog {
+    /// Checks an applicant before the command is proposed, so that a rejected client needs no log entry.
+    ///
+    /// # Errors
+    /// [`Rejection`], the same as if the command were applied.
+    pub fn check_applicant(&self, registry: &RegistryId, applicant: &Applicant) -> Result<(), Rejection> {
+        self.plan_admission(registry, applicant).map(drop)
+    }
+
+    /// The provisioning record of a device, if it was provisioned through a CA.
+    pub fn provisioned(&self, device: &DeviceId) -> Option<&Provisioned> {
+        let known = self.provisioning.get(&self.devices.get(device)?.registry_id)?;
+        known.names.get(known.name_of_device.get(device)?)?.provisioned.as_ref()
+    }
+
+    /// The registry's record for a device name from a certificate.
+    pub fn name_record(&self, registry: &RegistryId, name: &str) -> Option<&NameRecord> {
+        self.provisioning.get(registry)?.names.get(name)
+    }
+
+    pub(in crate::domain::catalog) fn change_provisioning(
+        &mut self,
+        registry: &RegistryId,
+        change: ProvisioningChange,
+        events: &mut Vec<Event>,
+    ) -> Result<(), Rejection> {
+        match change {
+            ProvisioningChange::Add(authority) => {
+                let all = self.authorities_of(registry).iter().cloned().chain([*authority]);
+                self.set_authorities(registry, all.collect())
+            }
+            ProvisioningChange::Remove(name) => {
+                self.existing_registry(registry)?;
+                let mut all = self.authorities_of(registry).to_vec();
+                let place = all.iter().position(|authority| authority.name == name);
+                all.remove(place.ok_or_else(|| not_found(Resource::Authority, &name))?);
+                self.set_authorities(registry, all)
+            }
+            ProvisioningChange::Unblock(name) => {
+                self.existing_registry(registry)?;
+                let record = self.provisioning.get_mut(registry).and_then(|known| known.names.get_mut(&name));
+                let record = record.filter(|record| record.is_blocked);
+                record.ok_or_else(|| not_found(Resource::BlockedName, &name))?.is_blocked = false;
+                Ok(())
+            }
+            ProvisioningChange::Admit(applicant) => self.admit(registry, *applicant, events),
+            ProvisioningChange::AdmitExternal(applicant) => self.admit_external(registry, *applicant, events),
+        }
+    }
+
+    /// Returns `None` if the certificate is already registered, because another node provisioned it first.
+    fn plan_admission(
+        &self,
+        registry: &RegistryId,
+        applicant: &Applicant,
+    ) -> Result<Option<Admission>, Rejection> {
+        if self.index.certificates.contains_key(&applicant.certificate.digest) {
+            return Ok(None);
+        }
+        let all = self.authorities_of(registry);
+        let authority = all.iter().position(|authority| authority.key_digest == applicant.key_digest);
+        let authority = authority.ok_or(ProvisioningError::NoAuthority)?;
+        if self.existing_registry(registry)?.status == RegistryStatus::Disabled {
+            return Err(NotAdmitted::RegistryDisabled.into());
+        }
+        let device = self.device_of_applicant(registry, applicant)?;
+        match device {
+            Some(device) if device.is_disabled => return Err(NotAdmitted::DeviceDisabled.into()),
+            Some(_) => {}
+            None if !all[authority].admits_any => return Err(ProvisioningError::NotListed.into()),
+            None => {
+                self.check_id_is_free(applicant.fresh_id.as_str())?;
+                check_count(self.devices.len(), self.limits.devices_max, Limit::Devices)?;
+            }
+        }
+        let id = device.map_or(&applicant.fresh_id, |device| &device.id);
+        let (before, held) = (self.provisioned(id), self.certificates_of(&Owner::Device(id.clone())));
+        let held = held.unwrap_or_default();
+        let replaced = held.iter().find(|held| before.is_some_and(|it| it.certificate == held.digest));
+        let (kept, max) =
+            (held.len() - usize::from(replaced.is_some()), self.limits.certificates_per_entity_max);
+        check_count(kept, Some(max), Limit::CertificatesPerEntity)?;
+        let rested_at = all[authority].charge_rate_limit(applicant.certificate.created_at);
+        Ok(Some(Admission {
+            provisioned: Provisioned {
+                device: id.clone(),
+                certificate: applicant.certificate.digest,
+                is_created: before.map_or(device.is_none(), |before| before.is_created),
+                identifiers: applicant.identifiers.clone(),
+            },
+            is_new: device.is_none(),
+            replaced: replaced.cloned(),
+            authority,
+            rested_at: rested_at.ok_or(ProvisioningError::TooFast)?,
+        }))
+    }
+
+    /// The existing device to add the certificate to; `None` if no device has the name.
+    fn device_of_applicant(
+        &self,
+        registry: &RegistryId,
+        applicant: &Applicant,
+    ) -> Result<Option<&Arc<Device>>, ProvisioningError> {
+        let known = self.provisioning.get(registry).ok_or(ProvisioningError::NoAuthority)?;
+        let record = known.names.get(&applicant.name).cloned().unwrap_or_default();
+        if record.is_blocked {
+            return Err(ProvisioningError::Blocked);
+        }
+        let marks = [applicant.certificate.digest, identity(&applicant.certificate)];
+        let holders = || self.provisioning.of_key(applicant.key_digest);
+        if holders().any(|holder| marks.iter().any(|mark| holder.retired.contains(mark))) {
+            return Err(ProvisioningError::Removed);
+        }
+        let begins = Some(applicant.not_before_s);
+        if let Some(provisioned) = &record.provisioned {
+            let (known, presented) = (&provisioned.identifiers, &applicant.identifiers);
+            let is_other_machine = if applicant.same_key_as == Some(provisioned.certificate) {
+                // A factory may give many machines one key, so serial numbers still count.
+                known.differ_in_serial_number(presented) == Some(true)
+            } else if applicant.prefers_serial_numbers {
+                known.conflict_with(presented)
+            } else {
+                known.differ_in_any_field(presented)
+            };
+            if is_other_machine {
+                return Err(ProvisioningError::OtherMachine);
+            }
+            let is_renewal = begins > record.not_before_s;
+            return is_renewal
+                .then(|| self.devices.get(&provisioned.device))
+                .ok_or(ProvisioningError::NameTaken);
+        }
+        let listed = self.device_by_name(registry, &applicant.name);
+        if listed.is_some_and(|it| known.stripped.contains(&it.id) || self.has_or_had_credential(&it.id)) {
+            return Err(ProvisioningError::NameTaken);
+        }
+        let mut records = holders().filter_map(|holder| holder.names.get(&applicant.name));
+        if records.any(|record| begins < record.not_before_s) {
+            Err(ProvisioningError::Removed)
+        } else {
+            Ok(listed)
+        }
+    }
+
+    /// Whether a device has a credential, or its history shows that it had one before the registry had a CA.
+    fn has_or_had_credential(&self, device: &DeviceId) -> bool {
+        let owner = Owner::Device(device.clone());
+        let is_removal = |metadata: &OperationMetadata| {
+            matches!(
+                metadata,
+                OperationMetadata::DeleteCertificate { .. } | OperationMetadata::DeletePassword { .. }
+            )
+        };
+        let operations = || self.operations_of(&owner, &PageRequest::first(usize::MAX)).items;
+        self.credentials.contains(&owner)
+            || self.external_owner(device).is_some()
+            || self.monitoring(device).is_some_and(|seen| seen.last_auth_time.is_some())
+            || operations().iter().any(|operation| is_removal(&operation.metadata))
+    }
+
+    fn admit(
+        &mut self,
+        registry: &RegistryId,
+        applicant: Applicant,
+        events: &mut Vec<Event>,
+    ) -> Result<(), Rejection> {
+        let Some(admission) = self.plan_admission(registry, &applicant)? else { return Ok(()) };
+        let Admission { provisioned, is_new, replaced, authority, rested_at } = admission;
+        let Applicant { certificate, not_before_s, name, .. } = applicant;
+        if is_new {
+            let device = CreateDevice {
+                id: provisioned.device.clone(),
+                registry_id: registry.clone(),
+                name: name.clone(),
+                description: SmolStr::default(),
+                labels: self.authorities_of(registry)[authority].labels.clone(),
+                topic_aliases: TopicAliases::new(),
+                credentials: NewCredentials::default(),
+            };
+            self.create_device(certificate.created_at, device, events)?;
+        }
+        let owner = Owner::Device(provisioned.device.clone());
+        if let Some(replaced) = replaced {
+            self.take_out_certificate(&owner, &replaced.fingerprint, events)?;
+        }
+        self.insert_certificate(&owner, Arc::new(certificate));
+        let known = self.provisioning.get_mut(registry).expect("the registry has an authority");
+        known.authorities[authority].rested_at = rested_at;
+        let record = NameRecord {
+            not_before_s: Some(not_before_s),
+            provisioned: Some(provisioned),
+            is_blocked: false,
+        };
+        known.put_name(name, record);
+        Ok(())
+    }
+
+    /// Records that an operator removed a password or this certificate, so that provisioning cannot undo the
+    /// revocation.
+    pub(in crate::domain::catalog) fn note_removal(
+        &mut self,
+        owner: &Owner,
+        certificate: Option<&Certificate>,
+    ) {
+        let Some(device) = self.devices.get(owner.id()) else { return };
+        if let Some(known) = self.provisioning.get_mut(&device.registry_id) {
+            known.stripped.insert(device.id.clone());
+            known.retired.extend(certificate.map(identity));
+        }
+    }
+
+    /// Prevents the device's certificates from being provisioned again, under any name or signature. The device itself
+    /// can still use them.
+    pub(in crate::domain::catalog) fn retire_certificates(&mut self, device: &Device) {
+        let Some(known) = self.provisioning.get_mut(&device.registry_id) else { return };
+        let held = self.credentials.get(&Owner::Device(device.id.clone()));
+        known.retired.extend(held.into_iter().flat_map(|held| &held.certificates).map(|it| identity(it)));
+    }
+
+    /// Blocks the certificates and names of a device that is being deleted, so that provisioning cannot recreate it.
+    pub(in crate::domain::catalog) fn block_device(&mut self, device: &Device) {
+        if self.admits_external_devices(&device.registry_id) {
+            self.provisioning.get_or_insert(&device.registry_id);
+        }
+        self.retire_certificates(device);
+        let Some(known) = self.provisioning.get_mut(&device.registry_id) else { return };
+        known.stripped.remove(&device.id);
+        let names = known.name_of_device.remove(&device.id).into_iter().chain([device.name.clone()]);
+        for name in names.chain(known.external.remove(&device.id)).filter(|name| !name.is_empty()) {
+            let record = known.names.entry(name).or_default();
+            record.provisioned.take_if(|provisioned| provisioned.device == device.id);
+            // Do not block a name that still belongs to another provisioned device, which was renamed.
+            record.is_blocked = record.provisioned.is_none();
+        }
+    }
+}

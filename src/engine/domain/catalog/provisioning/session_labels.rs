@@ -1,0 +1,69 @@
+//! Evaluates topic rules with the labels of one session instead of those of its device.
+
+use std::cell::OnceCell;
+
+use crate::domain::catalog::state::Catalog;
+use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::label_source::LabelSource;
+use crate::domain::labels::Labels;
+use crate::domain::names::Names;
+use crate::domain::rights::Rules;
+use crate::domain::rule::DeviceAttributes;
+use crate::domain::session::Session;
+use crate::domain::topic_settings::TopicSettings;
+
+struct SessionNames<'a> {
+    catalog: &'a Catalog,
+    source: &'a LabelSource,
+    /// Computed on first use, because only custom topics need labels.
+    labels: OnceCell<Option<Labels>>,
+}
+
+impl Catalog {
+    /// The view for checking the permissions of one session. Use each view for a single principal.
+    #[inline]
+    pub fn with_labels<'a>(&'a self, source: &'a LabelSource) -> impl Names + 'a {
+        SessionNames { catalog: self, source, labels: OnceCell::new() }
+    }
+
+    /// The labels of a subscriber. Any member of a shared subscription can receive any of its messages, so a shared
+    /// subscription has only the claims that all members have.
+    pub fn subscriber_labels(&self, session: &Session) -> LabelSource {
+        let group = session.principal.device().and_then(|_| self.shared_subscription(session.id));
+        let Some(group) = group else { return session.credential.labels().clone() };
+        let members = group.members.iter().filter_map(|id| self.session(*id));
+        members.map(|member| member.credential.labels()).fold(LabelSource::Device, LabelSource::intersect)
+    }
+}
+
+impl Names for SessionNames<'_> {
+    fn alias_covering(&self, registry: &RegistryId, topic: &str) -> Option<(&str, &str)> {
+        self.catalog.alias_covering(registry, topic)
+    }
+
+    fn device_in_registry(&self, registry: &RegistryId, device: &str) -> bool {
+        self.catalog.device_in_registry(registry, device)
+    }
+
+    fn aliases_of(&self, device: &DeviceId) -> Vec<(&str, &str)> {
+        self.catalog.aliases_of(device)
+    }
+
+    fn rules_of(&self, registry: &RegistryId) -> Option<&Rules> {
+        self.catalog.rules_of(registry)
+    }
+
+    fn topic_settings(&self, registry: &RegistryId) -> TopicSettings {
+        self.catalog.topic_settings(registry)
+    }
+
+    fn attributes_of(&self, registry: &RegistryId, device: &DeviceId) -> Option<DeviceAttributes<'_>> {
+        let stored = self.catalog.attributes_of(registry, device)?;
+        let labels = self.labels.get_or_init(|| {
+            let record =
+                self.catalog.provisioning.get(registry).and_then(|it| it.external.records.get(device));
+            self.source.resolve(stored.labels, record.map_or(&Labels::default(), |it| &it.copied_labels))
+        });
+        Some(DeviceAttributes { labels: labels.as_ref().unwrap_or(stored.labels), ..stored })
+    }
+}

@@ -1,0 +1,264 @@
+//! Text search over device names, IDs and labels.
+//!
+//! A search field sends several queries per second, and tens of thousands of devices are scattered in memory. The
+//! searchable text is therefore copied into one contiguous buffer, which is reused until a device changes.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use imbl::OrdMap;
+use smol_str::SmolStr;
+
+use super::page::PageError;
+use crate::domain::catalog::entity::Device;
+use crate::domain::catalog::state::Catalog;
+
+use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::principal::Principal;
+
+use crate::domain::timestamp::Timestamp;
+use crate::domain::token::{ApiAction, ApiToken};
+
+/// Search criteria and pagination. An unset criterion matches all devices.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct DeviceSearch {
+    pub registry: Option<RegistryId>,
+    /// Case-insensitive search terms, separated by spaces or commas. `key=value` matches a whole label, `key=` a whole
+    /// key and `=value` a whole value. Any other term must occur in the device's name, its ID or one of its labels.
+    pub text: SmolStr,
+    /// Selects only online or only offline devices.
+    pub is_online: Option<bool>,
+    /// Maximum number of devices.
+    pub size: usize,
+    /// The end of the previous page.
+    pub after: Option<DevicePosition>,
+    /// Restricts the search to folders that this token may read.
+    pub reader: Option<Arc<ApiToken>>,
+}
+
+/// One page of devices, by name, then ID.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FoundDevices {
+    pub devices: Vec<Arc<Device>>,
+    /// The end of this page, if another page follows.
+    pub next: Option<DevicePosition>,
+    /// The number of matching devices on all pages.
+    pub total: usize,
+}
+
+/// A pagination cursor, which stays valid if its device is deleted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DevicePosition {
+    name: SmolStr,
+    id: SmolStr,
+}
+
+/// Marks page tokens, to distinguish them from those of other listings.
+const TOKEN_KIND: char = 'n';
+
+impl DevicePosition {
+    fn of(device: &Device) -> Self {
+        Self { name: device.name.clone(), id: device.id.as_str().into() }
+    }
+
+    /// Encodes the position as a page token.
+    pub fn encode(&self) -> String {
+        // Names and IDs cannot contain a slash.
+        URL_SAFE_NO_PAD.encode(format!("{TOKEN_KIND}{}/{}", self.name, self.id))
+    }
+
+    /// Decodes a page token.
+    ///
+    /// # Errors
+    /// [`PageError::BadToken`].
+    pub fn decode(text: &str) -> Result<Self, PageError> {
+        let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| PageError::BadToken)?;
+        let text = std::str::from_utf8(&bytes).map_err(|_| PageError::BadToken)?;
+        let (name, id) =
+            text.strip_prefix(TOKEN_KIND).and_then(|it| it.split_once('/')).ok_or(PageError::BadToken)?;
+        Ok(Self { name: name.into(), id: id.into() })
+    }
+}
+
+/// Terminates each name, ID and label in the search text. These values cannot contain it.
+const SEPARATOR: char = '\n';
+
+/// Converts search terms to the substrings that a device's text must contain.
+fn patterns(text: &str) -> Vec<String> {
+    let text = text.to_ascii_lowercase().replace(" = ", "=");
+    let pattern = |term: &str| match term.split_once('=') {
+        None | Some(("", "")) => term.to_owned(),
+        Some(("", _)) => format!("{term}{SEPARATOR}"),
+        // Labels follow the ID, so the separator before a key belongs to the same device.
+        Some((_, "")) => format!("{SEPARATOR}{term}"),
+        Some(_) => format!("{SEPARATOR}{term}{SEPARATOR}"),
+    };
+    text.split([' ', '\t', ',']).filter(|term| !term.is_empty()).map(pattern).collect()
+}
+
+/// The search index: all devices, sorted by name and then ID.
+#[derive(Debug)]
+pub struct DeviceDirectory {
+    /// The device table that the index was built from.
+    devices: OrdMap<DeviceId, Arc<Device>>,
+    entries: Vec<DirectoryEntry>,
+    /// The names, IDs and labels of all devices, in lower case.
+    text: String,
+    positions: HashMap<DeviceId, usize>,
+    registries: HashMap<RegistryId, usize>,
+}
+
+#[derive(Debug)]
+struct DirectoryEntry {
+    device: Arc<Device>,
+    /// The registry's number in [`DeviceDirectory::registries`].
+    registry: usize,
+    /// The end offset of this device in [`DeviceDirectory::text`].
+    text_end: usize,
+}
+
+impl DeviceDirectory {
+    /// Builds the index. Takes tens of milliseconds for tens of thousands of devices.
+    pub fn new(catalog: &Catalog) -> Self {
+        let mut sorted: Vec<&Arc<Device>> = catalog.devices.values().collect();
+        sorted.sort_unstable_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
+        let (mut text, mut registries) = (String::new(), HashMap::new());
+        let entry = |device: &Arc<Device>| {
+            text.extend([device.name.as_str(), "\n", device.id.as_str(), "\n"]);
+            device.labels.iter().for_each(|(key, value)| text.extend([key, "=", value, "\n"]));
+            let next_number = registries.len();
+            let registry = *registries.entry(device.registry_id.clone()).or_insert(next_number);
+            DirectoryEntry { device: Arc::clone(device), registry, text_end: text.len() }
+        };
+        let entries: Vec<DirectoryEntry> = sorted.into_iter().map(entry).collect();
+        let positions =
+            entries.iter().enumerate().map(|(position, entry)| (entry.device.id.clone(), position));
+        let positions = positions.collect();
+        // The text is ASCII, so changing its case preserves the offsets.
+        text.make_ascii_lowercase();
+        Self { devices: catalog.devices.clone(), entries, text, positions, registries }
+    }
+
+    /// Whether the index is up to date with the catalog's devices.
+    pub fn is_of(&self, catalog: &Catalog) -> bool {
+        self.devices.ptr_eq(&catalog.devices)
+    }
+
+    /// Runs a search. `catalog` supplies the online status and the folders.
+    pub fn search(&self, search: &DeviceSearch, catalog: &Catalog) -> FoundDevices {
+        let online = search.is_online.map(|wanted| (wanted, self.online(catalog)));
+        let registry = search.registry.as_ref().map(|id| self.registries.get(id));
+        let readable = search.reader.as_ref().and_then(|token| self.readable(token, catalog));
+        let fits = |position: &usize| {
+            registry.is_none_or(|wanted| wanted == Some(&self.entries[*position].registry))
+                && readable.as_ref().is_none_or(|readable| readable[self.entries[*position].registry])
+                && online.as_ref().is_none_or(|(wanted, online)| online[*position] == *wanted)
+        };
+        let start = search.after.as_ref().map_or(0, |after| {
+            let is_before = |entry: &DirectoryEntry| {
+                (entry.device.name.as_str(), entry.device.id.as_str()) <= (&after.name, &after.id)
+            };
+            self.entries.partition_point(is_before)
+        });
+        let (mut page, mut total) = (Vec::new(), 0);
+        let mut found = |position: usize| {
+            total += 1;
+            // One device more than the page size shows whether there is another page.
+            if position >= start && page.len() <= search.size {
+                page.push(Arc::clone(&self.entries[position].device));
+            }
+        };
+        let text = search.text.trim();
+        match patterns(text).split_first() {
+            _ if text.contains(SEPARATOR) => {}
+            None => (0..self.entries.len()).filter(fits).for_each(&mut found),
+            Some((first, others)) => {
+                let has_others = |position: &usize| {
+                    others.iter().all(|part| self.text_of(*position).contains(part.as_str()))
+                };
+                self.positions_of(first).filter(fits).filter(has_others).for_each(&mut found);
+            }
+        }
+        let has_more = page.len() > search.size;
+        page.truncate(search.size);
+        let next = page.last().filter(|_| has_more).map(|last| DevicePosition::of(last));
+        FoundDevices { devices: page, next, total }
+    }
+
+    fn text_of(&self, position: usize) -> &str {
+        let start = position.checked_sub(1).map_or(0, |before| self.entries[before].text_end);
+        &self.text[start..self.entries[position].text_end]
+    }
+
+    /// The positions of the devices whose text contains `part`, in order.
+    fn positions_of<'a>(&'a self, part: &'a str) -> impl Iterator<Item = usize> + 'a {
+        let (mut position, mut from) = (0, 0);
+        std::iter::from_fn(move || {
+            let at = from + self.text[from..].find(part)?;
+            while self.entries[position].text_end <= at {
+                position += 1;
+            }
+            // One match of a device is enough.
+            from = self.entries[position].text_end;
+            Some(position)
+        })
+    }
+
+    /// For each registry, by its number, whether a token may read its devices; `None` if it may read all.
+    fn readable(&self, token: &ApiToken, catalog: &Catalog) -> Option<Vec<bool>> {
+        if token.allows(ApiAction::Read) {
+            return None;
+        }
+        let mut readable = vec![false; self.registries.len()];
+        for (id, number) in &self.registries {
+            let registry = catalog.registry(id.as_str());
+            readable[*number] =
+                registry.is_some_and(|it| token.allows_in(&it.attributes.folder_id, ApiAction::Read));
+        }
+        Some(readable)
+    }
+
+    /// Whether each device is online, by position. Live views do not count.
+    fn online(&self, catalog: &Catalog) -> Vec<bool> {
+        let mut online = vec![false; self.entries.len()];
+        let devices = catalog.sessions.iter().filter(|session| !session.is_view());
+        for device in devices.filter_map(|session| session.principal.device()) {
+            if let Some(position) = self.positions.get(device) {
+                online[*position] = true;
+            }
+        }
+        online
+    }
+}
+
+impl Catalog {
+    /// When the device's oldest open connection began. Live views do not count.
+    pub fn online_since(&self, device: &Device) -> Option<Timestamp> {
+        let principal = Principal::Device { device: device.id.clone(), registry: device.registry_id.clone() };
+        let sessions = self.sessions.of_entity(&principal).into_iter().filter_map(|id| self.sessions.get(id));
+        sessions.filter(|session| !session.is_view()).map(|session| session.opened_at).min()
+    }
+
+    /// The number of online devices in a registry. Live views do not count.
+    pub fn devices_online(&self, registry: &RegistryId) -> u64 {
+        self.sessions.devices_online(registry)
+    }
+
+    /// The topic filters that a device's connections subscribe to.
+    pub fn filters_of(&self, device: &Device) -> Vec<String> {
+        let principal = Principal::Device { device: device.id.clone(), registry: device.registry_id.clone() };
+        let sessions =
+            self.sessions.of_entity(&principal).into_iter().filter_map(|id| self.subscriber_of(id));
+        sessions
+            .filter(|session| !session.is_view())
+            .flat_map(|session| session.subscriptions.iter().map(|(filter, _)| filter.to_owned()))
+            .collect()
+    }
+
+    /// The later of the device's last activity and its last disconnect.
+    pub fn offline_since(&self, device: &Device) -> Option<Timestamp> {
+        self.monitoring(&device.id)?.offline_since()
+    }
+}

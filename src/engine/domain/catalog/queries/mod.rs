@@ -1,0 +1,15 @@
+//! Read-only queries, and the indices that serve them.
+//!
+//! Reading order: [`query`]; [`listing`] and [`record_index`] in [`orders`], by [`page`]; [`device_search`],
+//! [`recently_offline`], [`session_query`] and [`stored_query`]. `reference` resolves text that may be an ID or a name.
+
+pub(super) mod device_search;
+pub(super) mod listing;
+pub(super) mod orders;
+pub mod page;
+pub(super) mod query;
+pub(super) mod recently_offline;
+pub(super) mod record_index;
+pub(super) mod reference;
+pub(super) mod session_query;
+pub(super) mod stored_query;

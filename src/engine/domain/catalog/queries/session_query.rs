@@ -1,0 +1,205 @@
+//! Read-only queries for sessions.
+
+use std::sync::Arc;
+
+use smol_str::SmolStr;
+
+use super::page::{Page, PageRequest, PageToken};
+use crate::domain::catalog::clients::session_table::Sessions;
+use crate::domain::catalog::state::Catalog;
+use crate::domain::id::FolderId;
+use crate::domain::principal::{Principal, SpaceId};
+use crate::domain::session::{Session, SessionId};
+use crate::domain::timestamp::Timestamp;
+use crate::domain::token::{ApiAction, ApiToken};
+
+/// Criteria for listing sessions. A session must match all criteria that are set.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct SessionFilter {
+    /// A registry including its devices, or a broker.
+    pub space: Option<SpaceId>,
+    /// The ID of the registry, device or broker that the client authenticated as.
+    pub entity: Option<SmolStr>,
+    /// The Raft ID of the session's node.
+    pub node: Option<u32>,
+    pub client_id_prefix: SmolStr,
+    /// The whole client ID.
+    pub client_id: Option<SmolStr>,
+    /// Restricts the list to these folders.
+    pub folders: Option<Vec<FolderId>>,
+    /// Selects only offline persistent sessions.
+    pub is_offline: bool,
+    /// Restricts the list to folders that this token may read.
+    pub reader: Option<Arc<ApiToken>>,
+}
+
+impl SessionFilter {
+    /// Whether a session matches. The session may also represent a shared subscription.
+    pub fn selects(&self, session: &Session, catalog: &Catalog) -> bool {
+        let is_readable = |token: &Arc<ApiToken>| {
+            let folder = catalog.folder_of(&session.principal);
+            token.allows(ApiAction::Read)
+                || folder.is_some_and(|folder| token.allows_in(folder, ApiAction::Read))
+        };
+        self.reader.as_ref().is_none_or(is_readable)
+            && self.space.as_ref().is_none_or(|space| session.principal.space() == *space)
+            && self.entity.as_ref().is_none_or(|entity| session.principal.id() == entity)
+            && self.node.is_none_or(|node| session.id.node == node)
+            && (!self.is_offline || catalog.persistence(session.id).is_some_and(|it| it.connection.is_none()))
+            && session.client_id.starts_with(self.client_id_prefix.as_str())
+            && self.client_id.as_ref().is_none_or(|client_id| session.client_id == *client_id)
+            && self.folders.as_ref().is_none_or(|folders| {
+                catalog.folder_of(&session.principal).is_some_and(|folder| folders.contains(folder))
+            })
+    }
+}
+
+impl Catalog {
+    /// Looks up a connection, a persistent session or a shared subscription by its session ID.
+    pub fn session(&self, id: SessionId) -> Option<&Arc<Session>> {
+        match id.node {
+            0 if id.is_shared_subscription() => self.groups.sessions.get(id),
+            0 => self.persistent.sessions.get(id),
+            _ => self.sessions.get(id),
+        }
+    }
+
+    /// The session that holds the subscriptions of a connection: its persistent one, or else its own.
+    pub fn subscriber_of(&self, connection: SessionId) -> Option<&Arc<Session>> {
+        self.session(self.persistent_session_of(connection).unwrap_or(connection))
+    }
+
+    /// All persistent sessions, sorted by ID.
+    pub fn all_persistent_sessions(&self) -> impl Iterator<Item = &Arc<Session>> {
+        self.persistent.sessions.iter()
+    }
+
+    /// How many persistent sessions have no connection.
+    pub fn offline_session_count(&self) -> usize {
+        self.persistent.offline_count()
+    }
+
+    /// The number of persistent sessions in a topic space.
+    pub fn persistent_sessions_of_space_count(&self, space: &SpaceId) -> u64 {
+        self.persistent.sessions.count_of_space(space)
+    }
+
+    /// The session that a new connection with this identity and client ID would take over (U-M6).
+    pub fn session_of_client(&self, principal: &Principal, client_id: &str) -> Option<&Arc<Session>> {
+        self.sessions.get(self.sessions.of_client(principal, client_id)?)
+    }
+
+    /// The sessions of all connections, sorted by ID.
+    pub fn all_sessions(&self) -> impl Iterator<Item = &Arc<Session>> {
+        self.sessions.iter()
+    }
+
+    /// One page of the connections that match `filter`, sorted by ID. Scans all sessions of the filter's entity, space
+    /// or node, in that order of preference, so call this on a clone of the catalog, outside the lock.
+    pub fn sessions(&self, filter: &SessionFilter, page: &PageRequest) -> Page<Arc<Session>> {
+        self.select_sessions(&self.sessions, filter, page)
+    }
+
+    /// Like [`Self::sessions`], but lists persistent sessions, online or offline. They belong to no node.
+    pub fn persistent_sessions(&self, filter: &SessionFilter, page: &PageRequest) -> Page<Arc<Session>> {
+        self.select_sessions(&self.persistent.sessions, filter, page)
+    }
+
+    fn select_sessions(
+        &self,
+        table: &Sessions,
+        filter: &SessionFilter,
+        page: &PageRequest,
+    ) -> Page<Arc<Session>> {
+        let after = page.after.as_ref().and_then(|token| SessionId::parse(&token.id));
+        let is_later = |id: SessionId| after.is_none_or(|after| id > after);
+        let collect = |ids: Vec<SessionId>| {
+            let sessions = ids.into_iter().filter(|id| is_later(*id)).filter_map(|id| table.get(id));
+            collect_page(sessions.filter(|session| filter.selects(session, self)), page.size)
+        };
+        match (&filter.entity, &filter.space) {
+            (Some(entity), _) => {
+                collect(self.principal(entity).map(|it| table.of_entity(&it)).unwrap_or_default())
+            }
+            (None, Some(space)) => collect(table.of_space(space)),
+            (None, None) => {
+                let first = SessionId::first_of(filter.node.unwrap_or(0));
+                let last = SessionId::last_of(filter.node.unwrap_or(u32::MAX));
+                let first = after.map_or(first, |after| after.max(first));
+                if first > last {
+                    return Page { items: Vec::new(), next: None };
+                }
+                let sessions = table.range(first, last).filter(|session| is_later(session.id));
+                collect_page(sessions.filter(|session| filter.selects(session, self)), page.size)
+            }
+        }
+    }
+
+    /// The numbers of registries, devices and brokers that have a connection, not counting live views. Visits every
+    /// space that has a connection.
+    pub fn online(&self) -> (usize, usize, usize) {
+        let (mut registries, mut devices, mut brokers) = (0, 0, 0);
+        for (space, _) in self.sessions.spaces(None) {
+            match space {
+                SpaceId::Registry(id) => {
+                    registries += usize::from(self.sessions.has_client(&Principal::Registry(id.clone())));
+                    devices += self.sessions.devices_online(id) as usize;
+                }
+                SpaceId::Broker(id) => {
+                    brokers += usize::from(self.sessions.has_client(&Principal::Broker(id.clone())));
+                }
+            }
+        }
+        (registries, devices, brokers)
+    }
+
+    /// A sorted list of subscribers without the persistent sessions that are offline. The number of lookups is that of
+    /// the listed persistent sessions or of the cluster's connected ones, whichever is lower.
+    pub fn without_offline<T: Copy>(&self, subscribers: &[(SessionId, T)]) -> Vec<(SessionId, T)> {
+        let end = subscribers.partition_point(|(id, _)| id.node == 0 && !id.is_shared_subscription());
+        let (persistent, others) = subscribers.split_at(end);
+        let mut online: Vec<_> = if persistent.len() <= self.persistent.connected_count() {
+            let is_connected = |id| self.persistence(id).is_some_and(|it| it.connection.is_some());
+            persistent.iter().copied().filter(|(id, _)| is_connected(*id)).collect()
+        } else {
+            let position = |id| persistent.binary_search_by_key(&id, |(listed, _)| *listed).ok();
+            self.persistent.connected().filter_map(position).map(|position| persistent[position]).collect()
+        };
+        online.sort_unstable_by_key(|(id, _)| *id);
+        online.extend_from_slice(others);
+        online
+    }
+
+    /// The number of connections in a topic space.
+    pub fn sessions_of_space_count(&self, space: &SpaceId) -> u64 {
+        self.sessions.count_of_space(space)
+    }
+
+    /// Up to `size` spaces that have sessions, with their session counts, in order and starting after `after`.
+    pub fn spaces_with_sessions(&self, after: Option<&SpaceId>, size: usize) -> Vec<(SpaceId, u64)> {
+        self.sessions.spaces(after).take(size).map(|(space, count)| (space.clone(), count)).collect()
+    }
+
+    /// How many sessions a node has.
+    pub fn sessions_of_node_count(&self, node: u32) -> u64 {
+        self.sessions.count_of_node(node)
+    }
+
+    /// The epoch of a node, while it serves.
+    pub fn epoch_of_node(&self, node: u32) -> Option<u64> {
+        self.sessions.epoch(node)
+    }
+
+    /// The serving nodes with their epochs, sorted by node ID.
+    pub fn epochs(&self) -> impl Iterator<Item = (u32, u64)> {
+        self.sessions.epochs()
+    }
+}
+
+fn collect_page<'a>(mut sessions: impl Iterator<Item = &'a Arc<Session>>, size: usize) -> Page<Arc<Session>> {
+    let items: Vec<Arc<Session>> = sessions.by_ref().take(size).cloned().collect();
+    let more = sessions.next().is_some();
+    let last = items.last().filter(|_| more);
+    let next = last.map(|session| PageToken::new(Timestamp::default(), &session.id.to_string()));
+    Page { items, next }
+}

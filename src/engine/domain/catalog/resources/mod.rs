@@ -1,0 +1,25 @@
+//! Resources that the API manages, and the changes to them.
+//!
+//! Reading order: [`registries`], [`devices`] and [`brokers`], with their [`attributes`], [`entries`], [`aliases`] and
+//! [`rules`]; [`credentials`] in their [`credential_table`], added as [`new_credentials`]; API [`tokens`] with their
+//! [`login_index`]; [`put`] for fleet files ([`put_command`], [`put_result`]); [`parts`] for commands that exceed one
+//! log entry. [`operation`] and [`history`] record API changes.
+
+pub(super) mod aliases;
+pub(super) mod attributes;
+pub(super) mod brokers;
+pub(super) mod credential_table;
+pub(super) mod credentials;
+pub(super) mod devices;
+pub(super) mod entries;
+pub(super) mod history;
+pub(super) mod login_index;
+pub(super) mod new_credentials;
+pub mod operation;
+pub(super) mod parts;
+pub(super) mod put;
+pub(super) mod put_command;
+pub(super) mod put_result;
+pub(super) mod registries;
+pub(super) mod rules;
+pub(super) mod tokens;

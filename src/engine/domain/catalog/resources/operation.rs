@@ -1,0 +1,154 @@
+//! The record of a change made through the management API. Every operation is finished when it becomes visible (U-P1),
+//! and a rejected change leaves none (U-P2).
+
+use std::sync::Arc;
+
+use smol_str::SmolStr;
+
+use crate::domain::catalog::entity::{Broker, Device, Export, Owner, Registry, Resource};
+use crate::domain::credential::{Certificate, Fingerprint};
+use crate::domain::id::{BrokerId, DeviceId, ExportId, OperationId, PasswordId, RegistryId};
+use crate::domain::timestamp::Timestamp;
+
+/// A finished change.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Operation {
+    pub id: OperationId,
+    /// When the change was made; also when the operation was last modified.
+    pub created_at: Timestamp,
+    /// The caller.
+    pub created_by: SmolStr,
+    pub metadata: OperationMetadata,
+    pub response: OperationResponse,
+}
+
+/// The type of an operation, and the affected resource. Every device has an operation, so the variants with two IDs
+/// box one of them.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum OperationMetadata {
+    CreateRegistry { id: RegistryId },
+    UpdateRegistry { id: RegistryId },
+    DeleteRegistry { id: RegistryId },
+    DisableRegistry { id: RegistryId },
+    EnableRegistry { id: RegistryId },
+    CreateDevice { id: DeviceId },
+    UpdateDevice { id: DeviceId },
+    DeleteDevice { id: DeviceId },
+    CreateBroker { id: BrokerId },
+    UpdateBroker { id: BrokerId },
+    DeleteBroker { id: BrokerId },
+    AddCertificate { owner: Box<Owner>, fingerprint: Fingerprint },
+    DeleteCertificate { owner: Box<Owner>, fingerprint: Fingerprint },
+    AddPassword { owner: Box<Owner>, id: PasswordId },
+    DeletePassword { owner: Box<Owner>, id: PasswordId },
+    AddExport { registry_id: Box<RegistryId>, id: ExportId },
+    DeleteExport { registry_id: Box<RegistryId>, id: ExportId },
+    SetRules { id: RegistryId },
+}
+
+impl OperationMetadata {
+    /// The description of the operation (U-D5).
+    pub const fn description(&self) -> &'static str {
+        match self {
+            Self::CreateRegistry { .. } => "Create device registry",
+            Self::UpdateRegistry { .. } => "Update device registry",
+            Self::DeleteRegistry { .. } => "Delete device registry",
+            Self::DisableRegistry { .. } => "Disable device registry",
+            Self::EnableRegistry { .. } => "Enable device registry",
+            Self::CreateDevice { .. } => "Create device",
+            Self::UpdateDevice { .. } => "Update device",
+            Self::DeleteDevice { .. } => "Delete device",
+            Self::CreateBroker { .. } => "Create broker",
+            Self::UpdateBroker { .. } => "Update broker",
+            Self::DeleteBroker { .. } => "Delete broker",
+            Self::AddCertificate { .. } => "Add certificate",
+            Self::DeleteCertificate { .. } => "Delete certificate",
+            Self::AddPassword { .. } => "Add password",
+            Self::DeletePassword { .. } => "Delete password",
+            Self::AddExport { .. } => "Add data stream export",
+            Self::DeleteExport { .. } => "Delete data stream export",
+            Self::SetRules { .. } => "Set topic rules",
+        }
+    }
+
+    /// The ID of [`Self::listed_under`].
+    pub fn entity_id(&self) -> &str {
+        self.entity().1
+    }
+
+    /// The registry, device or broker under which the operation is listed.
+    pub fn listed_under(&self) -> Owner {
+        match self.entity() {
+            (Resource::Registry, id) => Owner::Registry(RegistryId::new(id)),
+            (Resource::Broker, id) => Owner::Broker(BrokerId::new(id)),
+            (_, id) => Owner::Device(DeviceId::new(id)),
+        }
+    }
+
+    fn entity(&self) -> (Resource, &str) {
+        match self {
+            Self::CreateRegistry { id }
+            | Self::UpdateRegistry { id }
+            | Self::DeleteRegistry { id }
+            | Self::DisableRegistry { id }
+            | Self::EnableRegistry { id }
+            | Self::SetRules { id } => (Resource::Registry, id.as_str()),
+            Self::AddExport { registry_id, .. } | Self::DeleteExport { registry_id, .. } => {
+                (Resource::Registry, registry_id.as_str())
+            }
+            Self::CreateDevice { id } | Self::UpdateDevice { id } | Self::DeleteDevice { id } => {
+                (Resource::Device, id.as_str())
+            }
+            Self::CreateBroker { id } | Self::UpdateBroker { id } | Self::DeleteBroker { id } => {
+                (Resource::Broker, id.as_str())
+            }
+            Self::AddCertificate { owner, .. }
+            | Self::DeleteCertificate { owner, .. }
+            | Self::AddPassword { owner, .. }
+            | Self::DeletePassword { owner, .. } => (owner.resource(), owner.id()),
+        }
+    }
+}
+
+/// The result of an operation: the resource as it was right after the change.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum OperationResponse {
+    /// The resource was deleted.
+    Empty,
+    Registry(Arc<Registry>),
+    /// A device, without monitoring data.
+    Device(Arc<Device>),
+    Broker(Arc<Broker>),
+    /// An added certificate.
+    Certificate(Arc<Certificate>),
+    Password(Box<AddedPassword>),
+    /// An added export.
+    Export(Arc<Export>),
+}
+
+/// An added password, without anything secret.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct AddedPassword {
+    pub id: PasswordId,
+    pub created_at: Timestamp,
+}
+
+/// A client's key for a request, so that a retry does not act twice (U-P9).
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct IdempotencyKey {
+    /// The API method. Keys are scoped to their method.
+    pub method: SmolStr,
+    /// The text that the client chose.
+    pub key: SmolStr,
+}
+
+/// A stored [`IdempotencyKey`] of one caller.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct IdempotencyRecord {
+    /// The caller.
+    pub subject: SmolStr,
+    pub key: IdempotencyKey,
+    /// The operation that the first request created.
+    pub operation_id: OperationId,
+    pub at: Timestamp,
+}

@@ -1,0 +1,95 @@
+//! The desired state of one registry, device or broker, as a fleet file gives it.
+
+use smol_str::SmolStr;
+
+use super::new_credentials::{NewCertificate, NewPassword};
+use crate::domain::catalog::entity::TopicAliases;
+use crate::domain::catalog::provisioning::provisioning_table::PutAuthorities;
+use crate::domain::catalog::session_state::session_settings::SessionSettingsPatch;
+use crate::domain::id::{FolderId, OperationId, RegistryId};
+use crate::domain::labels::Labels;
+use crate::domain::log_options::LogOptions;
+use crate::domain::refused_publish::RefusedPublish;
+use crate::domain::rule::Rule;
+use crate::domain::timestamp::Timestamp;
+
+/// The desired state of an entity. Absent fields are unchanged, or empty in a new entity.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Put {
+    pub at: Timestamp,
+    /// The ID of the operation that is recorded if anything changes.
+    pub operation_id: OperationId,
+    /// The caller, which becomes `created_by` of the operation.
+    pub subject: SmolStr,
+    pub attributes: PutAttributes,
+    pub credentials: PutCredentials,
+    pub entity: PutEntity,
+}
+
+/// The fields that all kinds of entity share.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct PutAttributes {
+    /// Without an ID, the entity is looked up by name.
+    pub id: Option<SmolStr>,
+    /// The ID of a new entity if `id` is not set.
+    pub fresh_id: SmolStr,
+    pub name: Option<SmolStr>,
+    pub description: Option<SmolStr>,
+    /// Replaces all labels.
+    pub labels: Option<Labels>,
+    /// The original creation time of an imported entity. Defaults to now for a new entity.
+    pub created_at: Option<Timestamp>,
+    /// Only for registries and brokers. From format 3 on.
+    pub refused_publish: Option<RefusedPublish>,
+    /// Only for registries and brokers. From format 3 on.
+    pub sessions: SessionSettingsPatch,
+    /// The session expiry of a new registry or broker, unless `sessions` specifies one. The store sets this.
+    pub new_session_expiry_s: u32,
+}
+
+/// Credentials to add if they are missing. Certificates are matched by digest, and passwords by ID.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct PutCredentials {
+    /// The PEM text may be empty if only the digest is known.
+    pub certificates: Vec<NewCertificate>,
+    /// The hash may be empty for an existing password.
+    pub passwords: Vec<NewPassword>,
+    /// Whether to remove all other credentials of the entity.
+    pub is_all: bool,
+}
+
+/// The fields that are specific to one kind of entity.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PutEntity {
+    Registry {
+        folder_id: FolderId,
+        disabled: Option<bool>,
+        log_options: Option<LogOptions>,
+        /// Replaces all topic rules.
+        rules: Option<Vec<Rule>>,
+        /// Replaces all CAs. From format 3 on.
+        authorities: Option<PutAuthorities>,
+    },
+    Device {
+        registry: RegistryReference,
+        /// Replaces all aliases. Targets may contain `{id}`.
+        topic_aliases: Option<TopicAliases>,
+        /// From format 3 on.
+        disabled: Option<bool>,
+    },
+    Broker {
+        folder_id: FolderId,
+        log_options: Option<LogOptions>,
+        /// Whether the broker stores retained messages.
+        retained: Option<bool>,
+    },
+}
+
+/// A device's reference to its registry. A name can refer to a registry whose ID is not known yet, because the command
+/// that creates the registry is still pending.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum RegistryReference {
+    Id(RegistryId),
+    /// By name in a folder.
+    Name(FolderId, SmolStr),
+}

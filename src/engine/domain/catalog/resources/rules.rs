@@ -1,0 +1,133 @@
+//! The topic rules of registries.
+
+use std::sync::Arc;
+
+use super::operation::{OperationMetadata, OperationResponse};
+use super::registries::Changed;
+use crate::domain::catalog::clients::session_table::Sessions;
+use crate::domain::catalog::command::SetRules;
+use crate::domain::catalog::entity::{Device, RegistryRules};
+use crate::domain::catalog::event::Event;
+use crate::domain::catalog::rejection::Rejection;
+use crate::domain::catalog::state::Catalog;
+use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::label_source::LabelSource;
+use crate::domain::names::Names as _;
+use crate::domain::permission::{Action, custom_rights};
+use crate::domain::principal::{Principal, SpaceId};
+use crate::domain::resolve::{self, CustomSelection};
+use crate::domain::rights::Rules;
+use crate::domain::rule::built_in_prefix;
+use crate::domain::session::{Session, SessionId};
+
+impl Catalog {
+    /// The rules of a registry; `None` if it never had any.
+    pub fn rules(&self, registry: &RegistryId) -> Option<&Arc<RegistryRules>> {
+        self.rules.get(registry)
+    }
+
+    pub(in crate::domain::catalog) fn set_rules(
+        &mut self,
+        input: SetRules,
+        events: &mut Vec<Event>,
+    ) -> Changed {
+        let registry = Arc::clone(self.existing_registry(&input.registry_id)?);
+        let id = input.registry_id;
+        let known = self.rules.get(&id).cloned().unwrap_or_default();
+        if input.revision != known.revision {
+            let (given, current) = (input.revision, known.revision);
+            return Err(Rejection::OldRevision { registry: id, given, current });
+        }
+        let rules = Rules::new(input.rules);
+        self.check_not_hidden(&id, &rules)?;
+        self.replace_rules(&id, rules, events);
+        Ok((OperationMetadata::SetRules { id }, OperationResponse::Registry(registry)))
+    }
+
+    /// Replaces the rules of a registry.
+    pub(super) fn replace_rules(&mut self, registry: &RegistryId, rules: Rules, events: &mut Vec<Event>) {
+        let known = self.rules.get(registry).cloned().unwrap_or_default();
+        if rules != known.rules {
+            events.push(Event::RightsChanged { registry: registry.clone(), device: None });
+        }
+        let rules = RegistryRules { rules, revision: known.revision + 1 };
+        self.rules.insert(registry.clone(), Arc::new(rules));
+    }
+
+    /// Rejects rules with a pattern that an existing alias shadows.
+    pub(super) fn check_not_hidden(&self, registry: &RegistryId, rules: &Rules) -> Result<(), Rejection> {
+        let hidden = rules.prefixes().find_map(|(beginning, pattern)| {
+            let found = self.alias_of_topic(registry, beginning)?;
+            let (alias, device) = (found.alias.into(), found.device.clone());
+            Some(Rejection::RuleHidden { pattern: pattern.clone(), alias, device })
+        });
+        hidden.map_or(Ok(()), Err)
+    }
+
+    /// Rejects turning `strict_topics` off while a rule needs it. `new_rules` replace the current rules, if given.
+    pub(super) fn check_strict_topics(
+        &self,
+        registry: &RegistryId,
+        wanted: Option<bool>,
+        new_rules: Option<&Rules>,
+    ) -> Result<(), Rejection> {
+        if wanted != Some(false) || !self.topic_settings(registry).strict_topics {
+            return Ok(());
+        }
+        let rules = new_rules.or_else(|| self.rules_of(registry)).map_or(&[][..], Rules::list);
+        let mut patterns = rules.iter().flat_map(|rule| rule.publish.iter().chain(&rule.subscribe));
+        match patterns.find(|pattern| built_in_prefix(pattern).is_some()) {
+            Some(pattern) => Err(Rejection::RuleNeedsStrictTopics { pattern: pattern.clone() }),
+            None => Ok(()),
+        }
+    }
+
+    /// Emits [`Event::RightsChanged`] if a device's name or labels changed and its registry has topic rules.
+    pub(super) fn traits_changed(&self, before: &Device, after: &Device, events: &mut Vec<Event>) {
+        let is_same = before.name == after.name && before.labels == after.labels;
+        if !is_same && self.rules.get(&after.registry_id).is_some_and(|known| !known.rules.is_empty()) {
+            let (registry, device) = (after.registry_id.clone(), Some(after.id.clone()));
+            events.push(Event::RightsChanged { registry, device });
+        }
+    }
+
+    /// The custom topic patterns that a device's session receives under the topic rules. Empty for other sessions.
+    pub fn custom_selection(&self, session: &Session) -> CustomSelection {
+        let labels = self.subscriber_labels(session);
+        resolve::custom_selection(&session.principal, session.grants(), &self.with_labels(&labels))
+            .unwrap_or_default()
+    }
+
+    /// Whether a subscriber with these labels may read a custom topic.
+    pub fn may_read(&self, reader: &Principal, labels: &LabelSource, topic: &str) -> bool {
+        custom_rights(reader, &self.with_labels(labels)).allow(Action::Subscribe, topic)
+    }
+
+    /// Whether a session exists and may read a custom topic.
+    pub fn may_read_custom(&self, session: SessionId, topic: &str) -> bool {
+        self.session(session)
+            .is_some_and(|it| self.may_read(&it.principal, &self.subscriber_labels(it), topic))
+    }
+
+    /// The sessions of one device of a registry, or of all its devices: connections, persistent sessions, and shared
+    /// subscriptions.
+    pub fn device_sessions(
+        &self,
+        registry: &RegistryId,
+        device: Option<&DeviceId>,
+    ) -> impl Iterator<Item = &Arc<Session>> {
+        let of = |table: &Sessions| match device {
+            Some(device) => {
+                let (device, registry) = (device.clone(), registry.clone());
+                table.of_entity(&Principal::Device { device, registry })
+            }
+            None => table.of_space(&SpaceId::Registry(registry.clone())),
+        };
+        let ids = of(&self.sessions)
+            .into_iter()
+            .chain(of(&self.persistent.sessions))
+            .chain(of(&self.groups.sessions));
+        let sessions = ids.filter_map(|id| self.session(id));
+        sessions.filter(|session| session.principal.device().is_some())
+    }
+}

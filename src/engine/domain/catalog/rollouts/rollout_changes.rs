@@ -1,0 +1,233 @@
+//! Creates, pauses, resumes and ends rollouts.
+
+use std::sync::Arc;
+
+use smol_str::SmolStr;
+
+use crate::domain::catalog::command::LogPosition;
+use crate::domain::catalog::device_commands::mailbox_change::{MailboxChange, MailboxStep};
+use crate::domain::catalog::entity::{Device, Resource};
+use crate::domain::catalog::event::{Event, Outcome};
+use crate::domain::catalog::rejection::{Limit, Rejection};
+use crate::domain::catalog::resources::registries::check_count;
+use crate::domain::catalog::state::{Catalog, not_found};
+use crate::domain::device_command::CommandId;
+use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::principal::SpaceId;
+use crate::domain::rollout::change::{RolloutAction, RolloutChange};
+use crate::domain::rollout::progress::{Rollout, RolloutState};
+use crate::domain::rollout::record::RolloutRecord;
+use crate::domain::rollout::spec::RolloutPayload;
+use crate::domain::timestamp::Timestamp;
+
+/// The running and paused rollouts of one registry.
+const UNFINISHED_MAX: u64 = 20;
+/// Bulk changes are counted separately. One absent device keeps a bulk command open until the command expires.
+const UNFINISHED_BULK_CHANGES_MAX: u64 = 1000;
+
+impl Catalog {
+    /// Checks that a rollout could be created. Returns the existing rollout if it has the same specification.
+    ///
+    /// # Errors
+    /// [`Rejection`].
+    pub fn check_new_rollout(&self, new: &Rollout) -> Result<Option<&Arc<Rollout>>, Rejection> {
+        self.existing_registry(&new.registry)?;
+        match self.rollout(&new.registry, &new.name) {
+            Some(existing) if existing.spec == new.spec => return Ok(Some(existing)),
+            Some(existing) if !existing.records.is_archived() => {
+                return Err(Rejection::RolloutExists { name: new.name.clone() });
+            }
+            _ => {}
+        }
+        let is_missing =
+            |name: &&SmolStr| self.rollout(&new.registry, name).is_none_or(|it| it.records.is_archived());
+        if let Some(missing) = new.references.iter().find(is_missing) {
+            return Err(not_found(Resource::Rollout, missing));
+        }
+        let unfinished = self.rollouts_of(&new.registry).iter().filter(|it| !it.state.is_finished());
+        let (max, limit) = match new.spec.bulk {
+            true => (UNFINISHED_BULK_CHANGES_MAX, Limit::UnfinishedBulkChanges),
+            false => (UNFINISHED_MAX, Limit::UnfinishedRollouts),
+        };
+        check_count(unfinished.filter(|it| it.spec.bulk == new.spec.bulk).count(), Some(max), limit)?;
+        Ok(None)
+    }
+
+    pub(in crate::domain::catalog) fn change_rollout(
+        &mut self,
+        position: LogPosition,
+        RolloutChange { registry, name, at, action }: RolloutChange,
+        events: &mut Vec<Event>,
+    ) -> Result<Outcome, Rejection> {
+        let mut rollout = match &action {
+            RolloutAction::Create(new) => match self.check_new_rollout(new)? {
+                Some(existing) => return Ok(Outcome::Rollout(Arc::clone(existing))),
+                None => Rollout::clone(new),
+            },
+            _ => Rollout::clone(self.require_rollout(&registry, &name)?),
+        };
+        let state = rollout.state;
+        match action {
+            // An archived rollout gives up its name, and the new rollout must come last.
+            RolloutAction::Create(_) => {
+                self.change_rollouts_of(&registry, |all| all.retain(|it| it.name != name))
+            }
+            RolloutAction::Steps { id, .. } if id != rollout.id || state.is_finished() => {
+                return Ok(Outcome::Done);
+            }
+            RolloutAction::Steps { .. } | RolloutAction::Cancel if state == RolloutState::Canceling => {
+                self.continue_canceling(&mut rollout, at, events);
+            }
+            RolloutAction::Steps { .. } if at >= rollout.expires_at() => {
+                self.end_rollout(&mut rollout, RolloutState::Expired, at, events);
+            }
+            RolloutAction::Steps { steps, .. } => {
+                self.apply_rollout_steps(&mut rollout, position, at, steps, events)
+            }
+            RolloutAction::Cancel if state == RolloutState::Canceled => {}
+            _ if state.is_finished() || state == RolloutState::Canceling => {
+                return Err(Rejection::RolloutFinished { name, state: state.as_str() });
+            }
+            RolloutAction::Cancel => self.end_rollout(&mut rollout, RolloutState::Canceled, at, events),
+            // Keep the reason of an earlier pause, which decides what resuming means.
+            RolloutAction::Pause if state != RolloutState::Running => {}
+            RolloutAction::Pause => rollout.state = RolloutState::PausedByOperator,
+            RolloutAction::Resume { accept_failures } => resume(&mut rollout, accept_failures)?,
+        }
+        let rollout = Arc::new(rollout);
+        self.put_rollout(&rollout);
+        if rollout.state.is_finished() {
+            self.discard_old_rollouts(&registry);
+        }
+        events.push(Event::RolloutChanged);
+        Ok(Outcome::Rollout(rollout))
+    }
+
+    /// Freezes the records, and cancels the commands that started devices have not acknowledged.
+    fn end_rollout(
+        &mut self,
+        rollout: &mut Rollout,
+        state: RolloutState,
+        at: Timestamp,
+        events: &mut Vec<Event>,
+    ) {
+        (rollout.state, rollout.finished_at) = (state, Some(at));
+        rollout.pending.waiting_for.clear();
+        if !matches!(rollout.spec.payload, RolloutPayload::Command(_)) {
+            return;
+        }
+        // A bulk command can be in every mailbox. Its copies expire by themselves, and are canceled in pieces.
+        if rollout.spec.bulk {
+            if state == RolloutState::Canceled {
+                self.continue_canceling(rollout, at, events);
+            }
+            return;
+        }
+        for (_, device) in rollout.records.active_after(None).take_while(|(is_watched, _)| !is_watched) {
+            if let Some(record) = rollout.records.get(device) {
+                self.withdraw_command(device, record.command, at, events);
+            }
+        }
+    }
+
+    /// Cancels a command, unless the device has acknowledged it or it is gone.
+    pub(super) fn withdraw_command(
+        &mut self,
+        device: &DeviceId,
+        id: CommandId,
+        at: Timestamp,
+        events: &mut Vec<Event>,
+    ) {
+        let cancel = MailboxChange { device: device.clone(), id, at, step: MailboxStep::Cancel };
+        let _too_late = self.change_mailbox(cancel, events);
+    }
+
+    /// Replaces the rollout with the same name, or adds this one as the newest.
+    pub(super) fn put_rollout(&mut self, rollout: &Arc<Rollout>) {
+        self.change_rollouts_of(&rollout.registry, |all| {
+            match all.iter_mut().rfind(|it| it.name == rollout.name) {
+                Some(known) => *known = Arc::clone(rollout),
+                None => all.push(Arc::clone(rollout)),
+            }
+        });
+    }
+
+    /// Changes the rollouts of a registry, which must still exist.
+    pub(in crate::domain::catalog) fn change_rollouts_of(
+        &mut self,
+        registry: &RegistryId,
+        change: impl FnOnce(&mut Vec<Arc<Rollout>>),
+    ) {
+        if let Some(folder) = self.folder_of_space(&SpaceId::Registry(registry.clone())).cloned() {
+            self.rollouts.change(&folder, registry, change);
+        }
+    }
+
+    /// Removes the records that unfinished rollouts have of a deleted device, when its ID is used again. The new device
+    /// is then pending like any other.
+    pub(in crate::domain::catalog) fn forget_predecessor(&mut self, device: &Device) {
+        if !self.has_format_6() || !self.has_unfinished_rollout(&device.registry_id) {
+            return;
+        }
+        let open = self.rollouts_of(&device.registry_id).iter().filter(|it| !it.state.is_finished());
+        let stale = open.filter(|it| !it.spec.bulk && it.records.get(&device.id).is_some());
+        for mut rollout in stale.map(|it| Rollout::clone(it)).collect::<Vec<_>>() {
+            rollout.records.remove(&device.id);
+            self.put_rollout(&Arc::new(rollout));
+        }
+    }
+
+    /// Pauses the running rollouts of a restored backup, because devices may have changed since the backup was taken.
+    pub(in crate::domain::catalog) fn with_rollouts_paused(mut self) -> Self {
+        let running = self.unfinished_rollouts().filter(|it| it.state == RolloutState::Running);
+        for rollout in running.cloned().collect::<Vec<_>>() {
+            self.put_rollout(&Arc::new(Rollout {
+                state: RolloutState::PausedByRestore,
+                ..Rollout::clone(&rollout)
+            }));
+        }
+        self
+    }
+
+    /// Restores a rollout from a snapshot. Its records follow.
+    pub(in crate::domain::catalog) fn insert_rollout(
+        &mut self,
+        rollout: &Arc<Rollout>,
+    ) -> Result<(), Rejection> {
+        self.existing_registry(&rollout.registry)?;
+        if self.rollout(&rollout.registry, &rollout.name).is_some() {
+            return Err(Rejection::RolloutExists { name: rollout.name.clone() });
+        }
+        self.put_rollout(rollout);
+        Ok(())
+    }
+
+    /// Restores records from a snapshot. Their devices may have been deleted.
+    pub(in crate::domain::catalog) fn insert_rollout_records(
+        &mut self,
+        registry: &RegistryId,
+        name: &str,
+        records: &[(DeviceId, RolloutRecord)],
+    ) -> Result<(), Rejection> {
+        let mut rollout = Rollout::clone(self.require_rollout(registry, name)?);
+        records.iter().for_each(|(device, record)| rollout.records.put(device, *record));
+        self.put_rollout(&Arc::new(rollout));
+        Ok(())
+    }
+}
+
+fn resume(rollout: &mut Rollout, accept_failures: bool) -> Result<(), Rejection> {
+    let total = rollout.records.total();
+    match rollout.state {
+        RolloutState::PausedForFailures if !accept_failures => {
+            return Err(Rejection::FailuresNotAccepted { name: rollout.name.clone(), failed: total.failed });
+        }
+        RolloutState::PausedForApproval => rollout.wave += 1,
+        _ => {}
+    }
+    if accept_failures {
+        (rollout.accepted_failures, rollout.accepted_successes) = (total.failed, total.succeeded);
+    }
+    rollout.state = RolloutState::Running;
+    Ok(())
+}

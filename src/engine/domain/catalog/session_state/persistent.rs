@@ -1,0 +1,295 @@
+//! Creates, resumes, detaches and expires persistent sessions.
+//!
+//! A persistent session holds the subscriptions, and its connection is an ordinary session without any. A takeover,
+//! revocation or node failure therefore ends only the connection.
+
+use std::sync::Arc;
+
+use smol_str::SmolStr;
+
+use crate::domain::catalog::command::{LogPosition, OpenSession, SessionRequest};
+use crate::domain::catalog::entity::Resource;
+use crate::domain::catalog::event::Event;
+use crate::domain::catalog::queries::query::owner_of;
+use crate::domain::catalog::rejection::Rejection;
+use crate::domain::catalog::state::{Catalog, not_found};
+use crate::domain::credential::CredentialReference;
+use crate::domain::placement::{home, running_partition};
+use crate::domain::principal::Principal;
+use crate::domain::queue::QueueAddress;
+use crate::domain::queue::once::Seen;
+use crate::domain::session::{CloseCause, Persistence, Session, SessionId};
+use crate::domain::stamp::Stamp;
+use crate::domain::subscription::SubscriptionOptions;
+use crate::domain::timestamp::Timestamp;
+
+/// Maximum number of sessions, last wills and commands per tick, which bounds the time to apply a tick.
+const TICK_ITEMS_MAX: usize = 10_000;
+
+/// From format 5 on, a tick expires at most this many sessions, because each also leaves the subscription index.
+const EXPIRED_AT_ONCE: usize = 2_000;
+
+impl Catalog {
+    /// The connection and expiry state of a persistent session; `None` for any other ID.
+    pub fn persistence(&self, id: SessionId) -> Option<&Arc<Persistence>> {
+        self.persistent.state(id)
+    }
+
+    /// The persistent session that a connection is attached to.
+    pub fn persistent_session_of(&self, connection: SessionId) -> Option<SessionId> {
+        self.persistent.of_connection(connection)
+    }
+
+    /// The persistent session with this identity and client ID.
+    pub fn persistent_session_of_client(&self, principal: &Principal, client_id: &str) -> Option<SessionId> {
+        self.persistent.of_client(principal, client_id)
+    }
+
+    /// The subscriptions of a persistent session or of a shared subscription with queues, each with the stamp at which
+    /// it began.
+    pub fn subscribed_since(
+        &self,
+        session: SessionId,
+    ) -> impl Iterator<Item = (&str, SubscriptionOptions, Stamp)> {
+        let found = self.persistent.sessions.get(session).zip(self.persistent.state(session));
+        let found = found.map(|(it, state)| (it, &*state.subscribed));
+        let found = found.or_else(|| {
+            self.shared_subscription(session).map(|it| (&it.session, it.queued_since.as_slice()))
+        });
+        let pairs = found.into_iter().flat_map(|(it, stamps)| it.subscriptions.iter().zip(stamps));
+        pairs.map(|((filter, options), since)| (filter, options, *since))
+    }
+
+    /// When the next tick is needed: to expire a session, command or login, publish a last will, or start a timer.
+    pub fn next_due(&self) -> Option<Timestamp> {
+        let (session, will) = (self.persistent.first_due(&self.running_time), self.wills.first_due());
+        session
+            .map(|(at, _)| at)
+            .into_iter()
+            .chain(will.map(|(at, _)| at))
+            .chain(self.next_command_due())
+            .chain(self.has_expiry_caps().then(Timestamp::default))
+            .chain(self.index.logins.first_to_expire().map(|(at, _)| *at))
+            .min()
+    }
+
+    pub(in crate::domain::catalog) fn tick(
+        &mut self,
+        position: LogPosition,
+        now: Timestamp,
+        events: &mut Vec<Event>,
+    ) {
+        self.advance_expiry_caps();
+        let mut expired = 0;
+        for _ in 0..TICK_ITEMS_MAX {
+            // Last wills come first, because subscribers are waiting. A failed node also leaves many sessions that only
+            // need a disconnect time.
+            if let Some((_, key)) = self.wills.first_due().filter(|(at, _)| *at <= now) {
+                self.advance_will(key, position, now, events);
+            } else if let Some((_, id)) =
+                self.persistent.first_due(&self.running_time).filter(|(at, _)| *at <= now)
+            {
+                self.persistent.change(id, |it| it.left_at = it.left_at.or(Some(now)));
+                if self.has_expired(id, now) {
+                    self.end_persistent(id, CloseCause::Closed, events);
+                    expired += 1;
+                    if expired == EXPIRED_AT_ONCE && self.has_format_5() {
+                        break;
+                    }
+                } else {
+                    self.postpone(id, now);
+                }
+            } else if !self.advance_commands(now, events) && !self.expire_login(now, events) {
+                break;
+            }
+        }
+    }
+
+    /// Whether the client has been offline for the session's expiry interval, in running time.
+    fn has_expired(&self, id: SessionId, now: Timestamp) -> bool {
+        let end = self.capped_persistence(id).and_then(|it| {
+            let postponed = it.postponed_until().map(|until| self.running_time.date_of(until));
+            postponed.or_else(|| Some(self.running_time.deadline(it.left_at?, it.expiry_s)))
+        });
+        end.is_some_and(|at| at <= now)
+    }
+
+    /// Switches a session that has outlived its expiry date to running time, so that later pauses need not touch it.
+    fn postpone(&mut self, id: SessionId, now: Timestamp) {
+        self.persistent.change(id, |it| {
+            if it.expires_at().is_some_and(|at| at <= now) {
+                it.postponed_from = it.left_at.map(|at| self.running_time.at(at));
+            }
+        });
+    }
+
+    /// Whether a connecting client resumes its existing session, `known`.
+    pub(in crate::domain::catalog) fn resumes(
+        &self,
+        known: SessionId,
+        request: &SessionRequest,
+        now: Timestamp,
+    ) -> bool {
+        // A session with expiry 0 ends with the connection that is about to be taken over.
+        let outlasts = self.capped_persistence(known).is_some_and(|it| it.expiry_s > 0);
+        !request.clean_start && outlasts && !self.has_expired(known, now)
+    }
+
+    /// The identifier of a new persistent session.
+    pub(in crate::domain::catalog) fn new_session_id(
+        &self,
+        input: &OpenSession,
+        request: &SessionRequest,
+    ) -> Result<SessionId, Rejection> {
+        let count = Some(self.partition_count()).filter(|count| *count > 0).unwrap_or(request.partitions);
+        let preferred = home(&input.principal, &input.client_id, count);
+        let partition = running_partition(preferred, count, request.stopped_partitions, request.queue.0);
+        let id = QueueAddress { partition, queue: request.queue }.session();
+        match self.persistence(id) {
+            Some(_) => Err(Rejection::IdTaken { resource: Resource::Session, id: id.to_string().into() }),
+            None => Ok(id),
+        }
+    }
+
+    /// The session to evict, if the identity has reached its quota of persistent sessions.
+    pub(in crate::domain::catalog) fn displaced_session(
+        &self,
+        principal: &Principal,
+        request: &SessionRequest,
+    ) -> Result<Option<SessionId>, Rejection> {
+        let (limit, max) = self.session_quota(principal);
+        if self.persistent.count_of(principal) < max {
+            return Ok(None);
+        }
+        self.session_to_displace(principal, request.displace)
+            .map(Some)
+            .ok_or(Rejection::TooMany { limit, max })
+    }
+
+    /// Attaches a connection to the persistent session `id`, creating the session if necessary.
+    pub(in crate::domain::catalog) fn attach(
+        &mut self,
+        id: SessionId,
+        connection: &Session,
+        expiry_s: u32,
+        events: &mut Vec<Event>,
+    ) {
+        let known = self.persistent.sessions.get(id).cloned().zip(self.persistence(id).cloned());
+        let mut session = Session { id, epoch: 0, ..connection.clone() };
+        let mut subscribed = Box::default();
+        if let Some((before, state)) = &known {
+            session.opened_at = before.opened_at;
+            session.subscriptions = before.subscriptions.clone();
+            subscribed = state.subscribed.clone();
+        }
+        match known.as_ref().filter(|(before, _)| before.credential == session.credential) {
+            Some((before, _)) => session.credential = before.credential.clone(),
+            None => self.share_password_id(&mut session),
+        }
+        let (session, attached) = (Arc::new(session), self.next_stamp());
+        let state = Persistence {
+            expiry_s,
+            connection: Some(connection.id),
+            attached,
+            left_at: None,
+            postponed_from: None,
+            subscribed,
+        };
+        match known {
+            Some(_) => self.persistent.replace(Arc::clone(&session), state),
+            None => self.persistent.insert(Arc::clone(&session), Arc::new(state)),
+        }
+        // The index records whether each subscriber supports properties, so a new MQTT version requires reindexing.
+        // So do different claims, which change the permissions.
+        if known.is_some_and(|(before, _)| {
+            before.version != session.version || before.credential.labels() != session.credential.labels()
+        }) {
+            let all: Vec<_> =
+                session.subscriptions.iter().map(|(it, options)| (SmolStr::new(it), options)).collect();
+            let session = Arc::clone(&session);
+            events.push(Event::SubscriptionsChanged { session, added: all.clone(), removed: all });
+        }
+        self.attachment_changed(session, events);
+    }
+
+    /// Makes a session refer to the catalog's copy of its password's ID. Imported IDs are too long to be stored inline.
+    fn share_password_id(&self, session: &mut Session) {
+        if let CredentialReference::Password(id) = &mut session.credential
+            && let Some(held) = self.credentials.get(&owner_of(&session.principal))
+            && let Some(password) = held.passwords.iter().find(|password| password.id == *id)
+        {
+            id.clone_from(&password.id);
+        }
+    }
+
+    /// Marks a persistent session as offline, or ends it if its expiry is 0. `at` is the disconnect time, if known.
+    pub(in crate::domain::catalog) fn detach(
+        &mut self,
+        id: SessionId,
+        at: Option<Timestamp>,
+        events: &mut Vec<Event>,
+    ) {
+        self.persistent.change(id, |it| (it.connection, it.left_at) = (None, at));
+        if self.capped_persistence(id).is_some_and(|it| it.expiry_s == 0) {
+            self.end_persistent(id, CloseCause::Closed, events);
+        } else if let Some(session) = self.persistent.sessions.get(id).cloned() {
+            self.attachment_changed(session, events);
+        }
+    }
+
+    /// Ends a persistent session, and closes its connection, if any, with `cause`.
+    pub(in crate::domain::catalog) fn end_persistent(
+        &mut self,
+        id: SessionId,
+        cause: CloseCause,
+        events: &mut Vec<Event>,
+    ) {
+        let Some((session, state)) = self.persistent.remove(id) else { return };
+        if let Some(connection) = state.connection {
+            self.end_session(connection, cause, None, events);
+        }
+        self.seen.remove(&id);
+        self.leave_shared_subscriptions(&session, events);
+        self.cancel_will_delays(&session);
+        events.push(Event::PersistentSessionEnded { session });
+    }
+
+    pub(in crate::domain::catalog) fn delete_session(
+        &mut self,
+        id: SessionId,
+        events: &mut Vec<Event>,
+    ) -> Result<(), Rejection> {
+        self.persistence(id).ok_or_else(|| not_found(Resource::Session, &id.to_string()))?;
+        self.end_persistent(id, CloseCause::Deleted, events);
+        Ok(())
+    }
+
+    /// Restores a persistent session from a snapshot. Its credential need not exist, because removing a credential ends
+    /// only the connection.
+    pub(in crate::domain::catalog) fn insert_persistent(
+        &mut self,
+        mut session: Arc<Session>,
+        state: Arc<Persistence>,
+        seen: Option<Arc<Seen>>,
+    ) -> Result<(), Rejection> {
+        let (id, principal) = (session.id, &session.principal);
+        if self.principal(principal.id()).as_ref() != Some(principal) {
+            return Err(not_found(owner_of(principal).resource(), principal.id()));
+        }
+        let is_free =
+            |it: SessionId| self.sessions.get(it).is_some() && self.persistent_session_of(it).is_none();
+        let is_new = QueueAddress::of(id).is_some_and(|address| address.partition < self.partition_count())
+            && self.persistence(id).is_none()
+            && self.persistent.of_client(principal, &session.client_id).is_none()
+            && state.connection.is_none_or(is_free);
+        if !is_new {
+            return Err(Rejection::IdTaken { resource: Resource::Session, id: id.to_string().into() });
+        }
+        self.seen.extend(seen.map(|seen| (id, seen)));
+        let own = Arc::make_mut(&mut session);
+        self.share_password_id(own);
+        own.subscriptions = self.persistent.sessions.deduplicated(id, std::mem::take(&mut own.subscriptions));
+        self.persistent.insert(session, state);
+        Ok(())
+    }
+}

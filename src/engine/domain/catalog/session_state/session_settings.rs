@@ -1,0 +1,93 @@
+//! The settings of a registry or broker: session expiry, queue limits, the mailbox, certificate expiry checks and topic
+//! settings.
+
+use crate::domain::queue::QueueLimits;
+use crate::domain::topic_settings::TopicSettings;
+
+/// The settings of one registry or broker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct SessionSettings {
+    /// How long a session may outlive its connection, in seconds; 0 allows no persistent sessions.
+    pub expiry_s: u32,
+    /// The queue limits for a device or a broker client.
+    pub device_queue: QueueLimits,
+    /// The queue limits for a registry's backend, and for shared subscriptions of a backend or broker.
+    pub backend_queue: QueueLimits,
+    /// Registries only: how many seconds a QoS 1 publish to `commands` is stored for its device. 0 disables the
+    /// mailbox.
+    pub mailbox_s: u32,
+    /// Registries only: whether a CONNECT with an expired certificate is rejected.
+    pub reject_expired_certificates: bool,
+    /// Registries only. From format 6 on.
+    pub topics: TopicSettings,
+}
+
+impl Default for SessionSettings {
+    /// The settings for data written by releases without persistent sessions.
+    fn default() -> Self {
+        Self::with_expiry(0)
+    }
+}
+
+/// Changes to [`SessionSettings`]. `None` leaves a value unchanged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct SessionSettingsPatch {
+    /// The new expiry. A lower one also caps the sessions that exist.
+    pub expiry_s: Option<u32>,
+    pub device_queue: QueueLimitsPatch,
+    pub backend_queue: QueueLimitsPatch,
+    /// Registries only. Pending commands keep their deadlines.
+    pub mailbox_s: Option<u32>,
+    /// Registries only. Open connections are not closed.
+    pub reject_expired_certificates: Option<bool>,
+    /// Registries only. Also applies to open subscriptions.
+    pub private_monitoring: Option<bool>,
+    /// Registries only. Also applies to open subscriptions.
+    pub strict_topics: Option<bool>,
+}
+
+/// Changes to [`QueueLimits`]. `None` leaves a value unchanged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct QueueLimitsPatch {
+    /// `Some(None)` lifts the limit.
+    pub messages_max: Option<Option<u64>>,
+    pub bytes_max: Option<u64>,
+    pub age_max_s: Option<u32>,
+}
+
+impl SessionSettings {
+    /// The default settings with this session expiry.
+    pub const fn with_expiry(expiry_s: u32) -> Self {
+        Self {
+            expiry_s,
+            device_queue: QueueLimits::DEVICE,
+            backend_queue: QueueLimits::BACKEND,
+            mailbox_s: 0,
+            reject_expired_certificates: false,
+            topics: TopicSettings { private_monitoring: false, strict_topics: false },
+        }
+    }
+
+    /// The settings after a change.
+    #[must_use]
+    pub fn patched(self, patch: &SessionSettingsPatch) -> Self {
+        let limits = |present: QueueLimits, patch: &QueueLimitsPatch| QueueLimits {
+            messages_max: patch.messages_max.unwrap_or(present.messages_max),
+            bytes_max: patch.bytes_max.unwrap_or(present.bytes_max),
+            age_max_s: patch.age_max_s.unwrap_or(present.age_max_s),
+        };
+        Self {
+            expiry_s: patch.expiry_s.unwrap_or(self.expiry_s),
+            device_queue: limits(self.device_queue, &patch.device_queue),
+            backend_queue: limits(self.backend_queue, &patch.backend_queue),
+            mailbox_s: patch.mailbox_s.unwrap_or(self.mailbox_s),
+            reject_expired_certificates: patch
+                .reject_expired_certificates
+                .unwrap_or(self.reject_expired_certificates),
+            topics: TopicSettings {
+                private_monitoring: patch.private_monitoring.unwrap_or(self.topics.private_monitoring),
+                strict_topics: patch.strict_topics.unwrap_or(self.topics.strict_topics),
+            },
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Tests of when a label that a claim has supplied becomes the operator's.
+
+use std::sync::Arc;
+
+use super::{Fixture, put};
+use crate::domain::catalog::{
+    AttributesPatch, Change, Command, IdentityChange, Outcome, ProvisioningChange, PutChange, UpdateDevice,
+};
+use crate::domain::external_credential::ExternalCredential;
+use crate::domain::external_identity::{ClaimedDevice, ExternalApplicant, authenticator_credential};
+use crate::domain::id::{DeviceId, OperationId, RegistryId};
+use crate::domain::identity::{DeviceAdmission, HttpAuthenticator, IdentityEndpoint};
+use crate::domain::label_source::LabelSource;
+use crate::domain::labels::Labels;
+use crate::domain::names::Names as _;
+use crate::domain::timestamp::Timestamp;
+
+/// The ID of the device `meter`.
+const METER: &str = "freshmeter";
+
+fn authenticator() -> HttpAuthenticator {
+    HttpAuthenticator {
+        name: "legacy".into(),
+        created_at: Timestamp::default(),
+        revision: 1,
+        endpoint: IdentityEndpoint::default(),
+        headers: [].into(),
+        username_prefix: "".into(),
+        admission: DeviceAdmission {
+            registry: RegistryId::new("r"),
+            admits_any: true,
+            adopts: false,
+            per_minute: 9,
+        },
+        timeout_ms: 1,
+        cache_ms: 0,
+    }
+}
+
+fn with_authenticator(has_format_6: bool) -> Fixture {
+    let mut fixture = Fixture::new();
+    if has_format_6 {
+        fixture.catalog.enter_format_6();
+    }
+    fixture
+        .apply(Command::ChangeIdentity(IdentityChange::PutAuthenticator(Arc::new(authenticator()))))
+        .unwrap();
+    fixture
+}
+
+fn delete_authenticator(fixture: &mut Fixture) {
+    fixture.apply(Command::ChangeIdentity(IdentityChange::DeleteAuthenticator("legacy".into()))).unwrap();
+}
+
+/// Admits the device as a node of format 4 or of a later format does.
+fn connect(fixture: &mut Fixture, site: Option<&str>, is_format_4: bool) {
+    let device = ClaimedDevice::new("meter", site.map(|site| ("site", Some(site))).into_iter()).unwrap();
+    let labels =
+        if is_format_4 { LabelSource::Device } else { LabelSource::of_claims(device.labels.clone()) };
+    let credential = ExternalCredential { labels, ..authenticator_credential(&authenticator()) };
+    let applicant =
+        ExternalApplicant { credential, device, fresh_id: DeviceId::new(METER), at: fixture.now() };
+    let change = ProvisioningChange::AdmitExternal(Box::new(applicant));
+    fixture.apply(Command::ChangeOnboarding(RegistryId::new("r"), change)).unwrap();
+}
+
+fn edit(fixture: &mut Fixture, key: &str, value: Option<&str>) {
+    let mut attributes = AttributesPatch::default();
+    attributes.entries.labels.insert(key.into(), value.map(Into::into));
+    let id = DeviceId::new(METER);
+    fixture.done(Change::UpdateDevice(UpdateDevice { id, attributes, topic_aliases: None, disabled: None }));
+}
+
+fn apply_file(fixture: &mut Fixture, labels: &[(&str, &str)]) -> PutChange {
+    let mut entry = put::device("meter");
+    entry.operation_id = OperationId::new(format!("put-{}", fixture.step));
+    entry.attributes.labels = Some(Labels::parse(labels.iter().copied()).unwrap());
+    match fixture.apply(Command::Put(entry)).unwrap() {
+        Outcome::Put(result) => result.change,
+        other => panic!("unexpected {other:?}"),
+    }
+}
+
+/// Whether topic rules see the site when the device connects with a password.
+fn is_granted(fixture: &Fixture) -> bool {
+    let names = fixture.catalog.with_labels(&LabelSource::Operator);
+    names.attributes_of(&RegistryId::new("r"), &DeviceId::new(METER)).unwrap().labels.get("site")
+        == Some("riga")
+}
+
+/// A fleet that moved from an authenticator to passwords could never be given the labels that it had before.
+#[test]
+fn a_fleet_file_takes_over_a_label_that_nothing_supplies_anymore() {
+    for has_format_6 in [false, true] {
+        let mut fixture = with_authenticator(has_format_6);
+        connect(&mut fixture, Some("riga"), false);
+        assert_eq!(apply_file(&mut fixture, &[("site", "riga")]), PutChange::Unchanged);
+        apply_file(&mut fixture, &[("site", "riga"), ("tier", "gold")]);
+        assert!(!is_granted(&fixture), "the claim is still supplied");
+
+        delete_authenticator(&mut fixture);
+        edit(&mut fixture, "tier", None);
+        assert!(!is_granted(&fixture), "only another label was edited");
+        assert_eq!(apply_file(&mut fixture, &[("site", "riga")]) == PutChange::Updated, has_format_6);
+        assert_eq!(is_granted(&fixture), has_format_6);
+        assert_eq!(apply_file(&mut fixture, &[("site", "riga")]), PutChange::Unchanged);
+    }
+}
+
+/// Removing the label and setting it again did not help, and a claim that repeated the label took it away.
+#[test]
+fn a_label_that_an_operator_has_set_stays_the_operators() {
+    for has_format_6 in [false, true] {
+        let mut fixture = with_authenticator(has_format_6);
+        connect(&mut fixture, Some("riga"), false);
+        edit(&mut fixture, "site", None);
+        edit(&mut fixture, "site", Some("riga"));
+        assert_eq!(is_granted(&fixture), has_format_6);
+        for site in [Some("riga"), None] {
+            connect(&mut fixture, site, false);
+            assert_eq!(is_granted(&fixture), has_format_6, "{site:?}");
+        }
+    }
+}
+
+#[test]
+fn a_repeated_label_is_a_copy_only_if_it_may_come_from_format_4() {
+    let mut listed = with_authenticator(true);
+    apply_file(&mut listed, &[("site", "riga")]);
+    connect(&mut listed, Some("riga"), false);
+    connect(&mut listed, Some("riga"), false);
+    assert!(is_granted(&listed));
+
+    let mut upgraded = with_authenticator(false);
+    connect(&mut upgraded, Some("riga"), true);
+    upgraded.catalog.enter_format_6();
+    connect(&mut upgraded, Some("riga"), false);
+    assert!(!is_granted(&upgraded));
+}

@@ -1,0 +1,137 @@
+//! The table of features that need a data format. A node of an older release would skip or misread such a feature, so
+//! the feature stays off until the cluster writes its format.
+
+/// The format of release 0.2.0.
+pub const FORMAT_2: u32 = 2;
+/// The format of release 0.3.0.
+pub const FORMAT_3: u32 = 3;
+/// The format of release 0.4.0.
+pub const FORMAT_4: u32 = 4;
+/// The format of release 0.5.0.
+pub const FORMAT_5: u32 = 5;
+/// The format of release 0.6.0.
+pub const FORMAT_6: u32 = 6;
+
+/// Something that the cluster can use only from a certain data format on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Feature {
+    /// The first format with the feature.
+    pub format: u32,
+    /// A plural noun phrase for errors, as in "topic rules need format 2".
+    pub name: &'static str,
+}
+
+impl Feature {
+    pub(super) const fn since(format: u32, name: &'static str) -> Self {
+        Self { format, name }
+    }
+
+    /// Whether `format` has this feature.
+    pub const fn is_in(self, format: u32) -> bool {
+        format >= self.format
+    }
+}
+
+impl Feature {
+    /// QoS 2, message properties and subscription options.
+    pub const MQTT_5: Self = Self::since(FORMAT_2, "clients of MQTT 5");
+    /// Topic rules (ACL).
+    pub const TOPIC_RULES: Self = Self::since(FORMAT_2, "topic rules");
+    /// Retained messages on custom topics.
+    pub const RETAINED_MESSAGES: Self = Self::since(FORMAT_2, "retained messages");
+    /// The quota of retained topics per device.
+    pub const RETAINED_LIMITS: Self = Self::since(FORMAT_2, "limits of retained messages");
+    /// Updates of one entry of a field, such as one label.
+    pub const ENTRY_UPDATES: Self = Self::since(FORMAT_2, "updates of single entries");
+    /// Public keys in place of token secrets.
+    pub const SERVICE_ACCOUNT_KEYS: Self = Self::since(FORMAT_2, "keys of service accounts");
+    /// Roles in folders, and roles other than viewer, editor and administrator.
+    pub const FOLDER_ROLES: Self = Self::since(FORMAT_2, "roles in folders, auditors and writers");
+    /// Sessions that an API token has opened.
+    pub const LIVE_VIEWS: Self = Self::since(FORMAT_2, "live views of messages");
+    /// The command that applies one resource of a fleet file.
+    pub const FLEET_FILES: Self = Self::since(FORMAT_2, "fleet files");
+    /// The migration that removes other text from stored certificates.
+    pub const CERTIFICATE_CLEANING: Self = Self::since(FORMAT_2, "cleaned certificates");
+}
+
+impl Feature {
+    /// Persistent sessions, queue partitions, and last wills in the catalog.
+    pub const PERSISTENT_SESSIONS: Self = Self::since(FORMAT_3, "persistent sessions");
+    /// The quotas of sessions, outputs and commands.
+    pub const SESSION_LIMITS: Self =
+        Self::since(FORMAT_3, "limits of persistent sessions, outputs and commands");
+    /// Mailboxes, and replies to their commands.
+    pub const DEVICE_COMMANDS: Self = Self::since(FORMAT_3, "commands");
+    /// Live views of the messages to one device.
+    pub const DEVICE_VIEWS: Self = Self::since(FORMAT_3, "live views of what a device is sent");
+    /// When a credential or token was last used.
+    pub const USAGE_TIMES: Self = Self::since(FORMAT_3, "times of last use");
+    /// The service account of a key.
+    pub const SERVICE_ACCOUNT_IDS: Self = Self::since(FORMAT_3, "IDs of service accounts");
+    /// Why a connection ended.
+    pub const CLOSE_REASONS: Self = Self::since(FORMAT_3, "reasons for disconnects");
+    /// The term and serial in a snapshot's header.
+    pub const SNAPSHOT_STAMPS: Self = Self::since(FORMAT_3, "stamps in snapshots");
+}
+
+impl Feature {
+    /// Removing one message from a queue.
+    pub const MESSAGE_REMOVAL: Self = Self::since(FORMAT_4, "removals of single messages");
+    /// A new output term for each partition leader.
+    pub const OUTPUT_TERMS: Self = Self::since(FORMAT_4, "terms of outputs");
+    /// Output settings that 0.3.0 would reject.
+    pub const OUTPUT_SETTINGS_0_4: Self =
+        Self::since(FORMAT_4, "output settings that are new in release 0.4");
+    /// The identifiers in a provisioned device's certificate.
+    pub const MACHINE_IDENTIFIERS: Self = Self::since(FORMAT_4, "identifiers of machines");
+    /// Commands that a device answers with an error code.
+    pub const REJECTED_COMMANDS: Self = Self::since(FORMAT_4, "rejected commands");
+    /// Choosing which session to delete at the quota.
+    pub const SESSION_DISPLACEMENT: Self = Self::since(FORMAT_4, "displaced sessions");
+    /// Discarding spool items for a partition without a leader.
+    pub const STOPPED_PARTITIONS: Self = Self::since(FORMAT_4, "isolation of stopped partitions");
+    /// Data losses in the catalog.
+    pub const LOSS_RECORDS: Self = Self::since(FORMAT_4, "records of data loss");
+    /// Comparing the replicas of a partition.
+    pub const REPLICA_DIGESTS: Self = Self::since(FORMAT_4, "replica digests");
+}
+
+impl Feature {
+    /// Fast hashes of generated passwords.
+    pub const FAST_HASHES: Self = Self::since(FORMAT_5, "password hashes of the form $rookery-sha256$");
+    /// The username of a person who signed in.
+    pub const PERSON_NAMES: Self = Self::since(FORMAT_5, "usernames of people");
+    /// Wakes that write nothing to an empty queue.
+    pub const LAZY_ATTACHMENT: Self = Self::since(FORMAT_5, "lazily attached queues");
+    /// A message's publisher, between nodes.
+    pub const MESSAGE_AUTHORS: Self = Self::since(FORMAT_5, "publishers in live views");
+    /// The labels that a session has proved.
+    pub const SESSION_CLAIMS: Self = Self::since(FORMAT_5, "claims of sessions");
+    /// Recognizing a machine by its serial number.
+    pub const SERIAL_NUMBER_RENEWAL: Self = Self::since(FORMAT_5, "renewals by serial number");
+    /// Periods that do not count toward expiry.
+    pub const PAUSES: Self = Self::since(FORMAT_5, "pauses");
+    /// Applying a lowered session expiry in pieces.
+    pub const DEFERRED_EXPIRY_CAPS: Self = Self::since(FORMAT_5, "deferred expiry caps");
+    /// The quota of rollout records.
+    pub const ROLLOUT_LIMITS: Self = Self::since(FORMAT_5, "limits of rollouts");
+    /// Issuer and authenticator settings that 0.4.0 would ignore.
+    pub const IDENTITY_SETTINGS_0_5: Self =
+        Self::since(FORMAT_5, "identity settings that are new in release 0.5");
+    /// Output settings that 0.4.0 would reject.
+    pub const OUTPUT_SETTINGS_0_5: Self =
+        Self::since(FORMAT_5, "output settings that are new in release 0.5");
+}
+
+impl Feature {
+    /// Asking a partition's leader whether a resumed session has a backlog.
+    pub const BACKLOG_PROBES: Self = Self::since(FORMAT_6, "backlog probes");
+    /// Bulk changes that enter all mailboxes at once, and what a patch is known not to contradict.
+    pub const BULK_CHANGES: Self = Self::since(FORMAT_6, "bulk changes");
+    /// The registry settings `private_monitoring` and `strict_topics`.
+    pub const TOPIC_SETTINGS: Self =
+        Self::since(FORMAT_6, "registries with private_monitoring or strict_topics");
+    /// Recognizing a machine by its public key.
+    pub const SAME_KEY_RENEWAL: Self = Self::since(FORMAT_6, "renewals by public key");
+}

@@ -1,0 +1,19 @@
+//! Runs rollouts on the catalog's leader.
+//!
+//! Reading order: a [`plan`] holds the compiled expressions of a rollout, and [`candidates`] finds the devices that may
+//! start. A [`survey`] counts the pending devices. A [`round`] decides about single devices, and [`ready`] orders those
+//! that wait for room. A [`run`] turns signals and scans into steps for one rollout, after a [`bulk`] change has made
+//! its one pass, and the [`task`] proposes the steps of all rollouts. [`standing`] tells the API where one device is.
+//!
+//! Invariants: all work happens on views of the catalog, never under its lock, and on a thread with the stack that
+//! expressions need. Nothing here must survive an election, because a scan finds everything again.
+
+mod bulk;
+mod candidates;
+pub mod plan;
+mod ready;
+mod round;
+mod run;
+pub mod standing;
+pub mod survey;
+pub mod task;

@@ -1,0 +1,216 @@
+//! One round of the leader's decisions: whether a device can start, how it starts, and what a started device needs.
+
+use std::sync::Arc;
+
+use rookery_engine::domain::address::DEVICES;
+use rookery_engine::domain::catalog::{Catalog, Device};
+use rookery_engine::domain::device_command::CommandId;
+use rookery_engine::domain::id::DeviceId;
+use rookery_engine::domain::kind::Kind;
+use rookery_engine::domain::resolve::TopicOptions;
+use rookery_engine::domain::rollout::change::{DeviceStart, RolloutStep};
+use rookery_engine::domain::rollout::decision::{CommandProgress, DeviceObservation, decide};
+use rookery_engine::domain::rollout::health::ConnectionHistory;
+use rookery_engine::domain::rollout::progress::{Rollout, RolloutState};
+use rookery_engine::domain::rollout::record::RolloutStatus;
+use rookery_engine::domain::rollout::spec::{RolloutPayload, RolloutSpec};
+use rookery_engine::domain::session::Session;
+use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::domain::twin::topic;
+
+use super::plan::{DeviceInView, RolloutPlan};
+use crate::fleet::twin::document;
+
+/// The limits of one proposal, which the catalog applies under its lock.
+const STARTS_MAX: usize = 250;
+const START_BYTES_MAX: usize = 200 * 1024;
+/// For this long after an election, older connections on other nodes may belong to a node that has failed.
+const EVICTION_S: u32 = 10;
+
+/// The node's settings that rollouts depend on.
+#[derive(Debug, Clone, Copy)]
+pub struct RolloutSettings {
+    /// The largest config after merging.
+    pub config_bytes_max: usize,
+    pub topics: TopicOptions,
+}
+
+/// The inputs of one round of decisions.
+pub struct Round<'a> {
+    /// A view between two log entries, so that a config's version identifies one message.
+    pub view: &'a Catalog,
+    pub now: Timestamp,
+    /// This node, and when it became the leader.
+    pub leader: (u32, Timestamp),
+    pub settings: RolloutSettings,
+}
+
+/// Why a device can get its record now.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Readiness {
+    /// The device would receive the change. It needs room in the wave.
+    Listening,
+    /// The device has already reported the patch's values.
+    Unchanged,
+}
+
+impl<'a> Round<'a> {
+    /// `None` if the device was deleted.
+    pub fn see(&self, device: &DeviceId) -> Option<DeviceInView<'a>> {
+        self.view.device(device.as_str()).map(|device| DeviceInView {
+            catalog: self.view,
+            device,
+            now: self.now,
+        })
+    }
+
+    /// The connections of a device that are known to be real. The catalog still lists those of a failed node.
+    fn connections<'s>(
+        &self,
+        seen: DeviceInView<'s>,
+        spec: &RolloutSpec,
+    ) -> impl Iterator<Item = &'s Arc<Session>> + use<'s> {
+        let (node, elected_at) = self.leader;
+        let is_settled = self.now >= elected_at.plus_seconds(spec.timeout_s.min(EVICTION_S).into());
+        let all = seen.catalog.connections_of(seen.device);
+        all.filter(move |it| is_settled || it.id.node == node || it.opened_at >= elected_at)
+    }
+
+    /// Whether a connection of the device would receive the change.
+    pub fn is_listening(&self, spec: &RolloutSpec, seen: DeviceInView<'_>) -> bool {
+        self.connections(seen, spec)
+            .any(|it| seen.catalog.subscribes_to(it, &target_topic(spec, seen.device), self.settings.topics))
+    }
+
+    /// Whether the quotas have room for a device's copy of a bulk command, after `earlier` copies in this round. True
+    /// for any other rollout.
+    pub fn fits_quotas(&self, rollout: &Rollout, seen: DeviceInView<'_>, earlier: usize) -> bool {
+        let spec = &rollout.spec;
+        match &spec.payload {
+            RolloutPayload::Command(template) if spec.bulk => {
+                let command = template.command(CommandId(0), rollout.created_at, spec.timeout_s);
+                let is_listening = self.is_listening(spec, seen);
+                self.view.has_room_for_bulk_command(seen.device, &command, earlier as u64, is_listening)
+            }
+            _ => true,
+        }
+    }
+
+    /// `None` if a pending device must wait until it subscribes.
+    pub fn readiness(
+        &self,
+        spec: &RolloutSpec,
+        plan: &RolloutPlan,
+        seen: DeviceInView<'_>,
+    ) -> Option<Readiness> {
+        if spec.immediate {
+            return Some(Readiness::Listening);
+        }
+        if plan.is_unchanged_for(seen) {
+            return Some(Readiness::Unchanged);
+        }
+        self.is_listening(spec, seen).then_some(Readiness::Listening)
+    }
+
+    /// The change for a device that is ready.
+    pub fn start_of(&self, plan: &RolloutPlan, seen: DeviceInView<'_>, readiness: Readiness) -> DeviceStart {
+        let Some((part, patch)) = &plan.patch else { return DeviceStart::Send(CommandId(rand::random())) };
+        let twin = seen.twin(part);
+        let before = match document(twin.config.as_ref()) {
+            None if twin.config.is_some() => return DeviceStart::Unpatchable,
+            before => before.unwrap_or_default(),
+        };
+        let mut after = before.clone();
+        after.merge(patch);
+        let (config, version) = (after.to_string(), twin.version());
+        match readiness {
+            _ if config.len() > self.settings.config_bytes_max => DeviceStart::Unpatchable,
+            Readiness::Listening => DeviceStart::Patch { config: config.into(), version },
+            Readiness::Unchanged => {
+                DeviceStart::Unchanged { config: (after != before).then(|| config.into()), version }
+            }
+        }
+    }
+
+    /// Whether devices that have succeeded in this rollout can still fail.
+    pub fn rechecks_successes(&self, rollout: &Rollout) -> bool {
+        self.view.has_format_6() && rollout.rechecks_successes()
+    }
+
+    /// The step that a device with a record needs, if any.
+    pub fn examine(
+        &self,
+        rollout: &Rollout,
+        plan: &RolloutPlan,
+        device: &DeviceId,
+        history: ConnectionHistory,
+    ) -> Option<RolloutStep> {
+        let record = rollout.records.get(device).filter(|it| {
+            it.status.is_active() || it.status == RolloutStatus::Succeeded && self.rechecks_successes(rollout)
+        })?;
+        let seen =
+            self.see(device).filter(|it| !it.device.is_disabled && it.device.registry_id == rollout.registry);
+        let observation = match seen {
+            None => DeviceObservation { is_removed: true, ..DeviceObservation::default() },
+            Some(seen) => {
+                let command =
+                    plan.patch.is_none().then(|| self.view.require_command(device, record.command).ok());
+                DeviceObservation {
+                    is_removed: false,
+                    done: plan.done(seen, record.start_index),
+                    failed: plan.failed(seen, record.start_index),
+                    command: command.flatten().map(|it| CommandProgress::of(it)).unwrap_or_default(),
+                    active_at: self.view.monitoring(device).and_then(|it| it.last_online_time),
+                    connected_since: self.connections(seen, &rollout.spec).map(|it| it.opened_at).max(),
+                    history,
+                }
+            }
+        };
+        let to = decide(&rollout.spec, record, &observation, self.now, self.leader.1)?;
+        Some(RolloutStep::Move { device: device.clone(), from: record.status, to })
+    }
+}
+
+/// The topic that a device must subscribe to before it starts.
+pub fn target_topic(spec: &RolloutSpec, device: &Device) -> String {
+    match &spec.payload {
+        RolloutPayload::Patch { part, .. } => topic(&device.id, Kind::Config, part),
+        RolloutPayload::Command(command) => {
+            let id = if command.expects_reply { CommandId(0).to_string() } else { String::new() };
+            let levels = [DEVICES, device.id.as_str(), "commands", command.subtopic.as_str(), id.as_str()];
+            levels.into_iter().filter(|level| !level.is_empty()).collect::<Vec<_>>().join("/")
+        }
+    }
+}
+
+/// The steps of one round for one rollout.
+#[derive(Default)]
+pub struct RoundSteps {
+    /// Proposed first, so that a failure pauses the rollout before more devices start.
+    pub results: Vec<RolloutStep>,
+    pub starts: Vec<RolloutStep>,
+    /// The starts that take room in the wave.
+    listening: u64,
+    bytes: usize,
+}
+
+impl RoundSteps {
+    /// Whether one more device can start in this round.
+    pub fn has_room(&self, rollout: &Rollout, readiness: Readiness) -> bool {
+        let in_rollout = match readiness {
+            Readiness::Listening => self.listening < rollout.room(),
+            Readiness::Unchanged => rollout.state == RolloutState::Running,
+        };
+        in_rollout && self.starts.len() < STARTS_MAX && self.bytes < START_BYTES_MAX
+    }
+
+    pub fn add_start(&mut self, device: DeviceId, start: DeviceStart) {
+        self.listening += u64::from(!matches!(start, DeviceStart::Unchanged { .. }));
+        if let DeviceStart::Patch { config, .. } | DeviceStart::Unchanged { config: Some(config), .. } =
+            &start
+        {
+            self.bytes += config.len();
+        }
+        self.starts.push(RolloutStep::Start(device, start));
+    }
+}

@@ -1,0 +1,227 @@
+//! The background task that runs all rollouts. Its thread exists only on the leader, and only while there are
+//! unfinished rollouts.
+
+use std::collections::{HashMap, HashSet};
+use std::io;
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
+
+use rookery_engine::clock;
+use rookery_engine::domain::catalog::Rejection;
+use rookery_engine::domain::rollout::change::{RolloutAction, RolloutChange, RolloutStep};
+use rookery_engine::domain::rollout::progress::{Rollout, RolloutState};
+use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::store::rollout_inbox::DeviceSignal;
+use rookery_engine::store::{CatalogHandle, Lease, NodeStatus, StoreError};
+use rookery_outputs::expression::STACK_BYTES;
+use tokio::sync::{oneshot, watch};
+
+use super::plan::PlanCache;
+pub use super::round::RolloutSettings;
+use super::round::{Round, RoundSteps};
+use super::run::RolloutRun;
+
+/// How often a node checks whether it has become the leader.
+const LEADER_POLL: Duration = Duration::from_secs(1);
+/// The longest wait between two rounds, and the pause after a failed proposal.
+const IDLE_WAIT: Duration = Duration::from_millis(250);
+/// The shortest pause between two rounds without a backlog, so that signals are handled in batches.
+const ROUND_GAP: Duration = Duration::from_millis(10);
+/// The CPU time that scans may use in one round.
+const SCAN_TIME: Duration = Duration::from_millis(10);
+/// Scans rest this many times as long as they have worked, which keeps them below a tenth of a core.
+const SCAN_REST_FACTOR: u32 = 14;
+/// The signals of one round, and the results after which a scan waits for the next round.
+const BATCH_MAX: usize = 1000;
+/// After this time without an answer, the next round repeats the steps that are still needed.
+const PROPOSAL_WAIT: Duration = Duration::from_secs(10);
+
+/// Runs rollouts whenever this node is the catalog's leader.
+#[derive(Clone)]
+pub struct RolloutTask {
+    pub catalog: CatalogHandle,
+    pub lease: Lease,
+    pub status: watch::Receiver<NodeStatus>,
+    pub settings: RolloutSettings,
+}
+
+impl RolloutTask {
+    /// Runs until the runtime stops.
+    ///
+    /// # Errors
+    /// If the thread has panicked.
+    pub async fn run(self) -> io::Result<()> {
+        let mut changed = self.catalog.watch_rollouts();
+        let mut elected: Option<((u32, u64), Timestamp)> = None;
+        loop {
+            changed.mark_unchanged();
+            elected = self
+                .term()
+                .map(|term| elected.filter(|(known, _)| *known == term).unwrap_or((term, clock::now())));
+            let has_work = || self.catalog.read(|catalog| catalog.unfinished_rollouts().next().is_some());
+            if let Some((term, elected_at)) = elected.filter(|_| has_work()) {
+                let (task, (alive, ended)) = (self.clone(), oneshot::channel());
+                let thread = std::thread::Builder::new().name("rollouts".to_owned()).stack_size(STACK_BYTES);
+                match thread.spawn(move || task.lead(term, elected_at, alive)) {
+                    Ok(_) => ended.await.map_err(|_| io::Error::other("the thread has panicked"))?,
+                    Err(error) => tracing::warn!(%error, "cannot start the thread for rollouts; will retry"),
+                }
+                // Deadlines must also wait after this node has lost its lease without losing the election.
+                elected = elected.filter(|_| self.term() == Some(term));
+            }
+            let _timed_out = tokio::time::timeout(LEADER_POLL, changed.changed()).await;
+        }
+    }
+
+    /// This node and the Raft term, if this node leads and serves.
+    fn term(&self) -> Option<(u32, u64)> {
+        let status = self.status.borrow();
+        (status.leader_id == Some(status.node_id) && self.lease.is_valid())
+            .then_some((status.node_id as u32, status.term))
+    }
+
+    /// Makes rounds of decisions, until the term ends or no rollout is left.
+    fn lead(&self, term: (u32, u64), elected_at: Timestamp, alive: oneshot::Sender<()>) {
+        let inbox = self.catalog.rollout_inbox();
+        inbox.set_open(true);
+        let (mut runs, mut signals, mut wait) = (RolloutRuns::new(), Vec::new(), Duration::ZERO);
+        loop {
+            if signals.is_empty() {
+                signals = inbox.take(wait);
+            }
+            // The view is taken after the signals, so that it contains their changes.
+            let view = self.catalog.comparable_view();
+            if alive.is_closed() || self.term() != Some(term) || view.unfinished_rollouts().next().is_none() {
+                break;
+            }
+            let round = Round {
+                view: &view,
+                now: clock::now(),
+                leader: (term.0, elected_at),
+                settings: self.settings,
+            };
+            let batch = signals.split_off(signals.len().saturating_sub(BATCH_MAX));
+            let (changes, next_wait) = runs.decide(&round, &batch);
+            drop(view);
+            wait = next_wait;
+            if !self.propose(changes) {
+                std::thread::sleep(IDLE_WAIT);
+            } else if signals.is_empty() && !wait.is_zero() {
+                std::thread::sleep(ROUND_GAP.min(wait));
+                wait = wait.saturating_sub(ROUND_GAP);
+            }
+        }
+        inbox.set_open(false);
+        let _stopping = alive.send(());
+    }
+
+    /// Proposes the changes together, and returns whether all were applied. Pauses a rollout whose starts were refused
+    /// for lack of memory or disk space.
+    fn propose(&self, changes: Vec<RolloutChange>) -> bool {
+        let (sender, answers) = mpsc::channel();
+        let count = changes.len();
+        for change in changes {
+            let pause = match change.action {
+                RolloutAction::Steps { id, .. } if change.grows_catalog() => Some(RolloutChange {
+                    registry: change.registry.clone(),
+                    name: change.name.clone(),
+                    at: change.at,
+                    action: RolloutAction::Steps { id, steps: vec![RolloutStep::PauseForQuota] },
+                }),
+                _ => None,
+            };
+            let sender = sender.clone();
+            self.catalog.submit_rollout_steps(change, move |result| drop(sender.send((result, pause))));
+        }
+        let mut is_applied = true;
+        for _ in 0..count {
+            let Ok((result, pause)) = answers.recv_timeout(PROPOSAL_WAIT) else { return false };
+            let Err(error) = result else { continue };
+            is_applied = false;
+            tracing::debug!(%error, "the steps of a rollout were not stored");
+            let is_full = matches!(
+                error,
+                StoreError::StorageFull { .. } | StoreError::Rejected(Rejection::TooMany { .. })
+            );
+            if let Some(pause) = pause.filter(|_| is_full) {
+                self.catalog.submit_rollout_steps(pause, drop);
+            }
+        }
+        is_applied
+    }
+}
+
+/// The runs of all unfinished rollouts, which share one CPU budget for their scans.
+struct RolloutRuns {
+    by_id: HashMap<u64, RolloutRun>,
+    plans: PlanCache,
+    rests_until: Instant,
+    /// The position of the rollout that scans first in the next round.
+    next_to_scan: usize,
+}
+
+impl RolloutRuns {
+    fn new() -> Self {
+        Self {
+            by_id: HashMap::new(),
+            plans: PlanCache::default(),
+            rests_until: clock::monotonic(),
+            next_to_scan: 0,
+        }
+    }
+
+    /// Returns the changes to propose, and how long to wait for signals afterwards.
+    fn decide(&mut self, round: &Round<'_>, signals: &[DeviceSignal]) -> (Vec<RolloutChange>, Duration) {
+        let mut rollouts: Vec<_> =
+            round.view.unfinished_rollouts().map(|it| (it, RoundSteps::default())).collect();
+        let (known, ids) = (self.by_id.len(), rollouts.iter().map(|(it, _)| it.id).collect::<HashSet<_>>());
+        self.by_id.retain(|id, _| ids.contains(id));
+        if self.by_id.len() < known {
+            self.plans.retain(&ids);
+        }
+        if clock::monotonic() >= self.rests_until {
+            self.scan(round, &mut rollouts);
+        }
+        let (mut changes, mut wait) = (Vec::new(), IDLE_WAIT);
+        for (rollout, mut steps) in rollouts {
+            // Any steps end an expired rollout, and withdraw the next commands of a canceled one.
+            if round.now >= rollout.expires_at() || rollout.state == RolloutState::Canceling {
+                changes.push(RolloutChange::steps(rollout, round.now, Vec::new()));
+                continue;
+            }
+            let run = self.by_id.entry(rollout.id).or_default();
+            run.react(round, rollout, &mut self.plans, signals, &mut steps);
+            if run.has_backlog(rollout) {
+                wait = Duration::ZERO;
+            } else if run.needs_scan(rollout) {
+                wait =
+                    wait.min(self.rests_until.saturating_duration_since(clock::monotonic()).max(ROUND_GAP));
+            }
+            let batches = [steps.results, steps.starts].into_iter().filter(|batch| !batch.is_empty());
+            changes.extend(batches.map(|batch| RolloutChange::steps(rollout, round.now, batch)));
+        }
+        (changes, wait)
+    }
+
+    /// Lets the rollouts take turns, so that a large fleet does not delay the deadlines of a small one.
+    fn scan(&mut self, round: &Round<'_>, rollouts: &mut [(&Arc<Rollout>, RoundSteps)]) {
+        let begun = clock::thread_cpu_time();
+        let used = || clock::thread_cpu_time().saturating_sub(begun);
+        for _ in 0..rollouts.len() {
+            self.next_to_scan = (self.next_to_scan + 1) % rollouts.len();
+            let (rollout, steps) = &mut rollouts[self.next_to_scan];
+            let run = self.by_id.entry(rollout.id).or_default();
+            if !run.needs_scan(rollout) {
+                continue;
+            }
+            while run.scan(round, rollout, &mut self.plans, steps)
+                && steps.results.len() < BATCH_MAX
+                && used() < SCAN_TIME
+            {}
+            if used() >= SCAN_TIME {
+                break;
+            }
+        }
+        self.rests_until = clock::monotonic() + used() * SCAN_REST_FACTOR;
+    }
+}

@@ -1,0 +1,30 @@
+"""A node that is killed while it creates its data directory."""
+
+import itertools
+import pathlib
+import shutil
+
+from nodes import Node
+from stage import same, succeed, until
+
+
+def killed_at_every_step(stage):
+    """A node that was killed while it created its log failed every later start with "File exists"."""
+    library = stage.folder / "kill_at_step.so"
+    succeed("cc", "-shared", "-fPIC", pathlib.Path(__file__).parents[1] / "kill_at_step.c", "-o", library)
+    node = Node(stage)
+    healthy = node.environment
+    for step in itertools.count(1):
+        killing = {"LD_PRELOAD": str(library), "KILL_DIRECTORY": f"{node.data}/", "KILL_STEP": str(step)}
+        node.environment = healthy | killing
+        node.start()
+        until(lambda: node.process.poll() is not None or node.is_ready(), "the node is ready or killed")
+        if node.process.poll() is None:
+            break
+        same(node.process.returncode, -9)
+        print(f"killed at step {step}", flush=True)
+        node.environment = healthy
+        node.up().run("registry", "create", "plant")
+        node.stop()
+        shutil.rmtree(node.data)
+    assert step > 30, f"a first start has only {step} steps"

@@ -1,0 +1,124 @@
+"""`twin set --where` and `command send --where`, which behave like a loop over the devices that match."""
+
+from fleet_calls import HOLD_FORMAT, Fleet, with_quotas
+from nodes import Node
+from rollout_calls import IN_PLANT, NO_COUNTS, PUMPS, ROLLOUTS, Pumps, firmware
+from stage import same, until
+from swarm import PART
+
+SEND = ("command", "send", "-m")
+WHERE = (*IN_PLANT, "--where", PUMPS)
+
+
+def waiting(fleet, device):
+    return [it["payload"] for it in reversed(fleet.commands(device)) if it["status"] == "waiting"]
+
+
+def patches_and_commands(stage):
+    fleet = Pumps(stage, 3)
+    patch, warnings = fleet.bulk("twin", "set", '{"interval": 60}')
+    same((patch["counts"], warnings), (NO_COUNTS | {"succeeded": 3}, ""))
+    fleet.until_rollout(patch["name"], "done", succeeded=3)
+    same(fleet.names(where="config.interval == 60"), fleet.pumps)
+    assert 'config {"interval":60}' in fleet.node.run("rollout", "list", *IN_PLANT)
+    for wrong in ((*WHERE, "d1", "{}"), WHERE, ("--where", PUMPS, "{}"), (*IN_PLANT, "--where", "", "{}")):
+        fleet.node.run("twin", "set", *wrong, code=2)
+    fleet.node.run("command", "send", "d1", *WHERE, "-m", "x", code=2)
+
+    fleet.swarm.wake(fleet.pumps[:2])
+    fleet.swarm.action = lambda name, _version: "rejects" if name == "p0001" else ""
+    sent, _ = fleet.bulk(*SEND, "selftest", "--reply")
+    same(sent["spec"]["command"]["max_attempts"], 0)
+    fleet.until_rollout(sent["name"], "running", started=1, succeeded=1, failed=1)
+    fleet.swarm.wake(["p0002"])
+    fleet.until_rollout(sent["name"], "done", succeeded=2, failed=1)
+
+    assert "state: done" in fleet.node.run(*SEND, "x", *WHERE, "--wait", "100s")
+    absent, _ = fleet.bulk(*SEND, "x", "--expires", "8s", where="!online")
+    fleet.until_rollout(absent["name"], "expired", started=4)
+    fleet.until_command(fleet.commands("d1")[0], status="expired")
+
+
+def a_dry_run_changes_nothing(stage):
+    fleet = Pumps(stage, 2)
+    for words, change in ((("twin", "set", '{"a": 1.10}'), 'config {"a":1.10}'), ((*SEND, "stop"), "commands stop")):
+        printed = fleet.node.run(*words, *WHERE, "--dry-run")
+        assert change in printed and "pending: 2" in printed, printed
+    for words in ((*SEND, "x", "d1"), ("twin", "set", "d1", '{"a": 1}'), ("twin", "set", "d1", "{}", "--replace")):
+        fleet.node.run(*words, "--dry-run", code=2)
+    same((fleet.api.get(ROLLOUTS)["rollouts"], fleet.commands("d1"), fleet.commands("p0000")), ([], [], []))
+
+
+def a_command_waits_for_nothing(stage):
+    # `stop` reached nobody while an earlier bulk command awaited replies, and twenty open ones blocked every rollout.
+    fleet = Pumps(stage, 2)
+    device = fleet.listener("p0000")
+    fleet.start("named", {"where": PUMPS, "command": {"payload": "flush", "reply": True}, "waves": ["100%"]})
+    device.message(b"flush")
+    fleet.bulk(*SEND, "selftest", "--reply")
+    for number in range(20):
+        spec = {"where": PUMPS, "command": {"payload": str(number)}, "bulk": True}
+        fleet.api.call("POST", ROLLOUTS, {"spec": spec})
+    fleet.bulk(*SEND, "stop")
+    device.until_got(b"flush", b"selftest", *(str(it).encode() for it in range(20)), b"stop")
+    fleet.start("urgent", firmware("2"))
+
+
+def order_and_keys_as_for_single_commands(stage):
+    # A bulk `open` reached a sleeper after a later `close`, and reached devices that were created later.
+    fleet = Pumps(stage, 2)
+    sent, _ = fleet.bulk(*SEND, "open", "--key", "valve")
+    fleet.send(b"report", "p0000")
+    fleet.send(b"close", "p0001", key="valve")
+    same([waiting(fleet, it) for it in fleet.pumps], [[b"open", b"report"], [b"close"]])
+    new = fleet.create("new", labels={"role": "pump"})
+    fleet.restart()
+    fleet.listener("p0000").until_got(b"open", b"report")
+    fleet.until_rollout(sent["name"], "done", succeeded=1, failed=1)
+    same((fleet.records(sent["name"])["p0001"], fleet.commands(new)), ("replaced", []))
+
+
+def many_pieces_and_their_cancellation(stage):
+    fleet = Pumps(stage, 600)
+    sent, _ = fleet.bulk(*SEND, "read")
+    same((sent["counts"], waiting(fleet, "p0599")), (NO_COUNTS | {"started": 600}, [b"read"]))
+    same(fleet.control("cancel", sent["name"])["state"], "canceled")
+    same([waiting(fleet, it) for it in ("p0000", "p0300", "p0599")], [[], [], []])
+
+
+def a_full_quota_defers_devices(stage):
+    fleet = Pumps(stage, 4, [with_quotas(stage, command_bytes_max=1400)])
+    sent, warnings = fleet.bulk(*SEND, "open", "--key", "valve")
+    same(sent["counts"], NO_COUNTS | {"started": 2, "pending": 2})
+    assert "the command quota has no room for 2 devices" in warnings, warnings
+    one, other = (it for it in fleet.pumps if not fleet.commands(it))
+    fleet.send(b"close", other, key="valve")
+    fleet.create("new", labels={"role": "pump"})
+    fleet.listener(one).until_got(b"open")
+    closing = fleet.listener(other)
+    fleet.until_rollout(sent["name"], "running", started=2, succeeded=1, failed=1)
+    closing.until_got(b"close")
+
+
+def a_patch_overtakes_older_rollouts(stage):
+    # `twin set --where` waited for older rollouts, although it was documented as immediate.
+    fleet = Pumps(stage, 2)
+    fleet.start("spring", firmware("2"))
+    fleet.start("other-key", firmware("2", config={"interval": 5}, immediate=True))
+    fleet.until_rollout("other-key", "done", succeeded=2)
+    hotfix, warnings = fleet.bulk("twin", "set", "--part", PART, '{"version": "3"}', where='device.id == "p0000"')
+    same((hotfix["counts"]["succeeded"], hotfix["overrides"]), (1, ["spring"]))
+    assert "rollout spring gives one of these keys another value" in warnings, warnings
+    fleet.swarm.wake(fleet.pumps)
+    fleet.until_rollout("spring", "done", succeeded=1)
+    until(lambda: [it.configs for it in fleet.swarm.devices.values()] == [["3"], ["2"]], "each pump has its version")
+
+
+def during_an_upgrade(stage):
+    fleet = Fleet(stage, Node(stage, settings={HOLD_FORMAT: "5"}).up())
+    assert "until all nodes are upgraded" in fleet.node.run(*SEND, "old", *IN_PLANT, "--where", "true")
+    fleet.listener("d1").until_got(b"old")
+    del fleet.node.environment[HOLD_FORMAT]
+    fleet.restart()
+    until(lambda: fleet.api.get("cluster")["format"] >= 6, "the cluster writes format 6")
+    fleet.listener("d2").until_got(b"old")

@@ -1,0 +1,81 @@
+//! Clients without credentials, which log in with `security.anonymous_username`.
+
+use rookery_harness::client::{Client, Outcome};
+use rookery_harness::janitor;
+use rookery_harness::packet::{Connect, Packet};
+use rookery_harness::runtime::{eventually, run, until};
+use rookery_harness::websocket::{BINARY, WebSocket, frame};
+use rookery_harness::wire::Wire;
+
+use crate::{PASSWORD, Site, told};
+
+const BAD_CREDENTIALS: u8 = 4;
+const NOT_AUTHORIZED: u8 = 5;
+
+async fn code(site: &Site, connect: &Connect) -> u8 {
+    Client::tcp(site.node.address("mqtt")).await.connect(connect).await
+}
+
+async fn until_refused_because(site: &Site, problem: &str) {
+    assert_eq!(code(site, &Connect::new("c")).await, NOT_AUTHORIZED);
+    until(problem, || site.json(&["refused"]).to_string().contains(problem)).await;
+}
+
+/// Deployments whose clients have no credentials could not move to Rookery at all.
+#[test]
+fn clients_without_credentials_get_the_configured_identity_on_the_plain_listener_only() {
+    let file = janitor::new_directory("anonymous-").join("password");
+    std::fs::write(&file, format!("{PASSWORD}\n")).expect("the directory is writable");
+    let settings = [
+        ("ROOKERY_SECURITY__ANONYMOUS_USERNAME", "guest"),
+        ("ROOKERY_SECURITY__ANONYMOUS_PASSWORD_FILE", file.to_str().expect("the path is text")),
+    ];
+    let site = Site::with(&settings);
+    site.node.wait_for_log(|line| line.contains("anonymous access is on"), "the startup warning");
+    let doctor =
+        site.command(&["doctor", "--mqtt", "127.0.0.1:0", "--format", "json"]).envs(settings).output();
+    assert!(told(&doctor.expect("the program starts")).1.contains("anonymous access is on"));
+    run(async {
+        until_refused_because(&site, "the username of anonymous clients is unknown").await;
+        site.must("registry create plant");
+        site.must(&format!("device create guest --id guest --registry-name plant --password {PASSWORD}"));
+        site.must("registry rule add plant --publish open/# --subscribe open/#");
+
+        let mut reader = Client::connected_tcp(&site.node, &Connect::new("reader").version_5(true)).await;
+        let mut writer = Client::connected_tcp(&site.node, &Connect::new("writer").login("", "")).await;
+        assert_eq!(reader.subscribe_one("#").await, 1);
+        writer.publish("open/door", b"1").await;
+        assert_eq!(reader.receive_exactly(1).await[0].topic, "open/door");
+        assert_eq!(writer.try_publish("closed/door", b"1").await, Outcome::Closed, "rules apply");
+
+        assert_eq!(code(&site, &Connect::new("named").login("guest", PASSWORD)).await, 0);
+        assert_eq!(code(&site, &Connect::new("c").login("guest", "wrong")).await, BAD_CREDENTIALS);
+        let without_password = Connect { user_name: Some(b"guest".to_vec()), ..Connect::new("c") };
+        assert_eq!(code(&site, &without_password).await, NOT_AUTHORIZED);
+        assert_eq!(Client::tls_anonymous(&site.node).await.connect(&Connect::new("c")).await, NOT_AUTHORIZED);
+        let wire = Wire::tcp(site.node.address("mqtt")).await.expect("the node listens");
+        let mut socket = WebSocket::open(wire, &[]).await;
+        socket.send(&frame(BINARY, &Connect::new("c").encode())).await;
+        assert!(matches!(socket.packet().await, Packet::ConnAck { code: NOT_AUTHORIZED, .. }));
+        until("the log marks only anonymous logins", || {
+            let log = site.must("device logs guest");
+            log.contains("named") && log.matches("anonymous: true").count() == 2
+        })
+        .await;
+
+        // Revocation applies as usual, and a new password needs no restart.
+        let passwords = site.json(&["device", "password", "list", "--device-id", "guest"]);
+        let id = passwords[0]["id"].as_str().expect("the device has a password");
+        site.must(&format!("device password delete --password-id {id} --device-id guest"));
+        reader.expect_closed().await;
+        until_refused_because(&site, "the password of anonymous clients is wrong or was removed").await;
+        site.must("device password add --device-id guest --password Another-Passw0rd");
+        std::fs::write(&file, "Another-Passw0rd").expect("the file is writable");
+        site.node
+            .wait_for_log(|line| line.contains("reloaded security.anonymous_password_file"), "the reload");
+        eventually("the new password works", async || {
+            (code(&site, &Connect::new("c")).await == 0).then_some(())
+        })
+        .await;
+    });
+}

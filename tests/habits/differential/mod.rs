@@ -1,0 +1,81 @@
+//! Runs generated client scripts on a real Mosquitto and on three delayed Rookery nodes, and compares the outcomes.
+//!
+//! A [`script`] is played by the [`player`], which returns an [`outcome`]. [`mosquitto`] starts the reference.
+//! `ROOKERY_HABITS_SEED` is the first seed, `ROOKERY_HABITS_SCRIPTS` the number of scripts, and
+//! `ROOKERY_TEST_LATENCY_MS` replaces the default latency of 2 ms and 2 ms.
+//!
+//! # Deliberate differences
+//!
+//! | Difference | Reason | In this test |
+//! | --- | --- | --- |
+//! | A QoS 2 message is delivered on arrival; Mosquitto waits for PUBREL. | MQTT allows both, and waiting would cost a commit. | Each QoS has its own topics, and unreleased messages are not compared. |
+//! | A retained QoS 0 message is queued for an offline session; Mosquitto drops it. | A sleeping device must end up with the last value. | Persistent sessions are compared on QoS 1 and 2 only. |
+//! | Mosquitto resends PUBREC after a reconnect. | MQTT leaves the retransmission to the publisher. | Unexpected PUBRECs are ignored. |
+//!
+//! Mosquitto stands for a broker that answers at once. Its client therefore uses plain TCP, and lets the broker read
+//! everything before it closes the socket. Rookery's client does not.
+
+mod mosquitto;
+mod outcome;
+mod player;
+mod script;
+
+use std::{env, panic::AssertUnwindSafe};
+
+use futures::{FutureExt as _, StreamExt as _, stream};
+use rookery_harness::{
+    cluster::{Cluster, Options, network::Way},
+    latency::Latency,
+    paths::binary,
+    runtime::run,
+};
+
+use self::{
+    mosquitto::Mosquitto,
+    player::{Broker, play},
+    script::Script,
+};
+use crate::create_broker;
+
+const SCRIPTS: u64 = 24;
+const CONCURRENT_SCRIPTS: usize = 4;
+
+fn variable(name: &str) -> Option<u64> {
+    let text = env::var(name).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{name} must be a number (got {text})")))
+}
+
+#[test]
+fn clients_cannot_tell_rookery_from_mosquitto() {
+    let first = variable("ROOKERY_HABITS_SEED").or_else(|| variable("ROOKERY_TEST_SEED")).unwrap_or(1);
+    let seeds = first..first + variable("ROOKERY_HABITS_SCRIPTS").unwrap_or(SCRIPTS);
+    // On a busy machine the default lease can expire, which disconnects the node's clients.
+    let environment = vec![("ROOKERY_CLUSTER__LEASE_MS".to_owned(), "10000".to_owned())];
+    let cluster = Cluster::start(binary(), Options { environment, ..Options::three(Way::Proxy) });
+    let mosquitto = Mosquitto::start();
+    let failed: Vec<u64> = run(async {
+        let api = cluster.api(0);
+        let entity = create_broker(&api).await;
+        cluster.wait_until_applied(&api).await;
+        let (reference, rookery) = (Broker::Mosquitto(mosquitto.address), Broker::Rookery(&cluster, &entity));
+        // The first persistent session creates the partitions.
+        rookery.client(0, "first", true).await.disconnect().await;
+        cluster.run(0, &["cluster", "wait"]);
+        cluster.set_latency(Latency::asked().unwrap_or(Latency::CLOUD));
+        let failure = async |seed| {
+            let script = Script::generate(seed);
+            let compare = async {
+                let expected = play(&script, reference, None).await;
+                play(&script, rookery, Some(&expected)).await.assert_matches(&expected);
+            };
+            let has_failed = AssertUnwindSafe(compare).catch_unwind().await.is_err();
+            has_failed.then(|| {
+                eprintln!("{script}replay with ROOKERY_HABITS_SEED={seed} ROOKERY_HABITS_SCRIPTS=1\n");
+                seed
+            })
+        };
+        let results = stream::iter(seeds).map(failure).buffer_unordered(CONCURRENT_SCRIPTS);
+        results.filter_map(async |it| it).take(CONCURRENT_SCRIPTS).collect().await
+    });
+    assert!(failed.is_empty(), "failed scripts: {failed:?}");
+}
