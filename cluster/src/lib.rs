@@ -77,3 +77,4 @@ pub use proposer::Proposer;
 pub use reader::{ReadError, StateReader};
 pub use recovery::recover::{Recovered, unsafe_new_cluster};
 pub use storage::ownership::FileOwner;
+pub use storage::paced_writer::PacedWriter;

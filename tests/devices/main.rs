@@ -95,6 +95,8 @@ cases!(diagnosis { a_disconnect_is_not_a_node_failure });
 
 cases!(examples { arduino_sketch });
 
+cases!(mass_disconnects { a_killed_node, a_revoked_password, reset_connections });
+
 cases!(faults { no_promise_is_broken, the_checker_finds_broken_promises });
 
 cases!(queues {

@@ -31,6 +31,7 @@ use crate::machine::dedup::{self, DedupTable, DedupVerdict};
 use crate::proposer::pending::PendingCommands;
 use crate::storage::local_member::LocalMember;
 use crate::storage::snapshot::format::Verified;
+use crate::storage::snapshot::progress::LoggedProgress;
 #[cfg(test)]
 use crate::storage::snapshot::steps::SnapshotStep;
 
@@ -177,7 +178,7 @@ impl Machine {
         {
             self.replica.make_room_for_snapshot();
         }
-        self.replica.restore(&mut snapshot.body()?)?;
+        self.replica.restore(&mut LoggedProgress::new(snapshot.body()?))?;
         state.last_applied = header.last_log_id.map(LogId::from);
         let applied_next = state.last_applied.map_or(0, |id| id.index + 1);
         self.applied_next.store(applied_next, Ordering::Release);

@@ -3,6 +3,7 @@
 //! A file that is synced only at its end hands the disk all of its data at once, and a log's fsync waits behind that
 //! data: about six seconds for 800 MB at 125 MB/s. Syncing in pieces limits the wait to one piece.
 
+use std::borrow::Borrow;
 use std::fs::File;
 use std::io::{self, Write};
 
@@ -10,24 +11,25 @@ use std::io::{self, Write};
 const PIECE_BYTES: usize = 4 * 1024 * 1024;
 
 /// A writer whose data can be made durable.
-pub(crate) trait SyncData: Write {
+pub trait SyncData: Write {
     fn sync_data(&mut self) -> io::Result<()>;
 }
 
-impl SyncData for File {
+impl<F: Write + Borrow<File>> SyncData for F {
     fn sync_data(&mut self) -> io::Result<()> {
-        File::sync_data(self)
+        File::sync_data((*self).borrow())
     }
 }
 
-/// A writer that leaves at most [`PIECE_BYTES`] unsynced. The caller syncs the last piece.
-pub(crate) struct PacedWriter<F = File> {
+/// A writer that leaves at most 4 MiB unsynced. The caller syncs the last piece.
+pub struct PacedWriter<F = File> {
     file: F,
     unsynced_bytes: usize,
 }
 
 impl<F> PacedWriter<F> {
-    pub(crate) fn new(file: F) -> Self {
+    /// Wraps a file, or a reference to one.
+    pub fn new(file: F) -> Self {
         Self { file, unsynced_bytes: 0 }
     }
 

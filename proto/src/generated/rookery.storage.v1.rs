@@ -5233,7 +5233,7 @@ impl ::prost::Name for QueueAnswer {
 pub struct SnapshotItem {
     #[prost(
         oneof = "snapshot_item::Item",
-        tags = "1, 2, 3, 61, 153, 210, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 150, 151, 152, 200, 201, 130, 60, 170, 180"
+        tags = "1, 2, 3, 61, 153, 210, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 150, 151, 152, 200, 201, 130, 60, 170, 180, 211, 212, 213"
     )]
     pub item: ::core::option::Option<snapshot_item::Item>,
 }
@@ -5341,6 +5341,15 @@ pub mod snapshot_item {
         /// From format 5 on.
         #[prost(message, tag = "180")]
         ExpiryCap(super::ExpiryCap),
+        /// From format 6 on.
+        #[prost(message, tag = "211")]
+        Sweep(super::SessionSweep),
+        /// From format 6 on.
+        #[prost(message, tag = "212")]
+        Spared(super::SparedSession),
+        /// From format 6 on.
+        #[prost(message, tag = "213")]
+        DeferredClose(super::DeferredClose),
     }
 }
 impl ::prost::Name for SnapshotItem {
@@ -5417,6 +5426,118 @@ impl ::prost::Name for ExpiryCap {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.storage.v1.ExpiryCap".into()
+    }
+}
+/// Sessions that are over, and that ticks remove in pieces.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SessionSweep {
+    /// The sweep covers only sessions that are older than this.
+    #[prost(message, optional, tag = "7")]
+    pub since: ::core::option::Option<CatalogStamp>,
+    /// Sessions with lower IDs are done.
+    #[prost(message, optional, tag = "8")]
+    pub next: ::core::option::Option<SessionId>,
+    #[prost(oneof = "session_sweep::Scope", tags = "1, 2, 3, 4, 5, 6")]
+    pub scope: ::core::option::Option<session_sweep::Scope>,
+}
+/// Nested message and enum types in `SessionSweep`.
+pub mod session_sweep {
+    /// The sessions that a registry or broker has opened with one credential.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Login {
+        #[prost(message, optional, tag = "1")]
+        pub space: ::core::option::Option<super::Space>,
+        #[prost(oneof = "login::Credential", tags = "2, 3")]
+        pub credential: ::core::option::Option<login::Credential>,
+    }
+    /// Nested message and enum types in `Login`.
+    pub mod login {
+        #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+        pub enum Credential {
+            #[prost(bytes, tag = "2")]
+            CertificateDigest(::prost::bytes::Bytes),
+            #[prost(string, tag = "3")]
+            PasswordId(::prost::alloc::string::String),
+        }
+    }
+    impl ::prost::Name for Login {
+        const NAME: &'static str = "Login";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.SessionSweep.Login".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.SessionSweep.Login".into()
+        }
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Scope {
+        /// The connections of a node's ended epoch.
+        #[prost(message, tag = "1")]
+        Epoch(super::NodeEpoch),
+        /// All connections of a space.
+        #[prost(message, tag = "2")]
+        Disabled(super::Space),
+        #[prost(message, tag = "3")]
+        Revoked(Login),
+        /// All connections and persistent sessions of a space.
+        #[prost(message, tag = "4")]
+        Deleted(super::Space),
+        /// The connections whose queues are in this partition.
+        #[prost(uint32, tag = "5")]
+        RecoveredPartition(u32),
+        /// The persistent sessions of this partition, and their connections.
+        #[prost(uint32, tag = "6")]
+        LostPartition(u32),
+    }
+}
+impl ::prost::Name for SessionSweep {
+    const NAME: &'static str = "SessionSweep";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.SessionSweep".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.SessionSweep".into()
+    }
+}
+/// A connection in the scope of a sweep that was opened after that sweep began.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SparedSession {
+    #[prost(message, optional, tag = "1")]
+    pub id: ::core::option::Option<SessionId>,
+    #[prost(message, optional, tag = "2")]
+    pub opened: ::core::option::Option<CatalogStamp>,
+}
+impl ::prost::Name for SparedSession {
+    const NAME: &'static str = "SparedSession";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.SparedSession".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.SparedSession".into()
+    }
+}
+/// A connection that has closed, and whose session a tick will remove.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeferredClose {
+    #[prost(message, optional, tag = "1")]
+    pub id: ::core::option::Option<SessionId>,
+    #[prost(fixed64, tag = "2")]
+    pub at: u64,
+    /// The disconnect reason, as a connection log code.
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+}
+impl ::prost::Name for DeferredClose {
+    const NAME: &'static str = "DeferredClose";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.DeferredClose".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.DeferredClose".into()
     }
 }
 /// A certificate of an entity.

@@ -186,7 +186,8 @@ fn sessions_here(environment: &Environment, max: usize) -> Vec<SessionId> {
 /// do not disconnect the same clients.
 fn sessions_to_move(environment: &Environment, max: usize) -> Vec<SessionId> {
     let (catalog, node) = (environment.catalog.view(), own_node(environment));
-    let here = catalog.all_sessions().filter(|session| session.id.node == node);
+    let here =
+        catalog.all_sessions().filter(|session| session.id.node == node && !catalog.is_ending(session));
     let mut movable: Vec<_> =
         here.filter_map(|it| Some((rebalance_priority(it, &catalog)?, it.opened_at, it.id))).collect();
     movable.sort_unstable();

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use rookery_engine::actors::environment::Environment;
+use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::store::{ClusterMember, Store};
 use rookery_proto::rookery::node::v1::{AskRebalancing, answer, question};
 use tokio::time::sleep;
@@ -69,6 +70,10 @@ impl Rebalancer {
         let mut rounds = RebalanceRounds::default();
         loop {
             sleep(self.interval).await;
+            // The counts still include sessions that are over, such as those from before a node's restart.
+            if self.environment.catalog.read(Catalog::has_sweeps) {
+                continue;
+            }
             let own_id = self.store.status().borrow().node_id;
             let members = Arc::clone(&self.store.members().borrow());
             let pool = join_all(members.iter().map(|member| self.pool_node(member, own_id))).await;

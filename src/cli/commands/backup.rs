@@ -11,7 +11,7 @@ use rookery_engine::domain::hex;
 use rookery_engine::input::file::expand;
 use rookery_engine::input::text;
 use rookery_engine::store::backup::{self, BackupContent, BackupError};
-use rookery_engine::store::{FileOwner, Formats, Recovered, STORAGE_DIRECTORY};
+use rookery_engine::store::{FileOwner, Formats, PacedWriter, Recovered, STORAGE_DIRECTORY};
 use serde_json::json;
 use zeroize::Zeroizing;
 
@@ -57,9 +57,10 @@ impl CommandContext {
         let unfinished = Unfinished::create(file, "unfinished")?;
         let mut chunks = self.client.watch(BACKUP, "Create", json!({ "queues": arguments.queues })).await?;
         let (progress, mut bytes) = (ProgressLine::new(), 0);
+        let mut writer = unfinished.writer();
         while let Some(chunk) = chunks.next().await? {
             let data = data(&chunk)?;
-            unfinished.write(&data)?;
+            writer.write_all(&data).map_err(using(&unfinished.path))?;
             let before = bytes / MIB;
             bytes += data.len();
             if bytes / MIB > before {
@@ -220,7 +221,7 @@ impl<'file> Plain<'file> {
                         .seek(SeekFrom::Start(sealed::MAGIC.len() as u64))
                         .map_err(CliError::reading(file))?;
                     let plain = Unfinished::create(beside, "decrypted")?;
-                    match sealed::unseal(&secret, &mut BufReader::new(&input), &mut &plain.file) {
+                    match sealed::unseal(&secret, &mut BufReader::new(&input), &mut plain.writer()) {
                         Ok(()) => return Ok(Self::Decrypted(plain)),
                         Err(error) => refusal = refusal.or(Some(error)),
                     }
@@ -243,7 +244,7 @@ impl<'file> Plain<'file> {
 fn encrypted(secret: &[u8], plain: &Unfinished, file: &Path) -> Result<Unfinished, CliError> {
     let sealed = Unfinished::create(file, "sealed")?;
     let mut input = BufReader::new(File::open(&plain.path).map_err(using(&plain.path))?);
-    sealed::seal(secret, &mut input, &mut &sealed.file)
+    sealed::seal(secret, &mut input, &mut sealed.writer())
         .and_then(|()| sealed.file.sync_all())
         .map_err(using(&sealed.path))?;
     Ok(sealed)
@@ -290,8 +291,9 @@ impl Unfinished {
         Ok(Self { path, file })
     }
 
-    fn write(&self, bytes: &[u8]) -> Result<(), CliError> {
-        (&self.file).write_all(bytes).map_err(using(&self.path))
+    /// Syncs in pieces, because a node's log may be on the same disk.
+    fn writer(&self) -> PacedWriter<&File> {
+        PacedWriter::new(&self.file)
     }
 }
 

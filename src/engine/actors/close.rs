@@ -2,6 +2,7 @@
 
 use crate::actors::refusal::MessageRefusal;
 use crate::domain::connection_event::{Cause, End};
+use crate::domain::session::CloseCause;
 use crate::mqtt::packet_type::PacketType;
 use crate::mqtt::reason::Reason;
 use crate::mqtt::violation::Violation;
@@ -212,6 +213,18 @@ impl CloseReason {
     /// lease publishes none (MQTT-3.1.2-8 permits this for a server failure).
     pub fn fires_will(&self) -> bool {
         self.leaves_will() && !matches!(self, Self::NodeGone | Self::Fenced)
+    }
+
+    /// Why to close the connection of a session that the catalog has ended; `None` if the connection closed first.
+    pub fn of_ended_session(cause: CloseCause) -> Option<Self> {
+        match cause {
+            CloseCause::Closed => None,
+            CloseCause::TakenOver { .. } => Some(Self::TakenOver),
+            CloseCause::Revoked => Some(Self::CredentialsRevoked),
+            CloseCause::NodeGone => Some(Self::NodeGone),
+            CloseCause::Deleted => Some(Self::Kicked),
+            CloseCause::QueueLost => Some(Self::QueueLost),
+        }
     }
 
     /// Whether the last will is due. It is for every accepted client, except after a normal DISCONNECT (MQTT-3.1.2-8,

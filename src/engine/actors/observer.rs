@@ -104,6 +104,7 @@ impl ApplyObserver for Observer {
                 self.subscriptions_changed(catalog, session, added, removed);
             }
             Event::SessionClosed { session, cause } => self.session_closed(index, session, *cause),
+            Event::SweepBegun => self.sweep_begun(catalog, index),
             Event::EntityDeleted { principal } => {
                 if let Some(device) = principal.device()
                     && let Some(actor) = self.space_actors.find(&principal.space())
@@ -367,15 +368,7 @@ impl Observer {
         if cause != CloseCause::Closed {
             self.spaces.note_end(index);
         }
-        let reason = match cause {
-            // The session ended because its connection closed, so there is nothing to close.
-            CloseCause::Closed => return,
-            CloseCause::TakenOver { .. } => CloseReason::TakenOver,
-            CloseCause::Revoked => CloseReason::CredentialsRevoked,
-            CloseCause::NodeGone => CloseReason::NodeGone,
-            CloseCause::Deleted => CloseReason::Kicked,
-            CloseCause::QueueLost => CloseReason::QueueLost,
-        };
+        let Some(reason) = CloseReason::of_ended_session(cause) else { return };
         // A session of an earlier process of this node may name a shard that this one does not have.
         if self.is_own(session.id)
             && let Some(shard) = self.shards.get(usize::from(session.id.shard))
@@ -383,6 +376,25 @@ impl Observer {
             let target = OutboxSlot::from(session.id).into();
             let guard = self.effects.hold(index);
             shard.control(Control::End { target, epoch: session.epoch, reason, guard });
+        }
+    }
+
+    /// Stops routing to the swept sessions, and closes their connections. Each shard finds its own connections, without
+    /// the catalog's lock.
+    fn sweep_begun(&self, catalog: &Catalog, index: u64) {
+        self.spaces.note_end(index);
+        let is_swept = |member: &SessionId| {
+            catalog.is_swept(catalog.persistence(*member).and_then(|it| it.connection).unwrap_or(*member))
+        };
+        for group in catalog.shared_subscriptions().filter(|group| group.members.iter().any(is_swept)) {
+            self.shared_subscription_changed(catalog, QueueId::of(group.session.id));
+        }
+        self.spaces.all().iter().for_each(|space| space.names_changed());
+        let Some(node) = self.own_node.get() else { return };
+        let catalog = Arc::new(catalog.clone());
+        for shard in self.shards.iter() {
+            let guard = Arc::new(self.effects.hold(index));
+            shard.control(Control::EndSwept { catalog: Arc::clone(&catalog), node, guard });
         }
     }
 
@@ -401,15 +413,17 @@ impl Observer {
         for space in unused {
             space.replace(std::iter::empty());
         }
-        for (id, sessions) in by_space {
+        for (id, mut sessions) in by_space {
+            // In the order of the devices, consecutive sessions touch the same parts of the index and the catalog.
+            sessions.sort_by_cached_key(|session| SmolStr::new(session.principal.id()));
             let space = self.spaces.space(&id);
-            space.replace(sessions.into_iter().flat_map(|session| {
+            space.replace(sessions.iter().flat_map(|session| {
                 session.grants().filter_map(|(filter, granted)| {
                     Some((session.id, self.interest(&session.principal, filter)?, granted))
                 })
             }));
-            if let SpaceId::Registry(registry) = &id {
-                select_custom(&space, catalog, registry, None);
+            for session in sessions.iter().filter(|session| session.principal.device().is_some()) {
+                space.select_custom(session.id, catalog.custom_selection(session));
             }
         }
     }
@@ -433,7 +447,9 @@ impl Observer {
                         .is_some_and(|interest| interest.covers_permanent())
             })
         };
-        let own = catalog.all_sessions().filter(|session| session.id.node == own_node);
+        let own = catalog
+            .all_sessions()
+            .filter(|session| session.id.node == own_node && !catalog.is_ending(session));
         let kept: BTreeMap<OutboxSlot, u64> = own
             .filter(|session| is_kept(session) && !catalog.carries_commands(session))
             .map(|session| (OutboxSlot::from(session.id), session.epoch))

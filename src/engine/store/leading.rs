@@ -19,6 +19,7 @@ use super::error::StoreError;
 use super::planner::{PlanStep, Planner};
 use super::queues::Queues;
 use super::recovery;
+use super::tick_pacing::{SpoolLevel, TickPacing};
 use crate::clock;
 use crate::domain::catalog::{Catalog, Command};
 use crate::domain::placement::StorageSettings;
@@ -56,6 +57,7 @@ impl LeaderDuties {
 
     async fn tick(&self) {
         let mut due = self.catalog.waits().due.subscribe();
+        let mut pacing = TickPacing::default();
         loop {
             if !self.catalog.may_expire() {
                 sleep(POLL_INTERVAL).await;
@@ -63,6 +65,12 @@ impl LeaderDuties {
             }
             let now = clock::now();
             let left_ns = due.borrow_and_update().map(|at| at.nanoseconds.saturating_sub(now.nanoseconds));
+            if left_ns != Some(0) {
+                pacing.note_idle();
+            } else if !pacing.may_tick(self.catalog.read(SpoolLevel::of), clock::monotonic()) {
+                sleep(PAUSE).await;
+                continue;
+            }
             // The sender lives as long as the catalog.
             match left_ns {
                 None => drop(due.changed().await),

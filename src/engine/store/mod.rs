@@ -17,6 +17,7 @@
 //!   [`isolation`] limits the effects of a stopped partition, and [`verification`] compares replicas on request.
 //! * The leader's work: [`leading`] proposes timer ticks and the [`planner`]'s placement changes. These include the
 //!   [`recovery`] of lost partitions, whose [`losses`] are recorded. [`evacuation`] moves replicas off a node.
+//!   [`tick_pacing`] keeps a mass disconnect from filling the spool.
 //! * The data directory: [`backup`] creates and restores backups. [`departure`] and [`rejoin`] leave markers for the
 //!   next start, [`foreign_cluster`] detects a directory of another cluster, and [`clock_file`] saves the cluster time.
 //!
@@ -54,6 +55,7 @@ pub mod rollout_inbox;
 mod rollouts;
 pub mod sessions;
 mod snapshot_memory;
+mod tick_pacing;
 pub mod verification;
 mod waits;
 pub mod wire;
@@ -71,8 +73,8 @@ pub use replica::ApplyObserver;
 pub use rookery_cluster::{
     AskError, Barrier, BoxFuture, ClusterEvent, ClusterMember, DiskReserve, EffectGuard, Effects, FileOwner,
     Formats, FoundingVeto, Lease, LeaseState, LinkLoad, LinkSource, Links, MemberRole, MembershipError,
-    NoPeers, NodeState, NodeStatus, PeerOptions, PeerService, ReadError, Recovered, Release, SharedSecret,
-    SnapshotProgress, Urgency, node_name, now_ns,
+    NoPeers, NodeState, NodeStatus, PacedWriter, PeerOptions, PeerService, ReadError, Recovered, Release,
+    SharedSecret, SnapshotProgress, Urgency, node_name, now_ns,
 };
 pub use sessions::{ChangedSubscriptions, OpenedSession};
 

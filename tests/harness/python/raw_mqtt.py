@@ -47,9 +47,12 @@ def connect(
     keep_alive_s: int = 0,
     properties: bytes = b"",
     will: tuple[str, str] | None = None,
+    will_qos: int = 0,
+    retains_will: bool = False,
 ) -> bytes:
-    """`version` is the protocol level. `will` is the topic and payload of a QoS 0 last will."""
+    """`version` is the protocol level. `will` is the topic and payload of a last will."""
     flags = (username is not None) << 7 | (password is not None) << 6 | bool(will) << 2 | is_clean << 1
+    flags |= retains_will << 5 | will_qos << 3
     header = string("MQTT") + bytes([version, flags]) + keep_alive_s.to_bytes(2)
     body = header + property_list(properties if version == 5 else None) + string(client_id)
     if will:

@@ -19,14 +19,15 @@ def wait_for(condition: Callable[[], object], seconds: float, what: str) -> None
     while not condition():
         if time.monotonic() > deadline:
             raise TimeoutError(f"not within {seconds} s: {what}")
-        time.sleep(0.5)
+        time.sleep(0.2)
 
 
 class Node:
     """A node of the test harness, and the resources that it has used."""
 
-    def __init__(self, stage: Stage, name: str, flags: list[str]) -> None:
-        self.server = nodes.Node(stage, name, arguments=flags)
+    def __init__(self, stage: Stage, name: str, flags: list[str], peer_port: int, votes: bool) -> None:
+        settings = {} if votes else {"ROOKERY_CLUSTER__VOTE": "false"}
+        self.server = nodes.Node(stage, name, ports={"peer": peer_port}, arguments=flags, settings=settings)
         self.ports: dict[str, int] = self.server.ports
         self.earlier_cpu_s = 0.0
         self.start()
@@ -80,14 +81,24 @@ class Cluster:
         self.config.write_text(f'[node]\nmemory_bytes_max = "{memory}"\n[quotas]\ncommand_bytes_max = "512MiB"\n')
         # The peak memory of the last command.
         self.cli_bytes = 0
+        # Maps a node's peer port to the port that other nodes connect to.
+        self.relay: Callable[[int], int] = lambda port: port
 
-    def add_node(self) -> None:
-        flags = [f"--config={self.config}"]
+    def add_node(self, votes: bool = True) -> None:
+        peer_port = self.stage.port()
+        flags = [f"--config={self.config}", f"--advertise-peer={HOST}:{self.relay(peer_port)}"]
         if self.nodes:
             first = self.nodes[0].server
             flags += [f"--join={HOST}:{first.ports['peer']}", f"--join-secret-file={first.data}/join.secret"]
-        self.nodes.append(Node(self.stage, f"n{len(self.nodes) + 1}", flags))
+        self.nodes.append(Node(self.stage, f"n{len(self.nodes) + 1}", flags, peer_port, votes))
         wait_for(self.nodes[-1].is_ready, 900, "the node is ready")
+
+    def grow(self, voters: int, edges: int = 0) -> None:
+        """Adds nodes up to these numbers, and waits until the replicas have moved."""
+        while len(self.nodes) < voters + edges:
+            self.add_node(votes=len(self.nodes) < voters)
+        self.cli("cluster", "wait", "--timeout", "300")
+        self.settle()
 
     def running(self) -> list[Node]:
         return [node for node in self.nodes if node.runs()]

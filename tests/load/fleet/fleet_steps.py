@@ -11,13 +11,14 @@ from collections.abc import Callable
 
 from fleet_clients import PASSWORD, Client, Wakes, device_id
 from fleet_meter import MIB, Row, measured
-from fleet_nodes import Cluster, wait_for
+from fleet_nodes import Cluster, Node, wait_for
 from raw_mqtt import PUBACK, publish
 
 CONFIG = b'{"interval":900,"tariff":"night-1","limits":{"amperes":63}}'
 PACED_RATE, PACED_SECONDS = 500, 20
 SAMPLE_DEVICES = 50_000
 LIVE_DELAY_MAX_S = 0.1
+CRASHES = 3
 OVERVIEW = (
     *("fleet", "cluster", "warnings", "history?range=HOUR", "refusedClients?limit=5"),
     *("certificates?endsWithinS=2592000&pageSize=5", "devices?presence=OFFLINE&order=LATEST&pageSize=5"),
@@ -36,14 +37,16 @@ class Fleet:
         self.cluster, self.devices = cluster, devices
         self.woken = 0
 
-    def build(self, nodes: int) -> None:
-        cluster = self.cluster
-        cluster.add_node()
-        login = {"passwords": {"password": {"hash": cheap_hash()}}}
-        registry = {"id": "meters", "name": "meters", "mailbox": "24h"} | login
+    def found(self, settings: dict[str, object]) -> None:
+        """Starts the first node, and creates the bystanders' namespace and a registry with these settings."""
+        self.cluster.add_node()
+        login: dict[str, object] = {"passwords": {"password": {"hash": cheap_hash()}}}
+        registry = {"id": "meters", "name": "meters"} | settings | login
         spaces = {"registries": [registry], "brokers": [{"id": "bystanders", "name": "bystanders"} | login]}
-        cluster.cli("apply", "-f", cluster.file("spaces.json", spaces))
-        empty_bytes = cluster.nodes[0].memory_bytes()
+        self.cluster.cli("apply", "-f", self.cluster.file("spaces.json", spaces))
+
+    def import_devices(self) -> None:
+        cluster = self.cluster
         with (cluster.folder / "meters.csv").open("w") as table:
             table.write("id,name,label.site,label.model,password_hash\n")
             for number in range(self.devices):
@@ -53,6 +56,12 @@ class Fleet:
         with measured(cluster, "apply") as row:
             cluster.cli("apply", "-f", "imported")
             row.count = self.devices
+
+    def build(self, nodes: int) -> None:
+        cluster = self.cluster
+        self.found({"mailbox": "24h"})
+        empty_bytes = cluster.nodes[0].memory_bytes()
+        self.import_devices()
         with measured(cluster, "a config for each") as row:
             self.publish_to_each(row, "config", CONFIG)
         with measured(cluster, "first wake of each, subscribing") as row:
@@ -155,6 +164,35 @@ def waiting(fleet: Fleet) -> None:
     fleet.paced("500 a second, messages waiting", expected=2)
 
 
+def crash(fleet: Fleet) -> None:
+    """Kills the last node, which then loads its own snapshot."""
+    cluster, node = fleet.cluster, fleet.cluster.nodes[-1]
+    node.server.run("node", "snapshot")
+    for _ in range(CRASHES):
+        node.kill()
+        time.sleep(5)
+        with measured(cluster, "a killed node is ready again", has_bystanders=False) as row:
+            start(node, row)
+        cluster.settle()
+
+
+def start(node: Node, row: Row) -> None:
+    """Starts a node, waits until its replicas have caught up, and notes its memory."""
+    peak_bytes = 0
+
+    def has_returned() -> bool:
+        nonlocal peak_bytes
+        peak_bytes = max(peak_bytes, node.memory_bytes())
+        return node.is_ready("?replicas")
+
+    began = time.monotonic()
+    node.start()
+    wait_for(lambda: has_returned() or node.is_ready(), 900, "the node serves")
+    row.notes.append(f"serving after {time.monotonic() - began:.1f} s")
+    wait_for(has_returned, 900, "the node is ready")
+    row.notes.append(f"this node {node.memory_bytes() // MIB} MiB, peak {peak_bytes // MIB}")
+
+
 def restart(fleet: Fleet) -> None:
     """Kills the last node, and has it miss so much log that it needs a snapshot."""
     cluster, node = fleet.cluster, fleet.cluster.nodes[-1]
@@ -171,16 +209,7 @@ def restart(fleet: Fleet) -> None:
             fleet.snapshot()
         cluster.settle()
     with measured(cluster, "the node returns", has_bystanders=len(cluster.nodes) > 2) as row:
-        peak_bytes = 0
-
-        def has_returned() -> bool:
-            nonlocal peak_bytes
-            peak_bytes = max(peak_bytes, node.memory_bytes())
-            return node.is_ready("?replicas")
-
-        node.start()
-        wait_for(has_returned, 900, "the node is ready")
-        row.notes.append(f"this node {node.memory_bytes() // MIB} MiB, peak {peak_bytes // MIB}")
+        start(node, row)
     cluster.settle()
 
 
@@ -258,5 +287,5 @@ def delete(fleet: Fleet) -> None:
 
 
 STEPS: dict[str, Callable[[Fleet], None]] = {
-    step.__name__: step for step in (wakes, status, rollout, bulk, waiting, restart, verify, files, delete)
+    step.__name__: step for step in (crash, wakes, status, rollout, bulk, waiting, restart, verify, files, delete)
 }

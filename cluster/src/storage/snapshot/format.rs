@@ -16,7 +16,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use prost::Message;
-use sha2::{Digest, Sha256};
+use ring::digest::{Context, SHA256};
 
 use crate::entries::record::SnapshotHeader;
 use crate::interface::replica::SnapshotView;
@@ -76,7 +76,8 @@ impl Verified {
         if found < PREFIX_BYTES + TRAILER_BYTES {
             return Err(FormatError::Length { expected: PREFIX_BYTES + TRAILER_BYTES, found });
         }
-        let mut source = Hashing { inner: BufReader::with_capacity(COPY_BYTES, file), sha: Sha256::new() };
+        let mut source =
+            Hashing { inner: BufReader::with_capacity(COPY_BYTES, file), sha: Context::new(&SHA256) };
         let header_bytes = read_prefix(&mut source)?;
         let mut header = vec![0; header_bytes as usize];
         source.read_exact(&mut header)?;
@@ -86,8 +87,8 @@ impl Verified {
             .ok_or(FormatError::Length { expected: body_offset + TRAILER_BYTES, found })?;
         io::copy(&mut (&mut source).take(body_bytes), &mut io::sink())?;
         let stated = u64::from_le_bytes(read_array(&mut source)?);
-        let digest = source.sha.clone().finalize();
-        if read_array::<32>(&mut source)?[..] != digest[..] {
+        let digest = source.sha.clone().finish();
+        if read_array::<32>(&mut source)?[..] != *digest.as_ref() {
             return Err(FormatError::Checksum);
         }
         if stated != body_bytes {
@@ -98,7 +99,7 @@ impl Verified {
     }
 
     /// The replica's bytes.
-    pub(crate) fn body(&self) -> io::Result<impl Read + '_> {
+    pub(crate) fn body(&self) -> io::Result<io::Take<impl Read + '_>> {
         let mut file = &self.file;
         file.seek(SeekFrom::Start(self.body_offset))?;
         Ok(BufReader::with_capacity(COPY_BYTES, file).take(self.body_bytes))
@@ -142,7 +143,8 @@ pub(crate) fn write(
     limits: WriteLimits<'_>,
 ) -> io::Result<()> {
     let file = BufWriter::with_capacity(COPY_BYTES, PacedWriter::new(File::create(path)?));
-    let mut sink = Hashing { inner: Limited { inner: file, limits, unchecked: 0 }, sha: Sha256::new() };
+    let mut sink =
+        Hashing { inner: Limited { inner: file, limits, unchecked: 0 }, sha: Context::new(&SHA256) };
     let header = header.encode_to_vec();
     let header_bytes = u32::try_from(header.len()).map_err(io::Error::other)?;
     sink.write_all(MAGIC)?;
@@ -153,8 +155,8 @@ pub(crate) fn write(
     view.write(&mut body)?;
     let body_bytes = body.bytes;
     sink.write_all(&body_bytes.to_le_bytes())?;
-    let digest = sink.sha.clone().finalize();
-    sink.inner.write_all(&digest)?;
+    let digest = sink.sha.clone().finish();
+    sink.inner.write_all(digest.as_ref())?;
     let file = sink.inner.inner.into_inner().map_err(io::IntoInnerError::into_error)?;
     file.into_inner().sync_all()
 }
@@ -162,7 +164,8 @@ pub(crate) fn write(
 /// A reader or writer that hashes its bytes.
 struct Hashing<T> {
     inner: T,
-    sha: Sha256,
+    /// From `ring`, whose SHA-256 is also fast on processors without SHA extensions.
+    sha: Context,
 }
 
 impl<T: Read> Read for Hashing<T> {

@@ -94,7 +94,7 @@ struct Granted {
 impl Granted {
     /// `None` if the session has already ended.
     fn find(catalog: &Catalog, lease: &SessionLease) -> Option<Self> {
-        let connection = catalog.session(lease.id).filter(|session| session.epoch == lease.epoch)?;
+        let connection = catalog.open_connection(lease.id, lease.epoch)?;
         let found =
             catalog.persistent_session_of(lease.id).and_then(|id| Some((id, catalog.persistence(id)?)));
         Some(Self {

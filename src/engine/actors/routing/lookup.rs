@@ -367,6 +367,10 @@ fn on_this_node<'a>(
     remotes: &'a mut Vec<Remote>,
 ) -> impl Iterator<Item = (SessionId, Grant)> + 'a {
     targets.iter().copied().filter(move |(session, granted)| {
+        // A restarted node may have given the slot of a swept session to another client.
+        if catalog.is_swept(*session) {
+            return false;
+        }
         let is_here = Some(session.node) == own_node;
         if !is_here {
             let node_id = u64::from(session.node);

@@ -12,12 +12,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rookery_background::Backoff;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use crate::actors::session::takeovers::Takeovers;
 use crate::actors::space::table::Spaces;
 use crate::clock;
-use crate::domain::catalog::Catalog;
 use crate::domain::catalog::command::{CloseSession, OpenSession};
+use crate::domain::catalog::{Catalog, WillStage};
 use crate::domain::connection_event::End;
 use crate::domain::session::{ClientName, SessionId};
 use crate::store::Urgency;
@@ -31,7 +32,8 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_s
 /// Maximum number of sessions retried at a time.
 const RETRY_SESSIONS_MAX: usize = 1000;
 
-/// How long a reconnecting client's CONNACK waits for its previous last will, which may need a partition that is down.
+/// How long a reconnecting client's CONNACK waits for its previous last will to be reported, and then to be delivered.
+/// Both may need a partition that is down.
 const WILL_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The details of a disconnect that go into the Raft entry.
@@ -192,19 +194,27 @@ impl SessionLeases {
             return None;
         }
         let this = Arc::clone(self);
-        let wait = async move {
-            let catalog = &this.catalog;
-            while let Some(key) = catalog.read(|it| it.earlier_will(&client)) {
-                catalog.until_will_ended(key).await;
+        Some(async move {
+            while let Some(key) = this.catalog.read(|it| it.earlier_will(&client)) {
+                let is_late = timeout(WILL_WAIT_MAX, this.catalog.until_will_ended(key)).await.is_err();
+                // A due will only waits for its turn among the wills of a failed node.
+                let is_stuck =
+                    |it: &Catalog| it.pending_will(key).is_some_and(|it| it.stage != WillStage::Ended);
+                if is_late && this.catalog.read(is_stuck) {
+                    return;
+                }
             }
-            let (done, is_everywhere) = oneshot::channel::<()>();
-            this.barrier.wait(this.spaces.last_will(&client), move || drop(done));
-            let _is_over = is_everywhere.await;
-            if let Some(stamp) = catalog.read(|it| it.spooled_will(&client)) {
-                catalog.until_spool_taken(stamp, &*this.spaces).await;
-            }
-        };
-        Some(async move { tokio::time::timeout(WILL_WAIT_MAX, wait).await.unwrap_or_default() })
+            let _is_late = timeout(WILL_WAIT_MAX, this.until_will_delivered(&client)).await;
+        })
+    }
+
+    async fn until_will_delivered(&self, client: &ClientName) {
+        let (done, is_everywhere) = oneshot::channel::<()>();
+        self.barrier.wait(self.spaces.last_will(client), move || drop(done));
+        let _is_over = is_everywhere.await;
+        if let Some(stamp) = self.catalog.read(|it| it.spooled_will(client)) {
+            self.catalog.until_spool_taken(stamp, &*self.spaces).await;
+        }
     }
 
     /// Closes the session of a connection that has ended.

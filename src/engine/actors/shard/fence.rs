@@ -13,6 +13,7 @@ use super::link::Link;
 use super::state::ShardState;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::close::CloseReason;
+use crate::domain::catalog::Catalog;
 use crate::store::{EffectGuard, Lease};
 
 impl ShardState {
@@ -71,15 +72,23 @@ impl ShardState {
         target: LocalSlot,
         epoch: u64,
         reason: CloseReason,
-        guard: EffectGuard,
+        guard: &Arc<EffectGuard>,
     ) {
-        let guard = Arc::new(guard);
         if self.get(target).is_none() {
-            return self.hold_for_will(target, guard);
+            return self.hold_for_will(target, Arc::clone(guard));
         }
         let is_concerned = |link: &Link| link.epoch.get() == epoch;
-        if let Some(link) = self.close_for(target, is_concerned, reason, &guard) {
+        if let Some(link) = self.close_for(target, is_concerned, reason, guard) {
             link.is_ended.set(true);
+        }
+    }
+
+    /// Closes the connections whose sessions a sweep has ended.
+    pub(super) fn end_swept(&mut self, catalog: &Catalog, node: u32, guard: &Arc<EffectGuard>) {
+        for (session, cause) in catalog.swept_connections(node, self.number) {
+            if let Some(reason) = CloseReason::of_ended_session(cause) {
+                self.end_session(OutboxSlot::from(session.id).into(), session.epoch, reason, guard);
+            }
         }
     }
 

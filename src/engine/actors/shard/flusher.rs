@@ -152,8 +152,9 @@ fn apply(shard: &mut ShardState, control: Control) {
             }
         }
         Control::End { target, epoch, reason, guard } => {
-            shard.end_session(target, epoch, reason, guard);
+            shard.end_session(target, epoch, reason, &guard.into());
         }
+        Control::EndSwept { catalog, node, guard } => shard.end_swept(&catalog, node, &guard),
         Control::Keep { kept, guard } => shard.keep_sessions(&kept, &guard),
         Control::Queued(pending, recorded) => shard.queued(pending, recorded),
         Control::SharedSubscriptionChanged(id) => shard.persistent_shared_subscriptions().update_members(id),

@@ -22,7 +22,7 @@ use crate::actors::close::CloseReason;
 use crate::actors::forward::Ticket;
 use crate::actors::message::AssignedMessage;
 use crate::actors::space::shared_subscriptions::ConnectedMember;
-use crate::domain::catalog::WillFate;
+use crate::domain::catalog::{Catalog, WillFate};
 use crate::domain::device_command::Handover;
 use crate::domain::memory::MemoryUse;
 use crate::domain::queue::QueueId;
@@ -162,6 +162,14 @@ pub enum Control {
         reason: CloseReason,
         /// Keeps the entry from being in effect until the connection has closed.
         guard: EffectGuard,
+    },
+    /// A Raft entry has ended many sessions: close the connections that are swept in `catalog`.
+    EndSwept {
+        catalog: Arc<Catalog>,
+        /// This node's ID.
+        node: u32,
+        /// Keeps the entry from being in effect until the connections have closed.
+        guard: Arc<EffectGuard>,
     },
     /// A snapshot was installed: close all sessions except `kept`.
     Keep {

@@ -282,13 +282,13 @@ fn only_the_connection_of_the_session_is_ended_and_it_holds_the_entry_back() {
     let (mut shard, link, slot) = shard_with_one();
     let effects = Effects::new();
     link.epoch.set(7);
-    shard.end_session(slot.into(), 6, CloseReason::NodeGone, effects.hold(3));
+    shard.end_session(slot.into(), 6, CloseReason::NodeGone, &effects.hold(3).into());
     assert_eq!((link.take_close(), link.is_ended.get()), (None, false));
-    shard.end_session(slot.into(), 7, CloseReason::TakenOver, effects.hold(3));
+    shard.end_session(slot.into(), 7, CloseReason::TakenOver, &effects.hold(3).into());
     assert_eq!((link.take_close(), link.is_ended.get()), (Some(CloseReason::TakenOver), true));
     assert_eq!(shard.get(slot.into()).expect("it is there").ended_by.len(), 1);
     shard.remove(slot);
-    shard.end_session(slot.into(), 7, CloseReason::TakenOver, effects.hold(4));
+    shard.end_session(slot.into(), 7, CloseReason::TakenOver, &effects.hold(4).into());
     assert!(shard.get(slot.into()).is_none(), "its place is free, and nothing is held back any more");
 }
 

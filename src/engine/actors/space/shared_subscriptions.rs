@@ -53,7 +53,7 @@ impl LiveSharedSubscription {
             let connection =
                 catalog.session(catalog.persistence(*id).map_or(Some(*id), |it| it.connection)?)?;
             let node_id = (Some(connection.id.node) != own_node).then_some(connection.id.node.into());
-            Some(ConnectedMember {
+            (!catalog.is_ending(connection)).then_some(ConnectedMember {
                 node_id,
                 slot: connection.id.into(),
                 epoch: connection.epoch,

@@ -175,7 +175,7 @@ impl SpaceActor {
     /// ended.
     fn subscriber(&self, connection: &SessionLease) -> Option<Arc<Session>> {
         self.services.catalog.read(|catalog| {
-            catalog.session(connection.id).filter(|it| it.epoch == connection.epoch)?;
+            catalog.open_connection(connection.id, connection.epoch)?;
             catalog.subscriber_of(connection.id).cloned()
         })
     }

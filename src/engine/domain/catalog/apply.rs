@@ -12,7 +12,8 @@ impl Catalog {
     /// Applies one command, in log order. Appends the side effects that the node must carry out to `events`.
     ///
     /// # Errors
-    /// [`Rejection`] if a rule forbids the command. The catalog and `events` are then unchanged.
+    /// [`Rejection`] if a rule forbids the command. The catalog and `events` are then unchanged, except that a rejected
+    /// connect may have removed sessions that were already over.
     pub fn apply(
         &mut self,
         position: impl Into<LogPosition>,
@@ -21,6 +22,17 @@ impl Catalog {
     ) -> Result<Outcome, Rejection> {
         let position = position.into();
         self.enter(self.stamp.term, position.index);
+        let result = self.dispatch(position, command, events);
+        self.finish_sweeps_of_reused_ids(events);
+        result
+    }
+
+    fn dispatch(
+        &mut self,
+        position: LogPosition,
+        command: Command,
+        events: &mut Vec<Event>,
+    ) -> Result<Outcome, Rejection> {
         match command {
             Command::Mutate(mutation) => return self.mutate(mutation, events),
             Command::CreateToken(new) => return self.create_token(new, events).map(Outcome::Token),

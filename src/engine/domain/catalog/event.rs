@@ -121,6 +121,9 @@ pub enum Event {
     },
     /// A session ended, on any node, with the subscriptions that it had.
     SessionClosed { session: Arc<Session>, cause: CloseCause },
+    /// Many sessions are over, and their connections must close now; see [`super::Catalog::sweep_cause`]. Each session
+    /// gets its own event when it is removed.
+    SweepBegun,
     /// The client of a persistent session connected or disconnected.
     AttachmentChanged {
         /// The persistent session.

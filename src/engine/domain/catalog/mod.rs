@@ -11,9 +11,11 @@
 //! Reading order:
 //! * the state machine: [`entity`] and [`state`] define the data; [`apply`] dispatches a [`command`], which yields an
 //!   [`event`] or a [`rejection`]; [`record`] defines the contents of snapshots, and [`portable`] those of backups;
+//! * [`loading`]: from records back to a catalog;
 //! * [`resources`]: registries, devices, brokers, credentials, rules and API tokens;
 //! * [`clients`]: admission, connections and stored messages;
 //! * [`session_state`]: persistent sessions, shared subscriptions and last wills;
+//! * [`endings`]: the end of many sessions, in pieces;
 //! * [`queues`]: the spool, and the placement of partitions;
 //! * [`device_commands`] and [`rollouts`];
 //! * [`provisioning`]: CAs, issuers and authenticators;
@@ -32,7 +34,9 @@ mod state;
 
 mod clients;
 mod device_commands;
+mod endings;
 mod fairness;
+mod loading;
 mod outgoing;
 mod provisioning;
 mod queries;
@@ -55,11 +59,14 @@ pub use command::{
     TokenCondition, UpdateBroker, UpdateDevice, UpdateRegistry,
 };
 pub use device_commands::mailbox_change::{MailboxChange, MailboxStep};
+pub use endings::ENDED_AT_ONCE;
+pub use endings::ending_table::{DeferredClose, Sweep, SweepScope};
 pub use entity::{
     Broker, Device, Export, Owner, Registry, RegistryRules, RegistryStatus, Resource, SpaceAttributes,
     StoredMessage, StoredPublisher, TopicAliases,
 };
 pub use event::{Event, Outcome};
+pub use loading::{ImportError, LoadJob};
 pub use outgoing::output_table::OutputChange;
 pub use portable::PortableRecords;
 pub use provisioning::external::ExternalPlan;
@@ -76,7 +83,7 @@ pub use queries::reference::{SpaceReference, SpaceReferenceError};
 pub use queries::session_query::SessionFilter;
 pub use queries::stored_query::{StoredPage, StoredQuery};
 pub use queues::spool_table::{SPOOL_BYTES_MAX, SpoolEntry, SpoolItem};
-pub use record::{ImportError, Record};
+pub use record::Record;
 pub use rejection::{Limit, Rejection};
 pub use resources::aliases::AliasMatch;
 pub use resources::new_credentials::{NewCertificate, NewCredentials, NewPassword};

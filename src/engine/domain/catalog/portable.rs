@@ -38,7 +38,10 @@ impl PortableRecords {
                 true
             }
             Record::Epoch { .. }
+            | Record::Sweep(_)
+            | Record::Spared { .. }
             | Record::Session(_)
+            | Record::DeferredClose { .. }
             | Record::CertificatesAreClean
             | Record::Part(_)
             | Record::Evacuation { .. }

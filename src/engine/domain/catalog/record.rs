@@ -1,19 +1,19 @@
-//! Converts the catalog to and from a sequence of records, which are used for snapshots and for the state hash.
+//! Converts the catalog to a sequence of records, which are used for snapshots and for the state hash.
 
 use std::sync::Arc;
 
 use smol_str::SmolStr;
 
 use super::command::CommandPart;
-use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, Resource, StoredMessage};
+use super::endings::ending_table::{DeferredClose, Sweep};
+use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, StoredMessage};
 use super::provisioning::provisioning_table::ProvisioningItem;
 use super::queues::spool_table::SpoolEntry;
-use super::rejection::Rejection;
-use super::resources::operation::{IdempotencyRecord, Operation, OperationResponse};
+use super::resources::operation::{IdempotencyRecord, Operation};
 use super::session_state::persistent_table::ExpiryCap;
 use super::session_state::shared_subscription_table::SharedSubscription;
 use super::session_state::will_table::PendingWill;
-use super::state::{Catalog, NameScope};
+use super::state::Catalog;
 use crate::domain::credential::{Certificate, Password};
 use crate::domain::device_command::MailboxCommand;
 use crate::domain::fairness::FolderQuotas;
@@ -27,8 +27,8 @@ use crate::domain::queue::once::Seen;
 use crate::domain::quota::CatalogLimits;
 use crate::domain::rollout::progress::{Rollout, RolloutRecords};
 use crate::domain::rollout::record::RolloutRecord;
-use crate::domain::running_time::{ExpiryPause, PauseChange};
-use crate::domain::session::{Persistence, Session};
+use crate::domain::running_time::ExpiryPause;
+use crate::domain::session::{Persistence, Session, SessionId};
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 use crate::domain::token::ApiToken;
@@ -89,7 +89,19 @@ pub enum Record {
         node: u32,
         epoch: u64,
     },
+    /// Sessions that are over, and that ticks remove in pieces.
+    Sweep(Box<Sweep>),
+    /// A connection that is newer than a sweep of its scope.
+    Spared {
+        id: SessionId,
+        opened: Stamp,
+    },
     Session(Arc<Session>),
+    /// A closed connection whose session a tick will remove.
+    DeferredClose {
+        id: SessionId,
+        close: DeferredClose,
+    },
     /// The stored PEM texts are known to contain only certificates.
     CertificatesAreClean,
     /// A part of a large command whose last part has not arrived yet.
@@ -164,19 +176,6 @@ pub enum Record {
     },
 }
 
-/// Why records do not form a valid catalog.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ImportError {
-    /// A record contradicts the ones before it, for example a device without its registry.
-    #[error("record {position}: {rule}")]
-    Invalid {
-        /// The index of the record, from 0.
-        position: u64,
-        /// The violated rule.
-        rule: Rejection,
-    },
-}
-
 impl Catalog {
     /// All records, in a deterministic order. Dependencies come first: a registry before its devices, a device before
     /// its credentials, and an epoch before its sessions.
@@ -221,8 +220,7 @@ impl Catalog {
             .chain(self.tokens.values().cloned().map(Record::Token))
             .chain(messages)
             .chain(monitoring)
-            .chain(self.sessions.epochs().map(|(node, epoch)| Record::Epoch { node, epoch }))
-            .chain(self.sessions.iter().cloned().map(Record::Session))
+            .chain(self.records_of_connections())
             .chain(self.certificates_are_clean.then_some(Record::CertificatesAreClean))
             .chain(self.parts.values().cloned().map(Record::Part))
             .chain(self.records_of_queues())
@@ -249,6 +247,15 @@ impl Catalog {
         let records = tables.iter().sum::<usize>() as u64 + messages + pending.count + finished.count;
         let records = records + self.rollouts.records.total();
         records + (message_bytes + pending.bytes + finished.bytes + self.spool.bytes) / BYTES_PER_RECORD
+    }
+
+    fn records_of_connections(&self) -> impl Iterator<Item = Record> {
+        let epochs = self.sessions.epochs().map(|(node, epoch)| Record::Epoch { node, epoch });
+        epochs
+            .chain(self.endings.sweeps.iter().map(|sweep| Record::Sweep(Box::new(sweep.clone()))))
+            .chain(self.endings.spared.iter().map(|(id, opened)| Record::Spared { id: *id, opened: *opened }))
+            .chain(self.sessions.iter().cloned().map(Record::Session))
+            .chain(self.endings.all_closes().map(|(id, close)| Record::DeferredClose { id, close }))
     }
 
     fn records_of_fleets(&self) -> impl Iterator<Item = Record> {
@@ -285,21 +292,6 @@ impl Catalog {
             .chain(spooled.map(|(stamp, entry)| Record::Spooled { stamp: *stamp, entry: entry.clone() }))
     }
 
-    /// Rebuilds a catalog from the output of [`Self::records`]. `stamp` is the position at which they were taken.
-    ///
-    /// # Errors
-    /// [`ImportError`] if a record contradicts an earlier one; limits are not applied.
-    pub fn from_records(
-        stamp: impl Into<Stamp>,
-        records: impl IntoIterator<Item = Record>,
-    ) -> Result<Self, ImportError> {
-        let mut catalog = Self { stamp: stamp.into(), ..Self::new() };
-        for (position, record) in (0..).zip(records) {
-            catalog.insert(record).map_err(|rule| ImportError::Invalid { position, rule })?;
-        }
-        Ok(catalog)
-    }
-
     /// Makes a record share its payload with this catalog, if this catalog has the same payload. A node that installs
     /// a snapshot would otherwise hold every stored message and command twice.
     pub fn share_payload(&self, mut record: Record) -> Record {
@@ -319,142 +311,6 @@ impl Catalog {
         }
         record
     }
-
-    fn insert(&mut self, record: Record) -> Result<(), Rejection> {
-        match record {
-            Record::Limits(limits) => self.limits = limits,
-            Record::Format4 => self.enter_format_4(),
-            Record::Format5 => self.enter_format_5(),
-            Record::Format6 => self.enter_format_6(),
-            Record::Quotas(folder, quotas) => drop(self.usage.quotas.insert(folder, quotas)),
-            Record::Registry(registry) => {
-                self.check_id_is_free(registry.id.as_str())?;
-                let scope = NameScope::Registries(registry.attributes.folder_id.clone());
-                self.check_name_is_free(scope, &registry.attributes.name, registry.id.as_str())?;
-                self.insert_registry(&registry);
-            }
-            Record::Device(device) => self.insert_checked_device(&device)?,
-            Record::Broker(broker) => {
-                self.check_id_is_free(broker.id.as_str())?;
-                let scope = NameScope::Brokers(broker.attributes.folder_id.clone());
-                self.check_name_is_free(scope, &broker.attributes.name, broker.id.as_str())?;
-                self.insert_broker(&broker);
-            }
-            Record::Certificate { owner, certificate } => {
-                self.insert_checked_certificate(&owner, certificate)?
-            }
-            Record::Password { owner, password } => {
-                let mut held = self.passwords_of(&owner)?.iter();
-                check_new(held.all(|held| held.id != password.id), Resource::Password, password.id.as_str())?;
-                self.insert_password(&owner, Arc::unwrap_or_clone(password));
-            }
-            Record::Export(export) => self.insert_checked_export(&export)?,
-            Record::Rules { registry, rules } => {
-                self.existing_registry(&registry)?;
-                self.rules.insert(registry, rules);
-            }
-            Record::Operation(operation) => {
-                let is_new = self.operation(&operation.id).is_none();
-                check_new(is_new, Resource::Operation, operation.id.as_str())?;
-                let operation = self.sharing_device(operation);
-                self.insert_operation(&operation);
-            }
-            Record::Idempotency(record) => {
-                let is_new = !self.idempotency.contains_key(&(record.subject.clone(), record.key.clone()));
-                check_new(is_new, Resource::Operation, record.operation_id.as_str())?;
-                self.insert_key(record);
-            }
-            Record::Token(token) => self.insert_checked_token(&token)?,
-            Record::Message { space, message } => {
-                self.insert_message(&space, Arc::unwrap_or_clone(message))?;
-            }
-            Record::Monitoring { device, monitoring } => {
-                self.require_device(device.as_str())?;
-                self.monitoring.insert(device, &monitoring);
-            }
-            Record::Epoch { node, epoch } => self.insert_epoch(node, epoch)?,
-            Record::Session(session) => self.insert_session(session)?,
-            Record::CertificatesAreClean => self.certificates_are_clean = true,
-            Record::Part(part) => drop(self.parts.insert((part.command, part.number), part)),
-            Record::Partitions { taken, placements } => {
-                (self.spool.taken, self.placements) = (taken, placements)
-            }
-            Record::Pause(pause) => self.running_time.change(PauseChange::Add(pause)),
-            Record::DataLoss(loss) => drop(self.losses.insert(loss.partition, loss)),
-            Record::Evacuation { node, until } => drop(self.evacuations.insert(node, until)),
-            Record::Storage { node, settings } => drop(self.storage.insert(node, settings)),
-            Record::PersistentSession { session, state, seen } => {
-                self.insert_persistent(session, state, seen)?
-            }
-            Record::ExpiryCap { space, cap } => self.persistent.caps.entry(space).or_default().push(cap),
-            Record::Group(group) => self.insert_shared_subscription(group)?,
-            Record::Output(output) => self.insert_output(output)?,
-            Record::Issuer(issuer) => self.insert_issuer(issuer)?,
-            Record::IssuerDiscovery(discovery) => self.insert_discovery(discovery)?,
-            Record::Authenticator(authenticator) => self.insert_authenticator(authenticator)?,
-            Record::Command { device, command } => self.insert_command(&device, &command)?,
-            Record::Rollout(rollout) => self.insert_rollout(&rollout)?,
-            Record::RolloutRecords { registry, name, records } => {
-                self.insert_rollout_records(&registry, &name, &records)?
-            }
-            Record::Onboarding { registry, item } => self.insert_provisioning(&registry, item)?,
-            Record::LastWill(index) => self.wills.last_index = index,
-            Record::Will(will) => self.wills.insert(will),
-            Record::Spooled { stamp, entry } => self.spool.insert(stamp, entry),
-        }
-        Ok(())
-    }
-
-    /// Makes an operation share its device with the table, as it did before the snapshot.
-    fn sharing_device(&self, mut operation: Arc<Operation>) -> Arc<Operation> {
-        if let OperationResponse::Device(device) = &mut Arc::make_mut(&mut operation).response
-            && let Some(current) = self.devices.get(&device.id).filter(|current| *current == device)
-        {
-            *device = Arc::clone(current);
-        }
-        operation
-    }
-
-    fn insert_checked_device(&mut self, device: &Arc<Device>) -> Result<(), Rejection> {
-        self.check_id_is_free(device.id.as_str())?;
-        self.existing_registry(&device.registry_id)?;
-        self.check_device_name_is_free(&device.registry_id, &device.name, device.id.as_str())?;
-        self.check_alias_conflicts(&device.registry_id, &device.id, &device.topic_aliases)?;
-        self.insert_device(device);
-        Ok(())
-    }
-
-    fn insert_checked_certificate(
-        &mut self,
-        owner: &Owner,
-        certificate: Arc<Certificate>,
-    ) -> Result<(), Rejection> {
-        self.check_exists(owner)?;
-        if self.index.certificates.contains_key(&certificate.digest) {
-            return Err(Rejection::CertificateTaken { fingerprint: certificate.fingerprint.clone() });
-        }
-        self.insert_certificate(owner, certificate);
-        Ok(())
-    }
-
-    fn insert_checked_token(&mut self, token: &Arc<ApiToken>) -> Result<(), Rejection> {
-        check_new(!self.tokens.contains_key(&token.id), Resource::Token, token.id.as_str())?;
-        if token.hash().is_some_and(|hash| self.token_by_hash(hash).is_some()) {
-            return Err(Rejection::TokenTaken);
-        }
-        self.insert_token(token);
-        Ok(())
-    }
-
-    fn insert_checked_export(&mut self, export: &Arc<Export>) -> Result<(), Rejection> {
-        let folder = self.existing_registry(&export.registry_id)?.attributes.folder_id.clone();
-        self.check_name_is_free(NameScope::Exports(folder), &export.name, export.id.as_str())?;
-        let is_new = !self.index.export_of_registry.contains_key(&export.registry_id)
-            && !self.exports.contains_key(&export.id);
-        check_new(is_new, Resource::Export, export.id.as_str())?;
-        self.insert_export(export);
-        Ok(())
-    }
 }
 
 fn records_of_rollout(rollout: &Rollout) -> impl Iterator<Item = Record> {
@@ -468,8 +324,4 @@ fn records_of_rollout(rollout: &Rollout) -> impl Iterator<Item = Record> {
         (!records.is_empty()).then_some(Record::RolloutRecords { registry, name, records })
     });
     std::iter::once(Record::Rollout(Arc::new(head))).chain(items)
-}
-
-fn check_new(is_new: bool, resource: Resource, id: &str) -> Result<(), Rejection> {
-    if is_new { Ok(()) } else { Err(Rejection::IdTaken { resource, id: id.into() }) }
 }

@@ -13,6 +13,7 @@ use super::clients::message_table::Messages;
 use super::clients::session_table::Sessions;
 use super::command::CommandPart;
 use super::device_commands::mailbox_table::Mailboxes;
+use super::endings::ending_table::EndingTable;
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, Resource};
 use super::fairness::usage_table::UsageTable;
 use super::outgoing::output_table::OutputTable;
@@ -65,6 +66,7 @@ pub struct Catalog {
     /// The sessions of open connections.
     pub(super) sessions: Sessions,
     pub(super) persistent: PersistentSessions,
+    pub(super) endings: EndingTable,
     /// Deduplicates the stored messages that each persistent session publishes with QoS 2.
     pub(super) seen: OrdMap<SessionId, Arc<Seen>>,
     pub(super) groups: SharedSubscriptionTable,
@@ -223,6 +225,7 @@ impl Catalog {
         Self {
             sessions: Sessions::default(),
             persistent: PersistentSessions::default(),
+            endings: EndingTable::default(),
             seen: OrdMap::new(),
             groups: SharedSubscriptionTable::default(),
             wills: WillTable::default(),
@@ -282,6 +285,9 @@ impl Catalog {
     pub fn restored_with_sessions(&self, deadline: Timestamp) -> Self {
         let mut restored = Self { wills: WillTable::default(), losses: OrdMap::new(), ..self.clone() };
         restored.finish_expiry_caps();
+        while !restored.endings.is_empty() {
+            restored.end_next_piece(None, &mut Vec::new());
+        }
         for (session, state) in restored.persistent.clone().iter() {
             if state.expires_at().is_some_and(|at| at <= deadline) {
                 restored.persistent.change(session.id, |it| (it.left_at, it.postponed_from) = (None, None));

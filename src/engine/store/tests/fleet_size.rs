@@ -1,4 +1,4 @@
-//! Tests of how the replica treats a large catalog: the state hash, and a lowered session expiry in each format.
+//! Tests of how the replica treats a large catalog: the state hash, and work that is left to ticks.
 
 use std::sync::Arc;
 
@@ -6,12 +6,14 @@ use bytes::Bytes;
 use rookery_cluster::Replica as _;
 
 use super::restart::Recorder;
-use crate::domain::catalog::{Catalog, Command, Record, SetPermanent};
+use crate::domain::catalog::{Catalog, Command, DeferredClose, Record, SetPermanent, Sweep, SweepScope};
+use crate::domain::connection_event::End;
+use crate::domain::id::PasswordId;
 use crate::domain::quota::CatalogLimits;
-use crate::domain::sleeping_fleet::{BROADCAST, SleepingFleet, at, space};
+use crate::domain::sleeping_fleet::{BROADCAST, SleepingFleet, at, connection, space};
 use crate::mqtt::qos::QoS;
 use crate::store::FORMATS;
-use crate::store::features::{FORMAT_4, FORMAT_5};
+use crate::store::features::{FORMAT_4, FORMAT_5, FORMAT_6};
 use crate::store::hashing::{IndexedHash, StateHasher, is_agreed_index, state_hash};
 use crate::store::replica::CatalogReplica;
 use crate::store::wire;
@@ -107,4 +109,26 @@ fn a_lowered_expiry_is_left_to_ticks_only_from_format_5_on() {
         assert_eq!(is_rewritten, !is_deferred);
         assert!(replica_of(&catalog, format).read(|restored| *restored == catalog));
     }
+}
+
+#[test]
+fn a_snapshot_keeps_every_kind_of_ending_session() {
+    let mut fleet = SleepingFleet::new(1, QoS::AtLeastOnce);
+    fleet.wake(0, 0);
+    let (id, since) = (connection(0), fleet.catalog.stamp());
+    let sweeps = [
+        SweepScope::Epoch { node: 3, epoch: 4 },
+        SweepScope::Disabled(space()),
+        SweepScope::Certificate(space(), [7; 32]),
+        SweepScope::Password(space(), PasswordId::new("p")),
+        SweepScope::Deleted(space()),
+        SweepScope::RecoveredPartition(0),
+        SweepScope::LostPartition(1),
+    ];
+    let sweeps = sweeps.map(|scope| Record::Sweep(Box::new(Sweep { scope, since, next: id })));
+    let close = DeferredClose { at: at(5), reason: End::ConnectionLost };
+    let marks = [Record::Spared { id, opened: since }, Record::DeferredClose { id, close }];
+    let catalog = Catalog::from_records(since, fleet.catalog.records().chain(sweeps).chain(marks)).unwrap();
+    assert_eq!(catalog.records().count(), fleet.catalog.records().count() + 9);
+    assert_eq!(replica_of(&catalog, FORMAT_6).read(Catalog::clone), catalog);
 }

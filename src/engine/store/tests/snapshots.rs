@@ -9,8 +9,11 @@ use rookery_proto::rookery::storage::v1 as pb;
 
 use super::restart::Recorder;
 use super::sample;
-use crate::domain::catalog::{Catalog, Command, PortableRecords, Record};
+use crate::domain::catalog::{Catalog, Command, Device, ImportError, PortableRecords, Record};
+use crate::domain::id::DeviceId;
 use crate::domain::session::Session;
+use crate::domain::sleeping_fleet::SleepingFleet;
+use crate::mqtt::qos::QoS;
 use crate::store::FORMATS;
 use crate::store::hashing::state_hash;
 use crate::store::replica::CatalogReplica;
@@ -126,6 +129,34 @@ fn sessions_that_contradict_the_rest_are_refused() {
     let rivals = [named, rival].map(|session| Record::Session(Arc::new(session))).to_vec();
     assert!(!refused(&|records| [records, rivals[..1].to_vec()].concat()));
     assert!(refused(&|records| [records, rivals.clone()].concat()), "one device and client identifier");
+}
+
+#[test]
+fn records_that_load_in_runs_are_checked_within_and_between_runs() {
+    let records: Vec<_> = SleepingFleet::new(3, QoS::AtLeastOnce).catalog.records().collect();
+    let is_unique = |it: &Record| {
+        matches!(it, Record::Device(_) | Record::Operation(_) | Record::PersistentSession { .. })
+    };
+    let refused_position = |at: usize, added: &[Record]| {
+        let error = Catalog::from_records(1, [&records[..at], added, &records[at..]].concat()).unwrap_err();
+        let ImportError::Invalid { position, .. } = error;
+        position as usize
+    };
+    for (index, record) in records.iter().enumerate().filter(|(_, it)| is_unique(it)) {
+        for at in [index + 1, records.len()] {
+            assert_eq!(refused_position(at, std::slice::from_ref(record)), at, "{record:?}");
+            if let Record::Device(device) = record {
+                let named =
+                    |id| Device { id: DeviceId::new(id), name: "same".into(), ..Device::clone(device) };
+                assert_eq!(
+                    refused_position(at, &["x", "y"].map(|id| Record::Device(named(id).into()))),
+                    at + 1
+                );
+            }
+        }
+    }
+    let orphans = records.iter().filter(|it| !matches!(it, Record::Device(_) | Record::Password { .. }));
+    assert!(Catalog::from_records(1, orphans.cloned()).is_err(), "a session needs its device");
 }
 
 #[test]

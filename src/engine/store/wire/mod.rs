@@ -7,13 +7,16 @@
 //! Reading order: [`resource`] and [`rules`] encode values. [`command`] is the envelope for the commands in [`change`],
 //! [`put`], [`session`], [`persistent`], [`partitions`], [`outputs`], [`identity`], [`external`], [`mailbox`],
 //! [`provisioning`], [`rollouts`] and [`quotas`]. [`operation`] encodes the API's record of a change, and [`snapshot`]
-//! the whole catalog. [`queue`], [`queue_request`] and [`exchanges`] encode the data of partitions.
+//! the whole catalog with its [`endings`]. [`queue`], [`queue_request`] and [`exchanges`] encode the data of
+//! partitions. [`loading`] runs the threads that turn decoded records into a catalog.
 
 mod change;
 mod command;
+mod endings;
 mod exchanges;
 mod external;
 mod identity;
+mod loading;
 mod mailbox;
 mod operation;
 mod outputs;

@@ -8,6 +8,10 @@ use prost::Message as _;
 use rookery_proto::rookery::storage::v1 as pb;
 
 use super::command::{part_from_wire, part_to_wire};
+use super::endings::{
+    deferred_close_from_wire, deferred_close_to_wire, spared_from_wire, spared_to_wire, sweep_from_wire,
+    sweep_to_wire,
+};
 use super::identity::{
     authenticator_from_wire, authenticator_to_wire, discovery_from_wire, discovery_to_wire, issuer_from_wire,
     issuer_to_wire,
@@ -39,7 +43,7 @@ use super::rollouts::{
 };
 use super::rules::{rules_from_wire, rules_to_wire};
 use super::session::{session_from_wire, session_to_wire};
-use super::{WireError, is_known, required};
+use super::{WireError, is_known, loading, required};
 use crate::domain::catalog::{Catalog, ImportError, Record, RegistryRules};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::rights::Rules;
@@ -134,7 +138,7 @@ pub(crate) fn encode_records(records: impl Iterator<Item = Record>, mut sink: im
     }
 }
 
-/// Reads a catalog that [`write_snapshot`] wrote. Allocates only for the catalog and one item, even if a length field
+/// Reads a catalog that [`write_snapshot`] wrote. Allocates only for the items that arrive, even if a length field
 /// is corrupt. `newest` is the newest format that this release supports. Also returns the snapshot's format.
 ///
 /// # Errors
@@ -153,19 +157,10 @@ pub fn read_snapshot_sharing(
     previous: &Catalog,
 ) -> Result<(Catalog, u32), SnapshotError> {
     let (mut items, stamp, format) = Items::open(source, newest)?;
-    let mut failure = None;
-    let records = std::iter::from_fn(|| match items.next_record() {
-        Ok(record) => record,
-        Err(error) => {
-            failure = Some(error);
-            None
-        }
-    });
-    let catalog = Catalog::from_records(stamp, records.map(|record| previous.share_payload(record)));
-    match failure {
-        Some(failure) => Err(failure),
-        None => Ok((catalog?, format)),
-    }
+    let catalog = loading::load::<SnapshotError>(stamp, || {
+        Ok(items.next_record()?.map(|it| previous.share_payload(it)))
+    })?;
+    Ok((catalog, format))
 }
 
 /// Decodes a snapshot and passes each record to `visit`, in constant memory. Unlike [`read_snapshot`], this does not
@@ -230,8 +225,8 @@ impl<'a> Items<'a> {
         if bytes > ITEM_BYTES_MAX {
             return Err(SnapshotError::ItemTooLong { position: self.position, bytes });
         }
-        let mut buffer = Vec::new();
         // Grow the buffer as data arrives, instead of trusting the length field.
+        let mut buffer = Vec::with_capacity(self.source.buffer().len().min(bytes as usize));
         let read = (&mut self.source).take(bytes).read_to_end(&mut buffer)?;
         if (read as u64) < bytes {
             return Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into());
@@ -295,6 +290,9 @@ fn record_to_wire(record: &Record) -> Item {
         }),
         Record::Quotas(folder, quotas) => Item::Quotas(quotas_to_wire(folder, quotas)),
         Record::Epoch { node, epoch } => Item::Epoch(pb::NodeEpoch { node: *node, epoch: *epoch }),
+        Record::Sweep(sweep) => Item::Sweep(sweep_to_wire(sweep)),
+        Record::Spared { id, opened } => Item::Spared(spared_to_wire(*id, *opened)),
+        Record::DeferredClose { id, close } => Item::DeferredClose(deferred_close_to_wire(*id, *close)),
         Record::Session(session) => Item::Session(session_to_wire(session)),
         Record::CertificatesAreClean => Item::CertificatesAreClean(pb::CertificatesAreClean {}),
         Record::Part(part) => Item::Part(part_to_wire(part)),
@@ -368,6 +366,9 @@ fn record_from_wire(item: Item) -> Result<Record, WireError> {
         },
         Item::Quotas(quotas) => quotas_from_wire(&quotas)?,
         Item::Epoch(epoch) => Record::Epoch { node: epoch.node, epoch: epoch.epoch },
+        Item::Sweep(sweep) => sweep_from_wire(sweep)?,
+        Item::Spared(spared) => spared_from_wire(&spared)?,
+        Item::DeferredClose(close) => deferred_close_from_wire(&close)?,
         Item::Session(session) => Record::Session(Arc::new(session_from_wire(session)?)),
         Item::CertificatesAreClean(_) => Record::CertificatesAreClean,
         Item::Part(part) => Record::Part(Arc::new(part_from_wire(&part))),

@@ -119,10 +119,14 @@ impl Messages {
         Ok(bytes.saturating_sub(self.bytes))
     }
 
-    pub(in crate::domain::catalog) fn insert(&mut self, space: &SpaceId, message: StoredMessage) {
+    pub(in crate::domain::catalog) fn insert(
+        &mut self,
+        space: &SpaceId,
+        message: impl Into<Arc<StoredMessage>>,
+    ) {
+        let message: Arc<StoredMessage> = message.into();
         self.bytes += message.counted_bytes();
         let topics = self.by_space.entry(space.clone()).or_default();
-        let message = Arc::new(message);
         let old = topics.insert(Arc::clone(&message.topic), Arc::clone(&message));
         if let Some(at) = old.as_ref().and_then(|old| old.expires_at()) {
             self.expiring.remove(&(at, space.clone(), Arc::clone(&message.topic)));

@@ -210,7 +210,7 @@ impl Catalog {
     pub(in crate::domain::catalog) fn insert_message(
         &mut self,
         space: &SpaceId,
-        message: StoredMessage,
+        message: Arc<StoredMessage>,
     ) -> Result<(), Rejection> {
         self.storable_topic(space, &message.topic, message.publishing_device())?;
         self.change_messages(space, |messages| messages.insert(space, message));

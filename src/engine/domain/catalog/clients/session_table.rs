@@ -21,7 +21,7 @@ use crate::domain::visits;
 /// All sessions of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(in crate::domain::catalog) struct Sessions {
-    /// The current epoch of each serving node. All of the node's sessions were opened in that epoch.
+    /// The current epoch of each serving node. The node's sessions from other epochs are ending.
     epochs: OrdMap<u32, u64>,
     table: OrdMap<SessionId, Arc<Session>>,
     /// By hash of the space, then of the entity, then of the client ID.
@@ -129,11 +129,19 @@ impl Sessions {
         self.sorted(same_hash.map(|(.., id)| *id), |found| found == principal)
     }
 
-    /// Whether a registry, device or broker itself has a session that is not a live view.
-    pub(in crate::domain::catalog) fn has_client(&self, principal: &Principal) -> bool {
+    /// The sessions of one registry, device or broker itself, in an order that may differ between nodes.
+    pub(in crate::domain::catalog) fn unsorted_of_entity(
+        &self,
+        principal: &Principal,
+    ) -> impl Iterator<Item = &Arc<Session>> {
         let (space, entity) = (hash(&principal.space()), hash(principal.id()));
         let same_hash = self.by_owner.range((space, entity, 0, FIRST)..=(space, entity, u32::MAX, LAST));
-        same_hash.filter_map(|(.., id)| self.get(*id)).any(|it| it.principal == *principal && !it.is_view())
+        same_hash.filter_map(|(.., id)| self.get(*id)).filter(move |it| it.principal == *principal)
+    }
+
+    /// Whether a registry, device or broker itself has a session that is not a live view.
+    pub(in crate::domain::catalog) fn has_client(&self, principal: &Principal) -> bool {
+        self.unsorted_of_entity(principal).any(|session| !session.is_view())
     }
 
     /// The sessions that an API token has opened, in order.

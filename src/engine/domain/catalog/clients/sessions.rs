@@ -6,7 +6,8 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use super::admission::admitted;
-use crate::domain::catalog::command::{ChangeSubscriptions, CloseSession, LogPosition, OpenSession};
+use crate::domain::catalog::command::{ChangeSubscriptions, LogPosition, OpenSession};
+use crate::domain::catalog::endings::ending_table::SweepScope;
 use crate::domain::catalog::entity::{Owner, Resource};
 use crate::domain::catalog::event::{Event, Outcome};
 use crate::domain::catalog::queues::spool_table::SpoolItem;
@@ -40,16 +41,18 @@ impl Catalog {
     /// `index` is the log index of the change.
     pub fn node_changed(&mut self, index: u64, node: u32, epoch: Option<u64>, events: &mut Vec<Event>) {
         self.enter(self.stamp.term, index);
+        let ending = self.sessions.epoch(node).filter(|ending| Some(*ending) != epoch);
         if self.partition_count() > 0 {
-            if self.sessions.epoch(node).is_some_and(|ending| Some(ending) != epoch) {
+            if ending.is_some() {
                 self.add_to_spool(SpoolItem::Fence { node }, None, events);
             }
             events.push(Event::PlacementChanged);
         }
         self.sessions.set_epoch(node, epoch);
-        self.end_wills_of_node(node, epoch);
-        for id in self.sessions.of_node(node) {
-            if self.sessions.get(id).is_some_and(|session| Some(session.epoch) != epoch) {
+        let Some(epoch) = ending else { return };
+        self.end_unreported_wills(node);
+        if !self.sweep_if_large(SweepScope::Epoch { node, epoch }, events) {
+            for id in self.sessions.of_node(node) {
                 self.end_session(id, CloseCause::NodeGone, None, events);
             }
         }
@@ -69,6 +72,7 @@ impl Catalog {
     ) -> Result<Outcome, Rejection> {
         self.check_epoch(input.id, input.epoch)?;
         admitted(self, &input.principal, &input.credential)?;
+        self.end_before_opening(&input, position, events);
         // A reused slot means that the previous connection closed. If the node could not log that, end the session
         // here. A request for a persistent session can still be rejected below, and a rejection must change nothing. It
         // is therefore rejected now, and the client retries with another slot.
@@ -117,6 +121,7 @@ impl Catalog {
         };
         let session = Arc::new(session);
         self.sessions.insert(Arc::clone(&session));
+        self.spare(&session);
         if let Some((persistent, request)) = persistent.zip(request) {
             self.begin_partitions(request.partitions, events);
             let expiry_s = self.granted_expiry_s(&session.principal.space(), request.expiry_s);
@@ -175,30 +180,13 @@ impl Catalog {
         }
     }
 
-    pub(in crate::domain::catalog) fn close_session(
-        &mut self,
-        position: LogPosition,
-        input: &CloseSession,
-        events: &mut Vec<Event>,
-    ) {
-        if let Some(session) = self.sessions.get(input.id).filter(|session| session.epoch == input.epoch) {
-            if let Some((id, asked_s)) = self.persistent_session_of(input.id).zip(input.expiry_s) {
-                let expiry_s = self.granted_expiry_s(&session.principal.space(), asked_s);
-                self.persistent.change(id, |it| it.expiry_s = expiry_s);
-            }
-            let reason = input.reason.unwrap_or(End::Unnamed);
-            self.end_session_because(input.id, (CloseCause::Closed, reason), Some(input.at), events);
-        }
-        self.report_will((input.id, input.epoch), input.publishes_will, (position, input.at), events);
-    }
-
     pub(in crate::domain::catalog) fn change_subscriptions(
         &mut self,
         position: LogPosition,
         input: &ChangeSubscriptions,
         events: &mut Vec<Event>,
     ) -> Result<Outcome, Rejection> {
-        let connection = self.sessions.get(input.id).filter(|session| session.epoch == input.epoch);
+        let connection = self.open_connection(input.id, input.epoch);
         let subscriber = connection.and_then(|connection| self.subscriber_of(connection.id));
         let before = Arc::clone(subscriber.ok_or(Rejection::SessionOver { id: input.id })?);
         let is_persistent = before.id != input.id;
@@ -287,6 +275,10 @@ impl Catalog {
         principal: &Principal,
         events: &mut Vec<Event>,
     ) {
+        if principal.device().is_none() && self.sweep_if_large(SweepScope::Deleted(principal.space()), events)
+        {
+            return;
+        }
         for id in self.sessions.of_entity(principal) {
             self.end_session(id, CloseCause::Revoked, None, events);
         }
@@ -301,6 +293,9 @@ impl Catalog {
         space: &SpaceId,
         events: &mut Vec<Event>,
     ) {
+        if self.sweep_if_large(SweepScope::Disabled(space.clone()), events) {
+            return;
+        }
         for id in self.sessions.of_space(space) {
             self.end_session(id, CloseCause::Revoked, None, events);
         }
@@ -314,6 +309,15 @@ impl Catalog {
         events: &mut Vec<Event>,
     ) {
         let Some(principal) = self.principal(owner.id()) else { return };
+        let scope = match credential {
+            _ if principal.device().is_some() => None,
+            CredentialReference::Certificate(it) => Some(SweepScope::Certificate(principal.space(), *it)),
+            CredentialReference::Password(it) => Some(SweepScope::Password(principal.space(), it.clone())),
+            CredentialReference::Token(_) | CredentialReference::External(_) => None,
+        };
+        if scope.is_some_and(|scope| self.sweep_if_large(scope, events)) {
+            return;
+        }
         for id in self.sessions.of_entity(&principal) {
             if self.sessions.get(id).is_some_and(|session| session.credential == *credential) {
                 self.end_session(id, CloseCause::Revoked, None, events);
@@ -350,8 +354,10 @@ impl Catalog {
         &mut self,
         session: Arc<Session>,
     ) -> Result<(), Rejection> {
-        self.check_epoch(session.id, session.epoch)?;
-        admitted(self, &session.principal, &session.credential)?;
+        if self.sweep_cause(&session).is_none() {
+            self.check_epoch(session.id, session.epoch)?;
+            admitted(self, &session.principal, &session.credential)?;
+        }
         let is_new = self.sessions.get(session.id).is_none()
             && self.sessions.of_client(&session.principal, &session.client_id).is_none();
         if !is_new {
@@ -381,7 +387,7 @@ impl Catalog {
         self.end_session_because(id, (cause, cause.end()), at, events);
     }
 
-    fn end_session_because(
+    pub(in crate::domain::catalog) fn end_session_because(
         &mut self,
         id: SessionId,
         (cause, reason): (CloseCause, End),
@@ -389,10 +395,21 @@ impl Catalog {
         events: &mut Vec<Event>,
     ) {
         let Some(session) = self.sessions.remove(id) else { return };
+        let swept = self.sweep_cause(&session);
+        let close = self.endings.remove(&session);
+        let is_revoked = cause == CloseCause::Revoked || swept == Some(CloseCause::Revoked);
+        // A session that was already over keeps its original reason.
+        let (cause, reason, at) = match (close, swept) {
+            (Some(close), _) => (CloseCause::Closed, close.reason, Some(close.at)),
+            (None, Some(cause)) => (cause, cause.end(), at),
+            (None, None) => (cause, reason, at),
+        };
         self.note_connection(&session, LifecycleKind::Disconnected(reason), at, events);
         self.note_end_for_rollouts(&session, reason, events);
-        if cause == CloseCause::Revoked {
+        if is_revoked {
             self.withdraw_will((id, session.epoch), events);
+        } else {
+            self.disconnect_will((id, session.epoch), close.is_some());
         }
         self.take_back_commands(&session, at, events);
         self.leave_shared_subscriptions(&session, events);

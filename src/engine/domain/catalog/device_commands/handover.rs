@@ -72,13 +72,14 @@ impl Catalog {
     }
 
     /// The connections of a device, or its live views; the newest first. Leaves out connections that have no
-    /// subscriptions, or that this entry is about to end.
+    /// subscriptions, or that are about to end.
     fn recipients(&self, device: &Device, are_views: bool) -> Vec<Recipient> {
         let principal = Principal::Device { device: device.id.clone(), registry: device.registry_id.clone() };
         let stays = |it: &&Arc<Session>| {
             it.is_view() == are_views
                 && self.subscriber_of(it.id).is_some_and(|it| it.subscriptions.iter().next().is_some())
                 && self.sessions.epoch(it.id.node) == Some(it.epoch)
+                && !self.is_ending(it)
                 && admitted(self, &principal, &it.credential).is_ok()
         };
         let ids = self.sessions.of_entity(&principal);

@@ -32,9 +32,9 @@ pub(in crate::domain::catalog) trait RecordOrder: 'static {
 pub(in crate::domain::catalog) struct RecordIndex<O: RecordOrder>(OrdSet<IndexedRecord<O>>);
 
 impl<O: RecordOrder> RecordIndex<O> {
-    /// Adds a record, or replaces the one with the same key.
-    pub(in crate::domain::catalog) fn insert(&mut self, record: &Arc<O::Record>) {
-        self.0.insert(IndexedRecord(Arc::clone(record)));
+    /// Adds a record, or replaces and returns the one with the same key.
+    pub(in crate::domain::catalog) fn insert(&mut self, record: &Arc<O::Record>) -> Option<Arc<O::Record>> {
+        self.0.insert(IndexedRecord(Arc::clone(record))).map(|entry| entry.0)
     }
 
     pub(in crate::domain::catalog) fn remove(&mut self, key: RecordKey<'_>) -> Option<Arc<O::Record>> {
@@ -142,11 +142,21 @@ impl<'a, O: RecordOrder> Borrow<dyn HasKey + 'a> for IndexedRecord<O> {
     }
 }
 
+/// The order of the tuples. An empty string has a dangling pointer, for which the AVX-512 `memcmp` is very slow.
+#[inline]
+fn compare(left: RecordKey<'_>, right: RecordKey<'_>) -> Ordering {
+    let containers = match left.0.is_empty() || right.0.is_empty() {
+        true => left.0.len().cmp(&right.0.len()),
+        false => left.0.cmp(right.0),
+    };
+    containers.then(left.1.cmp(&right.1)).then_with(|| left.2.cmp(right.2))
+}
+
 macro_rules! ordered_by_key {
     ([$($generics:tt)*] $name:ty) => {
         impl<$($generics)*> Ord for $name {
             fn cmp(&self, other: &Self) -> Ordering {
-                self.key().cmp(&other.key())
+                compare(self.key(), other.key())
             }
         }
 

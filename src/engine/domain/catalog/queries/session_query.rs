@@ -42,6 +42,7 @@ impl SessionFilter {
                 || folder.is_some_and(|folder| token.allows_in(folder, ApiAction::Read))
         };
         self.reader.as_ref().is_none_or(is_readable)
+            && !catalog.is_ending(session)
             && self.space.as_ref().is_none_or(|space| session.principal.space() == *space)
             && self.entity.as_ref().is_none_or(|entity| session.principal.id() == entity)
             && self.node.is_none_or(|node| session.id.node == node)

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::spool_table::Spool;
+use crate::domain::catalog::endings::ending_table::SweepScope;
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::placement::{PARTITIONS_MAX, Placement, PlacementChange, PlacementKind, StorageSettings};
@@ -90,6 +91,10 @@ impl Catalog {
     /// Closes the connections of a recovered partition, because they may have received messages that the partition has
     /// lost. If the partition `is_empty`, their sessions end too, and the next CONNACK has Session Present = 0.
     fn interrupt_partition(&mut self, partition: u16, is_empty: bool, events: &mut Vec<Event>) {
+        let scope = if is_empty { SweepScope::LostPartition } else { SweepScope::RecoveredPartition };
+        if self.sweep_if_large(scope(partition), events) {
+            return;
+        }
         for id in self.sessions_of_partition(partition).collect::<Vec<_>>() {
             if is_empty {
                 self.end_persistent(id, CloseCause::QueueLost, events);

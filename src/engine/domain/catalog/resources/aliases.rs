@@ -82,7 +82,7 @@ impl Catalog {
     }
 
     /// Updates the index from the old to the new alias map of a device.
-    pub(super) fn replace_aliases(
+    pub(in crate::domain::catalog) fn replace_aliases(
         &mut self,
         registry: &RegistryId,
         device: &DeviceId,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use crate::domain::catalog::command::{LogPosition, OpenSession, SessionRequest};
+use crate::domain::catalog::endings::ENDED_AT_ONCE;
 use crate::domain::catalog::entity::Resource;
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::queries::query::owner_of;
@@ -68,7 +69,7 @@ impl Catalog {
             .into_iter()
             .chain(will.map(|(at, _)| at))
             .chain(self.next_command_due())
-            .chain(self.has_expiry_caps().then(Timestamp::default))
+            .chain((self.has_expiry_caps() || !self.endings.is_empty()).then(Timestamp::default))
             .chain(self.index.logins.first_to_expire().map(|(at, _)| *at))
             .min()
     }
@@ -80,11 +81,14 @@ impl Catalog {
         events: &mut Vec<Event>,
     ) {
         self.advance_expiry_caps();
+        self.end_next_piece(Some((position, now)), events);
+        let mut wills_left = if self.has_format_6() { ENDED_AT_ONCE } else { TICK_ITEMS_MAX };
         let mut expired = 0;
         for _ in 0..TICK_ITEMS_MAX {
             // Last wills come first, because subscribers are waiting. A failed node also leaves many sessions that only
             // need a disconnect time.
-            if let Some((_, key)) = self.wills.first_due().filter(|(at, _)| *at <= now) {
+            if let Some((_, key)) = self.wills.first_due().filter(|(at, _)| *at <= now && wills_left > 0) {
+                wills_left -= 1;
                 self.advance_will(key, position, now, events);
             } else if let Some((_, id)) =
                 self.persistent.first_due(&self.running_time).filter(|(at, _)| *at <= now)
@@ -264,8 +268,18 @@ impl Catalog {
         Ok(())
     }
 
-    /// Restores a persistent session from a snapshot. Its credential need not exist, because removing a credential ends
-    /// only the connection.
+    /// Checks the owner of a persistent session from a snapshot. Its credential need not exist, because removing a
+    /// credential ends only the connection.
+    pub(in crate::domain::catalog) fn link_to_owner(&self, session: &mut Session) -> Result<(), Rejection> {
+        let principal = &session.principal;
+        if self.principal(principal.id()).as_ref() != Some(principal) && self.sweep_cause(session).is_none() {
+            return Err(not_found(owner_of(principal).resource(), principal.id()));
+        }
+        self.share_password_id(session);
+        Ok(())
+    }
+
+    /// Restores a persistent session from a snapshot, after [`Self::link_to_owner`].
     pub(in crate::domain::catalog) fn insert_persistent(
         &mut self,
         mut session: Arc<Session>,
@@ -273,9 +287,6 @@ impl Catalog {
         seen: Option<Arc<Seen>>,
     ) -> Result<(), Rejection> {
         let (id, principal) = (session.id, &session.principal);
-        if self.principal(principal.id()).as_ref() != Some(principal) {
-            return Err(not_found(owner_of(principal).resource(), principal.id()));
-        }
         let is_free =
             |it: SessionId| self.sessions.get(it).is_some() && self.persistent_session_of(it).is_none();
         let is_new = QueueAddress::of(id).is_some_and(|address| address.partition < self.partition_count())
@@ -287,7 +298,6 @@ impl Catalog {
         }
         self.seen.extend(seen.map(|seen| (id, seen)));
         let own = Arc::make_mut(&mut session);
-        self.share_password_id(own);
         own.subscriptions = self.persistent.sessions.deduplicated(id, std::mem::take(&mut own.subscriptions));
         self.persistent.insert(session, state);
         Ok(())

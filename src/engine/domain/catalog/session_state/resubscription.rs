@@ -23,7 +23,7 @@ impl Catalog {
         if !removed.is_empty() || wants_stored.len() != added.len() {
             return false;
         }
-        let connection = self.sessions.get(*id).filter(|connection| connection.epoch == *epoch);
+        let connection = self.open_connection(*id, *epoch);
         let Some(session) = connection.and_then(|it| self.session(self.persistent_session_of(it.id)?)) else {
             return false;
         };

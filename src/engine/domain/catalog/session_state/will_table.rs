@@ -80,6 +80,8 @@ pub(in crate::domain::catalog) struct WillTable {
     /// The wills of clients with a non-empty client ID.
     by_client: OrdSet<(ClientName, WillKey)>,
     due: OrdSet<(Timestamp, WillKey)>,
+    /// The wills whose session has ended, and that wait for their node's report.
+    pub(super) unreported: OrdSet<WillKey>,
     /// See [`Catalog::last_will_index`].
     pub(in crate::domain::catalog) last_index: u64,
 }
@@ -108,6 +110,7 @@ impl WillTable {
         // Look up first: most connections have no will, and `remove` on a shared persistent map copies nodes.
         let will = Arc::clone(self.table.get(&key)?);
         self.table.remove(&key);
+        self.unreported.remove(&key);
         self.by_client.remove(&(will.client(), key));
         if let Some(at) = will.due_at() {
             self.due.remove(&(at, key));

@@ -76,15 +76,31 @@ impl Catalog {
         }
     }
 
-    /// Makes a node's wills due, except for connections in its current `epoch`.
-    pub(in crate::domain::catalog) fn end_wills_of_node(&mut self, node: u32, epoch: Option<u64>) {
-        let of_node =
-            self.wills.table.range((SessionId::first_of(node), 0)..=(SessionId::last_of(node), u64::MAX));
-        let is_ended =
-            |will: &&Arc<PendingWill>| will.stage == WillStage::Connected && Some(will.key.1) != epoch;
-        for will in of_node.map(|(_, will)| will).filter(is_ended).cloned().collect::<Vec<_>>() {
+    /// Makes the will of a removed session due, unless the will must wait for its node's report.
+    pub(in crate::domain::catalog) fn disconnect_will(&mut self, key: WillKey, is_reported: bool) {
+        let Some(will) = self.pending_will(key).cloned() else { return };
+        if is_reported || self.sessions.epoch(key.0.node) != Some(key.1) {
             self.wills.set_stage(&will, WillStage::Ended);
+        } else {
+            self.wills.unreported.insert(key);
         }
+    }
+
+    /// Makes the wills due that wait for the report of a node whose epoch has ended. Their clients have usually
+    /// reconnected, and wait for them.
+    pub(in crate::domain::catalog) fn end_unreported_wills(&mut self, node: u32) {
+        let of_node = (SessionId::first_of(node), 0)..=(SessionId::last_of(node), u64::MAX);
+        for key in self.wills.unreported.range(of_node).copied().collect::<Vec<_>>() {
+            self.disconnect_will(key, true);
+        }
+    }
+
+    /// Restores a will from a snapshot. The sessions must be restored first.
+    pub(in crate::domain::catalog) fn insert_will(&mut self, will: Arc<PendingWill>) {
+        let is_unreported = will.stage == WillStage::Connected && !self.is_connected(will.key);
+        let unreported = is_unreported.then_some(will.key);
+        self.wills.insert(will);
+        self.wills.unreported.extend(unreported);
     }
 
     /// Cancels the will delays of a persistent session that has ended (MQTT5-3.1.2-8).
@@ -124,7 +140,7 @@ impl Catalog {
     }
 
     /// Begins the delay of a will whose connection has ended, or publishes one whose delay is over.
-    pub(super) fn advance_will(
+    pub(in crate::domain::catalog) fn advance_will(
         &mut self,
         key: WillKey,
         position: LogPosition,

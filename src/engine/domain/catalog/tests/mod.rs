@@ -8,6 +8,7 @@ mod entries;
 mod fleet_size;
 mod logins;
 mod mailbox;
+mod mass_disconnects;
 mod outputs;
 mod paging;
 mod partitions;

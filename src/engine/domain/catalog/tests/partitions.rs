@@ -57,7 +57,7 @@ impl Fixture {
         }
     }
 
-    fn place(&mut self, partitions: &[u16], wanted: &[u64], kind: PlacementKind) {
+    pub(super) fn place(&mut self, partitions: &[u16], wanted: &[u64], kind: PlacementKind) {
         let change = |partition: &u16| PlacementChange {
             partition: *partition,
             replaces: self

@@ -1,0 +1,135 @@
+//! Checks one record against the earlier ones, and inserts it.
+
+use std::sync::Arc;
+
+use crate::domain::catalog::entity::{Export, Owner, Resource};
+use crate::domain::catalog::record::Record;
+use crate::domain::catalog::rejection::Rejection;
+use crate::domain::catalog::state::{Catalog, NameScope};
+use crate::domain::credential::Certificate;
+use crate::domain::running_time::PauseChange;
+use crate::domain::token::ApiToken;
+
+impl Catalog {
+    pub(super) fn insert_record(&mut self, record: Record) -> Result<(), Rejection> {
+        match record {
+            Record::Limits(limits) => self.limits = limits,
+            Record::Format4 => self.enter_format_4(),
+            Record::Format5 => self.enter_format_5(),
+            Record::Format6 => self.enter_format_6(),
+            Record::Quotas(folder, quotas) => drop(self.usage.quotas.insert(folder, quotas)),
+            Record::Registry(registry) => {
+                self.check_id_is_free(registry.id.as_str())?;
+                let scope = NameScope::Registries(registry.attributes.folder_id.clone());
+                self.check_name_is_free(scope, &registry.attributes.name, registry.id.as_str())?;
+                self.insert_registry(&registry);
+            }
+            Record::Broker(broker) => {
+                self.check_id_is_free(broker.id.as_str())?;
+                let scope = NameScope::Brokers(broker.attributes.folder_id.clone());
+                self.check_name_is_free(scope, &broker.attributes.name, broker.id.as_str())?;
+                self.insert_broker(&broker);
+            }
+            Record::Certificate { owner, certificate } => {
+                self.insert_checked_certificate(&owner, certificate)?
+            }
+            Record::Password { owner, password } => {
+                self.check_exists(&owner)?;
+                self.credentials.change(&owner, |held| {
+                    let is_new = held.passwords.iter().all(|held| held.id != password.id);
+                    check_new(is_new, Resource::Password, password.id.as_str())?;
+                    held.passwords.reserve_exact(1);
+                    held.passwords.push(Arc::unwrap_or_clone(password));
+                    Ok::<(), Rejection>(())
+                })?;
+            }
+            Record::Export(export) => self.insert_checked_export(&export)?,
+            Record::Rules { registry, rules } => {
+                self.existing_registry(&registry)?;
+                self.rules.insert(registry, rules);
+            }
+            Record::Idempotency(record) => {
+                let is_new = !self.idempotency.contains_key(&(record.subject.clone(), record.key.clone()));
+                check_new(is_new, Resource::Operation, record.operation_id.as_str())?;
+                self.insert_key(record);
+            }
+            Record::Token(token) => self.insert_checked_token(&token)?,
+            Record::Monitoring { device, monitoring } => {
+                self.require_device(device.as_str())?;
+                self.monitoring.insert(device, &monitoring);
+            }
+            Record::Epoch { node, epoch } => self.insert_epoch(node, epoch)?,
+            Record::Sweep(sweep) => Arc::make_mut(&mut self.endings.sweeps).push(*sweep),
+            Record::Spared { id, opened } => drop(self.endings.spared.insert(id, opened)),
+            Record::Session(session) => self.insert_session(session)?,
+            Record::DeferredClose { id, close } => self.insert_deferred_close(id, close)?,
+            Record::CertificatesAreClean => self.certificates_are_clean = true,
+            Record::Part(part) => drop(self.parts.insert((part.command, part.number), part)),
+            Record::Partitions { taken, placements } => {
+                (self.spool.taken, self.placements) = (taken, placements)
+            }
+            Record::Pause(pause) => self.running_time.change(PauseChange::Add(pause)),
+            Record::DataLoss(loss) => drop(self.losses.insert(loss.partition, loss)),
+            Record::Evacuation { node, until } => drop(self.evacuations.insert(node, until)),
+            Record::Storage { node, settings } => drop(self.storage.insert(node, settings)),
+            Record::ExpiryCap { space, cap } => self.persistent.caps.entry(space).or_default().push(cap),
+            Record::Group(group) => self.insert_shared_subscription(group)?,
+            Record::Output(output) => self.insert_output(output)?,
+            Record::Issuer(issuer) => self.insert_issuer(issuer)?,
+            Record::IssuerDiscovery(discovery) => self.insert_discovery(discovery)?,
+            Record::Authenticator(authenticator) => self.insert_authenticator(authenticator)?,
+            Record::Command { device, command } => self.insert_command(&device, &command)?,
+            Record::Rollout(rollout) => self.insert_rollout(&rollout)?,
+            Record::RolloutRecords { registry, name, records } => {
+                self.insert_rollout_records(&registry, &name, &records)?
+            }
+            Record::Onboarding { registry, item } => self.insert_provisioning(&registry, item)?,
+            Record::LastWill(index) => self.wills.last_index = index,
+            Record::Will(will) => self.insert_will(will),
+            Record::Spooled { stamp, entry } => self.spool.insert(stamp, entry),
+            Record::Device(_)
+            | Record::Operation(_)
+            | Record::Message { .. }
+            | Record::PersistentSession { .. } => {
+                unreachable!("these records are loaded in runs")
+            }
+        }
+        Ok(())
+    }
+
+    fn insert_checked_certificate(
+        &mut self,
+        owner: &Owner,
+        certificate: Arc<Certificate>,
+    ) -> Result<(), Rejection> {
+        self.check_exists(owner)?;
+        if self.index.certificates.contains_key(&certificate.digest) {
+            return Err(Rejection::CertificateTaken { fingerprint: certificate.fingerprint.clone() });
+        }
+        self.insert_certificate(owner, certificate);
+        Ok(())
+    }
+
+    fn insert_checked_token(&mut self, token: &Arc<ApiToken>) -> Result<(), Rejection> {
+        check_new(!self.tokens.contains_key(&token.id), Resource::Token, token.id.as_str())?;
+        if token.hash().is_some_and(|hash| self.token_by_hash(hash).is_some()) {
+            return Err(Rejection::TokenTaken);
+        }
+        self.insert_token(token);
+        Ok(())
+    }
+
+    fn insert_checked_export(&mut self, export: &Arc<Export>) -> Result<(), Rejection> {
+        let folder = self.existing_registry(&export.registry_id)?.attributes.folder_id.clone();
+        self.check_name_is_free(NameScope::Exports(folder), &export.name, export.id.as_str())?;
+        let is_new = !self.index.export_of_registry.contains_key(&export.registry_id)
+            && !self.exports.contains_key(&export.id);
+        check_new(is_new, Resource::Export, export.id.as_str())?;
+        self.insert_export(export);
+        Ok(())
+    }
+}
+
+pub(super) fn check_new(is_new: bool, resource: Resource, id: &str) -> Result<(), Rejection> {
+    if is_new { Ok(()) } else { Err(Rejection::IdTaken { resource, id: id.into() }) }
+}
