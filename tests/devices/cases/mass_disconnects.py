@@ -30,7 +30,7 @@ class Crowd:
         self.node = Node(stage, settings={"ROOKERY_CLUSTER__LEASE_MS": "10000"}).up()
         self.node.run("broker", "create", "lab", "--id", "lab")
         self.password_id, _ = (
-            self.node.json("broker", "password", "add", "lab", "--password-file", stage.secret(it)["file"])["id"]
+            self.node.json("broker", "password", "add", "lab", "--password", it)["id"]
             for it in (PASSWORD, OTHER_PASSWORD)
         )
         backend = self.backend()
