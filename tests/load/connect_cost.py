@@ -8,7 +8,6 @@ all devices exist before the measurement. The exit code is 1 if a token costs mo
 
 import argparse
 import json
-import os
 import socket
 import ssl
 import statistics
@@ -81,16 +80,11 @@ def connect(port: int, client: Client, times: int) -> None:
             stream.recv(1)
 
 
-def cpu_seconds(pid: int) -> float:
-    user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
-    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
-
-
 def measure_us(node: Node, clients: list[Client], times: int) -> float:
-    before = cpu_seconds(node.process.pid)
+    before = node.cpu_s()
     with ThreadPoolExecutor(len(clients)) as pool:
         list(pool.map(lambda client: connect(node.ports["mqtts"], client, times), clients))
-    return (cpu_seconds(node.process.pid) - before) * 1e6 / (len(clients) * times)
+    return (node.cpu_s() - before) * 1e6 / (len(clients) * times)
 
 
 def main() -> int:

@@ -13,7 +13,7 @@ use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::log_options::{LogDestination, LogLevel, LogOptions};
 use rookery_engine::domain::name::{NAME_CHARACTERS_MAX, check_description, check_name};
 use rookery_engine::domain::refused_publish::RefusedPublish;
-use rookery_engine::domain::rule::{Rule, check_rules_with};
+use rookery_engine::domain::rule::{Rule, check_rules};
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::domain::topic_settings::TopicSettings;
 use rookery_engine::store::fresh_id;
@@ -101,9 +101,7 @@ impl Context {
         let rules = registry.rules.map(|list| rules_of_request(&list.rules));
         let topics =
             TopicSettings { strict_topics: registry.strict_topics == Some(true), ..TopicSettings::default() };
-        if let Some(invalid) =
-            check_rules_with(rules.as_deref().unwrap_or_default(), topics).into_iter().next()
-        {
+        if let Some(invalid) = check_rules(rules.as_deref().unwrap_or_default(), topics).into_iter().next() {
             return Err(FieldViolation::new(invalid.position, invalid.error));
         }
         let (attributes, credentials) = self.common(ObjectFields {

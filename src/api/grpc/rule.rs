@@ -8,7 +8,7 @@ use rookery_engine::domain::permission::{Action, custom_rights};
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::domain::resolve::{self, TopicOptions};
 use rookery_engine::domain::rights::{Right, Rights, closest};
-use rookery_engine::domain::rule::check_rules_with;
+use rookery_engine::domain::rule::check_rules;
 use rookery_engine::mqtt::qos::QoS;
 use rookery_engine::mqtt::topic::{intersect, levels_match};
 use rookery_proto::rookery::fleet::v1::{self as pb, rule_service_server::RuleService};
@@ -51,7 +51,7 @@ impl RuleService for RuleApi {
         let rules = rules_of_request(&request.rules);
         let registry_id = RegistryId::new(&request.registry_id);
         let settings = self.backend.catalog.read(|catalog| catalog.topic_settings(&registry_id));
-        let errors = check_rules_with(&rules, settings).into_iter();
+        let errors = check_rules(&rules, settings).into_iter();
         let violations: Vec<_> =
             errors.map(|found| FieldViolation::new(found.position, found.error)).collect();
         if !violations.is_empty() {

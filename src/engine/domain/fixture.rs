@@ -61,7 +61,7 @@ impl Fixture {
     pub(super) fn with_rules(publish: &[&str], subscribe: &[&str]) -> Self {
         let patterns = |patterns: &[&str]| patterns.iter().map(|pattern| (*pattern).into()).collect();
         let rule = Rule { publish: patterns(publish), subscribe: patterns(subscribe), ..Rule::default() };
-        assert_eq!(check_rules(std::slice::from_ref(&rule)), []);
+        assert_eq!(check_rules(std::slice::from_ref(&rule), TopicSettings::default()), []);
         Self { rules: Rules::new(vec![rule]), ..Self::new() }
     }
 

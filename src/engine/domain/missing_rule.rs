@@ -7,7 +7,7 @@ use super::names::Names;
 use super::principal::Principal;
 use super::resolve;
 use super::rights::Rules;
-use super::rule::{DeviceAttributes, Rule, check_rules_with};
+use super::rule::{DeviceAttributes, Rule, check_rules};
 use super::topic_settings::TopicSettings;
 use crate::mqtt::topic::levels;
 
@@ -57,7 +57,7 @@ pub fn missing_rule(principal: &Principal, topic: &str, names: &impl Names) -> O
         false => BTreeMap::new(),
     };
     let rule = Rule { devices, publish: vec![pattern.into()], ..Rule::default() };
-    if !check_rules_with(std::slice::from_ref(&rule), names.topic_settings(registry)).is_empty() {
+    if !check_rules(std::slice::from_ref(&rule), names.topic_settings(registry)).is_empty() {
         return None;
     }
     // Run the real publish check, because an alias or a built-in name may shadow the topic for all rules.

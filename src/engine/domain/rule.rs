@@ -203,13 +203,8 @@ pub struct RuleViolation {
     pub error: RuleError,
 }
 
-/// Validates the rules of a registry that has the default topic settings, and returns all errors.
-pub fn check_rules(rules: &[Rule]) -> Vec<RuleViolation> {
-    check_rules_with(rules, TopicSettings::default())
-}
-
 /// Validates the rules of a registry that has these topic settings, and returns all errors.
-pub fn check_rules_with(rules: &[Rule], settings: TopicSettings) -> Vec<RuleViolation> {
+pub fn check_rules(rules: &[Rule], settings: TopicSettings) -> Vec<RuleViolation> {
     let mut violations = Vec::new();
     let mut add = |position: String, error| violations.push(RuleViolation { position, error });
     if rules.len() > RULES_MAX {
@@ -327,7 +322,7 @@ mod tests {
     }
 
     fn violations(rules: &[Rule]) -> Vec<String> {
-        check_rules(rules)
+        check_rules(rules, TopicSettings::default())
             .iter()
             .map(|violation| format!("{}: {}", violation.position, violation.error))
             .collect()

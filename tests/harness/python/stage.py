@@ -76,6 +76,10 @@ class Server:
 
         until(check, f"{self.name} is ready")
 
+    def cpu_s(self):
+        """The CPU time of the running process, from the clock that clock_getcpuclockid(3) returns."""
+        return time.clock_gettime(~self.process.pid << 3 | 2)
+
     @contextlib.contextmanager
     def paused(self):
         """Also pauses child processes, because PostgreSQL has one for each connection."""

@@ -1,7 +1,6 @@
 """A fleet of any size, and what its node spends."""
 
 import dataclasses
-import os
 import pathlib
 import time
 from collections.abc import Callable, Iterator
@@ -35,11 +34,6 @@ class Rate:
         return f"{self}; {name} {peer}: {shares}"
 
 
-def cpu_s(node: Node) -> float:
-    fields = pathlib.Path(f"/proc/{node.process.pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
 def own_bytes(node: Node) -> int:
     """Resident memory without the pages of the program's file."""
     status = pathlib.Path(f"/proc/{node.process.pid}/status").read_text()
@@ -59,9 +53,9 @@ def own_bytes_after_restart(node: Node) -> int:
 
 def measured(node: Node, work: Callable[[], int]) -> Rate:
     """`work` returns how many items it has done."""
-    cpu, begun = cpu_s(node), time.monotonic()
+    cpu, begun = node.cpu_s(), time.monotonic()
     count = work()
-    seconds, spent = time.monotonic() - begun, max(cpu_s(node) - cpu, 0.01)
+    seconds, spent = time.monotonic() - begun, max(node.cpu_s() - cpu, 0.01)
     return Rate(count / seconds, spent / count * 1e6)
 
 

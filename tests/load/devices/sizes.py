@@ -18,7 +18,6 @@ from stage import Stage
 from .bench import (
     Figures,
     Options,
-    cpu_s,
     own_bytes,
     own_bytes_after_restart,
     percentile_ms,
@@ -116,9 +115,9 @@ def search(stage: Stage, options: Options) -> Figures:
     api, seconds = Api(fleet.node), 3 * min(1, max(options.scale, 0.1))
     assert int(api.get("devices", where="has(state.note)", pageSize=1)["total"]) == len(ids), "states are missing"
     for query in SEARCHES:
-        cpu, begun = cpu_s(fleet.node), time.monotonic()
+        cpu, begun = fleet.node.cpu_s(), time.monotonic()
         api.get("devices", **query)
-        took = f"{time.monotonic() - begun:.2f} s, {cpu_s(fleet.node) - cpu:.2f} s of CPU"
+        took = f"{time.monotonic() - begun:.2f} s, {fleet.node.cpu_s() - cpu:.2f} s of CPU"
         yield f"{len(ids):,} states, {', '.join(map(' '.join, query.items()))}: {took}", "1 s"
 
     def searching() -> None:

@@ -46,8 +46,7 @@ class Node:
         """CPU seconds over all starts."""
         if not self.runs():
             return self.earlier_cpu_s
-        # The clock that clock_getcpuclockid(3) returns.
-        return self.earlier_cpu_s + time.clock_gettime(~self.server.process.pid << 3 | 2)
+        return self.earlier_cpu_s + self.server.cpu_s()
 
     def memory_bytes(self) -> int:
         with contextlib.suppress(OSError, IndexError):

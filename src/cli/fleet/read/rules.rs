@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use rookery_engine::domain::rule::{Rule, RuleError, check_rules_with, pattern_warnings};
+use rookery_engine::domain::rule::{Rule, RuleError, check_rules, pattern_warnings};
 use rookery_engine::domain::topic_settings::TopicSettings;
 use rookery_proto::rookery::fleet::v1::Rule as Message;
 
@@ -11,7 +11,7 @@ use crate::tree::node::{Fields, Node};
 
 const RULE_KEYS: [&str; 4] = ["devices", "publish", "subscribe", "note"];
 
-/// Maps the positions in [`check_rules_with`] errors to the file position, the key path and the pattern, if any.
+/// Maps the positions in [`check_rules`] errors to the file position, the key path and the pattern, if any.
 type Places = HashMap<String, (Location, String, Option<String>)>;
 
 /// Parses a registry's rules. `None` if the key is absent or has errors.
@@ -30,7 +30,7 @@ pub(super) fn rules(
     let nodes = node.into_list(&path, errors).into_iter().enumerate();
     let rules: Vec<Message> =
         nodes.map(|(index, node)| rule(node, index, &path, &mut places, errors)).collect();
-    for invalid in check_rules_with(&rules.iter().map(domain_rule).collect::<Vec<_>>(), topics) {
+    for invalid in check_rules(&rules.iter().map(domain_rule).collect::<Vec<_>>(), topics) {
         match places.get(&invalid.position) {
             // `rule` has already reported this error in fleet file terms.
             _ if invalid.error == RuleError::AllowsNothing => {}

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use rookery_engine::domain::kind::Kind;
-use rookery_engine::domain::rule::{Rule, check_rules_with};
+use rookery_engine::domain::rule::{Rule, check_rules};
 
 use super::topics::{DeniedTopics as _, LostTopics, SourceFilter, TopicSet};
 use crate::import::STANDARD_TOPICS;
@@ -32,7 +32,7 @@ pub(super) struct Losses {
 
 /// Whether the registry that an import creates accepts this pattern in a rule.
 pub fn is_valid_pattern(pattern: &str) -> bool {
-    check_rules_with(&[Rule { publish: vec![pattern.into()], ..Rule::default() }], STANDARD_TOPICS).is_empty()
+    check_rules(&[Rule { publish: vec![pattern.into()], ..Rule::default() }], STANDARD_TOPICS).is_empty()
 }
 
 impl Losses {

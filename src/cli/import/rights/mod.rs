@@ -9,7 +9,7 @@ pub mod topics;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use rookery_engine::domain::rule::{GENERAL_RULES_MAX, PATTERNS_PER_RULE_MAX, Rule, check_rules_with};
+use rookery_engine::domain::rule::{GENERAL_RULES_MAX, PATTERNS_PER_RULE_MAX, Rule, check_rules};
 
 use self::losses::Losses;
 pub use self::losses::is_valid_pattern;
@@ -66,7 +66,7 @@ pub fn grant(registry: &mut ImportedRegistry, rights: Vec<SourceRights>, report:
         device.labels.insert(SOURCE_LABEL.to_owned(), registry.source.name.clone());
     }
     let rules = rules(&mut registry.devices, patterns, &registry.source.name);
-    let errors = check_rules_with(&rules.iter().map(as_on_server).collect::<Vec<_>>(), STANDARD_TOPICS);
+    let errors = check_rules(&rules.iter().map(as_on_server).collect::<Vec<_>>(), STANDARD_TOPICS);
     report.missing(
         "Too many topic rules",
         "`rookery apply` will reject them. Give devices with the same permissions topics that differ only by ID, \
@@ -188,10 +188,7 @@ mod tests {
         let mut report = ImportReport::default();
         grant(&mut registry, rights, &mut report);
         let rules = registry.rules.unwrap();
-        assert_eq!(
-            check_rules_with(&rules.iter().map(as_on_server).collect::<Vec<_>>(), STANDARD_TOPICS),
-            []
-        );
+        assert_eq!(check_rules(&rules.iter().map(as_on_server).collect::<Vec<_>>(), STANDARD_TOPICS), []);
         let text = |rule: &ImportedRule| {
             format!("{} {}", rule.devices.keys().next().unwrap(), rule.publish.join(" "))
         };

@@ -59,7 +59,6 @@ pub use command::{
     TokenCondition, UpdateBroker, UpdateDevice, UpdateRegistry,
 };
 pub use device_commands::mailbox_change::{MailboxChange, MailboxStep};
-pub use endings::ENDED_AT_ONCE;
 pub use endings::ending_table::{DeferredClose, Sweep, SweepScope};
 pub use entity::{
     Broker, Device, Export, Owner, Registry, RegistryRules, RegistryStatus, Resource, SpaceAttributes,

@@ -13,4 +13,4 @@ pub(super) mod pieces;
 pub(super) mod sweeps;
 
 /// The number of sessions that one command ends, and of overdue last wills that one tick publishes.
-pub const ENDED_AT_ONCE: usize = 500;
+pub(super) const ENDED_AT_ONCE: usize = 500;

@@ -6,9 +6,10 @@ use super::persistent::{at, keeping};
 use super::sessions::{EPOCH, id, open};
 use super::wills::will;
 use super::{Fixture, add_certificate, add_password, certificate, create_broker, device, owner};
+use crate::domain::catalog::endings::ENDED_AT_ONCE;
 use crate::domain::catalog::{
-    Catalog, Change, CloseSession, Command, ENDED_AT_ONCE, Event, LogPosition, OpenSession, PageRequest,
-    Record, SessionFilter, WillFate,
+    Catalog, Change, CloseSession, Command, Event, LogPosition, OpenSession, PageRequest, Record,
+    SessionFilter, WillFate,
 };
 use crate::domain::connection_event::End;
 use crate::domain::credential::CredentialReference;

@@ -44,6 +44,9 @@ use crate::mqtt::qos::QoS;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
+/// The largest fleet in which the fixture can check that a rejected command changes nothing.
+const CHECKED_DEVICES_MAX: usize = 20_000;
+
 /// A catalog with a counter for time, log index and operation IDs.
 struct Fixture {
     catalog: Catalog,
@@ -83,10 +86,12 @@ impl Fixture {
 
     fn apply(&mut self, command: Command) -> Result<Outcome, Rejection> {
         self.step += 1;
-        let before = self.catalog.clone();
+        // With a clone, each command copies the tree nodes that it changes, which takes minutes for a large fleet.
+        let before = (self.catalog.devices.len() <= CHECKED_DEVICES_MAX).then(|| self.catalog.clone());
         let events = self.events.len();
         let result = self.catalog.apply(self.step, command, &mut self.events);
         if result.is_err() {
+            let before = before.expect("tests of rejections use a small fleet");
             let unchanged = Catalog { stamp: self.step.into(), ..before };
             assert_eq!(self.catalog, unchanged, "a refused command must change nothing");
             assert_eq!(self.events.len(), events);
