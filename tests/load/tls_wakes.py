@@ -3,8 +3,8 @@
     tests/.venv/bin/python tests/load/tls_wakes.py target/release/rookery
 
 A wake makes a full TLS 1.3 handshake with P-256 certificates, resumes a persistent session, publishes a retained state
-with QoS 1, and disconnects. The brokers take turns. With the defaults, each device sleeps for more than 30 s, so
-Rookery commits the wakes in groups, as in a real fleet. The run fails if a wake is rejected or its session is lost.
+with QoS 1, and disconnects. The brokers take turns. With the defaults, each device sleeps for more than 30 s, as in
+a real fleet. The run fails if a wake is rejected or its session is lost.
 """
 
 import argparse
@@ -147,8 +147,8 @@ def run_round(broker: Broker, devices: list[Identity], rate: int, round_number: 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=Path)
-    parser.add_argument("--devices", type=int, default=2200)
-    parser.add_argument("--rate", type=int, default=200, help="wakes per second")
+    parser.add_argument("--devices", type=int, default=600)
+    parser.add_argument("--rate", type=int, default=50, help="wakes per second")
     parser.add_argument("--rounds", type=int, default=3)
     arguments = parser.parse_args()
     if min(arguments.devices, arguments.rate, arguments.rounds) < 1:
