@@ -20,7 +20,7 @@ use rookery_cli::output::{print_object, terminal, write};
 use rookery_engine::clock;
 use rookery_engine::domain::cluster_time::{EARLIEST_S, OFFSET_MAX_MS, describe_offset};
 use rookery_engine::store::clock_file::SavedClock;
-use rookery_engine::store::{DiskReserve, STORAGE_DIRECTORY, foreign_cluster};
+use rookery_engine::store::{DiskReserve, STORAGE_DIRECTORY, foreign_cluster, pending_compaction_bytes};
 use rustix::process::{Resource, getrlimit};
 
 use crate::config::{self, Config, Sources};
@@ -192,6 +192,8 @@ fn free_space(config: &Config) -> CheckResult {
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
     let total = disk.f_blocks.saturating_mul(disk.f_frsize);
     let reserve = DiskReserve::new(total, None, config.queues.disk_reserve_bytes, snapshot_bytes(path));
+    let compaction_bytes = pending_compaction_bytes(&path.join(STORAGE_DIRECTORY)).unwrap_or(0);
+    let queue_bytes = reserve.queue_bytes.saturating_add(compaction_bytes);
     let text = format!("{} MiB free", free >> 20);
     let shortage = |what: &str, needed: u64| {
         let node =
@@ -200,9 +202,13 @@ fn free_space(config: &Config) -> CheckResult {
     };
     if free < reserve.catalog_bytes {
         finding(name, CheckStatus::Problem, shortage("changes", reserve.catalog_bytes))
-    } else if free < reserve.queue_bytes && config.queues.storage.stores {
-        let shortage = shortage("queued messages", reserve.queue_bytes);
-        finding(name, CheckStatus::Problem, format!("{shortage} (queues.disk_reserve_bytes)"))
+    } else if free < queue_bytes && config.queues.storage.stores {
+        let shortage = shortage("queued messages", queue_bytes);
+        let compaction = match compaction_bytes >> 20 {
+            0 => String::new(),
+            mib => format!(", including {mib} MiB for the next compaction"),
+        };
+        finding(name, CheckStatus::Problem, format!("{shortage} (queues.disk_reserve_bytes){compaction}"))
     } else if free < FREE_WANTED {
         finding(
             name,

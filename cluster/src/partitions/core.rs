@@ -12,7 +12,7 @@ use rookery_proto::rookery::cluster::v1::{FrameItem, ReplicaRecord};
 use tokio::task::JoinSet;
 
 use super::adapters::{CallingReplica, ReplicaEvent, ReplicaMachine, ReplicaSender};
-use super::disk_room::{self, DiskPressure};
+use super::disk_room::{self, DiskPressure, DiskShortfall};
 use super::environment::{Tree, damaged};
 use super::log::{ReplicaLog, SharedLog};
 use super::owner::{PartitionLayout, PartitionOwner, ReplicaSet, node_of};
@@ -29,8 +29,7 @@ pub(super) struct HostContext {
     pub(super) peers: PartitionPeers,
     pub(super) layout: PartitionLayout,
     pub(super) disk_pressure: DiskPressure,
-    /// How much of its reserve the node lacks.
-    pub(super) disk_shortfall_bytes: u64,
+    pub(super) disk_shortfall: DiskShortfall,
     /// The node is about to stop.
     pub(super) is_leaving: bool,
     /// A heartbeat must be sent in this turn, because the interval has passed or leadership has changed.

@@ -5,6 +5,7 @@
 //! hand over their leadership. A voter that its partition needs for a majority is not paused, because consumers must
 //! be able to drain the queues.
 
+use super::environment::QueueSpace;
 use super::handle::QueueDisk;
 use super::owner::{PartitionLayout, ReplicaSet, node_of};
 use super::peers::PartitionPeers;
@@ -34,6 +35,31 @@ impl DiskPressure {
         } else {
             DiskPressure::Full
         }
+    }
+}
+
+/// How much space this node lacks for its reserve and its next compaction.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct DiskShortfall {
+    missing_bytes: u64,
+    compaction_bytes: u64,
+}
+
+impl DiskShortfall {
+    pub(super) fn new(space: QueueSpace, reserve_bytes: u64) -> DiskShortfall {
+        let QueueSpace { disk, compaction_bytes } = space;
+        let missing_bytes = reserve_bytes.saturating_add(compaction_bytes).saturating_sub(disk.free_bytes);
+        DiskShortfall { missing_bytes, compaction_bytes }
+    }
+
+    /// Whether the shortfall ends once the node's backlog of `held_bytes` has shrunk by `drained_bytes`.
+    ///
+    /// A backlog is not measured in disk space, because messages are compressed and shared. The drained messages are
+    /// taken to free their share of the tree, and of the space that is set aside for compacting the tree.
+    pub(super) fn ends_after_drain(self, drained_bytes: u64, held_bytes: u64, tree_bytes: u64) -> bool {
+        let used_bytes = u128::from(tree_bytes + self.compaction_bytes);
+        let freed_bytes = (used_bytes * u128::from(drained_bytes)).checked_div(held_bytes.into());
+        freed_bytes.is_some_and(|freed_bytes| freed_bytes >= u128::from(self.missing_bytes))
     }
 }
 

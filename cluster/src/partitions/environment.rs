@@ -36,7 +36,7 @@ pub trait PartitionEnvironment: Send + Sync + 'static {
     }
 
     /// Free and total disk space, if available.
-    fn space(&self) -> Option<DiskSpace>;
+    fn space(&self) -> Option<QueueSpace>;
 
     /// The part of `space` that must stay free.
     fn reserve(&self, space: DiskSpace) -> DiskReserve {
@@ -57,6 +57,22 @@ pub trait PartitionEnvironment: Send + Sync + 'static {
 
     /// A random number.
     fn random(&self) -> u64;
+}
+
+/// The disk space of the queues.
+#[derive(Debug, Clone, Copy)]
+pub struct QueueSpace {
+    /// The file system. The output of a running compaction counts as free.
+    pub disk: DiskSpace,
+    /// The space that the tree's next compaction needs, which can be more than is free.
+    pub compaction_bytes: u64,
+}
+
+impl QueueSpace {
+    /// The space for new messages. It shrinks while compaction lags, so that the next compaction still fits.
+    pub(super) fn for_messages(self) -> DiskSpace {
+        DiskSpace { free_bytes: self.disk.free_bytes.saturating_sub(self.compaction_bytes), ..self.disk }
+    }
 }
 
 /// The input of a salvage.

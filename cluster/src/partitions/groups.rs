@@ -25,7 +25,6 @@ use super::leadership::Leadership;
 use super::options::{PartitionOptions, VerifyOptions};
 use super::owner::{PartitionReadError, RequestOrigin, node_of};
 use super::peers::{Interruption, item};
-use super::replica_pause::restores_reserve;
 use super::storage::OpenedStorage;
 use super::survivor::Survivor;
 use super::verify::{DigestThrottle, VerifyBudget};
@@ -474,12 +473,7 @@ impl Groups {
         }
         let held_bytes: Option<u64> = self.groups.values().map(|group| group.pause.held_bytes()).sum();
         let ends_pause = held_bytes.is_some_and(|held_bytes| {
-            restores_reserve(
-                drained_bytes,
-                held_bytes,
-                self.storage.tree.disk_bytes(),
-                host.disk_shortfall_bytes,
-            )
+            host.disk_shortfall.ends_after_drain(drained_bytes, held_bytes, self.storage.tree.disk_bytes())
         });
         let outdated = self.groups.values().filter(|group| drained(group).is_some());
         outdated.filter(|it| ends_pause || it.core.log.last().is_none()).map(|it| it.core.partition).collect()

@@ -25,7 +25,7 @@ use super::applied::LEADER_ORIGIN;
 use super::client::PartitionClient;
 use super::core::HostContext;
 use super::damage::{DamageWatch, own_partitions};
-use super::disk_room::{self, DiskPressure};
+use super::disk_room::{self, DiskPressure, DiskShortfall};
 use super::environment::PartitionEnvironment;
 use super::groups::{self, Groups, StorageEvent};
 use super::handle::{HeldReplica, HostCall, PartitionInbox, PartitionStatus};
@@ -111,7 +111,7 @@ pub async fn run(
             peers,
             layout,
             disk_pressure: DiskPressure::None,
-            disk_shortfall_bytes: 0,
+            disk_shortfall: DiskShortfall::default(),
             is_leaving: false,
             is_heartbeat_due: false,
         },
@@ -428,12 +428,13 @@ impl Host {
 
     fn measure_space(&mut self) {
         let HostContext { peers, disk_pressure, .. } = &mut self.context;
-        self.space = peers.environment.space().map(|space| (space, peers.environment.reserve(space)));
+        let measured = peers.environment.space();
+        self.space = measured.map(|space| (space.for_messages(), peers.environment.reserve(space.disk)));
         let next = self.space.map(|(space, reserve)| disk_pressure.next(space.free_bytes, reserve));
         *disk_pressure = next.unwrap_or_default();
         let reserve_bytes = self.space.map_or(0, |(_, reserve)| reserve.queue_bytes);
-        self.context.disk_shortfall_bytes =
-            self.space.map_or(0, |(space, _)| reserve_bytes.saturating_sub(space.free_bytes));
+        self.context.disk_shortfall =
+            measured.map(|space| DiskShortfall::new(space, reserve_bytes)).unwrap_or_default();
         self.options.metrics.disk_reserve_bytes.store(reserve_bytes, Ordering::Relaxed);
     }
 

@@ -57,7 +57,7 @@ mod survivor;
 pub(crate) mod system;
 mod verify;
 
-pub use environment::{PartitionEnvironment, SalvageSource, Scan, SegmentFiles, Tree, TreeWrite};
+pub use environment::{PartitionEnvironment, QueueSpace, SalvageSource, Scan, SegmentFiles, Tree, TreeWrite};
 pub use handle::{
     HeldReplica, PARTITIONS_MAX, PartitionInbox, PartitionLoad, PartitionStatus, Partitions, PendingRequest,
     QueueDisk,
@@ -71,3 +71,4 @@ pub use owner::{
 pub use records::{MachineRecords, RecordChanges};
 pub use salvage::{MachineRemains, SalvageMachine, SalvagedCommand};
 pub use storage_metrics::StorageMetrics;
+pub use system::pending_compaction_bytes;

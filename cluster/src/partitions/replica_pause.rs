@@ -2,7 +2,7 @@
 //!
 //! A paused replica does not learn that messages were consumed, so it would never free their space. It is *outdated*
 //! once its leader reports a much smaller backlog. Outdated replicas are deleted and refilled, but only if that ends
-//! the pause ([`restores_reserve`]): an empty replica cannot vote, so a full disk would do more harm than a dead node.
+//! the pause: an empty replica cannot vote, so a full disk would do more harm than a dead node.
 
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
 
@@ -124,18 +124,6 @@ impl ReplicaPause {
             && has_majority(&core.placed, peers, has_own_entries);
         is_outdated.then_some(drained_bytes)
     }
-}
-
-/// Whether a node has its whole reserve again once its backlog of `held_bytes` has shrunk by `drained_bytes`. A backlog
-/// is not measured in disk space, because messages are compressed and shared, so only its share of the tree counts.
-pub(super) fn restores_reserve(
-    drained_bytes: u64,
-    held_bytes: u64,
-    tree_bytes: u64,
-    shortfall_bytes: u64,
-) -> bool {
-    let freed_bytes = (u128::from(tree_bytes) * u128::from(drained_bytes)).checked_div(held_bytes.into());
-    freed_bytes.is_some_and(|freed_bytes| freed_bytes >= u128::from(shortfall_bytes))
 }
 
 fn has_paused_replica(core: &ReplicaCore, peers: &PartitionPeers) -> bool {

@@ -92,6 +92,11 @@ pub(crate) fn exists(directory: &Path) -> io::Result<bool> {
 
 /// Verifies the manifest, and returns the tables that it lists.
 pub(crate) fn read_manifest(directory: &Path) -> io::Result<Vec<TableFile>> {
+    Ok(read_levels(directory)?.concat())
+}
+
+/// Verifies the manifest, and returns the tables of each level. The first level has the flushed tables.
+pub(crate) fn read_levels(directory: &Path) -> io::Result<Vec<Vec<TableFile>>> {
     let current = directory.join(CURRENT_VERSION_FILE);
     let (number, checksum) = read_current(&current).map_err(file_error(&current))?;
     let path = directory.join(format!("v{number}"));
@@ -114,13 +119,13 @@ fn read_current(path: &Path) -> io::Result<(u64, u128)> {
     Ok((number, checksum))
 }
 
-fn parse_manifest(path: &Path, tables_directory: &Path) -> io::Result<Vec<TableFile>> {
+fn parse_manifest(path: &Path, tables_directory: &Path) -> io::Result<Vec<Vec<TableFile>>> {
     let archive = sfa::Reader::new(path).map_err(io::Error::other)?;
     let section = archive.toc().section(b"tables").ok_or(io::ErrorKind::InvalidData)?;
     let source = &mut section.buf_reader(path)?;
-    let mut tables = Vec::new();
-    let [levels] = read_array(source)?;
-    for _ in 0..levels {
+    let [level_count] = read_array(source)?;
+    let mut levels = vec![Vec::new(); level_count.into()];
+    for tables in &mut levels {
         let [runs] = read_array(source)?;
         for _ in 0..runs {
             let count = u32::from_le_bytes(read_array(source)?);
@@ -133,5 +138,5 @@ fn parse_manifest(path: &Path, tables_directory: &Path) -> io::Result<Vec<TableF
             }
         }
     }
-    Ok(tables)
+    Ok(levels)
 }

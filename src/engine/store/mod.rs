@@ -70,6 +70,7 @@ pub use open::{STORAGE_DIRECTORY, Store, StoreOptions, open};
 pub use planner::replica_hosts;
 pub use recovery::PartitionRecovery;
 pub use replica::ApplyObserver;
+pub use rookery_cluster::partitions::pending_compaction_bytes;
 pub use rookery_cluster::{
     AskError, Barrier, BoxFuture, ClusterEvent, ClusterMember, DiskReserve, EffectGuard, Effects, FileOwner,
     Formats, FoundingVeto, Lease, LeaseState, LinkLoad, LinkSource, Links, MemberRole, MembershipError,

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use crate::interface::disk_space::{
     DiskProbe, DiskReserve, DiskSpace, TABLE_BYTES_MAX, TABLES_PER_CHECKPOINT,
 };
+use crate::partitions::environment::QueueSpace;
 use crate::partitions::storage_metrics::StorageMetrics;
 
 /// A compaction measures the free space each time it has written this much. A smaller compaction always runs, so that
@@ -102,17 +103,15 @@ impl SpaceBudget {
         self.probe.measure(&self.path).ok()
     }
 
-    /// The space for new messages. It shrinks while compaction lags, so that the next compaction still fits.
-    ///
     /// The output of a running compaction counts as free, because that much space returns when the compaction completes
     /// or is aborted.
-    pub(super) fn space_for_messages(&self) -> Option<DiskSpace> {
+    pub(super) fn space(&self) -> Option<QueueSpace> {
         let output_bytes = self.output.bytes.load(Ordering::Relaxed);
         let uncompacted_bytes = self.uncompacted_bytes();
         let space = self.measure()?;
         let credit_bytes = output_bytes.min(uncompacted_bytes + self.headroom_bytes(space));
-        let free_bytes = space.free_bytes.saturating_add(credit_bytes).saturating_sub(uncompacted_bytes);
-        Some(DiskSpace { free_bytes, ..space })
+        let disk = DiskSpace { free_bytes: space.free_bytes.saturating_add(credit_bytes), ..space };
+        Some(QueueSpace { disk, compaction_bytes: uncompacted_bytes })
     }
 
     /// The space below the full threshold that compaction may use. Counting more output than this as free would let

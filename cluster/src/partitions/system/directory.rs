@@ -1,6 +1,6 @@
 //! The directory `queues`, and how a damaged one is replaced.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
@@ -20,6 +20,14 @@ const SALVAGING: &str = "queues.salvaging";
 const SALVAGED: &str = "queues.salvaged";
 const LOG: &str = "log";
 const TREE: &str = "state";
+
+/// The free space that the node in `data_dir` sets aside for its next compaction. Only reads, so the node may run.
+///
+/// # Errors
+/// If the node has no queue files, or their manifest cannot be read.
+pub fn pending_compaction_bytes(data_dir: &Path) -> io::Result<u64> {
+    tree::pending_compaction_bytes(&data_dir.join(IN_USE).join(TREE))
+}
 
 pub(super) struct QueueFiles {
     pub(super) data_dir: PathBuf,

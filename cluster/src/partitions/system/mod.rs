@@ -17,9 +17,10 @@ use rookery_proto::rookery::cluster::v1::PartitionFrame;
 
 use self::budget::SpaceBudget;
 use self::directory::QueueFiles;
+pub use self::directory::pending_compaction_bytes;
 use self::streams::FrameStreams;
 pub(crate) use self::streams::service;
-use super::environment::{PartitionEnvironment, SalvageSource, SegmentFiles, Tree};
+use super::environment::{PartitionEnvironment, QueueSpace, SalvageSource, SegmentFiles, Tree};
 use super::handle::PartitionInbox;
 use super::host;
 use super::options::PartitionOptions;
@@ -89,8 +90,8 @@ impl PartitionEnvironment for System {
         self.files.salvage(rebuild)
     }
 
-    fn space(&self) -> Option<DiskSpace> {
-        self.files.budget.space_for_messages()
+    fn space(&self) -> Option<QueueSpace> {
+        self.files.budget.space()
     }
 
     fn reserve(&self, space: DiskSpace) -> DiskReserve {

@@ -29,6 +29,7 @@ use parking_lot::Mutex;
 
 use self::compaction::CompactionProgress;
 use self::errors::TreeErrors;
+pub(super) use self::levels::pending_compaction_bytes;
 pub(super) use self::readable::copy_readable;
 use super::budget::SpaceBudget;
 use crate::partitions::environment::{Scan, Tree, TreeWrite};
@@ -130,10 +131,8 @@ impl LsmTree {
         self.tree.get_version_history_lock().maintenance(&self.path, watermark)
     }
 
-    /// The fixed reserve covers a regular compaction, but flushed tables pile up while compaction lags. Merging them
-    /// takes their size again, and at most as much for the next level, which the library otherwise compacts first.
     fn next_compaction_bytes(&self) -> u64 {
-        2 * self.tree.current_version().iter_levels().next().map_or(0, |flushed| flushed.size())
+        levels::compaction_bytes(self.tree.current_version().l0().size())
     }
 
     fn can_add_run(&self) -> bool {

@@ -10,7 +10,7 @@ use lsm_tree::AbstractTree as _;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use super::{LsmTree, UNCOMPACTED_RUNS_MAX, copy_readable};
+use super::{LsmTree, UNCOMPACTED_RUNS_MAX, copy_readable, pending_compaction_bytes};
 use crate::interface::disk_space::{DiskProbe, DiskSpace};
 use crate::partitions::environment::{Scan, Tree as _};
 use crate::partitions::records;
@@ -424,6 +424,8 @@ impl DiskProbe for PausingDisk {
 struct SpaceSample {
     on_disk: u64,
     for_messages: u64,
+    /// The space for the compaction, as `rookery doctor` derives it from the files.
+    pending: u64,
 }
 
 /// Opens the tree and compacts it. Samples the space before that, and then until all tables are replaced.
@@ -434,7 +436,8 @@ fn sample_compaction(path: &Path, disk: &Arc<TestDisk>, removed_bytes: u64) -> (
     tree.release_versions().unwrap();
     let sample = || SpaceSample {
         on_disk: disk.measure(path).unwrap().free_bytes,
-        for_messages: tree.budget.space_for_messages().unwrap().free_bytes,
+        for_messages: tree.budget.space().unwrap().for_messages().free_bytes,
+        pending: pending_compaction_bytes(path).unwrap(),
     };
     let tables = tree.tables();
     let mut samples = vec![sample()];
@@ -473,8 +476,10 @@ fn a_running_compaction_does_not_change_the_space_for_messages() {
         drop(tree);
         let (tree, samples) = sample_compaction(directory.path(), &TestDisk::new(200 * MIB), 0);
         assert_space_for_messages_is_steady(&samples);
+        let matches_files = |it: &SpaceSample| it.for_messages.abs_diff(it.on_disk - it.pending) < MIB;
+        assert!(samples.iter().all(matches_files), "{samples:?}");
 
-        let space = || tree.budget.space_for_messages().unwrap().free_bytes;
+        let space = || tree.budget.space().unwrap().for_messages().free_bytes;
         let after = space();
         write(&tree, 0..2 * VALUES_PER_MIB);
         assert!(after - space() >= 4 * MIB, "space is reserved for the next compaction");

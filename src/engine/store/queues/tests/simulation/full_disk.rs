@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_cluster::partitions::{PartitionLoad, PartitionStatus, node_of};
+use rookery_cluster::partitions::{PartitionLoad, PartitionStatus, QueueSpace, node_of};
 
 use super::clients::{Clients, PARTITIONS};
 use super::connection::Applied;
+use super::node::queue_space;
 use super::world::World;
 use super::{digests, place_on, until};
 use crate::domain::queue::command::{QueueBatch, QueueChange, QueueCommand};
@@ -109,13 +110,13 @@ async fn without_a_majority_with_room_messages_are_refused_and_commands_still_co
     }
 }
 
-/// Pauses node 3, whose disk has this size, while it holds a backlog that then leaves the partition.
-async fn outdated_replica(disk_bytes: u64) -> (World, Clients) {
+/// Pauses node 3, whose disk has this space, while it holds a backlog that then leaves the partition.
+async fn outdated_replica(space: QueueSpace) -> (World, Clients) {
     let (mut world, clients) = three_replicas().await;
     for _ in 0..5 {
         append(&mut world, PAYLOAD_BYTES).await;
     }
-    world.node(3).process.as_ref().unwrap().port.lock().disk_bytes = disk_bytes;
+    world.node(3).process.as_ref().unwrap().port.lock().full_space = space;
     set_full(&mut world, 3, true);
     until(&mut world, |world| !leads(world, 3) && !status(world, OBSERVER).leaders.contains(&None)).await;
     commit(&mut world, |queue| QueueCommand::Change(queue, QueueChange::Drop)).await;
@@ -128,19 +129,25 @@ async fn outdated_replica(disk_bytes: u64) -> (World, Clients) {
 /// after a second failure two healthy nodes had no leader.
 #[tokio::test(start_paused = true)]
 async fn a_paused_replica_stays_if_deleting_it_would_not_end_the_pause() {
-    let (mut world, _clients) = outdated_replica(1 << 30).await;
-    assert!(disk_bytes(&world, 3) > 5 * PAYLOAD_BYTES);
-    world.crash(2);
-    set_full(&mut world, 3, false);
-    until(&mut world, |world| !leads(world, 2) && !status(world, OBSERVER).leaders.contains(&None)).await;
-    append(&mut world, 10).await;
+    // The second disk lacks both its reserve of 450 kB and the space for the compaction.
+    for space in [queue_space(1 << 30, 0, 0), queue_space(3_000_000, 0, 400_000)] {
+        let (mut world, _clients) = outdated_replica(space).await;
+        assert!(disk_bytes(&world, 3) > 5 * PAYLOAD_BYTES);
+        world.crash(2);
+        set_full(&mut world, 3, false);
+        until(&mut world, |world| !leads(world, 2) && !status(world, OBSERVER).leaders.contains(&None)).await;
+        append(&mut world, 10).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_paused_replica_is_replaced_if_its_consumed_messages_fill_the_disk() {
-    let (mut world, _clients) = outdated_replica(400 * 1024).await;
-    until(&mut world, |world| world.nodes[&3].disk.bytes().1 < PAYLOAD_BYTES).await;
-    set_full(&mut world, 3, false);
-    until(&mut world, |world| leads(world, 3) && status(world, OBSERVER).behind.is_empty()).await;
-    assert!(digests::are_equal(&mut world).await);
+    // The second disk lacks more than the whole tree takes, but mostly for compacting the consumed messages.
+    for space in [queue_space(400 * 1024, 0, 0), queue_space(3_000_000, 420_000, 400_000)] {
+        let (mut world, _clients) = outdated_replica(space).await;
+        until(&mut world, |world| world.nodes[&3].disk.bytes().1 < PAYLOAD_BYTES).await;
+        set_full(&mut world, 3, false);
+        until(&mut world, |world| leads(world, 3) && status(world, OBSERVER).behind.is_empty()).await;
+        assert!(digests::are_equal(&mut world).await);
+    }
 }

@@ -13,8 +13,8 @@ use rookery_cluster::DiskSpace;
 use rookery_cluster::partitions::simulation::MemoryDisk;
 use rookery_cluster::partitions::{
     self, CommandOrigin, DigestScan, MachineRecords, PartitionActions, PartitionEnvironment, PartitionLayout,
-    PartitionOptions, PartitionOwner, PartitionReadError, Partitions, RecordChanges, RequestOrigin,
-    SegmentFiles, Tree,
+    PartitionOptions, PartitionOwner, PartitionReadError, Partitions, QueueSpace, RecordChanges,
+    RequestOrigin, SegmentFiles, Tree,
 };
 use rookery_proto::rookery::cluster::v1::PartitionFrame;
 use tokio::task::JoinHandle;
@@ -43,8 +43,8 @@ pub(super) struct Port {
     pub(super) jobs: Vec<Box<dyn FnOnce() + Send>>,
     pub(super) commands: Vec<Command>,
     pub(super) is_full: bool,
-    /// The size of the disk, which decides the reserve.
-    pub(super) disk_bytes: u64,
+    /// The disk while it is full. Its size decides the reserve.
+    pub(super) full_space: QueueSpace,
     /// The error of the machine's wall clock.
     pub(super) clock_offset_ms: i64,
     /// While set, the host loop does not run, as when a read hangs on its thread. Holds the waker that resumes the
@@ -74,6 +74,10 @@ impl Drop for Process {
     }
 }
 
+pub(super) fn queue_space(total_bytes: u64, free_bytes: u64, compaction_bytes: u64) -> QueueSpace {
+    QueueSpace { disk: DiskSpace { free_bytes, total_bytes }, compaction_bytes }
+}
+
 pub(super) fn time_of_day(origin: Instant) -> Timestamp {
     Timestamp::from_nanoseconds(origin.elapsed().as_nanos() as u64).plus_seconds(1_800_000_000)
 }
@@ -89,7 +93,7 @@ impl Process {
             jobs,
             commands,
             is_full: false,
-            disk_bytes: DISK_BYTES,
+            full_space: queue_space(DISK_BYTES, 0, 0),
             clock_offset_ms: 0,
             blocked: None,
             chance,
@@ -129,12 +133,10 @@ impl PartitionEnvironment for Seam {
         Ok(())
     }
 
-    fn space(&self) -> Option<DiskSpace> {
+    fn space(&self) -> Option<QueueSpace> {
         let port = self.port.lock();
-        Some(DiskSpace {
-            free_bytes: if port.is_full { 0 } else { port.disk_bytes },
-            total_bytes: port.disk_bytes,
-        })
+        let total_bytes = port.full_space.disk.total_bytes;
+        Some(if port.is_full { port.full_space } else { queue_space(total_bytes, total_bytes, 0) })
     }
 
     fn run(&self, job: Box<dyn FnOnce() + Send>) {
