@@ -77,6 +77,8 @@ pub(super) struct Groups {
     serial: u64,
     deferred: VecDeque<FrameItem>,
     intake: PieceIntake,
+    /// Bytes of incoming snapshots since the storage was opened.
+    snapshot_bytes: u64,
     exports: Exports,
     verify: VerifyOptions,
     digest_throttle: DigestThrottle,
@@ -108,6 +110,7 @@ impl Groups {
             jobs: Jobs { environment, done, token },
             jobs_done,
             is_writing: false,
+            snapshot_bytes: 0,
             sync_timer: SyncTimer::default(),
             congested_since: None,
             sync_observer: Arc::clone(&options.sync_observer),
@@ -282,9 +285,15 @@ impl Groups {
             Some(group) if let Some(body) = item.body => {
                 let bytes = group.receive(CallingReplica { replica: item.from, call: item.call }, body, host);
                 self.checkpoints.tree_bytes += bytes as u64;
+                self.snapshot_bytes += bytes as u64;
             }
             _ => refuse(&item, host),
         }
+    }
+
+    /// Bytes of log records and incoming snapshots since the storage was opened.
+    pub(super) fn accepted_bytes(&self) -> u64 {
+        self.storage.log.appended_bytes() + self.snapshot_bytes
     }
 
     /// Passes a node's heartbeat to the replicas that it concerns.

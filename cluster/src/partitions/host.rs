@@ -85,6 +85,8 @@ struct Host {
     jobs: Arc<()>,
     has_served: bool,
     space: Option<(DiskSpace, DiskReserve)>,
+    /// [`Groups::accepted_bytes`] when their growth last caused a measurement of `space`.
+    measured_at_bytes: u64,
     started_at: Instant,
     next_tick: Instant,
     ticks: u64,
@@ -124,6 +126,7 @@ pub async fn run(
         jobs: Arc::new(()),
         has_served: false,
         space: None,
+        measured_at_bytes: 0,
         started_at: now,
         next_tick: now,
         ticks: 0,
@@ -340,6 +343,7 @@ impl Host {
         if self.context.layout.partitions.is_empty() {
             return false;
         }
+        self.measure_space_after_growth();
         if self.context.peers.now >= self.next_tick {
             self.tick();
         }
@@ -426,16 +430,33 @@ impl Host {
         self.publish();
     }
 
+    /// A replica that catches up could use the whole reserve of a small disk between two heartbeats.
+    fn measure_space_after_growth(&mut self) {
+        let Storage::Open(groups) = &self.storage else { return };
+        let accepted_bytes = groups.accepted_bytes();
+        if accepted_bytes.abs_diff(self.measured_at_bytes) >= self.options.segment_bytes {
+            self.measured_at_bytes = accepted_bytes;
+            self.measure_space();
+        }
+    }
+
     fn measure_space(&mut self) {
         let HostContext { peers, disk_pressure, .. } = &mut self.context;
         let measured = peers.environment.space();
         self.space = measured.map(|space| (space.for_messages(), peers.environment.reserve(space.disk)));
         let next = self.space.map(|(space, reserve)| disk_pressure.next(space.free_bytes, reserve));
+        let has_risen = next > Some(*disk_pressure);
         *disk_pressure = next.unwrap_or_default();
         let reserve_bytes = self.space.map_or(0, |(_, reserve)| reserve.queue_bytes);
         self.context.disk_shortfall =
             measured.map(|space| DiskShortfall::new(space, reserve_bytes)).unwrap_or_default();
         self.options.metrics.disk_reserve_bytes.store(reserve_bytes, Ordering::Relaxed);
+        if has_risen {
+            // Replicas pause in the first tick after their own node's heartbeat.
+            self.send_heartbeat();
+            self.receive_own();
+            self.next_tick = self.context.peers.now;
+        }
     }
 
     fn open_if_needed(&mut self) {

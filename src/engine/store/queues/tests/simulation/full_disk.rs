@@ -48,21 +48,29 @@ fn disk_bytes(world: &World, id: u32) -> usize {
     log + tree
 }
 
+fn message(world: &World, payload_bytes: usize) -> Arc<QueuedMessage> {
+    let payload = vec![1; payload_bytes].into();
+    Arc::new(QueuedMessage::new(world.now(), "t".into(), QoS::AtLeastOnce, "".into(), payload))
+}
+
 /// Appends a message to the first session's queue, and waits until it is committed.
 async fn append(world: &mut World, payload_bytes: usize) {
-    let payload = vec![1; payload_bytes].into();
-    let message = QueuedMessage::new(world.now(), "t".into(), QoS::AtLeastOnce, "".into(), payload);
-    commit(world, |queue| QueueCommand::Append(vec![queue], Arc::new(message))).await;
+    let message = message(world, payload_bytes);
+    commit(world, |queue| QueueCommand::Append(vec![queue], message)).await;
 }
 
 async fn commit(world: &mut World, command: impl FnOnce(QueueId) -> QueueCommand) {
+    let applied = submit(world, command);
+    until(world, |_| applied.is_done()).await;
+}
+
+fn submit(world: &World, command: impl FnOnce(QueueId) -> QueueCommand) -> Applied {
     let session = world.catalog.all_persistent_sessions().next().unwrap().id;
     let QueueAddress { partition, queue } = QueueAddress::of(session).unwrap();
     let commands = vec![command(queue)];
     let (process, epoch) = world.serving(OBSERVER).unwrap();
     let batch = QueueBatch { stamp: world.catalog.stamp(), commands };
-    let applied = Applied::submit(&process.queues, partition, epoch, &batch);
-    until(world, |_| applied.is_done()).await;
+    Applied::submit(&process.queues, partition, epoch, &batch)
 }
 
 /// One full disk of three made every partition refuse messages, although they were accepted once that node was dead.
@@ -87,6 +95,28 @@ async fn a_node_without_room_falls_behind_and_catches_up_later() {
     set_full(&mut world, 3, false);
     until(&mut world, |world| leads(world, 3) && status(world, OBSERVER).behind.is_empty()).await;
     assert!(digests::are_equal(&mut world).await);
+}
+
+/// A fast network can deliver the whole reserve of a small disk between two heartbeats.
+#[tokio::test(start_paused = true)]
+async fn a_burst_pauses_the_replicas_before_the_next_heartbeat() {
+    let (mut world, _clients) = three_replicas().await;
+    let session = world.catalog.all_persistent_sessions().next().unwrap().id;
+    let partition = usize::from(QueueAddress::of(session).unwrap().partition);
+    let follower = if status(&world, OBSERVER).leaders[partition] == Some(3) { 2 } else { 3 };
+    let log_bytes = |world: &World| world.nodes[&follower].disk.bytes().0;
+    let before = log_bytes(&world);
+    let end = world.elapsed() + Duration::from_secs(10);
+    set_full(&mut world, follower, true);
+    for _ in 0..8 {
+        let applied =
+            submit(&world, |queue| QueueCommand::Append(vec![queue], message(&world, PAYLOAD_BYTES)));
+        while !applied.is_done() {
+            assert!(world.elapsed() < end, "{}", world.describe());
+            world.step(Duration::from_millis(1)).await;
+        }
+        assert!(log_bytes(&world) < before + 2 * PAYLOAD_BYTES, "{} after {before}", log_bytes(&world));
+    }
 }
 
 /// Acknowledgements are entries too, so a replica that the majority needs must take entries even without room.
