@@ -32,6 +32,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The minimum interval between commands, so that sessions that expire close together share a log entry.
 const PAUSE: Duration = Duration::from_millis(20);
 
+/// A tick holds the catalog's lock on every node, and a queued message needs that lock at several of its steps. The
+/// pause after a command is therefore as long as the command took, up to this limit, so that one tick of a mass
+/// disconnect delays a message instead of one tick at each step.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
 /// The pauses between a node's attempts to record its settings.
 const DESCRIBE_RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
@@ -131,6 +136,7 @@ impl LeaderDuties {
             let status = self.status.borrow();
             status.leader_id == Some(status.node_id)
         };
+        let begun = clock::monotonic();
         let mut is_applied = false;
         if leads && self.lease.is_valid() {
             match self.catalog.propose_essential(command).await {
@@ -138,7 +144,7 @@ impl LeaderDuties {
                 Err(error) => tracing::debug!(target: LOG_TARGET, %error, "proposal failed; will retry"),
             }
         }
-        sleep(if is_applied { PAUSE } else { POLL_INTERVAL }).await;
+        sleep(if is_applied { begun.elapsed().clamp(PAUSE, PAUSE_MAX) } else { POLL_INTERVAL }).await;
         is_applied
     }
 }
