@@ -8,7 +8,7 @@ use crate::tokens::Path;
 /// The modules of `src/` by rank. A module imports modules of lower rank only; equal ranks do not see each other.
 /// (`run` is the edge of the program and `main` the binary's entry; both count as above all.)
 const RANKS: [(usize, &[&str]); 12] = [
-    (0, &["background", "console", "mqtt", "tls"]),
+    (0, &["background", "console", "mqtt", "thresholds", "tls"]),
     (1, &["domain", "input", "message_properties"]),
     (2, &["config", "clock", "diagnosis", "observe", "pki", "verify"]),
     (3, &["logging", "store"]),
@@ -114,6 +114,7 @@ const RESERVED: &[(&str, &[&str])] = &[
             "releases",
             "suites",
             "proto",
+            "thresholds",
         ],
     ),
     ("tonic", &["api", "app", "cli", "cluster", "proto", "harness", "load", "suites"]),
