@@ -46,7 +46,7 @@ mod rollouts;
 mod session_state;
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub use clients::admission;
 pub use clients::backfill::BackfillSettings;

@@ -7,6 +7,7 @@ mod external;
 mod fleet_size;
 mod identities;
 mod memory;
+mod oracle;
 mod persistent;
 mod restart;
 mod rollouts;

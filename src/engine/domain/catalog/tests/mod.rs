@@ -6,6 +6,7 @@ mod determinism;
 mod device_search;
 mod entries;
 mod fleet_size;
+pub(crate) mod history;
 mod logins;
 mod mailbox;
 mod mass_disconnects;
