@@ -7,10 +7,10 @@ from pathlib import Path
 
 from .jobs import ROOT, Job, Result
 
-VERSION = "0.5.0"
-COMMIT = "85759c3"
+VERSION = "0.6.0"
+COMMIT = "8b28d66"
 # The newest data format that it writes.
-FORMAT = 5
+FORMAT = 6
 BINARY = ROOT / "tests/.cache" / f"rookery-{VERSION}"
 
 

@@ -11,6 +11,8 @@ pub const FORMAT_4: u32 = 4;
 pub const FORMAT_5: u32 = 5;
 /// The format of release 0.6.0.
 pub const FORMAT_6: u32 = 6;
+/// The format of release 0.7.0.
+pub const FORMAT_7: u32 = 7;
 
 /// Something that the cluster can use only from a certain data format on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

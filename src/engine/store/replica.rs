@@ -7,7 +7,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use rookery_cluster::{Formats, NodeChange, Replica, RestoreError, SnapshotView};
 
-use super::features::{FORMAT_4, FORMAT_5, FORMAT_6, Feature};
+use super::features::{FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, Feature};
 use super::hashing::{StateHasher, is_agreed_index};
 use super::snapshot_memory::SnapshotMemory;
 use super::waits::Waits;
@@ -108,6 +108,9 @@ impl CatalogReplica {
         }
         if format >= FORMAT_6 {
             catalog.enter_format_6();
+        }
+        if format >= FORMAT_7 {
+            catalog.enter_format_7();
         }
         self.snapshot_memory.note_command(&command, &catalog);
         let result = catalog.apply(position, command, &mut events);

@@ -49,6 +49,8 @@ pub enum Record {
     Format5,
     /// Commands are applied by the rules of format 6.
     Format6,
+    /// Commands are applied by the rules of format 7.
+    Format7,
     /// The quotas of a folder.
     Quotas(FolderId, FolderQuotas),
     Registry(Arc<Registry>),
@@ -204,6 +206,7 @@ impl Catalog {
             .chain(self.has_format_4.then_some(Record::Format4))
             .chain(self.has_format_5.then_some(Record::Format5))
             .chain(self.has_format_6.then_some(Record::Format6))
+            .chain(self.has_format_7.then_some(Record::Format7))
             .chain(self.folder_quotas().map(|(folder, it)| Record::Quotas(folder.clone(), it.clone())))
             .chain(self.registries.values().cloned().map(Record::Registry))
             .chain(self.devices.values().cloned().map(Record::Device))

@@ -93,6 +93,8 @@ pub struct Catalog {
     pub(super) has_format_5: bool,
     /// See [`Self::has_format_6`].
     pub(super) has_format_6: bool,
+    /// See [`Self::has_format_7`].
+    pub(super) has_format_7: bool,
     pub(super) index: Indices,
 }
 
@@ -196,6 +198,17 @@ impl Catalog {
         self.has_format_6 = true;
     }
 
+    /// Whether a command of format 7 has been applied. Until then, every command must have the effect that it has in
+    /// release 0.6.0.
+    pub fn has_format_7(&self) -> bool {
+        self.has_format_7
+    }
+
+    /// Switches to the rules of format 7 for the next command and all later ones.
+    pub fn enter_format_7(&mut self) {
+        self.has_format_7 = true;
+    }
+
     pub(super) fn next_stamp(&mut self) -> Stamp {
         self.stamp.serial += 1;
         self.stamp
@@ -273,6 +286,7 @@ impl Catalog {
             has_format_4: self.has_format_4,
             has_format_5: self.has_format_5,
             has_format_6: self.has_format_6,
+            has_format_7: self.has_format_7,
             ..Self::default()
         };
         rest.index.tokens_by_hash = self.index.tokens_by_hash.clone();

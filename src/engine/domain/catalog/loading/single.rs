@@ -17,6 +17,7 @@ impl Catalog {
             Record::Format4 => self.enter_format_4(),
             Record::Format5 => self.enter_format_5(),
             Record::Format6 => self.enter_format_6(),
+            Record::Format7 => self.enter_format_7(),
             Record::Quotas(folder, quotas) => drop(self.usage.quotas.insert(folder, quotas)),
             Record::Registry(registry) => {
                 self.check_id_is_free(registry.id.as_str())?;

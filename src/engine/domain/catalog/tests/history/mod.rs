@@ -113,7 +113,12 @@ impl Generator {
         }
         let index = self.next_index();
         self.catalog.enter(self.term, index);
-        let switches = [Catalog::enter_format_4, Catalog::enter_format_5, Catalog::enter_format_6];
+        let switches = [
+            Catalog::enter_format_4,
+            Catalog::enter_format_5,
+            Catalog::enter_format_6,
+            Catalog::enter_format_7,
+        ];
         switches.iter().take(self.format as usize - 3).for_each(|switch| switch(&mut self.catalog));
         for (offset, command) in (0..).zip(&commands) {
             // Rejections are part of the history.
