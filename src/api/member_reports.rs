@@ -6,11 +6,12 @@ use futures::future::join_all;
 use rookery_engine::domain::session::SessionId;
 use rookery_proto::rookery::admin::v1::SessionQueues;
 use rookery_proto::rookery::node::v1::{AskSessions, Backlog, answer, question};
+use rookery_thresholds::Threshold;
 
 use super::operators::{Operators, ask, member_name};
 
 /// Connections per request, which is the most that a node reports on.
-const CONNECTIONS_AT_ONCE: usize = 1000;
+const CONNECTIONS_AT_ONCE: Threshold = Threshold::new(1000, 2);
 
 /// The backlogs from the nodes that responded.
 #[derive(Debug, Default)]
@@ -47,7 +48,7 @@ impl MemberReports {
 
 async fn inspect(operators: &dyn Operators, node: u64, ids: &[String]) -> Option<Vec<Backlog>> {
     let mut backlogs = Vec::with_capacity(ids.len());
-    for some in ids.chunks(CONNECTIONS_AT_ONCE) {
+    for some in ids.chunks(CONNECTIONS_AT_ONCE.get()) {
         let question = question::Question::Sessions(AskSessions { ids: some.to_vec() });
         let Ok(answer::Answer::Backlogs(found)) = ask(operators, node, question).await else { return None };
         backlogs.extend(found.sessions);

@@ -8,9 +8,10 @@ use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::queue::{QueueAddress, QueueReport};
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::store::queues::{QueueError, Queues};
+use rookery_thresholds::Threshold;
 
 /// Queues per request to a partition.
-const QUEUES_AT_ONCE: usize = 1000;
+const QUEUES_AT_ONCE: Threshold = Threshold::new(1000, 2);
 
 /// The reports from the partitions that responded.
 #[derive(Debug, Default)]
@@ -103,7 +104,7 @@ fn add(sum: &mut QueueReport, part: &QueueReport) {
 
 async fn describe(queues: &Queues, addresses: &[QueueAddress]) -> Result<Vec<QueueReport>, QueueError> {
     let mut reports = Vec::with_capacity(addresses.len());
-    for some in addresses.chunks(QUEUES_AT_ONCE) {
+    for some in addresses.chunks(QUEUES_AT_ONCE.get()) {
         reports.extend(queues.describe(some).await?);
     }
     Ok(reports)

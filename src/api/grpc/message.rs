@@ -17,6 +17,7 @@ use rookery_engine::domain::resolve;
 use rookery_engine::mqtt::topic::validate_topic_filter;
 use rookery_engine::store::{CatalogHandle, StoreError, fresh_id};
 use rookery_proto::rookery::messages::v1::{self as pb, message_service_server::MessageService};
+use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 use tokio::sync::Semaphore;
 use tokio_stream::wrappers::ReceiverStream;
@@ -38,7 +39,7 @@ const STORED_PAGE_SIZE_MAX: usize = 1000;
 const STORED_PAGE_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
 /// Maximum number of concurrent deletions per call.
-const DELETIONS_AT_ONCE: usize = 64;
+const DELETIONS_AT_ONCE: Threshold = Threshold::new(64, 2);
 
 /// Maximum number of concurrent live views per node.
 const VIEWS_MAX: usize = 64;
@@ -255,7 +256,7 @@ impl MessageService for MessageApi {
         let (catalog, deleted) = (&self.backend.catalog, page.messages.len());
         let deletions =
             page.messages.into_iter().map(|message| delete(catalog.clone(), space.clone(), message));
-        let mut deletions = stream::iter(deletions).buffer_unordered(DELETIONS_AT_ONCE);
+        let mut deletions = stream::iter(deletions).buffer_unordered(DELETIONS_AT_ONCE.get());
         while let Some(result) = deletions.next().await {
             result?;
         }

@@ -10,6 +10,7 @@ use rookery_engine::actors::shard::{Control, ShardHandle};
 use rookery_engine::domain::catalog::SessionFilter;
 use rookery_engine::domain::session::SessionId;
 use rookery_proto::rookery::node::v1::{AskBusiest, NodeTraffic, node_traffic};
+use rookery_thresholds::Threshold;
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -17,7 +18,7 @@ use super::{INSPECTION_MAX, busy};
 use crate::api::convert::session::{folders_from_pb, non_empty, traffic, traffic_rank};
 
 /// How many slots a shard reads at a time. It serves its clients between two pages.
-const PAGE_SLOTS: u32 = 4096;
+const PAGE_SLOTS: Threshold<u32> = Threshold::new(4096, 2);
 
 async fn read_page(shard: &ShardHandle, slots: Range<u32>) -> Result<MeterPage, Status> {
     let (reply, page) = tokio::sync::oneshot::channel();
@@ -60,8 +61,8 @@ pub async fn busiest(environment: &Environment, asked: AskBusiest) -> Result<Nod
     let count = usize::try_from(request.page_size).unwrap_or_default();
     let mut busiest: Vec<((u64, u64), SessionId, ConnectionMeters)> = Vec::new();
     for shard in environment.shards.iter() {
-        for first in (0..).step_by(PAGE_SLOTS as usize) {
-            let page = read_page(shard, first..first + PAGE_SLOTS).await?;
+        for first in (0..).step_by(PAGE_SLOTS.get() as usize) {
+            let page = read_page(shard, first..first + PAGE_SLOTS.get()).await?;
             let threshold = busiest.last().filter(|_| busiest.len() == count).map(|(rank, ..)| *rank);
             for (slot, meters) in page.connections {
                 let (rank, id) = (traffic_rank(&traffic(&meters), request.order()), slot.session(node));

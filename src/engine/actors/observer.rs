@@ -15,6 +15,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 
 use crate::actors::address::own_node::OwnNode;
@@ -51,7 +52,7 @@ use crate::store::queues::QueueSignals;
 use crate::store::replica::ApplyObserver;
 
 /// Up to this many sessions are updated to new rules under the catalog's lock: about a millisecond of work.
-const INLINE_SESSIONS_MAX: u64 = 128;
+const INLINE_SESSIONS_MAX: Threshold<u64> = Threshold::new(128, 1);
 
 /// Maintains the subscription indices, delivers stored messages and last wills on this node, and closes connections
 /// whose session has ended.
@@ -336,7 +337,7 @@ impl Observer {
         let Some(space) = self.spaces.find(&SpaceId::Registry(registry.clone())) else { return };
         let sessions = catalog.sessions_of_space_count(&space.id)
             + catalog.persistent_sessions_of_space_count(&space.id);
-        if device.is_none() && sessions > INLINE_SESSIONS_MAX {
+        if device.is_none() && sessions > INLINE_SESSIONS_MAX.get() {
             space.reindex(catalog);
         } else {
             select_custom(&space, catalog, registry, device);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rookery_cluster::{Lease, LeaseState, Proposer, StateReader, Urgency, now_ns};
+use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 use tracing::Instrument as _;
 
@@ -31,13 +32,13 @@ use crate::observe::traces;
 const LOG_TARGET: &str = "rookery::store::catalog";
 
 /// Maximum number of devices in one last-seen command, which keeps it far below the size limit. Longer lists are split.
-const LAST_SEEN_PER_COMMAND_MAX: usize = 1_000;
+const LAST_SEEN_PER_COMMAND_MAX: Threshold = Threshold::new(1_000, 2);
 
 /// The largest command that is proposed without being split.
-const WHOLE_COMMAND_BYTES_MAX: usize = 512 * 1024;
+const WHOLE_COMMAND_BYTES_MAX: Threshold = Threshold::new(512 * 1024, 1024);
 
 /// The part size for larger commands, which matches the size of an ordinary log entry.
-const PART_BYTES: usize = 255 * 1024;
+const PART_BYTES: Threshold = Threshold::new(255 * 1024, 1000);
 
 /// The default time that a change waits for a leader and for this node's lease.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
@@ -390,12 +391,12 @@ impl CatalogHandle {
     /// Returns a small command unchanged. Splits a large one, proposes all parts but the last, and returns the last.
     /// The parts are proposed immediately, so that the caller's later commands cannot overtake them.
     fn submit_all_but_last_part(&self, mut bytes: Bytes) -> Bytes {
-        if bytes.len() <= WHOLE_COMMAND_BYTES_MAX {
+        if bytes.len() <= WHOLE_COMMAND_BYTES_MAX.get() {
             return bytes;
         }
         let (command, at, mut number) = (rand::random(), clock::now(), 0);
         loop {
-            let piece = bytes.split_to(bytes.len().min(PART_BYTES));
+            let piece = bytes.split_to(bytes.len().min(PART_BYTES.get()));
             let is_last = bytes.is_empty();
             let part =
                 self.encode(&Command::Part(CommandPart { command, number, is_last, at, bytes: piece }));
@@ -413,7 +414,7 @@ impl CatalogHandle {
     pub fn last_seen(&self, batch: Vec<LastSeen>) {
         let mut rest = batch;
         while !rest.is_empty() {
-            let later = rest.split_off(rest.len().min(LAST_SEEN_PER_COMMAND_MAX));
+            let later = rest.split_off(rest.len().min(LAST_SEEN_PER_COMMAND_MAX.get()));
             let command = self.encode(&Command::LastSeen(rest));
             self.proposer.try_submit(command, |response| {
                 if let Err(error) = response {

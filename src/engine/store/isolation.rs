@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use rookery_background::task;
 use rookery_cluster::NodeStatus;
+use rookery_thresholds::Threshold;
 use tokio::sync::watch;
 
 use super::catalog::CatalogHandle;
@@ -30,7 +31,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 /// How often kept items are examined again. The sessions that needed them may have ended.
 const RESCAN_INTERVAL: Duration = Duration::from_secs(30);
 /// The maximum number of items that one command discards.
-const BATCH_ITEMS: usize = 4096;
+const BATCH_ITEMS: Threshold = Threshold::new(4096, 4);
 
 /// The partitions that exist but have no leader, one bit each. Always 0 before the cluster writes format 4.
 pub fn stopped_partitions(catalog: &CatalogHandle, queues: &Queues) -> u64 {
@@ -127,7 +128,10 @@ impl<Index: SubscriberIndex + Send + Sync + 'static> SpoolSweeper<Index> {
                     (0..catalog.partition_count()).filter(|partition| stopped >> partition & 1 == 0);
                 let end = running.filter_map(|partition| catalog.first_unconsumed(partition)).min();
                 let stamps = catalog.spool_after(*cursor).map(|(stamp, _)| stamp);
-                stamps.take_while(|stamp| end.is_none_or(|end| *stamp < end)).take(BATCH_ITEMS).collect()
+                stamps
+                    .take_while(|stamp| end.is_none_or(|end| *stamp < end))
+                    .take(BATCH_ITEMS.get())
+                    .collect()
             });
             let Some(&last) = batch.last() else { return Ok(()) };
             let mut unneeded = Vec::new();

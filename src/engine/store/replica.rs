@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use rookery_cluster::{Formats, NodeChange, Replica, RestoreError, SnapshotView};
+use rookery_thresholds::Threshold;
 
 use super::features::{FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, Feature};
 use super::hashing::{StateHasher, is_agreed_index};
@@ -15,7 +16,7 @@ use super::wire::{self, SnapshotError};
 use crate::domain::catalog::{Catalog, Event, LogPosition, Outcome, Rejection};
 
 /// A catalog up to this [`Catalog::record_weight`], about 50 MB, stays readable while a snapshot replaces it.
-const KEPT_WHILE_RESTORING_MAX: u64 = if cfg!(test) { 1_000 } else { 100_000 };
+const KEPT_WHILE_RESTORING_MAX: Threshold<u64> = Threshold::new(100_000, 1_000);
 
 /// Receives the events that applied commands produce.
 ///
@@ -166,7 +167,7 @@ impl Replica for CatalogReplica {
 
     fn make_room_for_snapshot(&self) {
         let mut catalog = self.catalog.write();
-        if catalog.record_weight() > KEPT_WHILE_RESTORING_MAX {
+        if catalog.record_weight() > KEPT_WHILE_RESTORING_MAX.get() {
             let rest = catalog.without_fleets();
             let old = std::mem::replace(&mut *catalog, rest);
             drop(catalog);

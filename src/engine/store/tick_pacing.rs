@@ -5,11 +5,13 @@
 
 use std::time::{Duration, Instant};
 
+use rookery_thresholds::Threshold;
+
 use crate::domain::catalog::{Catalog, SPOOL_BYTES_MAX};
 use crate::domain::stamp::Stamp;
 
 /// How much the spool may grow before ticks wait: about 6,000 disconnects with a will and an event.
-const GROWTH_BYTES_MAX: u64 = 4 << 20;
+const GROWTH_BYTES_MAX: Threshold<u64> = Threshold::new(4 << 20, 1024);
 
 /// Ticks do not wait for a spool whose oldest item has stayed this long, because a partition has stopped.
 const STALL_MAX: Duration = Duration::from_secs(5);
@@ -58,7 +60,7 @@ impl TickPacing {
         }
         let base_bytes = bytes.min(self.base_bytes.unwrap_or(SPOOL_BYTES_MAX));
         self.base_bytes = Some(base_bytes);
-        if bytes > base_bytes + GROWTH_BYTES_MAX {
+        if bytes > base_bytes + GROWTH_BYTES_MAX.get() {
             self.awaited.get_or_insert(newest);
         }
         self.awaited.is_none() || now.duration_since(unchanged_since) >= STALL_MAX

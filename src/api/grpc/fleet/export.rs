@@ -7,6 +7,7 @@ use futures::{Stream, StreamExt as _, stream};
 use rookery_engine::domain::catalog::{Broker, Catalog, Owner, PageRequest, Registry};
 use rookery_engine::domain::principal::SpaceId;
 use rookery_proto::rookery::fleet::v1 as pb;
+use rookery_thresholds::Threshold;
 use tonic::Status;
 
 use crate::api::convert::fleet::{
@@ -16,7 +17,7 @@ use crate::api::convert::identity::{authenticator_settings, issuer_settings};
 use crate::api::convert::output::keys_to_pb;
 
 /// The number of devices per page.
-const DEVICES_AT_ONCE: usize = 100;
+const DEVICES_AT_ONCE: Threshold = Threshold::new(100, 2);
 
 /// The position of a running export.
 struct ExportCursor {
@@ -92,7 +93,7 @@ impl ExportCursor {
                     credentials,
                 ));
                 self.take_outputs(&SpaceId::Registry(registry.id.clone()));
-                self.devices = Some((registry, PageRequest::first(DEVICES_AT_ONCE)));
+                self.devices = Some((registry, PageRequest::first(DEVICES_AT_ONCE.get())));
             } else {
                 let broker = self.brokers.pop_front()?;
                 let credentials = self.credentials(&Owner::Broker(broker.id.clone()));
@@ -114,7 +115,7 @@ impl ExportCursor {
             let credentials = self.credentials(&Owner::Device(device.id.clone()));
             self.ready.push_back(device_to_pb(device, credentials));
         }
-        let after = found.next.map(|next| PageRequest { size: DEVICES_AT_ONCE, after: Some(next) });
+        let after = found.next.map(|next| PageRequest { size: DEVICES_AT_ONCE.get(), after: Some(next) });
         self.devices = after.map(|page| (registry, page));
     }
 

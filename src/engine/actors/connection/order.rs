@@ -13,6 +13,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use rookery_thresholds::Threshold;
+
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::forward::Forwarding;
 use crate::actors::routing::dispatcher::Dispatcher;
@@ -24,7 +26,7 @@ use crate::domain::principal::SpaceId;
 use crate::store::queues::destinations::partitions_of_topic;
 
 /// Maximum number of topics tracked individually; a client with more at once waits for all its retained messages.
-const TOPICS_MAX: usize = 1_000;
+const TOPICS_MAX: Threshold = Threshold::new(1_000, 2);
 
 /// The retained messages of a connection that are in flight through the Raft log.
 #[derive(Debug, Default)]
@@ -91,7 +93,7 @@ impl RetainedOrder {
         slot: OutboxSlot,
     ) -> RetainedInFlight {
         self.count.messages.fetch_add(1, Ordering::SeqCst);
-        if self.topics.len() < TOPICS_MAX {
+        if self.topics.len() < TOPICS_MAX.get() {
             self.topics.insert(topic.shared());
         }
         RetainedInFlight {
@@ -161,7 +163,7 @@ impl RetainedOrder {
         if self.settle(shard) {
             return true;
         }
-        if self.topics.len() < TOPICS_MAX && !self.topics.contains(topic) {
+        if self.topics.len() < TOPICS_MAX.get() && !self.topics.contains(topic) {
             return true;
         }
         self.count.is_awaited.store(true, Ordering::SeqCst);

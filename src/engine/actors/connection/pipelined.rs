@@ -1,5 +1,6 @@
 //! Collects the SUBSCRIBE or UNSUBSCRIBE packets that a client has sent without waiting, so that they share one commit.
 
+use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 
 use crate::actors::space_actor::messages::{FilterRequest, RequestPacket};
@@ -12,7 +13,7 @@ use crate::mqtt::topic::{has_wildcard, intersect};
 use crate::mqtt::version::Version;
 
 /// No packet is added that would take a run beyond these limits. They bound the search for overlaps, and the command.
-const FILTERS_MAX: usize = 256;
+const FILTERS_MAX: Threshold = Threshold::new(256, 2);
 const BYTES_MAX: usize = 32 * 1024;
 
 /// Consecutive packets of one type.
@@ -39,7 +40,7 @@ impl<Filter> PacketRun<Filter> {
         {
             let positions = run.filters.len()..run.filters.len() + filters.len();
             let has_conflict = || filters.iter().any(|new| run.filters.iter().any(|old| conflict(old, new)));
-            if !run.packets.is_empty() && (positions.end > FILTERS_MAX || has_conflict()) {
+            if !run.packets.is_empty() && (positions.end > FILTERS_MAX.get() || has_conflict()) {
                 break;
             }
             run.packets.push(RequestPacket { identifier, filters: positions });
@@ -121,7 +122,7 @@ mod tests {
         assert_eq!(count(&[packets(&["a"]), vec![0xc0, 0], packets(&["b"])].concat()), 1);
         assert_eq!(count(&[packets(&["a"]), packets(&["b"])[..4].to_vec()].concat()), 1);
         let many: Vec<String> = (0..300).map(|number| number.to_string()).collect();
-        assert_eq!(count(&packets(&many.iter().map(String::as_str).collect::<Vec<_>>())), FILTERS_MAX);
+        assert_eq!(count(&packets(&many.iter().map(String::as_str).collect::<Vec<_>>())), FILTERS_MAX.get());
         assert_eq!(count(&packets(&[&"a".repeat(BYTES_MAX), "b"])), 1);
     }
 }

@@ -206,7 +206,7 @@ impl LiveSession {
         if route.epochs != self.space.epochs() || self.rate(settings).is_some() || !self.logged.is_empty() {
             return None;
         }
-        let payload_bytes_max = settings.payload_bytes_max.min(COPIED_PAYLOAD_BYTES_MAX);
+        let payload_bytes_max = settings.payload_bytes_max.min(COPIED_PAYLOAD_BYTES_MAX.get());
         let burst = Burst::read(
             bytes,
             &BurstPattern { topic: route.published_as(), version, payload_bytes_max, limits },

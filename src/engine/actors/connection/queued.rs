@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use rookery_thresholds::Threshold;
 
 use super::publish::storing_max;
 use super::refuse::{over_rate, version};
@@ -39,7 +40,7 @@ use crate::store::queues::PartitionLoad;
 use crate::store::{Feature, Urgency, isolation};
 
 /// The maximum number of queued messages sent before yielding to the thread's other connections.
-const SENT_AT_ONCE_MAX: usize = 256;
+const SENT_AT_ONCE_MAX: Threshold = Threshold::new(256, 2);
 
 /// The packet IDs of the complete QoS 2 publishes in `bytes`. Looking ahead lets the serials (deduplication keys) of
 /// pipelined messages share one commit.
@@ -315,7 +316,7 @@ impl LiveSession {
         target: LocalSlot,
     ) -> BacklogState {
         shard.start_chunk();
-        for _ in 0..SENT_AT_ONCE_MAX {
+        for _ in 0..SENT_AT_ONCE_MAX.get() {
             match shard.feeds().next_message(target) {
                 Ok(next) => match self.encode_queued(environment, shard, target, &next) {
                     Ok(frame) => shard.feeds().send(target, &next, frame.as_ref()),

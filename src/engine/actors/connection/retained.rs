@@ -3,6 +3,8 @@
 //! If live messages are about to fill the queue meanwhile, they go first, and the retained messages of their topics are
 //! skipped. Closing the session instead would make a client with many topics start over forever.
 
+use rookery_thresholds::Threshold;
+
 use super::ConnectionActor;
 use super::Phase;
 use super::session::LiveSession;
@@ -26,7 +28,7 @@ use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
 
 /// Maximum number of topics checked in one go before the thread's other connections get their turn.
-const TOPICS_PER_TURN_MAX: usize = 256;
+const TOPICS_PER_TURN_MAX: Threshold = Threshold::new(256, 2);
 
 /// The state of a session between a SUBSCRIBE and its last stored message. Live messages are held back meanwhile.
 #[derive(Debug)]
@@ -167,7 +169,7 @@ impl LiveSession {
         let catch_up = self.catch_up.as_mut().filter(|catch_up| !catch_up.reader.is_empty())?;
         let catalog = environment.catalog.view();
         let principal = &self.identity.principal;
-        for _ in 0..TOPICS_PER_TURN_MAX {
+        for _ in 0..TOPICS_PER_TURN_MAX.get() {
             if catch_up.reader.is_empty() {
                 return None;
             }

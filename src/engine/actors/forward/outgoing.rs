@@ -124,7 +124,7 @@ impl Outgoing {
             node.is_awaited = true;
             node.awaiting.push_back((node.serial, pending));
         }
-        if node.chunk.len() >= CHUNK_BYTES {
+        if node.chunk.len() >= CHUNK_BYTES.get() {
             let shared = Arc::clone(&self.shared);
             self.node(node_id).ship(&shared);
         }
@@ -151,7 +151,7 @@ impl Outgoing {
                 node.is_awaited = true;
                 node.awaiting.push_back((node.serial, pending));
             }
-            if node.chunk.len() >= CHUNK_BYTES || !node.chunk.has_room_for_topic() {
+            if node.chunk.len() >= CHUNK_BYTES.get() || !node.chunk.has_room_for_topic() {
                 let shared = Arc::clone(&self.shared);
                 self.node(remote.node_id).ship(&shared);
             }

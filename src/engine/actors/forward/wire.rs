@@ -21,6 +21,8 @@
 //!
 //! Topics are length-prefixed, so no character in them acts as a delimiter.
 
+use rookery_thresholds::Threshold;
+
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::message::route::{Remote, Route};
 use crate::actors::message::{AssignedMessage, OutgoingMessage, OutgoingPayload, author};
@@ -36,7 +38,7 @@ use crate::mqtt::qos::QoS;
 pub const VERSION: u8 = 1;
 
 /// Size in bytes at which a chunk is sent before the end of the turn. One message may make it longer.
-pub const CHUNK_BYTES: usize = 64 * 1024;
+pub const CHUNK_BYTES: Threshold = Threshold::new(64 * 1024, 256);
 
 /// Maximum number of topics in a chunk: their numbers have two bytes.
 pub const TOPICS_MAX: usize = 1 << 16;
@@ -220,7 +222,7 @@ impl ChunkWriter {
             return chunk;
         }
         // Under load, the next chunk will probably be as long as this one.
-        let next = Vec::with_capacity(self.bytes.len().min(CHUNK_BYTES));
+        let next = Vec::with_capacity(self.bytes.len().min(CHUNK_BYTES.get()));
         std::mem::replace(&mut self.bytes, next)
     }
 

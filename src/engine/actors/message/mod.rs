@@ -7,6 +7,8 @@ pub mod route;
 
 use std::sync::Arc;
 
+use rookery_thresholds::Threshold;
+
 use crate::actors::address::slot::OutboxSlot;
 use crate::domain::queue::QueueId;
 use crate::domain::queue::once::PublishTag;
@@ -17,7 +19,7 @@ use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
 
 /// Payloads up to this size are copied into the connections' buffers; larger ones are shared and written vectored.
-pub const COPIED_PAYLOAD_BYTES_MAX: usize = 2048;
+pub const COPIED_PAYLOAD_BYTES_MAX: Threshold = Threshold::new(2048, 4);
 
 /// The payload of an outgoing message: borrowed from the read buffer while it is small, shared when it is not.
 #[derive(Debug, Clone)]
@@ -32,7 +34,7 @@ impl<'a> OutgoingPayload<'a> {
     /// Shares `payload` if it is large: this is its only copy on this node.
     #[inline]
     pub fn new(payload: &'a [u8]) -> Self {
-        if payload.len() > COPIED_PAYLOAD_BYTES_MAX {
+        if payload.len() > COPIED_PAYLOAD_BYTES_MAX.get() {
             Self::Shared(Arc::from(payload))
         } else {
             Self::Copied(payload)
@@ -76,7 +78,7 @@ impl<'a> ReceivedPacket<'a> {
                 QoS::ExactlyOnce => false,
             };
         if !is_plain
-            || packet.payload.len() > COPIED_PAYLOAD_BYTES_MAX
+            || packet.payload.len() > COPIED_PAYLOAD_BYTES_MAX.get()
             || frame.check_shortest_length().is_err()
         {
             return None;

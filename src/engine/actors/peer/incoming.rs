@@ -4,6 +4,8 @@
 
 use std::collections::HashMap;
 
+use rookery_thresholds::Threshold;
+
 use crate::actors::forward::wire::{AssignedFrame, ChunkError, ChunkFrame, ChunkReader};
 use crate::actors::message::route::Route;
 use crate::actors::message::{OutgoingMessage, author};
@@ -18,7 +20,7 @@ use crate::mqtt::topic::validate_topic_name;
 use crate::store::CatalogHandle;
 
 /// The size of a link's route cache. A full cache is cleared.
-const CACHED_ROUTES_MAX: usize = 16_384;
+const CACHED_ROUTES_MAX: Threshold = Threshold::new(16_384, 4);
 
 /// Routes the chunks of one link, and caches the routes between chunks.
 #[derive(Default)]
@@ -52,7 +54,7 @@ impl ChunkRouter {
         spaces: &Spaces,
         catalog: &CatalogHandle,
     ) -> Result<Unpacked, ChunkError> {
-        if self.routes.len() >= CACHED_ROUTES_MAX {
+        if self.routes.len() >= CACHED_ROUTES_MAX.get() {
             self.routes.clear();
             self.positions.clear();
         }

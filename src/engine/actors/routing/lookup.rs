@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rookery_thresholds::Threshold;
 
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::message::route::{
@@ -36,10 +37,10 @@ use crate::store::CatalogHandle;
 use crate::store::Feature;
 
 /// The size of a thread's route cache. A full cache is cleared.
-const CACHED_ROUTES_MAX: usize = 16_384;
+const CACHED_ROUTES_MAX: Threshold = Threshold::new(16_384, 4);
 
 /// A route with more subscribers of one name is computed from a view of the catalog, so that log entries need not wait.
-const LOCKED_SUBSCRIBERS_MAX: usize = 512;
+const LOCKED_SUBSCRIBERS_MAX: Threshold = Threshold::new(512, 2);
 
 thread_local! {
     static CACHE: RefCell<HashMap<RouteKey, Rc<Route>>> = RefCell::new(HashMap::new());
@@ -77,7 +78,7 @@ pub fn find(
         shard.handle().counters.route_misses.add(1);
         let route = Rc::new(compute(catalog, space, principal, labels, topic)?);
         cached.insert_entry(Rc::clone(&route));
-        if cache.len() > CACHED_ROUTES_MAX {
+        if cache.len() > CACHED_ROUTES_MAX.get() {
             cache.clear();
         }
         Ok(route)
@@ -135,7 +136,7 @@ fn begin(
     // Read the epochs before the index, so that a concurrent change makes the route look stale rather than current.
     let epochs = space.epochs();
     let found = space.matches(&topic, catalog);
-    if found.groups.iter().any(|group| group.targets.len() > LOCKED_SUBSCRIBERS_MAX) {
+    if found.groups.iter().any(|group| group.targets.len() > LOCKED_SUBSCRIBERS_MAX.get()) {
         return ControlFlow::Continue(Box::new(DeferredRoute {
             topic,
             epochs,
@@ -483,7 +484,7 @@ mod tests {
     fn a_broadcast_looks_up_no_offline_session() {
         let awake = [LocalSlot::from(OutboxSlot::from(connection(3)))];
         for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
-            let work = [10, LOCKED_SUBSCRIBERS_MAX + 1].map(|devices| {
+            let work = [10, LOCKED_SUBSCRIBERS_MAX.get() + 1].map(|devices| {
                 let mut fleet = SleepingFleet::new(devices as u32, qos);
                 let space = indexed(&fleet);
                 let route =
@@ -494,7 +495,7 @@ mod tests {
                 let begun = begin(&space, broadcast_topic(), BROADCAST, catalog);
                 assert_eq!(
                     begun.is_continue(),
-                    devices > LOCKED_SUBSCRIBERS_MAX,
+                    devices > LOCKED_SUBSCRIBERS_MAX.get(),
                     "finished without the lock"
                 );
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_background::Backoff;
+use rookery_thresholds::Threshold;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -30,7 +31,7 @@ const LOG_TARGET: &str = "rookery::actors::session_lease";
 const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
 
 /// Maximum number of sessions retried at a time.
-const RETRY_SESSIONS_MAX: usize = 1000;
+const RETRY_SESSIONS_MAX: Threshold = Threshold::new(1000, 2);
 
 /// How long a reconnecting client's CONNACK waits for its previous last will to be reported, and then to be delivered.
 /// Both may need a partition that is down.
@@ -296,6 +297,6 @@ impl SessionLeases {
             closing.retain(|_, entry| entry.epoch == *current);
         }
         let refused = closing.iter().filter(|(_, entry)| entry.is_refused);
-        refused.map(|(id, entry)| (*id, *entry)).take(RETRY_SESSIONS_MAX).collect()
+        refused.map(|(id, entry)| (*id, *entry)).take(RETRY_SESSIONS_MAX.get()).collect()
     }
 }

@@ -64,7 +64,7 @@ impl ShardState {
     /// Delivers a fetched queue page to its connection, now or in a later round.
     pub(super) fn fed(&mut self, target: LocalSlot, page: QueuePage) {
         // A partial page means that the client has caught up. A connection's first page always counts as bulk work.
-        let is_live = page.end().offset - page.first.offset < u64::from(PAGE_BYTES_MIN)
+        let is_live = page.end().offset - page.first.offset < u64::from(PAGE_BYTES_MIN.get())
             && self
                 .get(target)
                 .and_then(|outbox| outbox.feed.as_ref())

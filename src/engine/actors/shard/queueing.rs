@@ -4,6 +4,8 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_thresholds::Threshold;
+
 use super::batches::{PartitionBatch, Queueing};
 use super::frame::SharedPayload;
 use super::inbox::{Control, Recorded};
@@ -23,9 +25,9 @@ use crate::store::Urgency;
 use crate::store::queues::{PartitionLoad, QueueAllowance, Queues};
 
 /// A batch is submitted before the end of the turn when its messages have this many bytes.
-const BATCH_BYTES: usize = 128 * 1024;
+const BATCH_BYTES: Threshold = Threshold::new(128 * 1024, 512);
 /// A batch of this size is worth a commit of its own.
-const DEFERRED_BYTES_MAX: usize = 16 * 1024;
+const DEFERRED_BYTES_MAX: Threshold = Threshold::new(16 * 1024, 128);
 /// Acknowledgements are batched for this long, because each batch is a log entry. If the node fails, the messages
 /// acknowledged in this time are redelivered.
 const PROGRESS_WAIT: Duration = Duration::from_millis(100);
@@ -103,7 +105,7 @@ impl ShardState {
             }
             awaited.push(pending);
             partitions |= 1 << partition;
-            if *bytes >= BATCH_BYTES {
+            if *bytes >= BATCH_BYTES.get() {
                 self.submit_batch(partition);
             }
         }
@@ -127,7 +129,7 @@ impl ShardState {
         batch.commands.extend(appends(of_outputs(&route.copies), home, home, message, None));
         *bytes += message.bytes();
         route.allowance.charge(message.bytes());
-        if *bytes >= BATCH_BYTES {
+        if *bytes >= BATCH_BYTES.get() {
             self.submit_batch(home);
         }
     }
@@ -298,7 +300,7 @@ impl ShardState {
         else {
             return;
         };
-        let urgency = if bytes >= DEFERRED_BYTES_MAX { Urgency::Immediate } else { urgency };
+        let urgency = if bytes >= DEFERRED_BYTES_MAX.get() { Urgency::Immediate } else { urgency };
         if pending.is_empty() && recorded.is_empty() {
             return queues.submit(partition, *epoch, &batch, urgency);
         }

@@ -19,8 +19,10 @@ pub mod traffic;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use rookery_thresholds::Threshold;
 
 use crate::actors::address::own_node::OwnNode;
 use crate::actors::space::reindex::Reindexing;
@@ -52,6 +54,9 @@ pub struct SpaceEpochs {
 
 /// How long [`Space::repeat_monitoring`] lasts, in seconds. Exceeds the interval at which last-seen times are proposed.
 const REPEAT_S: u64 = 10;
+
+/// With tiny thresholds, a pass over ten sessions takes as long as one over a large registry.
+const PASS_DELAY: Threshold<Duration> = Threshold::new(Duration::ZERO, Duration::from_millis(300));
 
 /// The state of the catalog right after a change of subscriptions; empty until the change is applied. `None` if the
 /// space had no stored message.
@@ -171,6 +176,7 @@ impl Space {
     fn run_passes(&self) {
         let SpaceId::Registry(registry) = &self.id else { unreachable!("only registries have rules") };
         while let Some(catalog) = self.reindexing.next_pass() {
+            std::thread::sleep(PASS_DELAY.get());
             let mut fresh = SubscriptionIndex::default();
             for session in catalog.device_sessions(registry, None) {
                 fresh.select_custom(session.id, catalog.custom_selection(session));

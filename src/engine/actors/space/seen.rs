@@ -5,13 +5,14 @@
 use std::collections::HashMap;
 
 use parking_lot::Mutex;
+use rookery_thresholds::Threshold;
 
 use crate::domain::queue::QueueAddress;
 use crate::domain::queue::once::{PublishTag, Seen};
 use crate::store::CatalogHandle;
 
 /// Ended sessions are swept out when the table has grown by a quarter, and by at least this many entries.
-const SWEPT_FROM: usize = 1024;
+const SWEPT_FROM: Threshold = Threshold::new(1024, 2);
 
 /// The delivered messages, by publisher.
 #[derive(Debug, Default)]
@@ -29,7 +30,7 @@ impl SeenMessages {
     pub fn insert(&self, tag: &PublishTag, catalog: &CatalogHandle) -> bool {
         let mut table = self.0.lock();
         let is_new = table.publishers.entry(tag.publisher).or_default().0.insert(tag);
-        if table.publishers.len() >= table.left_by_sweep + SWEPT_FROM.max(table.left_by_sweep / 4) {
+        if table.publishers.len() >= table.left_by_sweep + SWEPT_FROM.get().max(table.left_by_sweep / 4) {
             let catalog = catalog.view();
             // A session may be newer than this node's catalog, so each outlives one sweep.
             table.publishers.retain(|publisher, (_, is_old)| {

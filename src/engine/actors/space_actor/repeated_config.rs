@@ -7,6 +7,8 @@
 //!
 //! If the connection ends before the PUBACK, its shard has the config queued for the next connection.
 
+use rookery_thresholds::Threshold;
+
 use super::SpaceActor;
 use super::messages::Subscribe;
 use crate::domain::catalog::{Catalog, ChangeSubscriptions};
@@ -17,7 +19,7 @@ use crate::mqtt::qos::QoS;
 use crate::store::ChangedSubscriptions;
 
 /// Larger selections go through the queue, which sends them at the client's pace.
-const MESSAGES_MAX: usize = 8;
+const MESSAGES_MAX: Threshold = Threshold::new(8, 1);
 const BYTES_MAX: usize = 32 * 1024;
 
 impl SpaceActor {
@@ -44,11 +46,12 @@ impl SpaceActor {
         }
         self.services.catalog.read(|catalog| {
             let (mut count, mut bytes) = (0, 0);
-            let select = |filter| catalog.stored_messages(&self.space.id, filter, MESSAGES_MAX + 1).messages;
+            let select =
+                |filter| catalog.stored_messages(&self.space.id, filter, MESSAGES_MAX.get() + 1).messages;
             let is_delivered = selections.iter().flat_map(|it| select(it.filter())).all(|message| {
                 count += 1;
                 bytes += message.payload.len();
-                message.index <= delivered_through && count <= MESSAGES_MAX && bytes <= BYTES_MAX
+                message.index <= delivered_through && count <= MESSAGES_MAX.get() && bytes <= BYTES_MAX
             });
             let fits = count <= self.services.settings.stored_messages_per_subscribe_max;
             (is_delivered && fits && catalog.repeats_subscriptions(change))

@@ -19,6 +19,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actix::prelude::{AsyncContext, Context, Handler, Message};
+use rookery_thresholds::Threshold;
 
 use super::SpaceActor;
 use super::messages::{FilterRequest, StoredDelivery, Subscribe, Subscribed, Unsubscribe, Unsubscribed};
@@ -46,7 +47,7 @@ use crate::store::{ChangedSubscriptions, StoreError};
 
 /// Filters up to this total size are resolved under the catalog's lock, which is cheaper than taking a snapshot. Larger
 /// requests use a snapshot, because a packet can hold thousands of filters.
-const LOCKED_FILTER_BYTES_MAX: usize = 256;
+const LOCKED_FILTER_BYTES_MAX: Threshold = Threshold::new(256, 8);
 
 /// How long a SUBACK waits for the session's partition, which may be stopped.
 const SPOOL_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -160,11 +161,12 @@ impl SpaceActor {
             };
             filters().map(resolve_one).collect()
         };
-        let interests =
-            match filters().map(|filter| filter.len().max(1)).sum::<usize>() <= LOCKED_FILTER_BYTES_MAX {
-                true => services.catalog.read(resolve_all),
-                false => resolve_all(&services.catalog.view()),
-            };
+        let interests = match filters().map(|filter| filter.len().max(1)).sum::<usize>()
+            <= LOCKED_FILTER_BYTES_MAX.get()
+        {
+            true => services.catalog.read(resolve_all),
+            false => resolve_all(&services.catalog.view()),
+        };
         if !unmatchable.is_empty() {
             services.event_log.unmatchable_subscriptions(principal, session.peer, &unmatchable);
         }

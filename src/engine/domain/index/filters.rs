@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 
 use super::subscribers::{Subscriber, SubscriberSet};
@@ -10,7 +11,7 @@ use crate::domain::subscription::Grant;
 use crate::mqtt::topic::{has_wildcard, levels_match};
 
 /// Up to this many filters are kept in a list. A device typically has one to four, so a linear scan is fastest.
-const FEW_MAX: usize = 8;
+const FEW_MAX: Threshold = Threshold::new(8, 2);
 
 /// Filters and their subscribers.
 #[derive(Debug)]
@@ -41,7 +42,7 @@ impl<K: Copy + Ord> FilterIndex<K> {
                 if let Some((_, set)) = few.iter_mut().find(|(present, _)| present == filter) {
                     return set.insert(own, granted);
                 }
-                if few.len() < FEW_MAX {
+                if few.len() < FEW_MAX.get() {
                     few.reserve_exact(1);
                     few.push((filter.clone(), SubscriberSet::one(own, granted)));
                     return true;

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use rookery_thresholds::Threshold;
+
 use crate::domain::interest::Form;
 use crate::domain::subscription::Grant;
 
@@ -13,7 +15,7 @@ pub(super) struct Subscriber<K> {
 }
 
 /// Sets up to this size are sorted vectors, because shifting so few elements is no slower than updating a tree.
-const FEW_MAX: usize = 16;
+const FEW_MAX: Threshold = Threshold::new(16, 2);
 
 /// A subscriber and its grant, flattened so that a set with one member needs no additional memory.
 #[derive(Debug, Clone, Copy)]
@@ -79,7 +81,7 @@ impl<K: Copy + Ord> SubscriberSet<K> {
                 }
                 Err(at) => {
                     few.insert(at, Member::new(own, granted));
-                    if few.len() > FEW_MAX {
+                    if few.len() > FEW_MAX.get() {
                         let many = few.iter().map(|member| (member.subscriber(), member.granted)).collect();
                         *self = Self::Many(Box::new(many));
                     }
@@ -113,7 +115,7 @@ impl<K: Copy + Ord> SubscriberSet<K> {
             }
             Self::Many(many) => {
                 let found = many.remove(&own).is_some();
-                if many.len() <= FEW_MAX / 2 {
+                if many.len() <= FEW_MAX.get() / 2 {
                     let few =
                         many.iter().map(|(subscriber, granted)| Member::new(*subscriber, *granted)).collect();
                     *self = Self::Few(Box::new(few));

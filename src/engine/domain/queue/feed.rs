@@ -11,6 +11,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use rangemap::RangeSet;
+use rookery_thresholds::Threshold;
 
 use super::command::{Discard, NewHead, QueueChange, push_range};
 use super::exchanges::Exchanges;
@@ -22,8 +23,8 @@ use crate::domain::window::{Answer, Unexpected};
 use crate::mqtt::qos::QoS;
 
 /// The first page is small, because a whole fleet may reconnect at once. Pages grow while the client keeps up.
-pub const PAGE_BYTES_MIN: u32 = 8 * 1024;
-const PAGE_BYTES_MAX: u32 = 256 * 1024;
+pub const PAGE_BYTES_MIN: Threshold<u32> = Threshold::new(8 * 1024, 512);
+const PAGE_BYTES_MAX: Threshold<u32> = Threshold::new(256 * 1024, 2048);
 /// Progress of this many messages is reported immediately, so that the read-ahead limit does not stall the feed.
 const URGENT_PROGRESS: u64 = READ_AHEAD_MAX / 4;
 /// A missing PUBCOMP is no longer awaited once the client acknowledges a message this far ahead.
@@ -179,7 +180,8 @@ impl Feed {
 
     /// The start and the maximum bytes of the next page to fetch; `None` while fetched messages are waiting.
     pub fn wanted(&self, is_memory_low: bool) -> Option<(Option<QueuePosition>, u32)> {
-        let bytes = if is_memory_low { PAGE_BYTES_MIN } else { self.page_bytes.max(PAGE_BYTES_MIN) };
+        let bytes =
+            if is_memory_low { PAGE_BYTES_MIN.get() } else { self.page_bytes.max(PAGE_BYTES_MIN.get()) };
         (!self.has_waiting()).then_some((self.next, bytes))
     }
 
@@ -200,7 +202,7 @@ impl Feed {
         self.repeated_below = page.sent;
         self.waiting_bytes = page.messages.iter().map(|message| message.bytes()).sum();
         self.waiting = page.messages.into();
-        self.page_bytes = u32::try_from(2 * self.waiting_bytes).unwrap_or(u32::MAX).min(PAGE_BYTES_MAX);
+        self.page_bytes = u32::try_from(2 * self.waiting_bytes).unwrap_or(u32::MAX).min(PAGE_BYTES_MAX.get());
     }
 
     /// Whether anything waits to be sent.

@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use rangemap::RangeSet;
+use rookery_thresholds::Threshold;
 
 use super::assigner::{Declined, Take};
 use super::command::{Discard, QueueChange};
@@ -22,7 +23,7 @@ use crate::mqtt::qos::QoS;
 
 /// All partitions may answer at once, so each is asked for only this fraction of the members' capacity.
 const ROOM_DIVISOR: usize = 4;
-const PAGE_BYTES_MAX: u32 = 64 * 1024;
+const PAGE_BYTES_MAX: Threshold<u32> = Threshold::new(64 * 1024, 1024);
 
 /// The location of a message in a shared subscription's queues.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -130,7 +131,7 @@ impl SharedSubscriptionFeed {
                     ..self.declined.clone()
                 },
                 messages_max,
-                bytes_max: if is_memory_low { PAGE_BYTES_MIN } else { PAGE_BYTES_MAX },
+                bytes_max: if is_memory_low { PAGE_BYTES_MIN.get() } else { PAGE_BYTES_MAX.get() },
             };
             (partition, take)
         };

@@ -133,7 +133,8 @@ impl Feeds {
     /// Answers fetches whose next page is on disk, within this turn's budget.
     pub(super) fn serve_backlogs(&mut self, turn: &mut LeaderTurn<'_>) -> io::Result<()> {
         for _ in 0..self.on_disk.len() {
-            let Some(id) = self.on_disk.pop_front_if(|_| turn.spent_bytes <= BACKLOG_BYTES && turn.step())
+            let Some(id) =
+                self.on_disk.pop_front_if(|_| turn.spent_bytes <= BACKLOG_BYTES.get() && turn.step())
             else {
                 break;
             };
@@ -141,7 +142,7 @@ impl Feeds {
             if let Some(Waiting { fetch, .. }) =
                 self.waiting.get_mut(&id).filter(|_| !self.on_disk.is_empty())
             {
-                fetch.bytes_max = fetch.bytes_max.min(BACKLOG_BYTES as u32 / 2);
+                fetch.bytes_max = fetch.bytes_max.min(BACKLOG_BYTES.get() as u32 / 2);
             }
             if !self.serve_one(id, turn)? {
                 self.on_disk.push_back(id);

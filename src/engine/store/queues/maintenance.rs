@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::ops::Range;
 
+use rookery_thresholds::Threshold;
+
 use super::refill::Refiller;
 use super::requeue::Requeuer;
 use super::scan::QueueScan;
@@ -15,7 +17,7 @@ use crate::domain::queue::{QueueAddress, QueueId, QueuePosition};
 use crate::domain::timestamp::Timestamp;
 
 /// The number of queues that a check of all queues adds per turn: half of what the budget of a turn covers.
-const SCANNED_PER_TURN: usize = BUDGET_BYTES / STEP_BYTES / 2;
+const SCANNED_PER_TURN: Threshold = Threshold::new(BUDGET_BYTES.normal() / STEP_BYTES / 2, 4);
 
 #[derive(Default)]
 pub(super) struct Maintenance {
@@ -65,7 +67,7 @@ impl Maintenance {
             self.clear_timer(id);
             self.mark_ready(id);
         }
-        for id in self.scan.advance(&turn.saved.machine, SCANNED_PER_TURN) {
+        for id in self.scan.advance(&turn.saved.machine, SCANNED_PER_TURN.get()) {
             self.mark_ready(id);
         }
         while let Some(id) = self.ready.pop_front_if(|_| turn.step()) {

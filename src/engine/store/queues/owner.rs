@@ -12,6 +12,7 @@ use rookery_cluster::partitions::{
     CommandOrigin, DigestScan, MachineRecords, NodeEpoch, PartitionActions, PartitionLayout, PartitionOwner,
     PartitionReadError, RecordChanges, ReplicaSet, RequestOrigin,
 };
+use rookery_thresholds::Threshold;
 
 use super::assigners::Assigners;
 use super::digest::PartitionDigest;
@@ -47,7 +48,7 @@ const URGENT_REPORT_INTERVAL: Duration = Duration::from_millis(20);
 /// How often the gauges are set.
 const GAUGE_INTERVAL: Duration = Duration::from_secs(1);
 /// After this many queues, the rest of the counting is deferred to the next turn.
-const COUNTED_AT_ONCE: usize = 4096;
+const COUNTED_AT_ONCE: Threshold = Threshold::new(4096, 2);
 
 #[derive(Default)]
 struct Leader {
@@ -195,10 +196,14 @@ impl QueueOwner {
         let now = self.directory.now();
         for (&partition, Replica { saved, leader }) in self.replicas.range_mut(self.next_to_count..) {
             let Some(Leader { statistics, .. }) = leader else { continue };
-            let has_budget = visited < COUNTED_AT_ONCE && self.counted_at != elapsed;
+            let has_budget = visited < COUNTED_AT_ONCE.get() && self.counted_at != elapsed;
             if has_budget {
-                visited +=
-                    statistics.count((partition, &saved.machine), catalog, now, COUNTED_AT_ONCE - visited);
+                visited += statistics.count(
+                    (partition, &saved.machine),
+                    catalog,
+                    now,
+                    COUNTED_AT_ONCE.get() - visited,
+                );
             }
             if !has_budget || statistics.is_counting() {
                 self.next_to_count = partition;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rookery_thresholds::Threshold;
 
 use super::turn::{CheckedQueue, LeaderTurn, MaintenanceStep, READ_BYTES, is_connected};
 use crate::domain::catalog::{Catalog, StoredMessage};
@@ -15,11 +16,11 @@ use crate::domain::session::SessionId;
 use crate::mqtt::topic;
 
 /// The number of messages in a page. The next page is appended when the queue holds fewer messages.
-const PAGE_MESSAGES: u64 = 256;
+const PAGE_MESSAGES: Threshold<u64> = Threshold::new(256, 4);
 /// A page ends with the message that reaches this size.
-const PAGE_BYTES: u64 = 256 * 1024;
+const PAGE_BYTES: Threshold<u64> = Threshold::new(256 * 1024, 2048);
 /// The budget cost of scanning the catalog for one backfill page.
-const BACKFILL_SCAN_BYTES: usize = READ_BYTES / 8;
+const BACKFILL_SCAN_BYTES: Threshold = Threshold::new(READ_BYTES.normal() / 8, 128);
 /// A session that has missed more values gets a backfill of the affected subscriptions instead.
 const MISSED_MAX: usize = 256;
 
@@ -90,11 +91,11 @@ impl Refiller {
 }
 
 fn page_messages(limits: QueueLimits) -> u64 {
-    limits.messages_max.map_or(PAGE_MESSAGES, |max| (max / 2).clamp(1, PAGE_MESSAGES))
+    limits.messages_max.map_or(PAGE_MESSAGES.get(), |max| (max / 2).clamp(1, PAGE_MESSAGES.get()))
 }
 
 fn page_bytes(limits: QueueLimits) -> usize {
-    (limits.bytes_max / 4).clamp(1, PAGE_BYTES) as usize
+    (limits.bytes_max / 4).clamp(1, PAGE_BYTES.get()) as usize
 }
 
 /// The number and bytes of the messages that `commands` append to a queue.
@@ -141,7 +142,7 @@ fn backfill_page(
         Some(after) => QueueChange::Backfill(Backfill { after, ..backfill }),
         None => QueueChange::EndBackfill(backfill),
     };
-    turn.spent_bytes += BACKFILL_SCAN_BYTES;
+    turn.spent_bytes += BACKFILL_SCAN_BYTES.get();
     let appends = messages.into_iter().map(|mut message| {
         // The message's age in the queue, and the rest of its expiry interval, count from now.
         message.properties = message.properties_at(turn.now)?;

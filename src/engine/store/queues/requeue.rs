@@ -7,6 +7,8 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use rookery_thresholds::Threshold;
+
 use super::refill::stored_value;
 use super::turn::{CheckedQueue, LeaderTurn, MaintenanceStep, SCANNED_BYTES_MAX};
 use crate::domain::queue::command::{Discard, QueueCommand, Transfer};
@@ -17,11 +19,11 @@ use crate::domain::timestamp::Timestamp;
 /// How long a client has to acknowledge the messages that pin its queue.
 const PINNED_WAIT_S: u64 = 30;
 /// A batch carries its messages, so it ends with the message that reaches this size.
-const REQUEUED_BYTES_MAX: usize = 256 * 1024;
+const REQUEUED_BYTES_MAX: Threshold = Threshold::new(256 * 1024, 1024);
 
 /// Whether this many acknowledged bytes are too much to keep on disk. Dropped expired messages alone never are.
 pub(super) fn wastes_disk(acknowledged_bytes: u64, limits: QueueLimits) -> bool {
-    acknowledged_bytes > limits.bytes_max.max(2 * SCANNED_BYTES_MAX)
+    acknowledged_bytes > limits.bytes_max.max(2 * SCANNED_BYTES_MAX.get())
 }
 
 #[derive(Default)]
@@ -82,7 +84,7 @@ impl Requeuer {
                 bytes += message.bytes();
                 commands.push(QueueCommand::Transfer(Transfer { from: id, place, to: id, message }));
             }
-            bytes < REQUEUED_BYTES_MAX
+            bytes < REQUEUED_BYTES_MAX.get()
         })?;
         if !superseded.ranges.is_empty() {
             commands.push(QueueCommand::Change(id, superseded.into()));

@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rookery_cluster::partitions::{MachineRecords, RecordChanges};
+use rookery_thresholds::Threshold;
 
 pub(super) use self::salvage::salvage;
 use crate::domain::queue::inheritance::Inheritance;
@@ -39,13 +40,13 @@ pub(super) const SHARED_KEY: u8 = b's';
 const REFERENCE_COUNT_KEY: u8 = b'c';
 
 /// A page ends when it reaches this size or this number of messages.
-const PAGE_BYTES: usize = 16 * 1024;
-const PAGE_MESSAGES: usize = 256;
+const PAGE_BYTES: Threshold = Threshold::new(16 * 1024, 512);
+const PAGE_MESSAGES: Threshold = Threshold::new(256, 4);
 /// A message is stored once for several queues if that saves at least this many bytes.
-const SHARED_FROM_BYTES: usize = 4096;
+const SHARED_FROM_BYTES: Threshold = Threshold::new(4096, 64);
 /// A queue with at most this many new bytes gets its own copies. A reference would take about as much space, and cost
 /// further reads to deliver and to delete, for each device that receives a small broadcast.
-const COPIED_BYTES_MAX: usize = 256;
+const COPIED_BYTES_MAX: Threshold = Threshold::new(256, 8);
 
 pub(super) struct SavedPartition {
     pub(super) machine: Partition,
@@ -230,7 +231,7 @@ impl SavedPartition {
         candidates().for_each(|message| *counts.entry(Arc::as_ptr(message)).or_insert(0_usize) += 1);
         for message in candidates() {
             let count = counts.remove(&Arc::as_ptr(message)).unwrap_or(1);
-            if (count - 1) * message.bytes() >= SHARED_FROM_BYTES {
+            if (count - 1) * message.bytes() >= SHARED_FROM_BYTES.get() {
                 let number = self.next_shared;
                 let page = wire::encode_page(&[PageItem::Own(Arc::clone(message))]);
                 self.next_shared += 1;
@@ -276,7 +277,7 @@ fn may_share(queue: &Queue) -> bool {
     let mut bytes = 0;
     queue.unsaved.iter().any(|message| {
         bytes += message.bytes();
-        bytes > COPIED_BYTES_MAX
+        bytes > COPIED_BYTES_MAX.get()
     })
 }
 
@@ -300,7 +301,10 @@ fn write_pages(
             items.push(PageItem::Own(Arc::clone(message)));
             bytes += message.bytes();
         }
-        if bytes >= PAGE_BYTES || items.len() == PAGE_MESSAGES || number + 1 == queue.state.end.number {
+        if bytes >= PAGE_BYTES.get()
+            || items.len() == PAGE_MESSAGES.get()
+            || number + 1 == queue.state.end.number
+        {
             changes.writes.push((key(PAGE_KEY, number), Some(wire::encode_page(&items))));
             if !used.is_empty() {
                 changes

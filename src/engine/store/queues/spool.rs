@@ -102,7 +102,7 @@ impl SpoolReader {
             Some(QueueSearch::new(known.entry(stamp).or_insert_with(find).clone()?, turn.partition))
         });
         let Some(mut search) = search else { return Some(Vec::new()) };
-        let affordable = BUDGET_BYTES.saturating_sub(turn.spent_bytes) / LOOKUP_BYTES;
+        let affordable = BUDGET_BYTES.get().saturating_sub(turn.spent_bytes) / LOOKUP_BYTES;
         turn.spent_bytes += search.advance(catalog, affordable.max(1)) * LOOKUP_BYTES;
         if search.is_done() {
             return Some(search.into_copies());

@@ -8,6 +8,8 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use rookery_thresholds::Threshold;
+
 use super::refill::record_missed;
 use super::turn::{CheckedQueue, LeaderTurn, MaintenanceStep, READ_BYTES, SCANNED_BYTES_MAX, is_connected};
 use crate::domain::queue::command::{Discard, NewHead, QueueChange, QueueCommand, TrimReason};
@@ -19,7 +21,7 @@ use crate::mqtt::qos::QoS;
 /// A queue that is being consumed may exceed its limit for this long, because acknowledgements are reported late.
 const ACKNOWLEDGEMENT_WAIT_S: u64 = 1;
 /// Expired messages are looked for up to this distance from the head. They stay on disk until the head passes them.
-const EXPIRY_SCAN_MESSAGES: u64 = 8192;
+const EXPIRY_SCAN_MESSAGES: Threshold<u64> = Threshold::new(8192, 4);
 
 #[derive(Default)]
 pub(super) struct Trimmer {
@@ -168,7 +170,7 @@ impl Trimmer {
         let mut discard = Discard::new(DropReason::Expired, now);
         turn.visit_waiting(id, queue, scan.end, |place, message| {
             let distance = Amount::of(&(state.head..place.end));
-            if distance.messages > EXPIRY_SCAN_MESSAGES || distance.bytes > SCANNED_BYTES_MAX {
+            if distance.messages > EXPIRY_SCAN_MESSAGES.get() || distance.bytes > SCANNED_BYTES_MAX.get() {
                 return false;
             }
             scan.end = place.end;
@@ -206,7 +208,7 @@ fn drop_oldest(
     }
     let mut discard = Discard::new(reason.into(), turn.now);
     let mut dropped: Vec<Arc<QueuedMessage>> = Vec::new();
-    turn.spent_bytes += READ_BYTES;
+    turn.spent_bytes += READ_BYTES.get();
     turn.visit_waiting(id, queue, queue.state.head, |place, message| {
         discard.oldest_at = message.at;
         let is_dropped = is_dropped(&place, &message);

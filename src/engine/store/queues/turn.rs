@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_cluster::partitions::PartitionActions;
+use rookery_thresholds::Threshold;
 
 use super::directory::QueueDirectory;
 use super::saved::SavedPartition;
@@ -22,15 +23,15 @@ use crate::store::wire::queue::encode_batch;
 
 /// The work budget of one leader per turn, in bytes read or written; each step costs at least [`STEP_BYTES`]. Reads
 /// block the thread that also runs Raft, so a backlog is read in slices.
-pub(super) const BUDGET_BYTES: usize = 512 * 1024;
+pub(super) const BUDGET_BYTES: Threshold = Threshold::new(512 * 1024, 8192);
 /// The budget per turn for the backlogs of all leaders together. A commit takes several turns, and this work delays
 /// each of them.
-pub(super) const BACKLOG_BYTES: usize = 128 * 1024;
+pub(super) const BACKLOG_BYTES: Threshold = Threshold::new(128 * 1024, 2048);
 pub(super) const STEP_BYTES: usize = 512;
 /// The minimum cost of a step that reads the tree.
-pub(super) const READ_BYTES: usize = 32 * 1024;
+pub(super) const READ_BYTES: Threshold = Threshold::new(32 * 1024, 1024);
 /// The maximum bytes that [`LeaderTurn::visit_waiting`] reads at once.
-pub(super) const SCANNED_BYTES_MAX: u64 = 4 << 20;
+pub(super) const SCANNED_BYTES_MAX: Threshold<u64> = Threshold::new(4 << 20, 8192);
 /// How long to wait for this node's catalog to catch up before checking a queue again, in seconds.
 pub(super) const CATALOG_RETRY_S: u64 = 1;
 
@@ -116,7 +117,7 @@ impl<'a> LeaderTurn<'a> {
     }
 
     pub(super) fn is_spent(&self) -> bool {
-        self.spent_bytes > BUDGET_BYTES
+        self.spent_bytes > BUDGET_BYTES.get()
     }
 
     /// Reads up to `count` messages starting at number `from`, and stops after the message that reaches `bytes_max`.
@@ -136,7 +137,8 @@ impl<'a> LeaderTurn<'a> {
                 messages.push(message);
                 (messages.len() as u64) < count && bytes < bytes_max as usize
             })?;
-            self.spent_bytes += if from < queue.first_unsaved() { bytes.max(READ_BYTES) } else { bytes };
+            self.spent_bytes +=
+                if from < queue.first_unsaved() { bytes.max(READ_BYTES.get()) } else { bytes };
         }
         Ok(messages)
     }
@@ -162,7 +164,7 @@ impl<'a> LeaderTurn<'a> {
         while let Some(mut position) = run.as_ref().map(|run| run.start)
             && position.number < state.end.number
         {
-            self.spent_bytes += if position.number < queue.first_unsaved() { READ_BYTES } else { 0 };
+            self.spent_bytes += if position.number < queue.first_unsaved() { READ_BYTES.get() } else { 0 };
             self.saved.read(id, queue, position.number, |message| {
                 let place = position..position.after(&message);
                 position = place.end;
@@ -171,13 +173,13 @@ impl<'a> LeaderTurn<'a> {
                     return true;
                 }
                 bytes += message.bytes();
-                if !visit(place, message) || bytes as u64 >= SCANNED_BYTES_MAX {
+                if !visit(place, message) || bytes as u64 >= SCANNED_BYTES_MAX.get() {
                     run = None;
                 } else if position.number >= end.number {
                     run = next_run(end);
                 }
                 // Reading through a short gap is cheaper than a new scan.
-                run.as_ref().is_some_and(|run| run.start.offset <= position.offset + READ_BYTES as u64)
+                run.as_ref().is_some_and(|run| run.start.offset <= position.offset + READ_BYTES.get() as u64)
             })?;
         }
         self.spent_bytes += bytes;
@@ -205,7 +207,7 @@ pub(super) struct BacklogBudget {
 impl BacklogBudget {
     /// Starts a turn. Called before the first leader runs.
     pub(super) fn renew(&mut self, elapsed: Duration) {
-        if self.spent_bytes <= BACKLOG_BYTES {
+        if self.spent_bytes <= BACKLOG_BYTES.get() {
             self.next_partition = 0;
         }
         if std::mem::replace(&mut self.renewed_at, elapsed) != elapsed {
@@ -215,12 +217,13 @@ impl BacklogBudget {
 
     /// The bytes spent so far, if this partition's leader may use the rest of the budget.
     pub(super) fn offer(&self, partition: u16) -> Option<usize> {
-        (partition >= self.next_partition && self.spent_bytes <= BACKLOG_BYTES).then_some(self.spent_bytes)
+        (partition >= self.next_partition && self.spent_bytes <= BACKLOG_BYTES.get())
+            .then_some(self.spent_bytes)
     }
 
     /// Records what a leader has spent. A leader that found less than half of the budget goes first in the next turn.
     pub(super) fn settle(&mut self, partition: u16, spent_bytes: usize) {
-        self.next_partition = partition + u16::from(self.spent_bytes < BACKLOG_BYTES / 2);
+        self.next_partition = partition + u16::from(self.spent_bytes < BACKLOG_BYTES.get() / 2);
         self.spent_bytes = spent_bytes;
     }
 }
@@ -238,7 +241,7 @@ mod tests {
             (0..3).filter(|partition| serve(*partition).is_some()).collect::<Vec<u16>>()
         };
         assert_eq!(served(1, STEP_BYTES), [0, 1, 2]);
-        let endless = [2, 2, 3, 4, 5, 5].map(|elapsed_ms| served(elapsed_ms, BACKLOG_BYTES + 1));
+        let endless = [2, 2, 3, 4, 5, 5].map(|elapsed_ms| served(elapsed_ms, BACKLOG_BYTES.get() + 1));
         assert_eq!(endless, [vec![0], vec![], vec![1], vec![2], vec![], vec![0]]);
     }
 }

@@ -51,6 +51,7 @@ fn catalog_with(mebibytes: u32) -> Catalog {
 /// A node that caught up held two catalogs, and so needed twice the memory.
 #[test]
 fn a_large_catalog_is_dropped_before_a_snapshot_replaces_it() {
+    let _tiny = rookery_thresholds::select_on_this_thread(true);
     for (devices, is_dropped) in [(10, false), (1000, true)] {
         let catalog = SleepingFleet::new(devices, QoS::AtLeastOnce).catalog;
         let replica = replica_of(&catalog, FORMAT_5);

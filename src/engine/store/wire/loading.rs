@@ -6,10 +6,12 @@ use std::panic::resume_unwind;
 use std::sync::mpsc;
 use std::thread;
 
+use rookery_thresholds::Threshold;
+
 use crate::domain::catalog::{Catalog, ImportError, LoadJob, Record};
 use crate::domain::stamp::Stamp;
 
-const BATCH_RECORDS: usize = 256;
+const BATCH_RECORDS: Threshold = Threshold::new(256, 2);
 /// Decoding pauses while this many batches wait, which take about 14 MB in addition to their place in the catalog.
 const BATCHES_MAX: usize = 256;
 
@@ -23,13 +25,13 @@ pub(super) fn load<E: From<io::Error> + From<ImportError>>(
     let inserting = new_thread().spawn(insert)?;
     let mut is_done = false;
     while !is_done {
-        let mut batch = Vec::with_capacity(BATCH_RECORDS);
-        while batch.len() < BATCH_RECORDS
+        let mut batch = Vec::with_capacity(BATCH_RECORDS.get());
+        while batch.len() < BATCH_RECORDS.get()
             && let Some(record) = next_record()?
         {
             batch.push(record);
         }
-        is_done = batch.len() < BATCH_RECORDS;
+        is_done = batch.len() < BATCH_RECORDS.get();
         // The other thread stops at a contradiction.
         is_done |= sender.send(batch).is_err();
     }

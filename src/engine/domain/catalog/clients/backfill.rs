@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 
 use super::retained::{is_valid, patterns};
@@ -24,7 +25,7 @@ use crate::domain::subscription::SubscriptionOptions;
 use crate::mqtt::qos::QoS;
 
 /// Maximum number of topics examined per page.
-const SCANNED_TOPICS_MAX: usize = 1024;
+const SCANNED_TOPICS_MAX: Threshold = Threshold::new(1024, 2);
 
 /// The node settings that affect the delivery of stored messages.
 #[derive(Debug, Clone, Copy, Default)]
@@ -94,7 +95,7 @@ impl Catalog {
                 bytes += message.bytes();
                 messages.push((rank, message));
             }
-            let is_full = messages.len() >= count || bytes >= bytes_max || looks == SCANNED_TOPICS_MAX;
+            let is_full = messages.len() >= count || bytes >= bytes_max || looks == SCANNED_TOPICS_MAX.get();
             if is_full && cursors.iter().any(|cursor| cursor.next.is_some()) {
                 after = Some(SmolStr::new(&*stored.topic));
                 break;

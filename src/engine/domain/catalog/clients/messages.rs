@@ -4,6 +4,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use rookery_thresholds::Threshold;
 
 use super::message_table::{matches, matches_from};
 use crate::domain::address::CanonicalTopic;
@@ -22,7 +23,7 @@ use crate::domain::principal::SpaceId;
 use crate::domain::timestamp::Timestamp;
 
 /// Maximum number of expired messages removed at once, which bounds the time to apply a command.
-const EXPIRED_MAX: usize = 32;
+const EXPIRED_MAX: Threshold = Threshold::new(32, 2);
 
 /// The stored messages that a filter matches.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -195,12 +196,12 @@ impl Catalog {
 
     /// The bytes of the expired messages that storing any message would remove.
     pub fn removable_bytes(&self, now: Timestamp) -> u64 {
-        self.messages.expired(now).take(EXPIRED_MAX).map(|message| message.counted_bytes()).sum()
+        self.messages.expired(now).take(EXPIRED_MAX.get()).map(|message| message.counted_bytes()).sum()
     }
 
     /// Removes some expired messages. Until then they are only hidden from readers.
     fn remove_expired_messages(&mut self, now: Timestamp) {
-        for _ in 0..EXPIRED_MAX {
+        for _ in 0..EXPIRED_MAX.get() {
             let Some((space, topic)) = self.messages.first_expired(now) else { return };
             self.change_messages(&space, |messages| messages.remove(&space, &topic));
         }

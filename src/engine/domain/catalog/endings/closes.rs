@@ -3,6 +3,8 @@
 //! Nodes could hold their reports back instead. But the catalog would then take a returning client for a takeover, and
 //! its last will would wait behind all other reports.
 
+use rookery_thresholds::Threshold;
+
 use super::ending_table::DeferredClose;
 use crate::domain::catalog::command::{CloseSession, LogPosition};
 use crate::domain::catalog::event::Event;
@@ -14,7 +16,7 @@ use crate::domain::session::{CloseCause, Session, SessionId};
 use crate::domain::subscription::split_shared;
 
 /// Closes are deferred from this command of an entry on. Entries get this long only if commands are piling up.
-const DEFERRED_FROM_OFFSET: u32 = 128;
+const DEFERRED_FROM_OFFSET: Threshold<u32> = Threshold::new(128, 1);
 
 impl Catalog {
     pub(in crate::domain::catalog) fn close_session(
@@ -47,7 +49,7 @@ impl Catalog {
     }
 
     fn defers_close(&self, session: &Session, position: LogPosition) -> bool {
-        let is_crowded = position.offset >= DEFERRED_FROM_OFFSET
+        let is_crowded = position.offset >= DEFERRED_FROM_OFFSET.get()
             || self.spool.bytes > SPOOL_BYTES_MAX
             || self.endings.closes.contains_key(&session.principal.space());
         // A member of a shared subscription would keep its turns.

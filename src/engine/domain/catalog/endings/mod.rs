@@ -12,5 +12,7 @@ pub(super) mod ending_table;
 pub(super) mod pieces;
 pub(super) mod sweeps;
 
+use rookery_thresholds::Threshold;
+
 /// The number of sessions that one command ends, and of overdue last wills that one tick publishes.
-pub(super) const ENDED_AT_ONCE: usize = 500;
+pub(super) const ENDED_AT_ONCE: Threshold = Threshold::new(500, 2);

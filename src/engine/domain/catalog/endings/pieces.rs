@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use rookery_thresholds::Threshold;
+
 use super::ENDED_AT_ONCE;
 use super::ending_table::{Sweep, SweepScope};
 use crate::domain::catalog::command::{LogPosition, OpenSession};
@@ -13,7 +15,7 @@ use crate::domain::session::{CloseCause, Session, SessionId};
 use crate::domain::timestamp::Timestamp;
 
 /// The number of sessions that a tick examines for a sweep. Most of them may belong to other spaces.
-const VISITED_AT_ONCE: usize = 10_000;
+const VISITED_AT_ONCE: Threshold = Threshold::new(10_000, 8);
 
 /// The position and time of a command, which a last will needs. Without them, the will is left to the next tick.
 type Moment = Option<(LogPosition, Timestamp)>;
@@ -33,7 +35,7 @@ impl Catalog {
     /// Removes the next piece. Spaces share each piece and sweeps take turns, so that a small outage does not wait
     /// for a large one.
     pub(in crate::domain::catalog) fn end_next_piece(&mut self, moment: Moment, events: &mut Vec<Event>) {
-        let closes_max = if self.has_sweeps() { ENDED_AT_ONCE / 2 } else { ENDED_AT_ONCE };
+        let closes_max = if self.has_sweeps() { ENDED_AT_ONCE.get() / 2 } else { ENDED_AT_ONCE.get() };
         let per_space = closes_max.div_ceil(self.endings.closes.len().max(1));
         let closes = self.endings.closes.values().flat_map(|closes| closes.keys().take(per_space));
         let closed: Vec<SessionId> = closes.take(closes_max).copied().collect();
@@ -41,7 +43,7 @@ impl Catalog {
             self.remove_if_ending(*id, moment, events);
         }
         if self.has_sweeps() {
-            self.advance_sweep(0, ENDED_AT_ONCE - closed.len(), moment, events);
+            self.advance_sweep(0, ENDED_AT_ONCE.get() - closed.len(), moment, events);
         }
     }
 
@@ -109,7 +111,7 @@ impl Catalog {
             };
             self.covers(sweep, session).then_some(session.id)
         };
-        let ids = later.by_ref().take(VISITED_AT_ONCE).filter_map(covered).take(ended_max).collect();
+        let ids = later.by_ref().take(VISITED_AT_ONCE.get()).filter_map(covered).take(ended_max).collect();
         (ids, later.next().map(|session| session.id))
     }
 

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use rookery_thresholds::Threshold;
+
 use super::ENDED_AT_ONCE;
 use super::ending_table::{Sweep, SweepScope};
 use crate::domain::catalog::event::Event;
@@ -12,7 +14,7 @@ use crate::domain::session::{CloseCause, Session, SessionId};
 use crate::domain::stamp::Stamp;
 
 /// The maximum number of unfinished sweeps. Beyond the limit, an entry ends its sessions itself.
-const SWEEPS_MAX: usize = 256;
+const SWEEPS_MAX: Threshold = Threshold::new(256, 3);
 
 impl Catalog {
     /// Whether any sweep is unfinished.
@@ -46,7 +48,8 @@ impl Catalog {
         scope: SweepScope,
         events: &mut Vec<Event>,
     ) -> bool {
-        let is_swept = self.has_format_6() && self.endings.sweeps.len() < SWEEPS_MAX && self.is_large(&scope);
+        let is_swept =
+            self.has_format_6() && self.endings.sweeps.len() < SWEEPS_MAX.get() && self.is_large(&scope);
         if is_swept {
             let sweep = Sweep { since: self.next_stamp(), next: scope.ids().0, scope };
             Arc::make_mut(&mut self.endings.sweeps).push(sweep);
@@ -63,18 +66,18 @@ impl Catalog {
     }
 
     fn is_large(&self, scope: &SweepScope) -> bool {
-        let max = ENDED_AT_ONCE as u64;
+        let max = ENDED_AT_ONCE.get() as u64;
         match scope {
             SweepScope::Epoch { node, .. } => self.sessions.count_of_node(*node) > max,
             SweepScope::Disabled(space) => self.sessions.count_of_space(space) > max,
             SweepScope::Certificate(space, _) | SweepScope::Password(space, _) => self
                 .principal(space.as_str())
-                .is_some_and(|it| self.sessions.unsorted_of_entity(&it).nth(ENDED_AT_ONCE).is_some()),
+                .is_some_and(|it| self.sessions.unsorted_of_entity(&it).nth(ENDED_AT_ONCE.get()).is_some()),
             SweepScope::Deleted(space) => {
                 self.sessions.count_of_space(space) + self.persistent_sessions_of_space_count(space) > max
             }
             SweepScope::RecoveredPartition(partition) | SweepScope::LostPartition(partition) => {
-                self.sessions_of_partition(*partition).nth(ENDED_AT_ONCE).is_some()
+                self.sessions_of_partition(*partition).nth(ENDED_AT_ONCE.get()).is_some()
             }
         }
     }

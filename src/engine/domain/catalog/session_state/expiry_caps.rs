@@ -6,13 +6,15 @@
 
 use std::sync::Arc;
 
+use rookery_thresholds::Threshold;
+
 use super::persistent_table::ExpiryCap;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::principal::SpaceId;
 use crate::domain::session::{Persistence, SessionId};
 
 /// The number of sessions that one command visits for a cap.
-pub(in crate::domain::catalog) const CAPPED_AT_ONCE: usize = 2_000;
+pub(in crate::domain::catalog) const CAPPED_AT_ONCE: Threshold = Threshold::new(2_000, 2);
 
 /// The maximum number of unfinished caps of a space. Caps accumulate only if the setting is repeatedly raised and
 /// lowered again. Beyond the limit, the oldest cap is finished at once.
@@ -47,7 +49,7 @@ impl Catalog {
     /// Limits the expiry of the sessions that a space has now.
     pub(in crate::domain::catalog) fn cap_expiry(&mut self, space: &SpaceId, expiry_s: u32) {
         let cap = ExpiryCap { expiry_s, since: self.stamp, next: SessionId::first_of(0) };
-        if self.persistent_sessions_of_space_count(space) <= CAPPED_AT_ONCE as u64 {
+        if self.persistent_sessions_of_space_count(space) <= CAPPED_AT_ONCE.get() as u64 {
             return self.cap_all_sessions(space, cap);
         }
         let caps = self.persistent.caps.entry(space.clone()).or_default();
@@ -66,7 +68,7 @@ impl Catalog {
         let Some((space, mut caps)) = self.persistent.caps.get_min().cloned() else { return };
         let cap = caps.remove(0);
         let mut later = self.persistent.sessions.range(cap.next, SessionId::last_of(0));
-        let of_space = later.by_ref().take(CAPPED_AT_ONCE).filter(|it| it.principal.space() == space);
+        let of_space = later.by_ref().take(CAPPED_AT_ONCE.get()).filter(|it| it.principal.space() == space);
         let ids: Vec<SessionId> = of_space.map(|session| session.id).collect();
         if let Some(session) = later.next() {
             caps.insert(0, ExpiryCap { next: session.id, ..cap });

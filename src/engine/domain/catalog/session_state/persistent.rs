@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 
 use crate::domain::catalog::command::{LogPosition, OpenSession, SessionRequest};
@@ -25,10 +26,10 @@ use crate::domain::subscription::SubscriptionOptions;
 use crate::domain::timestamp::Timestamp;
 
 /// Maximum number of sessions, last wills and commands per tick, which bounds the time to apply a tick.
-const TICK_ITEMS_MAX: usize = 10_000;
+const TICK_ITEMS_MAX: Threshold = Threshold::new(10_000, 8);
 
 /// From format 5 on, a tick expires at most this many sessions, because each also leaves the subscription index.
-const EXPIRED_AT_ONCE: usize = 2_000;
+const EXPIRED_AT_ONCE: Threshold = Threshold::new(2_000, 2);
 
 impl Catalog {
     /// The connection and expiry state of a persistent session; `None` for any other ID.
@@ -82,9 +83,9 @@ impl Catalog {
     ) {
         self.advance_expiry_caps();
         self.end_next_piece(Some((position, now)), events);
-        let mut wills_left = if self.has_format_6() { ENDED_AT_ONCE } else { TICK_ITEMS_MAX };
+        let mut wills_left = if self.has_format_6() { ENDED_AT_ONCE.get() } else { TICK_ITEMS_MAX.get() };
         let mut expired = 0;
-        for _ in 0..TICK_ITEMS_MAX {
+        for _ in 0..TICK_ITEMS_MAX.get() {
             // Last wills come first, because subscribers are waiting. A failed node also leaves many sessions that only
             // need a disconnect time.
             if let Some((_, key)) = self.wills.first_due().filter(|(at, _)| *at <= now && wills_left > 0) {
@@ -97,7 +98,7 @@ impl Catalog {
                 if self.has_expired(id, now) {
                     self.end_persistent(id, CloseCause::Closed, events);
                     expired += 1;
-                    if expired == EXPIRED_AT_ONCE && self.has_format_5() {
+                    if expired == EXPIRED_AT_ONCE.get() && self.has_format_5() {
                         break;
                     }
                 } else {

@@ -15,7 +15,7 @@ use crate::domain::visits;
 use crate::mqtt::qos::QoS;
 
 /// The smallest fleet whose sessions are capped by ticks.
-const LARGE: u32 = CAPPED_AT_ONCE as u32 + 1;
+const LARGE: u32 = CAPPED_AT_ONCE.normal() as u32 + 1;
 
 fn expiry_s(fleet: &SleepingFleet, device: usize) -> u32 {
     fleet.catalog.capped_persistence(fleet.sessions[device]).unwrap().expiry_s

@@ -21,9 +21,9 @@ use crate::domain::visits;
 use crate::mqtt::qos::QoS;
 
 /// More than two pieces.
-const CROWD: u32 = 2 * ENDED_AT_ONCE as u32 + 200;
+const CROWD: u32 = 2 * ENDED_AT_ONCE.normal() as u32 + 200;
 /// The records that one entry may visit, however large the fleet is.
-const VISITS_MAX: u64 = 50 * ENDED_AT_ONCE as u64;
+const VISITS_MAX: u64 = 50 * ENDED_AT_ONCE.normal() as u64;
 
 fn meter(number: u32) -> String {
     format!("d-{number}")
@@ -97,7 +97,7 @@ impl Fixture {
         let before = self.catalog.sessions.count();
         let (work, _) = visits::during(|| self.apply(Command::Tick { now: at(1) }).unwrap());
         assert!(work <= VISITS_MAX, "a tick has visited {work} records");
-        assert!(before - self.catalog.sessions.count() <= ENDED_AT_ONCE);
+        assert!(before - self.catalog.sessions.count() <= ENDED_AT_ONCE.get());
         self.observe(histories);
     }
 
@@ -186,7 +186,7 @@ fn reset_connections_keep_their_reasons_and_do_not_delay_another_space() {
     }
     fixture.leave(id(2, 0), 0, true);
     fixture.observe(&mut histories);
-    assert!(histories.len() <= ENDED_AT_ONCE && histories["b"] == ["will"]);
+    assert!(histories.len() <= ENDED_AT_ONCE.get() && histories["b"] == ["will"]);
     fixture.connect_meter(id(2, 1), CROWD - 1);
     fixture.register(1, None);
     let histories = fixture.finish(histories);

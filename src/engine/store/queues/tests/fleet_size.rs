@@ -149,7 +149,7 @@ fn a_stored_broadcast_reaches_every_queue_in_bounded_turns() {
         let mut reader = SpoolReader::default();
         reader.has_more = true;
         // Leave a budget for only a few lookups.
-        let (of_turn, commands) = run_turns(&node, &empty_partition(), BUDGET_BYTES - 4096, |turn| {
+        let (of_turn, commands) = run_turns(&node, &empty_partition(), BUDGET_BYTES.get() - 4096, |turn| {
             reader.read(turn, &mut BTreeMap::new())
         });
         let [QueueCommand::Append(queues, _), QueueCommand::Taken(taken)] = &commands[..] else {

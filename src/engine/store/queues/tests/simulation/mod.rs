@@ -107,6 +107,7 @@ fn nothing_acknowledged_is_lost_or_out_of_order_and_everything_drains() {
     let seeds = first..first + variable("ROOKERY_SIMULATION_RUNS", 3);
     let fails = |seed: &u64| {
         let checked = std::panic::catch_unwind(|| {
+            let _thresholds = rookery_thresholds::select_on_this_thread(seed.is_multiple_of(2));
             let violations = run(*seed, None).0;
             assert!(violations.is_empty(), "{:#?}", &violations[..violations.len().min(5)]);
         });

@@ -169,7 +169,8 @@ async fn fleet(seed: u64) -> (World, Vec<Device>) {
 /// The first page needed a commit, and the device had left by then.
 #[tokio::test(start_paused = true)]
 async fn a_waiting_message_arrives_within_three_brief_wakes() {
-    let seed = std::env::var("ROOKERY_TEST_SEED").map_or(1, |value| value.parse().expect("a number"));
+    let seed: u64 = std::env::var("ROOKERY_TEST_SEED").map_or(1, |value| value.parse().expect("a number"));
+    let _thresholds = rookery_thresholds::select_on_this_thread(seed.is_multiple_of(2));
     let ((mut world, mut devices), mut nemesis) = (fleet(seed).await, Nemesis::default());
     run_for(&mut world, &mut devices, FAULTS_FOR, Some(&mut nemesis), false).await;
     nemesis.heal(&mut world);
