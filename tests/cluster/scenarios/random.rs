@@ -16,7 +16,7 @@ use crate::{
     },
     history::{Deed, Event, History, MessageNumber, SessionNumber, What},
     nemesis::{Limits, Nemesis},
-    workload::{Workload, wakers::Wakers},
+    workload::{Workload, habits::Habits, wakers::Wakers},
 };
 
 /// Time of faults in a default run.
@@ -34,7 +34,9 @@ fn random_faults_break_no_promise() {
         disk_mebibytes: disks.then_some(DISK_MEBIBYTES),
         ..Options::three(Way::of_nature())
     };
-    on_own_nodes(options, |cluster| faults(cluster, seed(), Duration::from_secs(seconds), disks));
+    let seed = seed();
+    let options = options.with_tiny_thresholds(seed % 2 == 1);
+    on_own_nodes(options, |cluster| faults(cluster, seed, Duration::from_secs(seconds), disks));
 }
 
 /// The seed of this run, printed so that it can be given again.
@@ -47,11 +49,13 @@ pub(super) fn seed() -> u64 {
 /// Runs a fleet under the faults of a seed and judges what it saw.
 pub(super) fn faults(cluster: &Arc<Cluster>, seed: u64, total: Duration, disks: bool) {
     let wakers = run(Wakers::start(cluster));
+    let habits = run(Habits::start(cluster));
     let workload = run(Workload::start(Arc::clone(cluster), seed));
     run(workload.flows());
     let limits = Limits { nodes: cluster.size(), total, disks, machines: true };
     Nemesis::start(workload.shared(), seed, limits).finish(workload.shared());
     run(workload.flows());
+    run(habits.finish());
     run(wakers.finish());
     expect_no_violation(workload);
 }

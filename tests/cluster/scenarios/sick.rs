@@ -70,8 +70,9 @@ fn one_sick_node_harms_nothing_else() {
     let is_possible = |sickness: &Sickness| disk_mebibytes.is_some() || *sickness != Sickness::CrowdedDisk;
     let options =
         Options { learners: nodes.saturating_sub(3), disk_mebibytes, ..Options::three(Way::of_nature()) };
-    on_own_nodes(options, |cluster| {
-        let seed = seed();
+    // The random faults use tiny thresholds with the other seeds, so that each run covers both.
+    let seed = seed();
+    on_own_nodes(options.with_tiny_thresholds(seed.is_multiple_of(2)), |cluster| {
         let probe = run(Probe::create(cluster));
         let workload = run(Workload::start(Arc::clone(cluster), seed));
         wait_until_recovered(cluster);

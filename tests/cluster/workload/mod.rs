@@ -4,7 +4,11 @@
 
 mod client;
 mod fleet;
+pub mod habits;
+mod presence;
 pub mod probe;
+mod requests;
+mod revocation;
 mod script;
 pub mod wakers;
 mod writers;

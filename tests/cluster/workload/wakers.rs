@@ -24,6 +24,8 @@ use rookery_proto::rookery::{
 };
 use tokio::{sync::watch, task::JoinSet, time::timeout};
 
+use super::requests::{PATIENCE, connect, request};
+
 const DEVICES: u32 = 12;
 /// Longer than the pause after which a connection counts as a wake.
 const SLEEP: Duration = Duration::from_secs(31);
@@ -31,7 +33,6 @@ const QUEUE_MESSAGES: usize = 4;
 const SESSION_EXPIRY: Duration = Duration::from_secs(150);
 /// A slower wake may have used up the wait for its backlog.
 const QUICK: Duration = Duration::from_millis(1400);
-const PATIENCE: Duration = Duration::from_secs(8);
 const WAKES_MAX: u32 = 3;
 const FINAL_ATTEMPTS_MAX: usize = 100;
 const COMMANDS: &str = "$me/device/commands";
@@ -121,12 +122,8 @@ impl Waker {
     }
 
     /// Returns a connection to the current node, and whether its session was present.
-    async fn connect(&self, connect: &Connect) -> Option<(Wire, bool)> {
-        let node = self.cluster.node(self.turn % self.cluster.size());
-        let mut wire = Wire::tcp(node.is_listening().then(|| node.address("mqtt"))?).await.ok()?;
-        wire.send(&connect.encode()).await.ok()?;
-        let Packet::ConnAck { session_present, code: 0 } = wire.next().await? else { return None };
-        Some((wire, session_present))
+    async fn connect(&self, login: &Connect) -> Option<(Wire, bool)> {
+        connect(&self.cluster, self.turn % self.cluster.size(), login).await
     }
 
     /// Has the backend send one message, if the device has subscribed and its queue has room.
@@ -205,15 +202,8 @@ impl Waker {
 
     /// Sends a packet, and returns the next packet that is not a message.
     async fn request(&mut self, wire: &mut Wire, packet: &[u8]) -> Option<Packet> {
-        wire.send(packet).await.ok()?;
-        loop {
-            match wire.next().await? {
-                Packet::Publish(message) => {
-                    self.received += usize::from(self.owed.remove(&message.text()).is_some());
-                    wire.send(&packet::puback(message.packet_identifier)).await.ok()?;
-                }
-                answer => return Some(answer),
-            }
-        }
+        let note =
+            |message: Message| self.received += usize::from(self.owed.remove(&message.text()).is_some());
+        request(wire, packet, note).await
     }
 }

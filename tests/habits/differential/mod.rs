@@ -1,6 +1,7 @@
 //! Runs generated client scripts on a real Mosquitto and on three delayed Rookery nodes, and compares the outcomes.
 //!
-//! A [`script`] is played by the [`player`], which returns an [`outcome`]. [`mosquitto`] starts the reference.
+//! A [`script`] is played by the [`player`], which returns an [`outcome`]. A [`crowd`] follows each script.
+//! [`mosquitto`] starts the reference. Odd seeds run on nodes with tiny thresholds.
 //! `ROOKERY_HABITS_SEED` is the first seed, `ROOKERY_HABITS_SCRIPTS` the number of scripts, and
 //! `ROOKERY_TEST_LATENCY_MS` replaces the default latency of 2 ms and 2 ms.
 //!
@@ -15,6 +16,7 @@
 //! Mosquitto stands for a broker that answers at once. Its client therefore uses plain TCP, and lets the broker read
 //! everything before it closes the socket. Rookery's client does not.
 
+mod crowd;
 mod mosquitto;
 mod outcome;
 mod player;
@@ -31,6 +33,7 @@ use rookery_harness::{
 };
 
 use self::{
+    crowd::Crowd,
     mosquitto::Mosquitto,
     player::{Broker, play},
     script::Script,
@@ -47,11 +50,22 @@ fn variable(name: &str) -> Option<u64> {
 
 #[test]
 fn clients_cannot_tell_rookery_from_mosquitto() {
+    compare_seeds(false);
+}
+
+#[test]
+fn clients_cannot_tell_rookery_from_mosquitto_past_every_threshold() {
+    compare_seeds(true);
+}
+
+fn compare_seeds(is_tiny: bool) {
     let first = variable("ROOKERY_HABITS_SEED").or_else(|| variable("ROOKERY_TEST_SEED")).unwrap_or(1);
     let seeds = first..first + variable("ROOKERY_HABITS_SCRIPTS").unwrap_or(SCRIPTS);
+    let seeds = seeds.filter(|seed| (seed % 2 == 1) == is_tiny);
     // On a busy machine the default lease can expire, which disconnects the node's clients.
     let environment = vec![("ROOKERY_CLUSTER__LEASE_MS".to_owned(), "10000".to_owned())];
-    let cluster = Cluster::start(binary(), Options { environment, ..Options::three(Way::Proxy) });
+    let options = Options { environment, ..Options::three(Way::Proxy) };
+    let cluster = Cluster::start(binary(), options.with_tiny_thresholds(is_tiny));
     let mosquitto = Mosquitto::start();
     let failed: Vec<u64> = run(async {
         let api = cluster.api(0);
@@ -63,10 +77,11 @@ fn clients_cannot_tell_rookery_from_mosquitto() {
         cluster.run(0, &["cluster", "wait"]);
         cluster.set_latency(Latency::asked().unwrap_or(Latency::CLOUD));
         let failure = async |seed| {
-            let script = Script::generate(seed);
+            let (script, crowd) = (Script::generate(seed), Crowd::generate(seed));
             let compare = async {
                 let expected = play(&script, reference, None).await;
                 play(&script, rookery, Some(&expected)).await.assert_matches(&expected);
+                assert_eq!(crowd.play(rookery).await, crowd.play(reference).await, "statuses of {crowd:?}");
             };
             let has_failed = AssertUnwindSafe(compare).catch_unwind().await.is_err();
             has_failed.then(|| {

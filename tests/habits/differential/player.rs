@@ -40,7 +40,7 @@ pub enum Broker<'a> {
 }
 
 impl Broker<'_> {
-    fn connect(self, client_id: &str, is_persistent: bool) -> Connect {
+    pub fn connect(self, client_id: &str, is_persistent: bool) -> Connect {
         let connect = match self {
             Self::Mosquitto(_) => Connect::new(client_id).keep_alive_s(600),
             Self::Rookery(_, entity) => login(entity, client_id),
@@ -48,13 +48,16 @@ impl Broker<'_> {
         if is_persistent { connect.persistent(3600) } else { connect }
     }
 
-    /// A client that waits for every response.
-    pub async fn client(self, node: usize, client_id: &str, is_persistent: bool) -> Client {
-        let address = match self {
+    pub fn address(self, node: usize) -> SocketAddr {
+        match self {
             Self::Mosquitto(address) => address,
             Self::Rookery(cluster, _) => cluster.node(node).address("mqtt"),
-        };
-        let mut client = Client::tcp(address).await;
+        }
+    }
+
+    /// A client that waits for every response.
+    pub async fn client(self, node: usize, client_id: &str, is_persistent: bool) -> Client {
+        let mut client = Client::tcp(self.address(node)).await;
         assert_eq!(
             client.connect(&self.connect(client_id, is_persistent)).await,
             0,
@@ -123,7 +126,7 @@ pub async fn play(script: &Script, broker: Broker<'_>, expected: Option<&Outcome
     Outcome { queued, ..outcome }
 }
 
-async fn read_to_marker(client: &mut Client, marker: &str) -> Vec<Message> {
+pub async fn read_to_marker(client: &mut Client, marker: &str) -> Vec<Message> {
     let mut messages = Vec::new();
     loop {
         match client.receive().await {
@@ -193,8 +196,9 @@ impl Player<'_> {
     }
 
     async fn connect(&self, visit: &Visit) -> Device {
-        let mut connect =
-            self.broker.connect(&format!("device-{}", self.script.seed), self.script.is_persistent);
+        let name = format!("device-{}", self.script.seed);
+        let client_id = self.script.client_id.of(&name, self.outcome.visits.len());
+        let mut connect = self.broker.connect(&client_id, self.script.is_persistent);
         connect = connect.version_5(self.script.speaks_5);
         if let Some(will) = visit.will.as_ref().map(|will| self.message(will)) {
             connect = connect.will(&will.topic, &will.payload, will.quality, will.retain);

@@ -44,6 +44,27 @@ pub enum Ending {
     Close,
 }
 
+/// How a client chooses its client ID. Only a fixed ID can have a persistent session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientId {
+    Fixed,
+    /// A new ID for each connection.
+    Random,
+    Empty,
+}
+
+impl ClientId {
+    pub const ALL: [Self; 3] = [Self::Fixed, Self::Random, Self::Empty];
+
+    pub fn of(self, client: &str, connection: usize) -> String {
+        match self {
+            Self::Fixed => client.to_owned(),
+            Self::Random => format!("{client}-{connection}"),
+            Self::Empty => String::new(),
+        }
+    }
+}
+
 /// One connection of the device.
 #[derive(Debug)]
 pub struct Visit {
@@ -63,6 +84,7 @@ pub struct Script {
     pub seed: u64,
     pub speaks_5: bool,
     pub is_persistent: bool,
+    pub client_id: ClientId,
     pub visits: Vec<Visit>,
 }
 
@@ -140,7 +162,8 @@ impl Script {
         let (speaks_5, is_persistent) = (generator.chance.random(), generator.chance.random_ratio(2, 3));
         let count = generator.chance.random_range(2..=4);
         let visits = (1..=count).map(|number| generator.visit(speaks_5, number == count)).collect();
-        Self { seed, speaks_5, is_persistent, visits }
+        let client_id = if is_persistent { ClientId::Fixed } else { generator.pick(&ClientId::ALL) };
+        Self { seed, speaks_5, is_persistent, client_id, visits }
     }
 }
 
@@ -148,7 +171,11 @@ impl fmt::Display for Script {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let version = if self.speaks_5 { "5" } else { "3.1.1" };
         let session = if self.is_persistent { "persistent" } else { "clean" };
-        writeln!(formatter, "script {}: MQTT {version}, {session} session", self.seed)?;
+        writeln!(
+            formatter,
+            "script {}: MQTT {version}, {session} session, {:?} ID",
+            self.seed, self.client_id
+        )?;
         for Visit { before, node, transport, will, steps, reads_all, ending } in &self.visits {
             before.iter().try_for_each(|it| writeln!(formatter, "  backend: {it:?}"))?;
             writeln!(formatter, "  connect to node {node} over {transport:?}, with the will {will:?}")?;

@@ -72,6 +72,15 @@ impl Options {
     pub fn three(way: Way) -> Self {
         Self { voters: 3, learners: 0, way, disk_mebibytes: None, environment: Vec::new() }
     }
+
+    /// Selects the tiny thresholds, with which a few clients take the code paths of a large fleet. A server that
+    /// `tests/run` has not built ignores this.
+    #[must_use]
+    pub fn with_tiny_thresholds(mut self, is_tiny: bool) -> Self {
+        eprintln!("the nodes use {} thresholds", if is_tiny { "tiny" } else { "normal" });
+        self.environment.extend(is_tiny.then(|| ("ROOKERY_TEST_THRESHOLDS".to_owned(), "tiny".to_owned())));
+        self
+    }
 }
 
 /// A running cluster. Its nodes are killed when it is dropped.
