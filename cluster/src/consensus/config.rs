@@ -1,6 +1,7 @@
 //! The settings of openraft: timeouts and message sizes.
 
 use openraft::{Config, SnapshotPolicy};
+use rookery_thresholds::Threshold;
 
 use crate::interface::error::ClusterStartError;
 
@@ -14,7 +15,7 @@ const ELECTION_TIMEOUT_MIN_MS: u64 = 700;
 pub(crate) const ELECTION_TIMEOUT_MAX_MS: u64 = 1000;
 /// Maximum number of entries per append. Log reads are also limited in bytes, so that a follower can write and fsync an
 /// append within one heartbeat interval. A slower follower gets smaller appends.
-const PAYLOAD_ENTRIES_MAX: u64 = 64;
+const PAYLOAD_ENTRIES_MAX: Threshold<u64> = Threshold::new(64, 4);
 
 /// Builds the Raft configuration.
 pub(crate) fn config(cluster_id: &str) -> Result<Config, ClusterStartError> {
@@ -23,7 +24,7 @@ pub(crate) fn config(cluster_id: &str) -> Result<Config, ClusterStartError> {
         heartbeat_interval: HEARTBEAT_INTERVAL_MS,
         election_timeout_min: ELECTION_TIMEOUT_MIN_MS,
         election_timeout_max: ELECTION_TIMEOUT_MAX_MS,
-        max_payload_entries: PAYLOAD_ENTRIES_MAX,
+        max_payload_entries: PAYLOAD_ENTRIES_MAX.get(),
         // The supervisor requests snapshots and purges, because it also counts bytes and checks free disk space.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,

@@ -14,6 +14,7 @@ use openraft::raft::{
 };
 use rookery_proto::rookery::cluster::v1::raft_client::RaftClient;
 use rookery_proto::rookery::cluster::v1::{SnapshotChunk, SnapshotHead};
+use rookery_thresholds::Threshold;
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
@@ -28,7 +29,7 @@ use crate::interface::node_names::node_name;
 use crate::transport::{ChannelError, Channels, MESSAGE_BYTES_MAX, Purpose};
 
 /// The size of a snapshot chunk.
-const CHUNK_BYTES: usize = 1024 * 1024;
+const CHUNK_BYTES: Threshold = Threshold::new(1024 * 1024, 1024);
 /// The transfer is abandoned if the receiver accepts no chunk for this long.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// After the last chunk the receiver checks and restores the whole snapshot.
@@ -265,7 +266,7 @@ async fn read_chunks(
     let mut left = head.total_bytes;
     let mut head = Some(head);
     while head.is_some() || left > 0 {
-        let mut data = vec![0; CHUNK_BYTES.min(usize::try_from(left).unwrap_or(CHUNK_BYTES))];
+        let mut data = vec![0; CHUNK_BYTES.get().min(usize::try_from(left).unwrap_or(CHUNK_BYTES.get()))];
         file.read_exact(&mut data).await?;
         left -= data.len() as u64;
         let chunk = SnapshotChunk { head: head.take(), data: Bytes::from(data) };

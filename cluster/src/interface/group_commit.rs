@@ -6,15 +6,16 @@
 
 use std::time::Duration;
 
+use rookery_thresholds::Threshold;
 use tokio::time::Instant;
 
 /// The default interval: about the longest that keeps the p99 latency of a shared subscription below 25 ms.
 pub const COMMIT_INTERVAL: Duration = Duration::from_millis(17);
 /// Commands wait only if this many deferrable ones have arrived in the current or the previous [`RATE_WINDOW`].
-const BUSY_COMMANDS: u32 = 10;
+const BUSY_COMMANDS: Threshold<u32> = Threshold::new(10, 3);
 const RATE_WINDOW: Duration = Duration::from_millis(200);
 /// A batch of this size gains little from growing.
-const WAITING_MAX: u32 = 128;
+const WAITING_MAX: Threshold<u32> = Threshold::new(128, 6);
 
 /// How soon a command must be proposed. A more urgent command takes all earlier ones along, so their order is kept.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,7 +59,7 @@ impl CommitSchedule {
             self.deferrable_in_window = self.deferrable_in_window.saturating_add(1);
         }
         let was_urgent = self.is_urgent;
-        self.is_urgent |= urgency == Urgency::Immediate || self.waiting >= WAITING_MAX;
+        self.is_urgent |= urgency == Urgency::Immediate || self.waiting >= WAITING_MAX.get();
         self.waiting == 1 || self.is_urgent != was_urgent
     }
 
@@ -88,11 +89,11 @@ impl CommitSchedule {
     fn is_busy(&mut self, now: Instant) -> bool {
         let elapsed = now.saturating_duration_since(*self.window_start.get_or_insert(now));
         if elapsed >= RATE_WINDOW {
-            self.was_busy = self.deferrable_in_window >= BUSY_COMMANDS && elapsed < 2 * RATE_WINDOW;
+            self.was_busy = self.deferrable_in_window >= BUSY_COMMANDS.get() && elapsed < 2 * RATE_WINDOW;
             self.window_start = Some(now);
             self.deferrable_in_window = 0;
         }
-        self.was_busy || self.deferrable_in_window >= BUSY_COMMANDS
+        self.was_busy || self.deferrable_in_window >= BUSY_COMMANDS.get()
     }
 }
 
@@ -140,7 +141,7 @@ mod tests {
 
     #[test]
     fn an_urgent_command_or_a_full_batch_ends_the_wait() {
-        for (urgency, count) in [(Urgency::Immediate, 1), (Urgency::Deferrable, WAITING_MAX)] {
+        for (urgency, count) in [(Urgency::Immediate, 1), (Urgency::Deferrable, WAITING_MAX.get())] {
             let now = Instant::now();
             let mut schedule = busy(now);
             schedule.add(Urgency::Deferrable);
@@ -153,7 +154,7 @@ mod tests {
     #[test]
     fn a_node_that_was_busy_long_ago_does_not_wait() {
         let now = Instant::now();
-        let mut schedule = CommitSchedule { deferrable_in_window: BUSY_COMMANDS, ..busy(now) };
+        let mut schedule = CommitSchedule { deferrable_in_window: BUSY_COMMANDS.get(), ..busy(now) };
         schedule.add(Urgency::Deferrable);
         assert_eq!(schedule.decide(INTERVAL, now + 2 * RATE_WINDOW, || 0), Now);
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
+use rookery_thresholds::Threshold;
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
@@ -14,6 +15,10 @@ use crate::interface::formats::Release;
 use crate::interface::group_commit::COMMIT_INTERVAL;
 
 pub(crate) const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+
+const SNAPSHOT_ENTRIES: Threshold<u64> = Threshold::new(50_000, 200);
+const SNAPSHOT_LOG_BYTES: Threshold<u64> = Threshold::new(64 * 1024 * 1024, 256 * 1024);
+const KEPT_ENTRIES: Threshold<u64> = Threshold::new(256, 16);
 
 /// Settings of a [`crate::ClusterNode`]. [`NodeOptions::new`] fills in the defaults named here.
 pub struct NodeOptions {
@@ -176,10 +181,10 @@ impl PeerSettings {
 pub const COMMAND_BYTES_LIMIT: usize = 1024 * 1024;
 
 /// Maximum number of commands in one log entry.
-pub(crate) const BATCH_COMMANDS_MAX: usize = 1000;
+pub(crate) const BATCH_COMMANDS_MAX: Threshold = Threshold::new(1000, 3);
 
 /// A log entry is closed when its commands reach this many bytes. A single larger command forms its own entry.
-pub(crate) const BATCH_BYTES_MAX: usize = 256 * 1024;
+pub(crate) const BATCH_BYTES_MAX: Threshold = Threshold::new(256 * 1024, 2048);
 
 /// Maximum number of log entries in flight to the disk.
 pub(crate) const WINDOW_ENTRIES: usize = 4;
@@ -200,9 +205,9 @@ impl NodeOptions {
             queue_bytes_max: 64 * 1024 * 1024,
             command_bytes_max: 512 * 1024,
             reserve_bytes: None,
-            snapshot_entries: 50_000,
-            snapshot_log_bytes: 64 * 1024 * 1024,
-            kept_entries: 256,
+            snapshot_entries: SNAPSHOT_ENTRIES.get(),
+            snapshot_log_bytes: SNAPSHOT_LOG_BYTES.get(),
+            kept_entries: KEPT_ENTRIES.get(),
             reopen_delay_min: Duration::from_millis(100),
             reopen_delay_max: Duration::from_secs(5),
             disk_probe: Arc::new(StatvfsProbe),

@@ -6,13 +6,14 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use rookery_thresholds::Threshold;
 
 /// Maximum unacknowledged bytes in flight; the rest waits. A single larger chunk may be in flight alone.
-pub(crate) const CREDIT_BYTES: usize = 8 * 1024 * 1024;
+pub(crate) const CREDIT_BYTES: Threshold = Threshold::new(8 * 1024 * 1024, 16 * 1024);
 /// Maximum number of unacknowledged chunks in flight.
-pub(crate) const CREDIT_CHUNKS: usize = 256;
+pub(crate) const CREDIT_CHUNKS: Threshold = Threshold::new(256, 4);
 /// Chunks are joined into one message until it would be longer than this. A longer chunk is a message of its own.
-pub(crate) const MESSAGE_BYTES: usize = 256 * 1024;
+pub(crate) const MESSAGE_BYTES: Threshold = Threshold::new(256 * 1024, 512);
 
 /// The chunks for one peer, in order. Sequence numbers are consecutive for the lifetime of the process.
 #[derive(Debug, Default)]
@@ -156,7 +157,7 @@ impl LinkQueue {
     }
 
     fn has_credit(&self, on_wire: usize, bytes_on_wire: usize, chunk: &Bytes) -> bool {
-        on_wire == 0 || on_wire < CREDIT_CHUNKS && bytes_on_wire + chunk.len() <= CREDIT_BYTES
+        on_wire == 0 || on_wire < CREDIT_CHUNKS.get() && bytes_on_wire + chunk.len() <= CREDIT_BYTES.get()
     }
 
     /// Returns the next chunks to send, limited by the message size and the in-flight limits.
@@ -165,7 +166,7 @@ impl LinkQueue {
         let mut chunks = Vec::new();
         let mut bytes = 0;
         for chunk in self.chunks.range(first..) {
-            let fits = chunks.is_empty() || bytes + chunk.len() <= MESSAGE_BYTES;
+            let fits = chunks.is_empty() || bytes + chunk.len() <= MESSAGE_BYTES.get();
             if !fits || !self.has_credit(first + chunks.len(), self.bytes_on_wire + bytes, chunk) {
                 break;
             }
@@ -203,8 +204,8 @@ mod tests {
 
     #[test]
     fn small_chunks_are_joined_and_large_ones_travel_alone() {
-        let mut queue = filled(3, MESSAGE_BYTES / 2);
-        queue.push(chunk(MESSAGE_BYTES * 3));
+        let mut queue = filled(3, MESSAGE_BYTES.get() / 2);
+        queue.push(chunk(MESSAGE_BYTES.get() * 3));
         let lengths: Vec<usize> =
             std::iter::from_fn(|| queue.take()).map(|batch| batch.chunks.len()).collect();
         assert_eq!(lengths, [2, 1, 1]);
@@ -214,16 +215,16 @@ mod tests {
     fn the_wire_holds_no_more_than_the_credit() {
         let mut queue = filled(100, 256 * 1024);
         let on_wire: usize = std::iter::from_fn(|| queue.take()).map(|batch| batch.bytes).sum();
-        assert_eq!(on_wire, CREDIT_BYTES);
+        assert_eq!(on_wire, CREDIT_BYTES.get());
         assert!(!queue.is_ready());
         assert_eq!(queue.acknowledge(2), Ok(true));
         assert_eq!(queue.take().map(|batch| (batch.first_sequence, batch.chunks.len())), Some((33, 1)));
 
-        let mut queue = filled(2 * CREDIT_CHUNKS, 1);
+        let mut queue = filled(2 * CREDIT_CHUNKS.get(), 1);
         let on_wire: usize = std::iter::from_fn(|| queue.take()).map(|batch| batch.chunks.len()).sum();
-        assert_eq!(on_wire, CREDIT_CHUNKS);
+        assert_eq!(on_wire, CREDIT_CHUNKS.get());
 
-        let mut queue = filled(2, CREDIT_BYTES + 1);
+        let mut queue = filled(2, CREDIT_BYTES.get() + 1);
         assert_eq!(queue.take().map(|batch| batch.chunks.len()), Some(1), "alone it may exceed the credit");
         assert_eq!(queue.take(), None);
     }

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use rookery_thresholds::Threshold;
 use tokio::time::Instant;
 
 use crate::interface::options::NodeOptions;
@@ -31,7 +32,7 @@ const STAGGER_PERCENT: u64 = 7;
 const STAGGERED_VOTERS_MAX: u64 = 7;
 
 /// Maximum entries per purge. The Raft core handles nothing else during a purge.
-const PURGE_STEP_ENTRIES: u64 = 10_000;
+const PURGE_STEP_ENTRIES: Threshold<u64> = Threshold::new(10_000, 64);
 
 /// The minimum time between two steps of a long purge.
 const PURGE_PAUSE: Duration = Duration::from_millis(100);
@@ -116,7 +117,7 @@ impl PurgeSchedule {
         if target <= log.purged_position || is_purging || now < self.not_before {
             return None;
         }
-        self.requested_position = target.min(log.purged_position + PURGE_STEP_ENTRIES);
+        self.requested_position = target.min(log.purged_position + PURGE_STEP_ENTRIES.get());
         if self.requested_position < target {
             self.not_before = now + PURGE_PAUSE;
         }
@@ -155,7 +156,7 @@ mod tests {
         let mut log = large_catalog(3_000_000, 0);
         change(&mut log);
         while let Some(index) = schedule.next_purge(&log, 256, now) {
-            assert!(index < log.purged_position + PURGE_STEP_ENTRIES, "a purge blocks the Raft core");
+            assert!(index < log.purged_position + PURGE_STEP_ENTRIES.get(), "a purge blocks the Raft core");
             now += PURGE_PAUSE;
             assert_eq!(schedule.next_purge(&log, 256, now), None, "one purge at a time");
             log.purged_position = index + 1;

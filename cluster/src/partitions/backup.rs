@@ -7,6 +7,7 @@ use std::path::Path;
 use bytes::Bytes;
 use prost::Message as _;
 pub use rookery_proto::rookery::cluster::v1::BackupPiece;
+use rookery_thresholds::Threshold;
 
 use super::environment::damaged;
 use super::records::{self, MachineRecords, REPLICA, RecordChanges};
@@ -15,7 +16,7 @@ use super::{survivor, system};
 /// Upper bound for a piece, which can exceed its target size by one record.
 const PIECE_BYTES_MAX: u64 = 64 << 20;
 /// Bytes that a restore buffers in memory before flushing the tree.
-const UNFLUSHED_BYTES_MAX: usize = 32 << 20;
+const UNFLUSHED_BYTES_MAX: Threshold = Threshold::new(32 << 20, 16 * 1024);
 
 /// Encodes a piece with its length prefix.
 #[must_use]
@@ -77,7 +78,7 @@ pub fn restore(storage: &Path, source: &mut dyn BufRead, replicas: &BTreeMap<u32
         unflushed += piece.encoded_len();
         let writes = piece.records.into_iter().map(|it| (it.key.to_vec(), Some(it.value))).collect();
         MachineRecords::new(tree.clone(), prefix).change(RecordChanges { writes, garbage: Vec::new() }, more);
-        if unflushed >= UNFLUSHED_BYTES_MAX {
+        if unflushed >= UNFLUSHED_BYTES_MAX.get() {
             unflushed = 0;
             tree.flush().and_then(|()| tree.compact(0))?;
         }

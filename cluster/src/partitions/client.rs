@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
 use rookery_proto::rookery::cluster::v1::{CommandRun, OriginProgress};
+use rookery_thresholds::Threshold;
 
 use super::handle::{LeaderRequest, Submission};
 use super::owner::{NodeEpoch, node_of};
@@ -12,7 +13,7 @@ use super::peers::{KnownLeader, NO_CALL, PartitionPeers, item};
 use super::raft;
 
 /// Bytes of commands in one proposal, unless a single one is larger.
-const RUN_BYTES: usize = 256 * 1024;
+const RUN_BYTES: Threshold = Threshold::new(256 * 1024, 256);
 
 #[derive(Default)]
 pub(super) struct PartitionClient {
@@ -169,7 +170,8 @@ impl Lane {
         let first_sequence = self.applied + self.sent_commands as u64 + 1;
         let mut commands = Vec::new();
         let mut bytes = 0;
-        while let Some(submission) = self.commands.get(self.sent_commands).filter(|_| bytes < RUN_BYTES) {
+        while let Some(submission) = self.commands.get(self.sent_commands).filter(|_| bytes < RUN_BYTES.get())
+        {
             bytes += submission.command.len();
             commands.push(submission.command.clone());
             self.sent_commands += 1;

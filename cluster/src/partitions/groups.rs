@@ -11,6 +11,7 @@ use rookery_proto::rookery::cluster::v1::frame_item::Body;
 use rookery_proto::rookery::cluster::v1::{
     Empty, ExportRequest, FrameItem, HeldReplica, Lead, NodeHeartbeat, VerifyRequest,
 };
+use rookery_thresholds::Threshold;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -38,7 +39,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Limits of the log retained for a lagging replica. Beyond them, the replica gets a snapshot.
 const KEPT_BYTES_MAX: u64 = 4 << 30;
 const KEPT_DISK_DIVISOR: u64 = 10;
-const KEPT_ENTRIES_MAX: usize = 500_000;
+const KEPT_ENTRIES_MAX: Threshold = Threshold::new(500_000, 256);
 /// Limit of appends deferred by checkpoint backpressure. Each leader sends one at a time, so only retries can reach it.
 const DEFERRED_MAX: usize = 256;
 
@@ -517,7 +518,7 @@ impl Groups {
         self.storage.log.drop_unneeded();
         let (bytes, entries) = self.storage.log.size();
         let is_long =
-            bytes > KEPT_BYTES_MAX.min(disk_bytes / KEPT_DISK_DIVISOR) || entries > KEPT_ENTRIES_MAX;
+            bytes > KEPT_BYTES_MAX.min(disk_bytes / KEPT_DISK_DIVISOR) || entries > KEPT_ENTRIES_MAX.get();
         // The entries of a replica that cannot be saved keep all later segments. The repair needs free disk space.
         let mut unsaved = self.groups.values().filter(|group| is_long && !group.core.has_machine);
         if let Some(damage) = unsaved.find_map(|group| group.core.damage.as_ref()) {

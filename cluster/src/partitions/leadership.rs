@@ -9,6 +9,7 @@ use futures::FutureExt as _;
 use openraft::{ChangeMembers, EmptyNode};
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
 use rookery_proto::rookery::cluster::v1::{CommandRun, EntryCommands, Lead};
+use rookery_thresholds::Threshold;
 use tokio::time::Instant;
 
 use super::adapters::ReplicaEvent;
@@ -22,7 +23,7 @@ use crate::entries::raft::Vote;
 use crate::interface::health::SLOW_SYNC;
 
 /// Target size of an entry. A smaller batch keeps growing until the previous entry is applied.
-const ENTRY_BYTES: usize = 256 * 1024;
+const ENTRY_BYTES: Threshold = Threshold::new(256 * 1024, 512);
 /// Maximum number of full entries that are proposed but not yet applied.
 const ENTRIES_IN_FLIGHT_MAX: u32 = 3;
 /// A replica that lags by at most this many entries can become a voter or the leader.
@@ -99,7 +100,7 @@ impl Leadership {
             Some(last)
                 if last.node_id == LEADER_ORIGIN
                     && run.node_id == LEADER_ORIGIN
-                    && self.waiting_bytes < ENTRY_BYTES =>
+                    && self.waiting_bytes < ENTRY_BYTES.get() =>
             {
                 last.commands.extend(run.commands);
             }
@@ -131,11 +132,11 @@ impl Leadership {
             return self.continue_transfer(core, peers, successor, since);
         }
         while self.in_flight == 0 && (self.wants_entry || !self.waiting.is_empty())
-            || self.in_flight < ENTRIES_IN_FLIGHT_MAX && self.waiting_bytes >= ENTRY_BYTES
+            || self.in_flight < ENTRIES_IN_FLIGHT_MAX && self.waiting_bytes >= ENTRY_BYTES.get()
         {
             let mut runs = Vec::new();
             let mut bytes = 0;
-            while let Some(run) = self.waiting.pop_front_if(|_| bytes < ENTRY_BYTES) {
+            while let Some(run) = self.waiting.pop_front_if(|_| bytes < ENTRY_BYTES.get()) {
                 bytes += run_bytes(&run);
                 runs.push(run);
             }

@@ -4,10 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use rookery_thresholds::Threshold;
+
 use super::salvage::SalvageMachine;
 use super::storage_metrics::StorageMetrics;
 use crate::interface::group_commit::COMMIT_INTERVAL;
 use crate::interface::options::{SCRUB_INTERVAL, SyncObserver};
+
+const SEGMENT_BYTES: Threshold<u64> = Threshold::new(8 << 20, 16 * 1024);
+const CHECKPOINT_BYTES: Threshold<u64> = Threshold::new(32 << 20, 64 * 1024);
 
 /// The settings of a node's partitions.
 #[derive(Clone)]
@@ -37,8 +42,8 @@ pub struct PartitionOptions {
 impl Default for PartitionOptions {
     fn default() -> PartitionOptions {
         PartitionOptions {
-            segment_bytes: 8 << 20,
-            checkpoint_bytes: 32 << 20,
+            segment_bytes: SEGMENT_BYTES.get(),
+            checkpoint_bytes: CHECKPOINT_BYTES.get(),
             disk_reserve_bytes: None,
             move_bytes_per_second: u64::MAX,
             commit_interval: COMMIT_INTERVAL,

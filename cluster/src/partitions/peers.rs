@@ -10,6 +10,7 @@ use std::time::Duration;
 use prost::Message as _;
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
 use rookery_proto::rookery::cluster::v1::{Empty, FrameItem, NodeHeartbeat, PartitionFrame};
+use rookery_thresholds::Threshold;
 use tokio::time::Instant;
 
 use super::environment::PartitionEnvironment;
@@ -20,9 +21,9 @@ use crate::consensus::leader_contact::LEADER_TIMEOUT;
 use crate::interface::health::{OutlierDetector, SyncLatency};
 
 /// A frame is sent when it has this many bytes, or at the end of the turn.
-const FRAME_BYTES: usize = 512 * 1024;
+const FRAME_BYTES: Threshold = Threshold::new(512 * 1024, 1024);
 /// Backpressure threshold for proposals and responses queued for one node. Raft RPCs have their own limits.
-const BACKLOG_BYTES_MAX: usize = 2 * 1024 * 1024;
+const BACKLOG_BYTES_MAX: Threshold = Threshold::new(2 * 1024 * 1024, 4096);
 
 /// The call ID of a one-way message.
 pub(super) const NO_CALL: u64 = 0;
@@ -112,7 +113,7 @@ impl PartitionPeers {
         let peer = self.peer(node_id);
         peer.waiting.push(item);
         peer.waiting_bytes += bytes;
-        if peer.waiting_bytes >= FRAME_BYTES {
+        if peer.waiting_bytes >= FRAME_BYTES.get() {
             self.flush();
         }
     }
@@ -131,7 +132,7 @@ impl PartitionPeers {
     pub(super) fn has_room(&self, node_id: u64) -> bool {
         let bytes =
             if node_id == self.own_id { self.own_bytes } else { self.environment.backlog_bytes(node_id) };
-        bytes < BACKLOG_BYTES_MAX
+        bytes < BACKLOG_BYTES_MAX.get()
     }
 
     /// Records an incoming frame. After an interruption, pending calls to that node may have to be retried.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use openraft::{Config, EmptyNode, EntryPayload, SnapshotPolicy};
 use rookery_proto::rookery::cluster::v1 as pb;
+use rookery_thresholds::Threshold;
 
 use super::environment::damaged;
 use crate::entries::convert;
@@ -29,6 +30,9 @@ pub(super) type ReplicaMembers = openraft::Membership<u64, EmptyNode>;
 pub(super) type StoredMembers = openraft::StoredMembership<u64, EmptyNode>;
 pub(super) type ReplicaSnapshotMeta = openraft::SnapshotMeta<u64, EmptyNode>;
 
+/// Maximum number of entries per append.
+const PAYLOAD_ENTRIES_MAX: Threshold<u64> = Threshold::new(256, 4);
+
 /// openraft's timers are disabled, because the host drives heartbeats and elections for all groups. The intervals only
 /// set the RPC timeouts and the leader lease, during which a follower refuses to vote.
 pub(super) fn config() -> Arc<Config> {
@@ -39,7 +43,7 @@ pub(super) fn config() -> Arc<Config> {
         enable_tick: false,
         enable_heartbeat: false,
         enable_elect: false,
-        max_payload_entries: 256,
+        max_payload_entries: PAYLOAD_ENTRIES_MAX.get(),
         snapshot_policy: SnapshotPolicy::Never,
         // Checkpoints decide what is purged.
         max_in_snapshot_log_to_keep: u64::MAX,

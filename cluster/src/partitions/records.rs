@@ -19,6 +19,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use rookery_proto::rookery::cluster::v1::{ReplicaRecord, TreeRecord};
+use rookery_thresholds::Threshold;
 
 use super::environment::{Scan, Tree, TreeWrite, damaged, skip_damage};
 
@@ -35,10 +36,10 @@ const BACKUP_PREFIX: u64 = u64::MAX;
 
 const PREFIX_BYTES: usize = 8;
 /// Bytes of records in one piece of a snapshot or backup. Entries wait behind a piece, on the thread and on the stream.
-const PIECE_BYTES: usize = 128 * 1024;
+const PIECE_BYTES: Threshold = Threshold::new(128 * 1024, 1024);
 /// Keys that are removed in one write, and between two flushes.
-const REMOVED_AT_ONCE: usize = 1024;
-const REMOVED_PER_FLUSH: usize = 256 * REMOVED_AT_ONCE;
+const REMOVED_AT_ONCE: Threshold = Threshold::new(1024, 4);
+const REMOVED_PER_FLUSH: Threshold = Threshold::new(256 * REMOVED_AT_ONCE.normal(), 256);
 
 /// The records that one replica's state machine has saved in the tree.
 #[derive(Clone)]
@@ -120,7 +121,7 @@ fn without_prefix(scan: Scan) -> Scan {
 pub(super) fn next_piece(scan: &mut Peekable<Scan>) -> io::Result<(Vec<TreeRecord>, bool)> {
     let mut records = Vec::new();
     let mut bytes = 0;
-    while let Some(found) = scan.next_if(|_| bytes < PIECE_BYTES) {
+    while let Some(found) = scan.next_if(|_| bytes < PIECE_BYTES.get()) {
         let (key, value) = found?;
         bytes += key.len() + value.len();
         records.push(TreeRecord { key, value });
@@ -259,11 +260,11 @@ pub(super) fn collect_garbage(tree: &dyn Tree, ranges: &[(Bytes, Bytes)]) -> io:
             let Some((key, value)) = skip_damage(found.map(Some))? else { break };
             removed_bytes += (key.len() + value.len()) as u64;
             writes.push((key.to_vec(), None));
-            if writes.len() == REMOVED_AT_ONCE {
+            if writes.len() == REMOVED_AT_ONCE.get() {
                 tree.write(std::mem::take(&mut writes));
-                unflushed += REMOVED_AT_ONCE;
+                unflushed += REMOVED_AT_ONCE.get();
             }
-            if unflushed >= REMOVED_PER_FLUSH {
+            if unflushed >= REMOVED_PER_FLUSH.get() {
                 tree.flush()?;
                 // Keeps the flushed tables from piling up.
                 tree.compact(0)?;

@@ -1,17 +1,19 @@
 //! TLS configurations of the peer listener and of its clients. TLS 1.3 only.
 
-use std::sync::Arc;
+use std::io;
+use std::sync::{Arc, Once};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::server::WebPkiClientVerifier;
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme, version};
+use rustls::{
+    AlertDescription, ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme,
+    version,
+};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 
 use super::{NodeKey, PeerCredentials, PeerPkiError};
-
-const ALPN: &[u8] = b"h2";
 
 /// The certificate that the listener presents, and the certificates that it trusts.
 pub(crate) type ServerTls = Arc<ServerConfig>;
@@ -28,7 +30,7 @@ pub(crate) fn member_server(credentials: &PeerCredentials) -> Result<ServerTls, 
     let mut config = rookery_tls::peer_server()
         .with_client_cert_verifier(verifier)
         .with_single_cert(vec![credentials.certificate().clone()], credentials.key()?)?;
-    config.alpn_protocols = vec![ALPN.to_vec()];
+    config.alpn_protocols = protocols();
     Ok(Arc::new(config))
 }
 
@@ -41,7 +43,7 @@ pub(crate) fn unknown_server() -> Result<ServerTls, PeerPkiError> {
         .map_err(|_invalid| PeerPkiError::Pem { what: "the temporary key" })?;
     let mut config =
         rookery_tls::peer_server().with_no_client_auth().with_single_cert(vec![certificate], key)?;
-    config.alpn_protocols = vec![ALPN.to_vec()];
+    config.alpn_protocols = protocols();
     Ok(Arc::new(config))
 }
 
@@ -50,7 +52,7 @@ pub(crate) fn member_client(credentials: &PeerCredentials) -> Result<Arc<ClientC
     let mut config = rookery_tls::client(&[&version::TLS13])
         .with_root_certificates(roots(credentials)?)
         .with_client_auth_cert(vec![credentials.certificate().clone()], credentials.key()?)?;
-    config.alpn_protocols = vec![ALPN.to_vec()];
+    config.alpn_protocols = protocols();
     Ok(Arc::new(config))
 }
 
@@ -61,8 +63,35 @@ pub(crate) fn introduction_client() -> Result<Arc<ClientConfig>, PeerPkiError> {
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(AnyCertificate(Arc::clone(rookery_tls::provider()))))
         .with_no_client_auth();
-    config.alpn_protocols = vec![ALPN.to_vec()];
+    config.alpn_protocols = protocols();
     Ok(Arc::new(config))
+}
+
+/// The ALPN protocols. Thresholds decide how entries are applied, so nodes with tiny thresholds use a protocol name of
+/// their own, which fails every handshake with other nodes.
+fn protocols() -> Vec<Vec<u8>> {
+    let name: &[u8] = if rookery_thresholds::are_tiny() { b"h2-tiny-thresholds" } else { b"h2" };
+    vec![name.to_vec()]
+}
+
+/// On a node with tiny thresholds, logs the first handshake that failed because the peer has normal ones.
+pub(crate) fn log_threshold_mismatch(error: &io::Error) {
+    static LOGGED: Once = Once::new();
+    if rookery_thresholds::are_tiny() && is_protocol_mismatch(error) {
+        LOGGED.call_once(|| {
+            tracing::error!(
+                "refusing a peer with normal thresholds: set ROOKERY_TEST_THRESHOLDS=tiny on all nodes or on none"
+            );
+        });
+    }
+}
+
+fn is_protocol_mismatch(error: &io::Error) -> bool {
+    use rustls::Error::{AlertReceived, NoApplicationProtocol};
+    matches!(
+        error.get_ref().and_then(|cause| cause.downcast_ref()),
+        Some(NoApplicationProtocol | AlertReceived(AlertDescription::NoApplicationProtocol))
+    )
 }
 
 fn roots(credentials: &PeerCredentials) -> Result<RootCertStore, PeerPkiError> {
@@ -107,5 +136,30 @@ impl ServerCertVerifier for AnyCertificate {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.0.signature_verification_algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rookery_thresholds::select_on_this_thread;
+    use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn nodes_with_different_thresholds_refuse_each_other() {
+        for (is_server_tiny, is_client_tiny) in [(false, false), (true, true), (false, true), (true, false)] {
+            let _server_selection = select_on_this_thread(is_server_tiny);
+            let acceptor = TlsAcceptor::from(unknown_server().unwrap());
+            let _client_selection = select_on_this_thread(is_client_tiny);
+            let connector = TlsConnector::from(introduction_client().unwrap());
+            let (near, far) = tokio::io::duplex(64 * 1024);
+            let (accepted, connected) =
+                tokio::join!(acceptor.accept(near), connector.connect(crate::pki::name::server_name(0), far));
+            for error in [accepted.err(), connected.err()] {
+                let expected = (is_server_tiny != is_client_tiny).then_some(true);
+                assert_eq!(error.as_ref().map(is_protocol_mismatch), expected, "{error:?}");
+            }
+        }
     }
 }

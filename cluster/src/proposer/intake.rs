@@ -85,7 +85,8 @@ impl ProposalIntake {
             return Ok(CommandBatch { groups: Vec::new(), system: Some(self.system(system)?) });
         }
         let bytes: usize = commands.iter().map(Bytes::len).sum();
-        let is_batch = (1..=BATCH_COMMANDS_MAX).contains(&commands.len()) && bytes <= BATCH_BYTES_MAX
+        let is_batch = (1..=BATCH_COMMANDS_MAX.get()).contains(&commands.len())
+            && bytes <= BATCH_BYTES_MAX.get()
             || commands.len() == 1 && bytes <= COMMAND_BYTES_LIMIT;
         if !is_batch || first_sequence == 0 || after_sequence >= first_sequence {
             return Err(Status::invalid_argument("not a batch of commands"));

@@ -138,8 +138,8 @@ impl BatchMerger {
 fn fit_together(open: &CommandBatch, next: &CommandBatch) -> bool {
     let commands = open.groups.iter().chain(&next.groups).map(|CommandGroup { commands, .. }| commands.len());
     next.system.is_none()
-        && commands.sum::<usize>() <= BATCH_COMMANDS_MAX
-        && open.command_bytes() + next.command_bytes() <= BATCH_BYTES_MAX
+        && commands.sum::<usize>() <= BATCH_COMMANDS_MAX.get()
+        && open.command_bytes() + next.command_bytes() <= BATCH_BYTES_MAX.get()
 }
 
 #[cfg(test)]

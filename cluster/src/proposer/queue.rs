@@ -95,7 +95,7 @@ impl<T> CommandQueue<T> {
         state.bytes += command.len();
         state.waiting.push_back(Queued { command, waiter, since: Instant::now() });
         state.deferred += 1;
-        let must_wake = state.schedule.add(urgency) || state.bytes >= BATCH_BYTES_MAX;
+        let must_wake = state.schedule.add(urgency) || state.bytes >= BATCH_BYTES_MAX.get();
         drop(state);
         if must_wake {
             self.wake.notify_one();
@@ -201,14 +201,14 @@ impl<T> CommandQueue<T> {
     /// Whether the queued commands fill a log entry.
     pub(crate) fn has_full_batch(&self) -> bool {
         let state = self.state.lock();
-        state.waiting.len() >= BATCH_COMMANDS_MAX || state.bytes >= BATCH_BYTES_MAX
+        state.waiting.len() >= BATCH_COMMANDS_MAX.get() || state.bytes >= BATCH_BYTES_MAX.get()
     }
 
     /// Decides whether the waiting commands are proposed now.
     pub(crate) fn decide(&self, time_of_day_ms: impl FnOnce() -> u64) -> CommitDecision {
         let mut state = self.state.lock();
         // Released commands are left over if they did not fit into one entry.
-        let may_defer = state.waiting.len() <= state.deferred && state.bytes < BATCH_BYTES_MAX;
+        let may_defer = state.waiting.len() <= state.deferred && state.bytes < BATCH_BYTES_MAX.get();
         let interval = if may_defer { self.commit_interval } else { Duration::ZERO };
         let decision = state.schedule.decide(interval, Instant::now(), time_of_day_ms);
         if !matches!(decision, CommitDecision::WaitUntil(_)) {
@@ -221,9 +221,9 @@ impl<T> CommandQueue<T> {
     pub(crate) fn take(&self) -> Option<DequeuedBatch<T>> {
         let mut state = self.state.lock();
         let mut bytes = 0;
-        let fitting = state.waiting.iter().take(BATCH_COMMANDS_MAX).take_while(|queued| {
+        let fitting = state.waiting.iter().take(BATCH_COMMANDS_MAX.get()).take_while(|queued| {
             bytes += queued.command.len();
-            bytes <= BATCH_BYTES_MAX
+            bytes <= BATCH_BYTES_MAX.get()
         });
         let count = fitting.count().max(1);
         let since = state.waiting.front()?.since;
@@ -301,11 +301,11 @@ mod tests {
     fn a_batch_is_bounded_and_sequences_have_no_gaps() {
         let seen = Seen::default();
         let queue = queue(|_| {});
-        for _ in 0..BATCH_COMMANDS_MAX + 1 {
+        for _ in 0..BATCH_COMMANDS_MAX.get() + 1 {
             submit(&queue, &seen, 1);
         }
-        submit(&queue, &seen, BATCH_BYTES_MAX + 1);
-        submit(&queue, &seen, BATCH_BYTES_MAX);
+        submit(&queue, &seen, BATCH_BYTES_MAX.get() + 1);
+        submit(&queue, &seen, BATCH_BYTES_MAX.get());
         submit(&queue, &seen, 1);
         let sizes: Vec<_> = std::iter::from_fn(|| queue.take())
             .map(|taken| (taken.first_sequence, taken.commands.len()))

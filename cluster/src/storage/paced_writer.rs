@@ -7,8 +7,10 @@ use std::borrow::Borrow;
 use std::fs::File;
 use std::io::{self, Write};
 
+use rookery_thresholds::Threshold;
+
 /// About 35 ms at 125 MB/s. Smaller pieces would spend more time on fsyncs than on writing.
-const PIECE_BYTES: usize = 4 * 1024 * 1024;
+const PIECE_BYTES: Threshold = Threshold::new(4 * 1024 * 1024, 16 * 1024);
 
 /// A writer whose data can be made durable.
 pub trait SyncData: Write {
@@ -40,11 +42,11 @@ impl<F> PacedWriter<F> {
 
 impl<F: SyncData> Write for PacedWriter<F> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.unsynced_bytes == PIECE_BYTES {
+        if self.unsynced_bytes == PIECE_BYTES.get() {
             self.file.sync_data()?;
             self.unsynced_bytes = 0;
         }
-        let count = self.file.write(&bytes[..bytes.len().min(PIECE_BYTES - self.unsynced_bytes)])?;
+        let count = self.file.write(&bytes[..bytes.len().min(PIECE_BYTES.get() - self.unsynced_bytes)])?;
         self.unsynced_bytes += count;
         Ok(count)
     }
@@ -83,14 +85,14 @@ mod tests {
 
     #[test]
     fn small_and_large_writes_are_synced_in_equal_pieces() {
-        let content = b"0123456".repeat(PIECE_BYTES / 2);
+        let content = b"0123456".repeat(PIECE_BYTES.get() / 2);
         for write_bytes in [1000, content.len()] {
             let mut writer = PacedWriter::new(RecordedFile::default());
             for chunk in content.chunks(write_bytes) {
                 writer.write_all(chunk).unwrap();
             }
             let file = writer.into_inner();
-            assert_eq!(file.synced_at, [PIECE_BYTES, 2 * PIECE_BYTES, 3 * PIECE_BYTES]);
+            assert_eq!(file.synced_at, [PIECE_BYTES.get(), 2 * PIECE_BYTES.get(), 3 * PIECE_BYTES.get()]);
             assert!(file.content == content, "the content has changed");
         }
     }

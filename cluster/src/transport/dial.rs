@@ -63,7 +63,8 @@ pub(crate) async fn dial(target: DialTarget) -> io::Result<TlsStream<TcpStream>>
 fn dial_at<'a>(target: &'a DialTarget, address: &'a str) -> BoxFuture<'a, io::Result<TlsStream<TcpStream>>> {
     Box::pin(async move {
         let stream = connect(address, target.source).await?;
-        TlsConnector::from(Arc::clone(&target.tls)).connect(target.name.clone(), stream).await
+        let connector = TlsConnector::from(Arc::clone(&target.tls));
+        connector.connect(target.name.clone(), stream).await.inspect_err(pki::tls::log_threshold_mismatch)
     })
 }
 

@@ -26,7 +26,7 @@ use super::admission::{PeerAdmission, PeerInfo};
 use super::{
     CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, STREAM_WINDOW_BYTES,
 };
-use crate::pki::tls::ServerTls;
+use crate::pki::tls::{ServerTls, log_threshold_mismatch};
 use crate::pki::{PeerIdentity, session_binding};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -150,7 +150,8 @@ impl Acceptor {
     async fn handshake(&self, stream: TcpStream, remote: SocketAddr) -> io::Result<Connection> {
         stream.set_nodelay(true)?;
         let tls = self.tls.read().clone();
-        let stream = TlsAcceptor::from(tls).accept(BufReader::with_capacity(READ_BYTES, stream)).await?;
+        let stream = BufReader::with_capacity(READ_BYTES, stream);
+        let stream = TlsAcceptor::from(tls).accept(stream).await.inspect_err(log_threshold_mismatch)?;
         let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
         let identity = certificate.map(PeerIdentity::of_certificate).transpose().map_err(io::Error::other)?;
         let slots = if identity.is_some() { &self.members } else { &self.unknown };

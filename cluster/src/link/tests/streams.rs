@@ -105,12 +105,12 @@ async fn a_slow_receiver_holds_no_more_than_the_credit() {
     let (one, two) = pair().await;
     two.stalls();
     let chunk = Bytes::from(vec![1; 128 * 1024]);
-    let count = 2 * CREDIT_BYTES / chunk.len();
+    let count = 2 * CREDIT_BYTES.get() / chunk.len();
     for _ in 0..count {
         one.send(2, chunk.clone());
     }
     until("the first is being delivered", || two.delivered(1, 11).len() == 1).await;
-    assert_eq!(one.links.load(2).backlog_bytes, 2 * CREDIT_BYTES);
+    assert_eq!(one.links.load(2).backlog_bytes, 2 * CREDIT_BYTES.get());
     assert_eq!(one.acknowledged(2), 0);
     for taken in 1..=count as u64 {
         two.recorder.gate.add_permits(1);
@@ -118,7 +118,7 @@ async fn a_slow_receiver_holds_no_more_than_the_credit() {
         assert!(two.delivered(1, 11).len() as u64 <= taken + 1, "one after the other");
         let LinkStatistics { chunks_sent, load, .. } = one.links.statistics()[0];
         let on_wire = (chunks_sent - taken) as usize * chunk.len();
-        assert!(on_wire <= CREDIT_BYTES, "{on_wire} bytes on the wire");
+        assert!(on_wire <= CREDIT_BYTES.get(), "{on_wire} bytes on the wire");
         assert_eq!(load.backlog_bytes, (count - taken as usize) * chunk.len());
     }
 }

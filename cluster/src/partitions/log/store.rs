@@ -8,6 +8,7 @@ use std::sync::Arc;
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{RaftLogReader, StorageIOError};
 use rookery_proto::rookery::cluster::v1::segment_record::Body;
+use rookery_thresholds::Threshold;
 use tokio::sync::oneshot;
 
 use super::index::ReplicaIndex;
@@ -17,7 +18,7 @@ use crate::entries::raft::{LogId, StorageError, Vote, index_bounds};
 use crate::partitions::raft::{self, ReplicaEntry, ReplicaTypes};
 
 /// Bytes of entries in one call to a follower, unless a single one is larger.
-const SENT_BYTES_MAX: usize = 512 * 1024;
+const SENT_BYTES_MAX: Threshold = Threshold::new(512 * 1024, 2048);
 
 /// The log of one replica.
 #[derive(Clone)]
@@ -74,7 +75,7 @@ impl ReplicaLog {
 
     /// Reads a batch of entries from `start` on. The batch is empty only at the end of the log.
     pub(in crate::partitions) fn read_slice(&self, start: u64) -> io::Result<Vec<ReplicaEntry>> {
-        self.read(start, u64::MAX, SENT_BYTES_MAX)
+        self.read(start, u64::MAX, SENT_BYTES_MAX.get())
     }
 
     fn read(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<ReplicaEntry>> {
@@ -122,7 +123,7 @@ impl RaftLogReader<ReplicaTypes> for ReplicaLog {
         start: u64,
         end: u64,
     ) -> Result<Vec<ReplicaEntry>, StorageError> {
-        let entries = self.read(start, end, SENT_BYTES_MAX).map_err(failed)?;
+        let entries = self.read(start, end, SENT_BYTES_MAX.get()).map_err(failed)?;
         if start >= end || entries.first().is_some_and(|first| first.log_id.index == start) {
             return Ok(entries);
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rookery_thresholds::Threshold;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::Instant;
 
@@ -12,9 +13,9 @@ use crate::partitions::environment::PartitionEnvironment;
 use crate::partitions::owner::DigestScan;
 
 /// The first slice is read on the partitions' thread, so that a nearly empty partition needs no background job.
-const FIRST_SLICE_BYTES: usize = 32 * 1024;
+const FIRST_SLICE_BYTES: Threshold = Threshold::new(32 * 1024, 128);
 /// A node reads at most one slice per tick, which limits digests to 20 MiB/s.
-const SLICE_BYTES: usize = 2 << 20;
+const SLICE_BYTES: Threshold = Threshold::new(2 << 20, 16 * 1024);
 /// The pause after a slice, as a multiple of the time that the slice took.
 const PAUSE_FACTOR: u32 = 20;
 /// A digest must finish on a busy node too, because its scan keeps replaced files on disk.
@@ -47,7 +48,7 @@ pub(super) enum DigestProgress {
 
 impl DigestProgress {
     pub(super) fn start(partition: u16, scan: Box<dyn DigestScan>) -> Self {
-        Self::read(partition, scan, FIRST_SLICE_BYTES)
+        Self::read(partition, scan, FIRST_SLICE_BYTES.get())
     }
 
     fn read(partition: u16, mut scan: Box<dyn DigestScan>, bytes: usize) -> Self {
@@ -95,7 +96,7 @@ impl DigestProgress {
                 let token = Arc::clone(token);
                 environment.run(Box::new(move || {
                     let started_at = Instant::now();
-                    let progress = Self::read(partition, scan, SLICE_BYTES);
+                    let progress = Self::read(partition, scan, SLICE_BYTES.get());
                     drop(sender.send((progress, started_at.elapsed())));
                     drop(token);
                 }));

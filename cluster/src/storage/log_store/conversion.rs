@@ -8,13 +8,16 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use rookery_thresholds::Threshold;
+
 use super::backend::{LogBackend, LogChanges, LogError, next_index};
 use super::legacy;
 use super::segment_log::SegmentLog;
 use crate::storage::segments::{SegmentDirectory, SegmentFiles, SegmentMark};
 
-/// Bytes of entries in one record of the copy. Reading an entry reads its whole record.
-const RECORD_BYTES: usize = if cfg!(test) { 100 } else { 1024 * 1024 };
+/// Bytes of entries in one record of the copy. Reading an entry reads its whole record. Unit tests always get the
+/// tiny value, because they cannot select it for the writer's thread.
+const RECORD_BYTES: Threshold = Threshold::new(if cfg!(test) { 100 } else { 1024 * 1024 }, 100);
 /// Records per step. The copy must outpace the appends, of which one group commit holds about one record's worth.
 const STEP_RECORDS: usize = 4;
 
@@ -60,7 +63,8 @@ impl Conversion {
         let end = next_index(state.last);
         self.next = self.next.max(next_index(state.purged));
         for _ in 0..STEP_RECORDS {
-            let entries: Vec<_> = (self.next..).zip(source.records(self.next, end, RECORD_BYTES)?).collect();
+            let entries: Vec<_> =
+                (self.next..).zip(source.records(self.next, end, RECORD_BYTES.get())?).collect();
             self.next += entries.len() as u64;
             let is_complete = self.next == end;
             self.copy.write_unmarked(LogChanges {

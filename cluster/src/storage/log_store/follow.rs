@@ -91,7 +91,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_long_log_is_purged_in_several_writes() {
-        let last = crate::storage::log_store::raft_storage::PURGE_WRITE_ENTRIES_MAX + 10;
+        let _tiny = rookery_thresholds::select_on_this_thread(true);
+        let last = crate::storage::log_store::raft_storage::PURGE_WRITE_ENTRIES_MAX.get() + 10;
         for (purged, left) in [(last - 1, vec![last]), (3 * last, vec![])] {
             let dir = tempfile::tempdir().unwrap();
             let log = dir.path().join("log");

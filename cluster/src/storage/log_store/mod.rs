@@ -31,6 +31,7 @@ use std::sync::Arc;
 
 use openraft::{AnyError, StorageIOError};
 use parking_lot::{Mutex, RwLock};
+use rookery_thresholds::Threshold;
 use tokio::sync::watch;
 
 use crate::entries::raft::{Entry, LogId, StorageError, Vote};
@@ -45,7 +46,7 @@ use writer::{LogWriter, SharedBackend};
 pub(crate) use offline::OfflineLog;
 
 /// Bytes of entries returned by one read for a peer.
-const READ_BYTES_MAX: usize = 1024 * 1024;
+const READ_BYTES_MAX: Threshold = Threshold::new(1024 * 1024, 4096);
 
 /// A handle to the log of one node; clones share their state.
 #[derive(Clone)]

@@ -5,6 +5,7 @@ use std::ops::RangeBounds;
 
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{AnyError, OptionalSend, RaftLogReader, StorageIOError};
+use rookery_thresholds::Threshold;
 use tokio::sync::oneshot;
 
 use super::backend::LogError;
@@ -13,7 +14,7 @@ use crate::entries::raft::{Entry, LogId, StorageError, TypeConfig, Vote, index_b
 use crate::entries::record;
 
 /// Maximum number of entries that one write removes.
-pub(super) const PURGE_WRITE_ENTRIES_MAX: u64 = if cfg!(test) { 100 } else { 20_000 };
+pub(super) const PURGE_WRITE_ENTRIES_MAX: Threshold<u64> = Threshold::new(20_000, 16);
 
 impl RaftLogReader<TypeConfig> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
@@ -27,11 +28,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
         // openraft assumes that the returned entries begin at `start`, and retries if there are none.
         let mut entries =
-            self.read_exactly(start, end, READ_BYTES_MAX).map_err(|error| read_error(&error))?;
+            self.read_exactly(start, end, READ_BYTES_MAX.get()).map_err(|error| read_error(&error))?;
         let mut bytes = 0;
         let fitting = entries.iter().take_while(|entry| {
             bytes += record::entry_bytes(entry);
-            bytes <= READ_BYTES_MAX
+            bytes <= READ_BYTES_MAX.get()
         });
         let count = fitting.count().max(1);
         entries.truncate(count);
@@ -130,7 +131,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         // A snapshot from the leader replaces the whole log, which can be too long for one write.
         loop {
             let first = self.inner.state.lock().first;
-            let step = first.map(|first| first + PURGE_WRITE_ENTRIES_MAX - 1).filter(|it| *it < log_id.index);
+            let step =
+                first.map(|first| first + PURGE_WRITE_ENTRIES_MAX.get() - 1).filter(|it| *it < log_id.index);
             let Some(index) = step else { break };
             let found = self.read(index, index + 1, usize::MAX).map_err(|error| read_error(&error))?;
             let Some(entry) = found.first() else { break };

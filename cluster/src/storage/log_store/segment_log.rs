@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
+use rookery_thresholds::Threshold;
 
 use super::backend::{LogBackend, LogChanges, LogError, LogState, next_index};
 use crate::entries::raft::{LogId, Vote};
@@ -18,8 +19,9 @@ use crate::storage::files::damaged_file;
 use crate::storage::segments::format::{self, RecordPlace};
 use crate::storage::segments::{SegmentAppender, SegmentFiles};
 
-/// Only whole segments are deleted, so a small disk needs small segments.
-const SEGMENT_BYTES: u64 = if cfg!(test) { 4096 } else { 4 * 1024 * 1024 };
+/// Only whole segments are deleted, so a small disk needs small segments. Unit tests always get the tiny
+/// value, because they cannot select it for the writer's thread.
+const SEGMENT_BYTES: Threshold<u64> = Threshold::new(if cfg!(test) { 4096 } else { 4 * 1024 * 1024 }, 4096);
 
 /// One group commit. The fields take effect in this order.
 #[derive(Clone, PartialEq, Message)]
@@ -119,12 +121,12 @@ impl SegmentLog {
         if index.runs.front().is_some_and(|run| run.first > index.begin()) {
             return Err(LogError::Hole { index: index.begin() });
         }
-        Ok(SegmentLog::new(files, index, SegmentAppender::new(lengths, SEGMENT_BYTES)))
+        Ok(SegmentLog::new(files, index, SegmentAppender::new(lengths, SEGMENT_BYTES.get())))
     }
 
     /// Starts a log in a directory without segments. Nothing is written yet.
     pub(super) fn create(files: Arc<dyn SegmentFiles>) -> SegmentLog {
-        SegmentLog::new(files, SegmentIndex::default(), SegmentAppender::new([].into(), SEGMENT_BYTES))
+        SegmentLog::new(files, SegmentIndex::default(), SegmentAppender::new([].into(), SEGMENT_BYTES.get()))
     }
 
     fn new(files: Arc<dyn SegmentFiles>, index: SegmentIndex, mut appender: SegmentAppender) -> SegmentLog {

@@ -5,10 +5,12 @@
 
 use std::collections::VecDeque;
 
+use rookery_thresholds::Threshold;
+
 use crate::entries::raft::Entry;
 
 /// The cache's size limit. Entries that are not on disk yet are kept even above the limit.
-const TAIL_BYTES_MAX: usize = 4 * 1024 * 1024;
+const TAIL_BYTES_MAX: Threshold = Threshold::new(4 * 1024 * 1024, 2048);
 
 /// Contiguous newest entries with their sizes.
 #[derive(Default)]
@@ -29,7 +31,7 @@ impl Tail {
     /// Notes that all entries up to `index` are on disk and drops the oldest ones.
     pub(crate) fn flushed(&mut self, index: u64) {
         self.flushed_next = index + 1;
-        while self.bytes > TAIL_BYTES_MAX
+        while self.bytes > TAIL_BYTES_MAX.get()
             && self.entries.front().is_some_and(|(entry, _)| entry.log_id.index < self.flushed_next)
         {
             self.pop_front();
@@ -88,7 +90,7 @@ mod tests {
     fn only_entries_on_disk_are_dropped() {
         let mut tail = Tail::default();
         for index in 10..14 {
-            tail.push(entry(index), TAIL_BYTES_MAX / 2);
+            tail.push(entry(index), TAIL_BYTES_MAX.get() / 2);
         }
         assert_eq!(indexes(&tail.range(0, 100)), [10, 11, 12, 13]);
         tail.flushed(10);

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use rookery_thresholds::Threshold;
 use tokio::sync::{oneshot, watch};
 
 use super::backend::{LogBackend, LogChanges, LogError};
@@ -24,7 +25,7 @@ use crate::interface::health::SyncTimer;
 use crate::interface::options::SyncObserver;
 
 /// Maximum number of requests written as one group.
-const GROUP_REQUESTS_MAX: usize = 64;
+const GROUP_REQUESTS_MAX: Threshold = Threshold::new(64, 2);
 /// Idle time after which a pending commit position is written alone. Also the polling interval of an idle writer.
 const QUIET: Duration = Duration::from_millis(100);
 /// The delay before an abandoned conversion starts again.
@@ -238,7 +239,7 @@ struct Confirmations {
 impl Worker {
     fn run(&mut self, requests: &Receiver<WriteRequest>) {
         while let Some(first) = self.next(requests) {
-            let waiting = std::iter::once(first).chain(requests.try_iter()).take(GROUP_REQUESTS_MAX);
+            let waiting = std::iter::once(first).chain(requests.try_iter()).take(GROUP_REQUESTS_MAX.get());
             if !self.write(waiting.collect()) {
                 break;
             }

@@ -9,12 +9,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rookery_thresholds::Threshold;
 
 use super::files::SegmentFiles;
 use crate::storage::files::{evict_from_page_cache, file_error, sync_parent};
 
 /// How many files stay open. The oldest is closed first, so the active segment stays open.
-const OPEN_MAX: usize = 8;
+const OPEN_MAX: Threshold = Threshold::new(8, 2);
 
 pub(crate) struct SegmentDirectory {
     path: PathBuf,
@@ -42,7 +43,7 @@ impl SegmentDirectory {
             return Ok(Arc::clone(file));
         }
         let file = Arc::new(File::options().read(true).write(true).open(self.path_of(segment))?);
-        if open.len() == OPEN_MAX {
+        if open.len() == OPEN_MAX.get() {
             open.pop_first();
         }
         open.insert(segment, Arc::clone(&file));

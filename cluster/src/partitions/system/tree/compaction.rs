@@ -14,6 +14,7 @@ use std::{fs, io};
 use lsm_tree::compaction::PullDown;
 use lsm_tree::file::TABLES_FOLDER;
 use lsm_tree::{AbstractTree as _, AnyTree, InternalValue, KeyRange, Table};
+use rookery_thresholds::Threshold;
 
 use super::live_items::{self, TableUsage};
 use super::plan::{self, CompactionScope, NextCompaction};
@@ -26,7 +27,7 @@ use crate::partitions::system::budget::{OutOfRoom, UNCHECKED_BYTES};
 /// With much less, tables would pile up on a busy machine and slow down every read.
 const COMPACTION_NICENESS: i32 = 5;
 /// Less garbage than this is not worth reclaiming.
-const GARBAGE_BYTES_MIN: u64 = 1 << 20;
+const GARBAGE_BYTES_MIN: Threshold<u64> = Threshold::new(1 << 20, 4096);
 /// Garbage is reclaimed when it is half of the tree, or an eighth while disk space is short.
 const GARBAGE_DIVISOR: u64 = 2;
 const GARBAGE_DIVISOR_WHEN_SHORT: u64 = 8;
@@ -127,7 +128,7 @@ impl LsmTree {
         let tree_bytes = self.tree.disk_space();
         let is_short = self.budget.room_bytes() < tree_bytes / 2;
         let divisor = if is_short { GARBAGE_DIVISOR_WHEN_SHORT } else { GARBAGE_DIVISOR };
-        GARBAGE_BYTES_MIN.max(tree_bytes / divisor)
+        GARBAGE_BYTES_MIN.get().max(tree_bytes / divisor)
     }
 
     fn is_reclaim_due(&self, progress: &CompactionProgress) -> bool {

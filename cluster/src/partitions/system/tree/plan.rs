@@ -5,9 +5,10 @@
 //! they end when together they have cost as much as one rewrite of the next level.
 
 use lsm_tree::{AbstractTree as _, AnyTree};
+use rookery_thresholds::Threshold;
 
 /// Small flushes are merged when there are this many. Every scan reads one block of each.
-const SMALL_RUNS_MAX: usize = 8;
+const SMALL_RUNS_MAX: Threshold = Threshold::new(8, 3);
 /// The size of the level that flushes are merged into, in tables. The library adds a level above a larger one.
 const NEXT_LEVEL_TABLES: u64 = 4;
 
@@ -55,7 +56,7 @@ fn choose(runs: &[u64], next_level_bytes: u64, table_bytes: u64, scope: Compacti
     match scope {
         CompactionScope::All if is_rewrite_due => NextCompaction::Leveled,
         CompactionScope::All | CompactionScope::Flushed
-            if runs.len() >= SMALL_RUNS_MAX && flushed_bytes < level_bytes_max =>
+            if runs.len() >= SMALL_RUNS_MAX.get() && flushed_bytes < level_bytes_max =>
         {
             NextCompaction::MergeFlushed
         }
