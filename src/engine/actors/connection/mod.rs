@@ -131,7 +131,7 @@ impl StreamHandler<ReadEvent> for ConnectionActor {
                 with_read_bytes(length, |bytes| self.received(bytes, received, context));
             }
             ReadEvent::Resumed => self.handle_tail(context),
-            ReadEvent::Retained => self.send_retained(),
+            ReadEvent::Backlog => self.send_backlog(),
             ReadEvent::Close(reason) => self.close(&reason, context),
         }
     }

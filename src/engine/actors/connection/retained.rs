@@ -88,8 +88,8 @@ fn held_and_stored<'a>(
 
 impl ConnectionActor {
     /// Continues sending, in this order: retained messages, held live messages, device commands, the session's queue.
-    pub(super) fn send_retained(&mut self) {
-        let Phase::Live(session) = &mut self.phase else { return self.link.retained.set(BacklogState::Over) };
+    pub(super) fn send_backlog(&mut self) {
+        let Phase::Live(session) = &mut self.phase else { return self.link.backlog.set(BacklogState::Over) };
         let shard = shard::current();
         let (shard, target) = (&mut shard.borrow_mut(), self.slot.into());
         let mut turn = session.continue_catch_up(&self.environment, shard, target);
@@ -102,7 +102,7 @@ impl ConnectionActor {
                 shard.feeds().note_backlog_started(target);
             }
         }
-        self.link.retained.set(turn);
+        self.link.backlog.set(turn);
     }
 }
 
@@ -184,7 +184,7 @@ impl LiveSession {
                 }
                 match shard.room_for_retained(target, due.qos, bytes) {
                     Room::Now => {
-                        shard.ahead_of_held(target, |shard| shard.send_retained(target, &due));
+                        shard.ahead_of_held(target, |shard| shard.deliver_retained(target, &due));
                         catch_up.has_used_window |= due.qos != QoS::AtMostOnce;
                     }
                     Room::Later => return Some(BacklogState::Waits),
@@ -201,7 +201,7 @@ impl LiveSession {
 }
 
 impl ShardState {
-    fn send_retained(&mut self, target: LocalSlot, due: &DueMessage<'_>) {
+    fn deliver_retained(&mut self, target: LocalSlot, due: &DueMessage<'_>) {
         let DueMessage { message: stored, properties, qos, identifiers } = due;
         let Some(version) = self.get(target).map(|outbox| outbox.version()) else { return };
         let options = PacketOptions::new(version, identifiers.iter().copied());

@@ -37,7 +37,7 @@ pub enum ReadEvent {
     /// The connection has resumed, so its buffered packets can be handled.
     Resumed,
     /// There may be room for retained messages that are still to be sent.
-    Retained,
+    Backlog,
     /// The connection must close.
     Close(CloseReason),
 }
@@ -123,8 +123,8 @@ impl Stream for ReadStream {
         if this.link.is_live.get() && shard::current().borrow().is_fenced() {
             return Poll::Pending;
         }
-        if this.link.retained.get() == BacklogState::Due && this.link.may_send_backlog() {
-            return Poll::Ready(Some(ReadEvent::Retained));
+        if this.link.backlog.get() == BacklogState::Due && this.link.may_send_backlog() {
+            return Poll::Ready(Some(ReadEvent::Backlog));
         }
         if this.link.paused.get() || this.link.is_draining.get() {
             return Poll::Pending;

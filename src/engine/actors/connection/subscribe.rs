@@ -210,7 +210,7 @@ impl ConnectionActor {
     fn finish_subscribe(&mut self, message: &Subscribed) {
         if let Phase::Live(session) = &mut self.phase {
             session.subscribed(&mut shard::current().borrow_mut(), &self.environment, self.slot, message);
-            self.link.retained.set(BacklogState::Due);
+            self.link.backlog.set(BacklogState::Due);
             self.resume();
         }
     }

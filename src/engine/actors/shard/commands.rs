@@ -41,7 +41,7 @@ impl ShardState {
         let (waiting, now) = (self.commands.entry(target).or_default(), clock::now());
         waiting.retain(|earlier| now < earlier.command.expires_at);
         waiting.push_back(handover);
-        link.retained.set(BacklogState::Due);
+        link.backlog.set(BacklogState::Due);
         link.wake();
     }
 

@@ -93,7 +93,7 @@ pub struct Link {
     /// The transport has reported the end of the stream, or an error.
     pub has_input_ended: Cell<bool>,
     pub responses: Cell<ResponseGate>,
-    pub retained: Cell<BacklogState>,
+    pub backlog: Cell<BacklogState>,
     pub read_turn: Cell<ReadTurn>,
     /// Set while the connection is traced.
     pub tap: RefCell<Option<Box<ConnectionTap>>>,
@@ -120,7 +120,7 @@ impl Link {
             is_unwritable: Cell::new(false),
             has_input_ended: Cell::new(false),
             responses: Cell::new(ResponseGate::Open),
-            retained: Cell::new(BacklogState::Over),
+            backlog: Cell::new(BacklogState::Over),
             read_turn: Cell::new(ReadTurn::None),
             tap: RefCell::new(None),
         }
@@ -167,8 +167,8 @@ impl Link {
 
     /// Resumes sending a waiting backlog, because the client may have room again.
     pub fn note_room(&self) {
-        if self.retained.get() == BacklogState::Waits {
-            self.retained.set(BacklogState::Due);
+        if self.backlog.get() == BacklogState::Waits {
+            self.backlog.set(BacklogState::Due);
             self.wake();
         }
     }

@@ -164,7 +164,7 @@ impl SessionFeeds<'_> {
             link.resume();
         }
         fed.feed.take(page);
-        link.retained.set(BacklogState::Due);
+        link.backlog.set(BacklogState::Due);
         link.wake();
         self.shard.bytes += fed.feed.waiting().1;
     }
