@@ -36,6 +36,7 @@ use crate::actors::session::event_log::Presented;
 use crate::actors::session::gate::GateVerdict;
 use crate::actors::session::lease::SessionLease;
 use crate::actors::session::reply::Reply;
+use crate::actors::shard::pause::PauseReason;
 use crate::actors::shard::{self, ShardState, flusher};
 use crate::actors::space::Space;
 use crate::actors::space::traffic::Presence;
@@ -306,8 +307,8 @@ impl ConnectionActor {
     fn finish_stage(&mut self, flow: Flow, context: &mut Context<Self>) {
         match flow {
             Flow::Close(reason) => self.close(&reason, context),
-            Flow::Continue => self.resume(),
-            Flow::Pause | Flow::Later | Flow::Unnumbered | Flow::Pipelined => {}
+            Flow::Continue => self.link.resume(PauseReason::Connect),
+            Flow::Pause | Flow::Later(_) | Flow::Unnumbered | Flow::Pipelined => {}
         }
     }
 

@@ -13,6 +13,7 @@ use crate::actors::message::route::Route;
 use crate::actors::publisher::command_of;
 use crate::actors::refusal::MessageRefusal;
 use crate::actors::shard::outbox::PublishAnswer;
+use crate::actors::shard::pause::PauseReason;
 use crate::actors::shard::{Control, ShardState};
 use crate::actors::space_actor::activity::Activity;
 use crate::clock;
@@ -57,11 +58,11 @@ impl LiveSession {
         let change = MailboxChange::reply(device.clone(), (id, has_failed), packet.payload, clock::now());
         environment.catalog.change_mailbox_async(change, move |result| {
             handle.control(match result {
-                Ok(()) => Control::Resume(slot.into()),
+                Ok(()) => Control::Resume(slot.into(), PauseReason::CommandReply),
                 Err(error) => Control::Close(slot.into(), CloseReason::NotStored(error.to_string())),
             });
         });
-        Some(Flow::Later)
+        Some(Flow::Later(PauseReason::CommandReply))
     }
 
     fn send_command(
@@ -81,9 +82,9 @@ impl LiveSession {
         if reservation.is_none() && !self.logged.is_forgotten() {
             actix_rt::spawn(async move {
                 tokio::time::sleep(RETRY_INTERVAL).await;
-                handle.control(Control::Resume(slot.into()));
+                handle.control(Control::Resume(slot.into(), PauseReason::MailboxRoom));
             });
-            return Some(Flow::Later);
+            return Some(Flow::Later(PauseReason::MailboxRoom));
         }
         if !self.is_within_rate(&environment.settings) {
             return Some(over_rate(shard, slot, packet.qos));

@@ -58,6 +58,7 @@ use crate::actors::environment::Environment;
 use crate::actors::message::ReceivedPacket;
 use crate::actors::session::authenticator::{PeerCertificate, TokenLogin};
 use crate::actors::shard::link::{LargePacket, Link};
+use crate::actors::shard::pause::PauseReason;
 use crate::actors::shard::{self, DUP_FLAG, ShardState};
 use crate::actors::space_actor::activity::Activity;
 use crate::actors::space_actor::messages::{Attached, Unsubscribed};
@@ -90,10 +91,10 @@ enum Phase {
 enum Flow {
     /// Handle the next packet.
     Continue,
-    /// Stop reading until an asynchronous result resumes the connection.
+    /// Stop reading until the CONNECT is decided.
     Pause,
-    /// As [`Self::Pause`]; the packet was not handled, and is handled after the pause.
-    Later,
+    /// The packet was not handled. Pause, and handle the packet afterwards.
+    Later(PauseReason),
     /// As [`Self::Later`], for a QoS 2 message whose serial (deduplication key) must be committed first.
     Unnumbered,
     /// The packet is a SUBSCRIBE or UNSUBSCRIBE, which is handled together with the packets of its type that follow.
@@ -251,7 +252,7 @@ impl ConnectionActor {
                 Err(Violation::ReservedFlags { .. }) if self.is_repeated_in_3_1(bytes[consumed]) => {
                     let taken = self.handle_without_dup(shard, &bytes[consumed..], context);
                     consumed += taken;
-                    if taken == 0 || self.link.paused.get() || self.link.is_closing() {
+                    if taken == 0 || self.link.is_paused() || self.link.is_closing() {
                         break;
                     }
                     continue;
@@ -269,21 +270,24 @@ impl ConnectionActor {
                 }
                 Flow::Continue => {}
                 Flow::Pause => {
-                    self.link.paused.set(true);
+                    self.link.pause(PauseReason::Connect);
                     break;
                 }
-                flow @ (Flow::Later | Flow::Unnumbered) => {
+                Flow::Later(reason) => {
                     consumed -= frame.len;
-                    if matches!(flow, Flow::Unnumbered) {
-                        self.number(shard, &bytes[consumed..], limits);
-                    }
-                    self.link.paused.set(true);
+                    self.link.pause(reason);
+                    break;
+                }
+                Flow::Unnumbered => {
+                    consumed -= frame.len;
+                    self.number(shard, &bytes[consumed..], limits);
+                    self.link.pause(PauseReason::Serials);
                     break;
                 }
                 Flow::Pipelined => {
                     consumed -= frame.len;
                     consumed += self.change_subscriptions(shard, &bytes[consumed..], context);
-                    if self.link.paused.get() {
+                    if self.link.is_paused() {
                         break;
                     }
                 }
@@ -353,11 +357,11 @@ impl ConnectionActor {
                     self.link.wake_for_tail();
                     return self.skip(bytes.len());
                 }
-                Some(Flow::Pause | Flow::Later | Flow::Unnumbered | Flow::Pipelined) => {
-                    self.link.paused.set(true);
+                Some(Flow::Later(reason)) => {
+                    self.link.pause(reason);
                     return 0;
                 }
-                Some(Flow::Close(_)) => {}
+                Some(Flow::Close(_) | Flow::Pause | Flow::Unnumbered | Flow::Pipelined) => {}
             }
         }
         let reason = self.violated(shard, violation);
@@ -437,7 +441,7 @@ impl ConnectionActor {
             Ok(ClientPacket::Subscribe(_) | ClientPacket::Unsubscribe(_) | ClientPacket::Pingreq)
                 if self.link.wait_for_backlog() =>
             {
-                Flow::Later
+                Flow::Later(PauseReason::Backlog)
             }
             Ok(ClientPacket::Subscribe(_) | ClientPacket::Unsubscribe(_)) => Flow::Pipelined,
             Ok(ClientPacket::Pingreq) => {
@@ -489,11 +493,6 @@ impl ConnectionActor {
             other => CloseReason::Violation(other),
         }
     }
-
-    /// Resumes after a pause: buffered bytes are handled first, then the socket is read again.
-    fn resume(&mut self) {
-        self.link.resume();
-    }
 }
 
 impl Handler<Attached> for ConnectionActor {
@@ -510,7 +509,7 @@ impl Handler<Unsubscribed> for ConnectionActor {
     fn handle(&mut self, message: Unsubscribed, _context: &mut Self::Context) {
         if let Phase::Live(_) = &self.phase {
             subscribe::unsubscribed(&mut shard::current().borrow_mut(), self.slot, &message);
-            self.resume();
+            self.link.resume(PauseReason::Subscriptions);
         }
     }
 }

@@ -19,6 +19,7 @@ use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::forward::Forwarding;
 use crate::actors::routing::dispatcher::Dispatcher;
 use crate::actors::shard::inbox::ShardHandle;
+use crate::actors::shard::pause::PauseReason;
 use crate::actors::shard::{Control, ShardState, flusher};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::id::DeviceId;
@@ -78,7 +79,7 @@ impl Drop for RetainedInFlight {
     fn drop(&mut self) {
         let is_last = self.count.messages.fetch_sub(1, Ordering::SeqCst) == 1;
         if is_last && self.count.is_awaited.swap(false, Ordering::SeqCst) {
-            self.shard.control(Control::Resume(self.target));
+            self.shard.control(Control::Resume(self.target, PauseReason::RetainedInFlight));
         }
     }
 }
@@ -139,7 +140,7 @@ impl RetainedOrder {
                 let handle = Arc::clone(&shard.shards()[usize::from(slot.shard)]);
                 forwarding.when_acknowledged(tickets, move || {
                     are_acknowledged.store(true, Ordering::SeqCst);
-                    handle.control(Control::Resume(slot.into()));
+                    handle.control(Control::Resume(slot.into(), PauseReason::EarlierMessages));
                 });
             }
         }

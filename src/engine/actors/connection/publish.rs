@@ -18,6 +18,7 @@ use crate::actors::routing::dispatcher::OwnedMessage;
 use crate::actors::routing::fan_out;
 use crate::actors::routing::lookup;
 use crate::actors::shard::outbox::PublishAnswer;
+use crate::actors::shard::pause::PauseReason;
 use crate::actors::shard::sent_wills::SentWill;
 use crate::actors::shard::{Control, ShardState};
 use crate::actors::space_actor::activity::Activity;
@@ -100,7 +101,7 @@ impl LiveSession {
         }
         let flow = self.publish_now(environment, shard, slot, &packet, None, tag.as_ref());
         // A message that full queues could not accept got no PUBREC, so its retransmission must not get one either.
-        if !matches!(flow, Flow::Later) && !shard.is_withheld(slot) {
+        if !matches!(flow, Flow::Later(_)) && !shard.is_withheld(slot) {
             self.incoming.add(packet_identifier.get());
         }
         flow
@@ -135,7 +136,7 @@ impl LiveSession {
         }
         if !is_stored {
             if !self.logged.lets_pass(shard, route.topic.as_str()) {
-                return Flow::Later;
+                return Flow::Later(PauseReason::RetainedInFlight);
             }
             if let Some(queued) = route.queued.as_deref().filter(|_| packet.qos != QoS::AtMostOnce) {
                 return self.publish_queued(environment, shard, slot, queued, (packet, tag));
@@ -144,13 +145,13 @@ impl LiveSession {
                 && let Some(node_id) = shard.congested_node(&route, packet.qos)
             {
                 shard.wait_for_node(slot, node_id);
-                return Flow::Later;
+                return Flow::Later(PauseReason::NodeLink);
             }
             self.logged.note_passed();
         } else if self.withhold_stored(environment, shard, slot, &route, packet) {
             return Flow::Continue;
         } else if route.topic.is_custom() && !self.logged.lets_store(shard, &environment.forwarding, slot) {
-            return Flow::Later;
+            return Flow::Later(PauseReason::EarlierMessages);
         }
         if !self.is_within_rate(settings) {
             return over_rate(shard, slot, packet.qos);

@@ -21,6 +21,7 @@ use crate::actors::session::lease::SessionLease;
 use crate::actors::shard::frame::{AcknowledgedFrame, encode_acknowledged, encode_plain};
 use crate::actors::shard::link::BacklogState;
 use crate::actors::shard::outbox::PublishAnswer;
+use crate::actors::shard::pause::PauseReason;
 use crate::actors::shard::{QueuePublisher, ShardState};
 use crate::actors::space_actor::activity::Activity;
 use crate::domain::catalog::Catalog;
@@ -106,11 +107,11 @@ impl LiveSession {
         }
         if load.0 == PartitionLoad::Congested {
             shard.wait_for_partition(slot, load.1, self.session_lease.epoch);
-            return Flow::Later;
+            return Flow::Later(PauseReason::Partition);
         }
         if let Some(node_id) = shard.congested_node(&route.direct, packet.qos) {
             shard.wait_for_node(slot, node_id);
-            return Flow::Later;
+            return Flow::Later(PauseReason::NodeLink);
         }
         if !self.is_within_rate(settings) {
             return over_rate(shard, slot, packet.qos);
@@ -207,7 +208,7 @@ impl LiveSession {
     ) -> Flow {
         let Some(pending) = shard.next_pending(slot) else { return Flow::Continue };
         let Some(missing) = shard.serials().release_identifier(pending, packet_identifier.get()) else {
-            return Flow::Later;
+            return Flow::Later(PauseReason::Serials);
         };
         let answer = PublishAnswer::completing(packet_identifier);
         shard.answer_publish(slot, answer, missing, environment.settings.storing_messages_max);

@@ -11,6 +11,7 @@ use crate::actors::message::route::Route;
 use crate::actors::refusal::{MessageRefusal, RefusalResponse, RejectedPublish};
 use crate::actors::session::quota_disconnects::PublishAttempt;
 use crate::actors::shard::outbox::PublishAnswer;
+use crate::actors::shard::pause::PauseReason;
 use crate::actors::shard::{Control, ShardState};
 use crate::actors::space_actor::activity::Activity;
 use crate::clock;
@@ -239,5 +240,5 @@ pub(super) fn over_rate(shard: &mut ShardState, slot: OutboxSlot, qos: QoS) -> F
         return Flow::Continue;
     }
     shard.slow_down(slot);
-    Flow::Later
+    Flow::Later(PauseReason::Rate)
 }

@@ -74,7 +74,7 @@ impl ConnectionActor {
             }
             match self.handle_packet(shard, packet, &frame, context) {
                 Flow::Close(reason) => return Some(reason),
-                Flow::Later | Flow::Unnumbered => has_gap |= may_be_resent,
+                Flow::Later(_) | Flow::Unnumbered => has_gap |= may_be_resent,
                 // Subscriptions need a commit, and the session may already have ended.
                 Flow::Continue | Flow::Pause | Flow::Pipelined => {}
             }

@@ -126,7 +126,7 @@ impl Stream for ReadStream {
         if this.link.backlog.get() == BacklogState::Due && this.link.may_send_backlog() {
             return Poll::Ready(Some(ReadEvent::Backlog));
         }
-        if this.link.paused.get() || this.link.is_draining.get() {
+        if this.link.is_paused() || this.link.is_draining.get() {
             return Poll::Pending;
         }
         if this.link.take_resumed() {

@@ -24,6 +24,7 @@ use crate::actors::message::route::PacketOptions;
 use crate::actors::session::reply::Reply;
 use crate::actors::shard::frame::{encode_acknowledged, encode_plain};
 use crate::actors::shard::link::BacklogState;
+use crate::actors::shard::pause::PauseReason;
 use crate::actors::shard::{self, ShardState};
 use crate::actors::space_actor::activity::Activity;
 use crate::actors::space_actor::messages::{
@@ -55,13 +56,15 @@ impl ConnectionActor {
         let subscribes = pipelined::subscribes(bytes, framing, session.is_bridge);
         if let size @ 1.. = subscribes.bytes {
             let is_pending = session.subscribe(&self.environment, shard, self.slot, subscribes, context);
-            self.link.paused.set(is_pending);
+            if is_pending {
+                self.link.pause(PauseReason::Subscriptions);
+            }
             return size;
         }
         let unsubscribes = pipelined::unsubscribes(bytes, framing);
         let size = unsubscribes.bytes;
         session.unsubscribe(shard, self.slot, unsubscribes, context);
-        self.link.paused.set(true);
+        self.link.pause(PauseReason::Subscriptions);
         size
     }
 }
@@ -211,7 +214,7 @@ impl ConnectionActor {
         if let Phase::Live(session) = &mut self.phase {
             session.subscribed(&mut shard::current().borrow_mut(), &self.environment, self.slot, message);
             self.link.backlog.set(BacklogState::Due);
-            self.resume();
+            self.link.resume(PauseReason::Subscriptions);
         }
     }
 }

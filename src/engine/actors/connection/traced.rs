@@ -139,7 +139,7 @@ impl ConnectionActor {
             if notes.close.is_some() {
                 return bytes.len();
             }
-            if self.link.paused.get() {
+            if self.link.is_paused() {
                 return consumed;
             }
         }

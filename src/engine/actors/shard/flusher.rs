@@ -166,9 +166,9 @@ fn apply(shard: &mut ShardState, control: Control) {
         Control::Command(handover) => shard.take_command(handover),
         Control::NextRound => shard.next_round(),
         Control::ReportProgress => shard.report_progress(),
-        Control::Resume(target) => {
+        Control::Resume(target, reason) => {
             if let Some(link) = shard.get(target).and_then(|outbox| outbox.link.as_ref()) {
-                link.resume();
+                link.resume(reason);
             }
         }
         Control::Inspect(target, reply) => {

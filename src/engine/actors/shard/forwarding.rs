@@ -3,6 +3,7 @@
 
 use std::mem;
 
+use super::pause::PauseReason;
 use super::state::ShardState;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::forward::Ticket;
@@ -70,7 +71,7 @@ impl ShardState {
         self.nodes.take_resumed(&mut resumed);
         for target in resumed {
             if let Some(link) = self.get(target).and_then(|outbox| outbox.link.as_ref()) {
-                link.resume();
+                link.resume(PauseReason::NodeLink);
             }
         }
         self.handle().wait_for_nodes(self.nodes.is_waiting());

@@ -14,6 +14,7 @@ use tokio::sync::{Notify, oneshot};
 use super::counters::ShardCounters;
 use super::frame::{AcknowledgedFrame, MemberPacket, SharedPayload, encode_for_member};
 use super::meter::MeterPage;
+use super::pause::PauseReason;
 use super::read_budget::ReadBudget;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::client_trace::ClientTrace;
@@ -218,7 +219,7 @@ pub enum Control {
     /// It is time to tell the queues what their clients have acknowledged.
     ReportProgress,
     /// Resume a paused connection.
-    Resume(LocalSlot),
+    Resume(LocalSlot, PauseReason),
     /// Requests a connection's backlog. There is no response if the connection has closed.
     Inspect(LocalSlot, oneshot::Sender<Inspection>),
     /// Asks for at most this many connections, the largest backlog first.

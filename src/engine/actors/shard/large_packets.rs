@@ -97,7 +97,7 @@ impl ShardState {
         let of_connections = self.outboxes.iter().filter_map(|outbox| {
             let link = outbox.link.as_ref()?;
             let buffered = link.tail.try_borrow().map_or(0, |tail| tail.len());
-            let unhandled = if link.paused.get() && buffered > LARGE_PACKET_BYTES { buffered } else { 0 };
+            let unhandled = if link.is_paused() && buffered > LARGE_PACKET_BYTES { buffered } else { 0 };
             Some(unhandled + outbox.acknowledgements.as_ref().map_or(0, |state| state.large_packet_bytes))
         });
         of_connections.sum()

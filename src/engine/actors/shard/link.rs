@@ -4,6 +4,7 @@ use std::cell::{Cell, Ref, RefCell};
 use std::task::Waker;
 
 use super::buffer::Transport;
+use super::pause::PauseReason;
 use crate::actors::client_trace::tap::{ConnectionTap, PacketNotes};
 use crate::actors::close::CloseReason;
 use crate::mqtt::version::Version;
@@ -60,9 +61,8 @@ pub struct Link {
     pub transport: RefCell<Box<dyn Transport>>,
     /// Wakes the connection's task; set by every poll of its read stream.
     waker: RefCell<Option<Waker>>,
-    /// While set, nothing is read: a CONNECT or SUBSCRIBE is being decided, and order must be kept; or a PUBLISH waits
-    /// for room on the link to another node.
-    pub paused: Cell<bool>,
+    /// While set, nothing is read.
+    paused: Cell<Option<PauseReason>>,
     /// Once set, nothing more is read or handled: the connection closes after its pending PUBACKs.
     pub is_draining: Cell<bool>,
     /// While set, nothing is read either: too many publishes wait for the disk or other nodes. Reading resumes when at
@@ -104,7 +104,7 @@ impl Link {
         Self {
             transport: RefCell::new(transport),
             waker: RefCell::new(None),
-            paused: Cell::new(false),
+            paused: Cell::new(None),
             is_draining: Cell::new(false),
             read_again_at: Cell::new(None),
             read_bytes_max: Cell::new(usize::MAX),
@@ -176,7 +176,7 @@ impl Link {
     /// Whether a backlog may be sent now. A pause normally stops that too, because a SUBACK must precede its messages.
     /// No SUBSCRIBE is under way while responses wait for the backlog.
     pub fn may_send_backlog(&self) -> bool {
-        let is_stopped = self.paused.get() || self.is_draining.get();
+        let is_stopped = self.is_paused() || self.is_draining.get();
         !self.is_unwritable.get() && (!is_stopped || self.responses.get() != ResponseGate::Open)
     }
 
@@ -209,7 +209,7 @@ impl Link {
 
     /// Whether the server itself has stopped reading the socket.
     pub fn is_held_up(&self) -> bool {
-        self.paused.get()
+        self.is_paused()
             || self.read_again_at.get().is_some()
             || self.large_packet.get() == LargePacket::Waiting
     }
@@ -224,10 +224,26 @@ impl Link {
         self.close.borrow_mut().take()
     }
 
-    /// Unpauses the connection, which handles `tail` first and then reads again.
-    pub fn resume(&self) {
-        self.paused.set(false);
-        self.wake_for_tail();
+    #[inline]
+    pub fn is_paused(&self) -> bool {
+        self.paused.get().is_some()
+    }
+
+    /// Stops reading until [`Self::resume`] is called with the same reason.
+    pub fn pause(&self, reason: PauseReason) {
+        let previous = self.paused.replace(Some(reason));
+        debug_assert_eq!(
+            previous, None,
+            "a paused connection has handled a packet, and paused for {reason:?}"
+        );
+    }
+
+    /// Ends a pause for this reason. The connection handles `tail` first and then reads again.
+    pub fn resume(&self, reason: PauseReason) {
+        if self.paused.get().is_none_or(|awaited| awaited == reason) {
+            self.paused.set(None);
+            self.wake_for_tail();
+        }
     }
 
     /// Wakes the connection to handle `tail`, without clearing `paused`. Used when the node regains its lease, for

@@ -16,6 +16,7 @@ use crate::actors::close::CloseReason;
 use crate::actors::forward::fixture::FakeLinks;
 use crate::actors::message::OutgoingMessage;
 use crate::actors::message::route::PacketOptions;
+use crate::actors::shard::pause::PauseReason;
 use crate::domain::memory::{LARGE_PACKET_BYTES, MemoryUse};
 use crate::domain::window::WindowLimits;
 use crate::mqtt::properties::Properties;
@@ -135,7 +136,7 @@ fn only_the_tick_admits_a_sender_while_a_snapshot_or_the_disk_holds_the_budget()
     node.measure(91, 250_000);
     assert_eq!(node.count_reading(&senders), 0);
     let unhandled = [(); 2].map(|()| node.sender(PACKET_BYTES).1);
-    unhandled.iter().for_each(|link| link.paused.set(true));
+    unhandled.iter().for_each(|link| link.pause(PauseReason::Subscriptions));
     node.measure(91, 0);
     assert_eq!(node.count_reading(&senders), 0);
     node.shard.admit_reader();

@@ -6,7 +6,8 @@
 //!
 //! Reading order:
 //!
-//! - [`state`] has one [`outbox`] per connection, which keeps [`frame`]s in a [`buffer`] and writes to a [`link`].
+//! - [`state`] has one [`outbox`] per connection, which keeps [`frame`]s in a [`buffer`] and writes to a [`link`]. A
+//!   link that does not read has a reason for its [`pause`].
 //! - [`delivery`] fills outboxes and the [`flusher`] drains them. [`holding`] delays live messages ([`held`]) for new
 //!   subscriptions, and [`acknowledgement`] tracks QoS 1 and 2.
 //! - [`transfer`] and [`inbox`] reach other shards, and [`forwarding`] reaches other nodes.
@@ -51,6 +52,7 @@ pub mod meter;
 mod numbering;
 pub mod outbox;
 mod pacing;
+pub mod pause;
 mod persistent_shared_subscriptions;
 mod publish_pace;
 mod queueing;

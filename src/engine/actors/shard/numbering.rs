@@ -8,6 +8,7 @@ use sha2::{Digest as _, Sha256};
 use super::batches::PartitionBatch;
 use super::inbox::Recorded;
 use super::outbox::{ConnectionFeed, Outbox};
+use super::pause::PauseReason;
 use super::state::ShardState;
 use crate::actors::address::slot::{LocalSlot, PendingSlot};
 use crate::clock;
@@ -115,7 +116,7 @@ impl PublishSerials<'_> {
         let Some(Outbox { feed: Some(fed), link: Some(link), .. }) = self.shard.get(target) else { return };
         fed.numbering.iter_mut().for_each(|numbering| numbering.recorded(end));
         if std::mem::take(&mut fed.is_awaited) {
-            link.resume();
+            link.resume(PauseReason::Serials);
         }
     }
 

@@ -12,6 +12,7 @@ use super::{ShardState, shards};
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::close::CloseReason;
 use crate::actors::forward::fixture::FakeLinks;
+use crate::actors::shard::pause::PauseReason;
 use crate::domain::queue::feed::QueuePage;
 use crate::domain::queue::{QueueAddress, QueueId};
 use crate::domain::stamp::Stamp;
@@ -30,12 +31,12 @@ fn a_retained_message_resumes_when_the_earlier_messages_are_queued() {
     shard.answer_publish(slot, puback(PacketIdentifier::FIRST), 1, 10);
     shard.get(slot.into()).expect("it is there").acknowledgements().partitions = 0b11;
     assert!(shard.send_ahead(slot).is_none());
-    link.paused.set(true);
+    link.pause(PauseReason::EarlierMessages);
     for barrier in std::mem::take(&mut shard.queueing.batches).into_values() {
-        assert!(link.paused.get());
+        assert!(link.is_paused());
         shard.queued(barrier.pending, barrier.recorded);
     }
-    assert!(!link.paused.get() && shard.send_ahead(slot).is_some());
+    assert!(!link.is_paused() && shard.send_ahead(slot).is_some());
 }
 
 #[test]
@@ -51,10 +52,10 @@ fn a_retained_message_resumes_when_another_shard_has_caught_up() {
         turn(&mut shard);
     }
     assert!(shard.send_ahead(slot).is_none());
-    link.paused.set(true);
+    link.pause(PauseReason::EarlierMessages);
     turn(&mut other);
     turn(&mut shard);
-    assert!(!link.paused.get());
+    assert!(!link.is_paused());
 }
 
 /// Only a batch of the connection's own shard, or the tick, resumed it.
@@ -64,11 +65,11 @@ fn a_publisher_waits_behind_the_commands_that_congest_its_partition() {
     let (queues, _inbox) = Queues::congested(0);
     shard.use_queues(&queues);
     (0..2).for_each(|_| shard.wait_for_partition(slot, 0, 1));
-    link.paused.set(true);
+    link.pause(PauseReason::Partition);
     let barrier = shard.queueing.batches.remove(&0).expect("a barrier is due");
     assert_eq!(barrier.recorded.len(), 1, "all publishers share one barrier");
     shard.queued(barrier.pending, barrier.recorded);
-    assert!(!link.paused.get() && shard.queueing.draining == 0);
+    assert!(!link.is_paused() && shard.queueing.draining == 0);
 }
 
 #[test]
@@ -94,11 +95,12 @@ fn responses_resume_with_the_first_page_an_empty_queue_or_a_timeout() {
         );
         shard.feeds().await_backlog(slot.into(), None);
         shard.answer_publish(slot, puback(PacketIdentifier::FIRST), 0, 10);
-        link.paused.set(link.wait_for_backlog());
+        assert!(link.wait_for_backlog());
+        link.pause(PauseReason::Backlog);
         shard.feeds().note_backlog_started(slot.into());
-        assert_eq!((link.paused.get(), link.may_send_backlog(), written(&mut shard, slot)), (true, true, 0));
+        assert_eq!((link.is_paused(), link.may_send_backlog(), written(&mut shard, slot)), (true, true, 0));
         event(&mut shard, slot);
-        assert_eq!((link.paused.get(), link.responses.get()), (false, ResponseGate::Open));
+        assert_eq!((link.is_paused(), link.responses.get()), (false, ResponseGate::Open));
         assert_eq!(written(&mut shard, slot), 4, "the PUBACK");
     }
 }
@@ -113,4 +115,15 @@ fn a_connection_whose_client_has_left_reads_on_for_a_limited_time() {
     assert_eq!((link.is_unwritable.get(), link.is_closing(), shard.bytes), (true, false, 0));
     tick(&mut shard, 21);
     assert_eq!(link.take_close(), Some(CloseReason::ConnectionLost));
+}
+
+#[test]
+fn a_late_event_does_not_end_a_pause_for_another_reason() {
+    let (mut shard, link, slot) = shard_with_one();
+    shard.slow_down(slot);
+    link.pause(PauseReason::Subscriptions);
+    shard.resume_slowed();
+    assert!(link.is_paused());
+    link.resume(PauseReason::Subscriptions);
+    assert!(!link.is_paused());
 }

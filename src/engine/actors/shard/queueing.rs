@@ -10,6 +10,7 @@ use super::batches::{PartitionBatch, Queueing};
 use super::frame::SharedPayload;
 use super::inbox::{Control, Recorded};
 use super::outbox::Outbox;
+use super::pause::PauseReason;
 use super::state::ShardState;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::close::CloseReason;
@@ -169,7 +170,7 @@ impl ShardState {
         {
             state.partitions &= !(1 << partition);
             if state.partitions == 0 {
-                link.resume();
+                link.resume(PauseReason::EarlierMessages);
             }
         }
     }
@@ -327,7 +328,7 @@ impl ShardState {
 
     fn resume_paused(&mut self) {
         let paused = mem::take(&mut self.queueing.paused);
-        self.resume_each(paused);
+        self.resume_each(paused, PauseReason::Partition);
     }
 
     /// Rechecks the connections that wait for partitions.

@@ -11,6 +11,7 @@ use smol_str::SmolStr;
 use super::inbox::Control;
 use super::link::ResponseGate;
 use super::outbox::{ConnectionFeed, Outbox};
+use super::pause::PauseReason;
 use super::session_feeds::SessionFeeds;
 use super::state::ShardState;
 use crate::actors::address::slot::LocalSlot;
@@ -106,7 +107,7 @@ impl ShardState {
         let Some(outbox) = self.get(target).filter(|outbox| outbox.holds_responses()) else { return };
         let Some(link) = &outbox.link else { return };
         if link.responses.replace(ResponseGate::Open) == ResponseGate::Awaited {
-            link.resume();
+            link.resume(PauseReason::Backlog);
         }
         if outbox.acknowledgements.is_some() {
             self.send_due(target);

@@ -12,6 +12,7 @@ use super::frame::AcknowledgedFrame;
 use super::inbox::{Control, Recorded};
 use super::link::BacklogState;
 use super::outbox::{ConnectionFeed, Outbox};
+use super::pause::PauseReason;
 use super::state::ShardState;
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::close::CloseReason;
@@ -161,7 +162,7 @@ impl SessionFeeds<'_> {
             Numbering::new(serials.unwrap_or_default(), clock::now().nanoseconds / NANOSECONDS_PER_US)
         });
         if is_first && std::mem::take(&mut fed.is_awaited) {
-            link.resume();
+            link.resume(PauseReason::Serials);
         }
         fed.feed.take(page);
         link.backlog.set(BacklogState::Due);

@@ -9,6 +9,7 @@ use super::buffer::BufferPool;
 use super::inbox::{ShardBatch, ShardHandle, Shards};
 use super::link::Link;
 use super::outbox::Outbox;
+use super::pause::PauseReason;
 use super::read_budget::ReadBudget;
 use super::sample::Sampler;
 use super::sent_wills::Wills;
@@ -317,14 +318,14 @@ impl ShardState {
     /// Resumes reading the connections that were slowed down.
     pub(super) fn resume_slowed(&mut self) {
         let slowed = std::mem::take(&mut self.slowed);
-        self.resume_each(slowed);
+        self.resume_each(slowed, PauseReason::Rate);
     }
 
     /// Resumes paused connections, unless they have closed.
-    pub(super) fn resume_each(&mut self, targets: Vec<LocalSlot>) {
+    pub(super) fn resume_each(&mut self, targets: Vec<LocalSlot>, reason: PauseReason) {
         for target in targets {
             if let Some(link) = self.get(target).and_then(|outbox| outbox.link.as_ref()) {
-                link.resume();
+                link.resume(reason);
             }
         }
     }

@@ -18,6 +18,7 @@ use crate::actors::message::OutgoingMessage;
 use crate::actors::message::route::{PacketOptions, Route};
 use crate::actors::routing::fan_out;
 use crate::actors::shard::outbox::PublishAnswer;
+use crate::actors::shard::pause::PauseReason;
 use crate::domain::id::BrokerId;
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::feed::QueuePage;
@@ -266,7 +267,7 @@ fn a_paused_publisher_resumes_when_the_link_backlog_clears() {
     publish(&mut shard, slot, 1, &[2]);
     shard.ship();
     assert_eq!(shard.congested_node(&route, QoS::AtLeastOnce), Some(2));
-    link.paused.set(true);
+    link.pause(PauseReason::NodeLink);
     shard.wait_for_node(slot, 2);
     shard.ship();
     assert!(link.is_held_up());
@@ -337,10 +338,10 @@ fn keep_alive_expires_on_time_after_a_slow_connect() {
 fn keep_alive_restarts_when_reading_resumes() {
     for paused in 0..60 {
         let (mut shard, link, slot) = shard_with_one();
-        link.paused.set(true);
+        link.pause(PauseReason::Subscriptions);
         shard.start_keep_alive(slot, 1);
         tick(&mut shard, paused);
-        link.resume();
+        link.resume(PauseReason::Subscriptions);
         assert!(link.take_resumed());
         shard.restart_keep_alive(slot);
         tick(&mut shard, 1500 / TICK_MS);

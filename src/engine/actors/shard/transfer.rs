@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::frame::{AcknowledgedFrame, SharedPayload};
 use super::inbox::{Control, Delivery, ShardBatch};
+use super::pause::PauseReason;
 use super::state::ShardState;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::forward::Ticket;
@@ -74,7 +75,7 @@ impl ShardState {
     /// Resumes the connections that [`Self::send_ahead`] has paused for another shard.
     pub(super) fn resume_handovers(&mut self) {
         let awaiting = std::mem::take(&mut self.awaiting_handover);
-        self.resume_each(awaiting);
+        self.resume_each(awaiting, PauseReason::EarlierMessages);
     }
 
     pub(super) fn hand_over(&mut self) {

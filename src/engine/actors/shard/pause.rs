@@ -1,0 +1,32 @@
+//! Why a connection has stopped reading.
+
+/// What a paused connection waits for. A paused connection reads nothing, which keeps its packets in order.
+///
+/// Each reason has one event that ends the pause. The event names its reason, so a late event cannot end a pause for
+/// something else. The lease, the read budget and the limit of pending acknowledgements stop reading without a pause.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PauseReason {
+    /// The CONNECT is being decided. Ends with CONNACK.
+    Connect,
+    /// A SUBSCRIBE or UNSUBSCRIBE is being committed. Ends with the space actor's reply.
+    Subscriptions,
+    /// A response waits for the start of the backlog. Ends when the first page is sent, or the probe is answered.
+    Backlog,
+    /// A QoS 2 message needs a serial. Ends when the session's serials are loaded, or more are committed.
+    Serials,
+    /// The reply to a device command is being recorded. Ends with the commit.
+    CommandReply,
+    /// The target's mailbox is filling up. Ends with the connection's own retry timer.
+    MailboxRoom,
+    /// A message follows retained ones on the same topic. Ends when the last of them is in effect everywhere.
+    RetainedInFlight,
+    /// A retained message follows others. Ends when their partitions have committed them, the other shard has room, or
+    /// the other nodes have acknowledged them.
+    EarlierMessages,
+    /// A partition is congested. Ends when a batch of this shard is applied, or at the tick.
+    Partition,
+    /// The link to another node is congested. Ends when the link reports a lower load.
+    NodeLink,
+    /// A publish rate limit is reached. Ends at the tick.
+    Rate,
+}
