@@ -16,7 +16,7 @@ pub mod shared_subscriptions;
 pub mod table;
 pub mod traffic;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -227,12 +227,27 @@ impl Space {
             }
         }
         if may_be_outdated {
-            // Other nodes check their own sessions.
-            let own_node = self.own_node();
-            let is_checked = |id: SessionId| Some(id.node) == own_node || id.is_shared_subscription();
-            found.retain(|id| !is_checked(id) || catalog.may_read_custom(id, topic.as_str()));
+            self.remove_forbidden(&mut found, topic, catalog);
         }
         found
+    }
+
+    /// Removes the subscribers that an outdated index still lists. Other nodes check their own connections, and a queued
+    /// message is checked when it is sent. Offline sessions are not visited, because the caller holds the catalog's lock.
+    fn remove_forbidden(&self, found: &mut Matches<SessionId>, topic: &CanonicalTopic, catalog: &Catalog) {
+        let own_node = self.own_node();
+        let is_checked = |id: SessionId| {
+            let connection = catalog.persistence(id).and_then(|it| it.connection).unwrap_or(id);
+            Some(connection.node) == own_node || id.is_shared_subscription()
+        };
+        let online = found.groups.iter().flat_map(|group| catalog.without_offline(&group.targets));
+        let forbidden: HashSet<SessionId> = online
+            .map(|(id, _)| id)
+            .filter(|id| is_checked(*id) && !catalog.may_read_custom(*id, topic.as_str()))
+            .collect();
+        if !forbidden.is_empty() {
+            found.retain(|id| !forbidden.contains(&id));
+        }
     }
 
     /// Subscriptions in the index, for metrics.
