@@ -273,7 +273,7 @@ impl Observer {
             }
         }
         if let WillFate::Published { topic, retain, is_stored, .. } = fate {
-            self.spaces.note_will(Some(&pending.client()), catalog.applied_index());
+            self.spaces.note_will(Some(pending), catalog.applied_index());
             let will = &pending.will;
             let message =
                 OutgoingMessage::new(&will.payload, Properties::from_checked(&will.properties), will.qos);

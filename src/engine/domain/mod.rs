@@ -1,7 +1,8 @@
 //! Business rules as pure code: IDs, principals, topics, permissions, credentials and the catalog.
 //!
 //! Reading order:
-//! * identity and time: [`id`], [`principal`], [`timestamp`], [`cluster_time`], [`running_time`], [`stamp`];
+//! * identity and time: [`id`], [`principal`], [`timestamp`], [`cluster_time`], [`running_time`], [`stamp`],
+//!   [`stable_hash`];
 //! * topics: [`kind`] and [`address`] define the canonical form, and [`resolve`] converts to it using [`names`],
 //!   [`alias`] and the registry's [`topic_settings`];
 //! * authorization: [`permission`] decides, using the [`rights`] that each topic [`rule`] grants; [`refused_publish`]
@@ -27,6 +28,7 @@
 
 pub mod id;
 pub mod principal;
+pub mod stable_hash;
 pub mod stamp;
 pub mod timestamp;
 

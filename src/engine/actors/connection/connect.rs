@@ -386,11 +386,12 @@ impl ConnectionActor {
         let shard = shard::current();
         let flow = match result {
             Ok(space) => {
-                let client = connecting
-                    .identity
-                    .as_ref()
-                    .map(|it| ClientName::new(&it.principal, &connecting.client_id));
-                if let Some(wills) = client.and_then(|it| self.environment.session_leases.earlier_wills(it)) {
+                let earlier_wills = |(identity, lease): (&ClientIdentity, &Arc<SessionLease>)| {
+                    let client = ClientName::new(&identity.principal, &connecting.client_id);
+                    self.environment.session_leases.earlier_wills(client, (lease.id, lease.epoch))
+                };
+                let opened = connecting.identity.as_ref().zip(connecting.session_lease.as_ref());
+                if let Some(wills) = opened.and_then(earlier_wills) {
                     return self.proceed_after(wills, ConnectStage::Begin(space), context);
                 }
                 if let Some(turn) = shard.borrow_mut().await_turn() {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 
+use futures::future::{OptionFuture, join, join_all};
 use parking_lot::Mutex;
 use rookery_background::Backoff;
 use rookery_thresholds::Threshold;
@@ -19,9 +20,10 @@ use crate::actors::session::takeovers::Takeovers;
 use crate::actors::space::table::Spaces;
 use crate::clock;
 use crate::domain::catalog::command::{CloseSession, OpenSession};
-use crate::domain::catalog::{Catalog, WillStage};
+use crate::domain::catalog::{Catalog, PendingWill, WillKey, WillStage};
 use crate::domain::connection_event::End;
 use crate::domain::session::{ClientName, SessionId};
+use crate::domain::stamp::Stamp;
 use crate::store::Urgency;
 use crate::store::{Barrier, CatalogHandle, Lease, LeaseState, StoreError};
 
@@ -186,36 +188,79 @@ impl SessionLeases {
 
     /// A future that waits until all subscribers and queues have a reconnecting client's earlier last wills, so that no
     /// will arrives after the client's new messages. `None` if there is nothing to wait for.
-    pub fn earlier_wills(self: &Arc<Self>, client: ClientName) -> Option<impl Future<Output = ()> + use<>> {
-        let is_under_way =
-            |it: &Catalog| it.earlier_will(&client).is_some() || it.spooled_will(&client).is_some();
-        if client.client_id.is_empty()
-            || !self.catalog.read(is_under_way) && self.spaces.last_will(&client) == 0
-        {
+    ///
+    /// A client is recognized by its client ID, and also by the topic of its new connection's will, whose key is `own`.
+    pub fn earlier_wills(
+        self: &Arc<Self>,
+        client: ClientName,
+        own: WillKey,
+    ) -> Option<impl Future<Output = ()> + use<>> {
+        let client = Some(client).filter(|client| !client.client_id.is_empty());
+        let (client, on_topic) = self.catalog.read(|catalog| {
+            let is_under_way = |client: &ClientName| {
+                catalog.earlier_will(client).is_some()
+                    || catalog.spooled_will(client).is_some()
+                    || self.spaces.last_will(client) > 0
+            };
+            (client.filter(is_under_way), self.earlier_wills_on_topic(catalog, own))
+        });
+        if client.is_none() && on_topic.is_none() {
             return None;
         }
         let this = Arc::clone(self);
         Some(async move {
-            while let Some(key) = this.catalog.read(|it| it.earlier_will(&client)) {
-                let is_late = timeout(WILL_WAIT_MAX, this.catalog.until_will_ended(key)).await.is_err();
-                // A due will only waits for its turn among the wills of a failed node.
-                let is_stuck =
-                    |it: &Catalog| it.pending_will(key).is_some_and(|it| it.stage != WillStage::Ended);
-                if is_late && this.catalog.read(is_stuck) {
-                    return;
-                }
-            }
-            let _is_late = timeout(WILL_WAIT_MAX, this.until_will_delivered(&client)).await;
+            let of_client = OptionFuture::from(client.as_ref().map(|it| this.until_wills_of_client(it)));
+            let on_topic =
+                OptionFuture::from(on_topic.as_ref().map(|(own, it)| this.until_wills_on_topic(own, it)));
+            join(of_client, on_topic).await;
         })
     }
 
-    async fn until_will_delivered(&self, client: &ClientName) {
-        let (done, is_everywhere) = oneshot::channel::<()>();
-        self.barrier.wait(self.spaces.last_will(client), move || drop(done));
-        let _is_over = is_everywhere.await;
-        if let Some(stamp) = self.catalog.read(|it| it.spooled_will(client)) {
-            self.catalog.until_spool_taken(stamp, &*self.spaces).await;
+    /// The will `own`, and the pending wills on its topic whose connections are known to be over. `None` if no will on
+    /// that topic can be under way.
+    fn earlier_wills_on_topic(
+        &self,
+        catalog: &Catalog,
+        own: WillKey,
+    ) -> Option<(Arc<PendingWill>, Vec<WillKey>)> {
+        let own = catalog.pending_will(own)?;
+        let mut pending = catalog.wills_on_topic_of(own)?;
+        pending.retain(|&(id, epoch)| catalog.open_connection(id, epoch).is_none() || self.is_closing(id));
+        let is_under_way = !pending.is_empty() || self.spaces.last_will_on_topic_of(own) > 0;
+        is_under_way.then(|| (Arc::clone(own), pending))
+    }
+
+    async fn until_wills_of_client(&self, client: &ClientName) {
+        while let Some(key) = self.catalog.read(|it| it.earlier_will(client)) {
+            let is_late = timeout(WILL_WAIT_MAX, self.catalog.until_will_ended(key)).await.is_err();
+            // A due will only waits for its turn among the wills of a failed node.
+            let is_stuck = |it: &Catalog| it.pending_will(key).is_some_and(|it| it.stage != WillStage::Ended);
+            if is_late && self.catalog.read(is_stuck) {
+                return;
+            }
         }
+        self.until_will_delivered(self.spaces.last_will(client), |it| it.spooled_will(client)).await;
+    }
+
+    async fn until_wills_on_topic(&self, own: &PendingWill, pending: &[WillKey]) {
+        let published = join_all(pending.iter().map(|key| self.catalog.until_will_ended(*key)));
+        if timeout(WILL_WAIT_MAX, published).await.is_ok() {
+            let index = self.spaces.last_will_on_topic_of(own);
+            self.until_will_delivered(index, |it| it.spooled_will_on_topic_of(own)).await;
+        }
+    }
+
+    /// Waits until the entry at `index` is in effect on all nodes, and the queues have the `spooled` will.
+    async fn until_will_delivered(&self, index: u64, spooled: impl FnOnce(&Catalog) -> Option<Stamp>) {
+        let delivered = async {
+            let (done, is_everywhere) = oneshot::channel::<()>();
+            self.barrier.wait(index, move || drop(done));
+            let _is_over = is_everywhere.await;
+            if let Some(stamp) = self.catalog.read(spooled) {
+                self.catalog.until_spool_taken(stamp, &*self.spaces).await;
+            }
+        };
+        let _is_late = timeout(WILL_WAIT_MAX, delivered).await;
     }
 
     /// Closes the session of a connection that has ended.

@@ -1,7 +1,7 @@
 //! The topic spaces in use on this node.
 
 use std::collections::HashMap;
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -11,6 +11,7 @@ use crate::actors::address::own_node::OwnNode;
 use crate::actors::space::Space;
 use crate::actors::space::seen::SeenMessages;
 use crate::actors::space::shared_subscriptions::LiveSharedSubscriptions;
+use crate::domain::catalog::PendingWill;
 use crate::domain::principal::SpaceId;
 use crate::domain::session::ClientName;
 
@@ -68,10 +69,14 @@ impl Spaces {
 
     /// Records a Raft entry that has published a client's last will; `None` stands for any client. For the observer
     /// only.
-    pub fn note_will(&self, client: Option<&ClientName>, index: u64) {
-        let places =
-            client.map_or(&*self.last_wills, |client| std::slice::from_ref(self.will_bucket(client)));
-        places.iter().for_each(|place| place.store(index, Ordering::Release));
+    pub fn note_will(&self, will: Option<&PendingWill>, index: u64) {
+        let note = |bucket: &AtomicU64| bucket.store(index, Ordering::Release);
+        match will {
+            Some(will) => [self.will_bucket(&will.client()), self.will_bucket(&will.topic_hash())]
+                .into_iter()
+                .for_each(note),
+            None => self.last_wills.iter().for_each(note),
+        }
     }
 
     /// An upper bound for the index of the last applied entry that published the client's will; 0 if there is none.
@@ -79,9 +84,13 @@ impl Spaces {
         self.will_bucket(client).load(Ordering::Acquire)
     }
 
-    fn will_bucket(&self, client: &ClientName) -> &AtomicU64 {
-        &self.last_wills
-            [BuildHasherDefault::<DefaultHasher>::default().hash_one(client) as usize % WILL_BUCKETS]
+    /// As [`Self::last_will`], for the wills with the username and topic of `own`.
+    pub fn last_will_on_topic_of(&self, own: &PendingWill) -> u64 {
+        self.will_bucket(&own.topic_hash()).load(Ordering::Acquire)
+    }
+
+    fn will_bucket(&self, key: &impl Hash) -> &AtomicU64 {
+        &self.last_wills[BuildHasherDefault::<DefaultHasher>::default().hash_one(key) as usize % WILL_BUCKETS]
     }
 
     /// The space with this ID, made if it is not in use yet.

@@ -11,6 +11,7 @@ use super::id::DeviceId;
 use super::principal::Principal;
 use super::stamp::Stamp;
 use super::timestamp::Timestamp;
+use crate::domain::stable_hash::stable_hash;
 
 /// The default number of partitions. Only tests and benchmarks override it.
 pub const PARTITIONS: u16 = 24;
@@ -69,8 +70,7 @@ pub fn home_of_topic(topic: &[u8], partitions: u16) -> u16 {
 }
 
 fn partition_of(bytes: impl Iterator<Item = u8>, partitions: u16) -> u16 {
-    let hash = bytes
-        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
+    let hash = stable_hash(bytes);
     // Mix in the high bits, because the low bits of FNV-1a depend only on the low bits of each byte.
     let folded = hash ^ (hash >> 32);
     (folded % u64::from(partitions.clamp(1, PARTITIONS_MAX))) as u16

@@ -88,6 +88,7 @@ impl Catalog {
         self.check_share(&space, SharedResource::Connections, taken_over.is_empty().into())?;
         self.check_share(&space, SharedResource::PersistentSessions, adds_session.into())?;
 
+        self.publish_wills_before_opening(&input, position, events);
         if let (true, CredentialReference::Certificate(digest)) = (input.notes_use, &input.credential) {
             self.note_certificate_use(digest, input.at);
         }

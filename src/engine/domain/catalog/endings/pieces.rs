@@ -75,6 +75,27 @@ impl Catalog {
         }
     }
 
+    /// Publishes the overdue wills with the username and topic of a connecting client's will. A client with a random or
+    /// empty client ID would otherwise publish its status first, and its old will would overwrite that.
+    pub(in crate::domain::catalog) fn publish_wills_before_opening(
+        &mut self,
+        input: &OpenSession,
+        position: LogPosition,
+        events: &mut Vec<Event>,
+    ) {
+        let Some(will) = input.will.as_ref().filter(|_| self.has_format_7()) else { return };
+        let earlier = self.wills.on_topic(&input.principal, &will.topic).unwrap_or_default();
+        // The wills of the same client ID are settled later, because resuming a session withdraws a delayed will.
+        let others = earlier.iter().filter(|it| it.client_id.is_empty() || it.client_id != input.client_id);
+        for key @ (id, epoch) in others.map(|it| it.key).collect::<Vec<_>>() {
+            if self.sessions.get(id).is_some_and(|session| session.epoch == epoch) {
+                self.remove_if_ending(id, Some((position, input.at)), events);
+            } else if self.pending_will(key).is_some_and(|it| it.stage == WillStage::Ended) {
+                self.advance_will(key, position, input.at, events);
+            }
+        }
+    }
+
     /// Finishes the sweep of a deleted space whose ID is in use again, so that the new owner inherits nothing.
     pub(in crate::domain::catalog) fn finish_sweeps_of_reused_ids(&mut self, events: &mut Vec<Event>) {
         while let Some(number) = self.endings.sweeps.iter().position(

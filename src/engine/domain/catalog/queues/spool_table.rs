@@ -12,6 +12,7 @@ use crate::domain::id::DeviceId;
 use crate::domain::lifecycle::LifecycleEvent;
 use crate::domain::principal::SpaceId;
 use crate::domain::session::{ClientName, SessionId};
+use crate::domain::stable_hash::topic_hash;
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
@@ -117,6 +118,15 @@ pub struct SpoolEntry {
     pub will_of: Option<Arc<ClientName>>,
 }
 
+impl SpoolEntry {
+    fn will_topic_hash(&self) -> Option<u64> {
+        match &*self.item {
+            SpoolItem::Message { space, topic, is_will: true, .. } => Some(topic_hash(space.as_str(), topic)),
+            _ => None,
+        }
+    }
+}
+
 /// The items, and the progress of each partition.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(in crate::domain::catalog) struct Spool {
@@ -125,6 +135,8 @@ pub(in crate::domain::catalog) struct Spool {
     pub(in crate::domain::catalog) taken: Arc<Vec<Stamp>>,
     /// The wills among the items, by client.
     pub(in crate::domain::catalog) wills: OrdSet<(Arc<ClientName>, Stamp)>,
+    /// The wills among the items, by the hash of their space and topic.
+    pub(in crate::domain::catalog) will_topics: OrdSet<(u64, Stamp)>,
     pub(in crate::domain::catalog) bytes: u64,
 }
 
@@ -146,12 +158,16 @@ impl Spool {
         if let Some(client) = &entry.will_of {
             self.wills.insert((Arc::clone(client), stamp));
         }
+        self.will_topics.extend(entry.will_topic_hash().map(|hash| (hash, stamp)));
         self.entries.insert(stamp, entry);
     }
 
     pub(in crate::domain::catalog) fn remove(&mut self, stamp: Stamp) {
         let Some(entry) = self.entries.remove(&stamp) else { return };
         self.bytes -= entry.item.counted_bytes();
+        if let Some(hash) = entry.will_topic_hash() {
+            self.will_topics.remove(&(hash, stamp));
+        }
         if let Some(client) = entry.will_of {
             self.wills.remove(&(client, stamp));
         }

@@ -1,4 +1,4 @@
-//! The table of pending last wills, indexed by client and by due time.
+//! The table of pending last wills, indexed by client, by topic and by due time.
 
 use std::sync::Arc;
 
@@ -8,7 +8,11 @@ use crate::domain::address::CanonicalTopic;
 use crate::domain::credential::CredentialReference;
 use crate::domain::principal::Principal;
 use crate::domain::session::{ClientName, SessionId, Will};
+use crate::domain::stable_hash::topic_hash;
 use crate::domain::timestamp::Timestamp;
+
+/// A topic with more wills of one username is not the status of a single client, so its wills are not ordered.
+const WILLS_PER_TOPIC_MAX: usize = 16;
 
 /// Identifies a last will by its connection and node epoch, because a delayed will can outlive a node restart.
 pub type WillKey = (SessionId, u64);
@@ -64,6 +68,11 @@ impl PendingWill {
         ClientName::new(&self.principal, &self.client_id)
     }
 
+    /// Identifies the username and the topic. A client without a fixed client ID is recognized by these.
+    pub fn topic_hash(&self) -> u64 {
+        topic_hash(self.principal.id(), &self.will.topic)
+    }
+
     fn due_at(&self) -> Option<Timestamp> {
         match self.stage {
             WillStage::Connected => None,
@@ -79,6 +88,8 @@ pub(in crate::domain::catalog) struct WillTable {
     pub(in crate::domain::catalog) table: OrdMap<WillKey, Arc<PendingWill>>,
     /// The wills of clients with a non-empty client ID.
     by_client: OrdSet<(ClientName, WillKey)>,
+    /// See [`PendingWill::topic_hash`].
+    by_topic: OrdSet<(u64, WillKey)>,
     due: OrdSet<(Timestamp, WillKey)>,
     /// The wills whose session has ended, and that wait for their node's report.
     pub(super) unreported: OrdSet<WillKey>,
@@ -100,6 +111,7 @@ impl WillTable {
         if !will.client_id.is_empty() {
             self.by_client.insert((will.client(), will.key));
         }
+        self.by_topic.insert((will.topic_hash(), will.key));
         if let Some(at) = will.due_at() {
             self.due.insert((at, will.key));
         }
@@ -112,6 +124,7 @@ impl WillTable {
         self.table.remove(&key);
         self.unreported.remove(&key);
         self.by_client.remove(&(will.client(), key));
+        self.by_topic.remove(&(will.topic_hash(), key));
         if let Some(at) = will.due_at() {
             self.due.remove(&(at, key));
         }
@@ -126,5 +139,19 @@ impl WillTable {
         let later = self.by_client.range((client.clone(), (SessionId::first_of(0), 0))..);
         let own = later.take_while(|(known, _)| known == client);
         own.filter_map(|(_, key)| self.table.get(key).cloned()).collect()
+    }
+
+    /// The wills of a username on one topic, or `None` if many clients share the topic.
+    pub(in crate::domain::catalog) fn on_topic(
+        &self,
+        principal: &Principal,
+        topic: &str,
+    ) -> Option<Vec<&Arc<PendingWill>>> {
+        let hash = topic_hash(principal.id(), topic);
+        let all = (hash, (SessionId::first_of(0), 0))..=(hash, (SessionId::last_of(u32::MAX), u64::MAX));
+        let keys: Vec<_> = self.by_topic.range(all).take(WILLS_PER_TOPIC_MAX + 1).collect();
+        let wills = keys.iter().filter_map(|(_, key)| self.table.get(key));
+        let own = wills.filter(|it| it.principal == *principal && *it.will.topic == *topic);
+        (keys.len() <= WILLS_PER_TOPIC_MAX).then(|| own.collect())
     }
 }

@@ -14,6 +14,8 @@ use crate::domain::catalog::queues::spool_table::{SPOOL_BYTES_MAX, SpoolItem};
 use crate::domain::catalog::state::Catalog;
 use crate::domain::resolve;
 use crate::domain::session::{ClientName, Session, SessionId, Will};
+use crate::domain::stable_hash::topic_hash;
+use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
 
@@ -26,6 +28,24 @@ impl Catalog {
     /// A pending will from one of this client's closed connections.
     pub fn earlier_will(&self, client: &ClientName) -> Option<WillKey> {
         self.wills.of_client(client).iter().map(|will| will.key).find(|key| !self.is_connected(*key))
+    }
+
+    /// The other wills with the username and topic of `own` that have no delay. `None` if many clients share the topic.
+    pub fn wills_on_topic_of(&self, own: &PendingWill) -> Option<Vec<WillKey>> {
+        let wills = self.wills.on_topic(&own.principal, &own.will.topic)?.into_iter();
+        Some(wills.filter(|it| it.key != own.key && self.delay_s(it) == 0).map(|it| it.key).collect())
+    }
+
+    /// The newest will on the topic of `own` that is still in the spool.
+    pub fn spooled_will_on_topic_of(&self, own: &PendingWill) -> Option<Stamp> {
+        if self.spool.will_topics.is_empty() {
+            return None;
+        }
+        let names = self.with_labels(own.credential.labels());
+        let topic = resolve::publish(&own.principal, &own.will.topic, &names).ok()?;
+        let hash = topic_hash(own.principal.space().as_str(), topic.as_str());
+        let (found, stamp) = self.spool.will_topics.get_prev(&(hash, self.stamp))?;
+        (*found == hash).then_some(*stamp)
     }
 
     /// The index of the most recent log entry that published a will, or 0. If a node skips that entry, its clients miss

@@ -277,3 +277,36 @@ fn a_client_that_returns_midway_resumes_its_session_only_if_the_partition_has_su
         assert_eq!(fixture.finish(Histories::new())["b"].len(), CROWD as usize);
     }
 }
+
+/// Clients of `b` with empty client IDs, of which every `sharing` have the same will topic, lose their node. The last
+/// client returns before the first tick. Returns the topics of the wills that its CONNECT publishes.
+fn wills_before_a_return(clients: u32, sharing: u32, has_format_7: bool) -> Vec<String> {
+    let mut fixture = keeping();
+    fixture.catalog.enter_format_6();
+    if has_format_7 {
+        fixture.catalog.enter_format_7();
+    }
+    let connect = |fixture: &mut Fixture, node, number| {
+        let will = will(&format!("status/{}", number / sharing), 0);
+        fixture.admit(OpenSession { will, request: None, ..fixture.asking(id(node, number), "b", "", 0) });
+    };
+    (0..clients).for_each(|number| connect(&mut fixture, 1, number));
+    fixture.register(1, None);
+    fixture.events.clear();
+    connect(&mut fixture, 2, clients - 1);
+    let published = |event: &Event| match event {
+        Event::WillEnded { will, fate: WillFate::Published { .. } } => Some(will.will.topic.to_string()),
+        _ => None,
+    };
+    fixture.events.iter().filter_map(published).collect()
+}
+
+/// The will waited for its tick, and overwrote the status that the client had published meanwhile.
+#[test]
+fn a_client_without_a_client_id_is_recognized_by_the_topic_of_its_will() {
+    for clients in [3, CROWD] {
+        assert_eq!(wills_before_a_return(clients, 1, true), [format!("status/{}", clients - 1)]);
+    }
+    assert_eq!(wills_before_a_return(CROWD, 1, false), [""; 0], "0.6.0 would not publish the will");
+    assert_eq!(wills_before_a_return(CROWD, CROWD, true), [""; 0], "one CONNECT must not end a crowd");
+}
