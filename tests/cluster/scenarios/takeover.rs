@@ -108,3 +108,19 @@ fn sessions(cluster: &Cluster, asked: usize, client_id: &str) -> Vec<String> {
     let listed = cluster.device_sessions(asked).into_iter();
     listed.filter(|session| session.client_id == client_id).map(|session| session.node).collect()
 }
+
+/// A node knew only its own pending closes, so it counted each of these reconnects as a takeover.
+#[test]
+fn orderly_reconnects_that_move_between_nodes_are_never_rejected() {
+    on_three_nodes(|cluster| {
+        run(async {
+            let site = Site::create(cluster).await;
+            let connect = connect(&site.device, &unique_client_id());
+            for turn in 0..150 {
+                let mut client = Client::tcp(cluster.node(turn % 3).address("mqtt")).await;
+                assert_eq!(client.connect(&connect).await, 0, "CONNACK of connection {turn}");
+                client.send(&packet::DISCONNECT).await;
+            }
+        });
+    });
+}

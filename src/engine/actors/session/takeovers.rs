@@ -2,7 +2,8 @@
 //! would keep the cluster's Raft log busy.
 //!
 //! Each pair of username and client ID has a token bucket of [`BURST`] takeovers, which gains one every [`REFILL`].
-//! Further takeovers are rejected, and the existing session continues. Each node has its own buckets.
+//! A further takeover waits briefly for the existing session to close or for a token. Then it is rejected, and the
+//! existing session continues. Each node has its own buckets.
 
 use std::collections::HashMap;
 use std::sync::Arc;

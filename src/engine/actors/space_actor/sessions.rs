@@ -33,6 +33,11 @@ use crate::store::queues::Queues;
 /// How long a CONNECT waits for the size of a queue. A queue that does not answer counts as not empty.
 const QUEUE_WAIT_MAX: Duration = Duration::from_secs(2);
 
+/// How long a CONNECT beyond the takeover limit waits for its rival to close, and how often it checks. The rival may have
+/// sent its DISCONNECT to another node, which then needs a commit to report it.
+const RIVAL_WAIT_MAX: Duration = Duration::from_millis(250);
+const RIVAL_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
 /// The first candidate whose queue is empty or, failing that, the first of all.
 async fn prefer_empty(
     queues: Queues,
@@ -68,12 +73,31 @@ impl SpaceActor {
         })
     }
 
-    fn attach(&self, attach: Attach, context: &Context<Self>) {
-        let Attach { session_lease, client_id, identity, version, peer, request, will, reply, .. } = attach;
-        if session_lease.is_over() {
+    /// `patience` is how much longer the CONNECT may wait for a rival to close.
+    fn attach(&self, attach: Attach, patience: Duration, context: &mut Context<Self>) {
+        if attach.session_lease.is_over() {
             // The connection is gone, and must not end an older session.
-            return reply.release();
+            return attach.reply.release();
         }
+        let client = ClientName::new(&attach.identity.principal, &attach.client_id);
+        match self.admit(&attach.identity, client, attach.request) {
+            Err(TooMany) if !patience.is_zero() => {
+                let patience = patience.saturating_sub(RIVAL_POLL_INTERVAL);
+                context.run_later(RIVAL_POLL_INTERVAL, move |actor, context| {
+                    actor.attach(attach, patience, context)
+                });
+            }
+            admitted => self.open(attach, admitted, context),
+        }
+    }
+
+    fn open(
+        &self,
+        attach: Attach,
+        admitted: Result<Option<TakeoverPermit>, TooMany>,
+        context: &Context<Self>,
+    ) {
+        let Attach { session_lease, client_id, identity, version, peer, request, will, reply, .. } = attach;
         // Count the connection while the proposal is pending, so that a burst of CONNECTs cannot all pass the check.
         let connecting = Presence::new(&self.space.traffic);
         if !self.is_within_share(&identity, &client_id, session_lease.id.node) {
@@ -83,8 +107,7 @@ impl SpaceActor {
                 .send(Attached { result: Err(NotAttached::Refused(unavailable(&identity, reason))) });
         }
         let actor = context.address();
-        let admitted = match self.admit(&identity, ClientName::new(&identity.principal, &client_id), request)
-        {
+        let admitted = match admitted {
             Ok(admitted) => admitted,
             Err(TooMany) => {
                 let reason = "sessions with this client ID take over from each other too often";
@@ -212,14 +235,14 @@ impl Handler<Attach> for SpaceActor {
     fn handle(&mut self, mut message: Attach, context: &mut Self::Context) {
         let candidates = self.displacement_candidates(&message);
         if candidates.is_empty() {
-            return self.attach(message, context);
+            return self.attach(message, RIVAL_WAIT_MAX, context);
         }
         let (queues, event_log) =
             (self.services.dispatcher.queues.clone(), Arc::clone(&self.services.event_log));
         let choice = prefer_empty(queues, event_log, candidates).into_actor(self);
         context.spawn(choice.map(move |displace, actor, context| {
             message.request = message.request.map(|request| SessionRequest { displace, ..request });
-            actor.attach(message, context);
+            actor.attach(message, RIVAL_WAIT_MAX, context);
         }));
     }
 }
