@@ -6,9 +6,11 @@ use rookery_harness::{
     api::{Api, Entity},
     client::Client,
     fixture::PASSWORD,
-    node::Node,
+    janitor,
+    node::{Launch, Node},
     ops,
     packet::{self, Message, Packet},
+    paths::binary,
     runtime::{let_time_pass, run},
 };
 use rookery_proto::rookery::fleet::v1::{QueueLimits, Settings};
@@ -182,5 +184,30 @@ fn a_repeated_subscription_delivers_the_config_without_a_commit_and_loses_nothin
         };
         let ((), payloads) = tokio::join!(updates, reading);
         assert!(payloads.is_sorted(), "{payloads:?}");
+    });
+}
+
+/// The repeated config was redelivered after its update, because only the RETAIN flag prevented that.
+#[test]
+fn a_busy_device_ends_with_its_new_config_without_the_retain_flag() {
+    let mut launch = Launch::new(binary().as_ref(), &janitor::new_directory("node-"));
+    let settings = [("LIMITS__REDELIVERY_INTERVAL_S", "1"), ("LIMITS__RETAIN_FLAG_ON_STORED", "false")];
+    launch.environment.extend(settings.map(|(key, value)| (format!("ROOKERY_{key}"), value.to_owned())));
+    let node = Node::launch(launch);
+    run(async {
+        let fleet = Fleet::create(&node, 1).await;
+        fleet.send(0, "config", &["old".to_owned()]).await;
+        let mut first = fleet.wake(0).await;
+        let Packet::Publish(config) = first.next().await else { panic!("the device gets its config") };
+        first.send(&[packet::puback(config.packet_identifier)]).await;
+        first.close_patiently().await;
+        let_time_pass(Duration::from_secs(1)).await;
+
+        let mut busy = fleet.wake(0).await;
+        busy.send(&[packet::subscribe(1, &[(CONFIG, 1)])]).await;
+        assert!(matches!(busy.next().await, Packet::SubAck { .. }));
+        fleet.send(0, "config", &["new".to_owned()]).await;
+        let_time_pass(Duration::from_secs(3)).await;
+        assert_eq!(texts(&busy.request(packet::PINGREQ.into()).await), ["old", "new"]);
     });
 }

@@ -264,8 +264,9 @@ impl ShardState {
     ) -> usize {
         let mut left_out = 0;
         let target = LocalSlot::from(slot);
-        let Some(version) = self.get(target).map(|outbox| outbox.version()) else { return 0 };
-        let options = PacketOptions::new(version, identifier);
+        let Some(outbox) = self.get(target) else { return 0 };
+        let (options, is_persistent) =
+            (PacketOptions::new(outbox.version(), identifier), outbox.feed.is_some());
         let mut scratch = std::mem::take(&mut self.scratch);
         for message in stored {
             let StoredDelivery { name, payload, properties, qos, retain } = message;
@@ -275,7 +276,9 @@ impl ShardState {
                 self.deliver_plain(target, &scratch, &shared);
             } else {
                 let frame = encode_acknowledged(&mut scratch, name, &message, &options, *retain);
-                let frame = frame.with_qos(*qos);
+                let mut frame = frame.with_qos(*qos);
+                // An update comes through the session's queue and is not redelivered, so the old value would come last.
+                frame.is_sent_once = is_persistent;
                 if self.has_room_for_stored(target, frame.bytes()) {
                     self.deliver_acknowledged(target, &frame);
                 } else {

@@ -146,7 +146,7 @@ impl ShardState {
             self.bytes > before
         } else {
             let mut frame = encode_acknowledged(&mut scratch, &handover.name, &message, &options, false);
-            frame.is_command = true;
+            frame.is_sent_once = true;
             let packet_identifier = self.persistent_shared_subscriptions().start_exchange(target, &frame);
             let source = TakenFrom::Mailbox(Arc::clone(handover));
             let taken = packet_identifier.map(|packet_identifier| TakenMessage { packet_identifier, source });

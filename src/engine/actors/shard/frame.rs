@@ -41,8 +41,8 @@ pub struct AcknowledgedFrame {
     since_tick: u32,
     /// The bits to flip in the first byte when sending, because `head` is always encoded with QoS 1.
     pub(super) flags: u8,
-    /// Whether this is a device command, which is never redelivered within a connection.
-    pub(super) is_command: bool,
+    /// Set if the message is never redelivered within a connection, although it has no RETAIN flag.
+    pub is_sent_once: bool,
     /// Set for a shared subscription without a queue: how often the message was reassigned, and its MQTT version.
     pub(super) assigned: Option<(u8, Version)>,
     /// The ID of that shared subscription.
@@ -60,7 +60,7 @@ impl AcknowledgedFrame {
             expiry_s: None,
             since_tick: 0,
             flags: 0,
-            is_command: false,
+            is_sent_once: false,
             assigned: None,
             group: QueueId(0),
         }
@@ -115,7 +115,7 @@ impl WindowMessage for AcknowledgedFrame {
     }
 
     fn is_sent_once(&self) -> bool {
-        self.head[0] & RETAIN_FLAG != 0 || self.is_command
+        self.head[0] & RETAIN_FLAG != 0 || self.is_sent_once
     }
 
     fn is_expired(&self, tick: u32) -> bool {
@@ -158,7 +158,7 @@ pub fn encode_acknowledged(
         expiry_s: if message.properties.is_empty() { None } else { message.properties.expiry_s() },
         since_tick: 0,
         flags: 0,
-        is_command: false,
+        is_sent_once: false,
         assigned: None,
         group: QueueId(0),
     }
