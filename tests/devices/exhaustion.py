@@ -9,7 +9,7 @@ from teams import Bystander, Team
 
 EVENTS = "$devices/red-0/events"
 # Applies to the stalled subscribers because their keep-alive is 0.
-TCP_USER_TIMEOUT_S = 60
+TCP_USER_TIMEOUT_S = 420
 
 
 def warnings(api, kind="quota_nearly_full"):

@@ -109,6 +109,12 @@ fn set_options(socket: &Socket, settings: &SocketSettings) -> io::Result<()> {
 ///
 /// Probes continue, because a NAT forgets an idle connection. On Linux, the user timeout overrides their count.
 pub fn defer_to_keep_alive(stream: &tokio::net::TcpStream, keep_alive_s: u16) -> io::Result<bool> {
+    if keep_alive_s == 0 {
+        // The user timeout counts from the last packet received, so it must cover the idle time and all probes.
+        let probes = SocketSettings::default();
+        let timeout = probes.keep_alive_idle + probes.keep_alive_interval * probes.keep_alive_probes;
+        return set_user_timeout(&SockRef::from(stream), timeout).map(|()| true);
+    }
     let timeout = Duration::from_millis(u64::from(keep_alive_s) * 1500) + KEEP_ALIVE_MARGIN;
     if timeout <= USER_TIMEOUT {
         return Ok(false);
@@ -147,10 +153,11 @@ mod tests {
     #[tokio::test]
     async fn the_kernel_outwaits_the_keep_alive() {
         // A modem with a keep-alive of 1,200 s was disconnected 60 s after a message was sent to it. The fix for that
-        // stopped the probes, so a NAT forgot idle devices that were still shown as online.
+        // stopped the probes, so a NAT forgot idle devices that were still shown as online. With keep-alive 0, one
+        // lost probe closed the connection.
         let listener = listen("127.0.0.1:0".parse().unwrap(), false, &SocketSettings::default()).unwrap();
         for (keep_alive_s, timeout_s, probe_interval_s) in
-            [(0, 60, 30), (30, 60, 30), (40, 65, 300), (1200, 1805, 300), (u16::MAX, 98_307, 300)]
+            [(0, 420, 30), (30, 60, 30), (40, 65, 300), (1200, 1805, 300), (u16::MAX, 98_307, 300)]
         {
             let _client = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
             let (stream, _) = listener.accept().await.unwrap();
