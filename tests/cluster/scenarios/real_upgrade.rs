@@ -17,6 +17,7 @@ use super::{
     variable,
 };
 use crate::{
+    checker::states::check_last,
     nemesis::{Limits, Nemesis},
     workload::Workload,
 };
@@ -63,6 +64,8 @@ fn each_release_rebuilds_its_queues_from_snapshots_of_the_other() {
         exchange(cluster, 1, binary());
         rebuild_queues(cluster, 0);
         run(backlog.fetch(&[0, 1, 2]));
+        let differences = check_last(&cluster.equal_states());
+        assert!(differences.is_empty(), "the releases have different catalogs: {differences:?}");
     });
 }
 
