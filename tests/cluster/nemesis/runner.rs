@@ -1,4 +1,4 @@
-//! Carries a schedule out on a cluster.
+//! Runs a schedule of faults on a cluster.
 
 use std::{
     sync::{
@@ -16,9 +16,9 @@ use serde_json::Value;
 use super::schedule::{Fault, Limits, Part, REPLICAS, Step, Target, schedule};
 use crate::{history::What, workload::Shared};
 
-/// How long the leader is asked for before a fixed node is taken.
+/// How long to look for the leader before a fixed node is chosen instead.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
-/// Between two questions for the states of all nodes.
+/// The interval between comparisons of the nodes' states.
 const STATE_PAUSE: Duration = Duration::from_secs(3);
 
 /// A running nemesis: one thread that breaks nodes, one that breaks the network, one that moves replicas, and one that
@@ -30,7 +30,7 @@ pub struct Nemesis {
 }
 
 impl Nemesis {
-    /// Begins with the first steps of a seed.
+    /// Starts the schedule that a seed generates.
     pub fn start(shared: &Arc<Shared>, seed: u64, limits: Limits) -> Self {
         let (stop, stopped) = channel();
         let compared = Arc::clone(shared);
@@ -53,13 +53,13 @@ impl Nemesis {
         }
         shared.recorder.note(What::Fault("heal".to_owned()));
         shared.cluster.heal();
-        // The other thread may have ended by a mistake, which the next line tells.
+        // Sending fails if the thread has panicked, which the next line reports.
         let _ = self.stop.send(());
         self.comparing.join().expect("states can be compared");
     }
 }
 
-/// Notes the states of all nodes now and then.
+/// Records the states of all nodes periodically.
 fn compare(shared: &Shared, stopped: &Receiver<()>) {
     for turn in 0.. {
         if stopped.recv_timeout(STATE_PAUSE) != Err(RecvTimeoutError::Timeout) {
@@ -69,7 +69,7 @@ fn compare(shared: &Shared, stopped: &Receiver<()>) {
     }
 }
 
-/// Notes what a node says about the states of all.
+/// Records the states of all nodes, as one node reports them.
 fn note_states(shared: &Shared, asked: usize) {
     let Ok(status) = shared.cluster.status(asked) else { return };
     for node in 0..shared.cluster.size() {
@@ -104,7 +104,7 @@ impl Breaker<'_> {
     }
 
     fn hold_network(&self) -> MutexGuard<'_, ()> {
-        // The other thread says itself what went wrong.
+        // If the other thread has panicked, it reports the cause itself.
         self.network.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -128,7 +128,7 @@ impl Breaker<'_> {
         node
     }
 
-    /// Makes the fault and returns the node that it hit, if it was one.
+    /// Injects the fault. Returns the affected node, if the fault affects a single one.
     fn apply(&self, fault: &Fault) -> usize {
         let (cluster, network) = (self.cluster(), self.cluster().network());
         match fault {
@@ -216,7 +216,7 @@ impl Breaker<'_> {
         }
     }
 
-    /// Asks the next node, which may be down or without a majority: then nothing happens.
+    /// Sends the command to the next node. Nothing happens if that node is down or has no quorum.
     fn evacuate(&self, node: usize, flags: &[&str]) {
         let (asked, name) = ((node + 1) % self.cluster().size(), name(node));
         if self.cluster().is_ready(asked) {
@@ -224,7 +224,7 @@ impl Breaker<'_> {
         }
     }
 
-    /// Evacuations whose end has reached no node can add up, until only two nodes store. Those survive no lost volume.
+    /// Evacuations that were never canceled can leave replicas on only two nodes, which cannot survive a lost volume.
     fn has_all_replicas(&self, asked: usize) -> bool {
         let listed = || self.cluster().command(asked, &["partition", "list", "--format", "json"]).stdout;
         let is_short = |nodes: &Value| nodes.as_array().is_some_and(|it| (1..REPLICAS).contains(&it.len()));
@@ -257,7 +257,7 @@ impl Breaker<'_> {
                     false => self.note("the volume stays: there are fewer than three replicas"),
                 }
                 cluster.restart(node);
-                // The others must have told it what it has forgotten before one of them is lost: see
+                // The node must recover its lost state from the others before one of them fails: see
                 // docs/reference/guarantees.md.
                 cluster.wait_until_ready(node);
             }
