@@ -11,6 +11,7 @@
 //! | A leader accepts writes however long no follower has responded | idle partitions | writes are refused |
 //! | Success of an empty append commits nothing | not sending such appends | counts as quorum contact |
 //! | Writes and triggers are enqueued on their first poll | `now_or_never` in partitions | bounded channel |
+//! | A partial success without new entries makes the leader retry at once | heartbeats during a large append | |
 //! | The core replicates only after its own fsync | judging a leader by its disk | both overlap |
 //!
 //! Nodes of earlier releases send bare votes too, so a port must translate them on arrival.

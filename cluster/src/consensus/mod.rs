@@ -1,12 +1,13 @@
 //! Leader election, and replication of the log from the leader to its followers.
 //!
 //! openraft implements the protocol. This module supplies its [`config`], its RPC client ([`raft_client`],
-//! [`append_calls`]) and incoming snapshots ([`snapshot_intake`]). It adds leader failure detection
+//! [`append_sender`], [`append_calls`]) and incoming snapshots ([`snapshot_intake`]). It adds leader failure detection
 //! ([`leader_contact`]), protection against rolled-back data directories ([`history`], [`vote_recovery`]), pre-votes
 //! ([`ballot`]) and the timing of campaigns ([`election`]). [`assumptions`] lists the undocumented behaviour of
 //! openraft that the catalog and the partitions rely on.
 
 mod append_calls;
+mod append_sender;
 pub(crate) mod assumptions;
 pub(crate) mod ballot;
 pub(crate) mod config;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{Either, select};
 use openraft::error::{
-    Fatal, NetworkError, PayloadTooLarge, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
+    Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
 };
 use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{
@@ -19,17 +19,16 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
 use tonic::transport::Channel;
 
-use super::append_calls::AppendCalls;
-use crate::entries::convert::{self, ConvertError};
+use super::append_sender::{AppendSender, CallFailure, PeerClients};
+use crate::entries::convert;
 use crate::entries::raft::{RaftMember, Snapshot, TypeConfig, Vote};
 use crate::interface::node_names::node_name;
-use crate::transport::{ChannelError, Channels, MESSAGE_BYTES_MAX, Purpose};
+use crate::transport::{Channels, Purpose};
 
-/// The size of a snapshot chunk.
-const CHUNK_BYTES: Threshold = Threshold::new(1024 * 1024, 1024);
+/// The size of a snapshot chunk. Each chunk counts as a heartbeat, so it must arrive quickly even on a slow link.
+const CHUNK_BYTES: Threshold = Threshold::new(64 * 1024, 1024);
 /// The transfer is abandoned if the receiver accepts no chunk for this long.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// After the last chunk the receiver checks and restores the whole snapshot.
@@ -48,13 +47,10 @@ pub(crate) struct RaftClients {
 
 /// The RPC client for one peer.
 pub(crate) struct RaftPeer {
-    channels: Channels,
-    target: u64,
-    appends: AppendCalls,
+    peer: PeerClients,
+    appends: AppendSender,
     /// `None` if the last append got a response.
     outage: Option<Outage>,
-    /// The last index of an append that timed out, which the follower may still be writing.
-    timed_out_at: Option<u64>,
 }
 
 /// A period in which every replication RPC has failed.
@@ -70,28 +66,12 @@ impl Outage {
     }
 }
 
-/// Why a call failed.
-#[derive(Debug, thiserror::Error)]
-enum CallFailure {
-    #[error(transparent)]
-    Channel(#[from] ChannelError),
-    #[error("{}: {}", .0.code(), .0.message())]
-    Status(#[from] Status),
-    #[error("invalid response: {0}")]
-    Answer(#[from] ConvertError),
-}
-
 impl RaftNetworkFactory<TypeConfig> for RaftClients {
     type Network = RaftPeer;
 
     async fn new_client(&mut self, target: u64, _peer: &RaftMember) -> RaftPeer {
-        RaftPeer {
-            channels: self.channels.clone(),
-            target,
-            appends: AppendCalls::default(),
-            outage: None,
-            timed_out_at: None,
-        }
+        let peer = PeerClients { channels: self.channels.clone(), node_id: target };
+        RaftPeer { appends: AppendSender::new(peer.clone()), peer, outage: None }
     }
 }
 
@@ -101,87 +81,51 @@ fn unreachable(failure: &CallFailure) -> CallError {
 }
 
 impl RaftPeer {
-    fn client(&self, purpose: Purpose) -> Result<RaftClient<Channel>, CallFailure> {
-        let channel = self.channels.channel(self.target, purpose)?;
-        Ok(RaftClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
-    }
-
-    async fn append(
-        &mut self,
-        request: &AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<u64>, CallFailure> {
-        let answer = self.appends.call(self.client(Purpose::Raft)?, convert::append_message(request)).await?;
-        Ok(convert::append_response(answer)?)
-    }
-
-    /// Keeps a retry from growing beyond the append that timed out. A slow follower immediately confirms entries that
-    /// it already has, but would time out again on each new one. Returns whether entries were removed.
-    fn limit_retry(&mut self, request: &mut AppendEntriesRequest<TypeConfig>) -> bool {
-        let Some(first) = request.entries.first() else { return false };
-        self.timed_out_at.take_if(|index| *index < first.log_id.index);
-        let count = request.entries.len();
-        request.entries.retain(|entry| self.timed_out_at.is_none_or(|index| entry.log_id.index <= index));
-        request.entries.len() < count
-    }
-
     /// Logs once that a member is unreachable, and once that it is back.
     fn note_reached(&mut self, failure: Option<&dyn std::error::Error>) {
         let now = Instant::now();
         if let Some(error) = failure {
             if self.outage.get_or_insert(Outage { since: now, is_logged: false }).is_due(now) {
                 tracing::warn!(
-                    node_id = self.target,
-                    node_name = node_name(self.target),
+                    node_id = self.peer.node_id,
+                    node_name = node_name(self.peer.node_id),
                     %error,
                     "cannot replicate to a member"
                 );
             }
         } else if self.outage.take().is_some_and(|outage| outage.is_logged) {
             tracing::info!(
-                node_id = self.target,
-                node_name = node_name(self.target),
+                node_id = self.peer.node_id,
+                node_name = node_name(self.peer.node_id),
                 "replication to a member has resumed"
             );
         }
     }
 
     async fn ask_vote(&self, request: &VoteRequest<u64>) -> Result<VoteResponse<u64>, CallFailure> {
-        let answer = self.client(Purpose::Raft)?.vote(convert::vote_request_message(request)).await?;
+        let answer = self.peer.client(Purpose::Raft)?.vote(convert::vote_request_message(request)).await?;
         Ok(convert::vote_response(answer.into_inner())?)
     }
 }
 
 impl RaftNetwork<TypeConfig> for RaftPeer {
-    /// openraft times out after one heartbeat interval and resends the same entries. A slow connection would never make
-    /// progress that way, so an append that times out is halved.
+    /// Returns before openraft's own timeout. The append then stays in flight for the retry.
     async fn append_entries(
         &mut self,
-        mut request: AppendEntriesRequest<TypeConfig>,
+        request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, CallError> {
-        let is_partial = self.limit_retry(&mut request);
-        let last = request.entries.last().map(|entry| entry.log_id);
-        let count = request.entries.len() as u64;
-        let wait_max = option.hard_ttl().mul_f64(0.9);
-        let result = timeout(wait_max, self.append(&request)).await;
-        if result.is_err() {
-            self.timed_out_at = self.timed_out_at.or(last.map(|id| id.index));
-        }
-        match result {
-            Ok(Ok(answer)) => {
+        let deadline = Instant::now() + option.hard_ttl().mul_f64(0.9);
+        match self.appends.send(request, deadline).await {
+            Some(Ok(response)) => {
                 self.note_reached(None);
-                Ok(if is_partial && answer.is_success() {
-                    AppendEntriesResponse::PartialSuccess(last)
-                } else {
-                    answer
-                })
+                Ok(response)
             }
-            Ok(Err(failure)) => {
+            Some(Err(failure)) => {
                 self.note_reached(Some(&failure));
                 Err(unreachable(&failure))
             }
-            Err(_elapsed) if count > 1 => Err(PayloadTooLarge::new_entries_hint(count / 2).into()),
-            Err(_elapsed) => {
+            None => {
                 let late = io::Error::from(io::ErrorKind::TimedOut);
                 self.note_reached(Some(&late));
                 Err(RPCError::Network(NetworkError::new(&late)))
@@ -204,7 +148,7 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
-        let sending = Box::pin(send_snapshot(self.client(Purpose::Bulk), vote, snapshot));
+        let sending = Box::pin(send_snapshot(self.peer.client(Purpose::Bulk), vote, snapshot));
         match select(sending, Box::pin(cancel)).await {
             Either::Left((Ok(vote), _cancel)) => Ok(SnapshotResponse::new(vote)),
             Either::Left((Err(error), _cancel)) => Err(StreamingError::Unreachable(Unreachable::new(&error))),

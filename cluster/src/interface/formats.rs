@@ -16,6 +16,8 @@ const FIRST: u32 = 1;
 pub(crate) const FORMAT_OF_LEASES: u32 = 2;
 /// From this format on, the catalog's log is stored in segments.
 pub(crate) const FORMAT_OF_SEGMENT_LOG: u32 = 5;
+/// From this format on, nodes accept a second stream of partition frames, with copies of election messages.
+pub(crate) const FORMAT_OF_ELECTION_COPIES: u32 = 7;
 
 /// A release of the program, as other nodes see it.
 #[derive(Debug, Clone, PartialEq, Eq)]

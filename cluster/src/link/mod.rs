@@ -56,7 +56,7 @@ pub const CHUNK_BYTES_MAX: usize = 32 * 1024 * 1024;
 const MESSAGE_BYTES_MAX: usize = CHUNK_BYTES_MAX + 64 * 1024;
 /// Each side sends a message at least this often.
 const HEARTBEAT: Duration = Duration::from_millis(500);
-/// A connection is closed after this long without a message.
+/// A connection is closed after this long without a message, or a part of one.
 const SILENCE_MAX: Duration = Duration::from_millis(1500);
 /// A node without a link for longer than this is unreachable.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(1);

@@ -25,7 +25,8 @@ use super::{LinkContext, Links, SILENCE_MAX};
 use crate::interface::formats::Formats;
 use crate::interface::node_names::node_name;
 use crate::interface::peer::LinkSource;
-use crate::transport::{ask, authenticated};
+use crate::transport::arrivals::ArrivalWatch;
+use crate::transport::{ask, authenticated, watch_arrivals};
 
 /// How long a connection waits for this node to apply the entries that began its epochs.
 const APPLY_TIME_MAX: Duration = Duration::from_secs(2);
@@ -74,7 +75,8 @@ impl Link for LinkService {
         };
         let (asked, asked_receiver) = watch::channel(0);
         let delivery = ChunkDelivery { context: Arc::clone(context), peer, stop, accepted, asked };
-        let delivering = tokio::spawn(delivery.run(request.into_inner()));
+        let requests = IncomingMessages { arrivals: watch_arrivals(&request), stream: request.into_inner() };
+        let delivering = tokio::spawn(delivery.run(requests));
         let answers =
             LinkResponses::new(accepted_receiver, asked_receiver, context.effects.watch(), delivering);
         Ok(Response::new(Box::pin(answers.into_stream())))
@@ -143,7 +145,7 @@ struct ChunkDelivery {
 
 impl ChunkDelivery {
     /// Processes messages until the connection ends, and returns the final status.
-    async fn run(mut self, mut requests: Streaming<DeliverRequest>) -> Status {
+    async fn run(mut self, mut requests: IncomingMessages) -> Status {
         let status = match self.receive(&mut requests).await {
             Ok(()) => Status::ok(""),
             Err(status) => status,
@@ -157,8 +159,8 @@ impl ChunkDelivery {
         status
     }
 
-    async fn receive(&mut self, requests: &mut Streaming<DeliverRequest>) -> Result<(), Status> {
-        let Some(first) = next_message(requests).await? else { return Ok(()) };
+    async fn receive(&mut self, requests: &mut IncomingMessages) -> Result<(), Status> {
+        let Some(first) = requests.next().await? else { return Ok(()) };
         let opening = first.opening.as_ref().ok_or_else(|| Status::invalid_argument("no opening"))?;
         let epochs = checked(opening, self.context.release.formats)?;
         self.until_current(epochs).await?;
@@ -182,7 +184,7 @@ impl ChunkDelivery {
             let message = tokio::select! {
                 biased;
                 reason = self.ended(epochs) => return Err(reason),
-                message = next_message(requests) => message?,
+                message = requests.next() => message?,
             };
             let Some(message) = message else { return Ok(()) };
             self.report(epochs, &message);
@@ -265,11 +267,25 @@ impl ChunkDelivery {
     }
 }
 
-/// The next message, or `None` at the end of the stream. Cancel-safe.
-async fn next_message(requests: &mut Streaming<DeliverRequest>) -> Result<Option<DeliverRequest>, Status> {
-    match timeout(SILENCE_MAX, requests.message()).await {
-        Ok(message) => message,
-        Err(_elapsed) => Err(Status::deadline_exceeded("timed out waiting for the link's sender")),
+/// The messages of one incoming connection.
+struct IncomingMessages {
+    stream: Streaming<DeliverRequest>,
+    arrivals: ArrivalWatch,
+}
+
+impl IncomingMessages {
+    /// The next message, or `None` at the end of the stream. Waits as long as its bytes keep arriving. Cancel-safe.
+    async fn next(&mut self) -> Result<Option<DeliverRequest>, Status> {
+        self.arrivals.reset();
+        loop {
+            match timeout(SILENCE_MAX, self.stream.message()).await {
+                Ok(message) => return message,
+                Err(_elapsed) if self.arrivals.has_advanced() => {}
+                Err(_elapsed) => {
+                    return Err(Status::deadline_exceeded("timed out waiting for the link's sender"));
+                }
+            }
+        }
     }
 }
 

@@ -189,7 +189,7 @@ impl<R: Replica> ClusterNode<R> {
             data_dir,
             Arc::clone(disk_probe),
             &self.shared.guard,
-            self.shared.channels.clone(),
+            partitions::system::FrameStreams::new(self.shared.channels.clone(), self.shared.machine.format()),
         );
         *self.partition_thread.lock() = Some(thread.map_err(io_error("start the partitions of", data_dir))?);
         Ok(())

@@ -12,6 +12,7 @@ use openraft::raft::{
 };
 use openraft::storage::RaftStateMachine;
 use openraft::{EmptyNode, EntryPayload, RaftSnapshotBuilder, Snapshot, StorageIOError};
+use prost::Message as _;
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
 use rookery_proto::rookery::cluster::v1::{self as pb, ReplicaRecord};
 use tokio::sync::{mpsc, oneshot};
@@ -19,6 +20,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::environment::Scan;
 use super::raft::{self, ReplicaEntry, ReplicaSnapshotMeta, ReplicaTypes, StoredMembers};
 use super::records;
+use crate::consensus::config::LARGE_APPEND_BYTES;
 use crate::entries::convert;
 use crate::entries::raft::{LogId, StorageError, Vote};
 
@@ -95,12 +97,18 @@ pub(super) struct ReplicaClient {
     append: Option<SentAppend>,
     /// The last entry that the follower has confirmed to this client.
     matched: Option<LogId>,
+    /// A new leader searches for the end of the follower's log with appends, most of which the follower already has.
+    /// Until a large append has been needed, each one is therefore preceded by a probe for its last entry.
+    is_probing: bool,
 }
 
 struct SentAppend {
     previous: Option<LogId>,
     last: LogId,
     answer: oneshot::Receiver<Body>,
+    /// The append itself, while `answer` belongs to its probe.
+    withheld: Option<pb::PartitionAppend>,
+    follows_probe: bool,
 }
 
 type CallError = RPCError<u64, EmptyNode, RaftError<u64>>;
@@ -109,7 +117,7 @@ impl RaftNetworkFactory<ReplicaTypes> for ReplicaSender {
     type Network = ReplicaClient;
 
     async fn new_client(&mut self, target: u64, _node: &EmptyNode) -> ReplicaClient {
-        ReplicaClient { events: self.clone(), target, append: None, matched: None }
+        ReplicaClient { events: self.clone(), target, append: None, matched: None, is_probing: true }
     }
 }
 
@@ -121,6 +129,44 @@ async fn unanswered() -> NetworkError {
 impl ReplicaClient {
     fn call(&self, body: Body) -> oneshot::Receiver<Body> {
         self.events.ask(|answer| ReplicaEvent::Call(self.target, body, answer))
+    }
+
+    fn send_append(&self, request: &AppendEntriesRequest<ReplicaTypes>, last: LogId) -> SentAppend {
+        let previous = request.prev_log_id;
+        let empty = |after: Option<LogId>| pb::PartitionAppend {
+            vote: Some(convert::vote_message(&request.vote)),
+            previous: after.as_ref().map(convert::log_id_message),
+            leader_commit: request.leader_commit.as_ref().map(convert::log_id_message),
+            entries: Vec::new(),
+        };
+        let entries = request.entries.iter().map(raft::entry_message).collect();
+        let append = pb::PartitionAppend { entries, ..empty(previous) };
+        let is_probed = self.is_probing && append.encoded_len() > LARGE_APPEND_BYTES.get();
+        let (sent, withheld) = if is_probed { (empty(Some(last)), Some(append)) } else { (append, None) };
+        SentAppend { previous, last, answer: self.call(Body::Append(sent)), withheld, follows_probe: false }
+    }
+
+    /// Waits for the response to the append in flight. Cancel-safe.
+    async fn append_response(&mut self) -> Option<AppendEntriesResponse<u64>> {
+        loop {
+            let response = match (&mut self.append.as_mut()?.answer).await {
+                Ok(Body::Appended(response)) => convert::append_response(response).ok(),
+                _ => None,
+            };
+            let sent = self.append.take()?;
+            match (response?, sent.withheld) {
+                (AppendEntriesResponse::Conflict, Some(append)) => {
+                    let answer = self.call(Body::Append(append));
+                    self.append = Some(SentAppend { answer, withheld: None, follows_probe: true, ..sent });
+                }
+                (AppendEntriesResponse::Success, _) => {
+                    self.is_probing &= !sent.follows_probe;
+                    self.matched = Some(sent.last);
+                    return Some(AppendEntriesResponse::PartialSuccess(self.matched));
+                }
+                (response, _) => return Some(response),
+            }
+        }
     }
 
     /// Sends the current state, which is at least as new as the snapshot openraft asked for. Returns the receiver's
@@ -165,29 +211,9 @@ impl RaftNetwork<ReplicaTypes> for ReplicaClient {
             return Ok(AppendEntriesResponse::Success);
         };
         let sent = self.append.take().filter(|sent| sent.previous == previous && sent.last <= last);
-        let sent = sent.unwrap_or_else(|| {
-            let append = pb::PartitionAppend {
-                vote: Some(convert::vote_message(&request.vote)),
-                previous: previous.as_ref().map(convert::log_id_message),
-                leader_commit: request.leader_commit.as_ref().map(convert::log_id_message),
-                entries: request.entries.iter().map(raft::entry_message).collect(),
-            };
-            SentAppend { previous, last, answer: self.call(Body::Append(append)) }
-        });
-        let sent = self.append.insert(sent);
-        let answer = (&mut sent.answer).await;
-        let sent_last = sent.last;
-        self.append = None;
-        let answer = match answer {
-            Ok(Body::Appended(answer)) => convert::append_response(answer).ok(),
-            _ => None,
-        };
-        match answer {
-            Some(AppendEntriesResponse::Success) => {
-                self.matched = Some(sent_last);
-                Ok(AppendEntriesResponse::PartialSuccess(Some(sent_last)))
-            }
-            Some(answer) => Ok(answer),
+        self.append = Some(sent.unwrap_or_else(|| self.send_append(&request, last)));
+        match self.append_response().await {
+            Some(response) => Ok(response),
             None => Err(unanswered().await.into()),
         }
     }

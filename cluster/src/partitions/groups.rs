@@ -36,6 +36,8 @@ use crate::interface::options::SyncObserver;
 
 /// Timeout of an RPC to another replica, even if its node is reachable.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// The timeout while the link is congested. A retry would only queue the same data a second time.
+const CONGESTED_CALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// Limits of the log retained for a lagging replica. Beyond them, the replica gets a snapshot.
 const KEPT_BYTES_MAX: u64 = 4 << 30;
 const KEPT_DISK_DIVISOR: u64 = 10;
@@ -513,7 +515,11 @@ impl Groups {
     /// Expires RPCs and exports, purges the log, and reports a failed core. Called about once a second.
     pub(super) fn prune(&mut self, host: &HostContext, disk_bytes: u64) -> io::Result<()> {
         let now = host.peers.now;
-        self.calls.retain(|_, call| now - call.since < CALL_TIMEOUT && !call.answer.is_closed());
+        self.calls.retain(|_, call| {
+            let age = now - call.since;
+            let is_delayed = || age < CONGESTED_CALL_TIMEOUT && host.peers.is_congested(call.node_id);
+            (age < CALL_TIMEOUT || is_delayed()) && !call.answer.is_closed()
+        });
         self.exports.prune(now);
         self.storage.log.drop_unneeded();
         let (bytes, entries) = self.storage.log.size();

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
 use rookery_proto::rookery::cluster::v1::{
-    BackupPiece, ExportRequest, PartitionFrame, VerifyOutcome, VerifyRequest,
+    BackupPiece, ExportRequest, FrameItem, PartitionFrame, VerifyOutcome, VerifyRequest,
 };
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -127,7 +127,19 @@ pub struct PendingRequest {
 /// A message to the host loop. Senders bound the queue: requests by their owners, frames by their permits.
 pub(super) enum HostCall {
     Request(LeaderRequest),
-    Frame { node_id: u64, frame: PartitionFrame, _permit: Option<OwnedSemaphorePermit> },
+    Frame {
+        node_id: u64,
+        frame: PartitionFrame,
+        _permit: Option<OwnedSemaphorePermit>,
+    },
+    /// Part of a frame has arrived from this node.
+    PartialFrame(u64),
+    /// Duplicates of items, which may overtake their frames.
+    Copies {
+        node_id: u64,
+        items: Vec<FrameItem>,
+        _permit: Option<OwnedSemaphorePermit>,
+    },
     Wake,
     Leave,
     Stop,
@@ -328,7 +340,7 @@ impl Partitions {
         self.call(HostCall::Stop);
     }
 
-    fn call(&self, call: HostCall) {
+    pub(super) fn call(&self, call: HostCall) {
         // Calls after shutdown are dropped.
         let _ended = self.calls.send(call);
     }

@@ -4,7 +4,6 @@
 //! A *turn* handles all ready events and runs the Raft cores until they are idle. Only then does it send frames and
 //! start a log write, which batches network and disk I/O across partitions.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::io;
@@ -28,13 +27,13 @@ use super::damage::{DamageWatch, own_partitions};
 use super::disk_room::{self, DiskPressure, DiskShortfall};
 use super::environment::PartitionEnvironment;
 use super::groups::{self, Groups, StorageEvent};
-use super::handle::{HeldReplica, HostCall, PartitionInbox, PartitionStatus};
+use super::handle::{HostCall, PartitionInbox, PartitionStatus};
 use super::options::PartitionOptions;
 use super::owner::{PartitionActions, PartitionLayout, PartitionOwner, RequestOrigin, node_of};
 use super::peers::{Interruption, PartitionPeers, item, node_item};
+use super::reported_replicas::reported_replicas;
 use super::round::CommitRound;
 use super::storage::OpenedStorage;
-use crate::entries::convert;
 use crate::interface::disk_space::{DiskReserve, DiskSpace};
 use crate::interface::group_commit::CommitDecision;
 use crate::interface::health::SyncLatency;
@@ -253,12 +252,21 @@ impl Host {
         match event {
             Event::Call(HostCall::Request(request)) => self.client.request(request),
             // Without a layout, the node does not know its own ID. The sender will detect the lost frame.
-            Event::Call(HostCall::Frame { .. }) if self.context.layout.partitions.is_empty() => {}
+            Event::Call(HostCall::Frame { .. } | HostCall::PartialFrame(_) | HostCall::Copies { .. })
+                if self.context.layout.partitions.is_empty() => {}
             Event::Call(HostCall::Frame { node_id, frame, .. }) => {
                 if let Some(interruption) = self.context.peers.note_frame(node_id, frame.serial) {
                     self.retry_pending(node_id, interruption);
                 }
                 frame.items.into_iter().for_each(|item| self.receive(node_id, item));
+            }
+            Event::Call(HostCall::PartialFrame(node_id)) => {
+                if let Some(interruption) = self.context.peers.note_partial_frame(node_id) {
+                    self.retry_pending(node_id, interruption);
+                }
+            }
+            Event::Call(HostCall::Copies { node_id, items, .. }) => {
+                items.into_iter().for_each(|item| self.receive(node_id, item));
             }
             Event::Call(HostCall::Wake) => {}
             Event::Call(HostCall::Leave) => {
@@ -550,28 +558,6 @@ impl Host {
         };
         self.inbox.gauges.status.send_replace(status);
     }
-}
-
-/// Collects `behind`, `held` and `searched` of [`PartitionStatus`] from the heartbeats.
-fn reported_replicas(peers: &PartitionPeers) -> (Vec<u64>, Vec<HeldReplica>, Vec<u64>) {
-    let mut behind = Vec::new();
-    let mut held = Vec::new();
-    let mut searched = Vec::new();
-    for (node_id, heartbeat) in peers.heartbeats() {
-        behind.extend(&heartbeat.behind);
-        searched.extend(heartbeat.knows_held.then_some(node_id));
-        held.extend(heartbeat.held.iter().map(|it| {
-            let replica = HeldReplica {
-                partition: it.partition as u16,
-                replica: it.replica,
-                node_id,
-                is_damaged: it.is_damaged,
-            };
-            (Reverse(it.last.map(convert::log_id)), replica)
-        }));
-    }
-    held.sort_by_key(|(last, _)| *last);
-    (behind, held.into_iter().map(|(_, replica)| replica).collect(), searched)
 }
 
 struct Actions<'a> {

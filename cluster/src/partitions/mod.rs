@@ -6,7 +6,7 @@
 //!   settings, and [`environment`] abstracts I/O, which [`system`] implements;
 //! * one node: [`host`] is the event loop, [`peers`] tracks the other nodes, [`client`] routes to leaders, and
 //!   [`groups`] holds the replicas with their [`storage`], [`checkpoint`]s, snapshot [`intake`] and [`export`];
-//!   a [`round`] times their log writes;
+//!   a [`round`] times their log writes, and [`reported_replicas`] feeds the status;
 //! * one replica: [`group`] combines a Raft [`core`] with [`election`], [`leadership`] and a [`snapshot_receiver`];
 //! * between replicas: [`verify`] compares their digests, and a lack of [`disk_room`] starts a [`replica_pause`];
 //! * disaster recovery: a new group starts from a [`survivor`], which may come from a [`backup`];
@@ -46,6 +46,7 @@ mod peers;
 mod raft;
 mod records;
 mod replica_pause;
+mod reported_replicas;
 mod round;
 mod salvage;
 mod scrub;

@@ -21,9 +21,11 @@ use crate::consensus::leader_contact::LEADER_TIMEOUT;
 use crate::interface::health::{OutlierDetector, SyncLatency};
 
 /// A frame is sent when it has this many bytes, or at the end of the turn.
-const FRAME_BYTES: Threshold = Threshold::new(512 * 1024, 1024);
+const FRAME_BYTES: Threshold = Threshold::new(128 * 1024, 1024);
 /// Backpressure threshold for proposals and responses queued for one node. Raft RPCs have their own limits.
 const BACKLOG_BYTES_MAX: Threshold = Threshold::new(2 * 1024 * 1024, 4096);
+/// How long a link counts as congested after a frame has arrived slowly.
+const CONGESTED_FOR: Duration = Duration::from_secs(5);
 
 /// The call ID of a one-way message.
 pub(super) const NO_CALL: u64 = 0;
@@ -51,6 +53,8 @@ struct Peer {
     sent_serial: u64,
     received_serial: u64,
     heard_at: Option<Instant>,
+    /// When a frame was last seen arriving slowly.
+    slow_frame_at: Option<Instant>,
     /// When the peer's frames began to arrive without an interruption.
     reachable_since: Option<Instant>,
     /// The last heartbeat received from the peer.
@@ -137,20 +141,39 @@ impl PartitionPeers {
 
     /// Records an incoming frame. After an interruption, pending calls to that node may have to be retried.
     pub(super) fn note_frame(&mut self, node_id: u64, serial: u64) -> Option<Interruption> {
-        let was_reachable = self.is_reachable(node_id);
-        let now = self.now;
+        let silence = self.note_heard(node_id);
         let peer = self.peer(node_id);
         let is_next = serial == peer.received_serial.wrapping_add(1);
         peer.received_serial = serial;
-        peer.heard_at = Some(now);
-        if !was_reachable {
-            peer.reachable_since = Some(now);
-        }
         if !is_next {
             self.send(node_id, node_item(Body::Missed(Empty {})));
             return Some(Interruption::Loss);
         }
+        silence
+    }
+
+    /// Records that part of a frame has arrived, which shows as well as a whole frame that the node is alive.
+    pub(super) fn note_partial_frame(&mut self, node_id: u64) -> Option<Interruption> {
+        self.peer(node_id).slow_frame_at = Some(self.now);
+        self.note_heard(node_id)
+    }
+
+    fn note_heard(&mut self, node_id: u64) -> Option<Interruption> {
+        let was_reachable = self.is_reachable(node_id);
+        let now = self.now;
+        let peer = self.peer(node_id);
+        peer.heard_at = Some(now);
+        if !was_reachable {
+            peer.reachable_since = Some(now);
+        }
         (!was_reachable).then_some(Interruption::Silence)
+    }
+
+    /// Whether a call to a node, or its response, may be waiting behind other frames.
+    pub(super) fn is_congested(&self, node_id: u64) -> bool {
+        let slow_frame_at = self.peers.get(&node_id).and_then(|peer| peer.slow_frame_at);
+        let is_receiving = slow_frame_at.is_some_and(|at| self.now - at < CONGESTED_FOR);
+        self.is_reachable(node_id) && (is_receiving || self.environment.backlog_bytes(node_id) > 0)
     }
 
     /// Asks the other nodes to repeat their pending calls, because a replica has stopped without answering them.
@@ -178,8 +201,8 @@ impl PartitionPeers {
         node_id != self.own_id && self.now - silent_since >= WAIT_MAX
     }
 
-    /// Whether a node has sent a frame recently. Any frame counts, because a slow link can delay heartbeats behind
-    /// data.
+    /// Whether a node has sent anything recently. Any part of a frame counts, because a slow link can delay heartbeats
+    /// behind data.
     pub(super) fn is_reachable(&self, node_id: u64) -> bool {
         let heard_at = self.peers.get(&node_id).and_then(|peer| peer.heard_at);
         node_id == self.own_id || heard_at.is_some_and(|at| self.now - at < LEADER_TIMEOUT)

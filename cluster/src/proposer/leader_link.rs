@@ -94,7 +94,7 @@ impl LeaderLink {
             }
             LeaderRoute::Remote { leader_id, .. } => {
                 let (batches, receiver) = mpsc::channel(WINDOW_ENTRIES);
-                let events = match channels.channel(*leader_id, Purpose::Raft) {
+                let events = match channels.channel(*leader_id, Purpose::Proposals) {
                     Ok(channel) => remote(RaftClient::new(channel), receiver),
                     Err(error) => stream::iter([LeaderLinkEvent::Lost { reason: error.to_string() }]).boxed(),
                 };

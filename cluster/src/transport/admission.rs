@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::{Request, Status};
 
+use super::arrivals::{ArrivalWatch, ReceivedBytes};
 use super::origins::Origins;
 use super::refusal::PeerRefusal;
 use crate::pki::{PeerIdentity, SessionBinding};
@@ -44,6 +45,13 @@ pub(crate) struct PeerInfo {
     pub(crate) binding: SessionBinding,
     pub(crate) remote: SocketAddr,
     pub(crate) admission: Arc<PeerAdmission>,
+    pub(crate) received: ReceivedBytes,
+}
+
+/// Watches the connection on which a streaming call arrived.
+pub(crate) fn watch_arrivals<T>(request: &Request<T>) -> ArrivalWatch {
+    let info = ConnectionInfo::get::<PeerInfo>(request.extensions());
+    info.map(|info| ArrivalWatch::new(info.received.clone())).unwrap_or_default()
 }
 
 /// Returns the caller's Raft ID.
@@ -133,6 +141,7 @@ mod tests {
             binding: [0; 32],
             remote: "127.0.0.1:1".parse().unwrap(),
             admission: Arc::clone(admission),
+            received: ReceivedBytes::default(),
         }));
         request
     }

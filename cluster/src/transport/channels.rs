@@ -15,9 +15,11 @@ use crate::pki::name::server_name;
 /// A channel's traffic class. Each class has its own connection, so bulk traffic never delays a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Purpose {
-    /// Replication, proposals, leases, membership.
+    /// Leases, votes, heartbeats, small appends and membership.
     Raft,
-    /// Snapshots and application requests.
+    /// Batches of commands for the leader.
+    Proposals,
+    /// Large appends, snapshots and application requests.
     Bulk,
 }
 

@@ -85,8 +85,9 @@ pub(crate) async fn connect_to(address: SocketAddr, source: Option<IpAddr>) -> i
     if let Some(source) = source.filter(|source| source.is_ipv4() == address.is_ipv4()) {
         socket.bind(SocketAddr::new(source, 0))?;
     }
-    socket.set_nodelay(true)?;
-    socket.connect(address).await
+    let stream = socket.connect(address).await?;
+    super::configure(&stream)?;
+    Ok(stream)
 }
 
 /// A channel that dials when it is used, and again after its connection was lost.

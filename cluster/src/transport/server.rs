@@ -23,6 +23,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
 
 use super::admission::{PeerAdmission, PeerInfo};
+use super::arrivals::ReceivedBytes;
 use super::{
     CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, STREAM_WINDOW_BYTES,
 };
@@ -32,8 +33,8 @@ use crate::pki::{PeerIdentity, session_binding};
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limit on concurrent handshakes. Further connections are closed at once.
 const HANDSHAKES_MAX: usize = 256;
-/// Limit on connections from members, each of which needs three. Further connections are closed at once.
-const MEMBER_CONNECTIONS_MAX: usize = 256;
+/// Limit on connections from members, each of which needs up to six. Further connections are closed at once.
+const MEMBER_CONNECTIONS_MAX: usize = 384;
 /// Limit on connections without a certificate. It is separate, so that they cannot crowd out members.
 const UNKNOWN_CONNECTIONS_MAX: usize = 64;
 /// Maximum lifetime of a connection without a certificate, which is only needed for the short join handshake.
@@ -148,7 +149,7 @@ async fn greet(acceptor: Arc<Acceptor>, stream: TcpStream, remote: SocketAddr, s
 
 impl Acceptor {
     async fn handshake(&self, stream: TcpStream, remote: SocketAddr) -> io::Result<Connection> {
-        stream.set_nodelay(true)?;
+        super::configure(&stream)?;
         let tls = self.tls.read().clone();
         let stream = BufReader::with_capacity(READ_BYTES, stream);
         let stream = TlsAcceptor::from(tls).accept(stream).await.inspect_err(log_threshold_mismatch)?;
@@ -166,8 +167,9 @@ impl Acceptor {
             let _over = tokio::time::timeout(lifetime, refused).await;
         });
         let binding = session_binding(stream.get_ref().1).map_err(io::Error::other)?;
-        let info = PeerInfo { identity, binding, remote, admission: Arc::clone(&self.admission) };
-        Ok(Connection::new(PeerStream { stream, refused, _slot: slot }, ConnectionInfo::new(info)))
+        let (admission, received) = (Arc::clone(&self.admission), ReceivedBytes::default());
+        let info = PeerInfo { identity, binding, remote, admission, received: received.clone() };
+        Ok(Connection::new(PeerStream { stream, refused, received, _slot: slot }, ConnectionInfo::new(info)))
     }
 }
 
@@ -175,6 +177,7 @@ impl Acceptor {
 struct PeerStream {
     stream: TlsStream<BufReader<TcpStream>>,
     refused: Pin<Box<dyn Future<Output = ()> + Send>>,
+    received: ReceivedBytes,
     _slot: OwnedSemaphorePermit,
 }
 
@@ -189,7 +192,10 @@ impl AsyncRead for PeerStream {
             self.refused = Box::pin(std::future::ready(()));
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
-        Pin::new(&mut self.stream).poll_read(cx, buf)
+        let filled = buf.filled().len();
+        let result = Pin::new(&mut self.stream).poll_read(cx, buf);
+        self.received.add(buf.filled().len() - filled);
+        result
     }
 }
 

@@ -1,8 +1,10 @@
 //! The production environment of the partitions, and their thread. The [`directory`] holds the log and the
-//! [`tree`], whose compactions keep to a space [`budget`]. [`streams`] carry frames to other nodes.
+//! [`tree`], whose compactions keep to a space [`budget`]. [`streams`] carry frames to other nodes, and
+//! [`election_copies`] overtake them.
 
 mod budget;
 mod directory;
+mod election_copies;
 mod streams;
 mod tree;
 
@@ -18,8 +20,7 @@ use rookery_proto::rookery::cluster::v1::PartitionFrame;
 use self::budget::SpaceBudget;
 use self::directory::QueueFiles;
 pub use self::directory::pending_compaction_bytes;
-use self::streams::FrameStreams;
-pub(crate) use self::streams::service;
+pub(crate) use self::streams::{FrameStreams, service};
 use super::environment::{PartitionEnvironment, QueueSpace, SalvageSource, SegmentFiles, Tree};
 use super::handle::PartitionInbox;
 use super::host;
@@ -28,7 +29,6 @@ use super::owner::PartitionOwner;
 use crate::interface::disk_space::{DiskProbe, DiskReserve, DiskSpace, StatvfsProbe};
 use crate::interface::system_clock::time_of_day_ms;
 use crate::storage::disk::DiskGuard;
-use crate::transport::Channels;
 
 /// How long a stop waits for a flush or compaction. Interrupting one is as safe as a crash.
 const JOBS_WAIT: Duration = Duration::from_secs(3);
@@ -49,7 +49,7 @@ pub(crate) fn start(
     data_dir: &Path,
     disk_probe: Arc<dyn DiskProbe>,
     guard: &DiskGuard,
-    channels: Channels,
+    streams: FrameStreams,
 ) -> io::Result<JoinHandle<()>> {
     let budget = SpaceBudget::new(data_dir, disk_probe, guard.reserve_bytes(), Arc::clone(&options.metrics))
         .with_queue_reserve(options.disk_reserve_bytes, Arc::clone(&guard.snapshot_bytes));
@@ -59,7 +59,7 @@ pub(crate) fn start(
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime =
         builder.enable_all().event_interval(EVENT_INTERVAL).thread_name("partition-disk").build()?;
-    let system = Arc::new(System { files, streams: FrameStreams::new(channels) });
+    let system = Arc::new(System { files, streams });
     std::thread::Builder::new().name("partitions".to_owned()).spawn(move || {
         let running = runtime.spawn(task::essential("partitions", host::run(inbox, owner, system, options)));
         let _recorded = runtime.block_on(running);

@@ -1,4 +1,5 @@
-//! Frames between nodes: one gRPC stream to each, on a connection of its own.
+//! Frames between nodes: one gRPC stream to each, on a connection of its own. A second stream carries
+//! [`super::election_copies`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,26 +11,43 @@ use rookery_proto::rookery::cluster::v1::frames_client::FramesClient;
 use rookery_proto::rookery::cluster::v1::frames_server::{Frames, FramesServer};
 use rookery_proto::rookery::cluster::v1::{Empty, PartitionFrame};
 use tokio::sync::{Semaphore, mpsc};
-use tokio::time::{Duration, Instant};
+use tokio::time::{Duration, Instant, MissedTickBehavior, interval};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::election_copies::ElectionCopies;
+use crate::interface::formats::{FORMAT_OF_ELECTION_COPIES, WrittenFormat};
 use crate::interface::node_names::node_name;
-use crate::partitions::handle::Partitions;
-use crate::transport::{Channels, MESSAGE_BYTES_MAX, authenticated};
+use crate::partitions::handle::{HostCall, Partitions};
+use crate::transport::{Channels, MESSAGE_BYTES_MAX, authenticated, watch_arrivals};
 
 /// Frames to a node are dropped while this many bytes are queued for that node.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
+/// The same limit for copies, which are useless once they are late.
+const COPIES_BACKLOG_BYTES_MAX: usize = 256 * 1024;
+/// The gRPC metadata key that marks a stream of copies.
+const COPIES_KEY: &str = "rookery-copies";
+/// How often the event loop learns that a frame is still arriving.
+const PARTIAL_FRAME_INTERVAL: Duration = Duration::from_millis(200);
 /// Backpressure: at most this many frames from one node wait for the event loop.
 const RECEIVED_FRAMES_MAX: usize = 32;
 /// The least time between two attempts to reach a node.
 const DIAL_PAUSE: Duration = Duration::from_millis(150);
 
 /// The outgoing streams.
-pub(super) struct FrameStreams {
+pub(crate) struct FrameStreams {
     channels: Channels,
-    streams: Mutex<BTreeMap<u64, Stream>>,
+    format: WrittenFormat,
+    streams: Mutex<BTreeMap<(u64, StreamKind), Stream>>,
+    copies: Mutex<BTreeMap<u64, ElectionCopies>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum StreamKind {
+    Frames,
+    Copies,
 }
 
 struct Stream {
@@ -40,27 +58,43 @@ struct Stream {
 }
 
 impl FrameStreams {
-    pub(super) fn new(channels: Channels) -> FrameStreams {
-        FrameStreams { channels, streams: Mutex::default() }
+    pub(crate) fn new(channels: Channels, format: WrittenFormat) -> FrameStreams {
+        FrameStreams { channels, format, streams: Mutex::default(), copies: Mutex::default() }
     }
 
     /// Dials if there is no stream. Queued frames are lost when a stream ends.
     pub(super) fn send(&self, node_id: u64, frame: PartitionFrame) {
+        let bytes = frame.encoded_len();
+        let items = self.copies.lock().entry(node_id).or_default().select(&frame, bytes, Instant::now());
+        // An earlier release would close the first stream when the second one opens.
+        if !items.is_empty() && self.format.get() >= FORMAT_OF_ELECTION_COPIES {
+            let copies = PartitionFrame { serial: 0, items };
+            self.enqueue(node_id, StreamKind::Copies, copies.encoded_len(), copies);
+        }
+        self.enqueue(node_id, StreamKind::Frames, bytes, frame);
+    }
+
+    fn enqueue(&self, node_id: u64, kind: StreamKind, bytes: usize, frame: PartitionFrame) {
         let mut streams = self.streams.lock();
         streams.retain(|_, stream| !stream.call.is_finished() || stream.dialled_at.elapsed() < DIAL_PAUSE);
-        let stream = streams.entry(node_id).or_insert_with(|| self.dial(node_id));
-        if stream.backlog_bytes.load(Ordering::Relaxed) < BACKLOG_BYTES_MAX {
-            let bytes = frame.encoded_len();
+        let stream = streams.entry((node_id, kind)).or_insert_with(|| self.dial(node_id, kind));
+        let backlog_bytes_max = match kind {
+            StreamKind::Frames => BACKLOG_BYTES_MAX,
+            StreamKind::Copies => COPIES_BACKLOG_BYTES_MAX,
+        };
+        if stream.backlog_bytes.load(Ordering::Relaxed) < backlog_bytes_max {
             stream.backlog_bytes.fetch_add(bytes, Ordering::Relaxed);
             let _ended = stream.frames.send((frame, bytes));
         }
     }
 
     pub(super) fn backlog_bytes(&self, node_id: u64) -> usize {
-        self.streams.lock().get(&node_id).map_or(0, |stream| stream.backlog_bytes.load(Ordering::Relaxed))
+        let streams = self.streams.lock();
+        let stream = streams.get(&(node_id, StreamKind::Frames));
+        stream.map_or(0, |stream| stream.backlog_bytes.load(Ordering::Relaxed))
     }
 
-    fn dial(&self, node_id: u64) -> Stream {
+    fn dial(&self, node_id: u64, kind: StreamKind) -> Stream {
         let (frames, waiting) = mpsc::unbounded_channel();
         let backlog_bytes = Arc::new(AtomicUsize::new(0));
         let channel = self.channels.fresh_channel(node_id);
@@ -69,9 +103,13 @@ impl FrameStreams {
             backlog.fetch_sub(bytes, Ordering::Relaxed);
             frame
         });
+        let mut request = Request::new(waiting);
+        if kind == StreamKind::Copies {
+            request.metadata_mut().insert(COPIES_KEY, MetadataValue::from_static("1"));
+        }
         let call = tokio::spawn(async move {
             let Ok(channel) = channel else { return };
-            if let Err(status) = FramesClient::new(channel).carry(waiting).await {
+            if let Err(status) = FramesClient::new(channel).carry(request).await {
                 tracing::debug!(
                     node_id,
                     node_name = node_name(node_id),
@@ -100,17 +138,59 @@ pub(crate) fn service(partitions: Partitions) -> FramesServer<FrameService> {
 impl Frames for FrameService {
     async fn carry(&self, request: Request<Streaming<PartitionFrame>>) -> Result<Response<Empty>, Status> {
         let node_id = authenticated(&request)?;
+        if request.metadata().contains_key(COPIES_KEY) {
+            self.receive_copies(node_id, request.into_inner()).await?;
+        } else {
+            self.receive_frames(node_id, request).await?;
+        }
+        Ok(Response::new(Empty {}))
+    }
+}
+
+impl FrameService {
+    async fn receive_frames(
+        &self,
+        node_id: u64,
+        request: Request<Streaming<PartitionFrame>>,
+    ) -> Result<(), Status> {
         let number = *self.newest.lock().entry(node_id).and_modify(|number| *number += 1).or_default();
+        let mut arrivals = watch_arrivals(&request);
         let mut frames = request.into_inner();
         let room = Arc::new(Semaphore::new(RECEIVED_FRAMES_MAX));
-        while let Some(frame) = frames.message().await? {
+        let mut checks = interval(PARTIAL_FRAME_INTERVAL);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let frame = tokio::select! {
+                biased;
+                frame = frames.message() => frame?,
+                _ = checks.tick() => {
+                    if arrivals.has_advanced() {
+                        self.partitions.call(HostCall::PartialFrame(node_id));
+                    }
+                    continue;
+                }
+            };
+            let Some(frame) = frame else { return Ok(()) };
             let permit = Arc::clone(&room).acquire_owned().await.ok();
+            arrivals.reset();
             let newest = self.newest.lock();
             if newest.get(&node_id) != Some(&number) {
-                break;
+                return Ok(());
             }
             self.partitions.receive(node_id, frame, permit);
         }
-        Ok(Response::new(Empty {}))
+    }
+
+    async fn receive_copies(
+        &self,
+        node_id: u64,
+        mut frames: Streaming<PartitionFrame>,
+    ) -> Result<(), Status> {
+        let room = Arc::new(Semaphore::new(RECEIVED_FRAMES_MAX));
+        while let Some(PartitionFrame { items, .. }) = frames.message().await? {
+            let permit = Arc::clone(&room).acquire_owned().await.ok();
+            self.partitions.call(HostCall::Copies { node_id, items, _permit: permit });
+        }
+        Ok(())
     }
 }
