@@ -38,6 +38,14 @@ impl DiskPressure {
     }
 }
 
+/// The disk space of an outdated replica.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ReplicaSpace {
+    pub(super) used_bytes: u64,
+    /// What the replica would take after a refill, at most.
+    pub(super) refill_bytes: u64,
+}
+
 /// How much space this node lacks for its reserve and its next compaction.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct DiskShortfall {
@@ -52,13 +60,14 @@ impl DiskShortfall {
         DiskShortfall { missing_bytes, compaction_bytes }
     }
 
-    /// Whether the shortfall ends once the node's backlog of `held_bytes` has shrunk by `drained_bytes`.
-    ///
-    /// A backlog is not measured in disk space, because messages are compressed and shared. The drained messages are
-    /// taken to free their share of the tree, and of the space that is set aside for compacting the tree.
-    pub(super) fn ends_after_drain(self, drained_bytes: u64, held_bytes: u64, tree_bytes: u64) -> bool {
-        let used_bytes = u128::from(tree_bytes + self.compaction_bytes);
-        let freed_bytes = (used_bytes * u128::from(drained_bytes)).checked_div(held_bytes.into());
+    /// Whether the shortfall ends once these replicas have been deleted and refilled. The space that they free in the
+    /// tree also frees its share of the space that is set aside for compacting the tree.
+    pub(super) fn ends_after_refill(self, replicas: &[ReplicaSpace], tree_bytes: u64) -> bool {
+        let used_bytes: u64 = replicas.iter().map(|replica| replica.used_bytes).sum();
+        let refill_bytes: u64 = replicas.iter().map(|replica| replica.refill_bytes).sum();
+        let saved_bytes = u128::from(used_bytes.saturating_sub(refill_bytes));
+        let freed_bytes =
+            (saved_bytes * u128::from(tree_bytes + self.compaction_bytes)).checked_div(tree_bytes.into());
         freed_bytes.is_some_and(|freed_bytes| freed_bytes >= u128::from(self.missing_bytes))
     }
 }
@@ -125,6 +134,16 @@ pub(super) fn own_disk(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Consumed broadcasts were most of the backlog, but photos that still waited were most of the tree.
+    #[test]
+    fn only_the_disk_space_of_consumed_messages_ends_a_shortfall() {
+        let shortfall = DiskShortfall { missing_bytes: 25, compaction_bytes: 0 };
+        let replica = |used_bytes, refill_bytes| ReplicaSpace { used_bytes, refill_bytes };
+        assert!(!shortfall.ends_after_refill(&[replica(1, 0), replica(41, 40)], 42));
+        assert!(shortfall.ends_after_refill(&[replica(1, 0), replica(41, 10)], 42));
+        assert!(!shortfall.ends_after_refill(&[replica(30, 0), replica(12, 20)], 42), "one has grown");
+    }
 
     #[test]
     fn replicas_pause_within_the_reserve_and_resume_above_it() {

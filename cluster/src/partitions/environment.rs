@@ -106,6 +106,8 @@ pub trait Tree: Send + Sync {
     fn compact(&self, removed_bytes: u64) -> io::Result<()>;
     /// The disk space that the tree takes.
     fn disk_bytes(&self) -> u64;
+    /// The part of [`Self::disk_bytes`] that the key range `from..to` takes, including garbage.
+    fn range_disk_bytes(&self, from: &[u8], to: &[u8]) -> io::Result<u64>;
     /// How many flushes are waiting to be compacted. This and the following defaults suit a tree without files.
     fn uncompacted_runs(&self) -> usize {
         0

@@ -325,10 +325,7 @@ impl Group {
         }
         self.needed_from = lead.needed_from;
         if self.pause.is_paused() {
-            if let Some(bytes) = lead.backlog_bytes {
-                self.pause.note_leader_backlog(bytes, self.receiver.is_receiving());
-            }
-            return;
+            return self.pause.note_leader_sizes(&lead, self.receiver.is_receiving());
         }
         let is_known = self.confirmed == Some(lead) && self.core.log.vote() == vote;
         if is_known || self.is_checking || self.contradicts(vote, committed.iter()) {
@@ -378,6 +375,16 @@ impl Group {
             Some(leader) => self.election.tick_with_leader(&self.core, host, leader),
             None => self.election.tick(&self.core, host),
         }
+    }
+
+    /// This replica's part of its node's heartbeat, if it is an announced leader.
+    pub(super) fn lead(&self, peers: &PartitionPeers) -> Option<pb::Lead> {
+        let leadership = self.leadership.as_ref().filter(|leadership| leadership.is_announced)?;
+        Some(pb::Lead {
+            backlog_bytes: self.pause.backlog_bytes(),
+            disk_bytes: self.pause.disk_bytes(self.flushed).filter(|_| self.pause.is_measured(&self.core)),
+            ..leadership.lead(&self.core, peers)
+        })
     }
 
     pub(super) fn is_flushed(&self) -> bool {

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use super::adapters::{CallingReplica, ReplicaEvent, ReplicaSender};
 use super::checkpoint::{Checkpoints, JobDone, Jobs};
 use super::core::{HostContext, ReplicaCore};
+use super::disk_room::ReplicaSpace;
 use super::environment::damaged;
 use super::export::Exports;
 use super::group::Group;
@@ -338,8 +339,8 @@ impl Groups {
         let mut heartbeat = NodeHeartbeat { knows_held: true, ..NodeHeartbeat::default() };
         for group in self.groups.values() {
             heartbeat.digests.extend(group.verifier.report(group.core.replica));
-            if let Some(leadership) = group.leadership.as_ref().filter(|leadership| leadership.is_announced) {
-                heartbeat.leads.push(leadership.lead(&group.core, &host.peers, group.pause.backlog_bytes()));
+            if let Some(lead) = group.lead(&host.peers) {
+                heartbeat.leads.push(lead);
                 heartbeat.behind.extend(Leadership::behind(&group.core, &host.peers));
             }
         }
@@ -461,7 +462,7 @@ impl Groups {
     fn tick_pauses(&mut self, host: &mut HostContext) -> io::Result<()> {
         self.next_measured = (self.next_measured + 1) % self.groups.len().max(1);
         if let Some(group) = self.groups.values_mut().nth(self.next_measured) {
-            group.pause.measure(&group.core, host, group.leadership.is_some());
+            group.pause.measure(&group.core, host, group.leadership.is_some(), group.receiver.prefix());
         }
         let replaceable = self.replaceable_partitions(host);
         if replaceable.is_empty() {
@@ -478,16 +479,14 @@ impl Groups {
 
     /// All outdated replicas if their space ends the pause. Otherwise only those that hold just part of a snapshot.
     fn replaceable_partitions(&self, host: &HostContext) -> Vec<u16> {
-        let drained = |group: &Group| group.pause.drained_bytes(&group.core, &host.peers);
-        let drained_bytes: u64 = self.groups.values().filter_map(drained).sum();
-        if drained_bytes == 0 {
+        let space = |group: &Group| group.pause.outdated_space(&group.core, &host.peers);
+        let spaces: Vec<ReplicaSpace> = self.groups.values().filter_map(space).collect();
+        if spaces.is_empty() {
             return Vec::new();
         }
-        let held_bytes: Option<u64> = self.groups.values().map(|group| group.pause.held_bytes()).sum();
-        let ends_pause = held_bytes.is_some_and(|held_bytes| {
-            host.disk_shortfall.ends_after_drain(drained_bytes, held_bytes, self.storage.tree.disk_bytes())
-        });
-        let outdated = self.groups.values().filter(|group| drained(group).is_some());
+        let ends_pause = self.groups.values().all(|group| group.pause.is_measured(&group.core))
+            && host.disk_shortfall.ends_after_refill(&spaces, self.storage.tree.disk_bytes());
+        let outdated = self.groups.values().filter(|group| space(group).is_some());
         outdated.filter(|it| ends_pause || it.core.log.last().is_none()).map(|it| it.core.partition).collect()
     }
 

@@ -196,18 +196,13 @@ impl Leadership {
         needed(core).into_iter().filter(counts).map(|(_, from)| from).min().unwrap_or(0)
     }
 
-    pub(super) fn lead(
-        &self,
-        core: &ReplicaCore,
-        peers: &PartitionPeers,
-        backlog_bytes: Option<u64>,
-    ) -> Lead {
+    pub(super) fn lead(&self, core: &ReplicaCore, peers: &PartitionPeers) -> Lead {
         Lead {
             partition: core.partition.into(),
             vote: Some(convert::vote_message(&self.vote)),
             committed: core.record.applied,
             needed_from: Self::needed_from(core, peers),
-            backlog_bytes,
+            ..Lead::default()
         }
     }
 

@@ -138,6 +138,12 @@ fn bounds(prefix: u64) -> ([u8; PREFIX_BYTES], [u8; PREFIX_BYTES]) {
     (prefix.to_be_bytes(), (prefix + 1).to_be_bytes())
 }
 
+/// The disk space of the keys with this prefix.
+pub(super) fn disk_bytes(tree: &dyn Tree, prefix: u64) -> io::Result<u64> {
+    let (from, to) = bounds(prefix);
+    tree.range_disk_bytes(&from, &to)
+}
+
 fn own_key(kind: u8, rest: &[&[u8]]) -> Vec<u8> {
     let mut key = METADATA_PREFIX.to_be_bytes().to_vec();
     key.push(kind);

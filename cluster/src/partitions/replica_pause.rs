@@ -4,12 +4,14 @@
 //! once its leader reports a much smaller backlog. Outdated replicas are deleted and refilled, but only if that ends
 //! the pause: an empty replica cannot vote, so a full disk would do more harm than a dead node.
 
+use rookery_proto::rookery::cluster::v1::Lead;
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
 
 use super::core::{HostContext, ReplicaCore};
-use super::disk_room::{DiskPressure, has_majority, is_paused};
+use super::disk_room::{DiskPressure, ReplicaSpace, has_majority, is_paused};
 use super::owner::node_of;
 use super::peers::PartitionPeers;
+use super::records;
 use crate::entries::convert;
 use crate::entries::raft::LogId;
 
@@ -38,6 +40,12 @@ pub(super) struct ReplicaPause {
     leader_bytes: Option<u64>,
     /// The backlog that the leader reported while this replica held an incomplete snapshot.
     arriving_bytes: u64,
+    /// The replica's disk space, and the size of the tree when it was measured. Known as long as `backlog`.
+    disk: Option<(Option<u64>, u64)>,
+    /// The entry at which the backlog was first measured. A leader's disk space is too low until that entry is flushed.
+    first_measured_at: Option<LogId>,
+    /// The leader's disk space, while this replica is paused. Earlier releases do not report it.
+    leader_disk_bytes: Option<u64>,
 }
 
 impl ReplicaPause {
@@ -47,6 +55,11 @@ impl ReplicaPause {
 
     pub(super) fn backlog_bytes(&self) -> Option<u64> {
         self.backlog?.0
+    }
+
+    /// The disk space that a leader reports, if its tree is flushed up to `flushed`.
+    pub(super) fn disk_bytes(&self, flushed: Option<LogId>) -> Option<u64> {
+        self.disk?.0.filter(|_| flushed >= self.first_measured_at)
     }
 
     /// Whether the replica would be refilled at once if it were deleted.
@@ -63,13 +76,16 @@ impl ReplicaPause {
             ReplicaIntake::Everything
         };
         if intake > self.intake {
-            (self.arriving_bytes, self.leader_bytes) = (0, None);
+            (self.arriving_bytes, self.leader_bytes, self.leader_disk_bytes) = (0, None, None);
             host.peers.request_retries();
         }
         self.intake = intake;
-        self.backlog.take_if(|_| {
-            host.disk_pressure < DiskPressure::Pausing && !has_paused_replica(core, &host.peers)
-        });
+        if self.backlog.is_some()
+            && host.disk_pressure < DiskPressure::Pausing
+            && !has_paused_replica(core, &host.peers)
+        {
+            (self.backlog, self.disk, self.first_measured_at) = (None, None, None);
+        }
     }
 
     /// Whether to leave a call unanswered. A refusal would make the leader resend its entries ten times a second.
@@ -85,32 +101,51 @@ impl ReplicaPause {
         }
     }
 
-    /// Measures the backlog if this node pauses replicas, or this replica leads a paused one.
-    pub(super) fn measure(&mut self, core: &ReplicaCore, host: &HostContext, leads: bool) {
+    /// Measures the backlog and the disk space if this node pauses replicas, or this replica leads a paused one.
+    /// `arriving` is the key prefix of an incomplete snapshot.
+    pub(super) fn measure(
+        &mut self,
+        core: &ReplicaCore,
+        host: &HostContext,
+        leads: bool,
+        arriving: Option<u64>,
+    ) {
         let is_needed =
             host.disk_pressure >= DiskPressure::Pausing || leads && has_paused_replica(core, &host.peers);
-        if is_needed && self.backlog.is_none_or(|(_, at)| at != core.applied()) {
+        if !is_needed {
+            return;
+        }
+        self.first_measured_at = self.first_measured_at.or(core.applied());
+        if self.backlog.is_none_or(|(_, at)| at != core.applied()) {
             self.backlog = Some((host.owner.backlog_bytes(core.partition), core.applied()));
+        }
+        let tree_bytes = core.tree.disk_bytes();
+        if self.disk.is_none_or(|(_, at)| at != tree_bytes) {
+            let prefixes = arriving.into_iter().chain([core.record.prefix]);
+            let bytes = prefixes.map(|prefix| records::disk_bytes(&*core.tree, prefix).ok()).sum();
+            self.disk = Some((bytes, tree_bytes));
         }
     }
 
-    /// Records the backlog that the leader of this paused replica reports.
-    pub(super) fn note_leader_backlog(&mut self, leader_bytes: u64, is_receiving: bool) {
+    /// Whether the measurements are of the tree as it is now.
+    pub(super) fn is_measured(&self, core: &ReplicaCore) -> bool {
+        self.disk.is_some_and(|(_, at)| at == core.tree.disk_bytes())
+    }
+
+    /// Records the sizes that the leader of this paused replica reports.
+    pub(super) fn note_leader_sizes(&mut self, lead: &Lead, is_receiving: bool) {
+        let Some(leader_bytes) = lead.backlog_bytes else { return };
         if is_receiving {
             self.arriving_bytes = self.arriving_bytes.max(leader_bytes);
         }
-        self.leader_bytes = Some(leader_bytes);
+        (self.leader_bytes, self.leader_disk_bytes) = (Some(leader_bytes), lead.disk_bytes);
     }
 
-    /// The backlog that the replica holds, including an incomplete snapshot. `None` until it is measured.
-    pub(super) fn held_bytes(&self) -> Option<u64> {
-        Some(self.backlog?.0.unwrap_or(0).max(self.arriving_bytes))
-    }
-
-    /// How much less an outdated replica would hold after a refill. `None` if the replica is not outdated.
-    pub(super) fn drained_bytes(&self, core: &ReplicaCore, peers: &PartitionPeers) -> Option<u64> {
-        let held_bytes = self.held_bytes()?;
-        let drained_bytes = held_bytes.saturating_sub(self.leader_bytes?);
+    /// The replica's disk space now and after a refill. `None` if the replica is not outdated.
+    pub(super) fn outdated_space(&self, core: &ReplicaCore, peers: &PartitionPeers) -> Option<ReplicaSpace> {
+        let held_bytes = self.backlog?.0.unwrap_or(0).max(self.arriving_bytes);
+        let leader_bytes = self.leader_bytes?;
+        let drained_bytes = held_bytes.saturating_sub(leader_bytes);
         // Every entry that this replica has helped to commit must be on a majority without this replica.
         let has_own_entries = |voter: u64| {
             let held =
@@ -122,7 +157,9 @@ impl ReplicaPause {
             && core.placed.is_settled
             && peers.leader(core.partition).is_some()
             && has_majority(&core.placed, peers, has_own_entries);
-        is_outdated.then_some(drained_bytes)
+        // Both sizes are too high: the backlog ignores compression and sharing, and the disk space includes garbage.
+        let refill_bytes = leader_bytes.min(self.leader_disk_bytes.unwrap_or(u64::MAX));
+        is_outdated.then_some(ReplicaSpace { used_bytes: self.disk?.0.unwrap_or(0), refill_bytes })
     }
 }
 

@@ -246,6 +246,12 @@ impl Tree for MemoryDisk {
         self.bytes().1 as u64
     }
 
+    fn range_disk_bytes(&self, from: &[u8], to: &[u8]) -> io::Result<u64> {
+        let content = self.0.lock();
+        let records = content.tree.range(from.to_vec()..to.to_vec());
+        Ok(records.map(|(key, value)| (key.len() + value.len()) as u64).sum())
+    }
+
     fn check(&self) -> io::Result<()> {
         if self.0.lock().has_read_damage { Err(damaged("simulated damage")) } else { Ok(()) }
     }

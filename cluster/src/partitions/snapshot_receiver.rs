@@ -95,6 +95,11 @@ impl SnapshotReceiver {
         self.arriving.as_ref().is_some_and(|it| it.stage == Stage::Receiving)
     }
 
+    /// The key prefix of the incoming snapshot.
+    pub(super) fn prefix(&self) -> Option<u64> {
+        self.arriving.as_ref().filter(|it| it.stage != Stage::Installed).map(|it| it.record.prefix)
+    }
+
     pub(super) fn needs_flush(&self) -> bool {
         self.arriving.as_ref().is_some_and(|it| it.stage == Stage::Whole)
     }

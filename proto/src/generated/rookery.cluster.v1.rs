@@ -2127,6 +2127,10 @@ pub struct Lead {
     /// The size of the partition's queues. Present only while a replica is paused.
     #[prost(uint64, optional, tag = "130")]
     pub backlog_bytes: ::core::option::Option<u64>,
+    /// The disk space that the leader's replica takes. Present only with `backlog_bytes`, and only once a checkpoint has
+    /// covered the entries of the paused replica.
+    #[prost(uint64, optional, tag = "131")]
+    pub disk_bytes: ::core::option::Option<u64>,
 }
 impl ::prost::Name for Lead {
     const NAME: &'static str = "Lead";

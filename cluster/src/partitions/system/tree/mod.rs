@@ -1,7 +1,8 @@
 //! The partitions' state, in `lsm-tree`. The shared log is the tree's write-ahead log, so nothing is written twice.
 //!
 //! [`compaction`] merges tables and reclaims space, with the help of [`plan`] and [`live_items`]. [`errors`] finds the
-//! file behind a failed read, and [`readable`] copies what is left of a damaged tree.
+//! file behind a failed read, and [`readable`] copies what is left of a damaged tree. [`range_size`] measures a key
+//! range.
 
 mod compaction;
 mod errors;
@@ -10,6 +11,7 @@ mod live_items;
 #[cfg(test)]
 mod model_tests;
 mod plan;
+mod range_size;
 mod readable;
 #[cfg(test)]
 mod tests;
@@ -209,6 +211,13 @@ impl Tree for LsmTree {
 
     fn disk_bytes(&self) -> u64 {
         self.tree.disk_space()
+    }
+
+    fn range_disk_bytes(&self, from: &[u8], to: &[u8]) -> io::Result<u64> {
+        let version = self.tree.current_version();
+        let bytes: lsm_tree::Result<u64> =
+            version.iter_tables().map(|table| range_size::range_bytes(table, from, to)).sum();
+        bytes.map_err(|error| self.errors.of_read(error, from))
     }
 
     fn uncompacted_runs(&self) -> usize {

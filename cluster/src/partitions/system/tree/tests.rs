@@ -527,3 +527,20 @@ fn messages_get_no_space_from_the_reserve_during_a_compaction() {
     let least_left = samples.iter().map(|it| it.on_disk - (it.for_messages - full_bytes)).min();
     assert_eq!(least_left, Some(RESERVE_BYTES + tree.budget.checkpoint_bytes()));
 }
+
+/// Compressible messages were taken to occupy as much disk space as photos of the same length.
+#[test]
+fn a_key_range_is_measured_by_its_compressed_size() {
+    let directory = tempfile::tempdir().unwrap();
+    let tree = open(directory.path()).unwrap();
+    let [first_text, end] = [2 * VALUES_PER_MIB, 4 * VALUES_PER_MIB];
+    let text = Bytes::from(vec![b'x'; 16 * 1024]);
+    tree.write((first_text..end).map(|number| (key(number), Some(text.clone()))).collect());
+    // Two tables that overlap.
+    write(&tree, (0..first_text).step_by(2));
+    write(&tree, (1..first_text).step_by(2));
+    let kibibytes = |from, to| tree.range_disk_bytes(&key(from), &key(to)).unwrap() / 1024;
+    assert!((1000..1100).contains(&kibibytes(32, 32 + VALUES_PER_MIB)), "{}", kibibytes(32, 96));
+    assert!((1..100).contains(&kibibytes(first_text, end)), "{}", kibibytes(first_text, end));
+    assert_eq!([kibibytes(0, end), kibibytes(end, 2 * end)], [tree.disk_bytes() / 1024, 0]);
+}
