@@ -20,6 +20,7 @@ mod certificate;
 pub mod client;
 mod commands;
 mod confirm;
+mod durable;
 mod entity;
 pub mod error;
 mod fleet;

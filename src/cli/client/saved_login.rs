@@ -9,6 +9,8 @@ use rookery_engine::domain::hex;
 use sha2::{Digest as _, Sha256};
 use tempfile::NamedTempFile;
 
+use crate::durable::sync_parent;
+
 /// The token file for an endpoint; `None` if the user has no home directory.
 pub(super) fn path(endpoint: &str) -> Option<PathBuf> {
     let directory =
@@ -35,7 +37,7 @@ pub(crate) fn save(path: &Path, secret: &str) -> io::Result<()> {
     writeln!(file, "{secret}")?;
     file.as_file().sync_all()?;
     file.persist(path)?;
-    Ok(())
+    sync_parent(path)
 }
 
 #[cfg(test)]

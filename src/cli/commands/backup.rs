@@ -18,6 +18,7 @@ use zeroize::Zeroizing;
 use super::{CommandContext, series};
 use crate::arguments::Format;
 use crate::arguments::backup::{CreateArguments, KeyArguments, RestoreArguments, VerifyArguments};
+use crate::durable::sync_parent;
 use crate::error::{CliError, using};
 use crate::output::progress::ProgressLine;
 use crate::output::value::Value;
@@ -87,7 +88,7 @@ impl CommandContext {
             let owner = FileOwner::of_node(data_dir, &data_dir.join(STORAGE_DIRECTORY));
             owner.and_then(|owner| owner.take(&complete.path)).map_err(using(&complete.path))?;
         }
-        fs::rename(&complete.path, file).map_err(using(file))?;
+        fs::rename(&complete.path, file).and_then(|()| sync_parent(file)).map_err(using(file))?;
         progress.clear();
         print(self.format, &content)
     }

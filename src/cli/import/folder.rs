@@ -12,6 +12,7 @@ use tempfile::NamedTempFile;
 use super::fleet::{ImportedFleet, ImportedRegistry};
 use super::report::ImportReport;
 use crate::arguments::import::Destination;
+use crate::durable::sync_parent;
 use crate::error::CliError;
 use crate::output::{json, yaml};
 use crate::tree::lenient;
@@ -99,8 +100,9 @@ fn devices_file(registry: &ImportedRegistry, is_alone: bool) -> String {
 fn write_file(folder: &Path, path: &Path, text: &str) -> io::Result<()> {
     let mut file = NamedTempFile::new_in(folder)?;
     file.write_all(text.as_bytes())?;
+    file.as_file().sync_all()?;
     file.persist(path)?;
-    Ok(())
+    sync_parent(path)
 }
 
 fn writing(path: &Path) -> impl FnOnce(io::Error) -> CliError + use<> {
