@@ -38,7 +38,7 @@ const SYNCS: usize = 20;
 /// A median above this makes changes slow.
 const SYNC_SLOW: Duration = Duration::from_millis(20);
 
-/// A median above this endangers the cluster: an entry must be on a follower's disk within 225 ms.
+/// A median above this endangers the cluster: heartbeats wait for fsyncs, and every change needs several.
 const SYNC_TOO_SLOW: Duration = Duration::from_millis(150);
 
 /// Warn when a certificate expires within this time.
@@ -104,14 +104,16 @@ fn row(finding: &CheckResult) -> Value {
 
 fn examine(config: &Config) -> Vec<CheckResult> {
     let data_dir = &config.node.data_dir;
+    let compaction_bytes = pending_compaction_bytes(&data_dir.join(STORAGE_DIRECTORY));
     let mut findings = vec![
         finding("configuration", CheckStatus::Good, "all settings are valid"),
         descriptors(),
         data_directory(data_dir),
-        free_space(config),
+        free_space(config, *compaction_bytes.as_ref().unwrap_or(&0)),
         sync_time(data_dir),
         certificate(config),
     ];
+    findings.extend(compaction_bytes.err().filter(|_| data_dir.is_dir()).as_ref().map(unreadable_manifest));
     findings.extend(rsa_certificate(config));
     findings.extend(config.notes.iter().map(|note| finding("configuration", CheckStatus::Warning, note)));
     findings.extend(names(config));
@@ -182,7 +184,14 @@ fn existing(path: &Path) -> &Path {
     path.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new("."))
 }
 
-fn free_space(config: &Config) -> CheckResult {
+fn unreadable_manifest(error: &io::Error) -> CheckResult {
+    let text = format!(
+        "cannot read the queues' manifest, so the disk space check omits the next compaction: {error}"
+    );
+    finding("queues", CheckStatus::Warning, text)
+}
+
+fn free_space(config: &Config, compaction_bytes: u64) -> CheckResult {
     let name = "disk space";
     let path = &config.node.data_dir;
     let disk = match rustix::fs::statvfs(existing(path)) {
@@ -192,7 +201,6 @@ fn free_space(config: &Config) -> CheckResult {
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
     let total = disk.f_blocks.saturating_mul(disk.f_frsize);
     let reserve = DiskReserve::new(total, None, config.queues.disk_reserve_bytes, snapshot_bytes(path));
-    let compaction_bytes = pending_compaction_bytes(&path.join(STORAGE_DIRECTORY)).unwrap_or(0);
     let queue_bytes = reserve.queue_bytes.saturating_add(compaction_bytes);
     let text = format!("{} MiB free", free >> 20);
     let shortage = |what: &str, needed: u64| {
@@ -239,7 +247,7 @@ fn sync_time(path: &Path) -> CheckResult {
                 slow if slow > SYNC_TOO_SLOW => finding(
                     name,
                     CheckStatus::Problem,
-                    format!("{text}; a cluster needs less than 225 ms for one entry, with a margin"),
+                    format!("{text}; a cluster needs less than {} ms", SYNC_TOO_SLOW.as_millis()),
                 ),
                 slow if slow > SYNC_SLOW => finding(
                     name,

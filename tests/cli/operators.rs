@@ -371,6 +371,12 @@ fn the_doctor_looks_at_the_machine_and_finds_what_is_wrong() {
         ["configuration", "descriptors", "data directory", "disk space", "disk sync", "certificate", "clock"];
     assert_eq!(names, expected);
 
+    let tree = std::path::Path::new(&directory).join("raft/queues/state");
+    std::fs::create_dir_all(&tree).expect("the directory is writable");
+    std::fs::write(tree.join("current"), "cut").expect("the directory is writable");
+    let said = text(&doctor(&[]).stdout);
+    assert!(said.contains("cannot read the queues' manifest") && said.contains("state/current"), "{said}");
+
     let ill = doctor(&["--join", "nowhere.invalid:8550"]);
     assert_eq!(ill.status.code(), Some(1));
     let complaint = text(&ill.stderr);

@@ -24,9 +24,15 @@ const TREE: &str = "state";
 /// The free space that the node in `data_dir` sets aside for its next compaction. Only reads, so the node may run.
 ///
 /// # Errors
-/// If the node has no queue files, or their manifest cannot be read.
+/// If the node has queue files, and their manifest cannot be read.
 pub fn pending_compaction_bytes(data_dir: &Path) -> io::Result<u64> {
-    tree::pending_compaction_bytes(&data_dir.join(IN_USE).join(TREE))
+    let directory = data_dir.join(IN_USE).join(TREE);
+    let read = || match lsm_files::exists(&directory)? {
+        true => tree::pending_compaction_bytes(&directory),
+        false => Ok(0),
+    };
+    // A running node may replace the manifest while it is read.
+    read().or_else(|_replaced| read())
 }
 
 pub(super) struct QueueFiles {
