@@ -36,7 +36,7 @@ jobs:
           save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: ./tests/run --part ${{ matrix.part }} --seed 1
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: test-logs-${{ matrix.part }}
           path: target/test-logs
