@@ -24,7 +24,7 @@ fn stopped(directory: &Path, registry: &str, backup: &Path) {
     node.wait();
 }
 
-/// As `node leave` marks the directory of a node that has left its cluster for good.
+/// As `node leave` marks the directory of a node that has permanently left its cluster.
 fn depart(directory: &Path) {
     fs::write(directory.join("departed"), "node n1 left its cluster\n").expect("it can be written");
 }

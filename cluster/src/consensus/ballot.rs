@@ -293,7 +293,7 @@ mod tests {
         assert_eq!(
             two.candidacy(WAIT_MAX),
             Candidacy::Exceptional { beyond: 7 },
-            "the third may be lost for good"
+            "the third may be permanently lost"
         );
         let one_forgets = results(&[(2, 7, true), (1, 7, false)]);
         assert_eq!(one_forgets.candidacy(SOON), Candidacy::None);

@@ -161,7 +161,7 @@ pub(super) fn next_step(status: &Value) -> Option<String> {
         _ => format!("{missing} of {}", silent.join(", ")),
     };
     Some(format!(
-        "no majority: start {nodes}, or repair the network; if they are lost for good, see rookery cluster recover --help"
+        "no majority: start {nodes}, or repair the network; if they are permanently lost, see rookery cluster recover --help"
     ))
 }
 

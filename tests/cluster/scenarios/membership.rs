@@ -30,7 +30,7 @@ fn nodes_join_are_promoted_lead_and_are_removed() {
             cluster.status(0).is_ok_and(|status| status.leader == name(1))
         });
 
-        // A removed node is out for good.
+        // A removed node can never return.
         cluster.run(2, &["cluster", "remove", &name(joiner)]);
         cluster.wait_until("the joiner is gone", || {
             cluster.status(0).is_ok_and(|status| status.node(&name(joiner)).is_none())

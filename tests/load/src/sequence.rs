@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Gaps remembered for each stream. Past it the oldest gap counts as lost for good, and a late arrival of its
+/// Gaps remembered for each stream. Past it the oldest gap counts as permanently lost, and a late arrival of its
 /// messages would be counted as duplicates.
 const GAPS_MAX: usize = 65_536;
 
