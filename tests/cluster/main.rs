@@ -29,6 +29,7 @@
 //! | clients wait for the next leader | `clients_wait_for_the_next_leader`, `others_go_on_when_the_leader_is_killed_and_writes_resume` |
 //! | rights and revocation | `revocation_ends_sessions_on_every_node`, `a_rule_that_goes_and_comes_back_counts_on_every_node` |
 //! | a minority is fenced | `a_cut_off_follower_is_fenced`, `a_cut_off_leader_is_fenced`, `a_link_that_is_broken_one_way_counts_as_broken`, `of_two_nodes_that_cannot_reach_each_other_one_steps_back`, `a_node_that_slept_acknowledges_nothing_stale`; `liveness::simulation` in the package `cluster` |
+//! | a slow link never stops replication | `scenarios::slow_links` |
 //! | one sick node harms nothing else | `one_sick_node_harms_nothing_else` |
 //! | memory is bounded | `hostile` in `tests/mqtt` |
 

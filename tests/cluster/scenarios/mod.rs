@@ -29,6 +29,7 @@ mod revocation;
 mod rights;
 mod sick;
 mod site;
+mod slow_links;
 mod stopped_partition;
 mod storage;
 mod storm;

@@ -54,7 +54,7 @@ impl Namespaces {
         ip(&format!("addr add {}/27 dev {bridge}", this.at(BRIDGE_PLACE)))?;
         ip(&format!("link set {bridge} up"))?;
         for node in 0..places {
-            let (namespace, port) = (this.namespace(node), format!("{PORT}{}-{}-{node}", id(), this.serial));
+            let (namespace, port) = (this.namespace(node), this.port(node));
             janitor::guard_namespace(&namespace);
             ip(&format!("netns add {namespace}"))?;
             ip(&format!("link add {port} type veth peer name eth0 netns {namespace}"))?;
@@ -120,6 +120,31 @@ impl Namespaces {
         }
     }
 
+    /// Limits each direction between any two of the first `nodes` nodes. A link buffers 100 ms, and drops the rest.
+    /// Clients are not limited. Can be called once.
+    pub fn limit_bandwidth(&self, nodes: usize, megabits: u32) {
+        let tc = |arguments: String| run("tc", &arguments).expect("the kernel has htb, bfifo and u32");
+        for to in 0..nodes {
+            let port = self.port(to);
+            tc(format!("qdisc add dev {port} root handle 1: htb"));
+            for from in (0..nodes).filter(|from| *from != to) {
+                let (class, source) = (format!("1:{}", from + 1), self.address(from));
+                tc(format!(
+                    "class add dev {port} parent 1: classid {class} htb rate {megabits}mbit quantum 1514"
+                ));
+                tc(format!("qdisc add dev {port} parent {class} bfifo limit {}", megabits * 12_500));
+                tc(format!(
+                    "filter add dev {port} parent 1: protocol ip u32 match ip src {source} flowid {class}"
+                ));
+            }
+        }
+    }
+
+    /// The bridge's end of a node's link.
+    fn port(&self, node: usize) -> String {
+        format!("{PORT}{}-{}-{node}", id(), self.serial)
+    }
+
     fn at(&self, place: u32) -> Ipv4Addr {
         let network = id().wrapping_mul(37).wrapping_add(self.serial) % NETWORKS;
         Ipv4Addr::from(NETWORK_BASE + network * NETWORK_SIZE + place)
@@ -169,12 +194,16 @@ fn is_leftover(name: &str, prefix: &str) -> bool {
 }
 
 fn ip(arguments: &str) -> Result<String, String> {
-    let output = Command::new("ip").args(arguments.split(' ')).output();
-    let output = output.map_err(|error| format!("the ip command: {error}"))?;
+    run("ip", arguments)
+}
+
+fn run(program: &str, arguments: &str) -> Result<String, String> {
+    let output = Command::new(program).args(arguments.split(' ')).output();
+    let output = output.map_err(|error| format!("the {program} command: {error}"))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    Err(format!("ip {arguments}: {}", String::from_utf8_lossy(&output.stderr).trim()))
+    Err(format!("{program} {arguments}: {}", String::from_utf8_lossy(&output.stderr).trim()))
 }
 
 #[cfg(test)]
