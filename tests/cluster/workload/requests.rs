@@ -12,7 +12,8 @@ use tokio::sync::watch;
 /// How long a client waits before it blames a fault and starts over.
 pub(super) const PATIENCE: Duration = Duration::from_secs(8);
 
-/// Decides when a client stops. If faults have spoiled all its rounds, the client gets a few more on the healed cluster.
+/// Decides when a client stops. If faults have spoiled all its rounds, the client gets a few more on the healed
+/// cluster.
 pub(super) struct Ending {
     is_requested: watch::Receiver<bool>,
     extra_rounds: u32,

@@ -232,8 +232,9 @@ impl Space {
         found
     }
 
-    /// Removes the subscribers that an outdated index still lists. Other nodes check their own connections, and a queued
-    /// message is checked when it is sent. Offline sessions are not visited, because the caller holds the catalog's lock.
+    /// Removes the subscribers that an outdated index still lists. Other nodes check their own connections, and a
+    /// queued message is checked when it is sent. Offline sessions are not visited, because the caller holds the
+    /// catalog's lock.
     fn remove_forbidden(&self, found: &mut Matches<SessionId>, topic: &CanonicalTopic, catalog: &Catalog) {
         let own_node = self.own_node();
         let is_checked = |id: SessionId| {

@@ -33,8 +33,8 @@ use crate::store::queues::Queues;
 /// How long a CONNECT waits for the size of a queue. A queue that does not answer counts as not empty.
 const QUEUE_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// How long a CONNECT beyond the takeover limit waits for its rival to close, and how often it checks. The rival may have
-/// sent its DISCONNECT to another node, which then needs a commit to report it.
+/// How long a CONNECT beyond the takeover limit waits for its rival to close, and how often it checks. The rival may
+/// have sent its DISCONNECT to another node, which then needs a commit to report it.
 const RIVAL_WAIT_MAX: Duration = Duration::from_millis(250);
 const RIVAL_POLL_INTERVAL: Duration = Duration::from_millis(10);
 

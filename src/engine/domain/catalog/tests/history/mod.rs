@@ -1,7 +1,7 @@
 //! Generates long random logs of a small fleet, for the replay oracle (`store::tests::oracle`).
 //!
-//! The generator applies its own commands, so that most commands refer to something that exists. [`resources`] generates
-//! the changes of operators, [`clients`] those of clients and leaders, and [`rollouts`] those of rollouts.
+//! The generator applies its own commands, so that most commands refer to something that exists. [`resources`]
+//! generates the changes of operators, [`clients`] those of clients and leaders, and [`rollouts`] those of rollouts.
 
 mod clients;
 mod resources;
