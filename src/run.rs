@@ -68,6 +68,7 @@ fn sources(arguments: &ServeArguments) -> Sources {
         admin_token_file: path(&arguments.admin_token_file),
         anonymous_username: arguments.anonymous_username.clone(),
         anonymous_password_file: path(&arguments.anonymous_password_file),
+        anonymous_addresses: arguments.anonymous_addresses.clone(),
         tls_cert: path(&arguments.tls_cert),
         tls_key: path(&arguments.tls_key),
         tls_names: arguments.tls_names.clone(),

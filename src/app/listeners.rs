@@ -143,14 +143,14 @@ pub async fn open(
     let mut counters: Vec<(&'static str, Arc<ListenerCounters>)> = Vec::new();
     let websockets = Arc::new(WebSockets::new(config.listen.websocket_origins.clone()));
     let accept = Arc::new(ConnectionSpreader::new(parts, &websockets));
-    for (name, listener) in mqtt {
+    for MqttListener { name, listener, admits_anonymous } in mqtt {
         if name == "mqtts" {
             parts.operators.note_mqtts_port(listener.local_address().port());
         }
         listeners.addresses.push((name, listener.local_address()));
         counters.push((name, listener.counters()));
         let accept = Arc::clone(&accept);
-        let accepting = listener.run(Arc::new(move |accepted| accept.take(accepted)));
+        let accepting = listener.run(Arc::new(move |accepted| accept.take(accepted, admits_anonymous)));
         listeners.mqtt.push(acceptor.spawn(task::essential("MQTT listener", accepting).boxed()));
     }
     if let Some(listener) = api {
@@ -187,13 +187,20 @@ fn close_for_balancers(
     is_closed
 }
 
-/// The MQTT listeners with their names: one for each address.
+/// A bound address of `listen.mqtts` or `listen.mqtt`.
+struct MqttListener {
+    name: &'static str,
+    listener: Listener,
+    admits_anonymous: bool,
+}
+
+/// Binds one listener for each MQTT address.
 fn bind_mqtt(
     config: &Config,
     limit: &ConnectionLimit,
     tls: &Arc<ServerTls>,
     is_closed: &watch::Receiver<bool>,
-) -> Result<Vec<(&'static str, Listener)>, NodeStartError> {
+) -> Result<Vec<MqttListener>, NodeStartError> {
     let (listen, limits) = (&config.listen, &config.limits);
     let proxies = Proxies { networks: listen.proxies.clone(), timeout: limits.handshake_timeout() };
     let proxies = Arc::new(proxies);
@@ -209,7 +216,9 @@ fn bind_mqtt(
             is_closed: is_closed.clone(),
             ..ListenerSettings::new(name, limit.clone())
         };
-        Ok((*name, bind(*address, settings, tls.clone())?))
+        let admits_anonymous =
+            tls.is_none() && config.security.anonymous.as_ref().is_some_and(|access| access.covers(*address));
+        Ok(MqttListener { name, listener: bind(*address, settings, tls.clone())?, admits_anonymous })
     };
     all.iter().map(bind).collect()
 }
@@ -297,7 +306,7 @@ impl ConnectionSpreader {
         }
     }
 
-    fn take(&self, accepted: Accepted) {
+    fn take(&self, accepted: Accepted, admits_anonymous: bool) {
         let (environment, websockets) = (Arc::clone(&self.environment), Arc::clone(&self.websockets));
         let arbiter = &self.arbiters[self.next.fetch_add(1, Ordering::Relaxed) % self.arbiters.len()];
         let certificate = accepted.certificate.as_ref().and_then(|der| peer_certificate(der));
@@ -307,7 +316,10 @@ impl ConnectionSpreader {
             match stream {
                 Ok(stream) => {
                     let stream = handover::transport(stream, websockets);
-                    connection::start(&environment, stream, accepted.peer, certificate);
+                    match admits_anonymous {
+                        true => connection::start_admitting_anonymous(&environment, stream, accepted.peer),
+                        false => connection::start(&environment, stream, accepted.peer, certificate),
+                    }
                 }
                 Err(error) => {
                     tracing::debug!(%error, peer = %accepted.peer, "a new connection could not be attached")

@@ -1,27 +1,36 @@
 //! The settings that let clients without credentials log in.
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use rookery_engine::input::file;
 use zeroize::Zeroizing;
 
-/// `security.anonymous_username` and `security.anonymous_password_file`.
+/// The settings `security.anonymous_*`.
 #[derive(Debug, Clone)]
 pub struct AnonymousAccess {
     pub username: String,
     pub password_file: PathBuf,
+    /// The addresses of `listen.mqtt` that admit anonymous clients. Empty means all of them.
+    pub addresses: Vec<SocketAddr>,
 }
 
 impl AnonymousAccess {
-    /// Reads the password: the file's only line. Spaces are part of the password.
+    /// Whether this address of `listen.mqtt`, as it is written in the configuration, admits anonymous clients.
+    pub fn covers(&self, address: SocketAddr) -> bool {
+        self.addresses.is_empty() || self.addresses.contains(&address)
+    }
+
+    /// Reads the password: the file's only line. Spaces are part of the password, and blank lines may follow.
     ///
     /// # Errors
     /// An I/O error, or `InvalidData` if the file does not have exactly one line of text.
     pub fn read_password(&self) -> io::Result<Zeroizing<String>> {
         let text = file::text(&self.password_file)?;
-        let password = text.trim_end_matches(['\r', '\n']);
-        if password.is_empty() || password.contains('\n') {
+        let (line, rest) = text.split_once('\n').unwrap_or((&text, ""));
+        let password = line.trim_end_matches('\r');
+        if password.is_empty() || !rest.trim().is_empty() {
             return Err(file::invalid("must have one line, with the password"));
         }
         Ok(Zeroizing::new(password.to_owned()))

@@ -44,6 +44,8 @@ pub struct Flags {
     pub anonymous_username: Option<String>,
     /// `--anonymous-password-file`
     pub anonymous_password_file: Option<String>,
+    /// `--anonymous-addresses`
+    pub anonymous_addresses: Option<String>,
     /// `--tls-cert`
     pub tls_cert: Option<String>,
     /// `--tls-key`
@@ -108,7 +110,11 @@ fn apply_flags(raw: &mut Raw, flags: &Flags) {
         }
     };
     set(&mut raw.node.data_dir, &flags.data_dir);
-    for (target, flag) in [(&mut raw.listen.mqtts, &flags.mqtts), (&mut raw.listen.mqtt, &flags.mqtt)] {
+    for (target, flag) in [
+        (&mut raw.listen.mqtts, &flags.mqtts),
+        (&mut raw.listen.mqtt, &flags.mqtt),
+        (&mut raw.security.anonymous_addresses, &flags.anonymous_addresses),
+    ] {
         if let Some(addresses) = flag {
             *target = Texts::One(addresses.clone());
         }

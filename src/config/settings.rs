@@ -128,6 +128,8 @@ settings! {
         anonymous_username: Option<String> = None;
         /// The password of that username.
         anonymous_password_file: Option<String> = None;
+        /// The addresses of `listen.mqtt` that admit clients without credentials. Empty: all of them.
+        anonymous_addresses: Texts = Texts::More(Vec::new());
     }
 
     /// Limits of the message path.

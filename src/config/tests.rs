@@ -32,6 +32,8 @@ fn anonymous_access_needs_a_username_and_a_password_and_is_announced() {
     let config = with("127.0.0.1:1883", b"\xef\xbb\xbfa secret \r\n").expect("valid");
     assert!(config.notes[0].starts_with("anonymous access is on"), "{:?}", config.notes);
     assert_eq!(*config.security.anonymous.expect("on").read_password().expect("readable"), "a secret ");
+    let padded = with("off", b"secret\n  \n").expect("a blank line may follow").security.anonymous;
+    assert_eq!(*padded.expect("on").read_password().expect("readable"), "secret");
     assert!(with("off", b"x").expect("valid").notes[0].contains("has no effect"));
     for password in [&b"\n"[..], b"first secret\nsecond\n"] {
         let problems = with("off", password).expect_err("no password").to_string();
@@ -39,6 +41,30 @@ fn anonymous_access_needs_a_username_and_a_password_and_is_announced() {
     }
     let half = with_file("[security]\nanonymous_username = \"lab\"\n").expect_err("no file");
     assert!(half.to_string().contains("needs security.anonymous_password_file too"), "{half}");
+}
+
+#[test]
+fn anonymous_addresses_must_be_plain_listeners() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let file = directory.path().join("password");
+    std::fs::write(&file, "secret").expect("the file is written");
+    let login = format!("anonymous_username = \"lab\"\nanonymous_password_file = \"{}\"", file.display());
+    let with = |login: &str, addresses: &str| {
+        let listen = "[listen]\nmqtt = [\"127.0.0.1:1884\", \"0.0.0.0:1883\"]";
+        with_file(&format!("{listen}\n[security]\n{login}\nanonymous_addresses = {addresses}\n"))
+    };
+    let config = with(&login, "[\"127.0.0.1:1884\"]").expect("valid");
+    assert!(config.notes[0].contains("anyone who can reach 127.0.0.1:1884 "), "{:?}", config.notes);
+    let access = config.security.anonymous.expect("on");
+    let covered: Vec<bool> = config.listen.mqtt.iter().map(|address| access.covers(*address)).collect();
+    assert_eq!(covered, [true, false]);
+    // None of these may count as an empty list, which means all addresses.
+    for addresses in ["\"off\"", "\"\"", "\"127.0.0.1:1883\"", "\"0.0.0.0:8883\"", "[\"localhost:1884\"]"] {
+        let problems = with(&login, addresses).expect_err(addresses).to_string();
+        assert!(problems.contains("must be one of the addresses in listen.mqtt"), "{problems}");
+    }
+    let problems = with("", "\"127.0.0.1:1884\"").expect_err("no username").to_string();
+    assert!(problems.contains("needs security.anonymous_username too"), "{problems}");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Validates the configuration.
 
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -19,6 +20,8 @@ use super::{
 
 /// Below this, an empty node would refuse clients. Such a value usually lacks its unit.
 const MEMORY_BYTES_MIN: u64 = 64 << 20;
+
+const ANONYMOUS_ADDRESSES: &str = "security.anonymous_addresses";
 
 /// Converts the raw configuration to the typed one, or reports all of its errors.
 pub fn validate(raw: &Raw) -> Result<Config, Problems> {
@@ -274,7 +277,12 @@ impl ProblemList {
         let (username, file) = match (&raw.security.anonymous_username, &raw.security.anonymous_password_file)
         {
             (Some(username), Some(file)) => (username, file),
-            (None, None) => return None,
+            (None, None) => {
+                if let Some(address) = raw.security.anonymous_addresses.iter().next() {
+                    self.add(ANONYMOUS_ADDRESSES, address, format!("needs {USERNAME} too"));
+                }
+                return None;
+            }
             (Some(username), None) => {
                 self.add(USERNAME, username, format!("needs {PASSWORD_FILE} too"));
                 return None;
@@ -287,20 +295,41 @@ impl ProblemList {
         if username.is_empty() {
             self.add(USERNAME, "\"\"", "must be the ID of a broker namespace, device or registry");
         }
-        let access = AnonymousAccess { username: username.clone(), password_file: expand(Path::new(file)) };
+        let access = AnonymousAccess {
+            username: username.clone(),
+            password_file: expand(Path::new(file)),
+            addresses: self.anonymous_addresses(raw),
+        };
         if let Err(error) = access.read_password() {
             self.add(PASSWORD_FILE, file, format!("cannot be used: {error}"));
         }
         Some(access)
     }
 
+    /// An address that the node does not listen on is an error, because the operator meant another one.
+    fn anonymous_addresses(&mut self, raw: &Raw) -> Vec<SocketAddr> {
+        let listened: Vec<SocketAddr> = raw.listen.mqtt.iter().filter_map(|text| text.parse().ok()).collect();
+        let checked = raw.security.anonymous_addresses.iter().filter_map(|text| {
+            let address = text.parse().ok().filter(|address| listened.contains(address));
+            if address.is_none() {
+                self.add(ANONYMOUS_ADDRESSES, text, "must be one of the addresses in listen.mqtt");
+            }
+            address
+        });
+        checked.collect()
+    }
+
     /// Says that anonymous access is on, in the startup log and in `rookery doctor`.
     fn note_anonymous(&mut self, config: &Config) {
-        let Some(AnonymousAccess { username, .. }) = &config.security.anonymous else { return };
+        let Some(AnonymousAccess { username, addresses, .. }) = &config.security.anonymous else { return };
+        let place = match addresses.is_empty() {
+            true => "listen.mqtt".to_owned(),
+            false => addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(" or "),
+        };
         self.notes.push(match config.listen.mqtt.is_empty() {
             true => "security.anonymous_username has no effect, because listen.mqtt is off".to_owned(),
             false => format!(
-                "anonymous access is on: anyone who can reach listen.mqtt logs in as {username:?} without credentials"
+                "anonymous access is on: anyone who can reach {place} logs in as {username:?} without credentials"
             ),
         });
     }

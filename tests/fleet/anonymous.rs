@@ -1,8 +1,12 @@
 //! Clients without credentials, which log in with `security.anonymous_username`.
 
+use std::path::Path;
+
 use rookery_harness::client::{Client, Outcome};
 use rookery_harness::janitor;
+use rookery_harness::node::{Launch, Node};
 use rookery_harness::packet::{Connect, Packet};
+use rookery_harness::paths::binary;
 use rookery_harness::runtime::{eventually, run, until};
 use rookery_harness::websocket::{BINARY, WebSocket, frame};
 use rookery_harness::wire::Wire;
@@ -78,4 +82,32 @@ fn clients_without_credentials_get_the_configured_identity_on_the_plain_listener
         })
         .await;
     });
+}
+
+/// Anonymous access covered every plain address, so a local listener without passwords also opened the network port.
+#[test]
+fn anonymous_access_can_be_limited_to_some_addresses() {
+    let directory = janitor::new_directory("anonymous-");
+    let file = directory.join("password");
+    std::fs::write(&file, PASSWORD).expect("the directory is writable");
+    let mut launch = Launch::new(Path::new(binary()), &directory.join("node"));
+    let flags = "--mqtt 127.0.0.1:0,127.0.0.2:0 --anonymous-addresses 127.0.0.2:0 --anonymous-username lab";
+    launch.arguments = flags.split(' ').map(str::to_owned).collect();
+    launch.arguments.extend(["--anonymous-password-file".to_owned(), file.display().to_string()]);
+    let site = Site { node: Node::launch(launch), folder: directory };
+    site.must(&format!("broker create lab --id lab --password {PASSWORD}"));
+    for (host, expected) in [("127.0.0.1:", NOT_AUTHORIZED), ("127.0.0.2:", 0)] {
+        let lines = site.node.output().all();
+        let line =
+            lines.iter().find(|line| line.contains("mqtt") && !line.contains("mqtts") && line.contains(host));
+        let word = line.and_then(|line| line.split_whitespace().find(|word| word.starts_with(host)));
+        let address = word.expect("the node prints its listeners").parse().expect("it is an address");
+        run(async {
+            assert_eq!(Client::tcp(address).await.connect(&Connect::new("c")).await, expected, "{host}");
+            assert_eq!(
+                Client::tcp(address).await.connect(&Connect::new("c").login("lab", PASSWORD)).await,
+                0
+            );
+        });
+    }
 }

@@ -63,6 +63,9 @@ pub struct ServeArguments {
     /// File with the password of --anonymous-username
     #[arg(long, value_name = "FILE")]
     pub anonymous_password_file: Option<PathBuf>,
+    /// Addresses of --mqtt that admit clients without credentials, comma-separated [default: all of them]
+    #[arg(long, value_name = "ADDR")]
+    pub anonymous_addresses: Option<String>,
     /// Server certificate chain (PEM) [default: made from a private CA on the first start]
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     pub tls_cert: Option<PathBuf>,

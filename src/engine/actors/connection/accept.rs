@@ -24,7 +24,16 @@ pub fn start(
     peer: SocketAddr,
     certificate: Option<PeerCertificate>,
 ) {
-    begin(environment, transport, peer, certificate, None);
+    begin(environment, transport, peer, certificate, None, false);
+}
+
+/// As [`start`], for a plain listener whose clients may log in without credentials.
+pub fn start_admitting_anonymous(
+    environment: &Arc<Environment>,
+    transport: Box<dyn Transport>,
+    peer: SocketAddr,
+) {
+    begin(environment, transport, peer, None, None, true);
 }
 
 /// As [`start`], for a session that the API opens for a caller at `peer`.
@@ -34,7 +43,7 @@ pub fn start_by_token(
     peer: SocketAddr,
     token: TokenLogin,
 ) {
-    begin(environment, transport, peer, None, Some(token));
+    begin(environment, transport, peer, None, Some(token), false);
 }
 
 fn begin(
@@ -43,6 +52,7 @@ fn begin(
     peer: SocketAddr,
     certificate: Option<PeerCertificate>,
     token: Option<TokenLogin>,
+    admits_anonymous: bool,
 ) {
     if environment.gate.is_stopping() {
         return;
@@ -70,6 +80,7 @@ fn begin(
         peer,
         certificate,
         token,
+        admits_anonymous,
         packet_bytes_max: connect_bytes_max,
         skipped_bytes: 0,
         phase: Phase::Opened,

@@ -48,7 +48,7 @@ use std::sync::Arc;
 
 use actix::prelude::{Actor, AsyncContext, Context, Handler, StreamHandler};
 
-pub use accept::{start, start_by_token};
+pub use accept::{start, start_admitting_anonymous, start_by_token};
 pub use session::LiveSession;
 use stream::{ReadEvent, ReadStream, take_due_close, with_read_bytes};
 
@@ -111,6 +111,8 @@ pub struct ConnectionActor {
     peer: SocketAddr,
     certificate: Option<PeerCertificate>,
     token: Option<TokenLogin>,
+    /// Whether the listener admits clients without credentials.
+    admits_anonymous: bool,
     packet_bytes_max: usize,
     /// The remaining bytes of an oversized packet that is being discarded.
     skipped_bytes: usize,

@@ -72,16 +72,16 @@ pub struct LoginAttempt {
     /// Whether the client is a web page of an untrusted origin. Browsers present certificates without asking the user,
     /// so a certificate alone says nothing about who wrote the page.
     pub has_untrusted_origin: bool,
-    /// Whether the client uses neither TLS nor WebSocket. Only such a client can be anonymous: any web page can open a
-    /// WebSocket to a private network, and the TLS listener is often public.
-    pub is_plain_tcp: bool,
+    /// Whether the listener admits anonymous clients, and the client uses neither TLS nor WebSocket. Any web page can
+    /// open a WebSocket to a private network, and the TLS listener is often public.
+    pub may_be_anonymous: bool,
     pub peer: SocketAddr,
 }
 
 impl LoginAttempt {
     /// Whether the client may log in anonymously. Some libraries send empty strings when no credentials are set.
     fn is_anonymous(&self) -> bool {
-        self.is_plain_tcp
+        self.may_be_anonymous
             && self.username.as_ref().is_none_or(String::is_empty)
             && self.password.as_ref().is_none_or(|password| password.is_empty())
     }
