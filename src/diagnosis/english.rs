@@ -6,7 +6,7 @@ use rookery_engine::domain::timestamp::Timestamp;
 use super::message::RefusedMessage;
 use super::sessions::{CommandObstacle, PersistentSessionFacts, WaitingCommands};
 use super::words::{Words, minute, short};
-use super::{ClientMatch, Finding, Permission, Rival, external, handshake};
+use super::{ClientMatch, Finding, Permission, Rival, external, handshake, limits};
 
 fn time(at: Timestamp) -> String {
     let (date, time) = minute(at);
@@ -232,9 +232,10 @@ fn online(noun: &str, since: &str, rival: Option<&Rival>) -> Words {
         ),
         Some(Rival::Refused { refusal: why, address }) => {
             let problem = refusal(*why).map_or_else(String::new, |(problem, _)| format!(": {problem}"));
+            let remedy =
+                limits::in_english(*why).map_or("Check that client's credentials.", |(_, remedy)| remedy);
             let advice = format!(
-                "Another client with the same username, at {address}, is being rejected{problem}. Check that \
-                 client's credentials."
+                "Another client with the same username, at {address}, is being rejected{problem}. {remedy}"
             );
             Words::new(is_online, advice)
         }
@@ -425,7 +426,8 @@ pub(super) fn refusal(refusal: Refusal) -> Option<(&'static str, &'static str)> 
         _ => {
             return refused_provisioning(refusal)
                 .or_else(|| external::in_english(refusal))
-                .or_else(|| handshake::in_english(refusal));
+                .or_else(|| handshake::in_english(refusal))
+                .or_else(|| limits::in_english(refusal));
         }
     })
 }

@@ -4,8 +4,11 @@ use rookery_engine::domain::connection_event::{ConnectionEvent, Refusal};
 
 use super::message::RefusedMessage;
 use super::sessions::{PersistentSessionFacts, WaitingCommands, notable};
-use super::words::Words;
+use super::words::{Words, minute};
 use super::{DeviceFacts, Finding, english, russian};
+
+/// How long a past event is mentioned.
+const DAY_S: u64 = 24 * 60 * 60;
 
 /// The supported languages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -40,7 +43,7 @@ pub fn say_of_backend(finding: &Finding, known: &DeviceFacts, message: Option<&R
         words.sentence = format!("{} {}", words.sentence, more.sentence);
         words.advice = format!("{} {}", more.advice, words.advice).trim_end().to_owned();
     }
-    words
+    with_limit(words, known, Language::English)
 }
 
 /// Gives the ID that a client should use instead of a name.
@@ -83,7 +86,6 @@ pub fn with_sessions(mut words: Words, sessions: &[PersistentSessionFacts], lang
 
 /// Adds the latest persistent session that was deleted to make room for another, if that was within a day.
 pub fn with_displaced_session(words: Words, known: &DeviceFacts, language: Language) -> Words {
-    const DAY_S: u64 = 24 * 60 * 60;
     let latest = known.happenings.iter().find(|it| it.event == Some(ConnectionEvent::SessionDisplaced));
     let more = match (latest.filter(|it| known.now < it.at.plus_seconds(DAY_S)), language) {
         (None, _) => return words,
@@ -91,6 +93,24 @@ pub fn with_displaced_session(words: Words, known: &DeviceFacts, language: Langu
         (Some(it), Language::Russian) => russian::displaced_session(&it.subject, it.at),
     };
     followed_by(&words, &more)
+}
+
+/// Adds the latest limit that a connected client reached, if that was within a day and the advice does not name the
+/// setting yet. A client that reconnects after it was disconnected at a limit would otherwise look healthy.
+pub fn with_limit(words: Words, known: &DeviceFacts, language: Language) -> Words {
+    let latest = known.happenings.iter().find_map(|it| match it.event? {
+        ConnectionEvent::Refused(why) if why.is_during_session() => Some((it.at, why, why.limit()?)),
+        _ => None,
+    });
+    let Some((at, why, limit)) = latest else { return words };
+    let is_news = known.now < at.plus_seconds(DAY_S) && !words.advice.contains(limit.setting);
+    let Some((problem, remedy)) = refusal(why, language).filter(|_| is_news) else { return words };
+    let (date, time) = minute(at);
+    let sentence = match language {
+        Language::English => format!("At {date} {time} UTC, {problem}."),
+        Language::Russian => format!("{date} в {time} UTC {problem}."),
+    };
+    followed_by(&words, &Words::new(sentence, remedy))
 }
 
 /// Appends how many commands are queued for a device, and why.

@@ -5,12 +5,14 @@
 //! [`message`] covers publishes that were rejected without a disconnect, and [`sessions`] covers persistent sessions
 //! and queued commands. [`english`] and [`russian`] contain the texts, and [`words`] their shared helpers. [`external`]
 //! contains the texts about tokens and authentication services.
-//! [`handshake`] has the texts for failed TLS handshakes, and [`rollouts`] those about a device's rollouts.
+//! [`handshake`] has the texts for failed TLS handshakes, [`limits`] those about limits, and [`rollouts`] those about a
+//! device's rollouts.
 
 mod english;
 mod external;
 mod handshake;
 pub mod language;
+mod limits;
 pub mod message;
 pub mod rollouts;
 mod russian;
@@ -52,6 +54,14 @@ pub struct Happening {
     pub node: String,
     /// How the client was matched to the device.
     pub who: ClientMatch,
+}
+
+impl Happening {
+    /// Why a CONNECT was rejected, if that is what happened.
+    fn connect_refusal(&self) -> Option<Refusal> {
+        let Some(ConnectionEvent::Refused(refusal)) = self.event else { return None };
+        (!refusal.is_during_session()).then_some(refusal)
+    }
 }
 
 /// The inputs to a diagnosis.
@@ -239,12 +249,8 @@ fn last_heard(monitoring: &MonitoringRecord) -> Option<Timestamp> {
 
 /// The latest rejection after `since`. Clients that used the device's identity take priority over weaker matches.
 fn refusal_since(known: &DeviceFacts, since: Option<Timestamp>) -> Option<Finding> {
-    let refusals = known.happenings.iter().filter_map(|it| match it.event {
-        Some(ConnectionEvent::Refused(refusal)) if since.is_none_or(|since| it.at > since) => {
-            Some((it, refusal))
-        }
-        _ => None,
-    });
+    let recent = known.happenings.iter().filter(|it| since.is_none_or(|since| it.at > since));
+    let refusals = recent.filter_map(|it| Some((it, it.connect_refusal()?)));
     let of_device = refusals.clone().find(|(it, _)| it.who == ClientMatch::Identity);
     let (it, refusal) = of_device.or_else(|| refusals.clone().next())?;
     Some(Finding::Refused { at: it.at, refusal, subject: it.subject.clone(), who: it.who.clone() })
@@ -287,12 +293,8 @@ fn rival(known: &DeviceFacts, since: Timestamp) -> Option<Rival> {
     if known.happenings.iter().filter(is_takeover).count() >= RIVALRY_TAKEOVERS {
         return Some(Rival::TakesOver);
     }
-    known.happenings.iter().find_map(|it| match it.event {
-        Some(ConnectionEvent::Refused(refusal)) if it.at > since && it.who == ClientMatch::Identity => {
-            Some(Rival::Refused { refusal, address: it.subject.clone() })
-        }
-        _ => None,
-    })
+    let mut recent = known.happenings.iter().filter(|it| it.at > since && it.who == ClientMatch::Identity);
+    recent.find_map(|it| Some(Rival::Refused { refusal: it.connect_refusal()?, address: it.subject.clone() }))
 }
 
 #[cfg(test)]

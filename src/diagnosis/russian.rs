@@ -6,7 +6,7 @@ use rookery_engine::domain::timestamp::Timestamp;
 use super::message::RefusedMessage;
 use super::sessions::{CommandObstacle, PersistentSessionFacts, WaitingCommands};
 use super::words::{Words, minute, short};
-use super::{ClientMatch, Finding, Permission, Rival, external, handshake};
+use super::{ClientMatch, Finding, Permission, Rival, external, handshake, limits};
 
 /// One timestamp in two grammatical forms: "at" and "since".
 struct Moment {
@@ -195,9 +195,10 @@ fn online(moment: &Moment, rival: Option<&Rival>) -> Words {
         ),
         Some(Rival::Refused { refusal: why, address }) => {
             let problem = refusal(*why).map_or_else(String::new, |(problem, _)| format!(": {problem}"));
+            let usual = "Если это другое устройство, дайте ему отдельный логин.";
+            let remedy = limits::in_russian(*why).map_or(usual, |(_, remedy)| remedy);
             let advice = format!(
-                "Другому клиенту с тем же логином (адрес {address}) сервер отказывает{problem}. Если это другое \
-                 устройство, дайте ему отдельный логин."
+                "Другому клиенту с тем же логином (адрес {address}) сервер отказывает{problem}. {remedy}"
             );
             Words::new(is_online, advice)
         }
@@ -398,7 +399,8 @@ pub(super) fn refusal(refusal: Refusal) -> Option<(&'static str, &'static str)> 
         _ => {
             return refused_provisioning(refusal)
                 .or_else(|| external::in_russian(refusal))
-                .or_else(|| handshake::in_russian(refusal));
+                .or_else(|| handshake::in_russian(refusal))
+                .or_else(|| limits::in_russian(refusal));
         }
     })
 }

@@ -66,6 +66,7 @@ LEFT_OUT = {
 }
 LEFT_OUT_PREFIXES = {
     "refused-anonymous-": "needs a node with anonymous clients; see tests/fleet",
+    "refused-limit-": "needs a node with low limits; see tests/fleet",
     "subscription-": "is about a filter, and says nothing of the connection",
     **dict.fromkeys(
         ("token-", "refused-token-", "refused-issuer-", "refused-authenticator-", "refused-identity-"),

@@ -23,6 +23,8 @@ async fn code(site: &Site, connect: &Connect) -> u8 {
 async fn until_refused_because(site: &Site, problem: &str) {
     assert_eq!(code(site, &Connect::new("c")).await, NOT_AUTHORIZED);
     until(problem, || site.json(&["refused"]).to_string().contains(problem)).await;
+    let warnings = site.json(&["status", "--warnings"]).to_string();
+    assert!(warnings.contains("anonymous_rejected") && warnings.contains(problem), "{warnings}");
 }
 
 /// Deployments whose clients have no credentials could not move to Rookery at all.

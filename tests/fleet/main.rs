@@ -4,6 +4,7 @@ mod anonymous;
 mod files;
 mod gateways;
 mod imports;
+mod limits;
 mod moves;
 mod onboarding;
 mod presence;

@@ -1,16 +1,19 @@
-//! Warnings about clients that miss messages.
+//! Warnings about clients that miss messages, or that a limit turns away.
 
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Catalog, PageRequest, SessionFilter};
+use rookery_engine::domain::connection_event::Refusal;
 use rookery_engine::domain::queue::QueueReport;
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::domain::subscription::split_shared;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::observe::incidents::{Incident, IncidentKind, IncidentTable};
+use rookery_engine::observe::refused_clients::{self, CLIENTS_MAX, RefusedClient};
 use rookery_proto::rookery::node::v1::Backlog;
 
 use super::kind::WarningKind;
 use super::set::{Affected, WarningSet};
+use crate::diagnosis::language::{self, Language};
 
 /// How long a warning about a past event lasts.
 const RECENT_S: u64 = 15 * 60;
@@ -72,7 +75,7 @@ pub fn add_incidents(warnings: &mut WarningSet<'_>, catalog: &Catalog, incidents
         if catalog.folder_of_id(principal.id()).is_none_or(|current| current.as_str() != folder.as_str()) {
             continue;
         }
-        let what = match *kind {
+        let (what, limit) = match *kind {
             IncidentKind::SubscriptionRejected { connection, reason } => {
                 if let Some(affected) = still_unsubscribed(catalog, &incident, connection) {
                     let detail = format!("{topic:?}: {reason}");
@@ -91,11 +94,59 @@ pub fn add_incidents(warnings: &mut WarningSet<'_>, catalog: &Catalog, incidents
                 warnings.add(&WarningKind::SESSION_LIMIT, Affected::Entity(principal), at.seconds(), &detail);
                 continue;
             }
-            IncidentKind::PublishOverQuota => format!("a publish to {topic:?} exceeded a quota"),
-            IncidentKind::SlowSubscriber => "disconnected as a slow subscriber".to_owned(),
+            IncidentKind::PublishOverQuota { limit } => {
+                (format!("a publish to {topic:?} exceeded a quota"), limit)
+            }
+            IncidentKind::SlowSubscriber => {
+                ("disconnected as a slow subscriber".to_owned(), Some(Refusal::SlowSubscriberLimit))
+            }
         };
-        let detail = format!("{what} {} ago", duration(age_s(*at)));
+        let why =
+            limit.and_then(Refusal::limit).map(|it| format!(": {}", it.cause.problem)).unwrap_or_default();
+        let detail = format!("{what} {} ago{why}", duration(age_s(*at)));
         warnings.add(&WarningKind::MESSAGES_DROPPED, Affected::Entity(principal), 1, &detail);
+    }
+}
+
+/// Adds the clients that this node has recently turned away because of its own settings.
+pub fn add_refused(warnings: &mut WarningSet<'_>, catalog: &Catalog) {
+    let now = clock::monotonic();
+    let age_s = |client: &RefusedClient| now.saturating_duration_since(client.last_at).as_secs();
+    for client in refused_clients::newest(CLIENTS_MAX, |client| age_s(client) <= RECENT_S) {
+        let Some(why) = Refusal::parse(client.cause.code) else { continue };
+        let Some((kind, (problem, _))) = warning_of(why).zip(language::refusal(why, Language::English))
+        else {
+            continue;
+        };
+        let principal = catalog.principal(&client.entity);
+        let affected = match &principal {
+            _ if client.entity.is_empty() => Affected::Cluster,
+            // The entity may have been deleted, and its ID reused in another folder.
+            Some(it) if catalog.folder_of(it).is_some_and(|folder| folder.as_str() == client.folder) => {
+                Affected::Entity(it)
+            }
+            _ => continue,
+        };
+        let name =
+            if client.client_id.is_empty() { String::new() } else { format!(" {:?}", client.client_id) };
+        let detail =
+            format!("client{name} at {}, {} ago: {problem}", client.address, duration(age_s(&client)));
+        warnings.add(kind, affected, client.attempts, &detail);
+    }
+}
+
+/// `None` if the client is at fault, or if [`add_incidents`] reports the limit.
+fn warning_of(why: Refusal) -> Option<&'static WarningKind> {
+    match why {
+        Refusal::AnonymousUnknownLogin | Refusal::AnonymousWrongPassword => {
+            Some(&WarningKind::ANONYMOUS_REJECTED)
+        }
+        Refusal::OnboardingLimit
+        | Refusal::IdentityLimit
+        | Refusal::PayloadSizeLimit
+        | Refusal::DeviceRateLimit
+        | Refusal::BrokerRateLimit => Some(&WarningKind::LIMIT_REACHED),
+        _ => why.limit().filter(|limit| !limit.is_during_session).map(|_| &WarningKind::LIMIT_REACHED),
     }
 }
 

@@ -16,7 +16,9 @@ pub struct WarningKind {
 pub(super) const KINDS: &[&WarningKind] = &[
     &WarningKind::ISSUER_UNREACHABLE,
     &WarningKind::AUTHENTICATOR_UNREACHABLE,
+    &WarningKind::ANONYMOUS_REJECTED,
     &WarningKind::MEMORY_PRESSURE,
+    &WarningKind::LIMIT_REACHED,
     &WarningKind::QUOTA_NEARLY_FULL,
     &WarningKind::ROLLOUT_PAUSED,
     &WarningKind::SESSION_STALLED,
@@ -50,6 +52,33 @@ impl WarningKind {
         russian: [
             "Сервис аутентификации недоступен",
             "Проверьте сервис и сеть. Его клиенты могут не подключиться.",
+        ],
+    };
+
+    /// The credentials that a node gives anonymous clients do not work.
+    pub const ANONYMOUS_REJECTED: Self = Self {
+        code: "anonymous_rejected",
+        english: [
+            "Anonymous clients rejected",
+            "Set security.anonymous_username and security.anonymous_password_file to an existing ID and its password.",
+        ],
+        russian: [
+            "Анонимные клиенты отклоняются",
+            "Укажите в security.anonymous_username и security.anonymous_password_file существующий идентификатор и \
+             его пароль.",
+        ],
+    };
+
+    /// A limit has recently rejected a client, disconnected it, or dropped its messages.
+    pub const LIMIT_REACHED: Self = Self {
+        code: "limit_reached",
+        english: [
+            "Clients that reached a limit",
+            "Raise the named setting on all nodes, or change the client. `rookery refused` lists every case.",
+        ],
+        russian: [
+            "Клиенты, достигшие лимита",
+            "Увеличьте названный параметр на всех узлах или измените клиента. Все случаи покажет `rookery refused`.",
         ],
     };
 

@@ -2,7 +2,7 @@
 //!
 //! [`kind`] lists the kinds with their advice, and [`set`] collects the cases that a caller may see. `ListWarnings`
 //! gathers them from the catalog, the partitions and every node. Warnings are computed on request, and never stored.
-//! [`clients`] finds the clients that miss messages.
+//! [`clients`] finds the clients that miss messages or reach a limit.
 //! [`usage`] checks shared resources and memory, and [`rollouts`] finds the rollouts that have paused themselves.
 
 pub mod clients;

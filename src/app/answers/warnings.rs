@@ -21,6 +21,7 @@ pub fn collect(
     let mut warnings = WarningSet::new(&catalog, query);
     clients::add_backlogs(&mut warnings, &catalog, backlogs);
     clients::add_incidents(&mut warnings, &catalog, &environment.event_log.incidents);
+    clients::add_refused(&mut warnings, &catalog);
     failing_identity_sources(identities, &mut warnings);
     NodeWarnings { warnings: warnings.finish(Language::English) }
 }

@@ -71,7 +71,7 @@ pub struct FindDevices {
     pub limit: LimitArgument,
 }
 
-/// List recently rejected connections and how to fix them
+/// List recently rejected connections and clients that reached a limit, and how to fix them
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Create a device from an unknown certificate:\n  \
     rookery refused FINGERPRINT | rookery device create pump-1 --registry-name plant-7 --certificate-file -")]

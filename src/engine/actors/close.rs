@@ -1,7 +1,7 @@
 //! The reasons why a connection closes, with their texts in the connection log.
 
 use crate::actors::refusal::MessageRefusal;
-use crate::domain::connection_event::{Cause, End};
+use crate::domain::connection_event::{Cause, End, Refusal};
 use crate::domain::session::CloseCause;
 use crate::mqtt::packet_type::PacketType;
 use crate::mqtt::reason::Reason;
@@ -170,6 +170,16 @@ impl CloseReason {
             }
         };
         (end, String::new())
+    }
+
+    /// The limit that closes the connection. A rejected message reports its own limit.
+    pub fn limit(&self) -> Option<Refusal> {
+        match self {
+            Self::MessageTooLarge => Some(Refusal::PayloadSizeLimit),
+            Self::SlowSubscriber => Some(Refusal::SlowSubscriberLimit),
+            Self::NoMemoryForPacket => Some(Refusal::SharedResourceLimit),
+            _ => None,
+        }
     }
 
     /// Whether the connection ends because one of its messages is not accepted.

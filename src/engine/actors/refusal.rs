@@ -5,7 +5,7 @@
 use std::fmt;
 
 use crate::domain::catalog::{Limit, Rejection};
-use crate::domain::connection_event::MessageFault;
+use crate::domain::connection_event::{MessageFault, Refusal};
 use crate::domain::fairness::SharedResource;
 use crate::domain::plain_text;
 use crate::domain::refused_publish::RefusedPublish;
@@ -145,6 +145,28 @@ impl MessageRefusal {
         let quoted = &topic[..topic.floor_char_boundary(QUOTED_TOPIC_BYTES_MAX)];
         let ellipsis = if quoted.len() < topic.len() { "..." } else { "" };
         sendable(&format!("publish to topic \"{quoted}{ellipsis}\" {self}"))
+    }
+
+    /// The limit that the message has reached, if any.
+    pub fn limit(&self) -> Option<Refusal> {
+        match self {
+            Self::OverLimit { key, .. } => [Refusal::PayloadSizeLimit, Refusal::PropertiesSizeLimit]
+                .into_iter()
+                .find(|refusal| refusal.limit().is_some_and(|limit| limit.setting == *key)),
+            Self::NotStored(StoreError::Rejected(Rejection::TooMany { limit, .. })) => Some(match limit {
+                Limit::PermanentTopicsPerEntity => Refusal::StoredTopicLimit,
+                Limit::RetainedTopicsPerDevice => Refusal::RetainedTopicLimit,
+                Limit::PermanentBytes | Limit::FairShare(SharedResource::StoredBytes) => {
+                    Refusal::StoredBytesLimit
+                }
+                Limit::CommandsPerDevice => Refusal::CommandLimit,
+                Limit::CommandBytes | Limit::FairShare(SharedResource::CommandBytes) => {
+                    Refusal::CommandBytesLimit
+                }
+                _ => Refusal::SharedResourceLimit,
+            }),
+            _ => None,
+        }
     }
 
     /// The category in the connection log.

@@ -187,7 +187,7 @@ coded!(
 );
 
 coded!(
-    /// Why a client was rejected.
+    /// Why a client was rejected. [`super::client_limit`] describes the limits, some of which affect connected clients.
     Refusal {
         /// The username exists, but the password is wrong.
         WrongPassword = "refused-wrong-password",
@@ -269,6 +269,48 @@ coded!(
         TakeoversTooOften = "refused-takeovers-too-often",
         /// The server is at capacity, or has lost contact with the cluster.
         ServerUnavailable = "refused-server-unavailable",
+        /// All persistent sessions that a device may have are connected.
+        DeviceSessionLimit = "refused-limit-device-sessions",
+        /// All persistent sessions that a registry or broker identity may have are connected.
+        BackendSessionLimit = "refused-limit-backend-sessions",
+        /// The broker has as many clients as it may have.
+        BrokerClientLimit = "refused-limit-broker-clients",
+        /// The folder has reached its quota of connections.
+        FolderConnectionLimit = "refused-limit-folder-connections",
+        /// The folder has reached its quota of persistent sessions.
+        FolderSessionLimit = "refused-limit-folder-sessions",
+        /// The node's remaining connections are reserved for smaller users.
+        ConnectionShareLimit = "refused-limit-connection-share",
+        /// The node has as many connections as it may have.
+        ConnectionLimit = "refused-limit-connections",
+        /// A node is too low on memory for another session.
+        MemoryLimit = "refused-limit-memory",
+        /// The first packet is too large.
+        ConnectSizeLimit = "refused-limit-connect-size",
+        /// A connected client sent a payload that is too large.
+        PayloadSizeLimit = "refused-limit-payload-size",
+        /// A connected client sent properties that are too large.
+        PropertiesSizeLimit = "refused-limit-properties-size",
+        /// QoS 0 messages of a connected device were dropped at its rate limit.
+        DeviceRateLimit = "refused-limit-device-rate",
+        /// QoS 0 messages of a connected client were dropped at its broker's rate limit.
+        BrokerRateLimit = "refused-limit-broker-rate",
+        /// A connected client has too many subscriptions.
+        SubscriptionLimit = "refused-limit-subscriptions",
+        /// A client was disconnected because its undelivered messages filled their buffer.
+        SlowSubscriberLimit = "refused-limit-slow-subscriber",
+        /// A connected client published to one state or config topic too many.
+        StoredTopicLimit = "refused-limit-stored-topics",
+        /// A connected device retained a message on one topic too many.
+        RetainedTopicLimit = "refused-limit-retained-topics",
+        /// There was no room for a stored message of a connected client.
+        StoredBytesLimit = "refused-limit-stored-bytes",
+        /// A connected client published to a full mailbox.
+        CommandLimit = "refused-limit-commands",
+        /// There was no room for a command of a connected client.
+        CommandBytesLimit = "refused-limit-command-bytes",
+        /// A message of a connected client exceeded a folder quota, a fair share or a node's memory.
+        SharedResourceLimit = "refused-limit-shared-resource",
         /// The MQTT version is not supported.
         OtherVersion = "refused-other-version",
         /// The client ID cannot be used.

@@ -16,8 +16,8 @@
 //! * device management: [`device_command`], [`twin`], and provisioning by a CA ([`authority`], [`device_naming`]);
 //! * external authentication: an [`identity`] source supplies [`claims`], which map to an [`external_identity`], whose
 //!   session has an [`external_credential`] with a [`label_source`];
-//! * reporting and formatting: [`monitoring`], [`lifecycle`], [`connection_event`], [`missing_rule`], [`plain_text`],
-//!   [`amount`], [`hex`];
+//! * reporting and formatting: [`monitoring`], [`lifecycle`], [`connection_event`], [`client_limit`], [`missing_rule`],
+//!   [`plain_text`], [`amount`], [`hex`];
 //! * for tests: [`visits`] counts the work that must not grow with the fleet.
 //!
 //! "Format N" in comments is the cluster's data format version. "Broker" is a broker namespace, and an "entity" is a
@@ -84,6 +84,7 @@ pub mod twin;
 pub mod catalog;
 pub mod cluster_time;
 
+pub mod client_limit;
 pub mod connection_event;
 pub mod missing_rule;
 

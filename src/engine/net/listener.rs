@@ -28,6 +28,7 @@ use super::socket::{self, SocketSettings};
 use super::tls::{self, HandshakeError, HandshakeFacts, ServerTls};
 use super::transport::{ParkedStream, Socket};
 use crate::clock;
+use crate::domain::connection_event::Refusal;
 use crate::observe::histogram::Histogram;
 use crate::observe::refusals;
 
@@ -252,6 +253,9 @@ impl Listener {
         let Some(permit) = self.settings.connections.enter().await else {
             self.counters.refused.fetch_add(1, Ordering::Relaxed);
             tracing::debug!(target: LOG_TARGET, listener = self.settings.name, %peer, "connection refused: limit of open connections");
+            if let Some(limit) = Refusal::ConnectionLimit.limit().filter(|_| self.settings.lists_refused) {
+                refusals::log_for_address(clock::monotonic(), peer, limit.cause);
+            }
             return;
         };
         let local = match socket::configure(&stream, &self.settings.socket).and_then(|()| stream.local_addr())

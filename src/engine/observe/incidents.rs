@@ -8,6 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use smol_str::SmolStr;
 
+use crate::domain::connection_event::Refusal;
 use crate::domain::principal::Principal;
 use crate::domain::session::SessionId;
 use crate::domain::timestamp::Timestamp;
@@ -29,7 +30,10 @@ pub enum IncidentKind {
         reason: &'static str,
     },
     /// A publish was refused at a quota or limit.
-    PublishOverQuota,
+    PublishOverQuota {
+        /// `None` if no setting raises the limit, as for a full disk.
+        limit: Option<Refusal>,
+    },
     /// A client was disconnected because its buffer was full.
     SlowSubscriber,
     /// A persistent session with queued messages was deleted to make room for another one of the same username.
@@ -97,7 +101,7 @@ mod tests {
         Incident {
             principal: Principal::Broker(BrokerId::new(format!("b{entity}"))),
             folder: SmolStr::default(),
-            kind: IncidentKind::PublishOverQuota,
+            kind: IncidentKind::PublishOverQuota { limit: None },
             topic: topic.into(),
             at: Timestamp::from_nanoseconds(entity as u64),
         }

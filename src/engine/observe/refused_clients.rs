@@ -1,4 +1,5 @@
-//! The clients that this process has refused recently, to explain why one cannot connect.
+//! The clients that this process has refused recently, to explain why one cannot connect. Connected clients that
+//! reach a limit are listed too.
 //!
 //! Rejected clients retry forever, so repeated attempts are merged into one entry. Only the newest [`CLIENTS_MAX`]
 //! entries are kept and their texts are truncated, so a flood uses at most 10 MB. Accepted clients cost nothing here,

@@ -176,6 +176,7 @@ impl DiagnosisInput {
         }
         let words = language::with_sessions(words, &self.sessions, language);
         let words = language::with_displaced_session(words, &known, language);
+        let words = language::with_limit(words, &known, language);
         let words = language::with_commands(
             words,
             looping.or_else(|| self.waiting_commands(known.online_since.is_some())).as_ref(),

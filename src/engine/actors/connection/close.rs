@@ -55,6 +55,9 @@ impl ConnectionActor {
                     None
                 });
                 self.environment.event_log.disconnected(&session.identity, reason);
+                if let Some(limit) = reason.limit() {
+                    self.environment.event_log.limit_reached(session.session_lease.id, limit);
+                }
                 let publishes_will = reason.leaves_will() && self.has_will_in_log(&session.session_lease);
                 let details = DisconnectDetails {
                     publishes_will,

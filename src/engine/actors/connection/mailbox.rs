@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Flow;
-use super::refuse::{over_rate, version};
+use super::refuse::version;
 use super::session::LiveSession;
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::close::CloseReason;
@@ -87,7 +87,7 @@ impl LiveSession {
             return Some(Flow::Later(PauseReason::MailboxRoom));
         }
         if !self.is_within_rate(&environment.settings) {
-            return Some(over_rate(shard, slot, packet.qos));
+            return Some(self.over_rate(environment, shard, slot, packet.qos));
         }
         let change = command_of(&route.topic, packet.payload, packet.properties, lifetime_s)?;
         let (packet_identifier, pending) = packet.packet_identifier.zip(shard.next_pending(slot))?;

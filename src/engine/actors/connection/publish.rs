@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Flow;
-use super::refuse::{is_bridge_state, over_rate, version};
+use super::refuse::{is_bridge_state, version};
 use super::session::LiveSession;
 use crate::actors::address::slot::{OutboxSlot, PendingSlot};
 use crate::actors::close::CloseReason;
@@ -154,7 +154,7 @@ impl LiveSession {
             return Flow::Later(PauseReason::EarlierMessages);
         }
         if !self.is_within_rate(settings) {
-            return over_rate(shard, slot, packet.qos);
+            return self.over_rate(environment, shard, slot, packet.qos);
         }
         shard.handle().counters.messages_received.add(1);
         self.note(shard, Activity::Publish);

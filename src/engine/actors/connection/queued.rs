@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rookery_thresholds::Threshold;
 
 use super::publish::storing_max;
-use super::refuse::{over_rate, version};
+use super::refuse::version;
 use super::session::{LiveSession, PersistentAttachment};
 use super::{ConnectionActor, Flow};
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
@@ -114,7 +114,7 @@ impl LiveSession {
             return Flow::Later(PauseReason::NodeLink);
         }
         if !self.is_within_rate(settings) {
-            return over_rate(shard, slot, packet.qos);
+            return self.over_rate(environment, shard, slot, packet.qos);
         }
         let Some((packet_identifier, pending)) = packet.packet_identifier.zip(shard.next_pending(slot))
         else {

@@ -15,13 +15,13 @@ use crate::actors::shard::pause::PauseReason;
 use crate::actors::shard::{Control, ShardState};
 use crate::actors::space_actor::activity::Activity;
 use crate::clock;
+use crate::domain::connection_event::Refusal;
 use crate::mqtt::packet::publish::PublishRef;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::{PacketIdentifier, QoS};
 use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
-use crate::observe::incidents::IncidentKind;
-use crate::store::StoreError;
+use crate::store::{StoreError, now_ns};
 
 /// The minimum overhead of an MQTT 5 PUBLISH: type, length, a one-byte topic, and empty properties.
 const PUBLISH_OVERHEAD_BYTES_MIN: usize = 6;
@@ -30,6 +30,8 @@ const PUBLISH_OVERHEAD_BYTES_MIN: usize = 6;
 const REPEATED_PUBLISH: u8 = 0b0_0111;
 /// The lower bound of the announced Maximum Packet Size, which also limits SUBSCRIBE.
 const ANNOUNCED_BYTES_MIN: usize = 1024;
+
+const MINUTE_NS: u64 = 60_000_000_000;
 
 /// The Maximum Packet Size in CONNACK. Unless the payload limit is tiny, no packet of this size can exceed that limit.
 /// Larger packets are still accepted if their payload, topic and properties are each within their limits.
@@ -156,7 +158,7 @@ impl LiveSession {
                 RefusalResponse::ReasonCode | RefusalResponse::Drop
             );
         if stays && !self.is_within_rate(&environment.settings) {
-            return over_rate(shard, slot, packet.qos);
+            return self.over_rate(environment, shard, slot, packet.qos);
         }
         shard.handle().counters.messages_received.add(1);
         if !is_bridge_state {
@@ -179,6 +181,32 @@ impl LiveSession {
                 true => shard.settle(pending),
                 false => shard.refuse(pending, refusal.reason(), &refusal.reason_string(packet.topic)),
             }
+        }
+        Flow::Continue
+    }
+
+    /// A client exceeds its publish rate: a QoS 0 message is dropped, and a QoS 1 message is handled later, which delays
+    /// its PUBACK (U-M11).
+    #[cold]
+    pub(super) fn over_rate(
+        &mut self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        slot: OutboxSlot,
+        qos: QoS,
+    ) -> Flow {
+        if qos != QoS::AtMostOnce {
+            shard.slow_down(slot);
+            return Flow::Later(PauseReason::Rate);
+        }
+        shard.handle().counters.messages_received.add(1);
+        shard.handle().counters.messages_dropped_over_rate.add(1);
+        // A report takes locks that all threads share, so a flood gets one a minute.
+        let minute = Some((now_ns() / MINUTE_NS) as u16);
+        if std::mem::replace(&mut self.rate_reported_in_minute, minute) != minute {
+            let is_device = self.identity.principal.device().is_some();
+            let limit = if is_device { Refusal::DeviceRateLimit } else { Refusal::BrokerRateLimit };
+            environment.event_log.limit_reached(self.session_lease.id, limit);
         }
         Flow::Continue
     }
@@ -216,7 +244,7 @@ impl LiveSession {
             );
             // Later messages may have been accepted meanwhile, so it is too late to keep the connection waiting.
             if matches!(response, RefusalResponse::Close | RefusalResponse::Withhold) {
-                event_log.incident(&principal, IncidentKind::PublishOverQuota, &topic);
+                event_log.publish_over_quota(&principal, session, &topic, &refusal);
                 return Control::RefusedAndClosed(pending, CloseReason::NotStored(error.to_string()));
             }
             traffic.note_refusal();
@@ -229,16 +257,4 @@ impl LiveSession {
 /// The version of MQTT that a connection speaks.
 pub(super) fn version(shard: &mut ShardState, slot: OutboxSlot) -> Version {
     shard.get(slot.into()).map(|outbox| outbox.version()).unwrap_or_default()
-}
-
-/// A client exceeds its publish rate: a QoS 0 message is dropped, and a QoS 1 message is handled later, which delays
-/// its PUBACK (U-M11).
-pub(super) fn over_rate(shard: &mut ShardState, slot: OutboxSlot, qos: QoS) -> Flow {
-    if qos == QoS::AtMostOnce {
-        shard.handle().counters.messages_received.add(1);
-        shard.handle().counters.messages_dropped_over_rate.add(1);
-        return Flow::Continue;
-    }
-    shard.slow_down(slot);
-    Flow::Later(PauseReason::Rate)
 }

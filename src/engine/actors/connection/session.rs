@@ -70,6 +70,8 @@ pub struct LiveSession {
     pub(super) topic_aliases: TopicAliases,
     /// When the client's rate limit bucket is full again, see [`crate::domain::rate::Rate`].
     full_at_ns: u64,
+    /// The minute, wrapping around, in which messages that were dropped at the rate limit were last reported.
+    pub(super) rate_reported_in_minute: Option<u16>,
     reporter: Option<Rc<Reporter>>,
 }
 
@@ -103,6 +105,7 @@ impl LiveSession {
             home: None,
             topic_aliases: TopicAliases::default(),
             full_at_ns: 0,
+            rate_reported_in_minute: None,
             reporter,
         }
     }

@@ -144,6 +144,38 @@ impl EventLog {
         });
     }
 
+    /// Remembers that a connected client has reached a limit, for `refused`, `why` and the status warnings.
+    #[cold]
+    pub fn limit_reached(&self, connection: SessionId, why: Refusal) {
+        let session = self.catalog.read(|catalog| catalog.session(connection).cloned());
+        let Some(session) = session.filter(|session| !session.is_view()) else { return };
+        let Some((address, limit)) = session.peer.zip(why.limit()) else { return };
+        let entity = session.principal.id();
+        let attempt = Attempt {
+            login: entity,
+            client_id: without_jwt(&session.client_id),
+            entity,
+            folder: &self.folder_of(entity),
+            ..Attempt::new(address, limit.cause)
+        };
+        refused_clients::remember(clock::monotonic(), &attempt);
+    }
+
+    /// Records a publish that was rejected at a quota or limit.
+    pub fn publish_over_quota(
+        &self,
+        principal: &Principal,
+        connection: SessionId,
+        topic: &str,
+        refusal: &MessageRefusal,
+    ) {
+        let limit = refusal.limit();
+        self.incident(principal, IncidentKind::PublishOverQuota { limit }, topic);
+        if let Some(limit) = limit {
+            self.limit_reached(connection, limit);
+        }
+    }
+
     /// Empty if the entity does not exist.
     fn folder_of(&self, entity: &str) -> String {
         self.catalog.read(|catalog| catalog.folder_of_id(entity).map(ToString::to_string)).unwrap_or_default()
@@ -205,7 +237,7 @@ impl EventLog {
             return;
         }
         if fault == MessageFault::OverQuota {
-            self.incident(principal, IncidentKind::PublishOverQuota, topic);
+            self.publish_over_quota(principal, session, topic, refusal);
         }
         let subject = one_line(topic);
         let message = format!("message refused: publish to topic \"{subject}\" {refusal}");
@@ -224,6 +256,9 @@ impl EventLog {
         if let Some(filter) = filters.first().filter(|_| !identity.is_view()) {
             let kind = IncidentKind::SubscriptionRejected { connection, reason: fault.text() };
             self.incident(&identity.principal, kind, filter);
+        }
+        if fault == SubscriptionFault::Limit {
+            self.limit_reached(connection, Refusal::SubscriptionLimit);
         }
         let mut message =
             format!("some of subscriptions failed: not allowed to subscribe: [{}]", named(filters));
@@ -383,6 +418,7 @@ fn named(filters: &[&str]) -> String {
 /// Advice for fixing a failed authentication.
 fn remedy(refusal: &LoginRefusal) -> Option<&'static str> {
     match refusal.code {
+        _ if let Some(limit) = refusal.why.limit() => Some(limit.cause.remedy),
         _ if refusal.why.is_external() => Some("run `rookery refused` for advice"),
         _ if matches!(refusal.why, Refusal::AnonymousUnknownLogin | Refusal::AnonymousWrongPassword) => Some(
             "anonymous clients need the ID and a valid password of a broker namespace, device or registry",
@@ -425,6 +461,9 @@ fn cause(reason: &CloseReason) -> Option<Cause> {
     const FLAGS_OF_TLS: u8 = 0x6;
     let (why, problem, remedy) = match reason {
         CloseReason::TransportViolation(cause) => return Some(*cause),
+        CloseReason::Violation(Violation::PacketTooLarge { .. }) => {
+            return Refusal::ConnectSizeLimit.limit().map(|limit| limit.cause);
+        }
         CloseReason::Refused { code: OTHER_VERSION } => (
             Refusal::OtherVersion,
             "it uses a version of MQTT that the server does not support",

@@ -103,8 +103,9 @@ impl SpaceActor {
         if !self.is_within_share(&identity, &client_id, session_lease.id.node) {
             let reason =
                 "fair share exceeded: the node's remaining connections are reserved for smaller users";
-            return reply
-                .send(Attached { result: Err(NotAttached::Refused(unavailable(&identity, reason))) });
+            let refusal =
+                LoginRefusal { why: Refusal::ConnectionShareLimit, ..unavailable(&identity, reason) };
+            return reply.send(Attached { result: Err(NotAttached::Refused(refusal)) });
         }
         let actor = context.address();
         let admitted = match admitted {
@@ -194,32 +195,42 @@ fn unavailable(identity: &ClientIdentity, reason: &'static str) -> LoginRefusal 
     }
 }
 
+/// The refusal for a limit that keeps a session from opening, with the text for the client and the connection log.
+fn at_limit(limit: Limit) -> Option<(Refusal, &'static str)> {
+    Some(match limit {
+        Limit::ClientsPerBroker => (
+            Refusal::BrokerClientLimit,
+            "the broker has as many clients as quotas.clients_per_broker_max allows",
+        ),
+        Limit::SessionsPerDevice => (
+            Refusal::DeviceSessionLimit,
+            "all persistent sessions that quotas.sessions_per_device_max allows are connected",
+        ),
+        Limit::SessionsPerLogin => (
+            Refusal::BackendSessionLimit,
+            "all persistent sessions that quotas.sessions_per_login_max allows are connected",
+        ),
+        Limit::FolderQuota(SharedResource::Connections) => {
+            (Refusal::FolderConnectionLimit, "folder quota exceeded: too many connections")
+        }
+        Limit::FolderQuota(_) => {
+            (Refusal::FolderSessionLimit, "folder quota exceeded: too many persistent sessions")
+        }
+        Limit::Memory => (Refusal::MemoryLimit, "the node is low on memory"),
+        _ => return None,
+    })
+}
+
 fn not_opened(identity: &ClientIdentity, error: &StoreError) -> NotAttached {
     NotAttached::Refused(match error {
         StoreError::NoLeader { may_have_applied: false } => return NotAttached::NoLeader,
         StoreError::Rejected(Rejection::NotAdmitted(not_admitted)) => {
             LoginRefusal::not_admitted(identity, *not_admitted)
         }
-        StoreError::Rejected(Rejection::TooMany { limit: Limit::ClientsPerBroker, .. }) => {
-            unavailable(identity, "the broker has as many clients as quotas.clients_per_broker_max allows")
-        }
-        StoreError::Rejected(Rejection::TooMany { limit: Limit::SessionsPerDevice, .. }) => unavailable(
-            identity,
-            "all persistent sessions that quotas.sessions_per_device_max allows are connected",
-        ),
-        StoreError::Rejected(Rejection::TooMany { limit: Limit::SessionsPerLogin, .. }) => unavailable(
-            identity,
-            "all persistent sessions that quotas.sessions_per_login_max allows are connected",
-        ),
-        StoreError::Rejected(Rejection::TooMany { limit: Limit::FolderQuota(resource), .. }) => {
-            let reason = match resource {
-                SharedResource::Connections => "folder quota exceeded: too many connections",
-                _ => "folder quota exceeded: too many persistent sessions",
-            };
-            unavailable(identity, reason)
-        }
-        StoreError::Rejected(Rejection::TooMany { limit: Limit::Memory, .. }) => {
-            unavailable(identity, "the node is low on memory")
+        StoreError::Rejected(Rejection::TooMany { limit, .. })
+            if let Some((why, reason)) = at_limit(*limit) =>
+        {
+            LoginRefusal { why, ..unavailable(identity, reason) }
         }
         StoreError::Overloaded { .. } => {
             unavailable(identity, "too many changes are waiting for the Raft log")
