@@ -13,7 +13,8 @@ pub(super) fn in_english(refusal: Refusal) -> Option<(&'static str, &'static str
         ),
         Refusal::TokenAlgorithm => (
             "the token's algorithm (alg) is not supported or does not match its key",
-            "Sign tokens with RS256/384/512, PS256/384/512, ES256/384 or EdDSA.",
+            "Sign tokens with RS256/384/512, PS256/384/512, ES256/384 or EdDSA. HS256/384/512 need a shared_secret \
+             of at least 32, 48 or 64 bytes.",
         ),
         Refusal::TokenUnknownKey => (
             "the token's key (kid) is not one of the issuer's keys",
@@ -93,7 +94,8 @@ pub(super) fn in_russian(refusal: Refusal) -> Option<(&'static str, &'static str
         ),
         Refusal::TokenAlgorithm => (
             "алгоритм токена (alg) не поддерживается или не соответствует ключу",
-            "Подписывайте токены алгоритмом RS256/384/512, PS256/384/512, ES256/384 или EdDSA.",
+            "Подписывайте токены алгоритмом RS256/384/512, PS256/384/512, ES256/384 или EdDSA. Для HS256/384/512 \
+             нужен shared_secret не короче 32, 48 или 64 байт.",
         ),
         Refusal::TokenUnknownKey => (
             "ключа токена (kid) нет среди ключей издателя",

@@ -82,7 +82,7 @@ impl AuthenticatorClient {
     }
 
     pub async fn ask_cached(self: &Arc<Self>, request: PasswordRequest<'_>) -> Verdict {
-        let Some(body) = request_body(request) else { return Ok(None) };
+        let Some(body) = self.request_body(request) else { return Ok(None) };
         let digest = CacheDigest::try_from(hmac::sign(&self.cache_key, body.as_bytes()).as_ref());
         let digest = digest.expect("SHA-256 has 32 bytes");
         let cached = self.cache.lock().get(&digest, clock::monotonic());
@@ -97,12 +97,16 @@ impl AuthenticatorClient {
     }
 
     pub async fn ask(self: &Arc<Self>, request: PasswordRequest<'_>) -> Verdict {
-        let Some(body) = request_body(request) else { return Ok(None) };
+        let Some(body) = self.request_body(request) else { return Ok(None) };
         let limit = Duration::from_millis(self.settings.timeout_ms.into());
         let (this, username) = (Arc::clone(self), request.username.to_owned());
         let call = Box::pin(async move {
             let connection = this.connection.get_or_try_init(|| this.connect()).await?;
-            parse_answer(&connection.request(Method::POST, body.into()).await?, &username)
+            let answer = connection.request(Method::POST, body.into()).await?;
+            match this.settings.is_status_only {
+                true => decide_by_status(answer.status, &username),
+                false => parse_answer(&answer, &username),
+            }
         });
         let verdict = match request.requester {
             Requester::Good => self.limiter.run(limit, call).await,
@@ -136,17 +140,30 @@ impl AuthenticatorClient {
         }
         Ok(headers)
     }
+
+    /// `None` if the password is not UTF-8. A lossy conversion would make different passwords equal.
+    fn request_body(&self, request: PasswordRequest<'_>) -> Option<String> {
+        let mut body = json!({
+            "username": request.username,
+            "password": str::from_utf8(request.password).ok()?,
+            "client_id": request.client_id,
+            "address": request.address.to_canonical().to_string(),
+        });
+        // Services that were written for mosquitto-go-auth expect this spelling.
+        if self.settings.is_status_only {
+            body["clientid"] = json!(request.client_id);
+        }
+        Some(body.to_string())
+    }
 }
 
-/// `None` if the password is not UTF-8. A lossy conversion would make different passwords equal.
-fn request_body(request: PasswordRequest<'_>) -> Option<String> {
-    let body = json!({
-        "username": request.username,
-        "password": str::from_utf8(request.password).ok()?,
-        "client_id": request.client_id,
-        "address": request.address.to_canonical().to_string(),
-    });
-    Some(body.to_string())
+/// Decides for `status_only`. A timeout or rate limit of the service says nothing about the password.
+fn decide_by_status(status: u16, username: &str) -> Verdict {
+    match status {
+        200..300 => Ok(ClaimedDevice::new(username, std::iter::empty::<(&str, Option<&str>)>())),
+        400..500 if ![408, 429].contains(&status) => Ok(None),
+        _ => Err(ProviderError::status(status)),
+    }
 }
 
 /// Parses the response of an authentication service; `Ok(None)` if the client is denied.

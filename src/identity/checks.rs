@@ -17,6 +17,7 @@ use rookery_engine::domain::principal::Principal;
 use rookery_engine::store::fresh_id;
 use rookery_engine::verify::jwt::{InvalidJwt, JWT_BYTES_MAX, SignedJwt};
 use rookery_engine::verify::pool::Requester;
+use rookery_engine::verify::shared_secret::HmacAlgorithm;
 
 use crate::binding;
 use crate::id_token::{check_id_token, describe_role_claims};
@@ -46,7 +47,7 @@ impl Identities {
     /// Fetches the issuer's keys now, and says what would happen to a client with `token`.
     pub async fn test_issuer(&self, issuer: &Arc<Issuer>, token: Option<&str>) -> Vec<IdentityCheck> {
         let (client, mut checks) = (self.issuer(issuer), Vec::new());
-        if issuer.jwks.is_none() {
+        if issuer.uses_discovery() {
             checks.push(match client.fetch(FetchCause::Operator).await {
                 Ok(()) => passed("discovery", format!("fetched the keys of {}", issuer.endpoint.url)),
                 Err(error) => failed("discovery", error),
@@ -55,6 +56,7 @@ impl Identities {
         let keys = client.keys();
         let ids: Vec<_> = keys.keys().iter().map(|key| key.id.as_deref().unwrap_or("(no kid)")).collect();
         checks.push(match ids.is_empty() {
+            _ if issuer.has_shared_secret() => check_shared_secret(&client).await,
             true => failed("keys", "no keys are stored, so every token is rejected"),
             false => passed("keys", format!("tokens are verified with {}", ids.join(", "))),
         });
@@ -162,6 +164,30 @@ impl Identities {
             Ok(None) => "the username has a local password".to_owned(),
             Ok(Some(ExternalRoute::Token(..))) | Err(_) => "the password is checked as a JWT".to_owned(),
         })
+    }
+}
+
+async fn check_shared_secret(client: &Arc<IssuerClient>) -> IdentityCheck {
+    let secret = match client.shared_secret().await {
+        Ok(secret) => secret,
+        Err(error) => return failed("keys", error),
+    };
+    let names = |is_usable: bool| {
+        let algorithms = HmacAlgorithm::ALL.into_iter().filter(|it| secret.key(*it).is_some() == is_usable);
+        algorithms.map(HmacAlgorithm::name).collect::<Vec<_>>().join(", ")
+    };
+    let (usable, others) = (names(true), names(false));
+    match (usable.is_empty(), others.is_empty()) {
+        (true, _) => {
+            failed("keys", "the shared secret is too short for any algorithm; see allow_short_secret")
+        }
+        (false, true) => passed("keys", format!("the shared secret verifies {usable}")),
+        (false, false) => passed(
+            "keys",
+            format!(
+                "the shared secret verifies {usable}, and is too short for {others} without allow_short_secret"
+            ),
+        ),
     }
 }
 

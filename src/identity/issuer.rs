@@ -18,11 +18,12 @@ use rookery_egress::web::{basic_login, encoded};
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Command, IdentityChange};
 use rookery_engine::domain::claims::Claims;
-use rookery_engine::domain::identity::{CLIENT_SECRET, Issuer, IssuerDiscovery};
+use rookery_engine::domain::identity::{CLIENT_SECRET, Issuer, IssuerDiscovery, SHARED_SECRET};
 use rookery_engine::verify::jwks::KeySet;
 use rookery_engine::verify::jwt::{InvalidJwt, SignedJwt};
+use rookery_engine::verify::shared_secret::SharedSecret;
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::{OnceCell, Semaphore};
 use zeroize::Zeroizing;
 
 use crate::cache::{CacheDigest, ExpiringCache};
@@ -86,6 +87,8 @@ pub struct IssuerClient {
     fetches: Mutex<FetchState>,
     /// The catalog's key set, and its parsed form.
     parsed: Mutex<(Arc<str>, Arc<KeySet>)>,
+    /// Decrypted on first use.
+    shared_secret: OnceCell<SharedSecret>,
 }
 
 impl IssuerClient {
@@ -112,12 +115,13 @@ impl IssuerClient {
                 unknown_keys: ExpiringCache::new(REFRESH_INTERVAL, UNKNOWN_KEYS_MAX),
             }),
             parsed: Mutex::default(),
+            shared_secret: OnceCell::new(),
         }
     }
 
     /// Starts a fetch if `cause` justifies one now. Returns the running or last fetch; `None` for static keys.
     pub(crate) fn start_fetch(self: &Arc<Self>, cause: FetchCause) -> Option<Fetch> {
-        if self.settings.jwks.is_some() {
+        if !self.settings.uses_discovery() {
             return None;
         }
         let (mut state, now) = (self.fetches.lock(), clock::monotonic());
@@ -197,11 +201,33 @@ impl IssuerClient {
         Arc::clone(&parsed.1)
     }
 
+    /// The issuer's shared secret. It cannot be decrypted after a restore without the key, which raises a warning.
+    pub(crate) async fn shared_secret(self: &Arc<Self>) -> Result<&SharedSecret, ProviderError> {
+        let decrypt = || async {
+            let this = Arc::clone(self);
+            let opening = Box::pin(async move {
+                let secrets =
+                    open_secrets(&this.egress, &this.settings.endpoint).await.map_err(ProviderError::new)?;
+                let secret = secrets
+                    .get(SHARED_SECRET)
+                    .ok_or_else(|| ProviderError::new("the issuer has no shared secret"))?;
+                Ok(SharedSecret::new(secret.as_bytes(), this.settings.allows_short_secret))
+            });
+            let opened = self.limiter.run(ISSUER_TIMEOUT, opening).await;
+            self.statistics.count_request(opened.as_ref().err());
+            opened
+        };
+        self.shared_secret.get_or_try_init(decrypt).await
+    }
+
     /// Verifies the signature, and fetches the keys first if the issuer may have rotated them.
     pub(crate) async fn verify_signature(
         self: &Arc<Self>,
         token: &Arc<SignedJwt>,
     ) -> Result<(), TokenFailure> {
+        if self.settings.has_shared_secret() {
+            return Ok(token.verify_hmac(self.shared_secret().await?)?);
+        }
         token.algorithm.ok_or(InvalidJwt::Algorithm)?;
         let keys = self.keys();
         let Err(invalid) = self.check_signature(token, Arc::clone(&keys)).await? else { return Ok(()) };

@@ -2832,8 +2832,8 @@ impl ::prost::Name for ListWarningsResponse {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Warning {
     /// `session_stalled`, `messages_dropped`, `mailbox_full`, `subscription_rejected`, `quota_nearly_full`,
-    /// `memory_pressure`, `rollout_paused`, `issuer_unreachable` or `authenticator_unreachable`. Later releases may add
-    /// kinds.
+    /// `session_limit`, `limit_reached`, `anonymous_rejected`, `memory_pressure`, `rollout_paused`, `issuer_unreachable`
+    /// or `authenticator_unreachable`. Later releases may add kinds.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     /// A short description of the problem.

@@ -33,6 +33,13 @@ pub struct Issuer {
     /// The full URL of the discovery document, if it is not below `url`.
     #[prost(string, tag = "10")]
     pub discovery_url: ::prost::alloc::string::String,
+    /// A secret that verifies HS256, HS384 and HS512 tokens, for MQTT only. The issuer then accepts no other algorithm,
+    /// and `url` is never contacted.
+    #[prost(message, optional, tag = "11")]
+    pub shared_secret: ::core::option::Option<::prost_types::Value>,
+    /// Also uses a `shared_secret` that is shorter than the algorithm's hash: 32, 48 or 64 bytes.
+    #[prost(bool, tag = "12")]
+    pub allow_short_secret: bool,
 }
 /// Nested message and enum types in `Issuer`.
 pub mod issuer {
@@ -714,6 +721,9 @@ pub struct Authenticator {
     pub created_at: ::core::option::Option<::prost_types::Timestamp>,
     #[prost(message, optional, tag = "13")]
     pub proxy: ::core::option::Option<HttpProxy>,
+    /// Decides by the status code alone, and ignores the response's body: 2xx allows, and 4xx denies.
+    #[prost(bool, tag = "20")]
+    pub status_only: bool,
 }
 impl ::prost::Name for Authenticator {
     const NAME: &'static str = "Authenticator";

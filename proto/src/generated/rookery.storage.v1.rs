@@ -1846,6 +1846,9 @@ pub struct Issuer {
     pub mqtt: ::prost::alloc::vec::Vec<issuer::Binding>,
     #[prost(message, optional, tag = "7")]
     pub sso: ::core::option::Option<issuer::SingleSignOn>,
+    /// Needs format 7, like the endpoint's secret `shared_secret`.
+    #[prost(bool, tag = "280")]
+    pub allows_short_secret: bool,
 }
 /// Nested message and enum types in `Issuer`.
 pub mod issuer {
@@ -2016,6 +2019,9 @@ pub struct HttpAuthenticator {
     pub timeout_ms: u32,
     #[prost(uint32, tag = "9")]
     pub cache_ms: u32,
+    /// Needs format 7.
+    #[prost(bool, tag = "280")]
+    pub is_status_only: bool,
 }
 impl ::prost::Name for HttpAuthenticator {
     const NAME: &'static str = "HttpAuthenticator";

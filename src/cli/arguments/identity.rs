@@ -23,6 +23,12 @@ pub enum IssuerCommand {
         /// Use the public keys in this JWKS, JWK or PEM file instead of discovery
         #[arg(long, value_name = "FILE")]
         jwks_file: Option<PathBuf>,
+        /// Verify HS256, HS384 and HS512 tokens with the secret in this file, or - for standard input, instead of keys
+        #[arg(long, value_name = "FILE", conflicts_with_all = ["jwks_file", "no_tls"])]
+        shared_secret_file: Option<PathBuf>,
+        /// Allow a shared secret that is shorter than the algorithm's hash (32, 48 or 64 bytes)
+        #[arg(long, requires = "shared_secret_file")]
+        allow_short_secret: bool,
         /// The value that the `aud` claim must have
         #[arg(long)]
         audience: String,
@@ -75,6 +81,9 @@ pub enum AuthenticatorCommand {
         /// Check only usernames that start with this prefix
         #[arg(long, value_name = "PREFIX")]
         username_prefix: Option<String>,
+        /// Decide by the response's status code alone: 2xx allows, and 4xx denies
+        #[arg(long)]
+        status_only: bool,
         #[command(flatten)]
         devices: AdmittedDevices,
     },

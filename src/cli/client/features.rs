@@ -23,10 +23,14 @@ impl Client {
     /// # Errors
     /// [`CliError`] if the server cannot be asked.
     pub async fn supports_topic_settings(&mut self) -> Result<bool, CliError> {
+        self.supports(Feature::TOPIC_SETTINGS).await
+    }
+
+    async fn supports(&mut self, feature: Feature) -> Result<bool, CliError> {
         for _ in 0..FORMAT_POLLS_MAX {
             match self.data_format().await? {
                 None => return Ok(false),
-                Some(format) if Feature::TOPIC_SETTINGS.is_in(format) => return Ok(true),
+                Some(format) if feature.is_in(format) => return Ok(true),
                 Some(_) => tokio::time::sleep(FORMAT_POLL_INTERVAL).await,
             }
         }
@@ -48,12 +52,19 @@ impl Client {
     /// # Errors
     /// [`CliError`], which tells the user to upgrade.
     pub async fn require_topic_settings(&mut self) -> Result<(), CliError> {
-        match self.supports_topic_settings().await? {
+        self.require_feature(Feature::TOPIC_SETTINGS).await
+    }
+
+    /// Fails unless the cluster writes the format of `feature`, which must be 6 or later.
+    ///
+    /// # Errors
+    /// [`CliError`], which tells the user to upgrade.
+    pub async fn require_feature(&mut self, feature: Feature) -> Result<(), CliError> {
+        let Feature { name, format } = feature;
+        match self.supports(feature).await? {
             true => Ok(()),
             false => Err(CliError::NotDone(format!(
-                "{} need data format {}: upgrade all nodes to release 0.6 or later first",
-                Feature::TOPIC_SETTINGS.name,
-                Feature::TOPIC_SETTINGS.format
+                "{name} need data format {format}: upgrade all nodes to release 0.{format} or later first"
             ))),
         }
     }

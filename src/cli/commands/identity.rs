@@ -6,6 +6,7 @@ use std::path::Path;
 use prost_reflect::DynamicMessage;
 use rookery_engine::domain::plain_text::one_line;
 use rookery_engine::input::{file, text};
+use rookery_engine::store::Feature;
 use rookery_proto::rookery::identity::v1 as pb;
 use serde_json::{Value as Json, json};
 use tonic::Code;
@@ -46,13 +47,28 @@ const AUTHENTICATOR_COLUMNS: &[Column] = &[
 impl CommandContext {
     pub async fn issuer(&mut self, command: &IssuerCommand) -> Result<(), CliError> {
         match command {
-            IssuerCommand::Create { name, url, no_tls, jwks_file, audience, require, devices } => {
+            IssuerCommand::Create {
+                name,
+                url,
+                no_tls,
+                jwks_file,
+                shared_secret_file,
+                allow_short_secret,
+                audience,
+                require,
+                devices,
+            } => {
                 let mut binding = self.admitted(devices).await?;
                 binding["audience"] = json!(audience);
                 binding["require"] = json!(pairs::parse("--require", require)?);
                 let mut request = json!({ "name": name, "url": url, "mqtt": [binding] });
                 if let Some(path) = jwks_file {
                     request["jwks"] = jwks_from_file(path).map_err(CliError::reading(path))?;
+                }
+                if let Some(path) = shared_secret_file {
+                    request["shared_secret"] = json!({ "value": *read_secret(path, "Shared secret: ")? });
+                    request["allow_short_secret"] = json!(allow_short_secret);
+                    self.client.require_feature(Feature::SHARED_SECRETS).await?;
                 }
                 if *no_tls {
                     request["tls"] = json!(false);
@@ -91,6 +107,7 @@ impl CommandContext {
                 no_tls,
                 authorization_file,
                 username_prefix,
+                status_only,
                 devices,
             } => {
                 let mut request = self.admitted(devices).await?;
@@ -103,6 +120,10 @@ impl CommandContext {
                 }
                 if *no_tls {
                     request["tls"] = json!(false);
+                }
+                if *status_only {
+                    request["status_only"] = json!(true);
+                    self.client.require_feature(Feature::STATUS_ONLY_AUTHENTICATORS).await?;
                 }
                 self.create_identity(AUTHENTICATORS, request).await
             }
@@ -199,6 +220,7 @@ fn issuer_row(issuer: &DynamicMessage) -> Result<Value, CliError> {
     let issuer: pb::Issuer = typed(issuer)?;
     let audiences: Vec<_> = issuer.mqtt.into_iter().map(|binding| binding.audience).collect();
     let keys = match issuer.status.unwrap_or_default().key_ids.len() {
+        _ if issuer.shared_secret.is_some() => "shared secret".to_owned(),
         0 => "not fetched".to_owned(),
         count if issuer.jwks.is_some() => format!("{count} static"),
         count => count.to_string(),

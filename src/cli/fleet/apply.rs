@@ -48,6 +48,9 @@ impl CommandContext {
         }
         if fleet.lists_issuers || fleet.lists_authenticators {
             self.require_identity_support().await?;
+            if let Some(feature) = fleet.objects.iter().find_map(Object::identity_feature) {
+                self.client.require_feature(feature).await?;
+            }
         }
         let replaced = imported::compare(&mut self.client, &mut fleet, arguments.prune).await?;
         let objects = Arc::new(std::mem::take(&mut fleet.objects));

@@ -1,8 +1,8 @@
 //! `rookery import`: converts exports of other products to a directory for `rookery apply`. Needs no server.
 //!
 //! An importer produces a [`fleet`] and a [`report`], and [`folder`] writes both. [`files`] reads JSON and YAML
-//! exports, and [`errors`] collects their errors. [`names`], [`labels`], [`rights`] and [`values`] convert names,
-//! labels, permissions, timestamps and log levels to Rookery's formats.
+//! exports, and [`errors`] collects their errors. [`names`], [`labels`], [`hashes`], [`rights`] and [`values`] convert
+//! names, labels, password hashes, permissions, timestamps and log levels to Rookery's formats.
 //!
 //! Exports are untrusted: their text is written to files only as data, and is escaped on the terminal.
 //!
@@ -13,6 +13,7 @@ mod errors;
 mod files;
 mod fleet;
 mod folder;
+mod hashes;
 mod labels;
 mod mosquitto;
 mod names;

@@ -99,10 +99,11 @@ function summary(kind, source, all) {
   const { keyIds, fetchedAt } = source.status;
   /** @param {Settings} binding */
   const line = ({ audience, registry, broker }) => make('div', `${audience} → ${spaceName(registry || broker)}`);
+  const keys = keyIds.length > 0 ? String(keyIds.length) : [make('span.dot.bad'), t('identity.no_keys')];
   return [
     ['MQTT', source.mqtt.length > 0 ? source.mqtt.map(line) : ''],
     [t('identity.sso'), source.sso?.clientId],
-    [t('identity.keys'), keyIds.length > 0 ? String(keyIds.length) : [make('span.dot.bad'), t('identity.no_keys')]],
+    [t('identity.keys'), source.sharedSecret ? t('identity.shared_secret') : keys],
     [t('identity.fetched'), fetchedAt && when(fetchedAt)],
   ];
 }

@@ -209,6 +209,8 @@ export function issuerForm(stored, all) {
     inputs.ca(),
     inputs.plainHttp(),
     inputs.text('jwks.json', texts('jwks'), 2),
+    inputs.secret('sharedSecret', texts('shared_secret')),
+    inputs.flag('allowShortSecret', t('identity.short_secret'), false),
     inputs.list('mqtt', 'binding', (binding) => bindingForm(binding, all)),
   ];
   // The switch itself is not a setting.
@@ -230,6 +232,7 @@ export function authenticatorForm(stored, all) {
     inputs.plainHttp(),
     inputs.space('registry', all),
     inputs.text('usernamePrefix', texts('prefix')),
+    inputs.flag('statusOnly', t('identity.status_only'), false),
     ...inputs.admission(),
     inputs.text('timeout', { label: t('identity.timeout'), example: '3s' }),
     inputs.text('cache', { ...texts('cache'), example: '5m' }),

@@ -22,6 +22,8 @@ pub const AUTHENTICATORS_MAX: u64 = 64;
 pub const JWKS_BYTES_MAX: usize = 128 * 1024;
 /// The key of the OAuth client secret in [`IdentityEndpoint::secrets`].
 pub const CLIENT_SECRET: &str = "sso.client_secret";
+/// The key of an issuer's HMAC secret in [`IdentityEndpoint::secrets`]. From format 7 on.
+pub const SHARED_SECRET: &str = "shared_secret";
 
 /// Claim names, each with the value that the claim must equal or contain.
 pub type RequiredClaims = BTreeMap<SmolStr, SmolStr>;
@@ -39,7 +41,8 @@ pub struct IdentityEndpoint {
     pub certificate: Option<String>,
     /// The name to verify instead of the URL's host.
     pub server_name: Option<String>,
-    /// Encrypted secrets, by their keys: [`CLIENT_SECRET`], `tls.key`, `proxy.password` and `headers.NAME`.
+    /// Encrypted secrets, by their keys: [`CLIENT_SECRET`], [`SHARED_SECRET`], `tls.key`, `proxy.password` and
+    /// `headers.NAME`.
     pub secrets: BTreeMap<SmolStr, Bytes>,
     /// The HTTP proxy for all requests.
     pub proxy: Option<EndpointProxy>,
@@ -85,9 +88,21 @@ pub struct Issuer {
     pub mqtt: Vec<MqttBinding>,
     /// The OAuth client ID differs from the audience of every MQTT binding.
     pub sso: Option<SingleSignOn>,
+    /// Whether the shared secret also verifies algorithms whose hash is longer than the secret.
+    pub allows_short_secret: bool,
 }
 
 impl Issuer {
+    /// Whether tokens are verified with [`SHARED_SECRET`]. Such an issuer has neither public keys nor `sso`.
+    pub fn has_shared_secret(&self) -> bool {
+        self.endpoint.secrets.contains_key(SHARED_SECRET)
+    }
+
+    /// Whether the keys are fetched by OIDC discovery, instead of being part of the settings.
+    pub fn uses_discovery(&self) -> bool {
+        self.jwks.is_none() && !self.has_shared_secret()
+    }
+
     /// Whether logins made under the `earlier` settings stay valid: the provider, client and roles are unchanged.
     pub fn keeps_logins_of(&self, earlier: &Self) -> bool {
         let (Some(new), Some(old)) = (&self.sso, &earlier.sso) else { return false };
@@ -233,4 +248,6 @@ pub struct HttpAuthenticator {
     pub timeout_ms: u32,
     /// How long an `allow` is cached; 0 turns the cache off.
     pub cache_ms: u32,
+    /// Whether the status code alone decides. From format 7 on.
+    pub is_status_only: bool,
 }

@@ -137,3 +137,10 @@ impl Feature {
     /// Recognizing a machine by its public key.
     pub const SAME_KEY_RENEWAL: Self = Self::since(FORMAT_6, "renewals by public key");
 }
+
+impl Feature {
+    /// Issuers that verify HS256, HS384 and HS512 tokens.
+    pub const SHARED_SECRETS: Self = Self::since(FORMAT_7, "issuers with shared_secret");
+    /// Authenticators that decide by the status code alone.
+    pub const STATUS_ONLY_AUTHENTICATORS: Self = Self::since(FORMAT_7, "authenticators with status_only");
+}

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::catalog::CatalogHandle;
 use super::error::StoreError;
-use super::features::{FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, Feature};
+use super::features::{FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, Feature};
 use crate::clock;
 use crate::domain::authority::Authority;
 use crate::domain::catalog::{
@@ -81,6 +81,7 @@ impl CatalogHandle {
         let written = self.proposer().format();
         (written + 1..=super::FORMATS.newest()).rev().find_map(|format| {
             let name = match format {
+                FORMAT_7 => of_existing_credentials(command),
                 FORMAT_6 => of_topic_settings(command),
                 FORMAT_5 => of_fifth_format(command),
                 FORMAT_4 => of_fourth_format(command).or_else(|| of_certificate_rules(command)),
@@ -89,6 +90,19 @@ impl CatalogHandle {
             };
             Some(Feature::since(format, name?))
         })
+    }
+}
+
+/// A node of an older release would ignore these settings, and reject the clients that depend on them.
+fn of_existing_credentials(command: &Command) -> Option<&'static str> {
+    match command {
+        Command::ChangeIdentity(IdentityChange::PutIssuer(it)) if it.has_shared_secret() => {
+            Some(Feature::SHARED_SECRETS.name)
+        }
+        Command::ChangeIdentity(IdentityChange::PutAuthenticator(it)) if it.is_status_only => {
+            Some(Feature::STATUS_ONLY_AUTHENTICATORS.name)
+        }
+        _ => None,
     }
 }
 

@@ -8,10 +8,12 @@ use std::sync::OnceLock;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::hmac;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::jwks::{JwtAlgorithm, KEYS_TRIED_MAX, KeySet, VerifyingKey};
+use super::shared_secret::{HmacAlgorithm, SharedSecret};
 use crate::domain::claims::Claims;
 use crate::domain::timestamp::Timestamp;
 
@@ -71,8 +73,10 @@ pub fn looks_like_jwt(password: &[u8]) -> bool {
 
 /// A parsed token. Nothing in it can be trusted until its signature is verified.
 pub struct SignedJwt {
-    /// The header `alg`; `None` if the algorithm is not supported.
+    /// The header `alg`; `None` unless it is a supported public-key algorithm.
     pub algorithm: Option<JwtAlgorithm>,
+    /// The header `alg`, if it is an HMAC algorithm.
+    hmac_algorithm: Option<HmacAlgorithm>,
     /// The header `kid`.
     pub key_id: Option<String>,
     /// The claim `iss`, which selects the keys.
@@ -113,6 +117,7 @@ impl SignedJwt {
         }
         Some(Self {
             algorithm: JwtAlgorithm::parse(header["alg"].as_str()?),
+            hmac_algorithm: HmacAlgorithm::parse(header["alg"].as_str()?),
             key_id: header["kid"].as_str().map(Into::into),
             issuer: Claims(decode_object(payload)?).issuer().map(Into::into),
             claims: OnceLock::new(),
@@ -148,6 +153,15 @@ impl SignedJwt {
         let mut usable = named.filter(|key| key.allows(algorithm)).take(KEYS_TRIED_MAX).peekable();
         usable.peek().ok_or(InvalidJwt::Algorithm)?;
         if usable.any(|key| self.is_signed_by(key)) { Ok(()) } else { Err(InvalidJwt::Signature) }
+    }
+
+    /// Verifies an HMAC signature in constant time. The header `kid` is ignored.
+    ///
+    /// # Errors
+    /// [`InvalidJwt::Algorithm`] or [`InvalidJwt::Signature`].
+    pub fn verify_hmac(&self, secret: &SharedSecret) -> Result<(), InvalidJwt> {
+        let key = self.hmac_algorithm.and_then(|it| secret.key(it)).ok_or(InvalidJwt::Algorithm)?;
+        hmac::verify(key, self.signed_part.as_bytes(), &self.signature).map_err(|_| InvalidJwt::Signature)
     }
 
     /// Checks `iss`, `aud`, `exp` and `nbf`, and returns when the token expires.
@@ -229,6 +243,32 @@ mod tests {
             let verified = sign(seed, &header, &json!({})).and_then(|token| token.verify_signature(&keys));
             assert_eq!(verified, expected, "{header}");
         }
+    }
+
+    #[test]
+    fn shared_secrets_and_public_keys_verify_only_their_own_algorithms() {
+        let with_hmac = |name: &str, function, secret: &[u8]| {
+            let content =
+                [json!({"alg": name}), json!({})].map(|it| URL_SAFE_NO_PAD.encode(it.to_string())).join(".");
+            let tag = hmac::sign(&hmac::Key::new(function, secret), content.as_bytes());
+            SignedJwt::parse(format!("{content}.{}", URL_SAFE_NO_PAD.encode(tag)).as_bytes()).unwrap()
+        };
+        let secret = [7; 48];
+        let (strict, lenient) = (SharedSecret::new(&secret, false), SharedSecret::new(&secret, true));
+        for (token, expected) in [
+            (with_hmac("HS256", hmac::HMAC_SHA256, &secret), Ok(())),
+            (with_hmac("HS384", hmac::HMAC_SHA384, &secret), Ok(())),
+            (with_hmac("HS512", hmac::HMAC_SHA512, &secret), Err(InvalidJwt::Algorithm)),
+            (with_hmac("HS256", hmac::HMAC_SHA256, &[8; 48]), Err(InvalidJwt::Signature)),
+            (with_hmac("HS384", hmac::HMAC_SHA256, &secret), Err(InvalidJwt::Signature)),
+            (with_hmac("none", hmac::HMAC_SHA256, &secret), Err(InvalidJwt::Algorithm)),
+            (sign(1, &json!({"alg": "EdDSA"}), &json!({})).unwrap(), Err(InvalidJwt::Algorithm)),
+        ] {
+            assert_eq!(token.verify_hmac(&strict), expected, "{}", token.signed_part);
+        }
+        assert_eq!(with_hmac("HS512", hmac::HMAC_SHA512, &secret).verify_hmac(&lenient), Ok(()));
+        let confused = with_hmac("HS256", hmac::HMAC_SHA256, pair(1).public_key().as_ref());
+        assert_eq!(confused.verify_signature(&key_set(&[jwk(1)]).unwrap()), Err(InvalidJwt::Algorithm));
     }
 
     #[test]

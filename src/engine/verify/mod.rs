@@ -5,7 +5,8 @@
 //!   decompresses points. [`authority`] verifies CA signatures, and `x509_names` decodes names.
 //! * Passwords: [`hash`] creates hashes, and [`stored`] parses them. [`password`] combines the bounded thread [`pool`]
 //!   with the [`cache`] of verified passwords. [`throttle`] slows down guessing, and [`generate`] creates passwords.
-//! * Tokens: [`jwt`] verifies tokens with the keys of [`jwks`], and [`service_key`] handles service account keys.
+//! * Tokens: [`jwt`] verifies tokens with the keys of [`jwks`] or a [`shared_secret`], and [`service_key`] handles
+//!   service account keys.
 //!
 //! Invariant: this module does not depend on entities, the catalog or connections. The caller passes in an identity's
 //! stored hashes, and learns which one matches.
@@ -22,6 +23,7 @@ pub mod password;
 pub mod pool;
 pub mod public_key;
 pub mod service_key;
+pub mod shared_secret;
 pub mod stored;
 pub mod throttle;
 mod x509_names;

@@ -39,6 +39,7 @@ struct AuthenticatorKeys {
     per_minute: Option<u32>,
     timeout: Option<String>,
     cache: Option<String>,
+    status_only: bool,
 }
 
 /// Builds the next revision of an authenticator, from settings whose secrets have been extracted.
@@ -72,6 +73,7 @@ pub(super) fn read(
         admission: admission(registry, keys.admit, keys.adopt, keys.per_minute)?,
         timeout_ms: timeout.as_millis() as u32,
         cache_ms: cache.as_millis() as u32,
+        is_status_only: keys.status_only,
     })
 }
 
@@ -81,6 +83,7 @@ pub(super) fn to_json(authenticator: &HttpAuthenticator) -> Json {
         "username_prefix": authenticator.username_prefix.as_str(),
         "timeout": amount::text(authenticator.timeout_ms.into(), &TIME_UNITS),
         "cache": amount::text(authenticator.cache_ms.into(), &TIME_UNITS),
+        "status_only": authenticator.is_status_only,
     });
     admission_to_json(&authenticator.admission, &mut keys);
     endpoint::to_json(&authenticator.endpoint, &mut keys);

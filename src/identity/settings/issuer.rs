@@ -7,7 +7,8 @@ use rookery_egress::error::{InvalidKey, require};
 use rookery_egress::settings::connection::{ProxyKeys, TlsKeys};
 use rookery_engine::domain::id::FolderId;
 use rookery_engine::domain::identity::{
-    BoundIdentity, IdentityEndpoint, Issuer, JWKS_BYTES_MAX, MqttBinding, RoleMapping, SingleSignOn,
+    BoundIdentity, IdentityEndpoint, Issuer, JWKS_BYTES_MAX, MqttBinding, RoleMapping, SHARED_SECRET,
+    SingleSignOn,
 };
 use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::timestamp::Timestamp;
@@ -43,6 +44,8 @@ struct IssuerKeys {
     url: String,
     discovery_url: Option<String>,
     jwks: Option<Json>,
+    shared_secret: Option<IgnoredAny>,
+    allow_short_secret: bool,
     tls: Option<TlsKeys>,
     proxy: Option<ProxyKeys>,
     mqtt: Vec<BindingKeys>,
@@ -101,9 +104,13 @@ pub(super) fn read(
     now: Timestamp,
 ) -> Result<Issuer, InvalidKey> {
     let keys: IssuerKeys = deserialize(keys)?;
-    let endpoint = if keys.jwks.is_some() {
-        require(keys.sso.is_none(), "jwks", "cannot be combined with `sso`, which needs OIDC discovery")?;
-        let rule = "has no effect with `jwks`, because the issuer is never contacted";
+    let has_secret = keys.shared_secret.is_some();
+    require(!has_secret || keys.jwks.is_none(), SHARED_SECRET, "cannot be combined with `jwks`")?;
+    require(has_secret || !keys.allow_short_secret, "allow_short_secret", "applies only to `shared_secret`")?;
+    let endpoint = if has_secret || keys.jwks.is_some() {
+        let key = if has_secret { SHARED_SECRET } else { "jwks" };
+        require(keys.sso.is_none(), key, "cannot be combined with `sso`, which needs OIDC discovery")?;
+        let rule = &format!("has no effect with `{key}`, because the issuer is never contacted");
         require(keys.tls.is_none(), "tls", rule)?;
         require(keys.proxy.is_none(), "proxy", rule)?;
         require(keys.discovery_url.is_none(), "discovery_url", rule)?;
@@ -143,6 +150,7 @@ pub(super) fn read(
         jwks: keys.jwks.as_ref().map(static_keys).transpose()?,
         mqtt,
         sso,
+        allows_short_secret: keys.allow_short_secret,
     })
 }
 
@@ -282,6 +290,10 @@ pub(super) fn to_json(issuer: &Issuer) -> Json {
     let mut keys = json!({ "mqtt": issuer.mqtt.iter().map(binding_to_json).collect::<Json>() });
     if let Some(jwks) = issuer.jwks.as_deref() {
         keys["jwks"] = json!({ "json": jwks });
+    }
+    if issuer.has_shared_secret() {
+        keys[SHARED_SECRET] = json!({ "set": true });
+        keys["allow_short_secret"] = json!(issuer.allows_short_secret);
     }
     if let Some(sso) = &issuer.sso {
         let scopes = sso.scopes.iter().map(SmolStr::as_str).filter(|scope| !STANDARD_SCOPES.contains(scope));

@@ -15,9 +15,10 @@ use rookery_egress::settings::secret_keys::{GivenSecrets, merge_secrets, take_se
 use rookery_egress::url::TargetUrl;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Catalog, Command};
-use rookery_engine::domain::identity::{CLIENT_SECRET, IdentityEndpoint};
+use rookery_engine::domain::identity::{CLIENT_SECRET, IdentityEndpoint, SHARED_SECRET};
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::store::Feature;
+use rookery_engine::verify::shared_secret::HmacAlgorithm;
 use serde_json::Value as Json;
 
 use super::checks::SpaceResolver;
@@ -56,7 +57,7 @@ pub fn read(
     let WantedIdentity { kind, name, keys, preferred_spaces, .. } = wanted;
     check_name(name)?;
     check_size(kind.as_str(), keys)?;
-    let given = take_secrets_at(keys, &[CLIENT_SECRET, "tls.key", "proxy.password"])?;
+    let given = take_secrets_at(keys, &[CLIENT_SECRET, SHARED_SECRET, "tls.key", "proxy.password"])?;
     let spaces = SpaceResolver { catalog, preferred: preferred_spaces };
     let mut resource = match kind {
         IdentityKind::Issuer => {
@@ -98,6 +99,7 @@ pub(crate) async fn plan(
     match secrets {
         Some(secrets) => {
             check_secrets(resource.endpoint(), &secrets)?;
+            check_shared_secret(&resource, &secrets)?;
             if !wanted.is_dry_run {
                 let endpoint = resource.endpoint_mut();
                 endpoint.secrets = egress.seal(&secrets, &endpoint_binding(endpoint)).await?;
@@ -115,6 +117,27 @@ fn check_secrets(endpoint: &IdentityEndpoint, secrets: &Secrets) -> Result<(), I
     let mut headers = secrets.0.iter().filter(|(key, _)| key.starts_with("headers."));
     headers
         .try_for_each(|(key, value)| require(HeaderValue::from_str(value).is_ok(), key, "must be one line"))
+}
+
+/// Anyone who has seen one token can try secrets offline, so a short secret needs an explicit setting.
+fn check_shared_secret(resource: &IdentityResource, secrets: &Secrets) -> Result<(), InvalidKey> {
+    let (IdentityResource::Issuer(issuer), Some(secret)) = (resource, secrets.get(SHARED_SECRET)) else {
+        return Ok(());
+    };
+    let is_public_key = secret.contains("-----BEGIN ");
+    require(
+        !is_public_key,
+        SHARED_SECRET,
+        "must not be a PEM key or certificate; public keys belong in `jwks`",
+    )?;
+    let bytes_min = HmacAlgorithm::Hs256.hash_bytes();
+    require(
+        issuer.allows_short_secret || secret.len() >= bytes_min,
+        SHARED_SECRET,
+        format_args!(
+            "must have at least {bytes_min} bytes, unless `allow_short_secret` is set (--allow-short-secret)"
+        ),
+    )
 }
 
 /// Rejects a literal address that the node would never dial. Host names are checked at each connection.

@@ -2,6 +2,7 @@
 
 use std::path::Path as FilePath;
 
+use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1::fleet_object::Object as Message;
 
 use super::keys::KeyReader;
@@ -9,6 +10,17 @@ use super::{FleetFile, Object};
 use crate::resource_keys;
 use crate::tree::location::Path;
 use crate::tree::node::Fields;
+
+impl Object {
+    /// A setting of an issuer or authenticator that a server of release 0.6 would silently ignore.
+    pub fn identity_feature(&self) -> Option<Feature> {
+        match self.message.other()? {
+            Message::Issuer(it) if it.shared_secret.is_some() => Some(Feature::SHARED_SECRETS),
+            Message::Authenticator(it) if it.status_only => Some(Feature::STATUS_ONLY_AUTHENTICATORS),
+            _ => None,
+        }
+    }
+}
 
 impl FleetFile {
     /// Reads the top-level keys `issuers` and `authenticators`.

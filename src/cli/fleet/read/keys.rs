@@ -99,7 +99,7 @@ impl<'a> KeyReader<'a> {
             ("decode", _) => self.decode(node, path),
             ("tls", _) => self.tls(node, path),
             ("jwks", _) => self.jwks(node, path),
-            ("password" | "token" | "signing_key" | "client_secret" | "secret_url", _) => {
+            ("password" | "token" | "signing_key" | "client_secret" | "shared_secret" | "secret_url", _) => {
                 self.secret(node, path)
             }
             (name, _) if field.is_map() => Some(self.map(node, name == "headers", path)),

@@ -19,7 +19,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use rookery_engine::input::document::{self, TextEncoding};
-use rookery_engine::verify::stored::StoredHash;
 use zeroize::Zeroizing;
 
 use self::access_list::AccessList;
@@ -33,7 +32,7 @@ use super::names::NameMapper;
 use super::report::{ImportReport, code, codes};
 use super::rights::topics::TopicSet;
 use super::rights::{self, SourceRights};
-use super::{SHARED_USERNAMES, registry_of, source_of};
+use super::{SHARED_USERNAMES, hashes, registry_of, source_of};
 use crate::arguments::import::MosquittoArguments;
 use crate::error::CliError;
 use crate::source::SourcePart;
@@ -154,14 +153,23 @@ impl MosquittoUsers {
             // The plugin's password takes precedence: Mosquitto does not fall back to the password file on a mismatch.
             let of_plugin = client.and_then(|client| client.hash.as_ref()).map(std::slice::from_ref);
             for hash in of_plugin.or(self.hashes.get(name).map(Vec::as_slice)).unwrap_or_default() {
-                match StoredHash::parse(hash) {
-                    Ok(_) => device.passwords.push(ImportedPassword::Hash(hash.to_string())),
+                match hashes::convert(hash) {
+                    Ok(hash) => device.passwords.push(ImportedPassword::Hash(hash)),
                     Err(error) => unusable.push(format!("{}: {error}", code(name))),
                 }
             }
             registry.devices.push(device);
         }
-        report.missing("Passwords that cannot be kept", "These devices need new ones.", unusable);
+        if self.hashes.values().flatten().any(|hash| hashes::is_of_go_auth(hash)) {
+            hashes::report_go_auth(report);
+        }
+        report.missing(
+            "Passwords that cannot be kept",
+            "If you know these passwords, list them in a table with the columns `id` and `password`, and import it \
+             with `rookery import csv --registry-id ID`, which accepts any length. Otherwise these devices need new \
+             ones.",
+            unusable,
+        );
         report.missing(
             "Usernames that had to change",
             "IDs have letters, digits and characters of `._:@-`, at most 50. These devices must log in with the \

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use zeroize::Zeroizing;
 
 use crate::import::errors::{FileLine, ImportErrors};
+use crate::import::hashes;
 use crate::import::report::code;
 
 /// Returns each user's hash. If a user has several lines, the last wins and the duplicate is noted in `replaced`.
@@ -16,7 +17,7 @@ pub(super) fn read(
     replaced: &mut Vec<String>,
     errors: &mut ImportErrors,
 ) -> BTreeMap<String, Zeroizing<String>> {
-    let mut hashes = BTreeMap::new();
+    let mut users = BTreeMap::new();
     for (number, line) in (1..).zip(text.lines()) {
         if line.trim().is_empty() || line.starts_with('#') {
             continue;
@@ -26,16 +27,17 @@ pub(super) fn read(
             errors.add(&location.at(number), "must be USER:HASH");
             continue;
         };
-        if !hash.starts_with('$') {
+        if !hashes::is_hash(hash) {
             errors.add(
                 &location.at(number),
-                "the password is not hashed: `mosquitto_passwd -U FILE` does it for the whole file",
+                "the password is not hashed: copy the clear-text lines to a new file, and import that after \
+                 `mosquitto_passwd -U NEW`, which overwrites its file and would ruin any hashes in it",
             );
             continue;
         }
-        if hashes.insert(name.to_owned(), Zeroizing::new(hash.to_owned())).is_some() {
+        if users.insert(name.to_owned(), Zeroizing::new(hash.to_owned())).is_some() {
             replaced.push(format!("{}: {}", code(name), code(&location.at(number).to_string())));
         }
     }
-    hashes
+    users
 }

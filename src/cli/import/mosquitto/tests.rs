@@ -1,5 +1,7 @@
 use std::fs;
 
+use rookery_engine::verify::stored::StoredHash;
+
 use super::*;
 use crate::arguments::import::{Destination, RegistryArguments};
 use crate::import::fleet::ImportedRule;
@@ -58,6 +60,14 @@ fn users_keep_their_names_and_passwords_and_without_an_access_list_all_rights() 
         "{report}"
     );
     assert_eq!(rules(&registry), ["label.import-source: #; #"]);
+}
+
+#[test]
+fn a_password_file_of_go_auth_is_imported() {
+    let (registry, report) = imported(&[("passwd", &PASSWORDS.replace("$7$", "PBKDF2$sha512$"))]).unwrap();
+    let [ImportedPassword::Hash(hash)] = &registry.devices[1].passwords[..] else { panic!("{registry:?}") };
+    assert!(StoredHash::parse(hash).unwrap().matches(b"Passw0rdForDevice"));
+    assert!(report.contains("assuming Base64 salts"), "{report}");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use rookery_engine::input::table::{DeviceTable, Field};
 use rookery_engine::input::{document, file};
 use rookery_engine::verify::certificate::parse_pem;
 use rookery_engine::verify::hash::{HashCost, Hasher, matches};
-use rookery_engine::verify::stored::{StoredHash, StoredHashError};
+use rookery_engine::verify::stored::StoredHashError;
 use zeroize::Zeroizing;
 
 use self::columns::Mapping;
@@ -20,6 +20,7 @@ use super::errors::{FileLine, ImportErrors};
 use super::files::FILE_BYTES_MAX;
 use super::fleet::{ImportedCertificate, ImportedDevice, ImportedFleet, ImportedPassword};
 use super::folder;
+use super::hashes::{self, UnusableHash};
 use super::labels::{self, Changed};
 use super::names::NameMapper;
 use super::report::{ImportReport, code, codes};
@@ -58,6 +59,7 @@ pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport),
         foreign_hashes: Vec::new(),
         spaced_passwords: Vec::new(),
         unknown_times: Vec::new(),
+        has_go_auth_hash: false,
         errors: &mut errors,
     };
     for row in &table.rows {
@@ -103,6 +105,7 @@ struct RowReader<'a> {
     foreign_hashes: Vec<String>,
     spaced_passwords: Vec<String>,
     unknown_times: Vec<String>,
+    has_go_auth_hash: bool,
     errors: &'a mut ImportErrors,
 }
 
@@ -145,9 +148,12 @@ impl RowReader<'_> {
                     }
                     Err(error) => self.errors.add(location, format!("cannot read {text}: {error}")),
                 },
-                Field::PasswordHash => match StoredHash::parse(text) {
-                    Ok(_) => device.passwords.push(ImportedPassword::Hash(text.to_owned())),
-                    Err(error @ StoredHashError::Damaged) => {
+                Field::PasswordHash => match hashes::convert(text) {
+                    Ok(hash) => {
+                        self.has_go_auth_hash |= hashes::is_of_go_auth(text);
+                        device.passwords.push(ImportedPassword::Hash(hash));
+                    }
+                    Err(error @ UnusableHash::Stored(StoredHashError::Damaged)) => {
                         self.errors.add(location, format!("password_hash {error}"));
                     }
                     Err(error) => hash_error = Some(error),
@@ -257,6 +263,9 @@ impl RowReader<'_> {
                  its ID.",
                 changed.changed.iter().map(|(text, form)| format!("{} is {}", code(text), code(form))).collect(),
             );
+        }
+        if self.has_go_auth_hash {
+            hashes::report_go_auth(report);
         }
         labels::report(&self.changed, report);
     }

@@ -1,5 +1,7 @@
 use std::fs;
 
+use rookery_engine::verify::stored::StoredHash;
+
 use super::*;
 use crate::arguments::import::{Destination, RegistryArguments};
 

@@ -41,6 +41,7 @@ fn check_states(format: u32, labels: LabelSource) {
         },
         timeout_ms: 1,
         cache_ms: 0,
+        is_status_only: false,
     };
     let second = HttpAuthenticator { revision: 2, username_prefix: "other".into(), ..first.clone() };
     let credential = ExternalCredential { labels, ..authenticator_credential(&first) };

@@ -56,6 +56,7 @@ fn issuer(catalog: &Catalog, name: &str, url: &str) -> Issuer {
         grants: vec![FolderGrant { folder_id: FolderId::new("f"), role: Role::Editor }],
     });
     Issuer {
+        allows_short_secret: true,
         name: name.into(),
         created_at: Timestamp::from_nanoseconds(3),
         revision: catalog.issuer(name).map_or(1, |it| it.revision + 1),
@@ -167,6 +168,7 @@ fn the_longest_prefix_selects_the_authenticator() {
             admission: admission(&catalog),
             timeout_ms: 1,
             cache_ms: 2,
+            is_status_only: true,
         };
         apply(&mut catalog, IdentityChange::PutAuthenticator(Arc::new(authenticator))).unwrap();
     }

@@ -50,6 +50,7 @@ pub(super) fn issuer_to_wire(issuer: &Issuer) -> pb::Issuer {
         jwks: issuer.jwks.as_deref().map(Into::into),
         mqtt: issuer.mqtt.iter().map(binding_to_wire).collect(),
         sso: issuer.sso.as_ref().map(sso_to_wire),
+        allows_short_secret: issuer.allows_short_secret,
     }
 }
 
@@ -62,6 +63,7 @@ pub(super) fn issuer_from_wire(issuer: pb::Issuer) -> Result<Arc<Issuer>, WireEr
         jwks: issuer.jwks.map(Into::into),
         mqtt: issuer.mqtt.into_iter().map(binding_from_wire).collect::<Result<_, _>>()?,
         sso: issuer.sso.map(sso_from_wire).transpose()?,
+        allows_short_secret: issuer.allows_short_secret,
     }))
 }
 
@@ -178,6 +180,7 @@ pub(super) fn authenticator_to_wire(authenticator: &HttpAuthenticator) -> pb::Ht
         admission: Some(admission_to_wire(&authenticator.admission)),
         timeout_ms: authenticator.timeout_ms,
         cache_ms: authenticator.cache_ms,
+        is_status_only: authenticator.is_status_only,
     }
 }
 
@@ -194,6 +197,7 @@ pub(super) fn authenticator_from_wire(
         admission: admission_from_wire(authenticator.admission)?,
         timeout_ms: authenticator.timeout_ms,
         cache_ms: authenticator.cache_ms,
+        is_status_only: authenticator.is_status_only,
     }))
 }
 

@@ -123,7 +123,7 @@ impl Catalog {
         if !after.is_some_and(|after| after.keeps_logins_of(before)) {
             self.end_logins(&before.name, events);
         }
-        if after.is_none_or(|after| after.endpoint.url != before.endpoint.url || after.jwks.is_some()) {
+        if after.is_none_or(|after| after.endpoint.url != before.endpoint.url || !after.uses_discovery()) {
             self.identities.discoveries.remove(&before.endpoint.url);
         }
     }
@@ -145,7 +145,7 @@ impl Catalog {
         &mut self,
         discovery: Arc<IssuerDiscovery>,
     ) -> Result<(), Rejection> {
-        if self.issuer_by_url(&discovery.url).is_none_or(|issuer| issuer.jwks.is_some()) {
+        if self.issuer_by_url(&discovery.url).is_none_or(|issuer| !issuer.uses_discovery()) {
             return Err(not_found(Resource::Issuer, &discovery.url));
         }
         self.identities.discoveries.insert(discovery.url.clone(), discovery);

@@ -34,6 +34,7 @@ fn authenticator() -> HttpAuthenticator {
         },
         timeout_ms: 1,
         cache_ms: 0,
+        is_status_only: false,
     }
 }
 

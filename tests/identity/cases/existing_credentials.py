@@ -1,0 +1,96 @@
+"""Tokens with a shared secret, and services that answer with a status code only. Neither could move to Rookery."""
+
+import base64
+import hmac
+import json
+import time
+
+from cases.http_authentication import EXTERNAL, Service
+from mqtt_fleet import AUDIENCE, BAD_LOGIN, REGISTRY, UNAVAILABLE, MqttFleet, issuer
+from nodes import Node
+from provider import Provider
+from stage import same
+
+ISSUER, SECRET, SHORT_SECRET = "my-backend", "Zq7w" * 12, "Kx9Lm2-short"
+
+
+def encoded(content):
+    return base64.urlsafe_b64encode(content).decode().rstrip("=")
+
+
+def token(secret, bits=256, **claims):
+    claims = {"iss": ISSUER, "aud": AUDIENCE, "sub": "app", "exp": int(time.time()) + 3600} | claims
+    content = ".".join(encoded(json.dumps(it).encode()) for it in ({"alg": f"HS{bits}", "typ": "JWT"}, claims))
+    return f"{content}.{encoded(hmac.digest(secret.encode(), content.encode(), f'sha{bits}'))}"
+
+
+def shared_secret(stage):
+    provider = Provider(stage)
+    backend = issuer(provider, name="backend", url=ISSUER, shared_secret=stage.secret(SECRET))
+    fleet = MqttFleet(stage, issuers=[backend, issuer(provider)])
+    node = fleet.node
+    fleet.secrets |= {SECRET, SHORT_SECRET}
+    assert fleet.connect(token(SECRET)).publish("users/app/a")
+    fleet.connect(token(SECRET, 384))
+    fleet.check_rejected("token-algorithm", BAD_LOGIN, token(SECRET, 512))
+    assert "too short for HS512" in node.run("issuer", "test", "backend")
+    fleet.check_rejected("token-signature", BAD_LOGIN, token(SECRET.lower()))
+    fleet.check_rejected("token-expired", BAD_LOGIN, token(SECRET, exp=1))
+    fleet.check_rejected("token-algorithm", BAD_LOGIN, provider.token("app", AUDIENCE, iss=ISSUER))
+    fleet.check_rejected("token-algorithm", BAD_LOGIN, token(SECRET, iss=provider.url))
+    same(node.rest("GET", "/rookery/v1/devices", token=token(SECRET))[0], 401)
+
+    for settings, problem in [
+        ({"shared_secret": stage.secret(SHORT_SECRET)}, "at least 32 bytes"),
+        ({"shared_secret": stage.secret(f"-----BEGIN PUBLIC KEY-----{SECRET}")}, "belong in `jwks`"),
+        ({"jwks": stage.secret(json.dumps(provider.jwks()))}, "cannot be combined with `jwks`"),
+        ({"sso": {"client_id": "console"}}, "cannot be combined with `sso`"),
+    ]:
+        file = stage.file("invalid.yaml", json.dumps({"issuers": [backend | settings]}))
+        assert problem in node.run("apply", "-f", file, code=1)
+
+    fleet.apply(issuers=[backend | {"shared_secret": stage.secret(SHORT_SECRET), "allow_short_secret": True}])
+    fleet.check_rejected("token-signature", BAD_LOGIN, token(SECRET))
+    assert "nothing changes" in node.run("apply", "-f", stage.file("exported.yaml", node.attempt("export").stdout))
+    node.stop()
+    node.up()
+    fleet.connect(token(SHORT_SECRET, 512))
+
+    create = ("issuer", "create", "cli", "--url", "cli", "--audience", AUDIENCE, "--registry-id", REGISTRY)
+    node.run(*create, "--admit", "any", "--shared-secret-file", stage.file("secret.txt", f"{SECRET}\n"))
+    fleet.connect(token(SECRET, iss="cli", sub="other"))
+    assert "shared secret" in node.run("issuer", "list")
+    fleet.check_no_secret_leaked()
+
+
+def status_only(stage):
+    service = Service(stage)
+    fleet = MqttFleet(stage, authenticators=[service.authenticator(cache="0s")])
+    service.response = 200, b""
+    fleet.check_rejected("authenticator-unavailable", UNAVAILABLE, EXTERNAL, "meter")
+
+    fleet.apply(authenticators=[service.authenticator(cache="0s", status_only=True)])
+    assert "status_only: true" in fleet.node.run("export")
+    for service.response in [(200, b""), (201, b"ok")]:
+        assert fleet.connect(EXTERNAL, "meter", session="m1").publish("users/meter/a")
+    same(service.requests[-1]["clientid"], "m1")
+    for status in (400, 404):
+        service.response = status, {"result": "allow"}
+        fleet.check_rejected("authenticator-denied", BAD_LOGIN, EXTERNAL, "meter")
+    for status in (302, 429, 500):
+        service.response = status, b""
+        fleet.check_rejected("authenticator-unavailable", UNAVAILABLE, EXTERNAL, "meter")
+    # This service denies a wrong password in the body of a 200.
+    assert "allowed a random username" in fleet.node.run("authenticator", "test", "legacy", code=1)
+
+
+def before_format_7(stage):
+    """A node of release 0.6 would ignore both settings."""
+    node = MqttFleet(stage, Node(stage, settings={"ROOKERY_CLUSTER__HOLD_FORMAT": "6"}).up()).node
+    service = {"url": Service(stage).authenticator()["url"], "registry": REGISTRY}
+    same(node.rest("PUT", "/rookery/v1/authenticators/legacy", service)[0], 200)
+    for path, settings in [
+        ("authenticators/legacy", service | {"statusOnly": True}),
+        ("issuers/backend", {"url": ISSUER, "sharedSecret": {"value": SECRET}}),
+    ]:
+        assert "format 7" in node.rest("PUT", f"/rookery/v1/{path}", settings)[1]["message"]
