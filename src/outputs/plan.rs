@@ -40,10 +40,11 @@ pub struct OutputPlan {
     pub is_new: bool,
     /// The settings that change; empty if the output is unchanged.
     pub differences: Vec<String>,
-    /// The flaws of expressions that were accepted nevertheless.
+    /// The flaws of expressions and filters that were accepted nevertheless.
     pub warnings: Vec<InvalidKey>,
     pub(crate) needs_format_4: bool,
     pub(crate) needs_format_5: bool,
+    pub(crate) needs_format_7: bool,
     /// `None` keeps the stored secrets.
     pub(crate) secrets: Option<Secrets>,
 }
@@ -77,8 +78,9 @@ pub(crate) async fn plan(
         return Err(InvalidKey::new("queue.bytes", rule).into());
     }
     definition.queue.bytes_max = definition.queue.bytes_max.min(bytes_max);
-    let warnings =
+    let mut warnings =
         definition.check_expressions(|| Definition::of_stored(&before?.definition, &space).ok())?;
+    warnings.extend(definition.overlap_warnings());
     let (sealed, opened) = match before {
         Some(before) => (before.secrets.clone(), host.open(before).await),
         None => (BTreeMap::new(), Ok(Secrets::default())),
@@ -106,6 +108,7 @@ pub(crate) async fn plan(
     let reads_client_id = definition.expressions().any(|(_, it)| it.variables.contains("client_id"));
     let needs_format_4 = definition.needs_format_4();
     let needs_format_5 = definition.needs_format_5();
+    let needs_format_7 = definition.needs_format_7();
     let output = Output {
         id: before.map_or_else(|| Output::id_of(rand::random()), |it| it.id),
         space,
@@ -127,6 +130,7 @@ pub(crate) async fn plan(
         differences,
         needs_format_4,
         needs_format_5,
+        needs_format_7,
         secrets,
     })
 }

@@ -131,7 +131,9 @@ impl Outputs {
             })
         };
         environment.catalog.until_writable(&put(output.clone())).await?;
-        if plan.needs_format_5 {
+        if plan.needs_format_7 {
+            environment.catalog.until_supported(Feature::TWO_WAY_BRIDGES).await?;
+        } else if plan.needs_format_5 {
             environment.catalog.until_supported(Feature::OUTPUT_SETTINGS_0_5).await?;
         } else if plan.needs_format_4 {
             environment.catalog.until_supported(Feature::OUTPUT_SETTINGS_0_4).await?;

@@ -104,7 +104,9 @@ cases!(bridge in bridge {
     remote_keeps_commands(mosquitto),
     remote_without_mqtt_5(mosquitto),
     shared_subscription(mosquitto),
-    overlap_is_refused,
+    overlap_needs_mqtt_5_and_format_7(mosquitto),
+    same_topics_both_ways(mosquitto),
+    both_ways_from_a_cluster(mosquitto),
     from_a_cluster(mosquitto),
     two_rookeries,
 });

@@ -354,6 +354,7 @@ pub mod output {
         #[prost(string, tag = "5")]
         pub prefix: ::prost::alloc::string::String,
         /// Topic filters, relative to `prefix`, whose messages are received from the remote broker and published locally.
+        /// If they overlap `topics`, the remote broker must support MQTT 5.
         #[prost(string, repeated, tag = "6")]
         pub receive: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
         #[prost(message, optional, tag = "7")]

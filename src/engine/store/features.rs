@@ -143,4 +143,6 @@ impl Feature {
     pub const SHARED_SECRETS: Self = Self::since(FORMAT_7, "issuers with shared_secret");
     /// Authenticators that decide by the status code alone.
     pub const STATUS_ONLY_AUTHENTICATORS: Self = Self::since(FORMAT_7, "authenticators with status_only");
+    /// Bridges that receive topics which they also send.
+    pub const TWO_WAY_BRIDGES: Self = Self::since(FORMAT_7, "bridges whose receive overlaps topics");
 }

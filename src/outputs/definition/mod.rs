@@ -4,12 +4,13 @@
 //! declares the general settings, [`target`] those of each target, and [`oauth`] those for access tokens.
 //! [`secret_url`] hides a webhook's path and query.
 //! [`formats`] detects settings that an older release cannot run.
-//! [`flaws`] detects expressions that can never work.
+//! [`flaws`] detects expressions that can never work, and [`overlap`] the bridges that receive what they send.
 
 mod flaws;
 mod formats;
 pub(crate) mod keys;
 pub(crate) mod oauth;
+mod overlap;
 pub(crate) mod secret_url;
 pub(crate) mod split;
 pub(crate) mod target;
@@ -88,7 +89,12 @@ impl Definition {
             let key = error.path().to_string();
             InvalidKey::new(key, error.into_inner())
         })?;
-        let target = TargetKeys::one_of(keys.take_targets())?;
+        let mut target = TargetKeys::one_of(keys.take_targets())?;
+        let intake = intake(&keys, &target, space)?;
+        if let TargetKeys::Mqtt(mqtt) = &mut target {
+            mqtt.is_two_way =
+                mqtt.receive.iter().any(|filter| overlap::sent_topic(&keys.topics, filter).is_some());
+        }
         let format = format(&keys, &target, space)?;
         let (is_trigger, is_postgres) =
             (format == RecordFormat::Trigger, matches!(target, TargetKeys::Postgres(_)));
@@ -125,7 +131,7 @@ impl Definition {
             .iter()
             .map(|(name, it)| Ok((name.clone(), compile(&format!("fields.{name}"), it, has_item)?)));
         Ok(Self {
-            intake: intake(&keys, &target, space)?,
+            intake,
             decoder: keys.decode.as_ref().map_or(Ok(PayloadDecoder::Json), PayloadDecoder::read)?,
             has_decode_key: keys.decode.is_some(),
             when: keys.when.as_deref().map(|it| compile("when", it, has_item)).transpose()?,
@@ -254,15 +260,7 @@ fn check_fields(fields: &BTreeMap<String, String>, target: &TargetKeys) -> Resul
 fn intake(keys: &Keys, target: &TargetKeys, space: &SpaceId) -> Result<Intake, InvalidKey> {
     let receive = if let TargetKeys::Mqtt(mqtt) = target { &mqtt.receive[..] } else { &[] };
     check_filters("topics", &keys.topics, |filter| cannot_select(filter, space))?;
-    check_filters("mqtt.receive", receive, |filter| {
-        let overlaps = |topic: &&String| {
-            intersect(topic.trim_start_matches('$'), filter.trim_start_matches('$')).is_some()
-        };
-        keys.topics
-            .iter()
-            .find(overlaps)
-            .map(|topic| format!("overlaps {topic:?} of `topics`, which would be a loop"))
-    })?;
+    check_filters("mqtt.receive", receive, |filter| overlap::forbidden(&keys.topics, filter))?;
     match &keys.stream {
         Some(_) if !keys.topics.is_empty() => {
             Err(InvalidKey::new("stream", "replaces `topics`: give only one of them"))

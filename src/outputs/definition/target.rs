@@ -165,6 +165,9 @@ pub(crate) struct MqttKeys {
     pub receive: Vec<String>,
     #[serde(default)]
     pub tls: TlsKeys,
+    /// Whether the bridge receives topics that it also sends. Only MQTT 5 keeps such messages from circling.
+    #[serde(skip)]
+    pub is_two_way: bool,
 }
 
 impl TargetKeys {

@@ -61,7 +61,7 @@ fn a_wrong_key_is_named_and_no_secret_is_repeated() {
         (http(json!({ "url": url, "headers": { "A": "sesame\r\nB: c" } })), "http.headers.A", "one line"),
         (http(json!({ "url": url, "signing_key": { "env": "sesame" } })), "http.signing_key", "value"),
         (
-            json!({ "topics": ["$devices/#"], "mqtt": { "url": "mqtt://a", "receive": ["devices/+/commands"] } }),
+            json!({ "topics": ["#"], "mqtt": { "url": "mqtt://a", "receive": ["$share/g/plant/#"] } }),
             "mqtt.receive[0]",
             "loop",
         ),
@@ -113,6 +113,24 @@ fn target_keys_that_release_0_4_lacks_need_format_5() {
     ] {
         assert!(!read(with_target(name, "tls", json!({}))).unwrap().target.needs_format_5(), "{name}");
         assert!(read(with_target(name, key, value)).unwrap().target.needs_format_5(), "{name}.{key}");
+    }
+}
+
+/// Every overlap was rejected as a loop, so Mosquitto's `topic # both` had no equivalent.
+#[test]
+fn a_bridge_that_receives_what_it_sends_needs_mqtt_5() {
+    for (topic, filter, is_two_way, needs_format_7, warnings) in [
+        ("plant/#", "orders/#", false, false, 0),
+        ("plant/#", "$share/g/orders/#", false, false, 0),
+        ("#", "#", true, true, 0),
+        ("$devices/#", "devices/+/commands", true, true, 0),
+        ("plant/#", "$share/g/plant/#", true, false, 1),
+    ] {
+        let bridge =
+            read(json!({ "topics": [topic], "mqtt": { "url": "mqtt://a", "receive": [filter] } })).unwrap();
+        let TargetKeys::Mqtt(mqtt) = &bridge.target else { panic!("{bridge:?}") };
+        let found = (mqtt.is_two_way, bridge.needs_format_7(), bridge.overlap_warnings().len());
+        assert_eq!(found, (is_two_way, needs_format_7, warnings), "{topic} {filter}");
     }
 }
 

@@ -1,10 +1,11 @@
 """Bridges to Mosquitto and to another Rookery."""
 
 import json
+from collections import Counter
 
 from clients import PASSWORD, Client, properties
 from nodes import Node, cluster, until_serving, until_whole
-from plant import DEVICES, Plant, check_arrivals, without_repeats
+from plant import DEVICES, REGISTRY, Plant, check_arrivals, without_repeats
 from proxies import OldBroker
 from stage import HOST, same, until
 
@@ -90,10 +91,111 @@ def shared_subscription(stage, mosquitto):
     until(lambda: mosquitto.centre.publish(b"x", topic="site/old") or plant.status().get("discarded"), plant.status)
 
 
-def overlap_is_refused(stage):
-    plant = Plant(stage)
-    keys = {"topics": ["$devices/#"], "mqtt": {"url": f"mqtt://{HOST}:{stage.port()}", "receive": COMMANDS}}
-    assert "loop" in plant.node.run("apply", "-f", plant.fleet(out=keys), code=1)
+def overlap_needs_mqtt_5_and_format_7(stage, mosquitto):
+    plant, proxy = Plant(stage), OldBroker(stage, mosquitto.plain)
+    shared = {"topics": ["#"]} | mosquitto.output(receive=["$share/sites/plant/#"])
+    assert "loop" in plant.node.run("apply", "-f", plant.fleet(out=shared), code=1)
+    keys = mosquitto.output(receive=COMMANDS, url=f"mqtt://{HOST}:{proxy.port}", tls=False) | {"topics": ["$devices/#"]}
+    plant.apply(out=keys)
+    assert "needs MQTT 5" in plant.node.run("output", "test", "out", code=1)
+    plant.client().publish(b"waits")
+    plant.until_problem("needs MQTT 5")
+    same(mosquitto.centre.heard(), [])
+
+    held = Plant(stage, Node(stage, "held", settings={"ROOKERY_CLUSTER__HOLD_FORMAT": "6"}).up())
+    assert "format 7" in held.node.run("apply", "-f", held.fleet(out=keys), code=1)
+
+
+class TwoWay:
+    """A bridge that carries `plant/#` and the commands and configurations of devices both ways."""
+
+    def __init__(self, stage, mosquitto, node=None):
+        self.plant, self.centre = Plant(stage, node), mosquitto.centre
+        self.plant.registry |= {"mailbox": "1h", "rules": [{"publish": ["plant/#"], "subscribe": ["plant/#"]}]}
+        built_in = ["devices/+/commands/#", "devices/+/config/#"]
+        topics = ["plant/#", *(f"${it}" for it in built_in)]
+        self.plant.apply(out=mosquitto.output(receive=["plant/#", *built_in]) | {"topics": topics})
+
+    def listen(self, node=None):
+        self.site = self.plant.connect(REGISTRY, node, is_kept=True).subscribe("plant/#")
+        until_subscribed(self.centre, self.site, "site/plant/knock")
+
+    def counts(self):
+        """How often each payload has arrived at the site, and at the centre."""
+        return [Counter(it for _, it in side.heard() if it != b"knock") for side in (self.site, self.centre)]
+
+    def until_arrived(self, payloads):
+        until(lambda: all(set(payloads) <= it.keys() for it in self.counts()), self.counts)
+
+    def settle(self, name):
+        """Both directions keep their order, so an echo of an earlier message would arrive before a second round."""
+        for turn in ("first", "second"):
+            up, down = (f"{name} {turn} {it}".encode() for it in ("up", "down"))
+            self.site.publish(up, topic="plant/mark")
+            self.centre.publish(down, topic="site/plant/mark")
+            self.until_arrived([up, down])
+            self.plant.until_status(waiting=0, dead=0)
+
+
+def same_topics_both_ways(stage, mosquitto):
+    """Such a bridge was rejected as a loop."""
+    bridge = TwoWay(stage, mosquitto)
+    bridge.listen()
+    plant, site, centre = bridge.plant, bridge.site, bridge.centre
+    site.publish(b"retained up", topic="plant/up", retain=True)
+    centre.publish(b"retained down", topic="site/plant/down", retain=True)
+    centre.publish(b"command", topic="site/devices/d1/commands")
+    centre.publish(b"config", topic="site/devices/d1/config")
+    bridge.settle("start")
+    mosquitto.restart_with("")
+    until(centre.paho.is_connected, "the centre reconnects")
+    bridge.settle("remote restart")
+    plant.node.stop()
+    plant.node.up()
+    until(site.paho.is_connected, "the site reconnects")
+    bridge.settle("local restart")
+    # A restart can repeat the last messages before it, whose acknowledgements were in flight.
+    for counts in bridge.counts():
+        same((counts[b"retained up"], counts[b"retained down"]), (1, 1))
+        same({count for payload, count in counts.items() if b"first" in payload}, {1})
+    same((bridge.counts()[1][b"command"], bridge.counts()[1][b"config"]), (1, 1))
+    plant.client().subscribe("$devices/d1/commands").until_heard("$devices/d1/commands", b"command")
+    for client, prefix in ((plant.connect(REGISTRY), ""), (mosquitto.connect(), "site/")):
+        client.subscribe(f"{prefix}plant/#").until_heard(f"{prefix}plant/up", b"retained up")
+        client.until_heard(f"{prefix}plant/down", b"retained down")
+
+
+def both_ways_from_a_cluster(stage, mosquitto):
+    """The catalog's leader and the node with the bridge are killed while messages flow, because all are in turn."""
+    nodes = cluster(stage)
+    bridge, sent = TwoWay(stage, mosquitto, nodes[0]), []
+    plant, centre = bridge.plant, bridge.centre
+    until_whole(nodes)
+    bridge.listen()
+    site = bridge.site
+
+    def send(numbers):
+        ups, downs = ([f"{way} {it}".encode() for it in numbers] for way in ("up", "down"))
+        sent.extend(ups + downs)
+        packets = [site.send(it, "plant/up") for it in ups], [centre.send(it, "site/plant/down") for it in downs]
+        return lambda: (site.confirm(packets[0]), centre.confirm(packets[1]))
+
+    for turn, dying in enumerate(nodes):
+        until_whole(nodes)
+        plant.node = nodes[turn - 1]
+        confirm = send(range(200 * turn, 200 * turn + 100))
+        dying.stop()
+        confirm_more = send(range(200 * turn + 100, 200 * turn + 200))
+        until_serving([it for it in nodes if it is not dying])
+        dying.up()
+        confirm()
+        confirm_more()
+        bridge.until_arrived(sent)
+    bridge.settle("end")
+    # A message that circled would come back to its own side with the bridge's tag.
+    for side, way in ((site, b"up"), (centre, b"down")):
+        own = [it for it in side.received if it.payload.startswith(way)]
+        same([it.payload for it in own if getattr(it.properties, "UserProperty", None)], [])
 
 
 def from_a_cluster(stage, mosquitto):

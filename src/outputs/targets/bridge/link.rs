@@ -58,10 +58,18 @@ pub(super) struct BridgeLink {
 }
 
 impl BridgeLink {
-    /// Connects with MQTT 5, falling back to 3.1.1, and subscribes. `is_kept` requests a persistent session.
+    /// Connects with MQTT 5, falling back to 3.1.1 unless the bridge is two-way, and subscribes. `is_kept` requests a
+    /// persistent session.
     pub async fn open(login: &BridgeLogin, client_id: &str, is_kept: bool) -> Result<Self, SendFailure> {
         let mut link = match Self::connect(login, Version::V5, client_id, is_kept).await? {
             Ok(link) => link,
+            Err(failure) if login.keys.is_two_way => {
+                let problem = format!(
+                    "{}; the bridge needs MQTT 5 and does not try 3.1.1, because `receive` overlaps `topics`",
+                    failure.problem
+                );
+                return Err(SendFailure { problem, ..failure });
+            }
             Err(_older) => Self::connect(login, Version::V3_1_1, client_id, is_kept).await??,
         };
         let MqttKeys { prefix, receive, .. } = &login.keys;
