@@ -196,6 +196,11 @@ impl ImportedFleet {
 }
 
 impl ImportedSpace {
+    /// The ID, or the name if there is no ID. For a registry from the command line, it needs no quotes in a shell.
+    pub fn reference(&self) -> &str {
+        if self.id.is_empty() { &self.name } else { &self.id }
+    }
+
     pub fn has_credential(&self) -> bool {
         !self.certificates.is_empty() || !self.passwords.is_empty()
     }

@@ -4,6 +4,8 @@
 //! exports, and [`errors`] collects their errors. [`names`], [`labels`], [`hashes`], [`rights`] and [`values`] convert
 //! names, labels, password hashes, permissions, timestamps and log levels to Rookery's formats.
 //!
+//! [`settings`] has the advice about defaults that differ from those of other brokers.
+//!
 //! Exports are untrusted: their text is written to files only as data, and is escaped on the terminal.
 //!
 //! The importers are [`yandex`], [`mosquitto`], [`aws`] and [`table`] (CSV).
@@ -19,6 +21,7 @@ mod mosquitto;
 mod names;
 mod report;
 mod rights;
+mod settings;
 mod table;
 mod values;
 mod yandex;
@@ -42,8 +45,8 @@ const MANY_DEVICES: usize = 500;
 const STANDARD_TOPICS: TopicSettings = TopicSettings { private_monitoring: true, strict_topics: true };
 
 /// The step for sources in which a username need not belong to one device.
-const SHARED_USERNAMES: &str = "Look for usernames that many clients or a backend use, because each has the limits of one \
-    device. By default it keeps 10 persistent sessions (`quotas.sessions_per_device_max`): further clients are \
+const SHARED_USERNAMES: &str = "Look for usernames or certificates that many clients or a backend use, because each has \
+    the limits of one device. By default it keeps 10 persistent sessions (`quotas.sessions_per_device_max`): further clients are \
     rejected, or delete an offline session with its queued messages. A session has at most 1,000 subscriptions \
     (`limits.subscriptions_max`). Raise these settings before you move the clients.";
 

@@ -39,7 +39,7 @@ enum Emphasis {
     Heading,
     /// Everything, because the user has to act.
     Whole,
-    /// Everything, as a warning, because access is wider than in the source.
+    /// Everything, as a warning, because access differs from that in the source.
     Warning,
 }
 
@@ -61,6 +61,11 @@ impl ImportReport {
 
     /// Like [`Self::missing`], for items that make access wider than in the source. The terminal shows them too.
     pub fn widened(&mut self, heading: &str, advice: &str, entries: Vec<String>) {
+        self.add(Emphasis::Warning, heading, advice, entries);
+    }
+
+    /// Like [`Self::missing`], for items that lock clients out. The terminal shows them too.
+    pub fn warning(&mut self, heading: &str, advice: &str, entries: Vec<String>) {
         self.add(Emphasis::Warning, heading, advice, entries);
     }
 

@@ -6,6 +6,7 @@ mod again;
 mod aws;
 mod aws_evaluator;
 mod delivery;
+mod listeners;
 mod mosquitto;
 mod sessions;
 

@@ -6,8 +6,8 @@ use crate::import::rights::topics::{DeniedTopics, SourceFilter, TopicSet};
 const WILDCARDS: [char; 2] = ['*', '?'];
 const MQTT_WILDCARDS: [char; 2] = ['+', '#'];
 
-const PARTLY: &str =
-    "`*` and `?` in a policy can match part of a level or several levels; rules match only whole levels";
+pub const PARTLY: &str = "`*` and `?` in a policy can match part of a level or several levels; rules match only whole \
+    levels. Add a rule only for topics that devices use, because one for this filter may allow more than AWS did";
 
 /// A policy's pattern for a topic, topic filter or client ID, with one thing's variables substituted.
 #[derive(Clone, Debug)]

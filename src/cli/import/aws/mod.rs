@@ -1,7 +1,8 @@
 //! `rookery import aws`: converts each thing to a device with the same name, certificates and permissions.
 //!
 //! [`export`] parses the AWS CLI's output and [`policy`] the policy documents. [`attachments`] finds a certificate's
-//! policies, and [`decision`] evaluates them, using [`variables`] and [`glob`].
+//! policies, and [`decision`] evaluates them, using [`variables`] and [`glob`]. [`wildcards`] reports the rules that
+//! are narrower than their policy.
 
 mod attachments;
 mod decision;
@@ -9,6 +10,7 @@ mod export;
 mod glob;
 mod policy;
 mod variables;
+mod wildcards;
 
 use std::collections::HashMap;
 
@@ -22,7 +24,7 @@ use super::labels::{self, Changed};
 use super::names::NameMapper;
 use super::report::{ImportReport, code, codes};
 use super::rights::{self, SourceRights};
-use super::{registry_of, source_of};
+use super::{SHARED_USERNAMES, registry_of, source_of};
 use crate::arguments::import::AwsArguments;
 use crate::error::CliError;
 use crate::session_settings::GivenSessionSettings;
@@ -63,8 +65,9 @@ pub fn import(arguments: &AwsArguments) -> Result<(ImportedFleet, ImportReport),
     let mut logins =
         ThingLogins { export: &export, attachments, owners: HashMap::new(), notes: LoginNotes::default() };
     let things = export.things.iter().zip(&mut registry.devices);
-    let rights = things.map(|((name, thing), device)| logins.admit(name, thing, device)).collect();
+    let rights: Vec<_> = things.map(|((name, thing), device)| logins.admit(name, thing, device)).collect();
     logins.report(&mut report);
+    wildcards::report(&rights, &mut report);
     rights::grant(&mut registry, rights, &mut report);
     let others = export.policies.iter().filter(|(_, policy)| !policy.other_actions.is_empty());
     report.missing(
@@ -81,6 +84,7 @@ pub fn import(arguments: &AwsArguments) -> Result<(ImportedFleet, ImportReport),
          client. Set `refused_publish: drop` on the registry to keep it connected. Those messages, including Basic \
          Ingest telemetry (`$aws/rules/...`), are then acknowledged and discarded.",
     );
+    report.step(SHARED_USERNAMES);
     let restrictions = [
         "a device may connect with any client ID, whatever `iot:Connect` allows",
         "a device may retain messages wherever it may publish, even without `iot:RetainPublish`",

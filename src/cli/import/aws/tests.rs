@@ -181,3 +181,12 @@ fn skipped_principals_and_restrictions_are_reported() {
         assert!(report.contains(part), "{part}: {report}");
     }
 }
+
+/// The report advised a rule for `evse/+/#`, which would have let the devices command each other.
+#[test]
+fn a_wildcard_in_the_middle_is_reported_with_its_rule() {
+    let (_, report) = with_policy(&["Allow Publish topic/evse/*/status"], &[]);
+    for part in ["evse/*/status` is `evse/+/status`", "usually enough", "sessions_per_device_max"] {
+        assert!(report.contains(part), "{part}: {report}");
+    }
+}

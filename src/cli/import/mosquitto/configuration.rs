@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use rookery_engine::input::document::{self, TextEncoding};
 use rookery_engine::input::file;
 
+use super::files::{PluginKind, SecurityFiles};
+use super::listener::{Listener, ListenerOptions, ListenerOrigin, is_true};
 use super::options::{self, OptionEffect};
 use super::paths;
 use super::sessions::SessionOptions;
@@ -17,69 +19,47 @@ const BY_HAND: &str = "import each listener separately, with --passwords, --acl 
 
 const OTHER_PLUGIN: &str = "this plugin may deny what the files allow, and cannot be imported: for JWTs, create an \
     issuer (docs/security/jwt.md); for a database or an HTTP service, an authenticator \
-    (docs/security/http-authentication.md); import any files with --passwords, --acl and --dynsec";
+    (docs/security/http-authentication.md); import any files, including go-auth's, with --passwords, --acl and --dynsec";
 
-/// The files that together define users and their permissions.
-#[derive(Clone, Default, PartialEq, Eq)]
-pub(super) struct SecurityFiles {
-    pub(super) passwords: Vec<PathBuf>,
-    pub(super) acl: Option<PathBuf>,
-    pub(super) dynsec: Option<PathBuf>,
-}
-
-/// Which username Mosquitto gives a client that has a certificate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum CertificateUsername {
-    /// The certificate is required, but is not the username.
-    Unrelated,
-    /// `use_subject_as_username`.
-    Subject,
-    /// `use_identity_as_username`, which takes precedence.
-    CommonName,
-}
+/// The options that make a configuration without files worth importing, because certificates identify its clients.
+const CERTIFICATE_OPTIONS: [&str; 3] =
+    ["require_certificate", "use_identity_as_username", "use_subject_as_username"];
 
 /// What a configuration and its included files say.
 #[derive(Default)]
 pub(super) struct MosquittoConfiguration {
+    /// The files from which the users are imported.
     pub(super) files: SecurityFiles,
+    pub(super) listeners: Vec<Listener>,
     pub(super) sessions: SessionOptions,
-    /// Whether any listener has `allow_anonymous true`.
-    pub(super) allows_anonymous: bool,
-    /// `None` if no listener asks for client certificates.
-    pub(super) certificates: Option<CertificateUsername>,
-    has_listener: bool,
+    /// Whether any of [`CERTIFICATE_OPTIONS`] is set.
+    pub(super) has_certificates: bool,
+    /// The smaller of `message_size_limit` and `max_packet_size`, if either limits anything.
+    pub(super) message_bytes_max: Option<u64>,
     /// Each option that is not imported: its position, its name, and the effect.
     skipped: Vec<(FileLine, String, OptionEffect)>,
 }
 
 impl MosquittoConfiguration {
-    /// Whether Mosquitto may have accepted connections on only some of the machine's addresses.
-    pub(super) fn restricts_addresses(&self) -> bool {
-        let is_address = |effect: &OptionEffect| *effect == OptionEffect::Widens(options::ADDRESS);
-        !self.has_listener || self.skipped.iter().any(|(.., effect)| is_address(effect))
-    }
-
     /// Lists the options that were not imported. Values are omitted, because they may be secrets.
     pub(super) fn report(&self, report: &mut ImportReport) {
-        let has_passwords = !self.files.passwords.is_empty() || self.files.dynsec.is_some();
         let (mut different, mut wider) = (Vec::new(), Vec::new());
         for (location, option, effect) in &self.skipped {
             let entry = |advice: &str| format!("{}: {}: {advice}", code(&location.to_string()), code(option));
             match effect {
                 OptionEffect::Harmless => {}
-                _ if option == "require_certificate" && !has_passwords => {
+                _ if option == "require_certificate" && !self.files.has_passwords() => {
                     different.push(entry("see \"Clients with certificates\""));
                 }
                 OptionEffect::Differs(advice) => different.push(entry(advice)),
                 OptionEffect::Widens(advice) => wider.push(entry(advice)),
             }
         }
-        if !self.has_listener {
-            wider.push(
-                "there is no `listener`, so Mosquitto 2 accepts only local clients: Rookery listens on all addresses \
-                 by default; set the address in `listen.mqtts`"
-                    .to_owned(),
-            );
+        if self.listeners.iter().any(|listener| listener.origin == ListenerOrigin::LocalOnly) {
+            wider.push(format!(
+                "there is no `listener`, so Mosquitto 2 accepts only local clients: {}",
+                options::ADDRESS
+            ));
         }
         report.widened(
             "Restrictions that were not imported",
@@ -94,13 +74,45 @@ impl MosquittoConfiguration {
     }
 }
 
+/// The security options of one listener, or those for all listeners.
+#[derive(Default)]
+struct SecurityScope {
+    files: SecurityFiles,
+    /// Indexes of [`ConfigurationReader::plugins`].
+    plugins: Vec<usize>,
+    allows_anonymous: Option<bool>,
+}
+
+/// A listener as it is written, before the global options apply.
+#[derive(Default)]
+struct WrittenListener {
+    /// The `listener` line, or the default listener's first option.
+    location: Option<FileLine>,
+    options: ListenerOptions,
+    security: SecurityScope,
+}
+
+struct Plugin {
+    location: FileLine,
+    /// The name from `plugin_load`.
+    name: Option<String>,
+    /// `None` for a plugin that was rejected.
+    kind: Option<PluginKind>,
+    file: Option<PathBuf>,
+}
+
 struct ConfigurationReader<'a> {
     /// The directory of the main configuration file.
     folder: &'a Path,
     encoding: Option<TextEncoding>,
     is_per_listener: bool,
-    /// One entry for each listener with `per_listener_settings`, otherwise one in total.
-    listeners: Vec<SecurityFiles>,
+    has_client_id_prefix: bool,
+    global: SecurityScope,
+    /// The first one is the default listener, which has `port`, `bind_address`, and the options before any `listener`.
+    listeners: Vec<WrittenListener>,
+    /// The index of the listener that options apply to. In Mosquitto, each file starts with the default listener.
+    current: usize,
+    plugins: Vec<Plugin>,
     found: MosquittoConfiguration,
     errors: &'a mut ImportErrors,
 }
@@ -116,24 +128,42 @@ pub(super) fn read(
         folder: path.parent().unwrap_or(Path::new("")),
         encoding,
         is_per_listener: false,
-        listeners: vec![SecurityFiles::default()],
+        has_client_id_prefix: false,
+        global: SecurityScope::default(),
+        listeners: vec![WrittenListener::default()],
+        current: 0,
+        plugins: Vec::new(),
         found: MosquittoConfiguration::default(),
         errors,
     };
     reader.file(&path, true);
-    let ConfigurationReader { listeners, found, .. } = reader;
-    let mut listeners = listeners.into_iter().filter(|files| *files != SecurityFiles::default());
-    let mut files = listeners.next().unwrap_or_default();
-    for other in listeners {
-        if (&other.acl, &other.dynsec) != (&files.acl, &files.dynsec) {
-            let location = FileLine::file(path.display().to_string());
-            errors.add(&location, format!("its listeners grant different permissions: {BY_HAND}"));
-        }
-        files.passwords.extend(other.passwords);
+    let location = FileLine::file(path.display().to_string());
+    let listeners = reader.effective_listeners(&location);
+    let found = reader.found;
+    let files = files_of_users(&listeners, &location, errors);
+    MosquittoConfiguration { files, listeners, ..found }
+}
+
+/// The passwords of all listeners, with the one set of permissions that a user can have in Rookery.
+fn files_of_users(listeners: &[Listener], location: &FileLine, errors: &mut ImportErrors) -> SecurityFiles {
+    let is_implied = |listener: &Listener| listener.origin == ListenerOrigin::Implied;
+    let rank = |it: &&Listener| {
+        (!it.files.has_passwords(), is_implied(it), it.files.is_empty(), it.admits_certificates().is_none())
+    };
+    let mut files =
+        listeners.iter().min_by_key(rank).map(|listener| listener.files.clone()).unwrap_or_default();
+    let mut with_users = listeners.iter().filter(|it| it.files.has_passwords() && !is_implied(it));
+    if with_users.any(|listener| !listener.files.has_same_permissions(&files)) {
+        errors.add(location, format!("its listeners grant different permissions to users: {BY_HAND}"));
     }
+    // With misplaced options, an ACL was probably meant for these users, so do not give them all topics.
+    if files.is_unrestricted() && listeners.iter().any(is_implied) {
+        files.acl = listeners.iter().find_map(|listener| listener.files.acl.clone());
+    }
+    files.passwords = listeners.iter().flat_map(|listener| &listener.files.passwords).cloned().collect();
     files.passwords.sort();
     files.passwords.dedup();
-    MosquittoConfiguration { files, ..found }
+    files
 }
 
 impl ConfigurationReader<'_> {
@@ -144,6 +174,7 @@ impl ConfigurationReader<'_> {
             Ok(text) => text,
             Err(error) => return self.errors.add(&location, error),
         };
+        let outer = std::mem::take(&mut self.current);
         for (number, line) in (1..).zip(text.lines().map(str::trim)) {
             let (option, value) = line.split_once([' ', '\t']).unwrap_or((line, ""));
             match option {
@@ -152,21 +183,34 @@ impl ConfigurationReader<'_> {
                 _ => self.option(option, value.trim(), &location.at(number)),
             }
         }
+        self.current = outer;
     }
 
     fn option(&mut self, option: &str, value: &str, location: &FileLine) {
+        let plugin_option = option.strip_prefix("plugin_opt_").or_else(|| option.strip_prefix("auth_opt_"));
         match option {
             "per_listener_settings" => self.is_per_listener = is_true(value),
-            "password_file" => self.files().passwords = self.resolve(value, location).into_iter().collect(),
-            "acl_file" => self.files().acl = self.resolve(value, location),
-            "plugin_opt_config_file" | "auth_opt_config_file" => {
-                self.files().dynsec = self.resolve(value, location)
+            "password_file" => {
+                self.scope(location).files.passwords = self.resolve(value, location).into_iter().collect();
             }
-            "plugin" | "auth_plugin" if value.contains("dynamic_security") => {}
-            "global_plugin" if value.contains("dynamic_security") && !self.is_per_listener => {}
-            "plugin" | "auth_plugin" | "global_plugin" | "plugin_load" => {
-                self.errors.add(location, OTHER_PLUGIN)
+            "acl_file" => self.scope(location).files.acl = self.resolve(value, location),
+            "plugin" | "auth_plugin" => {
+                let plugin = self.load_plugin(None, value, location);
+                self.scope(location).plugins.push(plugin);
             }
+            "global_plugin" => {
+                let plugin = self.load_plugin(None, value, location);
+                self.global.plugins.push(plugin);
+            }
+            "plugin_load" => {
+                let (name, library) = value.split_once([' ', '\t']).unwrap_or((value, ""));
+                self.load_plugin(Some(name), library.trim(), location);
+            }
+            "plugin_use" => match self.plugins.iter().position(|it| it.name.as_deref() == Some(value)) {
+                Some(plugin) => self.listener(location).security.plugins.push(plugin),
+                None => self.errors.add(location, "plugin_use must name an earlier plugin_load"),
+            },
+            _ if plugin_option.is_some_and(|name| self.read_plugin_option(name, value, location)) => {}
             "mount_point" => {
                 self.errors.add(location, format!("mount_point keeps listeners apart: {BY_HAND}"))
             }
@@ -178,28 +222,136 @@ impl ConfigurationReader<'_> {
         }
     }
 
-    /// Notes an option that has no place in a fleet file.
-    fn skip(&mut self, option: &str, value: &str, location: &FileLine) {
-        let found = &mut self.found;
-        found.has_listener |= ["listener", "port", "bind_address"].contains(&option);
-        found.allows_anonymous |=
-            ["allow_anonymous", "listener_allow_anonymous"].contains(&option) && is_true(value);
-        let username = match option {
-            "require_certificate" => Some(CertificateUsername::Unrelated),
-            "use_subject_as_username" => Some(CertificateUsername::Subject),
-            "use_identity_as_username" => Some(CertificateUsername::CommonName),
-            _ => None,
-        };
-        found.certificates = found.certificates.max(username.filter(|_| is_true(value)));
-        found.skipped.push((location.clone(), option.to_owned(), options::effect(option, value)));
-        if option == "listener" && self.is_per_listener {
-            self.listeners.push(SecurityFiles::default());
+    /// Returns the plugin's index.
+    fn load_plugin(&mut self, name: Option<&str>, library: &str, location: &FileLine) -> usize {
+        let kind = PluginKind::of_library(library);
+        if kind.is_none() {
+            self.errors.add(location, OTHER_PLUGIN);
         }
+        self.plugins.push(Plugin {
+            location: location.clone(),
+            name: name.map(str::to_owned),
+            kind,
+            file: None,
+        });
+        self.plugins.len() - 1
     }
 
-    /// The files of the current listener.
-    fn files(&mut self) -> &mut SecurityFiles {
-        self.listeners.last_mut().expect("there is one from the start")
+    /// Applies an option to the last plugin, and returns whether the option is known.
+    fn read_plugin_option(&mut self, name: &str, value: &str, location: &FileLine) -> bool {
+        match self.plugins.last().map(|plugin| plugin.kind) {
+            // The plugin was rejected, or has no effect on access.
+            Some(None | Some(PluginKind::Persistence)) => {}
+            Some(Some(kind)) if kind.file_option() == Some(name) => {
+                let file = self.resolve(value, location);
+                self.plugins.last_mut().expect("the kind is that of the last plugin").file = file;
+            }
+            None if name == "config_file" => {
+                self.scope(location).files.dynsec = self.resolve(value, location)
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    /// Notes an option that has no place in a fleet file.
+    fn skip(&mut self, option: &str, value: &str, location: &FileLine) {
+        match option {
+            "listener" => {
+                self.current = self.listeners.len();
+                self.listeners.push(WrittenListener::default());
+            }
+            "allow_anonymous" => self.scope(location).allows_anonymous = Some(is_true(value)),
+            "listener_allow_anonymous" => {
+                self.listener(location).security.allows_anonymous = Some(is_true(value))
+            }
+            "clientid_prefixes" => self.has_client_id_prefix = true,
+            "message_size_limit" | "max_packet_size" => {
+                let bytes = value.split_whitespace().next().and_then(|bytes| bytes.parse::<u64>().ok());
+                let limits = self.found.message_bytes_max.into_iter().chain(bytes.filter(|bytes| *bytes > 0));
+                self.found.message_bytes_max = limits.min();
+            }
+            _ => self.found.has_certificates |= CERTIFICATE_OPTIONS.contains(&option) && is_true(value),
+        }
+        let index = if ["port", "bind_address"].contains(&option) { 0 } else { self.current };
+        let listener = &mut self.listeners[index];
+        listener.options.read(option, value);
+        if listener.options != ListenerOptions::default() {
+            listener.location.get_or_insert_with(|| location.clone());
+        }
+        self.found.skipped.push((location.clone(), option.to_owned(), options::effect(option, value)));
+    }
+
+    /// The current listener, for the option at `location`.
+    fn listener(&mut self, location: &FileLine) -> &mut WrittenListener {
+        let listener = &mut self.listeners[self.current];
+        listener.location.get_or_insert_with(|| location.clone());
+        listener
+    }
+
+    /// Where a security option applies.
+    fn scope(&mut self, location: &FileLine) -> &mut SecurityScope {
+        if self.is_per_listener { &mut self.listener(location).security } else { &mut self.global }
+    }
+
+    /// The listeners that Mosquitto opens, each with the global options applied.
+    fn effective_listeners(&mut self, whole: &FileLine) -> Vec<Listener> {
+        let written = std::mem::take(&mut self.listeners);
+        let is_alone = written.len() == 1;
+        let mut listeners = Vec::new();
+        for WrittenListener { location, options, security } in written {
+            let has_settings = options != ListenerOptions::default()
+                || !security.files.is_empty()
+                || !security.plugins.is_empty()
+                || security.allows_anonymous == Some(true);
+            let origin = match (options.has_address(), is_alone) {
+                (true, _) => ListenerOrigin::Declared,
+                (false, true) => ListenerOrigin::LocalOnly,
+                (false, false) if has_settings => ListenerOrigin::Implied,
+                (false, false) => continue,
+            };
+            let location = location.unwrap_or_else(|| whole.clone());
+            let files = self.files_of(&security, &location);
+            let by_default = origin == ListenerOrigin::LocalOnly && !files.has_passwords();
+            let allows_anonymous =
+                security.allows_anonymous.or(self.global.allows_anonymous).unwrap_or(by_default);
+            let has_client_id_prefix = self.has_client_id_prefix;
+            listeners.push(Listener {
+                location,
+                origin,
+                options,
+                files,
+                allows_anonymous,
+                has_client_id_prefix,
+            });
+        }
+        listeners
+    }
+
+    /// The files that apply to a listener, from options and from plugins.
+    fn files_of(&mut self, own: &SecurityScope, location: &FileLine) -> SecurityFiles {
+        let mut files = self.global.files.clone();
+        let (mut is_clear, mut follows_file_plugin) = (files.add(&own.files), false);
+        for plugin in self.global.plugins.iter().chain(&own.plugins).map(|index| &self.plugins[*index]) {
+            let Some(kind) = plugin.kind else { continue };
+            if let Some(option) =
+                kind.file_option().filter(|_| kind.replaces_option() && plugin.file.is_none())
+            {
+                self.errors.add(&plugin.location, format!("this plugin needs plugin_opt_{option}"));
+            }
+            // The import evaluates dynamic security first, as Mosquitto does with the older options.
+            if follows_file_plugin && kind == PluginKind::DynamicSecurity {
+                let rule =
+                    format!("dynamic security can be imported only before the file plugins: {BY_HAND}");
+                self.errors.add(&plugin.location, rule);
+            }
+            follows_file_plugin |= kind.replaces_option();
+            is_clear &= files.add(&kind.files(plugin.file.clone()));
+        }
+        if !is_clear {
+            self.errors.add(location, format!("a listener has two files of the same kind: {BY_HAND}"));
+        }
+        files
     }
 
     fn resolve(&mut self, written: &str, location: &FileLine) -> Option<PathBuf> {
@@ -213,9 +365,4 @@ impl ConfigurationReader<'_> {
             Err(error) => self.errors.add(location, format!("cannot read {}: {error}", folder.display())),
         }
     }
-}
-
-/// Mosquitto reads only the first word of a value.
-fn is_true(value: &str) -> bool {
-    matches!(value.split_whitespace().next(), Some("true" | "1"))
 }

@@ -1,14 +1,18 @@
 //! `rookery import mosquitto`: converts each user to a device with the username as its ID and the same password.
 //!
-//! [`configuration`] finds the files through [`paths`], and [`options`] classifies its other lines. [`passwords`] and
-//! [`access_list`] parse the broker's own files, and [`dynamic`] parses the dynamic security plugin's. Both ACL formats
-//! become an ordered list that [`entry`] evaluates. [`sessions`] converts the persistent session limits, and
-//! [`unlisted`] prints the commands for clients that no file lists.
+//! [`configuration`] finds each [`listener`] and its [`files`] through [`paths`], and [`options`] classifies its other
+//! lines. [`passwords`] and [`access_list`] parse the broker's own files, and [`dynamic`] parses the dynamic security
+//! plugin's. Both ACL formats become an ordered list that [`entry`] evaluates. [`sessions`] converts the persistent
+//! session limits. [`addresses`] decides which listeners Rookery can serve, and [`unlisted`] prints the commands for
+//! those, and for clients that no file lists.
 
 mod access_list;
+mod addresses;
 mod configuration;
 mod dynamic;
 mod entry;
+mod files;
+mod listener;
 mod options;
 mod passwords;
 mod paths;
@@ -22,17 +26,21 @@ use rookery_engine::input::document::{self, TextEncoding};
 use zeroize::Zeroizing;
 
 use self::access_list::AccessList;
-use self::configuration::{CertificateUsername, MosquittoConfiguration, SecurityFiles};
+use self::addresses::{AddressPlan, CertificateListener};
+use self::configuration::MosquittoConfiguration;
 use self::dynamic::{DynamicSecurity, PluginAction, PluginClient};
-use self::entry::{ANONYMOUS, MosquittoLogin, first_match};
+use self::entry::{ANONYMOUS, AccessEntry, MosquittoLogin, first_match};
+use self::files::SecurityFiles;
+use self::listener::CertificateUsername;
+use self::unlisted::CertificateClients;
 use super::errors::{FileLine, ImportErrors};
 use super::files::FILE_BYTES_MAX;
-use super::fleet::{ImportedDevice, ImportedFleet, ImportedPassword, ImportedRegistry, ImportedSpace};
+use super::fleet::{ImportedDevice, ImportedFleet, ImportedPassword, ImportedRegistry};
 use super::names::NameMapper;
 use super::report::{ImportReport, code, codes};
 use super::rights::topics::TopicSet;
 use super::rights::{self, SourceRights};
-use super::{SHARED_USERNAMES, hashes, registry_of, source_of};
+use super::{SHARED_USERNAMES, hashes, registry_of, settings, source_of};
 use crate::arguments::import::MosquittoArguments;
 use crate::error::CliError;
 use crate::source::SourcePart;
@@ -64,25 +72,56 @@ pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportRe
     let files =
         configuration.as_ref().map_or(SecurityFiles { passwords, acl, dynsec }, |it| it.files.clone());
     let users = MosquittoUsers::read(&files, arguments.text.encoding, &mut errors, &mut report);
+    let listeners = configuration.as_ref().map_or(&[][..], |it| &it.listeners);
+    let mut of_listeners = BTreeMap::new();
+    for own in listeners.iter().map(|listener| &listener.files).filter(|own| **own != files) {
+        let read =
+            || MosquittoUsers::read(own, arguments.text.encoding, &mut errors, &mut ImportReport::default());
+        of_listeners.entry(own).or_insert_with(read);
+    }
     errors.check()?;
+    let listeners: Vec<_> =
+        listeners.iter().map(|it| (it, of_listeners.get(&it.files).unwrap_or(&users))).collect();
+    let plan = AddressPlan::new(&listeners, &files, &users);
+    let message_bytes_max = configuration.as_ref().and_then(|it| it.message_bytes_max);
     if let Some((configuration, path)) = configuration.as_ref().zip(arguments.conf.as_ref()) {
-        if files == SecurityFiles::default() && configuration.certificates.is_none() {
-            return Err(CliError::NotDone(unlisted::without_users(
-                &path.display().to_string(),
-                configuration.restricts_addresses(),
-            )));
+        if files.is_empty() && !configuration.has_certificates {
+            let file = path.display().to_string();
+            return Err(CliError::NotDone(unlisted::without_users(&file, &plan, message_bytes_max)));
         }
         registry.space.sessions = configuration.sessions.settings(&mut report);
-        for path in files.passwords.iter().chain(&files.acl).chain(&files.dynsec) {
-            report.took(format!("the file {}", code(&path.display().to_string())));
-        }
-        configuration.report(&mut report);
+        report_configuration(configuration, &mut report);
     }
     users.add_to(&mut registry, &mut report);
     users.report(&mut report);
-    users.report_unlisted(configuration.as_ref(), &registry.space, &mut report);
+    match configuration {
+        Some(_) => report_listeners(&plan, &registry, &mut report),
+        None => users.report_likely_clients(&registry, &mut report),
+    }
+    settings::report_payload(message_bytes_max, &mut report);
     report.step(SHARED_USERNAMES);
     Ok((ImportedFleet { registries: vec![registry], brokers: Vec::new() }, report))
+}
+
+fn report_configuration(configuration: &MosquittoConfiguration, report: &mut ImportReport) {
+    let paths: BTreeSet<_> = configuration.listeners.iter().flat_map(|it| it.files.paths()).collect();
+    for path in paths {
+        report.took(format!("the file {}", code(&path.display().to_string())));
+    }
+    configuration.report(report);
+}
+
+/// Reports the commands for certificates, for anonymous clients and for the addresses, in the order to run them.
+fn report_listeners(plan: &AddressPlan<'_>, registry: &ImportedRegistry, report: &mut ImportReport) {
+    if let Some(CertificateListener { listener, users, username, obstacle }) = plan.certificates {
+        let accepts_expired = listener.options.accepts_expired;
+        let clients = CertificateClients { accepts_expired, obstacle, ..users.certificate_clients(username) };
+        unlisted::report_certificates(registry, clients, report);
+    }
+    if let Some(rights) = &plan.anonymous_rights {
+        unlisted::report_anonymous(registry, true, rights.clone(), report);
+    }
+    unlisted::report_addresses(registry, plan, report);
 }
 
 fn read(
@@ -239,38 +278,52 @@ impl MosquittoUsers {
         topics.chain(groups.map(|group| format!("those of the group {}", code(group)))).collect()
     }
 
-    /// Reports the commands for anonymous clients and for certificates. Without a configuration, the files suggest
-    /// whether there are such clients.
-    fn report_unlisted(
-        &self,
-        configuration: Option<&MosquittoConfiguration>,
-        registry: &ImportedSpace,
-        report: &mut ImportReport,
-    ) {
-        let rights = |name| self.rights(MosquittoLogin { name, is_id: true, client_id: None });
-        let patterns = || self.access_list.iter().flat_map(AccessList::patterns);
-        let has_passwords = !self.hashes.is_empty() || self.plugin.is_some();
-        let (has_anonymous, username) = match configuration {
-            Some(configuration) => (configuration.allows_anonymous, configuration.certificates),
-            None => (
-                !self.anonymous_topics().is_empty(),
-                (!has_passwords && patterns().next().is_some()).then_some(CertificateUsername::CommonName),
-            ),
-        };
-        // If Mosquitto required both, the password identified the client, and a CA would admit it without one.
-        let username = username.filter(|it| *it != CertificateUsername::Unrelated || !has_passwords);
-        if let Some(username) = username {
-            let name = if username == CertificateUsername::Unrelated { ANONYMOUS } else { ANY_NAME };
-            let has_denials = patterns().any(|entry| !entry.is_allow);
-            unlisted::report_certificates(registry, (username, has_denials), rights(name), report);
+    /// Whether any user can log in with a password.
+    fn has_passwords(&self) -> bool {
+        !self.hashes.is_empty() || self.clients().any(|(_, client)| client.hash.is_some())
+    }
+
+    /// The users that have permissions, but no password.
+    fn names_without_password(&self) -> impl Iterator<Item = &str> {
+        let listed = self.access_list.iter().flat_map(|list| list.users.keys()).map(String::as_str);
+        listed.chain(self.clients().map(|(name, _)| name)).filter(|name| {
+            !self.hashes.contains_key(*name) && self.client(name).is_none_or(|client| client.hash.is_none())
+        })
+    }
+
+    /// The permissions of [`ANONYMOUS`] or [`ANY_NAME`].
+    fn rights_of_unlisted(&self, name: &str) -> SourceRights {
+        self.rights(MosquittoLogin { name, is_id: true, client_id: None })
+    }
+
+    fn patterns(&self) -> impl Iterator<Item = &AccessEntry> {
+        self.access_list.iter().flat_map(AccessList::patterns)
+    }
+
+    fn certificate_clients(&self, username: CertificateUsername) -> CertificateClients {
+        let name = if username == CertificateUsername::Unrelated { ANONYMOUS } else { ANY_NAME };
+        CertificateClients {
+            username,
+            rights: self.rights_of_unlisted(name),
+            has_denials: self.patterns().any(|entry| !entry.is_allow),
+            accepts_expired: false,
+            obstacle: None,
         }
-        // Clients that needed a certificate and no username are not anonymous in Rookery.
-        if has_anonymous && username != Some(CertificateUsername::Unrelated) {
-            let restricts_addresses = configuration.is_none_or(MosquittoConfiguration::restricts_addresses);
-            unlisted::report_anonymous(registry, restricts_addresses, rights(ANONYMOUS), report);
+    }
+
+    /// Without a configuration, the files suggest whether there are clients with certificates, and anonymous ones.
+    fn report_likely_clients(&self, registry: &ImportedRegistry, report: &mut ImportReport) {
+        if self.hashes.is_empty() && self.plugin.is_none() && self.patterns().next().is_some() {
+            let clients = self.certificate_clients(CertificateUsername::CommonName);
+            unlisted::report_certificates(registry, clients, report);
+        }
+        if !self.anonymous_topics().is_empty() {
+            unlisted::report_anonymous(registry, false, self.rights_of_unlisted(ANONYMOUS), report);
         }
     }
 }
 
+#[cfg(test)]
+mod listener_tests;
 #[cfg(test)]
 mod tests;

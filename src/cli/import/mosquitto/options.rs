@@ -17,13 +17,14 @@ pub(super) enum OptionEffect {
 use OptionEffect::{Differs, Harmless, Widens};
 
 /// Logging, storage, and tuning of the process.
-const HARMLESS: [&str; 24] = [
+const HARMLESS: [&str; 25] = [
     "auth_plugin_deny_special_chars",
     "auto_id_prefix",
     "autosave_interval",
     "autosave_on_changes",
     "connection_messages",
     "dhparamfile",
+    "listener_auto_id_prefix",
     "log_dest",
     "log_facility",
     "log_timestamp",
@@ -73,11 +74,12 @@ const OF_A_BRIDGE: [&str; 24] = [
 ];
 
 /// Options with the value at which Mosquitto behaves like Rookery, or restricts nothing.
-const NEUTRAL_VALUES: [(&str, &str); 22] = [
+const NEUTRAL_VALUES: [(&str, &str); 23] = [
     ("allow_anonymous", "false"),
     ("allow_duplicate_messages", "false"),
     ("allow_zero_length_clientid", "true"),
     ("check_retain_source", "true"),
+    ("disable_client_cert_date_checks", "false"),
     ("global_max_clients", "-1"),
     ("global_max_connections", "-1"),
     ("listener_allow_anonymous", "false"),
@@ -98,9 +100,9 @@ const NEUTRAL_VALUES: [(&str, &str); 22] = [
     ("use_username_as_clientid", "false"),
 ];
 
-const PORT: &str = "set the port in `listen.mqtts`, or without TLS in `listen.mqtt`";
-pub(super) const ADDRESS: &str =
-    "Rookery listens on all addresses by default; set the address in `listen.mqtts` or `listen.mqtt`";
+const PORT: &str = "set the port in `listen.mqtts`, or without TLS in `listen.mqtt`; see \"Listeners\"";
+pub(super) const ADDRESS: &str = "Rookery listens on all addresses by default; use the flags under \"Listeners\", or set \
+    `listen.mqtts` and `listen.mqtt`";
 
 /// The effect of not importing an option that has this value.
 pub(super) fn effect(option: &str, value: &str) -> OptionEffect {
@@ -129,9 +131,9 @@ pub(super) fn effect(option: &str, value: &str) -> OptionEffect {
 /// The options that decide who may connect.
 fn of_authentication(option: &str) -> Option<OptionEffect> {
     Some(match option {
-        "allow_anonymous" | "listener_allow_anonymous" => {
-            Differs("an import never turns anonymous access on; see \"Anonymous clients\"")
-        }
+        "allow_anonymous" | "listener_allow_anonymous" => Differs(
+            "an import never turns anonymous access on, but prints the commands where Rookery can keep it",
+        ),
         "certfile" | "keyfile" => Differs(
             "to keep the server certificate, so that clients need no new CA, set `security.tls_cert` and \
              `security.tls_key`",
@@ -144,12 +146,12 @@ fn of_authentication(option: &str) -> Option<OptionEffect> {
             "Rookery accepts either a password or a certificate and cannot require both, so an imported password \
              alone now connects; to require certificates, add them to the devices and delete the passwords",
         ),
-        "use_identity_as_username" | "use_subject_as_username" => {
+        "use_identity_as_username" | "use_subject_as_username" | "disable_client_cert_date_checks" => {
             Differs("see \"Clients with certificates\"")
         }
         "crlfile" => Widens(
-            "Rookery reads no revocation lists, so a provisioning CA also admits revoked certificates; use \
-             `--admit listed`, or disable those devices",
+            "Rookery reads no revocation lists, so a provisioning CA also admits revoked certificates; \
+             register the valid certificates instead",
         ),
         "psk_file" | "psk_hint" => {
             Differs("TLS-PSK is not supported; give these clients passwords or certificates")
@@ -178,12 +180,11 @@ fn of_authentication(option: &str) -> Option<OptionEffect> {
 /// The options that affect connected clients.
 fn of_messages(option: &str) -> Option<OptionEffect> {
     Some(match option {
-        "connection" => {
-            Differs("create an MQTT bridge with this connection's options (docs/integrations/mqtt-bridge.md)")
-        }
-        "protocol" => Differs(
-            "Rookery serves WebSocket on its MQTT ports; add this port to `listen.mqtts` or `listen.mqtt`",
+        "connection" => Differs(
+            "create an MQTT bridge with this connection's options; for `topic … both`, the other broker needs MQTT 5 \
+             (docs/integrations/mqtt-bridge.md)",
         ),
+        "protocol" => Differs("Rookery serves WebSocket on all its MQTT ports, but not to anonymous clients"),
         "http_dir" => Differs("Rookery serves no files; use a web server"),
         "message_size_limit" | "max_packet_size" => Widens("set `limits.payload_bytes_max`"),
         "max_qos" => Widens("Rookery allows QoS 0, 1 and 2"),

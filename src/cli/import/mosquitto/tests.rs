@@ -7,13 +7,13 @@ use crate::arguments::import::{Destination, RegistryArguments};
 use crate::import::fleet::ImportedRule;
 
 /// Made by `mosquitto_passwd` 2.0, with and without `-H sha512`; the password of both is `Passw0rdForDevice`.
-const PASSWORDS: &str = "\
+pub(super) const PASSWORDS: &str = "\
 pump-1:$7$101$IgM73Ov+X2GyYJJm$D8/95J4Dq+4+IAT/EUCzufZAAJp3kcxqqUtHf+iiq+vlGEHHMqMp4ZLeiz4xQ8nzOn5k5hIFjUMa7dOszp/W0A==
 old:$6$1RRsrNIGzCCkxSVw$utnanqxzVRDkt1z3WTwI2d7qxDweSk4G62HOzq4z3ZTSlhsJeLQ92qmBgbEg+5kE2Wcm3bIoXMDK8ZHVfRLQGg==
 ";
 
 /// Imports a directory with these files. Without `mosquitto.conf`, the files are passed as flags.
-fn imported(files: &[(&str, &str)]) -> Result<(ImportedRegistry, String), String> {
+pub(super) fn imported(files: &[(&str, &str)]) -> Result<(ImportedRegistry, String), String> {
     let folder = tempfile::tempdir().unwrap();
     fs::create_dir(folder.path().join("conf.d")).unwrap();
     for (name, text) in files {
@@ -39,7 +39,7 @@ fn imported(files: &[(&str, &str)]) -> Result<(ImportedRegistry, String), String
 }
 
 /// Formats each rule as `SELECTOR: PUBLISH; SUBSCRIBE`. The selector is a device ID or a label key.
-fn rules(registry: &ImportedRegistry) -> Vec<String> {
+pub(super) fn rules(registry: &ImportedRegistry) -> Vec<String> {
     let text = |rule: &ImportedRule| {
         let whose = rule.devices.get("id").or(rule.devices.keys().next()).unwrap();
         format!("{whose}: {}; {}", rule.publish.join(" "), rule.subscribe.join(" "))
@@ -157,7 +157,7 @@ fn a_configuration_names_the_files_also_if_it_was_copied_from_elsewhere() {
             "mosquitto.conf:2: this plugin may deny what the files allow, and cannot be imported: for JWTs",
         ),
         (
-            "per_listener_settings true\ninclude_dir conf.d\nlistener 1\npassword_file passwd\n",
+            "per_listener_settings true\nport 2\ninclude_dir conf.d\nlistener 1\npassword_file passwd\n",
             "different permissions",
         ),
     ] {
@@ -190,7 +190,7 @@ fn broken_files_are_named_together_and_without_any_password() {
 }
 
 /// The entries of a section of the report.
-fn section<'a>(report: &'a str, heading: &str) -> &'a str {
+pub(super) fn section<'a>(report: &'a str, heading: &str) -> &'a str {
     let (_, rest) =
         report.split_once(&format!("### {heading}")).unwrap_or_else(|| panic!("{heading}: {report}"));
     rest.split("\n#").next().unwrap()
@@ -276,7 +276,6 @@ fn anonymous_clients_get_commands_with_their_own_permissions_only() {
     let commands = section(&report, "Anonymous clients");
     assert!(commands.contains("--devices id=anonymous --publish='inbox' --subscribe='time'\n"), "{commands}");
     assert!(commands.contains("no rule allows subscribe `news/#`: a part of it is denied"), "{commands}");
-    assert!(commands.contains("--mqtt 0.0.0.0:1883"), "{commands}");
-    assert!(with("allow_anonymous true\nlistener 1884 10.0.0.1").1.contains("--mqtt 127.0.0.1:1883"));
+    assert!(report.contains("--anonymous-addresses 0.0.0.0:1883 "), "{report}");
     assert!(!with("allow_anonymous false").1.contains("--anonymous-username"));
 }

@@ -1,101 +1,185 @@
 //! The commands that admit clients which no file lists: anonymous clients, and those named by their certificates.
 //!
 //! An import only prints these commands. Both kinds of client widen who can connect, which the operator must decide.
+//! [`super::addresses`] makes sure that no command admits a client which Mosquitto rejected.
 
-use super::configuration::CertificateUsername;
-use crate::import::fleet::ImportedSpace;
+use super::addresses::AddressPlan;
+use super::listener::CertificateUsername;
+use crate::import::fleet::{ImportedRegistry, ImportedSpace};
 use crate::import::report::{ImportReport, code};
 use crate::import::rights::topics::TopicSet;
 use crate::import::rights::{SourceRights, is_valid_pattern};
+use crate::import::settings::{PAYLOAD_ADVICE, payload_line};
+use crate::source::SOURCE_LABEL;
 
 /// More patterns are split into several commands, for readability.
 const PATTERNS_PER_COMMAND_MAX: usize = 8;
 
-const WRITE_PASSWORD: &str = r#"(umask 077; echo "Pw-$(openssl rand -hex 16)" > anonymous.password)"#;
+/// `set -C` keeps the file of an earlier run, whose password the nodes may be using.
+const WRITE_PASSWORD: &str = r#"(set -C; umask 077; echo "Pw-$(openssl rand -hex 16)" > anonymous.password)"#;
 
 /// The label of the devices that the CA in the printed command provisions.
 const CA_LABEL: &str = "ca=mosquitto";
 
+/// The ID of the device or broker namespace of anonymous clients.
+const ANONYMOUS_ID: &str = "anonymous";
+
+const SUBJECT: &str =
+    "`%u` was the certificate's whole subject, but Rookery knows only its common name, as `{name}`";
+
+/// The clients that only a certificate identifies.
+pub(super) struct CertificateClients {
+    pub(super) username: CertificateUsername,
+    /// `{id}` stands for the username.
+    pub(super) rights: SourceRights,
+    pub(super) has_denials: bool,
+    pub(super) accepts_expired: bool,
+    /// Why no command may trust the CA, if so.
+    pub(super) obstacle: Option<&'static str>,
+}
+
 /// The error for a configuration without users. A broker namespace suits it better than a registry.
-pub(super) fn without_users(file: &str, restricts_addresses: bool) -> String {
-    let serve = serve_command(restricts_addresses);
-    format!(
-        "{file} has no password_file, acl_file or plugin_opt_config_file, so there are no users to import; nothing was \
-         written\nTo admit clients without credentials, create a broker namespace, and restart every node with the \
-         flags of the last command:\n    {WRITE_PASSWORD}\n    rookery broker create anonymous --id anonymous \
-         --read-password < anonymous.password\n    {serve}"
-    )
+pub(super) fn without_users(file: &str, plan: &AddressPlan<'_>, message_bytes_max: Option<u64>) -> String {
+    let mut lines = vec![format!(
+        "{file} has no password file, ACL file or dynamic security, so there are no users to import; nothing was written"
+    )];
+    if let Some(serve) = plan.serve_command(ANONYMOUS_ID).filter(|_| plan.anonymous_rights.is_some()) {
+        lines.push(format!(
+            "To admit clients without credentials, create a broker namespace, and restart every node with the flags of \
+             the last command:\n    {WRITE_PASSWORD}\n    rookery broker create {ANONYMOUS_ID} --id {ANONYMOUS_ID} \
+             --read-password < anonymous.password\n    {serve}"
+        ));
+    }
+    lines.extend(payload_line(message_bytes_max).map(|line| format!("{PAYLOAD_ADVICE} {line}")));
+    lines.extend(plan.warnings.iter().map(|warning| format!("warning: {warning}")));
+    lines.join("\n")
+}
+
+/// An ID for the device of anonymous clients. If a user had that ID, its clients would get the anonymous rules too.
+pub(super) fn anonymous_id(registry: &ImportedRegistry) -> String {
+    let mut id = ANONYMOUS_ID.to_owned();
+    while registry.devices.iter().any(|device| device.id == id) {
+        id.push_str("-client");
+    }
+    id
 }
 
 /// Reports how anonymous clients get `rights`. They need a device, because only then do they share the users' topics.
 pub(super) fn report_anonymous(
-    registry: &ImportedSpace,
-    restricts_addresses: bool,
+    registry: &ImportedRegistry,
+    has_addresses: bool,
     rights: SourceRights,
     report: &mut ImportReport,
 ) {
-    let owner = owner_flag(registry);
-    let (rules, entries) = rule_commands(&owner, "id=anonymous", rights);
+    let (owner, id) = (owner_flag(&registry.space), anonymous_id(registry));
+    let (rules, mut entries) = rule_commands(&owner, &format!("id={id}"), rights);
+    // `apply --prune` spares the devices of other sources.
+    let label = format!("{SOURCE_LABEL}={}-anonymous", registry.source.name);
     let create = format!(
-        "rookery device create anonymous --id anonymous {owner} --read-password < anonymous.password"
+        "rookery device create {id} --id {id} {owner} --labels {label} --read-password < anonymous.password"
     );
-    let commands = [WRITE_PASSWORD.to_owned(), create]
-        .into_iter()
-        .chain(rules)
-        .chain([serve_command(restricts_addresses)]);
-    report.commands(
-        "Anonymous clients",
-        "Rookery rejects clients without credentials by default. To admit them on the plain TCP listener, run these \
-         commands after `rookery apply`, and restart every node with the flags of the last one. The clients then \
-         share one device, so raise `quotas.sessions_per_device_max` if many have persistent sessions.",
-        entries,
-        commands.collect(),
-    );
-}
-
-/// Reports how clients with certificates of a CA get `rights`, in which `{id}` stands for the username.
-pub(super) fn report_certificates(
-    registry: &ImportedSpace,
-    (username, has_denials): (CertificateUsername, bool),
-    rights: SourceRights,
-    report: &mut ImportReport,
-) {
-    let owner = owner_flag(registry);
-    let (rules, mut entries) = rule_commands(&owner, &format!("label.{CA_LABEL}"), rights);
-    if username == CertificateUsername::Subject {
+    if !has_addresses {
         entries.push(
-            "`%u` was the certificate's whole subject, but `{name}` is its common name: change the topics or the rules"
+            "only mosquitto.conf says whether and where such clients could connect: import with `--conf`, or turn \
+             anonymous access on yourself (docs/security/authentication.md)"
                 .to_owned(),
         );
     }
-    if has_denials {
-        entries.push(
-            "the ACL has `pattern deny` lines: check that none of them denies the topics of a particular name".to_owned(),
-        );
-    }
-    let target = if registry.id.is_empty() { &registry.name } else { &registry.id };
-    let commands = [
-        format!(
-            "rookery registry authority add mosquitto {owner} --certificate-file ca.crt --admit any --labels {CA_LABEL}"
-        ),
-        format!("rookery registry update {target} --reject-expired-certificates"),
-    ];
     report.commands(
-        "Clients with certificates",
-        "No file lists the clients that only a certificate identifies. To create their devices when they first \
-         connect, run these commands after `rookery apply`, where `ca.crt` is the CA that issued the certificates. \
-         The common name becomes the device name, which rules call `{name}`.",
+        "Anonymous clients",
+        "Rookery rejects clients without credentials by default. To create the device that they log in as, run these \
+         commands after `rookery apply`. The clients share that device, so raise `quotas.sessions_per_device_max` if \
+         many have persistent sessions.",
         entries,
-        commands.into_iter().chain(rules).collect(),
+        [WRITE_PASSWORD.to_owned(), create].into_iter().chain(rules).collect(),
     );
 }
 
-/// If Mosquitto listened on only some addresses, the command must not open anonymous access on all of them.
-fn serve_command(restricts_addresses: bool) -> String {
-    let address = if restricts_addresses { "127.0.0.1" } else { "0.0.0.0" };
-    format!(
-        "rookery serve --mqtt {address}:1883 --anonymous-username anonymous --anonymous-password-file anonymous.password"
-    )
+/// Reports the command that serves Mosquitto's addresses, and warns of the access that it does not keep.
+pub(super) fn report_addresses(
+    registry: &ImportedRegistry,
+    plan: &AddressPlan<'_>,
+    report: &mut ImportReport,
+) {
+    if let Some(serve) = plan.serve_command(&anonymous_id(registry)) {
+        report.commands(
+            "Listeners",
+            "To serve Mosquitto's addresses, run any commands above, and then restart every node with these flags. \
+             `0.0.0.0` covers only IPv4, so add `[::]:PORT` for IPv6 clients.",
+            Vec::new(),
+            vec![serve],
+        );
+    }
+    report.warning(
+        "Access that differs from Mosquitto's listeners",
+        "Clients cannot connect to an address that is left out. Add it only if you accept what its entry says.",
+        plan.warnings.clone(),
+    );
+}
+
+/// Reports how clients with certificates of a CA get their permissions.
+pub(super) fn report_certificates(
+    registry: &ImportedRegistry,
+    clients: CertificateClients,
+    report: &mut ImportReport,
+) {
+    let CertificateClients { username, mut rights, has_denials, accepts_expired, obstacle } = clients;
+    if username == CertificateUsername::Subject {
+        for topics in [&mut rights.publish, &mut rights.subscribe] {
+            let named: Vec<_> =
+                topics.sure.extract_if(.., |filter| filter.template.contains("{id}")).collect();
+            named.into_iter().for_each(|filter| topics.add(TopicSet::part_of(filter, "", SUBJECT)));
+        }
+    }
+    let owner = owner_flag(&registry.space);
+    let (rules, mut entries) = rule_commands(&owner, &format!("label.{CA_LABEL}"), rights);
+    let mut note = |applies: bool, text: &str| entries.extend(applies.then(|| text.to_owned()));
+    note(
+        has_denials,
+        "the ACL has `pattern deny` lines: check that none of them denies the topics of a particular name",
+    );
+    note(
+        true,
+        "each common name must be unique, and have at most 50 letters, digits and characters of `._:@-`: otherwise \
+         set the CA's `name_from`, or register the certificates (docs/devices/provisioning.md)",
+    );
+    note(
+        true,
+        "Mosquitto ignored a password that such a client sent, but Rookery checks the password instead of the \
+         certificate: clear it in the client",
+    );
+    note(
+        registry.devices.iter().any(|device| !device.passwords.is_empty()),
+        "a certificate is rejected if its common name is a user with a password: add it with `rookery device \
+         certificate add`",
+    );
+    note(
+        accepts_expired,
+        "a certificate that has expired before its first connection must be registered by hand",
+    );
+    let trust = format!(
+        "rookery registry authority add mosquitto {owner} --certificate-file ca.crt --admit any --labels {CA_LABEL}"
+    );
+    let expiry =
+        format!("rookery registry update {} --reject-expired-certificates", registry.space.reference());
+    let commands =
+        obstacle.is_none().then_some(trust).into_iter().chain((!accepts_expired).then_some(expiry));
+    report.commands(
+        "Clients with certificates",
+        "No file lists the clients that only a certificate identifies. If Mosquitto had such clients, run these \
+         commands after `rookery apply`, where `ca.crt` is the CA that issued the certificates. A trusted CA creates \
+         each device when it first connects, and the common name becomes the device name, which rules call `{name}`.",
+        entries,
+        commands.chain(rules).collect(),
+    );
+    report.warning(
+        "Clients with certificates cannot connect yet",
+        &format!(
+            "No command trusts their CA. Create a device with the label `{CA_LABEL}` for each valid certificate, with \
+             `rookery device create --certificate-file`."
+        ),
+        obstacle.into_iter().map(str::to_owned).collect(),
+    );
 }
 
 /// The flag that selects the registry. Its name and ID have no characters that need quotes.

@@ -25,7 +25,7 @@ use super::labels::{self, Changed};
 use super::names::NameMapper;
 use super::report::{ImportReport, code, codes};
 use super::values::is_time;
-use super::{SHARED_USERNAMES, registry_of};
+use super::{SHARED_USERNAMES, registry_of, settings};
 use crate::arguments::import::CsvArguments;
 use crate::error::CliError;
 use crate::output::progress::ProgressLine;
@@ -68,6 +68,7 @@ pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport),
     }
     check_unique(&registry.devices, &table, &location, reader.errors);
     reader.report(&table, &mut report);
+    settings::report_payload(None, &mut report);
     report.step(SHARED_USERNAMES);
     let passwords = reader.passwords;
     errors.check()?;

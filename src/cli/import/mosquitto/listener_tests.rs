@@ -1,0 +1,181 @@
+//! The import merged all listeners, so its commands opened ports that required a password or a certificate.
+
+use super::tests::{PASSWORDS, imported, rules, section};
+
+const TLS: &str = "cafile ca.crt\ncertfile server.crt\nkeyfile server.key\n";
+const IDENTITY: &str = "require_certificate true\nuse_identity_as_username true\n";
+const WARNINGS: &str = "Access that differs";
+
+/// The report, or the error of a configuration without users.
+fn said(configuration: &str) -> String {
+    let other = PASSWORDS.replace("pump-1", "anonymous");
+    let files = [
+        ("mosquitto.conf", configuration),
+        ("conf.d/a.conf", "acl_file acl\n"),
+        ("passwd", PASSWORDS),
+        ("other", &other),
+        ("acl", "topic read news/#\npattern write dt/%u\nuser reader\ntopic read #\n"),
+    ];
+    imported(&files).map_or_else(|error| error, |(_, report)| report)
+}
+
+/// The flags of the printed `rookery serve`, without the credentials of anonymous clients.
+fn flags(said: &str) -> &str {
+    let command = said.lines().find_map(|line| line.trim().strip_prefix("rookery serve "));
+    command.and_then(|command| command.split(" --anonymous-username").next()).unwrap_or_default()
+}
+
+#[test]
+fn each_listener_keeps_its_access_or_has_a_warning() {
+    let (each, users) = ("per_listener_settings true\n", "password_file passwd\n");
+    let open = "allow_anonymous true\n";
+    for (configuration, expected, warning) in [
+        (
+            format!(
+                "{each}listener 1883\n{open}allow_anonymous false\n{users}listener 1884 localhost\n{open}"
+            ),
+            "--mqtts off --mqtt 0.0.0.0:1883,127.0.0.1:1884 --anonymous-addresses 127.0.0.1:1884",
+            "`127.0.0.1:1884`: Mosquitto accepted any username",
+        ),
+        (
+            format!("{open}{users}listener 1883\nlistener_allow_anonymous false\nlistener 1884 ::1\n"),
+            "--mqtts off --mqtt '0.0.0.0:1883,[::1]:1884' --anonymous-addresses '[::1]:1884'",
+            "",
+        ),
+        (format!("listener 8883\n{TLS}{IDENTITY}{open}"), "--mqtts 0.0.0.0:8883", ""),
+        (
+            format!("{users}port 1883\nlistener 8883\n{TLS}{IDENTITY}"),
+            "--mqtts off --mqtt 0.0.0.0:1883",
+            "`0.0.0.0:8883` is left out of `--mqtts`: Mosquitto required a certificate",
+        ),
+        (
+            format!("{users}{open}listener 8883\n{TLS}listener 9001\nprotocol websockets\n"),
+            "--mqtts 0.0.0.0:8883 --mqtt 0.0.0.0:9001",
+            "`0.0.0.0:9001`: anonymous clients are rejected",
+        ),
+        (
+            format!("{each}listener 1\n{users}listener 2\npassword_file other\n"),
+            "",
+            "rejected some of the imported",
+        ),
+        (format!("{users}{open}listener 8883\npsk_hint plant\n"), "", "required a certificate or key"),
+        (format!("{users}{open}listener 1883\nbind_interface wg0\n"), "", "no `bind_interface`"),
+        (format!("{users}{open}listener 1883 broker.lan\n"), "", "it has a host name"),
+        (format!("{users}{open}listener 0 /run/mosquitto.sock\n"), "", "Unix sockets"),
+        (format!("{users}{open}listener 1883 ::\n"), "", "accepted only IPv6"),
+        (
+            format!("{users}{open}clientid_prefixes a-\nlistener 1\n"),
+            "--mqtts off --mqtt 0.0.0.0:1",
+            "`clientid_pre",
+        ),
+        (
+            format!("{users}{open}listener 1\nuse_username_as_clientid true\n"),
+            "--mqtts off --mqtt 0.0.0.0:1",
+            "",
+        ),
+        (users.to_owned(), "--mqtts off --mqtt 127.0.0.1:1883", ""),
+        (
+            format!("{each}{open}listener 1\n{users}"),
+            "--mqtts off --mqtt 0.0.0.0:1",
+            "follow no `listener` line",
+        ),
+    ] {
+        let report = said(&configuration);
+        assert_eq!(flags(&report), expected, "{configuration}\n{report}");
+        assert_eq!(report.contains("### Anonymous clients"), expected.contains("anonymous"), "{report}");
+        match warning {
+            "" => assert!(!report.contains(WARNINGS), "{report}"),
+            _ => assert!(section(&report, WARNINGS).contains(warning), "{report}"),
+        }
+    }
+}
+
+#[test]
+fn a_configuration_without_users_gets_commands_only_if_it_was_open() {
+    let open = said("listener 1883 10.0.0.1\nallow_anonymous true\n");
+    assert_eq!(flags(&open), "--mqtts off --mqtt 10.0.0.1:1883 --anonymous-addresses 10.0.0.1:1883");
+    assert!(open.contains("DVES_USER") && open.contains("payload_bytes_max = 4194304"), "{open}");
+    for closed in ["listener 1883\n", "allow_anonymous false\n"] {
+        let error = said(closed);
+        assert!(error.contains("admitted no client") && !error.contains("rookery "), "{error}");
+    }
+}
+
+#[test]
+fn anonymous_clients_get_the_topics_of_their_own_listeners() {
+    let local = "per_listener_settings true\nlistener 1884 127.0.0.1\nallow_anonymous true\n";
+    let report = said(&format!("{local}listener 1883\npassword_file other\nacl_file acl\n"));
+    // A user is called `anonymous`.
+    assert!(report.contains("--devices id=anonymous-client --publish='#' --subscribe='#'"), "{report}");
+    assert!(report.contains("`127.0.0.1:1884`: users get fewer topics"), "{report}");
+    let report = said(&format!("{local}listener 1883\nallow_anonymous true\nacl_file acl\n"));
+    assert!(report.contains("--devices id=anonymous --subscribe='news/#'\n"), "{report}");
+    assert_eq!(report.matches("anonymous clients may get fewer topics").count(), 1, "{report}");
+    assert!(report.contains("`127.0.0.1:1884`: anonymous clients may get fewer"), "{report}");
+}
+
+#[test]
+fn an_acl_outside_its_listener_still_restricts_the_users() {
+    let report =
+        said("per_listener_settings true\nlistener 1883\npassword_file passwd\ninclude_dir conf.d\n");
+    assert!(!report.contains("Missing ACL") && report.contains("a.conf:1` is left out"), "{report}");
+}
+
+#[test]
+fn the_ca_is_trusted_only_if_it_admits_no_further_certificates() {
+    let with = |options: &str| said(&format!("acl_file acl\nlistener 8883\n{TLS}{options}"));
+    let report = with(&format!("{IDENTITY}disable_client_cert_date_checks true\n"));
+    assert!(report.contains("--admit any") && report.contains("--publish='dt/{name}'"), "{report}");
+    assert!(!report.contains("--reject-expired") && !report.contains("does not know"), "{report}");
+    for (options, part) in [
+        (format!("{IDENTITY}crlfile revoked.pem\n"), "would also admit revoked"),
+        (
+            "require_certificate true\nuse_subject_as_username true\n".to_owned(),
+            "no rule allows publish `dt/{name}`",
+        ),
+        ("require_certificate true\n".to_owned(), "admitted no client"),
+    ] {
+        let report = with(&options);
+        assert!(report.contains(part) && !report.contains("authority add mosquitto"), "{report}");
+    }
+}
+
+/// Mosquitto 2.1 deprecates `password_file` and `acl_file`, and its plugins for the same files were rejected.
+#[test]
+fn the_file_plugins_are_read_like_the_older_options() {
+    let with = |configuration: &str| {
+        imported(&[("mosquitto.conf", configuration), ("passwd", PASSWORDS), ("acl", "pattern write dt/%u")])
+    };
+    let passwords = "/usr/lib/mosquitto_password_file.so\nplugin_opt_password_file passwd\n";
+    let acl = "C:\\Program Files\\Mosquitto\\mosquitto_acl_file.dll\nplugin_opt_acl_file acl\n";
+    let sqlite = "global_plugin /usr/lib/mosquitto_persist_sqlite.so\nplugin_opt_db_file sessions.db\n";
+    let named = format!(
+        "plugin_load users {passwords}plugin_load rules {acl}listener 1883\nplugin_use users\nplugin_use rules\n\
+         listener 1884 127.0.0.1\nlistener_allow_anonymous true\n"
+    );
+    for configuration in [&format!("listener 1883\nglobal_plugin {passwords}plugin {acl}{sqlite}"), &named] {
+        let (registry, report) = with(configuration).unwrap();
+        assert_eq!(rules(&registry), ["label.import-source: dt/{id}; "], "{report}");
+        assert!(registry.devices.len() == 2 && !report.contains("does not know"), "{report}");
+    }
+    assert!(with(&named).unwrap().1.contains("--anonymous-addresses 127.0.0.1:1884 "));
+    for (configuration, part) in [
+        ("plugin /mosquitto_acl_file.so\n".to_owned(), "needs plugin_opt_acl_file"),
+        ("plugin_load auth /go-auth.so\n".to_owned(), "cannot be imported"),
+        ("listener 1\nplugin_use users\n".to_owned(), "must name an earlier plugin_load"),
+        (format!("password_file acl\nplugin {passwords}"), "two files of the same kind"),
+        (format!("plugin {acl}plugin /mosquitto_dynamic_security.so\n"), "only before the file plugins"),
+    ] {
+        let error = with(&configuration).unwrap_err();
+        assert!(error.contains(part), "{part}: {error}");
+    }
+}
+
+/// Zigbee2MQTT lost its discovery messages, because only a limit in the configuration was mentioned.
+#[test]
+fn the_payload_limit_is_named_unless_mosquitto_had_a_lower_one() {
+    let with = |option: &str| said(&format!("password_file passwd\n{option}\n"));
+    assert!(with("message_size_limit 0").contains("`payload_bytes_max = 4194304`"));
+    assert!(with("max_packet_size 1000000").contains("`payload_bytes_max = 1000000`"));
+    assert!(!with("message_size_limit 1024").contains("Large messages"));
+}

@@ -1,0 +1,312 @@
+//! Generates listeners, runs the commands that the import prints, and compares each address with a real Mosquitto.
+//!
+//! The import merged all listeners, so its commands opened ports that required a password or a certificate.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+use rookery_harness::certificates::{self, Certificate};
+use rookery_harness::client::Client;
+use rookery_harness::janitor;
+use rookery_harness::node::{Launch, Node};
+use rookery_harness::packet::{Connect, Packet};
+use rookery_harness::runtime::run;
+use rookery_harness::tls::TlsOptions;
+
+use super::{HASH, seeds};
+use crate::{PASSWORD, Site, binary, told};
+
+/// Below the ports that the kernel assigns.
+const FIRST_PORT: u16 = 21_883;
+const TOPICS: [&str; 6] = ["news/a", "inbox/a", "dt/alice/a", "dt/bob/a", "dt/meter/a", "other"];
+
+/// The credentials of a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Visitor {
+    Anonymous,
+    /// Is in both password files.
+    Alice,
+    /// Is only in the second password file.
+    Bob,
+    /// Is in no password file.
+    Stranger,
+    /// Has a certificate with the common name `meter`.
+    Meter,
+    /// Has that certificate, and also sends Alice's password.
+    MeterAsAlice,
+}
+
+use Visitor::{Alice, Anonymous, Bob, Meter, MeterAsAlice, Stranger};
+
+/// A client on the listener with this index.
+type Visit = (usize, Visitor);
+
+/// What a broker lets its clients do.
+#[derive(Default)]
+struct Access {
+    connected: BTreeSet<Visit>,
+    /// The receiver, the publisher and the topic of each message that arrives.
+    delivered: BTreeSet<(Visit, Visit, String)>,
+}
+
+/// A generated Mosquitto deployment.
+struct Deployment {
+    directory: PathBuf,
+    configuration: String,
+    /// The address of each listener, and whether it uses TLS.
+    listeners: Vec<(SocketAddr, bool)>,
+}
+
+fn pick<'a>(random: &mut StdRng, texts: &[&'a str]) -> &'a str {
+    texts.choose(random).expect("there are some")
+}
+
+fn security_options(random: &mut StdRng, (passwords, acl): (&str, &str)) -> String {
+    let anonymous = ["", "false", "true", "true", "true\nallow_anonymous false"];
+    let options = [
+        ("password_file", pick(random, &["", passwords, passwords, passwords, "both"])),
+        ("acl_file", pick(random, &["", acl, acl, acl, acl, "public"])),
+        ("allow_anonymous", pick(random, &anonymous)),
+    ];
+    options
+        .iter()
+        .filter(|(_, value)| !value.is_empty())
+        .map(|(key, value)| format!("{key} {value}\n"))
+        .collect()
+}
+
+impl Deployment {
+    fn generate(seed: u64, pki: &Path) -> Self {
+        let random = &mut StdRng::seed_from_u64(seed);
+        // Each process has its own loopback address, so both brokers can use the same ports, one after the other.
+        let [_, high, middle, low] = std::process::id().to_be_bytes();
+        let host = [127, 128 + high, middle, low];
+        let is_per_listener = random.random_bool(0.7);
+        let usual =
+            (pick(random, &["", "alice", "alice", "both"]), pick(random, &["", "private", "private"]));
+        let mut configuration =
+            format!("per_listener_settings {is_per_listener}\nuser root\nset_tcp_nodelay true\n");
+        if !is_per_listener {
+            configuration.push_str(&security_options(random, usual));
+        }
+        let mut listeners = Vec::new();
+        for port in (FIRST_PORT..).take(random.random_range(1..4)) {
+            let (address, is_tls) = (SocketAddr::from((host, port)), random.random_bool(0.4));
+            configuration.push_str(&format!("listener {port} {}\n", address.ip()));
+            if is_tls {
+                configuration.push_str("cafile ca.crt\ncertfile server.pem\nkeyfile server.key\n");
+                let identity = "require_certificate true\nuse_identity_as_username true\n";
+                configuration
+                    .push_str(pick(random, &["", "", "require_certificate true\n", identity, identity]));
+            }
+            if is_per_listener {
+                let files = if random.random_bool(0.3) { ("", "") } else { usual };
+                configuration.push_str(&security_options(random, files));
+            }
+            listeners.push((address, is_tls));
+        }
+        let directory = janitor::new_directory("listeners-");
+        for (name, text) in [
+            ("mosquitto.conf", configuration.as_str()),
+            ("alice", &format!("alice:{HASH}\n")),
+            ("both", &format!("alice:{HASH}\nbob:{HASH}\n")),
+            ("private", "topic write inbox/#\ntopic read news/#\npattern dt/%u/#\nuser alice\ntopic #\n"),
+            ("public", "topic news/#\npattern read dt/%u/#\nuser meter\ntopic inbox/#\n"),
+        ] {
+            fs::write(directory.join(name), text).expect("the directory is writable");
+        }
+        for (from, to) in [("ca.pem", "ca.crt"), ("server.pem", "server.pem"), ("server.key", "server.key")] {
+            fs::copy(pki.join(from), directory.join(to)).expect("the files were issued");
+        }
+        Self { directory, configuration, listeners }
+    }
+
+    /// Connects every kind of client to every listener, and lets each of them publish to and read every topic.
+    async fn access(&self, ca_pem: &str, meter: &Certificate) -> Access {
+        let mut clients: Vec<(Visit, Client)> = Vec::new();
+        for (index, (address, is_tls)) in self.listeners.iter().enumerate() {
+            if TcpStream::connect(address).is_err() {
+                continue;
+            }
+            for visitor in [Anonymous, Alice, Bob, Stranger, Meter, MeterAsAlice] {
+                let has_certificate = matches!(visitor, Meter | MeterAsAlice);
+                let options = if has_certificate { TlsOptions::with(meter) } else { TlsOptions::default() };
+                let client = match is_tls {
+                    true => Client::tls(*address, ca_pem, &options).await.ok(),
+                    false if has_certificate => None,
+                    false => Some(Client::tcp(*address).await),
+                };
+                let Some(mut client) = client else { continue };
+                let connect = Connect::new(&format!("{index}-{visitor:?}"));
+                let connect = match visitor {
+                    Anonymous | Meter => connect,
+                    Alice | MeterAsAlice => connect.login("alice", PASSWORD),
+                    Bob => connect.login("bob", PASSWORD),
+                    Stranger => connect.login("DVES_USER", "DVES_PASS"),
+                };
+                client.send(&connect.encode()).await;
+                if matches!(client.next().await, Some(Packet::ConnAck { code: 0, .. })) {
+                    client.subscribe(&TOPICS.map(|topic| (topic, 1))).await;
+                    clients.push(((index, visitor), client));
+                }
+            }
+        }
+        let visits: Vec<Visit> = clients.iter().map(|(visit, _)| *visit).collect();
+        for (number, (_, client)) in (0..).zip(&mut clients) {
+            for topic in TOPICS {
+                client.publish(topic, &[number]).await;
+            }
+        }
+        let mut access = Access { connected: visits.iter().copied().collect(), ..Access::default() };
+        for (receiver, client) in &mut clients {
+            client.fence().await;
+            let messages = client.take_inbox().into_iter();
+            access
+                .delivered
+                .extend(messages.map(|it| (*receiver, visits[usize::from(it.payload[0])], it.topic)));
+        }
+        access
+    }
+
+    fn in_mosquitto(&self, meter: &Certificate) -> Access {
+        let program = Some("/usr/sbin/mosquitto").filter(|path| Path::new(path).exists());
+        let mut command = Command::new(program.unwrap_or("mosquitto"));
+        command.args(["-c", "mosquitto.conf"]).current_dir(&self.directory).stderr(Stdio::piped());
+        let mut broker = Running(command.spawn().expect("mosquitto starts; its Debian package is mosquitto"));
+        janitor::guard(broker.0.id());
+        let mut log = BufReader::new(broker.0.stderr.as_mut().expect("it was asked for")).lines();
+        let is_running = log.any(|line| line.is_ok_and(|line| line.ends_with(" running")));
+        assert!(is_running, "mosquitto does not start: {}", self.configuration);
+        let ca_pem = fs::read_to_string(self.directory.join("ca.crt")).expect("it was copied");
+        run(self.access(&ca_pem, meter))
+    }
+
+    /// Imports, and runs every command on the terminal. Returns the access, and the text on the terminal.
+    fn in_rookery(&self, meter: &Certificate) -> (Access, String) {
+        let mut import = Command::new(binary());
+        import.args(["import", "mosquitto", "--conf", "mosquitto.conf", "--out", "fleet"]);
+        let (code, _, terminal) =
+            told(&import.current_dir(&self.directory).output().expect("the program starts"));
+        let commands = terminal.lines().filter_map(|line| line.strip_prefix("    "));
+        let (serve, mut commands): (Vec<&str>, Vec<&str>) =
+            commands.partition(|it| it.starts_with("rookery serve"));
+        let Some(serve) = serve.first() else { return (Access::default(), terminal) };
+        if code == 0 {
+            commands.insert(0, "rookery apply -f fleet");
+        }
+        // The node is started only once, so its password file is written first.
+        let (local, remote): (Vec<&str>, Vec<&str>) =
+            commands.iter().partition(|it| !it.starts_with("rookery "));
+        let shell = |commands: &[&str], site: Option<&Site>| {
+            let script = format!("rookery() {{ \"$0\" \"$@\"; }}\n{}", commands.join("\n"));
+            let mut shell = Command::new("sh");
+            shell.args(["-ec", &script, binary()]).current_dir(&self.directory);
+            if let Some(Site { node, .. }) = site {
+                shell.env("ROOKERY_ENDPOINT", node.address("api").to_string());
+                shell.env("ROOKERY_DATA_DIR", node.data_directory());
+            }
+            let (code, _, complaint) = told(&shell.output().expect("the shell starts"));
+            assert_eq!(code, 0, "{script}\n{complaint}");
+        };
+        shell(&local, None);
+        let mut launch = Launch::new(Path::new(binary()), &self.directory.join("node"));
+        let password_file = self.directory.join("anonymous.password").display().to_string();
+        let flags = serve.split(' ').skip(2);
+        launch.arguments = flags.map(|flag| flag.replace("anonymous.password", &password_file)).collect();
+        let site = Site { node: Node::launch(launch), folder: self.directory.clone() };
+        shell(&remote, Some(&site));
+        let access = run(self.access(&site.node.ca_pem(), meter));
+        (access, terminal)
+    }
+
+    /// Whether the terminal has a line about this listener with one of these texts.
+    fn is_reported(&self, terminal: &str, listener: usize, texts: &[&str]) -> bool {
+        let address = format!("`{}`", self.listeners[listener].0);
+        terminal.lines().any(|line| line.contains(&address) && texts.iter().any(|text| line.contains(text)))
+    }
+
+    /// Whether the terminal says why a client cannot connect.
+    fn explains_rejection(&self, terminal: &str, (listener, visitor): Visit) -> bool {
+        let (anonymous, any_username) = ("anonymous clients are rejected", "accepted any username");
+        let has = |text: &str| self.is_reported(terminal, listener, &[text]);
+        has("is left out")
+            || terminal.contains("its listeners grant different permissions")
+            || match visitor {
+                Anonymous => has(anonymous),
+                Alice | Bob | Stranger => has(any_username),
+                Meter => has(anonymous) || terminal.contains("certificates cannot connect yet"),
+                MeterAsAlice => has(any_username) || terminal.contains("ignored a password"),
+            }
+    }
+}
+
+/// A process that is killed when the test is done with it.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.kill().and_then(|()| self.0.wait()).ok();
+        janitor::release(self.0.id());
+    }
+}
+
+/// Issues the certificate of [`Meter`] with the CA in `pki`.
+fn issue_for_meter(pki: &Path) -> Certificate {
+    let script = "openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=meter -keyout meter.key \
+                  | openssl x509 -req -CA ca.pem -CAkey ca.key -extfile names -set_serial 7 -out meter.pem";
+    let (code, _, complaint) =
+        told(&Command::new("sh").args(["-c", script]).current_dir(pki).output().expect("sh"));
+    assert_eq!(code, 0, "{complaint}");
+    let (path, key_path) = (pki.join("meter.pem"), pki.join("meter.key"));
+    let read = |path: &Path| fs::read_to_string(path).expect("openssl wrote the file");
+    Certificate { pem: read(&path), key_pem: read(&key_path), path, key_path }
+}
+
+#[test]
+fn no_address_allows_more_than_in_mosquitto_and_every_loss_is_reported() {
+    let pki = janitor::new_directory("listeners-pki-");
+    certificates::issue_for_server(&pki);
+    let meter = issue_for_meter(&pki);
+    let (mut kept, mut deliveries) = (BTreeSet::new(), 0);
+    for seed in seeds(8) {
+        let deployment = Deployment::generate(seed, &pki);
+        let before = deployment.in_mosquitto(&meter);
+        let (after, terminal) = deployment.in_rookery(&meter);
+        let case = format!("seed {seed}\n{}\n{terminal}", deployment.configuration);
+        assert_eq!(
+            after.connected.difference(&before.connected).next(),
+            None,
+            "only Rookery admits this: {case}"
+        );
+        assert_eq!(
+            after.delivered.difference(&before.delivered).next(),
+            None,
+            "only Rookery delivers this: {case}"
+        );
+        for visit in before.connected.difference(&after.connected) {
+            assert!(
+                deployment.explains_rejection(&terminal, *visit),
+                "{visit:?} is locked out silently: {case}"
+            );
+        }
+        for lost @ (receiver, publisher, _) in before.delivered.difference(&after.delivered) {
+            let is_explained = [receiver, publisher].into_iter().any(|visit| {
+                !after.connected.contains(visit)
+                    || deployment.is_reported(&terminal, visit.0, &["fewer topics"])
+            });
+            assert!(is_explained, "{lost:?} is lost silently: {case}");
+        }
+        kept.extend(after.connected.iter().map(|(_, visitor)| *visitor));
+        deliveries += after.delivered.len();
+        fs::remove_dir_all(&deployment.directory).expect("both brokers have stopped");
+    }
+    // An import that prints no command would pass the checks above.
+    assert!(kept.is_superset(&[Anonymous, Alice, Meter].into()) && deliveries > 50, "{kept:?}, {deliveries}");
+}
