@@ -15,6 +15,7 @@ Example (see docs/devices/fleet-files.md):
 
   registries:
     - name: plant-7
+      private_monitoring: true
       devices:
         - {name: pump-1, certificates: [{file: certs/pump-1.pem}]}
 

@@ -1,5 +1,6 @@
 //! Advice about the settings whose defaults suit Yandex IoT Core, but not a fleet from another broker.
 
+use super::fleet::ImportedSpace;
 use super::report::ImportReport;
 
 /// The default of `limits.payload_bytes_max`.
@@ -22,4 +23,30 @@ pub fn report_payload(source_bytes_max: Option<u64>, report: &mut ImportReport) 
     if let Some(line) = payload_line(source_bytes_max) {
         report.commands("Large messages", PAYLOAD_ADVICE, vec![line], Vec::new());
     }
+}
+
+/// For a table, which may come from any product. Its registry keeps the defaults, which a Yandex fleet needs.
+pub fn report_topic_settings(registry: &ImportedSpace, report: &mut ImportReport) {
+    let update = format!("rookery registry update {}", registry.reference());
+    report.commands(
+        "Devices can see each other",
+        "Without `private_monitoring`, every device can read the IDs, IP addresses and activity of all others on \
+         `$monitoring/#`. Unless your devices need that, run this after `rookery apply`:",
+        Vec::new(),
+        vec![format!("{update} --private-monitoring")],
+    );
+    report.commands(
+        "If the users come from EMQX or a similar broker",
+        "These settings make `devices/ID/commands` an ordinary topic, and keep a client connected after a forbidden \
+         publish. Skip them if your devices use Yandex IoT Core's topics.",
+        vec![
+            "a table has no permissions, so add topic rules for your own topics with `rookery registry rule add` \
+             (docs/security/acl.md)"
+                .to_owned(),
+            "`is_superuser` is not imported: give each such user a rule with `--devices id=ID --publish '#' \
+             --subscribe '#'`"
+                .to_owned(),
+        ],
+        vec![format!("{update} --strict-topics --refused-publish drop")],
+    );
 }

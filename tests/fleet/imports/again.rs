@@ -171,3 +171,30 @@ fn pruning_keeps_the_device_of_anonymous_clients() {
     assert!(logs_in("anonymous", PASSWORD));
     assert_eq!(publishes("anonymous"), "#");
 }
+
+/// Users from a table could read each other's addresses, and the import did not say so.
+#[test]
+fn a_table_comes_with_the_commands_that_make_its_registry_private() {
+    let migration = Migration::new("table-private");
+    migration.write(
+        "users.csv",
+        &format!("id,password_hash\ntenant-a,{}\n", HASH.replace("$7$", "PBKDF2$sha512$")),
+    );
+    let (_, _, terminal) = migration.run("import csv users.csv");
+    assert!(
+        terminal.contains("payload_bytes_max = 4194304") && terminal.contains("is_superuser"),
+        "{terminal}"
+    );
+    migration.must("apply -f fleet");
+    assert!(logs_in("tenant-a", PASSWORD));
+    for command in terminal.lines().filter_map(|line| line.strip_prefix("    rookery ")) {
+        assert!(migration.read("fleet/report.md").contains(command));
+        migration.must(command);
+    }
+    // Applying the import again keeps the settings.
+    migration.must("apply -f fleet");
+    let exported = migration.must("export --only-folder table-private");
+    for setting in ["private_monitoring: true", "strict_topics: true", "refused_publish: drop"] {
+        assert!(exported.contains(setting), "{exported}");
+    }
+}
