@@ -15,7 +15,8 @@ pub enum UnusableHash {
     #[error(transparent)]
     Stored(#[from] StoredHashError),
     #[error(
-        "is a PBKDF2 hash of go-auth, which needs SHA-512, a Base64 salt of at least 8 bytes, and a key of 16 to 64 bytes"
+        "is a PBKDF2 hash of go-auth, which needs SHA-512, a Base64 salt of at least 8 bytes, and a key of \
+         16 to 64 bytes"
     )]
     GoAuth,
 }

@@ -45,10 +45,10 @@ const MANY_DEVICES: usize = 500;
 const STANDARD_TOPICS: TopicSettings = TopicSettings { private_monitoring: true, strict_topics: true };
 
 /// The step for sources in which a username need not belong to one device.
-const SHARED_USERNAMES: &str = "Look for usernames or certificates that many clients or a backend use, because each has \
-    the limits of one device. By default it keeps 10 persistent sessions (`quotas.sessions_per_device_max`): further clients are \
-    rejected, or delete an offline session with its queued messages. A session has at most 1,000 subscriptions \
-    (`limits.subscriptions_max`). Raise these settings before you move the clients.";
+const SHARED_USERNAMES: &str = "Look for usernames or certificates that many clients or a backend use, because each \
+    has the limits of one device. By default it keeps 10 persistent sessions (`quotas.sessions_per_device_max`): \
+    further clients are rejected, or delete an offline session with its queued messages. A session has at most 1,000 \
+    subscriptions (`limits.subscriptions_max`). Raise these settings before you move the clients.";
 
 /// Runs an import and prints a summary.
 ///

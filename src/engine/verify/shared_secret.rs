@@ -1,6 +1,6 @@
 //! The secret that an issuer shares with Rookery to sign tokens with HMAC (RFC 7518, section 3.2).
 //!
-//! These algorithms are a separate type from [`super::jwks::JwtAlgorithm`], so a public key can never serve as a secret.
+//! These algorithms are a separate type from [`super::jwks::JwtAlgorithm`], so a public key is never used as a secret.
 
 use ring::hmac;
 

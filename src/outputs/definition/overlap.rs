@@ -1,8 +1,8 @@
 //! Compares the filters that a bridge receives with those that it sends.
 //!
 //! With MQTT 5, an overlap is safe: the bridge subscribes with No Local, and skips messages that carry its own tag. A
-//! shared subscription cannot have No Local (MQTT-3.8.3-4), so the remote broker may hand the bridge's own messages back
-//! to it instead of to another member.
+//! shared subscription cannot have No Local (MQTT-3.8.3-4), so the remote broker may hand the bridge's own messages
+//! back to it instead of to another member.
 
 use rookery_egress::error::InvalidKey;
 use rookery_engine::domain::output::Intake;

@@ -14,7 +14,8 @@ use crate::import::names;
 use crate::import::rights::SourceRights;
 
 const HAS_CRL: &str = "Rookery reads no `crlfile`, so the CA would also admit revoked certificates";
-const HAS_OTHER_USERS: &str = "a certificate whose common name is a user of the ACL would get that user's topics, which it did not have";
+const HAS_OTHER_USERS: &str = "a certificate whose common name is a user of the ACL would get that user's \
+    topics, which it did not have";
 
 /// A listener, and the contents of its own files.
 pub(super) type ListenerUsers<'a> = (&'a Listener, &'a MosquittoUsers);

@@ -19,7 +19,8 @@ const BY_HAND: &str = "import each listener separately, with --passwords, --acl 
 
 const OTHER_PLUGIN: &str = "this plugin may deny what the files allow, and cannot be imported: for JWTs, create an \
     issuer (docs/security/jwt.md); for a database or an HTTP service, an authenticator \
-    (docs/security/http-authentication.md); import any files, including go-auth's, with --passwords, --acl and --dynsec";
+    (docs/security/http-authentication.md); import any files, including go-auth's, with --passwords, --acl and \
+    --dynsec";
 
 /// The options that make a configuration without files worth importing, because certificates identify its clients.
 const CERTIFICATE_OPTIONS: [&str; 3] =

@@ -101,8 +101,8 @@ const NEUTRAL_VALUES: [(&str, &str); 23] = [
 ];
 
 const PORT: &str = "set the port in `listen.mqtts`, or without TLS in `listen.mqtt`; see \"Listeners\"";
-pub(super) const ADDRESS: &str = "Rookery listens on all addresses by default; use the flags under \"Listeners\", or set \
-    `listen.mqtts` and `listen.mqtt`";
+pub(super) const ADDRESS: &str = "Rookery listens on all addresses by default; use the flags under \"Listeners\", \
+    or set `listen.mqtts` and `listen.mqtt`";
 
 /// The effect of not importing an option that has this value.
 pub(super) fn effect(option: &str, value: &str) -> OptionEffect {

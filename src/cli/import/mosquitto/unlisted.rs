@@ -41,7 +41,8 @@ pub(super) struct CertificateClients {
 /// The error for a configuration without users. A broker namespace suits it better than a registry.
 pub(super) fn without_users(file: &str, plan: &AddressPlan<'_>, message_bytes_max: Option<u64>) -> String {
     let mut lines = vec![format!(
-        "{file} has no password file, ACL file or dynamic security, so there are no users to import; nothing was written"
+        "{file} has no password file, ACL file or dynamic security, so there are no users to import; nothing was \
+         written"
     )];
     if let Some(serve) = plan.serve_command(ANONYMOUS_ID).filter(|_| plan.anonymous_rights.is_some()) {
         lines.push(format!(

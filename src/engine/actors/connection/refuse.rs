@@ -185,8 +185,8 @@ impl LiveSession {
         Flow::Continue
     }
 
-    /// A client exceeds its publish rate: a QoS 0 message is dropped, and a QoS 1 message is handled later, which delays
-    /// its PUBACK (U-M11).
+    /// A client exceeds its publish rate: a QoS 0 message is dropped, and a QoS 1 message is handled later, which
+    /// delays its PUBACK (U-M11).
     #[cold]
     pub(super) fn over_rate(
         &mut self,
