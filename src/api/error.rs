@@ -164,6 +164,7 @@ fn code_of_rejection(rejection: &Rejection) -> Code {
         | Rejection::NotWaiting { .. }
         | Rejection::RolloutArchived { .. }
         | Rejection::RolloutFinished { .. }
+        | Rejection::BulkCommandNotPausable { .. }
         | Rejection::FailuresNotAccepted { .. }
         | Rejection::ProvisioningError(_)
         | Rejection::SessionOver { .. } => Code::FailedPrecondition,

@@ -146,6 +146,14 @@ def from_search_to_done():
         browser.open(f"rollouts/{registry}/typo")
         browser.says("done with errors")
         browser.says("No device matches the condition.")
+
+        # Devices that a newer change had taken out of a rollout were in no count, and the rollout was green.
+        fan = 'device.labels.role == "fan"'
+        call("POST", path, {"name": "fans", "spec": {"where": fan, "config": {"version": 2, "interval": 30}}})
+        call("POST", path, {"name": "slower", "spec": {"where": fan, "config": {"interval": 60}, "bulk": True}})
+        browser.open(f"rollouts/{registry}/fans")
+        browser.says("1 device did not get this patch, because a newer change set some of the same keys: slower")
+        browser.says("done with errors")
         assert not (logged := [line for line in browser.complaints() if "status of 400" not in line]), logged
 
 

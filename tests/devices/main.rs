@@ -165,6 +165,11 @@ cases!(bulk_changes {
     many_pieces_and_their_cancellation,
     a_full_quota_defers_devices,
     a_patch_overtakes_older_rollouts,
+    a_partial_override_is_not_a_success,
+    deferred_commands_keep_their_order,
+    a_paused_command_stays_unsent,
+    a_command_replaces_or_names_older_rollouts,
+    commands_that_format_6_has_deferred,
     during_an_upgrade,
 });
 

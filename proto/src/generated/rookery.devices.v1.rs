@@ -970,6 +970,10 @@ pub struct Command {
     /// Why the command is `failed`, unless the device's reply is the reason.
     #[prost(string, tag = "111")]
     pub failure_reason: ::prost::alloc::string::String,
+    /// Only in the response to `Send`: the unfinished rollouts and paused bulk commands on the same subtopic, whose older
+    /// command can reach the device after this one.
+    #[prost(string, repeated, tag = "230")]
+    pub overtakes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for Command {
     const NAME: &'static str = "Command";
@@ -1866,17 +1870,24 @@ pub struct Rollout {
     #[prost(bool, tag = "16")]
     pub failures_exceeded: bool,
     /// Whether a bulk change is still storing its configs or commands, or canceling its commands. Afterwards,
-    /// `counts.pending` is the number of devices for which the command quota had no room. They get the command when they
-    /// connect.
+    /// `counts.pending` is the number of devices for which the command quota had no room. They get the command, in
+    /// order, when they connect.
     #[prost(bool, tag = "17")]
     pub applying: bool,
     /// Only in the response to starting a bulk patch: the unfinished rollouts that give one of its keys another value.
-    /// They leave out the pending devices that the bulk patch changes.
+    /// They skip the pending devices that the bulk patch changes.
     #[prost(string, repeated, tag = "18")]
     pub overrides: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Whether the records of this finished rollout were discarded. Only its counts remain, and `List` omits it.
     #[prost(bool, tag = "19")]
     pub archived: bool,
+    /// The newer changes that have overridden this one for some devices.
+    #[prost(message, repeated, tag = "20")]
+    pub overridden_by: ::prost::alloc::vec::Vec<RolloutOverride>,
+    /// Only in the response to starting a command: the unfinished rollouts and paused bulk commands on the same subtopic,
+    /// whose older command can reach a device after this one.
+    #[prost(string, repeated, tag = "21")]
+    pub overtakes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for Rollout {
     const NAME: &'static str = "Rollout";
@@ -1886,6 +1897,29 @@ impl ::prost::Name for Rollout {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.devices.v1.Rollout".into()
+    }
+}
+/// A newer change, and the devices for which it has overridden a rollout.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RolloutOverride {
+    /// The newer rollout or bulk change. Empty for single commands, and for all changes after the first thousand.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The devices with the reason `overridden`, `partly_overridden` or `replaced`.
+    #[prost(uint64, tag = "2")]
+    pub devices: u64,
+    /// Those with the reason `partly_overridden`. They lack a part of the patch, so the rollout has not succeeded.
+    #[prost(uint64, tag = "3")]
+    pub partly: u64,
+}
+impl ::prost::Name for RolloutOverride {
+    const NAME: &'static str = "RolloutOverride";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.RolloutOverride".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.RolloutOverride".into()
     }
 }
 /// The number of devices with each status.
@@ -1904,7 +1938,7 @@ pub struct RolloutCounts {
     pub succeeded: u64,
     #[prost(uint64, tag = "5")]
     pub failed: u64,
-    /// Devices that needed no change, or were deleted or disabled after their start.
+    /// Devices that needed no change, were overridden by a newer change, or were deleted or disabled after their start.
     #[prost(uint64, tag = "6")]
     pub skipped: u64,
 }
@@ -1949,11 +1983,12 @@ pub struct RolloutDevice {
     /// Empty if the device has no name, or was deleted.
     #[prost(string, tag = "2")]
     pub device_name: ::prost::alloc::string::String,
-    /// `started`, `watching`, `succeeded`, `failed` or `skipped`.
+    /// `started`, `watching`, `succeeded`, `failed` or `skipped`. A finished bulk command can also list `pending` devices.
     #[prost(string, tag = "3")]
     pub status: ::prost::alloc::string::String,
-    /// For `failed`: `reported`, `timeout`, `reverted`, `silent`, `restarting`, `replaced` or `error`. For `skipped`:
-    /// `unchanged` or `removed`.
+    /// For `failed`: `reported`, `timeout`, `reverted`, `silent`, `restarting`, `replaced`, `canceled` or `error`. For
+    /// `skipped`: `unchanged`, `removed`, `overridden` or `partly_overridden`. For `started` and `pending` in a finished
+    /// bulk command: `expired` or `canceled`.
     #[prost(string, tag = "4")]
     pub reason: ::prost::alloc::string::String,
     /// When the device got this status.
@@ -1962,6 +1997,9 @@ pub struct RolloutDevice {
     /// The wave in which the device started.
     #[prost(uint32, tag = "6")]
     pub wave: u32,
+    /// For `overridden`, `partly_overridden` and `replaced`: the name of the newer change, as in `RolloutOverride`.
+    #[prost(string, tag = "7")]
+    pub overridden_by: ::prost::alloc::string::String,
 }
 impl ::prost::Name for RolloutDevice {
     const NAME: &'static str = "RolloutDevice";
@@ -2316,7 +2354,8 @@ pub mod rollout_service_client {
                 .insert(GrpcMethod::new("rookery.devices.v1.RolloutService", "Get"));
             self.inner.unary(req, path, codec).await
         }
-        /// Lists the devices that a rollout has started or skipped, by ID. Pending devices are not listed.
+        /// Lists the devices that a rollout has started or skipped, by ID. Pending devices are not listed, except
+        /// those that an expired or canceled bulk command had deferred.
         pub async fn list_devices(
             &mut self,
             request: impl tonic::IntoRequest<super::ListRolloutDevicesRequest>,
@@ -2343,7 +2382,8 @@ pub mod rollout_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Stops starting devices. Devices that have already started are still evaluated.
+        /// Stops starting devices. Devices that have already started are still evaluated. A bulk command that has not been sent
+        /// stays unsent until `Resume`.
         pub async fn pause(
             &mut self,
             request: impl tonic::IntoRequest<super::PauseRolloutRequest>,
@@ -2489,14 +2529,16 @@ pub mod rollout_service_server {
             &self,
             request: Request<super::GetRolloutRequest>,
         ) -> impl Future<Output = Result<Response<super::Rollout>, Status>> + Send;
-        /// Lists the devices that a rollout has started or skipped, by ID. Pending devices are not listed.
+        /// Lists the devices that a rollout has started or skipped, by ID. Pending devices are not listed, except
+        /// those that an expired or canceled bulk command had deferred.
         fn list_devices(
             &self,
             request: Request<super::ListRolloutDevicesRequest>,
         ) -> impl Future<
             Output = Result<Response<super::ListRolloutDevicesResponse>, Status>,
         > + Send;
-        /// Stops starting devices. Devices that have already started are still evaluated.
+        /// Stops starting devices. Devices that have already started are still evaluated. A bulk command that has not been sent
+        /// stays unsent until `Resume`.
         fn pause(
             &self,
             request: Request<super::PauseRolloutRequest>,

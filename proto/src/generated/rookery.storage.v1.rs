@@ -1115,6 +1115,9 @@ pub struct DeviceCommand {
     pub rejected: ::core::option::Option<u32>,
     #[prost(bool, tag = "112")]
     pub is_out_of_attempts: bool,
+    /// The log index that orders the command in its mailbox. From format 7 on.
+    #[prost(uint64, tag = "230")]
+    pub order_index: u64,
 }
 /// Nested message and enum types in `DeviceCommand`.
 pub mod device_command {
@@ -2114,6 +2117,16 @@ pub struct Rollout {
     pub canceled_up_to: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "18")]
     pub archive: ::core::option::Option<rollout::Archive>,
+    /// This field and the following ones exist from format 7 on.
+    #[prost(uint64, tag = "230")]
+    pub created_index: u64,
+    #[prost(uint64, tag = "231")]
+    pub resumed_index: u64,
+    #[prost(message, repeated, tag = "232")]
+    pub overrides: ::prost::alloc::vec::Vec<rollout::Override>,
+    /// The succeeded devices whose records were discarded.
+    #[prost(uint64, tag = "233")]
+    pub discarded_successes: u64,
 }
 /// Nested message and enum types in `Rollout`.
 pub mod rollout {
@@ -2155,6 +2168,26 @@ pub mod rollout {
         }
         fn type_url() -> ::prost::alloc::string::String {
             "type.googleapis.com/rookery.storage.v1.Rollout.Archive".into()
+        }
+    }
+    /// A newer change, and the devices for which it has overridden this rollout.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Override {
+        #[prost(string, tag = "1")]
+        pub name: ::prost::alloc::string::String,
+        #[prost(uint64, tag = "2")]
+        pub devices: u64,
+        #[prost(uint64, tag = "3")]
+        pub partly: u64,
+    }
+    impl ::prost::Name for Override {
+        const NAME: &'static str = "Override";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.Rollout.Override".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.Rollout.Override".into()
         }
     }
 }
@@ -2318,6 +2351,9 @@ pub mod rollout_records {
         /// From format 6 on.
         #[prost(uint32, tag = "7")]
         pub steady_s: u32,
+        /// A position in the rollout's `overrides`, from 1. From format 7 on.
+        #[prost(uint32, tag = "230")]
+        pub overridden_by: u32,
     }
     impl ::prost::Name for Entry {
         const NAME: &'static str = "Entry";
@@ -2403,7 +2439,10 @@ pub struct RolloutStep {
     /// Empty if the step is about the whole rollout.
     #[prost(string, tag = "1")]
     pub device_id: ::prost::alloc::string::String,
-    #[prost(oneof = "rollout_step::Kind", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(
+        oneof = "rollout_step::Kind",
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 230, 231, 232"
+    )]
     pub kind: ::core::option::Option<rollout_step::Kind>,
 }
 /// Nested message and enum types in `RolloutStep`.
@@ -2462,6 +2501,24 @@ pub mod rollout_step {
             "type.googleapis.com/rookery.storage.v1.RolloutStep.Count".into()
         }
     }
+    /// The newer change that has overridden the rollout for a device.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Overridden {
+        #[prost(string, tag = "1")]
+        pub name: ::prost::alloc::string::String,
+        #[prost(bool, tag = "2")]
+        pub is_whole: bool,
+    }
+    impl ::prost::Name for Overridden {
+        const NAME: &'static str = "Overridden";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.RolloutStep.Overridden".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.RolloutStep.Overridden".into()
+        }
+    }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Kind {
         #[prost(message, tag = "2")]
@@ -2487,6 +2544,14 @@ pub mod rollout_step {
         /// From format 6 on.
         #[prost(bool, tag = "11")]
         Applied(bool),
+        /// This field and the following ones exist from format 7 on.
+        #[prost(message, tag = "230")]
+        Overridden(Overridden),
+        /// How long a connection must last, in seconds.
+        #[prost(uint32, tag = "231")]
+        Baseline(u32),
+        #[prost(bool, tag = "232")]
+        Release(bool),
     }
 }
 impl ::prost::Name for RolloutStep {

@@ -153,12 +153,18 @@ pub fn rollout(rollout: &Rollout) -> pb::Rollout {
         needs_approval: wave.needs_approval,
         counts: Some(counts_to_pb(0, rollout.records.of_wave(index))),
     });
+    let overridden_by = rollout
+        .overrides
+        .all()
+        .iter()
+        .filter(|it| it.devices > 0)
+        .map(|it| pb::RolloutOverride { name: it.name.to_string(), devices: it.devices, partly: it.partly });
     pb::Rollout {
         name: rollout.name.to_string(),
         state: rollout.state.as_str().to_owned(),
         reason: rollout.state.reason().to_owned(),
         wave: u32::from(rollout.wave) + 1,
-        counts: Some(counts_to_pb(rollout.pending.devices, rollout.records.total())),
+        counts: Some(counts_to_pb(rollout.pending_devices(), rollout.records.total())),
         waiting_for: rollout.pending.waiting_for.iter().map(ToString::to_string).collect(),
         errors: rollout.pending.errors,
         error: rollout.pending.error.clone(),
@@ -173,6 +179,8 @@ pub fn rollout(rollout: &Rollout) -> pb::Rollout {
         applying: is_busy(rollout),
         overrides: Vec::new(),
         archived: rollout.records.is_archived(),
+        overridden_by: overridden_by.collect(),
+        overtakes: Vec::new(),
     }
 }
 
@@ -191,11 +199,18 @@ pub fn device(
     record: &RolloutRecord,
 ) -> pb::RolloutDevice {
     let device = catalog.device_of_registry(&rollout.registry, id.as_str());
+    let status = record.status;
+    // The end of a bulk command is also its end for each device that it has not reached.
+    let has_ended = rollout.is_bulk_command()
+        && rollout.state.is_finished()
+        && (status.is_active() || status.is_unstarted());
+    let overridden_by = if status.is_overridden() { rollout.overrides.name_for(record) } else { "" };
     pb::RolloutDevice {
         device_id: id.to_string(),
         device_name: device.map(|device| device.name.to_string()).unwrap_or_default(),
-        status: record.status.as_str().to_owned(),
-        reason: record.status.reason().to_owned(),
+        status: status.as_str().to_owned(),
+        reason: if has_ended { rollout.state.as_str() } else { status.reason() }.to_owned(),
+        overridden_by: overridden_by.to_owned(),
         time: Some(timestamp(record.at)),
         wave: u32::from(record.wave) + 1,
     }

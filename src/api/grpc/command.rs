@@ -15,6 +15,7 @@ use super::call::{Backend, accept, not_found};
 use crate::api::convert::timestamp;
 use crate::api::error::ApiError;
 use crate::api::validate::{FieldViolation, subtopic};
+use crate::fleet::rollouts::overlap::overtaken_by_command;
 
 /// Maximum number of commands in a response.
 const LISTED_MAX: usize = 1000;
@@ -53,6 +54,7 @@ fn to_pb(device: &DeviceId, command: &MailboxCommand) -> pb::Command {
         key: command.key.to_string(),
         expect_reply: command.expects_reply,
         payload: command.payload.slice(..command.payload.len().min(SHOWN_BYTES_MAX)),
+        overtakes: Vec::new(),
     }
 }
 
@@ -81,7 +83,14 @@ impl CommandService for CommandApi {
             .catalog_for(&call)
             .change_command(MailboxChange::send(device.clone(), command))
             .await;
-        Ok(Response::new(to_pb(&device, &*sent.map_err(ApiError::from)?)))
+        let sent = sent.map_err(ApiError::from)?;
+        let overtakes = self.backend.catalog.read(|catalog| {
+            catalog
+                .device(device.as_str())
+                .map(|it| overtaken_by_command(catalog, it, &sent))
+                .unwrap_or_default()
+        });
+        Ok(Response::new(pb::Command { overtakes, ..to_pb(&device, &sent) }))
     }
 
     async fn get(&self, request: Request<pb::GetCommandRequest>) -> Result<Response<pb::Command>, Status> {

@@ -21,8 +21,8 @@ use crate::api::audit::DryRunResponse;
 use crate::api::convert::rollout as convert;
 use crate::api::error::ApiError;
 use crate::api::validate::FieldViolation;
-use crate::fleet::rollouts::plan::{PlanCache, RolloutPlan};
-use crate::fleet::rollouts::survey::Survey;
+use crate::fleet::rollouts::overlap::NewRollout;
+use crate::fleet::rollouts::plan::RolloutPlan;
 
 /// Maximum long-poll time. Shorter than the idle timeout of load balancers.
 const WAIT_MAX_S: u32 = 25;
@@ -39,8 +39,7 @@ pub struct RolloutApi {
 
 /// The result of validating a request to start a rollout.
 enum Prepared {
-    /// With the names of the unfinished rollouts that a bulk patch contradicts.
-    New(Box<Rollout>, Vec<String>),
+    New(Box<NewRollout>),
     Existing(Arc<Rollout>),
 }
 
@@ -64,7 +63,7 @@ fn prepare(
         // Without the records, the expression would select no device, or every device.
         let rule = match view.rollout(&rollout.registry, other) {
             None => format!("the registry has no rollout {other:?}"),
-            Some(it) if it.records.is_archived() => {
+            Some(it) if !it.records.is_complete() => {
                 format!("the records of rollout {other:?} were discarded")
             }
             Some(_) => {
@@ -74,21 +73,7 @@ fn prepare(
         };
         return Err(FieldViolation::new(field, rule).into());
     }
-    let (mut plans, mut overrides) = (PlanCache::default(), Vec::new());
-    if has_bulk_changes && plan.patch.is_some() {
-        let open = view.rollouts_of(&rollout.registry).iter().filter(|it| !it.state.is_finished());
-        for older in open.filter(|it| it.spec.has_target_of(&rollout.spec)) {
-            if plans.get(older).is_some_and(|it| !it.contradicts(&plan)) {
-                rollout.independent_of.push(older.id);
-            } else if rollout.spec.bulk && !older.spec.bulk {
-                overrides.push(older.name.to_string());
-            }
-        }
-    }
-    let mut survey = Survey::new(view, Arc::new(rollout.clone()), rollout.created_at);
-    survey.advance(&mut plans, usize::MAX, |_, _| {});
-    let rollout = Rollout { initial_matches: survey.pending.devices, pending: survey.pending, ..rollout };
-    Ok(Prepared::New(Box::new(rollout), overrides))
+    Ok(Prepared::New(Box::new(NewRollout::new(view, rollout, &plan, has_bulk_changes))))
 }
 
 fn list_devices(
@@ -96,7 +81,9 @@ fn list_devices(
     request: &pb::ListRolloutDevicesRequest,
 ) -> Result<pb::ListRolloutDevicesResponse, ApiError> {
     let status = request.status.as_str();
-    if !status.is_empty() && RolloutStatus::ALL.iter().all(|known| known.as_str() != status) {
+    if !status.is_empty()
+        && RolloutStatus::ALL.iter().all(|known| known.is_unstarted() || known.as_str() != status)
+    {
         let rule = format!("must be started, watching, succeeded, failed or skipped (got {status:?})");
         return Err(FieldViolation::new("status", rule).into());
     }
@@ -104,8 +91,12 @@ fn list_devices(
     if rollout.records.is_archived() {
         return Err(Rejection::RolloutArchived { name: rollout.name.clone() }.into());
     }
-    let records = rollout.records.after(&request.page_token);
-    let mut records = records.filter(|(_, record)| status.is_empty() || record.status.as_str() == status);
+    // A finished bulk command lists its deferred devices, because nothing else can tell who has missed the command.
+    let lists_deferred = rollout.spec.bulk && rollout.state.is_finished();
+    let mut records = rollout.records.stored_after(&request.page_token).filter(|(_, record)| {
+        (lists_deferred || !record.status.is_unstarted())
+            && (status.is_empty() || record.status.as_str() == status)
+    });
     let page = records.by_ref().take(limit(request.page_size).min(PAGE_SIZE_MAX));
     let devices: Vec<_> = page.map(|(id, record)| convert::device(catalog, rollout, id, record)).collect();
     let last = records.next().and(devices.last());
@@ -169,12 +160,15 @@ impl RolloutService for RolloutApi {
                 let applied = self.until_applied(rollout).await;
                 Response::new(convert::rollout(&applied))
             }
-            Prepared::New(rollout, overrides) if is_dry_run => {
-                Response::new(pb::Rollout { overrides, applying: false, ..convert::rollout(&rollout) })
-            }
-            Prepared::New(rollout, overrides) => {
-                let created = self.change(&call, &registry, &name, RolloutAction::Create(rollout)).await?;
-                created.map(|rollout| pb::Rollout { overrides, ..rollout })
+            Prepared::New(new) => {
+                let NewRollout { rollout, overrides, overtakes } = *new;
+                let started = match is_dry_run {
+                    true => Response::new(pb::Rollout { applying: false, ..convert::rollout(&rollout) }),
+                    false => {
+                        self.change(&call, &registry, &name, RolloutAction::Create(Box::new(rollout))).await?
+                    }
+                };
+                started.map(|rollout| pb::Rollout { overrides, overtakes, ..rollout })
             }
         };
         if is_dry_run {
@@ -223,6 +217,15 @@ impl RolloutService for RolloutApi {
         request: Request<pb::PauseRolloutRequest>,
     ) -> Result<Response<pb::Rollout>, Status> {
         let (call, request) = accept(request)?;
+        let (catalog, registry) = (&self.backend.catalog, RegistryId::new(&request.registry_id));
+        let is_open_command = |it: &Arc<Rollout>| it.is_bulk_command() && !it.state.is_finished();
+        if !catalog.supports(Feature::PAUSED_BULK_COMMANDS)
+            && catalog.read(|it| it.rollout(&registry, &request.name).is_some_and(is_open_command))
+        {
+            return Err(
+                ApiError::from(Rejection::BulkCommandNotPausable { name: request.name.into() }).into()
+            );
+        }
         self.change(&call, &request.registry_id, &request.name, RolloutAction::Pause).await
     }
 

@@ -161,7 +161,7 @@ fn folder_usage(
 
 fn finished_rollout_records(catalog: &Catalog, registry: &RegistryId) -> u64 {
     let finished = catalog.rollouts_of(registry).iter().filter(|rollout| rollout.state.is_finished());
-    finished.map(|rollout| rollout.records.count()).sum()
+    finished.map(|rollout| rollout.records.stored_count()).sum()
 }
 
 fn history(catalog: &Catalog) -> pb::HistoryUsage {

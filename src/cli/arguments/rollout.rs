@@ -39,7 +39,7 @@ pub enum RolloutSubcommand {
         #[command(flatten)]
         rollout: NamedRollout,
         /// Wait up to this long, such as 1h, for the rollout to stop running. Exits with 0 only if it is done without
-        /// failures, and `where` had no errors
+        /// failures, `where` had no errors, and no device was left without a part of the patch
         #[arg(long = "wait", value_name = "TIME", value_parser = period::any)]
         wait_s: Option<u32>,
     },
@@ -54,7 +54,7 @@ pub enum RolloutSubcommand {
         #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
         limit: Option<u32>,
     },
-    /// Stop starting devices. Devices that have already started are still evaluated
+    /// Stop starting devices. Devices that have already started are still evaluated. A bulk command stays unsent
     Pause(NamedRollout),
     /// Continue a paused rollout, or approve its next wave
     Resume {

@@ -14,6 +14,7 @@ use rookery_proto::rookery::devices::v1 as pb;
 use serde_json::json;
 
 use super::CommandContext;
+use super::rollout_texts::warn_about_overtaken;
 use crate::arguments::Format;
 use crate::arguments::device_command::{CommandToSend, MailboxAction, NamedCommand};
 use crate::arguments::target::Reference;
@@ -103,7 +104,9 @@ impl CommandContext {
             "max_attempts": arguments.max_attempts.unwrap_or(0),
         });
         let sent = self.client.call(COMMANDS, "Send", request).await?;
-        if arguments.max_attempts.is_some() && typed::<pb::Command>(&sent)?.max_attempts == 0 {
+        let command: pb::Command = typed(&sent)?;
+        warn_about_overtaken(command.overtakes.iter());
+        if arguments.max_attempts.is_some() && command.max_attempts == 0 {
             note("warning: the server is too old for --max-attempts, and may send the command more often");
         }
         Ok(sent)

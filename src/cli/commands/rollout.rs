@@ -55,6 +55,7 @@ const DEVICE_COLUMNS: &[Column] = &[
     Column::new("REASON", "reason"),
     Column::new("WAVE", "wave").place(1),
     SINCE_TIME.place(2),
+    Column::new("OVERRIDDEN BY", "overridden_by").place(1),
 ];
 
 impl CommandContext {
@@ -254,12 +255,13 @@ fn with_document(answer: &DynamicMessage, spelling: Spelling) -> Result<Value, C
 
 /// The text output: the progress without the specification, and without empty fields.
 fn summary(answer: &DynamicMessage) -> Result<Value, CliError> {
-    const SHOWN: [&str; 12] = [
+    const SHOWN: [&str; 13] = [
         "name",
         "state",
         "reason",
         "wave",
         "counts",
+        "overridden_by",
         "waiting_for",
         "errors",
         "error",

@@ -46,10 +46,37 @@ pub(super) fn warn_about_start(rollout: &pb::Rollout) {
     }
     for older in &rollout.overrides {
         warn(&format!(
-            "rollout {older} gives one of these keys another value; it leaves out the devices that are changed \
-             here, and may fail those that it has already started"
+            "rollout {older} gives one of these keys another value; it skips the devices that are changed here, \
+             which then get none of its keys, and may fail those that it has already started"
         ));
     }
+    warn_about_overtaken(rollout.overtakes.iter().filter(|it| !rollout.waiting_for.contains(it)));
+}
+
+/// Names the rollouts whose older command can follow a command that was just sent.
+pub(super) fn warn_about_overtaken<'a>(rollouts: impl Iterator<Item = &'a String>) {
+    for older in rollouts {
+        note(&format!(
+            "warning: rollout {older} is unfinished on the same subtopic, so its older command can arrive after this \
+             one; cancel the rollout to prevent that"
+        ));
+    }
+}
+
+/// Describes the devices that lack a part of the patch, if there are any.
+fn partial_overrides(rollout: &pb::Rollout) -> Option<String> {
+    let partial = rollout.overridden_by.iter().filter(|it| it.partly > 0);
+    let devices: u64 = partial.clone().map(|it| it.partly).sum();
+    let names: Vec<_> =
+        partial.map(|it| if it.name.is_empty() { "other changes" } else { &it.name }).collect();
+    (devices > 0).then(|| {
+        format!(
+            "{} did not get its patch, because {} changed some of the same keys: {} --status skipped",
+            counted(devices, "device"),
+            names.join(", "),
+            command_line(rollout, "devices")
+        )
+    })
 }
 
 /// Fails if a bulk change has stopped before it reached its devices, and warns about devices that it has not reached.
@@ -73,8 +100,7 @@ pub(super) fn check_bulk_change(rollout: &pb::Rollout) -> Result<(), CliError> {
     }
     if pending > 0 {
         note(&format!(
-            "warning: the command quota has no room for {}; each gets the command when it connects, possibly after \
-             later commands",
+            "warning: the command quota has no room for {}; each gets the command when it connects",
             counted(pending, "device")
         ));
     }
@@ -116,7 +142,9 @@ pub(super) fn unsuccessful_end(rollout: &pb::Rollout) -> Option<String> {
     let (name, failed) = (&rollout.name, rollout.counts.unwrap_or_default().failed);
     let (command, failures) = (|verb| command_line(rollout, verb), failures(rollout));
     Some(match (rollout.state.as_str(), rollout.reason.as_str()) {
-        ("done", _) if failed == 0 && rollout.errors == 0 => return None,
+        ("done", _) if failed == 0 && rollout.errors == 0 => {
+            format!("rollout {name} is done, but {}", partial_overrides(rollout)?)
+        }
         ("done", _) if failed == 0 => format!("rollout {name} is done, but {}", where_errors(rollout)),
         ("done", _) => format!("rollout {name} is done, but {failures}"),
         ("running", _) => format!("rollout {name} is still running: {}", command("get")),

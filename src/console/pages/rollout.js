@@ -26,7 +26,16 @@ import { facts, table } from '../parts/table.js';
 import { link } from '../router.js';
 
 /** @typedef {import('../parts/rollouts.js').Rollout} Rollout */
-/** @typedef {{deviceId: string, deviceName: string, status: string, reason: string, time: string, wave: number}} Row */
+/**
+ * @typedef {object} Row
+ * @property {string} deviceId
+ * @property {string} deviceName
+ * @property {string} status
+ * @property {string} reason
+ * @property {string} [overriddenBy]
+ * @property {string} time
+ * @property {number} wave
+ */
 
 const EVERY_S = 2;
 const PAGE_SIZE = 25;
@@ -62,7 +71,11 @@ const COLUMNS = [
     kind: 'plain.whole',
     cell: ({ status }) => [make(`span.dot.${STATUSES.includes(status) ? status : 'off'}`), term('status', status)],
   },
-  { title: t('rollout.reason'), kind: 'plain', cell: ({ reason }) => term('reason', reason) },
+  {
+    title: t('rollout.reason'),
+    kind: 'plain',
+    cell: ({ reason, overriddenBy }) => term('reason', reason) + (overriddenBy ? ` (${overriddenBy})` : ''),
+  },
   { title: t('rollout.wave'), kind: 'number', cell: ({ wave }) => number(wave) },
   { title: t('audit.time'), kind: 'plain.whole.soft', cell: ({ time }) => when(time) },
 ];

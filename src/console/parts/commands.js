@@ -125,8 +125,9 @@ export async function commandsCard({ id }, signal) {
   const build = (close) => {
     /** @param {Record<string, string>} values */
     const act = async (values) => {
-      await change('POST', commandsOf(id), commandRequest(values));
+      const names = (await change('POST', commandsOf(id), commandRequest(values))).overtakes?.join(', ');
       close();
+      if (names) fill(trouble, make('p.warning', t('rollout.overtakes', { names })));
       await read().catch(fail);
       list.scrollIntoView({ block: 'nearest' });
     };

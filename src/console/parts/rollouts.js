@@ -17,6 +17,8 @@ import { link } from '../router.js';
  * @property {Wave[]} waves
  * @property {Counts} counts
  * @property {string[]} waitingFor
+ * @property {{name: string, devices: number, partly: number}[]} [overriddenBy]
+ * @property {string[]} [overtakes]
  * @property {number} errors
  * @property {string} error
  * @property {boolean} failuresExceeded
@@ -52,7 +54,8 @@ export const needsAttention = ({ reason }) => ['failures', 'quota'].includes(rea
 /** @param {Rollout} rollout */
 export function stateLabel(rollout) {
   const { state, reason, counts } = rollout;
-  const hasErrors = state === 'done' && rollout.errors > 0;
+  const isIncomplete = rollout.overriddenBy?.some(({ partly }) => partly > 0);
+  const hasErrors = state === 'done' && (rollout.errors > 0 || isIncomplete);
   const isClean = state === 'done' && !counts.failed && sum(counts) > 0;
   const tone = needsAttention(rollout) || hasErrors ? '.bad' : state === 'paused' ? '.warn' : isClean ? '.good' : '';
   const detail = hasErrors ? ` ${t('rollout.with_errors')}` : reason && `: ${term('pause', reason)}`;
@@ -127,7 +130,14 @@ export function waveList({ waves, counts: total }, current) {
  * Warnings about devices that a rollout cannot start.
  * @param {Rollout} rollout
  */
-export const obstacles = ({ registryId, waitingFor, errors, error, counts }) => [
+export const obstacles = ({ registryId, waitingFor, errors, error, counts, overriddenBy = [], overtakes = [] }) => [
+  overriddenBy.map(({ name, devices, partly }) => {
+    const change = name ? make('a', { href: rolloutLink(registryId, name) }, name) : t('rollout.single_commands');
+    return partly > 0
+      ? make('p.failure', t('rollout.partly_overridden', { n: partly }), ' ', change)
+      : make('p.soft', t('rollout.overridden', { n: devices }), ' ', change);
+  }),
+  overtakes.length > 0 && make('p.warning', t('rollout.overtakes', { names: overtakes.join(', ') })),
   sum(counts) === 0 && make('p.warning', t('rollout.no_matches')),
   errors > 0 && make('p.warning', t('devices.errors', { n: errors, error })),
   waitingFor.length > 0 &&

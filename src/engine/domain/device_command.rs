@@ -121,6 +121,9 @@ pub struct MailboxCommand {
     pub expects_reply: bool,
     pub created_at: Timestamp,
     pub expires_at: Timestamp,
+    /// The log index at which the command, or its rollout, was created. A command that enters its mailbox late is
+    /// placed by this index. 0 before format 7.
+    pub order_index: u64,
     pub status: CommandStatus,
     /// How many times the command was assigned to a connection.
     pub attempts: u32,
@@ -168,6 +171,7 @@ impl MailboxCommand {
             expects_reply: false,
             created_at: now,
             expires_at: now.plus_seconds(lifetime_s.into()),
+            order_index: 0,
             status: CommandStatus::Waiting,
             attempts: 0,
             attempts_max: 0,

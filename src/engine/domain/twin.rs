@@ -116,6 +116,17 @@ impl TwinDocument {
         })
     }
 
+    /// Removes the keys of this merge patch that a `later` patch also sets or removes.
+    pub fn remove_keys_of(&mut self, later: &Self) {
+        self.0.retain(|key, value| match (value, later.0.get(key)) {
+            (TwinValue::Object(inner), Some(TwinValue::Object(later))) => {
+                inner.remove_keys_of(later);
+                !inner.is_empty()
+            }
+            (_, later) => later.is_none(),
+        });
+    }
+
     /// The values of this config that are missing or different in `state`.
     #[must_use]
     pub fn difference(&self, state: &Self) -> Self {
@@ -248,6 +259,19 @@ mod tests {
             let mut merged = document(before);
             merged.merge(&document(patch));
             assert_eq!(merged.to_string(), after);
+        }
+    }
+
+    #[test]
+    fn a_later_patch_replaces_nested_keys_one_by_one() {
+        for (later, rest) in [
+            (r#"{"a":{"b":9}}"#, r#"{"a":{"c":2},"d":3}"#),
+            (r#"{"a":{"b":9,"c":2},"x":1}"#, r#"{"d":3}"#),
+            (r#"{"a":null,"d":{"e":1}}"#, "{}"),
+        ] {
+            let mut patch = document(r#"{"a":{"b":1,"c":2},"d":3}"#);
+            patch.remove_keys_of(&document(later));
+            assert_eq!(patch.to_string(), rest);
         }
     }
 

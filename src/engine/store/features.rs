@@ -145,4 +145,6 @@ impl Feature {
     pub const STATUS_ONLY_AUTHENTICATORS: Self = Self::since(FORMAT_7, "authenticators with status_only");
     /// Bridges that receive topics which they also send.
     pub const TWO_WAY_BRIDGES: Self = Self::since(FORMAT_7, "bridges whose receive overlaps topics");
+    /// Keeping a paused bulk command unsent.
+    pub const PAUSED_BULK_COMMANDS: Self = Self::since(FORMAT_7, "paused bulk commands");
 }

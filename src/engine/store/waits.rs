@@ -58,7 +58,7 @@ impl Waits {
                 _ => {}
             }
         }
-        self.rollout_inbox.applied(catalog, events);
+        self.rollout_inbox.applied(catalog, events, crate::clock::now);
         self.note_due(catalog);
         over
     }

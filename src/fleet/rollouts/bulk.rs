@@ -7,17 +7,20 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rookery_engine::clock;
+use rookery_engine::domain::catalog::Device;
 use rookery_engine::domain::id::DeviceId;
 use rookery_engine::domain::rollout::change::RolloutStep;
 use rookery_engine::domain::rollout::progress::{PendingCount, Rollout};
+use rookery_engine::domain::timestamp::Timestamp;
+use rookery_thresholds::Threshold;
 
+use super::candidates::Candidates;
 use super::plan::PlanCache;
 use super::round::{Readiness, Round, RoundSteps};
 use super::survey::Survey;
 
 /// The most devices that one round tests against `where`, and the most matches that it examines.
-const EXAMINED_MAX: usize = 2000;
+const EXAMINED_MAX: Threshold = Threshold::new(2000, 3);
 /// The pause after a piece of which the catalog accepted nothing, for example because the spool is full.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
@@ -25,11 +28,11 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 pub struct BulkPass {
     survey: Survey,
     is_surveyed: bool,
-    /// The matches that have yet to be proposed.
-    matches: VecDeque<DeviceId>,
+    /// The matches that have yet to be proposed, each with its creation time, because an ID can be used again.
+    matches: VecDeque<(DeviceId, Timestamp)>,
     /// The piece of the previous round.
-    proposed: Vec<DeviceId>,
-    /// The matches for which the command quota had no room.
+    proposed: Vec<(DeviceId, Timestamp)>,
+    /// The matches for which the command quota had no room, before format 7.
     deferred: u64,
     resumes_at: Instant,
 }
@@ -42,13 +45,13 @@ impl BulkPass {
             matches: VecDeque::new(),
             proposed: Vec::new(),
             deferred: 0,
-            resumes_at: clock::monotonic(),
+            resumes_at: round.monotonic,
         }
     }
 
     /// Whether the pass is pausing before a retry.
-    pub fn is_resting(&self) -> bool {
-        clock::monotonic() < self.resumes_at
+    pub fn is_resting(&self, round: &Round<'_>) -> bool {
+        round.monotonic < self.resumes_at
     }
 
     /// Adds the next piece to `steps`, or the steps that end the pass.
@@ -59,25 +62,25 @@ impl BulkPass {
         plans: &mut PlanCache,
         steps: &mut RoundSteps,
     ) {
-        self.requeue_rejected(rollout);
-        let Some(plan) = plans.get(rollout).filter(|_| !self.is_resting()) else { return };
-        if !self.is_surveyed && self.matches.len() < EXAMINED_MAX {
+        self.requeue_rejected(round, rollout);
+        let candidates = Candidates::new(round.view, rollout, plans);
+        let Some(candidates) = candidates.filter(|_| !self.is_resting(round)) else { return };
+        if !self.is_surveyed && self.matches.len() < EXAMINED_MAX.get() {
             let matches = &mut self.matches;
-            self.is_surveyed =
-                self.survey.advance(plans, EXAMINED_MAX, |_, seen| matches.push_back(seen.device.id.clone()));
+            self.is_surveyed = self.survey.advance(plans, EXAMINED_MAX.get(), |_, seen, _| {
+                matches.push_back((seen.device.id.clone(), seen.device.created_at));
+            });
         }
-        for _ in 0..EXAMINED_MAX {
-            let next = steps.has_room(rollout, Readiness::Listening).then(|| self.matches.pop_front());
-            let Some(device) = next.flatten() else { break };
-            let seen = round.see(&device).filter(|it| it.device.registry_id == rollout.registry);
-            let Some(seen) =
-                seen.filter(|it| !it.device.is_disabled && rollout.records.get(&device).is_none())
-            else {
-                continue;
-            };
+        for _ in 0..EXAMINED_MAX.get() {
+            let next = (!steps.is_full()).then(|| self.matches.pop_front());
+            let Some((device, created_at)) = next.flatten() else { break };
+            let is_same = |it: &Device| it.registry_id == rollout.registry && it.created_at == created_at;
+            let seen = round.see(&device).filter(|it| is_same(it.device) && !it.device.is_disabled);
+            let Some(seen) = seen.filter(|_| rollout.records.stored(&device).is_none()) else { continue };
             if round.fits_quotas(rollout, seen, self.proposed.len()) {
-                steps.add_start(device.clone(), round.start_of(&plan, seen, Readiness::Listening));
-                self.proposed.push(device);
+                let usual = || round.start_of(candidates.plan(), seen, Readiness::Listening);
+                steps.add_start(device.clone(), candidates.overridden(seen).unwrap_or_else(usual));
+                self.proposed.push((device, created_at));
             } else {
                 self.deferred += 1;
             }
@@ -90,11 +93,11 @@ impl BulkPass {
     }
 
     /// A start has no effect if the device's config has changed meanwhile, or if its proposal was lost.
-    fn requeue_rejected(&mut self, rollout: &Rollout) {
+    fn requeue_rejected(&mut self, round: &Round<'_>, rollout: &Rollout) {
         let count = self.proposed.len();
-        self.proposed.retain(|device| rollout.records.get(device).is_none());
+        self.proposed.retain(|(device, _)| rollout.records.stored(device).is_none());
         if count > 0 && self.proposed.len() == count {
-            self.resumes_at = clock::monotonic() + RETRY_PAUSE;
+            self.resumes_at = round.monotonic + RETRY_PAUSE;
         }
         self.matches.extend(self.proposed.drain(..));
     }

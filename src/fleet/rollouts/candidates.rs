@@ -3,7 +3,9 @@
 use std::rc::Rc;
 
 use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::rollout::change::DeviceStart;
 use rookery_engine::domain::rollout::progress::Rollout;
+use rookery_engine::domain::rollout::record::RolloutStatus;
 use rookery_outputs::expression::NoValue;
 
 use super::plan::{DeviceInView, PlanCache, RolloutPlan};
@@ -17,44 +19,93 @@ pub enum Eligibility<'a> {
     Behind(Vec<&'a Rollout>),
     /// The device is pending, and may start.
     Next,
+    /// The device matches, but has taken a newer change. It only needs a record that says so.
+    Overridden,
+}
+
+/// A newer patch of the same part.
+struct NewerPatch<'a> {
+    rollout: &'a Rollout,
+    plan: Rc<RolloutPlan>,
+    /// Whether it gives one of the older patch's keys another value.
+    contradicts: bool,
+}
+
+impl NewerPatch<'_> {
+    /// Whether the patch was stored for a device. Where the record cannot tell, the config does: storing may have been
+    /// the error, and a record from before the device's creation may be that of an earlier device with the same ID.
+    fn was_stored_for(&self, seen: DeviceInView<'_>) -> bool {
+        self.rollout.record_of(&seen.device.id, seen.device.created_at).is_some_and(|record| {
+            let is_doubtful = record.status == RolloutStatus::Error || record.at < seen.device.created_at;
+            !record.status.is_overridden() && (!is_doubtful || self.plan.is_in_config_of(seen))
+        })
+    }
 }
 
 /// The pending devices of one rollout.
 struct PendingSet<'a> {
     rollout: &'a Rollout,
     plan: Rc<RolloutPlan>,
-    /// The newer patches that give one of this patch's keys another value. A device that has taken one of them, and
-    /// matches this rollout only later, must not be set back.
-    overriding: Vec<&'a Rollout>,
+    /// Oldest first.
+    newer: Vec<NewerPatch<'a>>,
 }
 
 impl<'a> PendingSet<'a> {
     fn new(catalog: &'a Catalog, rollout: &'a Rollout, plans: &mut PlanCache) -> Option<Self> {
         let plan = plans.get(rollout)?;
-        let mut overriding = Vec::new();
+        let mut newer = Vec::new();
         if plan.patch.is_some() {
-            let newer =
+            let all =
                 catalog.rollouts_of(&rollout.registry).iter().skip_while(|it| it.id != rollout.id).skip(1);
-            for other in newer.filter(|it| it.records.count() > 0 && it.spec.has_target_of(&rollout.spec)) {
-                if plans.get(other).is_some_and(|it| it.contradicts(&plan)) {
-                    overriding.push(&**other);
-                }
+            for other in all.filter(|it| it.records.count() > 0 && it.spec.has_target_of(&rollout.spec)) {
+                newer.extend(plans.get(other).map(|other_plan| NewerPatch {
+                    rollout: other,
+                    contradicts: other_plan.contradicts(&plan),
+                    plan: other_plan,
+                }));
             }
         }
-        Some(Self { rollout, plan, overriding })
+        Some(Self { rollout, plan, newer })
     }
 
-    fn contains(&self, seen: DeviceInView<'_>) -> Result<bool, NoValue> {
-        let has_record =
-            |rollout: &Rollout| rollout.record_of(&seen.device.id, seen.device.created_at).is_some();
-        if seen.device.is_disabled
-            || !self.rollout.admits_device(seen.device.created_at)
-            || has_record(self.rollout)
-            || self.overriding.iter().any(|it| has_record(it))
+    /// The start of a device that has taken a newer change, which this rollout must not undo. Sending the remaining
+    /// keys of a patch would be worse than sending none: a version without its URL, for example.
+    fn overridden(&self, seen: DeviceInView<'_>) -> Option<DeviceStart> {
+        let Some((_, patch)) = &self.plan.patch else {
+            let record = self.rollout.records.unstarted(&seen.device.id);
+            let record = record.filter(|it| it.status == RolloutStatus::Superseded)?;
+            return Some(DeviceStart::Overridden {
+                by: self.rollout.overrides.name_for(record).into(),
+                is_whole: true,
+            });
+        };
+        let newest = self.newer.iter().rfind(|it| it.contradicts && it.was_stored_for(seen))?;
+        let mut rest = patch.clone();
+        for (_, later) in self.newer.iter().filter(|it| it.was_stored_for(seen)).flat_map(|it| &it.plan.patch)
         {
-            return Ok(false);
+            rest.remove_keys_of(later);
         }
-        self.plan.selects(seen)
+        Some(DeviceStart::Overridden { by: newest.rollout.name.clone(), is_whole: rest.is_empty() })
+    }
+
+    /// Classifies a device, regardless of older rollouts.
+    fn eligibility(&self, seen: DeviceInView<'_>) -> Eligibility<'a> {
+        let (rollout, device) = (self.rollout, seen.device);
+        if device.is_disabled
+            || !rollout.admits_device(device.created_at)
+            || rollout.record_of(&device.id, device.created_at).is_some()
+            || rollout.spec.bulk && rollout.records.unstarted(&device.id).is_some()
+        {
+            return Eligibility::NotPending;
+        }
+        match self.plan.selects(seen) {
+            Err(error) => Eligibility::Unknown(error),
+            Ok(false) => Eligibility::NotPending,
+            Ok(true) if self.overridden(seen).is_none() => Eligibility::Next,
+            Ok(true) if seen.catalog.has_format_7() => Eligibility::Overridden,
+            // An older format cannot record the device.
+            Ok(true) => Eligibility::NotPending,
+        }
     }
 }
 
@@ -73,11 +124,10 @@ impl<'a> Candidates<'a> {
             return Some(Self { own, older: Vec::new() });
         }
         // The mailbox keeps a bulk command ahead of later commands.
-        let is_bulk_command = |it: &Rollout| it.spec.bulk && !it.spec.immediate;
         let older = catalog.rollouts_of(&rollout.registry).iter().take_while(|it| it.id != rollout.id);
         let older = older
             .filter(|it| {
-                !it.state.is_finished() && it.spec.has_target_of(&rollout.spec) && !is_bulk_command(it)
+                !it.state.is_finished() && it.spec.has_target_of(&rollout.spec) && !it.is_bulk_command()
             })
             .filter_map(|it| PendingSet::new(catalog, it, plans))
             .filter(|it| !rollout.spec.immediate || it.plan.contradicts(&own.plan))
@@ -90,16 +140,20 @@ impl<'a> Candidates<'a> {
         &self.own.plan
     }
 
+    /// The start of a device that has taken a newer change; `None` for any other device, and before format 7.
+    pub fn overridden(&self, seen: DeviceInView<'_>) -> Option<DeviceStart> {
+        self.own.overridden(seen).filter(|_| seen.catalog.has_format_7())
+    }
+
     /// Classifies a device of the rollout's registry.
     pub fn eligibility(&self, seen: DeviceInView<'_>) -> Eligibility<'a> {
-        match self.own.contains(seen) {
-            Ok(true) => {}
-            Ok(false) => return Eligibility::NotPending,
-            Err(error) => return Eligibility::Unknown(error),
+        match self.own.eligibility(seen) {
+            Eligibility::Next => {}
+            other => return other,
         }
         let is_unfinished = |older: &&PendingSet<'a>| match older.rollout.records.get(&seen.device.id) {
             Some(record) => record.status.is_active(),
-            None => older.contains(seen) == Ok(true),
+            None => matches!(older.eligibility(seen), Eligibility::Next),
         };
         let ahead: Vec<_> = self.older.iter().filter(is_unfinished).map(|older| older.rollout).collect();
         if ahead.is_empty() { Eligibility::Next } else { Eligibility::Behind(ahead) }

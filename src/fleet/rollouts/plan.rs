@@ -145,6 +145,13 @@ impl RolloutPlan {
         })
     }
 
+    /// Whether the device's config has the patch's values.
+    pub fn is_in_config_of(&self, device: DeviceInView<'_>) -> bool {
+        self.patch.as_ref().is_some_and(|(part, patch)| {
+            document(device.twin(part).config.as_ref()).is_some_and(|config| patch.is_applied_in(&config))
+        })
+    }
+
     /// Whether storing the patch cannot change what the device does. A state does not show that a key which the device
     /// never reports, such as a password, has been removed.
     pub fn is_unchanged_for(&self, device: DeviceInView<'_>) -> bool {

@@ -1,29 +1,32 @@
 //! One round of the leader's decisions: whether a device can start, how it starts, and what a started device needs.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use rookery_engine::domain::address::DEVICES;
 use rookery_engine::domain::catalog::{Catalog, Device};
-use rookery_engine::domain::device_command::CommandId;
+use rookery_engine::domain::device_command::{CommandId, CommandStatus};
 use rookery_engine::domain::id::DeviceId;
 use rookery_engine::domain::kind::Kind;
 use rookery_engine::domain::resolve::TopicOptions;
 use rookery_engine::domain::rollout::change::{DeviceStart, RolloutStep};
 use rookery_engine::domain::rollout::decision::{CommandProgress, DeviceObservation, decide};
-use rookery_engine::domain::rollout::health::ConnectionHistory;
+use rookery_engine::domain::rollout::judged::{DeviceConnection, JudgedConnections};
 use rookery_engine::domain::rollout::progress::{Rollout, RolloutState};
 use rookery_engine::domain::rollout::record::RolloutStatus;
 use rookery_engine::domain::rollout::spec::{RolloutPayload, RolloutSpec};
 use rookery_engine::domain::session::Session;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::domain::twin::topic;
+use rookery_engine::store::rollout_inbox::ConnectionSignal;
+use rookery_thresholds::Threshold;
 
 use super::plan::{DeviceInView, RolloutPlan};
 use crate::fleet::twin::document;
 
 /// The limits of one proposal, which the catalog applies under its lock.
-const STARTS_MAX: usize = 250;
-const START_BYTES_MAX: usize = 200 * 1024;
+const STARTS_MAX: Threshold = Threshold::new(250, 2);
+const START_BYTES_MAX: Threshold = Threshold::new(200 * 1024, 20);
 /// For this long after an election, older connections on other nodes may belong to a node that has failed.
 const EVICTION_S: u32 = 10;
 
@@ -40,6 +43,8 @@ pub struct Round<'a> {
     /// A view between two log entries, so that a config's version identifies one message.
     pub view: &'a Catalog,
     pub now: Timestamp,
+    /// The same moment, for pauses.
+    pub monotonic: Instant,
     /// This node, and when it became the leader.
     pub leader: (u32, Timestamp),
     pub settings: RolloutSettings,
@@ -52,6 +57,12 @@ pub enum Readiness {
     Listening,
     /// The device has already reported the patch's values.
     Unchanged,
+    /// The device has taken a newer change.
+    Overridden,
+}
+
+impl Readiness {
+    pub const ALL: [Self; 3] = [Self::Listening, Self::Unchanged, Self::Overridden];
 }
 
 impl<'a> Round<'a> {
@@ -82,18 +93,79 @@ impl<'a> Round<'a> {
             .any(|it| seen.catalog.subscribes_to(it, &target_topic(spec, seen.device), self.settings.topics))
     }
 
+    /// The connections of a device, as the health checks see them. None if the rollout has no such checks.
+    pub fn open_connections(&self, spec: &RolloutSpec, seen: DeviceInView<'_>) -> Vec<DeviceConnection> {
+        let watched = self.connections(seen, spec).filter(|_| spec.watch_s > 0);
+        let described = |it: &Arc<Session>| {
+            self.describe(spec, seen.device, it, self.view.subscriber_of(it.id).unwrap_or(it))
+        };
+        watched.map(described).collect()
+    }
+
+    /// Adds the connection events of a started or watched device to what the leader remembers.
+    pub fn note_connections(
+        &self,
+        rollout: &Rollout,
+        device: &DeviceId,
+        signals: &[ConnectionSignal],
+        judged: &mut JudgedConnections,
+    ) {
+        let Some((seen, record)) = self.see(device).zip(rollout.records.get(device)) else { return };
+        for ConnectionSignal { connection, subscriber, end } in signals {
+            judged.note(
+                &self.describe(&rollout.spec, seen.device, connection, subscriber),
+                *end,
+                record.steady_s,
+            );
+        }
+    }
+
+    fn describe(
+        &self,
+        spec: &RolloutSpec,
+        device: &Device,
+        connection: &Session,
+        subscriber: &Session,
+    ) -> DeviceConnection {
+        DeviceConnection {
+            id: connection.id,
+            client_id: connection.client_id.clone(),
+            opened_at: connection.opened_at,
+            is_subscribed: self.view.has_subscription_to(
+                subscriber,
+                &target_topic(spec, device),
+                self.settings.topics,
+            ),
+        }
+    }
+
     /// Whether the quotas have room for a device's copy of a bulk command, after `earlier` copies in this round. True
-    /// for any other rollout.
+    /// for any other rollout, and from format 7 on, when the catalog defers devices itself.
     pub fn fits_quotas(&self, rollout: &Rollout, seen: DeviceInView<'_>, earlier: usize) -> bool {
         let spec = &rollout.spec;
         match &spec.payload {
-            RolloutPayload::Command(template) if spec.bulk => {
+            RolloutPayload::Command(template) if spec.bulk && !self.view.has_format_7() => {
                 let command = template.command(CommandId(0), rollout.created_at, spec.timeout_s);
                 let is_listening = self.is_listening(spec, seen);
                 self.view.has_room_for_bulk_command(seen.device, &command, earlier as u64, is_listening)
             }
             _ => true,
         }
+    }
+
+    /// Whether a connected device could be sent its deferred or waiting copy of a bulk command now.
+    pub fn can_release(&self, rollout: &Rollout, device: &DeviceId) -> bool {
+        let seen = self.see(device).filter(|it| self.view.connections_of(it.device).next().is_some());
+        let Some((seen, record)) = seen.zip(rollout.records.stored(device)) else { return false };
+        if record.status == RolloutStatus::Deferred {
+            return rollout.command(record.command, self.now).map(Arc::new).is_some_and(|command| {
+                self.view.has_room_to_send(seen.device, &command, false)
+                    && self.view.has_recipient(seen.device, &command)
+            });
+        }
+        let command = self.view.require_command(device, record.command);
+        command
+            .is_ok_and(|it| it.status == CommandStatus::Waiting && self.view.has_recipient(seen.device, it))
     }
 
     /// `None` if a pending device must wait until it subscribes.
@@ -112,7 +184,7 @@ impl<'a> Round<'a> {
         self.is_listening(spec, seen).then_some(Readiness::Listening)
     }
 
-    /// The change for a device that is ready.
+    /// The change for a device that is ready, and is not overridden.
     pub fn start_of(&self, plan: &RolloutPlan, seen: DeviceInView<'_>, readiness: Readiness) -> DeviceStart {
         let Some((part, patch)) = &plan.patch else { return DeviceStart::Send(CommandId(rand::random())) };
         let twin = seen.twin(part);
@@ -125,10 +197,10 @@ impl<'a> Round<'a> {
         let (config, version) = (after.to_string(), twin.version());
         match readiness {
             _ if config.len() > self.settings.config_bytes_max => DeviceStart::Unpatchable,
-            Readiness::Listening => DeviceStart::Patch { config: config.into(), version },
             Readiness::Unchanged => {
                 DeviceStart::Unchanged { config: (after != before).then(|| config.into()), version }
             }
+            _ => DeviceStart::Patch { config: config.into(), version },
         }
     }
 
@@ -143,30 +215,38 @@ impl<'a> Round<'a> {
         rollout: &Rollout,
         plan: &RolloutPlan,
         device: &DeviceId,
-        history: ConnectionHistory,
+        judged: &mut JudgedConnections,
     ) -> Option<RolloutStep> {
         let record = rollout.records.get(device).filter(|it| {
             it.status.is_active() || it.status == RolloutStatus::Succeeded && self.rechecks_successes(rollout)
         })?;
-        let seen =
-            self.see(device).filter(|it| !it.device.is_disabled && it.device.registry_id == rollout.registry);
+        // A disabled device keeps a bulk command, as it keeps a single one.
+        let is_present =
+            |it: &Device| it.registry_id == rollout.registry && (rollout.spec.bulk || !it.is_disabled);
+        let seen = self.see(device).filter(|it| is_present(it.device));
         let observation = match seen {
             None => DeviceObservation { is_removed: true, ..DeviceObservation::default() },
             Some(seen) => {
                 let command =
                     plan.patch.is_none().then(|| self.view.require_command(device, record.command).ok());
+                let open = self.open_connections(&rollout.spec, seen);
+                judged.seed(&open);
                 DeviceObservation {
-                    is_removed: false,
                     done: plan.done(seen, record.start_index),
                     failed: plan.failed(seen, record.start_index),
                     command: command.flatten().map(|it| CommandProgress::of(it)).unwrap_or_default(),
-                    active_at: self.view.monitoring(device).and_then(|it| it.last_online_time),
-                    connected_since: self.connections(seen, &rollout.spec).map(|it| it.opened_at).max(),
-                    history,
+                    ..judged.observe(
+                        &open,
+                        &self.view.monitoring(device).unwrap_or_default(),
+                        record.steady_s,
+                    )
                 }
             }
         };
-        let to = decide(&rollout.spec, record, &observation, self.now, self.leader.1)?;
+        let to = match decide(&rollout.spec, record, &observation, self.now, self.leader.1)? {
+            RolloutStatus::Replaced if !self.view.has_format_6() => RolloutStatus::Error,
+            to => to,
+        };
         Some(RolloutStep::Move { device: device.clone(), from: record.status, to })
     }
 }
@@ -188,7 +268,10 @@ pub fn target_topic(spec: &RolloutSpec, device: &Device) -> String {
 pub struct RoundSteps {
     /// Proposed first, so that a failure pauses the rollout before more devices start.
     pub results: Vec<RolloutStep>,
+    /// With their baselines, and the releases of bulk commands.
     pub starts: Vec<RolloutStep>,
+    /// The devices in `starts`.
+    devices: usize,
     /// The starts that take room in the wave.
     listening: u64,
     bytes: usize,
@@ -200,12 +283,25 @@ impl RoundSteps {
         let in_rollout = match readiness {
             Readiness::Listening => self.listening < rollout.room(),
             Readiness::Unchanged => rollout.state == RolloutState::Running,
+            Readiness::Overridden => true,
         };
-        in_rollout && self.starts.len() < STARTS_MAX && self.bytes < START_BYTES_MAX
+        in_rollout && !self.is_full()
+    }
+
+    /// Whether the proposal has reached its limits.
+    pub fn is_full(&self) -> bool {
+        self.devices >= STARTS_MAX.get() || self.bytes >= START_BYTES_MAX.get()
+    }
+
+    pub fn add_release(&mut self, device: DeviceId) {
+        self.devices += 1;
+        self.starts.push(RolloutStep::Release(device));
     }
 
     pub fn add_start(&mut self, device: DeviceId, start: DeviceStart) {
-        self.listening += u64::from(!matches!(start, DeviceStart::Unchanged { .. }));
+        self.devices += 1;
+        self.listening +=
+            u64::from(!matches!(start, DeviceStart::Unchanged { .. } | DeviceStart::Overridden { .. }));
         if let DeviceStart::Patch { config, .. } | DeviceStart::Unchanged { config: Some(config), .. } =
             &start
         {

@@ -4,13 +4,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rookery_engine::clock;
 use rookery_engine::domain::id::DeviceId;
 use rookery_engine::domain::rollout::change::RolloutStep;
-use rookery_engine::domain::rollout::health::ConnectionHistory;
-use rookery_engine::domain::rollout::progress::{PendingCount, Rollout, RolloutState};
+use rookery_engine::domain::rollout::judged::{JudgedConnections, baseline_s};
+use rookery_engine::domain::rollout::progress::{PendingCount, Rollout};
 use rookery_engine::domain::rollout::record::RolloutStatus;
 use rookery_engine::store::rollout_inbox::DeviceSignal;
+use rookery_thresholds::Threshold;
 
 use super::bulk::BulkPass;
 use super::candidates::{Candidates, Eligibility};
@@ -21,7 +21,7 @@ use super::survey::Survey;
 
 /// The pause between the starts of two scans, unless the CPU budget needs a longer one.
 const SCAN_INTERVAL: Duration = Duration::from_secs(2);
-/// The same for a bulk change without deferred devices. It has no deadlines, so a scan finds only lost signals.
+/// The same for a bulk change of format 6 without deferred devices. A scan of it finds only lost signals.
 const BULK_SCAN_INTERVAL: Duration = Duration::from_secs(10);
 /// How long an applied bulk change stays `running`. Its start returns once it is applied, and scripts expect every
 /// start to return this state.
@@ -29,9 +29,9 @@ const BULK_RUNNING_S: u64 = 1;
 /// How often an unchanged count is stored again, to advance its time.
 const RECOUNT_S: u64 = 10;
 /// The devices that a scan examines between two checks of its CPU budget.
-const SLICE_DEVICES: usize = 250;
+const SLICE_DEVICES: Threshold = Threshold::new(250, 2);
 /// The most queued devices that one round examines.
-const EXAMINED_MAX: usize = 1000;
+const EXAMINED_MAX: Threshold = Threshold::new(1000, 3);
 
 /// How far a scan has come.
 #[derive(Default)]
@@ -42,6 +42,8 @@ enum ScanPhase {
     Active(Option<(bool, DeviceId)>),
     /// Looking for late failures, after this device.
     Succeeded(DeviceId),
+    /// Looking for connected devices whose deferred bulk command has room by now, after this device.
+    Deferred(DeviceId),
     Pending(Box<Survey>),
 }
 
@@ -49,13 +51,16 @@ enum ScanPhase {
 #[derive(Default)]
 pub struct RolloutRun {
     ready: ReadyDevices,
-    /// Of the started and watched devices that have connected or left.
-    histories: HashMap<DeviceId, ConnectionHistory>,
+    /// Of the started and watched devices, if the rollout has health checks.
+    connections: HashMap<DeviceId, JudgedConnections>,
     pass: Option<BulkPass>,
     phase: ScanPhase,
     scan_begun: Option<Instant>,
     /// Whether a scan has been through all devices.
     has_surveyed: bool,
+    /// A bulk change's `resumed_index` when its started devices were last scanned. They need one scan per election and
+    /// one per `resume`, because the catalog keeps their records current.
+    scanned_since: Option<u64>,
 }
 
 impl RolloutRun {
@@ -68,15 +73,23 @@ impl RolloutRun {
         signals: &[DeviceSignal],
         steps: &mut RoundSteps,
     ) {
-        if rollout.is_applying() && rollout.state == RolloutState::Running {
+        if rollout.needs_pass(round.view.has_format_7()) {
             self.pass
                 .get_or_insert_with(|| BulkPass::new(round, rollout))
                 .advance(round, rollout, plans, steps);
         } else {
             self.pass = None;
         }
+        let has_run = rollout.bulk.applied_at.is_some_and(|at| round.now >= at.plus_seconds(BULK_RUNNING_S));
+        if has_run && !rollout.bulk.has_deferred && rollout.can_finish() {
+            steps.results.push(RolloutStep::Finish);
+        }
+        if is_run_by_catalog(round, rollout) {
+            self.ready = ReadyDevices::default();
+            return;
+        }
         let mut signals = signals.iter().filter(|signal| signal.registry == rollout.registry).peekable();
-        if (signals.peek().is_some() || self.has_backlog(rollout))
+        if (signals.peek().is_some() || self.has_backlog(round, rollout))
             && let Some(candidates) = Candidates::new(round.view, rollout, plans)
         {
             signals.for_each(|signal| self.handle(round, rollout, &candidates, signal, steps));
@@ -88,6 +101,11 @@ impl RolloutRun {
         }
     }
 
+    /// Makes the next scan examine the started devices again, after steps may have been lost.
+    pub fn forget_scans(&mut self) {
+        self.scanned_since = None;
+    }
+
     fn handle(
         &mut self,
         round: &Round<'_>,
@@ -97,8 +115,13 @@ impl RolloutRun {
         steps: &mut RoundSteps,
     ) {
         if let Some(record) = rollout.records.get(device) {
-            if record.status.is_active() && !rollout.spec.bulk {
-                self.histories.entry(device.clone()).or_default().note(connections, record.steady_s);
+            if record.status.is_active() && rollout.spec.watch_s > 0 {
+                round.note_connections(
+                    rollout,
+                    device,
+                    connections,
+                    self.connections.entry(device.clone()).or_default(),
+                );
             }
             steps.results.extend(self.examine(round, rollout, candidates.plan(), device));
         } else if !rollout.is_applying() {
@@ -107,20 +130,24 @@ impl RolloutRun {
                 // An early wave is a sample of all ready devices, and not of those that send the most.
                 Some((_, readiness)) if is_sampling(rollout) => self.ready.add(rollout, device, readiness),
                 // Otherwise this device comes before the queued ones, because it may be awake only briefly.
-                Some(ready) => self.start(round, rollout, candidates.plan(), ready, steps),
+                Some(ready) => self.start(round, rollout, candidates, ready, steps),
                 None => {}
             }
         }
     }
 
     fn examine(
-        &self,
+        &mut self,
         round: &Round<'_>,
         rollout: &Rollout,
         plan: &RolloutPlan,
         device: &DeviceId,
     ) -> Option<RolloutStep> {
-        round.examine(rollout, plan, device, self.histories.get(device).copied().unwrap_or_default())
+        let is_checked = rollout.spec.watch_s > 0 && rollout.records.get(device)?.status.is_active();
+        match is_checked {
+            true => round.examine(rollout, plan, device, self.connections.entry(device.clone()).or_default()),
+            false => round.examine(rollout, plan, device, &mut JudgedConnections::default()),
+        }
     }
 
     fn start_queued(
@@ -133,12 +160,12 @@ impl RolloutRun {
         if self.awaits_survey(rollout) {
             return;
         }
-        for readiness in [Readiness::Listening, Readiness::Unchanged] {
-            for _ in 0..EXAMINED_MAX {
+        for readiness in Readiness::ALL {
+            for _ in 0..EXAMINED_MAX.get() {
                 let next = steps.has_room(rollout, readiness).then(|| self.ready.pop(readiness));
                 let Some(device) = next.flatten() else { break };
                 if let Some(ready) = ready_to_start(round, rollout, candidates, &device) {
-                    self.start(round, rollout, candidates.plan(), ready, steps);
+                    self.start(round, rollout, candidates, ready, steps);
                 }
             }
         }
@@ -149,14 +176,39 @@ impl RolloutRun {
         &mut self,
         round: &Round<'_>,
         rollout: &Rollout,
-        plan: &RolloutPlan,
+        candidates: &Candidates<'_>,
         (seen, readiness): (DeviceInView<'_>, Readiness),
         steps: &mut RoundSteps,
     ) {
+        let device = &seen.device.id;
         if !steps.has_room(rollout, readiness) {
-            self.ready.add(rollout, &seen.device.id, readiness);
+            self.ready.add(rollout, device, readiness);
+        } else if let Some(overridden) = candidates.overridden(seen) {
+            steps.add_start(device.clone(), overridden);
         } else if round.fits_quotas(rollout, seen, steps.starts.len()) {
-            steps.add_start(seen.device.id.clone(), round.start_of(plan, seen, readiness));
+            steps.add_start(device.clone(), round.start_of(candidates.plan(), seen, readiness));
+            if readiness == Readiness::Listening && rollout.spec.watch_s > 0 && !rollout.spec.immediate {
+                self.take_baseline(round, rollout, seen, steps);
+            }
+        }
+    }
+
+    /// Takes the baseline of a starting device from the connection that its health is then judged on.
+    fn take_baseline(
+        &mut self,
+        round: &Round<'_>,
+        rollout: &Rollout,
+        seen: DeviceInView<'_>,
+        steps: &mut RoundSteps,
+    ) {
+        let (device, open) = (seen.device.id.clone(), round.open_connections(&rollout.spec, seen));
+        let mut judged = JudgedConnections::default();
+        judged.seed(&open);
+        self.connections.insert(device.clone(), judged);
+        if round.view.has_format_7() {
+            let active_at = round.view.monitoring(&device).and_then(|it| it.last_online_time);
+            let steady_s = baseline_s(rollout.spec.watch_s, &open, active_at, round.now);
+            steps.starts.push(RolloutStep::Baseline { device, steady_s });
         }
     }
 
@@ -166,18 +218,26 @@ impl RolloutRun {
     }
 
     /// Whether more devices could start now.
-    pub fn has_backlog(&self, rollout: &Rollout) -> bool {
-        let can_start = self.ready.has(Readiness::Listening) && rollout.room() > 0
-            || self.ready.has(Readiness::Unchanged) && rollout.state == RolloutState::Running;
-        can_start && !self.awaits_survey(rollout) || self.pass.as_ref().is_some_and(|pass| !pass.is_resting())
+    pub fn has_backlog(&self, round: &Round<'_>, rollout: &Rollout) -> bool {
+        let can_start =
+            |readiness| self.ready.has(readiness) && RoundSteps::default().has_room(rollout, readiness);
+        Readiness::ALL.into_iter().any(can_start) && !self.awaits_survey(rollout)
+            || self.pass.as_ref().is_some_and(|pass| !pass.is_resting(round))
     }
 
     /// Whether a scan is in progress or due. A rollout that seems to be done is checked at once.
-    pub fn needs_scan(&self, rollout: &Rollout) -> bool {
-        let interval = if has_pending_set(rollout) { SCAN_INTERVAL } else { BULK_SCAN_INTERVAL };
-        !matches!(self.phase, ScanPhase::Idle)
-            || self.scan_begun.is_none_or(|begun| begun.elapsed() >= interval)
-            || rollout.can_finish() && rollout.pending.devices == 0
+    pub fn needs_scan(&self, round: &Round<'_>, rollout: &Rollout) -> bool {
+        let has_waited = |interval| self.scan_begun.is_none_or(|begun| round.monotonic >= begun + interval);
+        if !matches!(self.phase, ScanPhase::Idle) {
+            true
+        } else if is_run_by_catalog(round, rollout) {
+            let can_release = rollout.deferred_devices() > 0 && !rollout.holds_commands();
+            self.scanned_since != Some(rollout.bulk.resumed_index) || can_release && has_waited(SCAN_INTERVAL)
+        } else if has_pending_set(round, rollout) {
+            has_waited(SCAN_INTERVAL) || rollout.can_finish() && rollout.pending.devices == 0
+        } else {
+            has_waited(BULK_SCAN_INTERVAL)
+        }
     }
 
     /// Scans one slice. Returns whether the scan has more to do.
@@ -189,38 +249,52 @@ impl RolloutRun {
         steps: &mut RoundSteps,
     ) -> bool {
         let Some(plan) = plans.get(rollout) else { return false };
+        let slice_len = SLICE_DEVICES.get();
         self.phase = match std::mem::take(&mut self.phase) {
-            ScanPhase::Idle => {
-                self.scan_begun = Some(clock::monotonic());
-                self.histories
-                    .retain(|device, _| rollout.records.get(device).is_some_and(|it| it.status.is_active()));
-                ScanPhase::Active(None)
-            }
+            ScanPhase::Idle => self.begin_scan(round, rollout),
             ScanPhase::Active(position) => {
-                let slice: Vec<_> = rollout.records.active_after(position).take(SLICE_DEVICES).collect();
-                steps.results.extend(
-                    slice.iter().filter_map(|(_, device)| self.examine(round, rollout, &plan, device)),
-                );
-                match slice.get(SLICE_DEVICES - 1).copied() {
+                let slice: Vec<_> = rollout.records.active_after(position).take(slice_len).collect();
+                let was_resumed = rollout.bulk.resumed_index > 0 && !rollout.holds_commands();
+                for (_, device) in &slice {
+                    steps.results.extend(self.examine(round, rollout, &plan, device));
+                    if was_resumed && round.can_release(rollout, device) {
+                        steps.add_release(device.clone());
+                    }
+                }
+                match slice.get(slice_len - 1).copied() {
                     Some(last) => ScanPhase::Active(Some(last.clone())),
                     None if round.rechecks_successes(rollout) => ScanPhase::Succeeded(DeviceId::new("")),
-                    None => begin_count(round, rollout, steps),
+                    None => last_phase(round, rollout),
                 }
             }
             ScanPhase::Succeeded(position) => {
-                let slice: Vec<_> = rollout.records.after(position.as_str()).take(SLICE_DEVICES).collect();
-                let succeeded = slice.iter().filter(|(_, record)| record.status == RolloutStatus::Succeeded);
-                steps
-                    .results
-                    .extend(succeeded.filter_map(|(device, _)| self.examine(round, rollout, &plan, device)));
-                match slice.get(SLICE_DEVICES - 1).copied() {
+                let slice: Vec<_> = rollout.records.after(position.as_str()).take(slice_len).collect();
+                for (device, _) in
+                    slice.iter().filter(|(_, record)| record.status == RolloutStatus::Succeeded)
+                {
+                    steps.results.extend(self.examine(round, rollout, &plan, device));
+                }
+                match slice.get(slice_len - 1).copied() {
                     Some((last, _)) => ScanPhase::Succeeded(last.clone()),
-                    None => begin_count(round, rollout, steps),
+                    None => last_phase(round, rollout),
                 }
             }
+            ScanPhase::Deferred(position) => {
+                let slice: Vec<_> =
+                    rollout.records.unstarted_after(position.as_str()).take(slice_len).collect();
+                for (device, _) in slice.iter().filter(|(device, _)| round.can_release(rollout, device)) {
+                    steps.add_release((*device).clone());
+                }
+                slice
+                    .get(slice_len - 1)
+                    .map_or(ScanPhase::Idle, |(last, _)| ScanPhase::Deferred((*last).clone()))
+            }
+            // The cluster has switched to format 7 during the count, and the pass has taken over.
+            ScanPhase::Pending(_) if !has_pending_set(round, rollout) => ScanPhase::Idle,
             ScanPhase::Pending(mut survey) => {
-                let is_complete = survey.advance(plans, SLICE_DEVICES, |plan, seen| {
-                    if let Some(readiness) = round.readiness(&rollout.spec, plan, seen) {
+                let is_complete = survey.advance(plans, slice_len, |plan, seen, is_overridden| {
+                    let usual = || round.readiness(&rollout.spec, plan, seen);
+                    if let Some(readiness) = is_overridden.then_some(Readiness::Overridden).or_else(usual) {
                         self.ready.add(rollout, &seen.device.id, readiness);
                     }
                 });
@@ -235,6 +309,17 @@ impl RolloutRun {
         };
         !matches!(self.phase, ScanPhase::Idle)
     }
+
+    fn begin_scan(&mut self, round: &Round<'_>, rollout: &Arc<Rollout>) -> ScanPhase {
+        self.scan_begun = Some(round.monotonic);
+        self.connections
+            .retain(|device, _| rollout.records.get(device).is_some_and(|it| it.status.is_active()));
+        let since = rollout.bulk.resumed_index;
+        if is_run_by_catalog(round, rollout) && self.scanned_since.replace(since) == Some(since) {
+            return last_phase(round, rollout);
+        }
+        ScanPhase::Active(None)
+    }
 }
 
 /// Whether the current wave takes only some of the devices.
@@ -242,9 +327,14 @@ fn is_sampling(rollout: &Rollout) -> bool {
     usize::from(rollout.wave) + 1 < rollout.spec.waves.len()
 }
 
-/// Whether scans look for pending devices. A bulk change has its own pass instead, unless that has deferred devices.
-fn has_pending_set(rollout: &Rollout) -> bool {
-    !rollout.spec.bulk || rollout.bulk.has_deferred
+/// Whether the catalog itself reacts to the devices of a bulk change, so that the leader can ignore their signals.
+fn is_run_by_catalog(round: &Round<'_>, rollout: &Rollout) -> bool {
+    rollout.spec.bulk && round.view.has_format_7()
+}
+
+/// Whether scans look for pending devices. A bulk change has its pass instead, unless format 6 has deferred devices.
+fn has_pending_set(round: &Round<'_>, rollout: &Rollout) -> bool {
+    !rollout.spec.bulk || rollout.bulk.has_deferred && !round.view.has_format_7()
 }
 
 fn ready_to_start<'a>(
@@ -253,21 +343,23 @@ fn ready_to_start<'a>(
     candidates: &Candidates<'_>,
     device: &DeviceId,
 ) -> Option<(DeviceInView<'a>, Readiness)> {
-    let seen = round.see(device).filter(|it| it.device.registry_id == rollout.registry);
-    let seen = seen.filter(|it| matches!(candidates.eligibility(*it), Eligibility::Next))?;
-    Some((seen, round.readiness(&rollout.spec, candidates.plan(), seen)?))
+    let seen = round.see(device).filter(|it| it.device.registry_id == rollout.registry)?;
+    match candidates.eligibility(seen) {
+        Eligibility::Next => Some((seen, round.readiness(&rollout.spec, candidates.plan(), seen)?)),
+        Eligibility::Overridden => Some((seen, Readiness::Overridden)),
+        _ => None,
+    }
 }
 
-/// The last phase of a scan.
-fn begin_count(round: &Round<'_>, rollout: &Arc<Rollout>, steps: &mut RoundSteps) -> ScanPhase {
-    if has_pending_set(rollout) {
-        return ScanPhase::Pending(Box::new(Survey::new(round.view.clone(), Arc::clone(rollout), round.now)));
+/// The phase that looks for devices without the change.
+fn last_phase(round: &Round<'_>, rollout: &Arc<Rollout>) -> ScanPhase {
+    if has_pending_set(round, rollout) {
+        ScanPhase::Pending(Box::new(Survey::new(round.view.clone(), Arc::clone(rollout), round.now)))
+    } else if rollout.deferred_devices() > 0 && !rollout.holds_commands() {
+        ScanPhase::Deferred(DeviceId::new(""))
+    } else {
+        ScanPhase::Idle
     }
-    let may_finish = rollout.bulk.applied_at.is_some_and(|at| round.now >= at.plus_seconds(BULK_RUNNING_S));
-    if may_finish && rollout.can_finish() {
-        steps.results.push(RolloutStep::Finish);
-    }
-    ScanPhase::Idle
 }
 
 /// Stores a count if it brings news, and ends the rollout if nothing is left.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use rookery_engine::domain::address::DEVICES;
+use rookery_engine::domain::device_command::CommandStatus;
 use rookery_engine::domain::resolve::TopicOptions;
 use rookery_engine::domain::rollout::progress::{Rollout, RolloutState};
 use rookery_engine::domain::rollout::record::RolloutStatus;
@@ -24,6 +25,7 @@ pub fn rollouts_of(seen: DeviceInView<'_>, topics: TopicOptions) -> Vec<RolloutF
     let facts = ordered.into_iter().filter_map(|(index, rollout)| {
         let is_open = !rollout.state.is_finished();
         let standing = match status_in(rollout, seen) {
+            Some(RolloutStatus::Started) if is_held(rollout, seen) => RolloutStanding::Paused,
             Some(status) if status.is_active() && is_open => RolloutStanding::Recorded(status),
             Some(status) if is_open_failure(status, rollout, &all[index + 1..], seen) => {
                 RolloutStanding::Recorded(status)
@@ -40,6 +42,16 @@ pub fn rollouts_of(seen: DeviceInView<'_>, topics: TopicOptions) -> Vec<RolloutF
 pub fn is_pending(rollout: &Rollout, seen: DeviceInView<'_>, plans: &mut PlanCache) -> bool {
     let eligibility = Candidates::new(seen.catalog, rollout, plans).map(|it| it.eligibility(seen));
     matches!(eligibility, Some(Eligibility::Next | Eligibility::Behind(_)))
+}
+
+/// Whether a device's copy of a paused bulk command is unsent.
+fn is_held(rollout: &Rollout, seen: DeviceInView<'_>) -> bool {
+    let record = rollout
+        .records
+        .get(&seen.device.id)
+        .filter(|_| rollout.state.is_paused() && rollout.holds_commands());
+    let command = record.and_then(|it| seen.catalog.require_command(&seen.device.id, it.command).ok());
+    seen.catalog.has_format_7() && command.is_some_and(|it| it.status == CommandStatus::Waiting)
 }
 
 fn status_in(rollout: &Rollout, seen: DeviceInView<'_>) -> Option<RolloutStatus> {
@@ -70,8 +82,12 @@ fn obstacle(
 ) -> Option<RolloutStanding> {
     let DeviceInView { catalog, device, .. } = seen;
     let topic = target_topic(&rollout.spec, device);
-    Some(match Candidates::new(catalog, rollout, plans)?.eligibility(seen) {
-        Eligibility::NotPending | Eligibility::Unknown(_) => return None,
+    let eligibility = match rollout.records.unstarted(&device.id) {
+        Some(record) if record.status == RolloutStatus::Deferred => Eligibility::Next,
+        _ => Candidates::new(catalog, rollout, plans)?.eligibility(seen),
+    };
+    Some(match eligibility {
+        Eligibility::NotPending | Eligibility::Unknown(_) | Eligibility::Overridden => return None,
         _ if rollout.state == RolloutState::Canceling => return None,
         Eligibility::Behind(older) => RolloutStanding::Behind(older.first()?.name.to_string()),
         _ if rollout.state.is_paused() => RolloutStanding::Paused,

@@ -25,13 +25,13 @@ impl Survey {
         Self { view, rollout, last: None, pending: PendingCount { at: now, ..PendingCount::default() } }
     }
 
-    /// Examines up to `devices_max` more devices, and passes those that may start to `found`. Returns whether the count
-    /// is complete.
+    /// Examines up to `devices_max` more devices, and passes those that may start to `found`, with whether they are
+    /// overridden. Returns whether the count is complete.
     pub fn advance(
         &mut self,
         plans: &mut PlanCache,
         devices_max: usize,
-        mut found: impl FnMut(&RolloutPlan, DeviceInView<'_>),
+        mut found: impl FnMut(&RolloutPlan, DeviceInView<'_>, bool),
     ) -> bool {
         let Self { view, rollout, last, pending } = self;
         let Some(candidates) = Candidates::new(view, rollout, plans) else { return false };
@@ -54,9 +54,10 @@ impl Survey {
                         }
                     }
                 }
-                Eligibility::Next => {
+                // An overridden device is pending until it has its record, so that the rollout cannot end without it.
+                next @ (Eligibility::Next | Eligibility::Overridden) => {
                     pending.devices += 1;
-                    found(candidates.plan(), seen);
+                    found(candidates.plan(), seen, matches!(next, Eligibility::Overridden));
                 }
             }
             *last = Some(Arc::clone(device));

@@ -1,38 +1,24 @@
 //! The background task that runs all rollouts. Its thread exists only on the leader, and only while there are
 //! unfinished rollouts.
 
-use std::collections::{HashMap, HashSet};
 use std::io;
-use std::sync::{Arc, mpsc};
-use std::time::{Duration, Instant};
+use std::sync::mpsc;
+use std::time::Duration;
 
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::Rejection;
 use rookery_engine::domain::rollout::change::{RolloutAction, RolloutChange, RolloutStep};
-use rookery_engine::domain::rollout::progress::{Rollout, RolloutState};
 use rookery_engine::domain::timestamp::Timestamp;
-use rookery_engine::store::rollout_inbox::DeviceSignal;
 use rookery_engine::store::{CatalogHandle, Lease, NodeStatus, StoreError};
 use rookery_outputs::expression::STACK_BYTES;
 use tokio::sync::{oneshot, watch};
 
-use super::plan::PlanCache;
 pub use super::round::RolloutSettings;
-use super::round::{Round, RoundSteps};
-use super::run::RolloutRun;
+use super::round::Round;
+use super::schedule::{BATCH_MAX, IDLE_WAIT, ROUND_GAP, RolloutSchedule};
 
 /// How often a node checks whether it has become the leader.
 const LEADER_POLL: Duration = Duration::from_secs(1);
-/// The longest wait between two rounds, and the pause after a failed proposal.
-const IDLE_WAIT: Duration = Duration::from_millis(250);
-/// The shortest pause between two rounds without a backlog, so that signals are handled in batches.
-const ROUND_GAP: Duration = Duration::from_millis(10);
-/// The CPU time that scans may use in one round.
-const SCAN_TIME: Duration = Duration::from_millis(10);
-/// Scans rest this many times as long as they have worked, which keeps them below a tenth of a core.
-const SCAN_REST_FACTOR: u32 = 14;
-/// The signals of one round, and the results after which a scan waits for the next round.
-const BATCH_MAX: usize = 1000;
 /// After this time without an answer, the next round repeats the steps that are still needed.
 const PROPOSAL_WAIT: Duration = Duration::from_secs(10);
 
@@ -84,7 +70,8 @@ impl RolloutTask {
     fn lead(&self, term: (u32, u64), elected_at: Timestamp, alive: oneshot::Sender<()>) {
         let inbox = self.catalog.rollout_inbox();
         inbox.set_open(true);
-        let (mut runs, mut signals, mut wait) = (RolloutRuns::new(), Vec::new(), Duration::ZERO);
+        let mut schedule = RolloutSchedule::new(clock::thread_cpu_time);
+        let (mut signals, mut wait) = (Vec::new(), Duration::ZERO);
         loop {
             if signals.is_empty() {
                 signals = inbox.take(wait);
@@ -97,14 +84,16 @@ impl RolloutTask {
             let round = Round {
                 view: &view,
                 now: clock::now(),
+                monotonic: clock::monotonic(),
                 leader: (term.0, elected_at),
                 settings: self.settings,
             };
-            let batch = signals.split_off(signals.len().saturating_sub(BATCH_MAX));
-            let (changes, next_wait) = runs.decide(&round, &batch);
+            let batch = signals.split_off(signals.len().saturating_sub(BATCH_MAX.get()));
+            let (changes, next_wait) = schedule.decide(&round, &batch);
             drop(view);
             wait = next_wait;
             if !self.propose(changes) {
+                schedule.note_lost_steps();
                 std::thread::sleep(IDLE_WAIT);
             } else if signals.is_empty() && !wait.is_zero() {
                 std::thread::sleep(ROUND_GAP.min(wait));
@@ -148,80 +137,5 @@ impl RolloutTask {
             }
         }
         is_applied
-    }
-}
-
-/// The runs of all unfinished rollouts, which share one CPU budget for their scans.
-struct RolloutRuns {
-    by_id: HashMap<u64, RolloutRun>,
-    plans: PlanCache,
-    rests_until: Instant,
-    /// The position of the rollout that scans first in the next round.
-    next_to_scan: usize,
-}
-
-impl RolloutRuns {
-    fn new() -> Self {
-        Self {
-            by_id: HashMap::new(),
-            plans: PlanCache::default(),
-            rests_until: clock::monotonic(),
-            next_to_scan: 0,
-        }
-    }
-
-    /// Returns the changes to propose, and how long to wait for signals afterwards.
-    fn decide(&mut self, round: &Round<'_>, signals: &[DeviceSignal]) -> (Vec<RolloutChange>, Duration) {
-        let mut rollouts: Vec<_> =
-            round.view.unfinished_rollouts().map(|it| (it, RoundSteps::default())).collect();
-        let (known, ids) = (self.by_id.len(), rollouts.iter().map(|(it, _)| it.id).collect::<HashSet<_>>());
-        self.by_id.retain(|id, _| ids.contains(id));
-        if self.by_id.len() < known {
-            self.plans.retain(&ids);
-        }
-        if clock::monotonic() >= self.rests_until {
-            self.scan(round, &mut rollouts);
-        }
-        let (mut changes, mut wait) = (Vec::new(), IDLE_WAIT);
-        for (rollout, mut steps) in rollouts {
-            // Any steps end an expired rollout, and withdraw the next commands of a canceled one.
-            if round.now >= rollout.expires_at() || rollout.state == RolloutState::Canceling {
-                changes.push(RolloutChange::steps(rollout, round.now, Vec::new()));
-                continue;
-            }
-            let run = self.by_id.entry(rollout.id).or_default();
-            run.react(round, rollout, &mut self.plans, signals, &mut steps);
-            if run.has_backlog(rollout) {
-                wait = Duration::ZERO;
-            } else if run.needs_scan(rollout) {
-                wait =
-                    wait.min(self.rests_until.saturating_duration_since(clock::monotonic()).max(ROUND_GAP));
-            }
-            let batches = [steps.results, steps.starts].into_iter().filter(|batch| !batch.is_empty());
-            changes.extend(batches.map(|batch| RolloutChange::steps(rollout, round.now, batch)));
-        }
-        (changes, wait)
-    }
-
-    /// Lets the rollouts take turns, so that a large fleet does not delay the deadlines of a small one.
-    fn scan(&mut self, round: &Round<'_>, rollouts: &mut [(&Arc<Rollout>, RoundSteps)]) {
-        let begun = clock::thread_cpu_time();
-        let used = || clock::thread_cpu_time().saturating_sub(begun);
-        for _ in 0..rollouts.len() {
-            self.next_to_scan = (self.next_to_scan + 1) % rollouts.len();
-            let (rollout, steps) = &mut rollouts[self.next_to_scan];
-            let run = self.by_id.entry(rollout.id).or_default();
-            if !run.needs_scan(rollout) {
-                continue;
-            }
-            while run.scan(round, rollout, &mut self.plans, steps)
-                && steps.results.len() < BATCH_MAX
-                && used() < SCAN_TIME
-            {}
-            if used() >= SCAN_TIME {
-                break;
-            }
-        }
-        self.rests_until = clock::monotonic() + used() * SCAN_REST_FACTOR;
     }
 }

@@ -37,6 +37,7 @@ def patches_and_commands(stage):
     absent, _ = fleet.bulk(*SEND, "x", "--expires", "8s", where="!online")
     fleet.until_rollout(absent["name"], "expired", started=4)
     fleet.until_command(fleet.commands("d1")[0], status="expired")
+    same(set(fleet.records(absent["name"]).values()), {"expired"})
 
 
 def a_dry_run_changes_nothing(stage):
@@ -110,8 +111,90 @@ def a_patch_overtakes_older_rollouts(stage):
     same((hotfix["counts"]["succeeded"], hotfix["overrides"]), (1, ["spring"]))
     assert "rollout spring gives one of these keys another value" in warnings, warnings
     fleet.swarm.wake(fleet.pumps)
-    fleet.until_rollout("spring", "done", succeeded=1)
+    spring = fleet.until_rollout("spring", "done", succeeded=1, skipped=1)
+    same(spring["overriddenBy"], [{"name": hotfix["name"], "devices": 1, "partly": 0}])
+    fleet.control("get", "spring", "--wait", "1s")
     until(lambda: [it.configs for it in fleet.swarm.devices.values()] == [["3"], ["2"]], "each pump has its version")
+
+
+def a_partial_override_is_not_a_success(stage):
+    # One bulk setting took the pending devices out of all counts, and the rollout reported success.
+    fleet = Pumps(stage, 2)
+    fleet.start("spring", firmware("2", config={"version": "2", "interval": 30}))
+    setting, _ = fleet.bulk("twin", "set", "--part", PART, '{"interval": 60}')
+    fleet.until_rollout("spring", "done", skipped=2)
+    printed = fleet.node.run("rollout", "get", "spring", *IN_PLANT, "--wait", "1s", code=1)
+    assert f"2 devices did not get its patch, because {setting['name']} changed" in printed, printed
+    fleet.restore()
+    same(fleet.records("spring"), dict.fromkeys(fleet.pumps, "partly_overridden"))
+    assert setting["name"] in fleet.node.run("rollout", "devices", "spring", *IN_PLANT)
+    same(fleet.twin("p0000", part=PART)["config"], {"interval": 60})
+
+
+def deferred_commands_keep_their_order(stage):
+    # Commands beyond the mailbox failed when the device returned, and later single commands passed the others.
+    fleet = Pumps(stage, 1, [with_quotas(stage, commands_per_device_max=4)])
+    steps = [f"step {number}" for number in range(9)]
+    names = [fleet.bulk(*SEND, step)[0]["name"] for step in steps[:6]]
+    fleet.send(steps[6].encode(), "p0000")
+    names += [fleet.bulk(*SEND, step)[0]["name"] for step in steps[7:]]
+    fleet.node.run("device", "disable", "p0000")
+    fleet.restart()
+    fleet.node.run("device", "enable", "p0000")
+    fleet.listener("p0000").until_got(*(step.encode() for step in steps))
+    for name in names:
+        fleet.until_rollout(name, "done", succeeded=1)
+
+
+def a_paused_command_stays_unsent(stage):
+    # `pause` exited with 0, and every device that woke still got the command.
+    fleet = Pumps(stage, 3)
+    name = fleet.bulk(*SEND, "factory-reset")[0]["name"]
+    fleet.control("pause", name)
+    device = fleet.listener("p0000")
+    assert f"pending in rollout {name}, which is paused" in fleet.node.run("device", "why", "p0000")
+    assert f"rollout {name} is unfinished" in fleet.node.run(*SEND, "report", "p0000")
+    device.until_got(b"report")
+    fleet.control("resume", name)
+    device.until_got(b"report", b"factory-reset")
+    fleet.cancel(fleet.commands("p0001")[0])
+    fleet.until_rollout(name, "running", started=1, succeeded=1, failed=1)
+
+    fleet.restore()
+    fleet.send(b"later", "p0002")
+    same(waiting(fleet, "p0002"), [b"factory-reset", b"later"])
+    fleet.listener("p0002").until_got(b"later")
+    fleet.control("cancel", name)
+    same(fleet.records(name), {"p0000": "succeeded", "p0001": "canceled", "p0002": "canceled"})
+
+
+def a_command_replaces_or_names_older_rollouts(stage):
+    # A sleeper got `install 2.2` and then `install 2.1`, without a warning.
+    fleet = Pumps(stage, 2)
+    command = {"subtopic": "ota", "payload": "install 2.1", "key": "firmware"}
+    fleet.api.call("POST", ROLLOUTS, {"name": "old", "spec": {"where": PUMPS, "command": command, "waves": ["100%"]}})
+    on_ota = ("--subtopic", "ota")
+    assert "rollout old is unfinished on the same subtopic" in fleet.bulk(*SEND, "check", *on_ota)[1]
+    same(fleet.send(b"other subtopic", "p0000")["overtakes"], [])
+    same(fleet.send(b"install 2.2", "p0000", subtopic="ota", key="firmware")["overtakes"], [])
+    newer, warnings = fleet.bulk(*SEND, "install 2.2", *on_ota, "--key", "firmware", where='device.id == "p0001"')
+    same(warnings, "")
+    overriding = fleet.until_rollout("old", "done", skipped=2)["overriddenBy"]
+    same([it["name"] for it in overriding], ["", newer["name"]])
+    fleet.listener("p0001").until_got(b"check", b"install 2.2")
+
+
+def commands_that_format_6_has_deferred(stage):
+    settings = {HOLD_FORMAT: "6", "ROOKERY_QUOTAS__COMMANDS_PER_DEVICE_MAX": "1"}
+    fleet = Pumps(stage, 1, [Node(stage, settings=settings).up()])
+    names = [fleet.bulk(*SEND, step)[0]["name"] for step in "abc"]
+    assert "cancel it instead" in fleet.node.run("rollout", "pause", names[0], *IN_PLANT, code=1)
+    del fleet.node.environment[HOLD_FORMAT]
+    fleet.restart()
+    until(lambda: fleet.api.get("usage")["history"]["rolloutRecords"] == 3, "the deferred device is recorded")
+    fleet.until_rollout(names[2], "running", pending=1)
+    fleet.listener("p0000").until_got(b"a", b"b", b"c")
+    fleet.until_rollout(names[2], "done", succeeded=1)
 
 
 def during_an_upgrade(stage):

@@ -182,7 +182,7 @@ def a_late_sleeper_is_never_downgraded(stage):
     # Both now match the older rollout, but only d1 has not taken the newer one.
     fleet.report({"late": True}, "p0001")
     fleet.report({"late": True}, "d1")
-    fleet.until_rollout("old", "running", pending=1, succeeded=1)
+    fleet.until_rollout("old", "running", pending=1, succeeded=1, skipped=1)
     same(fleet.swarm.running("3"), fleet.pumps)
 
 

@@ -254,7 +254,11 @@ impl DiagnosisInput {
     fn waiting_commands(&self, is_online: bool) -> Option<WaitingCommands> {
         let (device, now) = (&self.device, clock::now());
         let all = self.catalog.commands_of(&device.id).iter().filter(|_| self.stale_since.is_none());
-        let mut waiting = all.filter(|it| it.status == CommandStatus::Waiting && now < it.expires_at);
+        // The sentence about the device's rollouts explains a paused bulk command.
+        let held = self.catalog.held_commands(device);
+        let mut waiting = all.filter(|it| {
+            it.status == CommandStatus::Waiting && now < it.expires_at && !held.contains(&it.id)
+        });
         let first = waiting.next()?;
         let obstacle = if !is_online {
             CommandObstacle::Offline

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 
 use super::command::CommandPart;
@@ -25,7 +26,7 @@ use crate::domain::placement::{DataLoss, Placement, StorageSettings};
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::once::Seen;
 use crate::domain::quota::CatalogLimits;
-use crate::domain::rollout::progress::{Rollout, RolloutRecords};
+use crate::domain::rollout::progress::Rollout;
 use crate::domain::rollout::record::RolloutRecord;
 use crate::domain::running_time::ExpiryPause;
 use crate::domain::session::{Persistence, Session, SessionId};
@@ -36,7 +37,7 @@ use crate::domain::token::ApiToken;
 /// The payload size that takes about as long to encode and hash as one small record.
 const BYTES_PER_RECORD: u64 = 2048;
 /// The most device records in one [`Record::RolloutRecords`].
-const ROLLOUT_RECORDS_PER_ITEM: usize = 1000;
+const ROLLOUT_RECORDS_PER_ITEM: Threshold = Threshold::new(1000, 2);
 
 /// One item of the state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -317,12 +318,10 @@ impl Catalog {
 }
 
 fn records_of_rollout(rollout: &Rollout) -> impl Iterator<Item = Record> {
-    let records =
-        if rollout.records.is_archived() { rollout.records.clone() } else { RolloutRecords::default() };
-    let head = Rollout { records, ..rollout.clone() };
-    let mut rest = rollout.records.after("").map(|(device, record)| (device.clone(), *record)).fuse();
+    let head = Rollout { records: rollout.records.head(), ..rollout.clone() };
+    let mut rest = rollout.records.stored_after("").map(|(device, record)| (device.clone(), *record)).fuse();
     let items = std::iter::from_fn(move || {
-        let records: Vec<_> = rest.by_ref().take(ROLLOUT_RECORDS_PER_ITEM).collect();
+        let records: Vec<_> = rest.by_ref().take(ROLLOUT_RECORDS_PER_ITEM.get()).collect();
         let (registry, name) = (rollout.registry.clone(), rollout.name.clone());
         (!records.is_empty()).then_some(Record::RolloutRecords { registry, name, records })
     });

@@ -1,4 +1,5 @@
-//! The changes to rollouts that the log carries. All of them need format 5, and bulk changes need format 6.
+//! The changes to rollouts that the log carries. All of them need format 5, and bulk changes need format 6. The
+//! leader proposes `Baseline`, `Release` and `Overridden` only from format 7 on.
 
 use bytes::Bytes;
 use smol_str::SmolStr;
@@ -51,8 +52,14 @@ pub enum RolloutStep {
     Finish,
     /// Pauses because a node lacks memory or disk space.
     PauseForQuota,
-    /// A bulk change has reached the devices that matched. Those that are still counted as pending are deferred.
+    /// A bulk change has reached the devices that matched. Those that are still counted as pending are deferred
+    /// without a record, as in format 6.
     Applied,
+    /// Sets how long a connection must last, for a device that the same log entry has started. Only the leader can
+    /// tell which connection subscribes to the rollout's topic, because that depends on a setting of the node.
+    Baseline { device: DeviceId, steady_s: u32 },
+    /// Sends a connected device the bulk commands that were deferred or paused, as far as there is room.
+    Release(DeviceId),
 }
 
 /// How a device starts.
@@ -66,6 +73,9 @@ pub enum DeviceStart {
     Send(CommandId),
     /// Fails a device whose config cannot be patched.
     Unpatchable,
+    /// Skips a device that has taken the newer change `by`, which replaces all of this change or a part. Needs no room,
+    /// and also works while the rollout is paused.
+    Overridden { by: SmolStr, is_whole: bool },
 }
 
 impl RolloutChange {

@@ -56,14 +56,14 @@ impl CommandProgress {
 /// What the leader knows about a device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct DeviceObservation {
-    /// Whether the device was deleted or disabled.
+    /// Whether the device was deleted, or was disabled in a rollout that is not a bulk change.
     pub is_removed: bool,
     pub done: ConditionValue,
     pub failed: ConditionValue,
     pub command: CommandProgress,
-    /// When the device last sent a packet, according to its monitoring data.
+    /// When the device last sent a packet, as far as that says anything about its judged connection.
     pub active_at: Option<Timestamp>,
-    /// When the device's newest connection was opened; `None` if the device is offline.
+    /// When the device's judged connection was opened; `None` if no such connection is open.
     pub connected_since: Option<Timestamp>,
     pub history: ConnectionHistory,
 }
@@ -110,10 +110,8 @@ pub fn decide(
     match device.command {
         _ if is_done && spec.watch_s == 0 => Some(RolloutStatus::Succeeded),
         _ if is_done => Some(RolloutStatus::Watching),
-        CommandProgress::Replaced if spec.bulk => Some(RolloutStatus::Replaced),
-        CommandProgress::Abandoned | CommandProgress::Replaced if command_decides => {
-            Some(RolloutStatus::Error)
-        }
+        CommandProgress::Replaced if command_decides => Some(RolloutStatus::Replaced),
+        CommandProgress::Abandoned if command_decides => Some(RolloutStatus::Error),
         _ => (now >= deadline(record.at)).then_some(RolloutStatus::TimedOut),
     }
 }

@@ -1,13 +1,14 @@
 //! The state of a whole rollout: its records, waves and failure tally.
 
-use std::ops::Bound;
 use std::sync::Arc;
 
-use imbl::{OrdMap, OrdSet};
 use smol_str::SmolStr;
 
-use super::record::{RolloutRecord, RolloutStatus, StatusCounts};
-use super::spec::RolloutSpec;
+use super::overrides::Overrides;
+use super::record::RolloutRecord;
+use super::record_set::RolloutRecords;
+use super::spec::{CommandTemplate, RolloutPayload, RolloutSpec};
+use crate::domain::device_command::{CommandId, MailboxCommand};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::timestamp::Timestamp;
 
@@ -112,6 +113,8 @@ pub struct Rollout {
     /// other older patch of the same part needs this rollout's records until it has finished.
     pub independent_of: Vec<u64>,
     pub created_at: Timestamp,
+    /// The log index of the creation, which orders the rollout's commands in mailboxes. 0 before format 7.
+    pub created_index: u64,
     pub finished_at: Option<Timestamp>,
     pub state: RolloutState,
     /// The current wave, from 0. While the rollout waits for approval, this is the completed wave.
@@ -124,6 +127,7 @@ pub struct Rollout {
     /// The succeeded devices at that time.
     pub accepted_successes: u64,
     pub bulk: BulkProgress,
+    pub overrides: Overrides,
     pub records: RolloutRecords,
 }
 
@@ -132,110 +136,12 @@ pub struct Rollout {
 pub struct BulkProgress {
     /// When the change had reached the devices that matched.
     pub applied_at: Option<Timestamp>,
-    /// Whether the command quota had no room for some devices, which get the command when they connect.
+    /// Whether devices were deferred without a record, as in format 6. In format 7, one more pass records them.
     pub has_deferred: bool,
     /// While the state is [`RolloutState::Canceling`], the last device whose command was withdrawn.
     pub canceled_up_to: Option<DeviceId>,
-}
-
-/// The records of a rollout, with the counts and the index that are derived from them.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct RolloutRecords {
-    by_device: OrdMap<DeviceId, RolloutRecord>,
-    /// The started devices (`false`), and then the watched ones (`true`).
-    active: OrdSet<(bool, DeviceId)>,
-    by_wave: Vec<StatusCounts>,
-    total: StatusCounts,
-    is_archived: bool,
-}
-
-impl RolloutRecords {
-    /// What remains when the records are discarded: the counts of each wave.
-    pub fn archive(by_wave: Vec<StatusCounts>) -> Self {
-        let total = by_wave.iter().fold(StatusCounts::default(), |sum, wave| StatusCounts {
-            started: sum.started + wave.started,
-            watching: sum.watching + wave.watching,
-            succeeded: sum.succeeded + wave.succeeded,
-            failed: sum.failed + wave.failed,
-            skipped: sum.skipped + wave.skipped,
-        });
-        Self { by_wave, total, is_archived: true, ..Self::default() }
-    }
-
-    /// Whether the records were discarded.
-    pub fn is_archived(&self) -> bool {
-        self.is_archived
-    }
-
-    /// The counts of the waves up to the last one that has a record.
-    pub fn waves(&self) -> &[StatusCounts] {
-        &self.by_wave
-    }
-
-    /// The record of one device.
-    pub fn get(&self, device: &DeviceId) -> Option<&RolloutRecord> {
-        self.by_device.get(device)
-    }
-
-    /// The number of records.
-    pub fn count(&self) -> u64 {
-        self.by_device.len() as u64
-    }
-
-    /// The counts of all waves together.
-    pub fn total(&self) -> StatusCounts {
-        self.total
-    }
-
-    /// The counts of one wave.
-    pub fn of_wave(&self, wave: usize) -> StatusCounts {
-        self.by_wave.get(wave).copied().unwrap_or_default()
-    }
-
-    /// The records after a device ID, in order. An empty ID selects all.
-    pub fn after(&self, device: &str) -> impl Iterator<Item = (&DeviceId, &RolloutRecord)> + use<'_> {
-        self.by_device.range((Bound::Excluded(DeviceId::new(device)), Bound::Unbounded))
-    }
-
-    /// The started and then the watched devices, from after a position that this iterator has returned.
-    pub fn active_after(
-        &self,
-        position: Option<(bool, DeviceId)>,
-    ) -> impl Iterator<Item = &(bool, DeviceId)> {
-        self.active.range((position.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
-    }
-
-    /// Whether any device is started or watched.
-    pub fn has_active(&self) -> bool {
-        !self.active.is_empty()
-    }
-
-    /// Adds or replaces the record of a device.
-    pub fn put(&mut self, device: &DeviceId, record: RolloutRecord) {
-        let key = |status| (status == RolloutStatus::Watching, device.clone());
-        if let Some(old) = self.by_device.insert(device.clone(), record) {
-            *self.total.of(old.status) -= 1;
-            *self.by_wave[usize::from(old.wave)].of(old.status) -= 1;
-            self.active.remove(&key(old.status));
-        }
-        let wave = usize::from(record.wave);
-        self.by_wave.resize(self.by_wave.len().max(wave + 1), StatusCounts::default());
-        *self.total.of(record.status) += 1;
-        *self.by_wave[wave].of(record.status) += 1;
-        if record.status.is_active() {
-            self.active.insert(key(record.status));
-        }
-    }
-
-    /// Removes the record of a device, if it has one.
-    pub fn remove(&mut self, device: &DeviceId) {
-        let Some(old) = self.by_device.remove(device) else { return };
-        *self.total.of(old.status) -= 1;
-        *self.by_wave[usize::from(old.wave)].of(old.status) -= 1;
-        self.active.remove(&(old.status == RolloutStatus::Watching, device.clone()));
-        // A copy from a snapshot must be equal.
-        while self.by_wave.pop_if(|it| *it == StatusCounts::default()).is_some() {}
-    }
+    /// The log index at which a bulk command was last resumed. From format 7 on.
+    pub resumed_index: u64,
 }
 
 impl Rollout {
@@ -249,6 +155,7 @@ impl Rollout {
             references: Vec::new(),
             independent_of: Vec::new(),
             created_at: at,
+            created_index: 0,
             finished_at: None,
             state: RolloutState::Running,
             wave: 0,
@@ -257,8 +164,72 @@ impl Rollout {
             accepted_failures: 0,
             accepted_successes: 0,
             bulk: BulkProgress::default(),
+            overrides: Overrides::default(),
             records: RolloutRecords::default(),
         }
+    }
+
+    /// Adds or replaces the record of a device.
+    pub fn put_record(&mut self, device: &DeviceId, record: RolloutRecord) {
+        if let Some(old) = self.records.put(device, record) {
+            self.overrides.count(&old, -1);
+        }
+        self.overrides.count(&record, 1);
+    }
+
+    /// Removes the record of a device, if it has one.
+    pub fn remove_record(&mut self, device: &DeviceId) {
+        if let Some(old) = self.records.remove(device) {
+            self.overrides.count(&old, -1);
+        }
+    }
+
+    /// The command that the rollout sends; `None` for a patch.
+    pub fn template(&self) -> Option<&CommandTemplate> {
+        if let RolloutPayload::Command(template) = &self.spec.payload { Some(template) } else { None }
+    }
+
+    /// Whether the rollout sends a command with this key, which must not be empty.
+    pub fn has_key(&self, key: &str) -> bool {
+        self.template().is_some_and(|template| !key.is_empty() && template.key == key)
+    }
+
+    /// The copy of the command for a device that starts at `at`. All copies of a bulk command expire together, however
+    /// late they enter a mailbox.
+    pub fn command(&self, id: CommandId, at: Timestamp) -> Option<MailboxCommand> {
+        let created_at = if self.spec.bulk { self.created_at } else { at };
+        let command = self.template()?.command(id, created_at, self.spec.timeout_s);
+        Some(MailboxCommand { order_index: self.created_index, ..command })
+    }
+
+    /// Whether this is a bulk change that sends a command.
+    pub fn is_bulk_command(&self) -> bool {
+        self.spec.bulk && self.template().is_some()
+    }
+
+    /// Whether this is a bulk command whose unsent copies must stay unsent. A pause for a quota only stops the pass.
+    pub fn holds_commands(&self) -> bool {
+        use RolloutState as State;
+        matches!(self.state, State::PausedByOperator | State::PausedByRestore | State::Canceling)
+            && self.is_bulk_command()
+    }
+
+    /// Whether the leader's pass must record more devices of a bulk change. From format 7 on, the pass of a command
+    /// continues during a pause, so that `where` is not evaluated hours later.
+    pub fn needs_pass(&self, has_format_7: bool) -> bool {
+        let is_held = has_format_7 && self.state.is_paused() && self.holds_commands();
+        (self.is_applying() || has_format_7 && self.bulk.has_deferred)
+            && (self.state == RolloutState::Running || is_held)
+    }
+
+    /// The devices that a bulk command has deferred with a record.
+    pub fn deferred_devices(&self) -> u64 {
+        if self.spec.bulk { self.records.unstarted_count() } else { 0 }
+    }
+
+    /// The devices that have yet to get the change.
+    pub fn pending_devices(&self) -> u64 {
+        self.pending.devices + self.deferred_devices()
     }
 
     /// The record of a device, unless the record belongs to an earlier device with the same ID. The catalog removes
@@ -313,7 +284,7 @@ impl Rollout {
         if opened >= self.spec.waves.len() {
             return u64::MAX;
         }
-        self.size_of_waves(opened).saturating_sub(self.records.total.unskipped())
+        self.size_of_waves(opened).saturating_sub(self.records.total().unskipped())
     }
 
     /// How many devices may start now.
@@ -324,7 +295,7 @@ impl Rollout {
         if self.spec.bulk {
             return u64::MAX;
         }
-        self.room_in_wave().min(u64::from(self.spec.parallel).saturating_sub(self.records.total.started))
+        self.room_in_wave().min(u64::from(self.spec.parallel).saturating_sub(self.records.total().started))
     }
 
     /// Whether the current wave is full and final, and the next wave has devices to expect.
@@ -334,7 +305,7 @@ impl Rollout {
 
     /// Whether the rollout is done, provided that no device is pending.
     pub fn can_finish(&self) -> bool {
-        self.is_idle() && !self.spec.keep_open && !self.is_applying()
+        self.is_idle() && !self.spec.keep_open && !self.is_applying() && self.deferred_devices() == 0
     }
 
     fn is_idle(&self) -> bool {
@@ -344,7 +315,7 @@ impl Rollout {
     /// Whether the failures that nobody has accepted exceed `failures_max`. Devices that were started or watched when
     /// failures were last accepted belong to the new tally.
     pub fn has_too_many_failures(&self) -> bool {
-        let total = self.records.total;
+        let total = self.records.total();
         let failed = total.failed.saturating_sub(self.accepted_failures);
         let started = total.unskipped().saturating_sub(self.accepted_failures + self.accepted_successes);
         // A device whose success was part of the old tally can fail later.

@@ -1,4 +1,4 @@
-//! The status of one device in a rollout. A pending device has no record.
+//! The status of one device in a rollout. A pending device has no record, or an *unstarted* one.
 
 use crate::domain::device_command::CommandId;
 use crate::domain::timestamp::Timestamp;
@@ -27,13 +27,24 @@ pub enum RolloutStatus {
     Removed = 10,
     /// The device kept reconnecting, although its connection used to last. From format 6 on.
     Restarting = 11,
-    /// A newer command with the same key has replaced a bulk command. From format 6 on.
+    /// A newer command with the same key has replaced the command that the device was given. From format 6 on.
     Replaced = 12,
+    /// An operator has canceled the device's copy of a bulk command. This and the following exist from format 7 on.
+    Canceled = 13,
+    /// Before the device started, it took newer changes that replace all of this change.
+    Overridden = 14,
+    /// As `Overridden`, but a part of the patch was not replaced. The device lacks that part.
+    PartlyOverridden = 15,
+    /// Unstarted: a bulk command is meant for the device, but is not in the device's mailbox yet.
+    Deferred = 16,
+    /// Unstarted: the device was sent a newer command with the rollout's key. Becomes `Overridden` if the device
+    /// matches `where`, which only the leader can tell.
+    Superseded = 17,
 }
 
 impl RolloutStatus {
     /// Every status.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 17] = [
         Self::Started,
         Self::Watching,
         Self::Succeeded,
@@ -46,6 +57,11 @@ impl RolloutStatus {
         Self::Removed,
         Self::Restarting,
         Self::Replaced,
+        Self::Canceled,
+        Self::Overridden,
+        Self::PartlyOverridden,
+        Self::Deferred,
+        Self::Superseded,
     ];
 
     /// The status in the API and in expressions.
@@ -54,7 +70,8 @@ impl RolloutStatus {
             Self::Started => "started",
             Self::Watching => "watching",
             Self::Succeeded => "succeeded",
-            Self::Unchanged | Self::Removed => "skipped",
+            Self::Unchanged | Self::Removed | Self::Overridden | Self::PartlyOverridden => "skipped",
+            Self::Deferred | Self::Superseded => "pending",
             _ => "failed",
         }
     }
@@ -62,7 +79,7 @@ impl RolloutStatus {
     /// Why the device has failed or was skipped; otherwise empty.
     pub const fn reason(self) -> &'static str {
         match self {
-            Self::Started | Self::Watching | Self::Succeeded => "",
+            Self::Started | Self::Watching | Self::Succeeded | Self::Deferred | Self::Superseded => "",
             Self::Reported => "reported",
             Self::TimedOut => "timeout",
             Self::Reverted => "reverted",
@@ -72,6 +89,9 @@ impl RolloutStatus {
             Self::Removed => "removed",
             Self::Restarting => "restarting",
             Self::Replaced => "replaced",
+            Self::Canceled => "canceled",
+            Self::Overridden => "overridden",
+            Self::PartlyOverridden => "partly_overridden",
         }
     }
 
@@ -83,6 +103,16 @@ impl RolloutStatus {
     /// Whether the device has yet to succeed or fail.
     pub const fn is_active(self) -> bool {
         matches!(self, Self::Started | Self::Watching)
+    }
+
+    /// Whether the record only stores a fact about a device that has not started.
+    pub const fn is_unstarted(self) -> bool {
+        matches!(self, Self::Deferred | Self::Superseded)
+    }
+
+    /// Whether a newer change has taken the place of this one.
+    pub const fn is_overridden(self) -> bool {
+        matches!(self, Self::Overridden | Self::PartlyOverridden | Self::Replaced)
     }
 }
 
@@ -100,6 +130,15 @@ pub struct RolloutRecord {
     pub command: CommandId,
     /// How long one connection must last for the device to succeed. See [`super::health::steady_s`].
     pub steady_s: u32,
+    /// The newer change, as a number from [`super::overrides::Overrides::number_of`]; 0 if there is none.
+    pub overridden_by: u16,
+}
+
+impl RolloutRecord {
+    /// The first record of a device, without a command.
+    pub const fn new(status: RolloutStatus, wave: u8, at: Timestamp, start_index: u64) -> Self {
+        Self { status, wave, at, start_index, command: CommandId(0), steady_s: 0, overridden_by: 0 }
+    }
 }
 
 /// The number of records with each status.
@@ -124,7 +163,9 @@ impl StatusCounts {
             Status::Started => &mut self.started,
             Status::Watching => &mut self.watching,
             Status::Succeeded => &mut self.succeeded,
-            Status::Unchanged | Status::Removed => &mut self.skipped,
+            Status::Unchanged | Status::Removed | Status::Overridden | Status::PartlyOverridden => {
+                &mut self.skipped
+            }
             _ => &mut self.failed,
         }
     }

@@ -4,7 +4,6 @@ use super::decision::{CommandProgress, ConditionValue, DeviceObservation, decide
 use super::health::{BlamelessEnd, ConnectionNews};
 use super::record::{RolloutRecord, RolloutStatus};
 use super::spec::{CommandTemplate, Portion, RolloutPayload, RolloutSpec, check_name, parse_waves};
-use crate::domain::device_command::CommandId;
 use crate::domain::timestamp::Timestamp;
 
 fn entries(text: &str) -> Vec<String> {
@@ -29,7 +28,7 @@ fn at(seconds: u64) -> Timestamp {
 
 /// The device got its status at 1000 s.
 fn record(status: RolloutStatus) -> RolloutRecord {
-    RolloutRecord { status, wave: 0, at: at(1000), start_index: 1, command: CommandId(0), steady_s: 0 }
+    RolloutRecord::new(status, 0, at(1000), 1)
 }
 
 fn next(
@@ -175,6 +174,7 @@ fn a_command_decides_unless_there_is_a_condition() {
         (CommandProgress::Unfinished, None, None),
         (CommandProgress::Succeeded, Some(RolloutStatus::Watching), None),
         (CommandProgress::Abandoned, Some(RolloutStatus::Error), None),
+        (CommandProgress::Replaced, Some(RolloutStatus::Replaced), None),
         (CommandProgress::Rejected, Some(RolloutStatus::Reported), Some(RolloutStatus::Reported)),
     ] {
         let device = DeviceObservation { command, ..DeviceObservation::default() };

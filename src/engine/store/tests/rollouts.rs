@@ -5,12 +5,13 @@ use crate::domain::catalog::Command;
 use crate::domain::device_command::CommandId;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::rollout::change::{DeviceStart, RolloutAction, RolloutChange, RolloutStep};
-use crate::domain::rollout::progress::{BulkProgress, PendingCount, Rollout, RolloutRecords};
+use crate::domain::rollout::progress::{BulkProgress, PendingCount, Rollout, RolloutState};
 use crate::domain::rollout::record::{RolloutStatus, StatusCounts};
+use crate::domain::rollout::record_set::RolloutRecords;
 use crate::domain::rollout::spec::{Portion, RolloutSpec};
 use crate::domain::rollout::tests::{command_spec, patch_spec};
 use crate::domain::timestamp::Timestamp;
-use crate::store::features::{FORMAT_5, FORMAT_6};
+use crate::store::features::{FORMAT_5, FORMAT_6, FORMAT_7};
 use crate::store::wire;
 
 const NOW: Timestamp = Timestamp::from_nanoseconds(7_000_000_000_000_000);
@@ -73,6 +74,7 @@ fn bulk_changes_and_archived_rollouts_read_back() {
             applied_at: Some(NOW),
             has_deferred: true,
             canceled_up_to: Some(DeviceId::new("d1")),
+            resumed_index: 0,
         },
         records: RolloutRecords::archive(vec![StatusCounts::default(), counts]),
         ..Rollout::new(9, RegistryId::new("r1"), "a".into(), spec, NOW)
@@ -90,4 +92,46 @@ fn bulk_changes_and_archived_rollouts_read_back() {
     let mut bytes = Vec::new();
     wire::write_snapshot(&state, FORMAT_6, &mut bytes).unwrap();
     assert_eq!(wire::read_snapshot(&mut &bytes[..], FORMAT_6).unwrap().0, state);
+}
+
+#[test]
+fn overridden_and_deferred_devices_read_back() {
+    let (registry, device) = (RegistryId::new("r1"), || DeviceId::new("d1"));
+    let new = |name: &str, spec| Rollout::new(9, registry.clone(), name.into(), spec, NOW);
+    let bulk = |name| new(name, RolloutSpec::bulk_change(command_spec("100%").payload, None));
+    let send = |id| RolloutStep::Start(device(), DeviceStart::Send(CommandId(id)));
+    let overridden =
+        RolloutStep::Start(device(), DeviceStart::Overridden { by: "fix".into(), is_whole: false });
+    let mut state = sample::state();
+    state.enter_format_7();
+    let mut index = 200;
+    for (rollout, steps) in [
+        (
+            new("patch", patch_spec("100%")),
+            vec![overridden, RolloutStep::Baseline { device: device(), steady_s: 7 }],
+        ),
+        (Rollout { records: RolloutRecords::with_discarded_successes(3), ..bulk("sent") }, vec![send(1)]),
+        (
+            Rollout { state: RolloutState::PausedByOperator, ..bulk("held") },
+            vec![send(2), RolloutStep::Release(device())],
+        ),
+    ] {
+        let steps = RolloutChange::steps(&rollout, NOW, steps);
+        let create = RolloutChange { action: RolloutAction::Create(Box::new(rollout)), ..steps.clone() };
+        let resume =
+            RolloutChange { action: RolloutAction::Resume { accept_failures: false }, ..steps.clone() };
+        for command in [create, steps, resume].map(Command::ChangeRollout) {
+            assert_eq!(
+                sample::decode_up_to(wire::encode_command(&command, FORMAT_7), FORMAT_7).as_ref(),
+                Ok(&command)
+            );
+            index += 1;
+            state.apply(index, command, &mut Vec::new()).unwrap();
+        }
+    }
+    let rollout = |name| state.rollout(&registry, name).unwrap();
+    assert_eq!((rollout("patch").overrides.all()[0].partly, rollout("held").deferred_devices()), (1, 1));
+    let mut bytes = Vec::new();
+    wire::write_snapshot(&state, FORMAT_7, &mut bytes).unwrap();
+    assert_eq!(wire::read_snapshot(&mut &bytes[..], FORMAT_7).unwrap().0, state);
 }

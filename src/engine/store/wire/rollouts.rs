@@ -11,13 +11,15 @@ use crate::domain::catalog::Record;
 use crate::domain::device_command::CommandId;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::rollout::change::{DeviceStart, RolloutAction, RolloutChange, RolloutStep};
-use crate::domain::rollout::progress::{BulkProgress, PendingCount, Rollout, RolloutRecords, RolloutState};
+use crate::domain::rollout::overrides::{Overrides, OverridingChange};
+use crate::domain::rollout::progress::{BulkProgress, PendingCount, Rollout, RolloutState};
 use crate::domain::rollout::record::{RolloutRecord, RolloutStatus, StatusCounts};
+use crate::domain::rollout::record_set::RolloutRecords;
 use crate::domain::rollout::spec::{CommandTemplate, Portion, RolloutPayload, RolloutSpec, parse_waves};
-use pb::rollout::{Archive, Counts};
+use pb::rollout::{Archive, Counts, Override};
 use pb::rollout_change::{Action, Steps};
 use pb::rollout_spec::{Patch, Payload, Template};
-use pb::rollout_step::{Config, Count, Kind, Transition};
+use pb::rollout_step::{Config, Count, Kind, Overridden, Transition};
 
 /// Leaves out the records.
 pub(super) fn rollout_to_wire(rollout: &Rollout) -> pb::Rollout {
@@ -40,7 +42,19 @@ pub(super) fn rollout_to_wire(rollout: &Rollout) -> pb::Rollout {
         has_deferred: rollout.bulk.has_deferred,
         canceled_up_to: rollout.bulk.canceled_up_to.as_ref().map(DeviceId::to_string),
         archive: rollout.records.is_archived().then(|| archive_to_wire(&rollout.records)),
+        created_index: rollout.created_index,
+        resumed_index: rollout.bulk.resumed_index,
+        overrides: rollout.overrides.all().iter().map(override_to_wire).collect(),
+        discarded_successes: rollout.records.discarded_successes(),
     }
+}
+
+fn override_to_wire(change: &OverridingChange) -> Override {
+    Override { name: change.name.to_string(), devices: change.devices, partly: change.partly }
+}
+
+fn override_from_wire(Override { name, devices, partly }: Override) -> OverridingChange {
+    OverridingChange { name: name.into(), devices, partly }
 }
 
 fn archive_to_wire(records: &RolloutRecords) -> Archive {
@@ -74,6 +88,7 @@ pub(super) fn rollout_from_wire(rollout: pb::Rollout) -> Result<Rollout, WireErr
         spec: Arc::new(spec_from_wire(required(rollout.spec, "specification of a rollout")?)?),
         references: rollout.references.into_iter().map(SmolStr::from).collect(),
         created_at: time(rollout.created_at),
+        created_index: rollout.created_index,
         finished_at: rollout.finished_at.map(time),
         state: required(state, "state of a rollout")?,
         wave: wave_from_wire(rollout.wave)?,
@@ -86,8 +101,13 @@ pub(super) fn rollout_from_wire(rollout: pb::Rollout) -> Result<Rollout, WireErr
             applied_at: rollout.applied_at.map(time),
             has_deferred: rollout.has_deferred,
             canceled_up_to: rollout.canceled_up_to.map(DeviceId::new),
+            resumed_index: rollout.resumed_index,
         },
-        records: rollout.archive.map(archive_from_wire).unwrap_or_default(),
+        overrides: Overrides::new(rollout.overrides.into_iter().map(override_from_wire).collect()),
+        records: match rollout.archive {
+            Some(archive) => archive_from_wire(archive),
+            None => RolloutRecords::with_discarded_successes(rollout.discarded_successes),
+        },
     })
 }
 
@@ -184,6 +204,7 @@ pub(super) fn rollout_records_to_wire(
         start_index: record.start_index,
         command_id: record.command.0,
         steady_s: record.steady_s,
+        overridden_by: record.overridden_by.into(),
     });
     pb::RolloutRecords {
         registry_id: registry.to_string(),
@@ -201,6 +222,7 @@ pub(super) fn rollout_records_from_wire(stored: pb::RolloutRecords) -> Result<Re
             start_index: entry.start_index,
             command: CommandId(entry.command_id),
             steady_s: entry.steady_s,
+            overridden_by: required(entry.overridden_by.try_into().ok(), "overriding change")?,
         };
         Ok((DeviceId::new(entry.device_id), record))
     });
@@ -259,6 +281,8 @@ fn step_to_wire(step: &RolloutStep) -> pb::RolloutStep {
         RolloutStep::Finish => (None, Kind::Finish(true)),
         RolloutStep::PauseForQuota => (None, Kind::PauseForQuota(true)),
         RolloutStep::Applied => (None, Kind::Applied(true)),
+        RolloutStep::Baseline { device, steady_s } => (Some(device), Kind::Baseline(*steady_s)),
+        RolloutStep::Release(device) => (Some(device), Kind::Release(true)),
     };
     pb::RolloutStep { device_id: device.map(DeviceId::to_string).unwrap_or_default(), kind: Some(kind) }
 }
@@ -269,6 +293,9 @@ fn start_to_wire(start: &DeviceStart) -> Kind {
         DeviceStart::Unchanged { config, version } => Kind::Unchanged(Config { config, version }),
         DeviceStart::Send(id) => Kind::Send(id.0),
         DeviceStart::Unpatchable => Kind::Unpatchable(true),
+        DeviceStart::Overridden { by, is_whole } => {
+            Kind::Overridden(Overridden { name: by.into(), is_whole })
+        }
     }
 }
 
@@ -294,5 +321,10 @@ fn step_from_wire(step: pb::RolloutStep) -> Result<RolloutStep, WireError> {
         Kind::Finish(_) => RolloutStep::Finish,
         Kind::PauseForQuota(_) => RolloutStep::PauseForQuota,
         Kind::Applied(_) => RolloutStep::Applied,
+        Kind::Overridden(Overridden { name, is_whole }) => {
+            RolloutStep::Start(device, DeviceStart::Overridden { by: name.into(), is_whole })
+        }
+        Kind::Baseline(steady_s) => RolloutStep::Baseline { device, steady_s },
+        Kind::Release(_) => RolloutStep::Release(device),
     })
 }

@@ -27,7 +27,8 @@ struct Recipient {
 
 impl Catalog {
     /// Assigns each waiting command, in order, to the newest connection that subscribes to it. If `now` is unknown, an
-    /// expired command may be assigned, and the connection then skips it.
+    /// expired command may be assigned, and the connection then skips it. Deferred bulk commands enter the mailbox
+    /// first, and paused ones are left out.
     pub(in crate::domain::catalog) fn hand_over(
         &mut self,
         device: &DeviceId,
@@ -37,14 +38,35 @@ impl Catalog {
         let is_due = |it: &&Arc<MailboxCommand>| {
             it.status == CommandStatus::Waiting && now.is_none_or(|now| now < it.expires_at)
         };
-        let waiting = || self.mailboxes.pending(device).filter(is_due);
-        let Some(owner) = waiting().next().and_then(|_| self.devices.get(device)) else { return };
-        let mut recipients = self.recipients(owner, false);
+        let has_deferred = self.has_deferred_commands(device);
+        let has_work = has_deferred || self.mailboxes.pending(device).any(|it| is_due(&it));
+        let Some(owner) = has_work.then(|| self.devices.get(device).cloned()).flatten() else { return };
+        let mut recipients = self.recipients(&owner, false);
+        let Some(connected_at) = recipients.first().map(|it| it.connection.opened_at) else { return };
         // A device may have leaked hundreds of equal connections, of which only the newest can get a command. Matching
         // every command against each of them at every disconnect would stall the log for all clients.
         recipients.dedup_by(|older, newer| older.subscriptions == newer.subscriptions);
-        let first = |command| recipients.iter().find_map(|it| self.handover_to(it, owner, command));
-        for handover in waiting().filter_map(first).collect::<Vec<_>>() {
+        let first = |catalog: &Self, command: &Arc<MailboxCommand>| {
+            recipients.iter().find_map(|it| catalog.handover_to(it, &owner, command))
+        };
+        let held = self.held_commands(&owner);
+        let due = |catalog: &Self| -> Vec<Handover> {
+            let waiting =
+                catalog.mailboxes.pending(device).filter(is_due).filter(|it| !held.contains(&it.id));
+            waiting.filter_map(|command| first(catalog, command)).collect()
+        };
+        if has_deferred {
+            let newest_due = due(self).iter().map(|it| it.command.order_index).max();
+            let is_wanted = |catalog: &Self, command: &Arc<MailboxCommand>| first(catalog, command).is_some();
+            self.release_deferred_commands(
+                &owner,
+                newest_due,
+                is_wanted,
+                now.unwrap_or(connected_at),
+                events,
+            );
+        }
+        for handover in due(self) {
             let send = |command: &mut MailboxCommand| {
                 (command.status, command.carrier) = (CommandStatus::Sent, Some(handover.carrier));
                 command.attempts = command.attempts.saturating_add(1);

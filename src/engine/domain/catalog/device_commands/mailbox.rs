@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::mailbox_change::{MailboxChange, MailboxStep};
 use crate::domain::address::{CanonicalTopic, TopicClass};
-use crate::domain::catalog::entity::Resource;
+use crate::domain::catalog::entity::{Device, Resource};
 use crate::domain::catalog::event::{Event, Outcome};
 use crate::domain::catalog::queues::spool_table::SpoolItem;
 use crate::domain::catalog::rejection::{Limit, Rejection};
@@ -20,6 +20,7 @@ use crate::domain::fairness::SharedResource;
 use crate::domain::id::DeviceId;
 use crate::domain::kind::Kind;
 use crate::domain::principal::SpaceId;
+use crate::domain::rollout::progress::Rollout;
 use crate::domain::session::{Session, SessionId};
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
@@ -84,8 +85,11 @@ impl Catalog {
         events: &mut Vec<Event>,
     ) -> Result<Outcome, Rejection> {
         match step {
-            MailboxStep::Send(command) => {
-                self.accept_command(&device, &command, events).map(Outcome::Command)
+            MailboxStep::Send(mut command) => {
+                if self.has_format_7() {
+                    Arc::make_mut(&mut command).order_index = self.stamp.index;
+                }
+                self.accept_command(&device, &command, None, events).map(Outcome::Command)
             }
             MailboxStep::Cancel => {
                 let status = self.require_command(&device, id)?.status;
@@ -96,16 +100,23 @@ impl Catalog {
                 canceled.map(Outcome::Command).ok_or(Rejection::NotWaiting { id, status })
             }
             report => {
+                // A skipped command must not be assigned again at once, because it would be skipped again.
+                let may_free_room = !matches!(report, MailboxStep::Skipped(_));
                 self.change_command(&device, id, |command| apply_report(command, report, at), events);
+                if may_free_room && self.has_deferred_commands(&device) {
+                    self.hand_over(&device, Some(at), events);
+                }
                 Ok(Outcome::Done)
             }
         }
     }
 
-    fn accept_command(
+    /// `origin` is the rollout that sends the command.
+    pub(in crate::domain::catalog) fn accept_command(
         &mut self,
         device: &DeviceId,
         command: &Arc<MailboxCommand>,
+        origin: Option<&Rollout>,
         events: &mut Vec<Event>,
     ) -> Result<Arc<MailboxCommand>, Rejection> {
         let (id, at) = (command.id, command.created_at);
@@ -114,25 +125,66 @@ impl Catalog {
             return Ok(Arc::clone(first));
         }
         let replaced = self.check_room_for(device, command)?;
-        let copy = self.copy_for_outputs(device, command);
-        copy.as_ref().map_or(Ok(()), |item| self.spool.check_room(item))?;
+        self.check_room_for_outputs(device, command)?;
 
+        self.override_older_rollouts(&owner, &command.key, origin, at);
+        self.replace_commands(device, replaced, command, events);
+        self.store_command(&owner, command, events);
+        self.hand_over(device, Some(at), events);
+        self.require_command(device, id).cloned()
+    }
+
+    /// Replaces the device's commands that have the key of `new`, which need not be in the mailbox.
+    pub(in crate::domain::catalog) fn replace_by_key(
+        &mut self,
+        device: &DeviceId,
+        new: &MailboxCommand,
+        events: &mut Vec<Event>,
+    ) {
+        let waiting = self.mailboxes.pending(device).filter(|it| is_waiting_with_key_of(it, new));
+        let replaced = waiting.map(|it| it.id).collect();
+        self.replace_commands(device, replaced, new, events);
+    }
+
+    fn replace_commands(
+        &mut self,
+        device: &DeviceId,
+        replaced: Vec<CommandId>,
+        new: &MailboxCommand,
+        events: &mut Vec<Event>,
+    ) {
         for older in replaced {
             let replace = |older: &mut MailboxCommand| {
-                older.ending = Some(Box::new(CommandEnding::ReplacedBy(id)));
-                older.finish(CommandStatus::Canceled, Some(at));
+                older.ending = Some(Box::new(CommandEnding::ReplacedBy(new.id)));
+                older.finish(CommandStatus::Canceled, Some(new.created_at));
             };
             self.change_command(device, older, replace, events);
         }
-        self.mark_superseded(device, command, events);
-        if let Some(item) = copy {
+        self.mark_superseded(device, new, events);
+    }
+
+    /// Puts a new command into the mailbox, and shows it to outputs and live views. Checks no quota.
+    pub(in crate::domain::catalog) fn store_command(
+        &mut self,
+        device: &Device,
+        command: &Arc<MailboxCommand>,
+        events: &mut Vec<Event>,
+    ) {
+        if let Some(item) = self.copy_for_outputs(&device.id, command) {
             self.add_to_spool(item, None, events);
         }
-        self.show_command(&owner, command, events);
-        self.put_command(device, command);
+        self.show_command(device, command, events);
+        self.put_command(&device.id, command);
         self.evict_finished_commands();
-        self.hand_over(device, Some(at), events);
-        self.require_command(device, id).cloned()
+    }
+
+    /// Checks that the spool has room for a copy of a new command, if an output needs one.
+    pub(in crate::domain::catalog) fn check_room_for_outputs(
+        &self,
+        device: &DeviceId,
+        command: &MailboxCommand,
+    ) -> Result<(), Rejection> {
+        self.copy_for_outputs(device, command).map_or(Ok(()), |item| self.spool.check_room(&item))
     }
 
     /// Checks the quotas for a new command. Returns the commands that it replaces, which do not count toward the
@@ -142,8 +194,7 @@ impl Catalog {
         // Superseded commands on a dead connection must not keep the latest one out.
         let is_full = open.clone().count() as u64 >= self.limits.commands_per_device_max;
         let is_replaced = |it: &&Arc<MailboxCommand>| {
-            it.status == CommandStatus::Waiting && !new.key.is_empty() && it.key == new.key
-                || is_full && self.is_superseded(it, new)
+            is_waiting_with_key_of(it, new) || is_full && self.is_superseded(it, new)
         };
         let (replaced, kept): (Vec<_>, Vec<_>) = open.partition(is_replaced);
         check_count(kept.len(), Some(self.limits.commands_per_device_max), Limit::CommandsPerDevice)?;
@@ -214,6 +265,7 @@ impl Catalog {
         self.put_command(device, &command);
         if command.is_done() {
             self.note_command(device, &command, events);
+            self.settle_bulk_command(device, &command);
             events.push(Event::CommandDone { device: device.clone(), command: Arc::clone(&command) });
             let others = self.mailboxes.of(device).iter().filter(|it| it.is_done() && it.id != id);
             if self.mailboxes.finished_count(device) > self.done_per_device_max()
@@ -295,6 +347,10 @@ impl Catalog {
         self.put_command(device, command);
         Ok(())
     }
+}
+
+fn is_waiting_with_key_of(older: &MailboxCommand, new: &MailboxCommand) -> bool {
+    older.status == CommandStatus::Waiting && !new.key.is_empty() && older.key == new.key
 }
 
 fn apply_report(command: &mut MailboxCommand, report: MailboxStep, at: Timestamp) {

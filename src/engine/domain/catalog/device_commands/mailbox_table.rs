@@ -56,7 +56,7 @@ impl ScheduleShare {
 /// The commands of one device. Most are usually finished, so the derived fields let a change skip that history.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct DeviceMailbox {
-    /// In the order of their acceptance.
+    /// In the order of their acceptance, except that no pending command precedes one with a lower `order_index`.
     commands: Vec<Arc<MailboxCommand>>,
     /// How many finished commands precede the first pending one.
     finished_prefix: usize,
@@ -79,7 +79,11 @@ impl DeviceMailbox {
             Some(known) => *known = Arc::clone(command),
             None => {
                 self.commands.reserve_exact(1);
-                self.commands.push(Arc::clone(command));
+                let is_newer =
+                    |it: &Arc<MailboxCommand>| it.order_index > command.order_index && !it.is_done();
+                let newer = self.commands[self.finished_prefix..].iter().position(is_newer);
+                let position = newer.map_or(self.commands.len(), |it| self.finished_prefix + it);
+                self.commands.insert(position, Arc::clone(command));
             }
         }
         if command.is_done() {
@@ -160,7 +164,7 @@ impl Mailboxes {
             .flat_map(|(device, mailbox)| mailbox.commands.iter().map(move |it| (device, it)))
     }
 
-    /// Adds a command as the newest of its device, or replaces the pending one with its ID.
+    /// Adds a command to its device's mailbox, or replaces the pending one with its ID.
     pub(in crate::domain::catalog) fn put(&mut self, device: &DeviceId, command: &Arc<MailboxCommand>) {
         debug_assert!(!self.get(device, command.id).is_some_and(|it| it.is_done()), "a final status changed");
         self.change(device, |mailbox| mailbox.put(command));

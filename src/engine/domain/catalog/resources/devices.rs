@@ -166,12 +166,14 @@ impl Catalog {
 
     pub(in crate::domain::catalog) fn delete_device(
         &mut self,
+        at: Timestamp,
         id: DeviceId,
         events: &mut Vec<Event>,
     ) -> Changed {
         let device = Arc::clone(self.existing_device(&id)?);
         let registry_id = device.registry_id.clone();
         self.block_device(&device);
+        self.end_bulk_commands_of(&device, at);
         self.change_commands_of(&id, |mailboxes| mailboxes.remove_device(&id));
         self.remove_credentials(&Owner::Device(id.clone()));
         let space = SpaceId::Registry(registry_id.clone());

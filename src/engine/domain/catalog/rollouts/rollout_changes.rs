@@ -40,7 +40,7 @@ impl Catalog {
             _ => {}
         }
         let is_missing =
-            |name: &&SmolStr| self.rollout(&new.registry, name).is_none_or(|it| it.records.is_archived());
+            |name: &&SmolStr| self.rollout(&new.registry, name).is_none_or(|it| !it.records.is_complete());
         if let Some(missing) = new.references.iter().find(is_missing) {
             return Err(not_found(Resource::Rollout, missing));
         }
@@ -66,10 +66,12 @@ impl Catalog {
             },
             _ => Rollout::clone(self.require_rollout(&registry, &name)?),
         };
-        let state = rollout.state;
+        let (state, mut receivers) = (rollout.state, Vec::new());
+        let is_holdable = self.has_format_7() && rollout.is_bulk_command();
         match action {
             // An archived rollout gives up its name, and the new rollout must come last.
             RolloutAction::Create(_) => {
+                rollout.created_index = if self.has_format_7() { position.index } else { 0 };
                 self.change_rollouts_of(&registry, |all| all.retain(|it| it.name != name))
             }
             RolloutAction::Steps { id, .. } if id != rollout.id || state.is_finished() => {
@@ -82,20 +84,32 @@ impl Catalog {
                 self.end_rollout(&mut rollout, RolloutState::Expired, at, events);
             }
             RolloutAction::Steps { steps, .. } => {
-                self.apply_rollout_steps(&mut rollout, position, at, steps, events)
+                receivers = self.apply_rollout_steps(&mut rollout, position, at, steps, events);
             }
             RolloutAction::Cancel if state == RolloutState::Canceled => {}
             _ if state.is_finished() || state == RolloutState::Canceling => {
                 return Err(Rejection::RolloutFinished { name, state: state.as_str() });
             }
             RolloutAction::Cancel => self.end_rollout(&mut rollout, RolloutState::Canceled, at, events),
+            RolloutAction::Pause if is_holdable && !rollout.holds_commands() => {
+                rollout.state = RolloutState::PausedByOperator;
+            }
             // Keep the reason of an earlier pause, which decides what resuming means.
             RolloutAction::Pause if state != RolloutState::Running => {}
             RolloutAction::Pause => rollout.state = RolloutState::PausedByOperator,
-            RolloutAction::Resume { accept_failures } => resume(&mut rollout, accept_failures)?,
+            RolloutAction::Resume { accept_failures } => {
+                if is_holdable && rollout.holds_commands() {
+                    rollout.bulk.resumed_index = position.index;
+                }
+                resume(&mut rollout, accept_failures)?;
+            }
         }
         let rollout = Arc::new(rollout);
         self.put_rollout(&rollout);
+        // This comes last, because it reads and changes the stored records.
+        for device in &receivers {
+            self.hand_over(device, Some(at), events);
+        }
         if rollout.state.is_finished() {
             self.discard_old_rollouts(&registry);
         }
@@ -152,6 +166,15 @@ impl Catalog {
         });
     }
 
+    /// Changes the stored version of a rollout.
+    pub(super) fn change_stored_rollout(&mut self, rollout: &Rollout, change: impl FnOnce(&mut Rollout)) {
+        self.change_rollouts_of(&rollout.registry, |all| {
+            if let Some(stored) = all.iter_mut().rfind(|it| it.name == rollout.name) {
+                change(Arc::make_mut(stored));
+            }
+        });
+    }
+
     /// Changes the rollouts of a registry, which must still exist.
     pub(in crate::domain::catalog) fn change_rollouts_of(
         &mut self,
@@ -170,9 +193,9 @@ impl Catalog {
             return;
         }
         let open = self.rollouts_of(&device.registry_id).iter().filter(|it| !it.state.is_finished());
-        let stale = open.filter(|it| !it.spec.bulk && it.records.get(&device.id).is_some());
+        let stale = open.filter(|it| !it.spec.bulk && it.records.stored(&device.id).is_some());
         for mut rollout in stale.map(|it| Rollout::clone(it)).collect::<Vec<_>>() {
-            rollout.records.remove(&device.id);
+            rollout.remove_record(&device.id);
             self.put_rollout(&Arc::new(rollout));
         }
     }
@@ -210,7 +233,9 @@ impl Catalog {
         records: &[(DeviceId, RolloutRecord)],
     ) -> Result<(), Rejection> {
         let mut rollout = Rollout::clone(self.require_rollout(registry, name)?);
-        records.iter().for_each(|(device, record)| rollout.records.put(device, *record));
+        for (device, record) in records {
+            rollout.records.put(device, *record);
+        }
         self.put_rollout(&Arc::new(rollout));
         Ok(())
     }

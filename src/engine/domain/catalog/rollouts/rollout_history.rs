@@ -1,7 +1,8 @@
 //! Discards finished rollouts, by their number and at the quota of records.
 //!
 //! From format 6 on, a named rollout is *archived* first: it loses its records but keeps its name and specification, so
-//! that repeating its file starts nothing.
+//! that repeating its file starts nothing. From format 7 on, the quota takes the records of bulk changes in all
+//! registries first, because a rollback needs those of a named rollout.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +11,8 @@ use crate::domain::catalog::state::Catalog;
 use crate::domain::fairness::is_contended;
 use crate::domain::id::RegistryId;
 use crate::domain::principal::SpaceId;
-use crate::domain::rollout::progress::{Rollout, RolloutRecords};
+use crate::domain::rollout::progress::Rollout;
+use crate::domain::rollout::record_set::RolloutRecords;
 use crate::domain::rollout::spec::RolloutPayload;
 
 /// The finished rollouts that a registry keeps, besides those that unfinished rollouts need. From format 6 on, this
@@ -74,11 +76,17 @@ impl Catalog {
         }
     }
 
-    /// Discards finished rollouts until a registry may add `growth` records. Returns whether it may.
+    /// Discards records until a registry may add `growth` records. Returns whether it may.
     pub(super) fn make_room_for_records(&mut self, registry: &RegistryId, growth: u64) -> bool {
         while !self.has_room_for_records(registry, growth) {
-            let Some(old) = self.rollout_to_discard() else { return false };
-            self.discard_rollout(&old);
+            let Some(old) = self.bulk_change_to_discard().or_else(|| self.rollout_to_discard()) else {
+                return false;
+            };
+            if old.state.is_finished() {
+                self.discard_rollout(&old);
+            } else {
+                self.change_stored_rollout(&old, |it| it.records.discard_successes());
+            }
         }
         true
     }
@@ -96,15 +104,39 @@ impl Catalog {
             >= self.competitors(folder).reserve(self.rollouts.records.holding(folder, &space).plus(growth))
     }
 
+    /// The unnamed changes of a registry that can give up records, with the number of those. First come the open bulk
+    /// commands, which lose only their succeeded devices, and then the finished changes.
+    fn expendable_records(&self, registry: &RegistryId) -> Vec<(&Arc<Rollout>, u64)> {
+        let unfinished = self.rollouts.of(registry).iter().filter(|it| !it.state.is_finished());
+        let referenced: BTreeSet<_> = unfinished.flat_map(|it| &it.references).collect();
+        // A pass needs the records to know which devices it has reached.
+        let open = self
+            .open_bulk_commands(registry)
+            .filter(|it| !it.is_applying() && !it.bulk.has_deferred && !referenced.contains(&it.name))
+            .map(|it| (it, it.records.recorded_successes()));
+        let finished = self.discardable_rollouts(registry).into_iter().filter(|it| it.is_unnamed());
+        open.chain(finished.map(|it| (it, it.records.stored_count())))
+            .filter(|(_, count)| *count > 0)
+            .collect()
+    }
+
+    /// The first of [`Self::expendable_records`], in the registry that has the most. `None` before format 7.
+    fn bulk_change_to_discard(&self) -> Option<Arc<Rollout>> {
+        let registries = self.rollouts.registries().filter(|_| self.has_format_7());
+        let expendable = registries.map(|registry| self.expendable_records(registry));
+        let most = expendable.max_by_key(|all| all.iter().map(|(_, count)| count).sum::<u64>())?;
+        most.first().map(|(rollout, _)| Arc::clone(rollout))
+    }
+
     /// The oldest finished rollout with records, in the registry whose finished rollouts have the most records. Named
     /// rollouts come last.
     fn rollout_to_discard(&self) -> Option<Arc<Rollout>> {
         let held = |registry: &&RegistryId| {
-            self.discardable_rollouts(registry).iter().map(|it| it.records.count()).sum::<u64>()
+            self.discardable_rollouts(registry).iter().map(|it| it.records.stored_count()).sum::<u64>()
         };
         let registry = self.rollouts.registries().max_by_key(held)?;
         let with_records =
-            self.discardable_rollouts(registry).into_iter().filter(|it| it.records.count() > 0);
+            self.discardable_rollouts(registry).into_iter().filter(|it| it.records.stored_count() > 0);
         with_records.min_by_key(|it| self.is_worth_archiving(it)).cloned()
     }
 }

@@ -90,13 +90,17 @@ impl Catalog {
 
     /// Whether a device's connection has a subscription that matches one of the device's canonical topics.
     pub fn subscribes_to(&self, connection: &Session, topic: &str, options: TopicOptions) -> bool {
-        let Principal::Device { device, registry } = &connection.principal else { return false };
-        let Some(subscriber) = self.subscriber_of(connection.id) else { return false };
+        self.subscriber_of(connection.id).is_some_and(|it| self.has_subscription_to(it, topic, options))
+    }
+
+    /// As [`Self::subscribes_to`], for the session that holds the subscriptions. That session may have ended.
+    pub fn has_subscription_to(&self, subscriber: &Session, topic: &str, options: TopicOptions) -> bool {
+        let Principal::Device { device, registry } = &subscriber.principal else { return false };
         let Ok(topic) = CanonicalTopic::parse(topic, registry) else { return false };
         let aliases = self.aliases_of(device);
         subscriber.subscriptions.iter().any(|(filter, _)| {
             let filter = split_shared(filter).map_or(filter, |(_, filter)| filter);
-            resolve::in_effect(&connection.principal, filter, self, options).is_some_and(|interest| {
+            resolve::in_effect(&subscriber.principal, filter, self, options).is_some_and(|interest| {
                 interest.delivered_names(&topic, &aliases).into_iter().next().is_some()
             })
         })

@@ -3,10 +3,11 @@
 //! Every limit is checked here, against the replicated state. A leader that is outdated, or that repeats a step after
 //! an election, can therefore neither start a device twice nor exceed a wave.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use crate::domain::catalog::command::{LogPosition, SetPermanent};
-use crate::domain::catalog::device_commands::mailbox_change::MailboxChange;
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::rejection::{Limit, Rejection};
 use crate::domain::catalog::state::Catalog;
@@ -24,7 +25,8 @@ use crate::domain::twin;
 use crate::mqtt::qos::QoS;
 
 impl Catalog {
-    /// Changes `rollout`, a copy that the caller then stores.
+    /// Changes `rollout`, a copy that the caller then stores. Returns the devices whose commands the caller must then
+    /// hand over.
     pub(super) fn apply_rollout_steps(
         &mut self,
         rollout: &mut Rollout,
@@ -32,16 +34,17 @@ impl Catalog {
         at: Timestamp,
         steps: Vec<RolloutStep>,
         events: &mut Vec<Event>,
-    ) {
-        let stored_records = rollout.records.count();
+    ) -> Vec<DeviceId> {
+        let (stored_records, mut receivers) = (rollout.records.stored_count(), Vec::new());
         for step in steps {
             let is_running = rollout.state == RolloutState::Running;
             match step {
                 RolloutStep::Start(device, start) if self.may_start(rollout, &device, &start) => {
-                    let growth = rollout.records.count() - stored_records + 1;
+                    let growth = rollout.records.stored_count() - stored_records + 1;
                     if self.make_room_for_records(&rollout.registry, growth) {
                         self.start_device(rollout, &device, start, (position, at), events);
-                    } else {
+                        receivers.extend(self.queues_commands(rollout).then_some(device));
+                    } else if is_running {
                         rollout.state = RolloutState::PausedForQuota;
                     }
                 }
@@ -61,12 +64,22 @@ impl Catalog {
                 }
                 RolloutStep::Finish if rollout.can_finish() && rollout.pending.devices == 0 => {
                     (rollout.state, rollout.finished_at) = (RolloutState::Done, Some(at));
-                    return;
+                    break;
                 }
                 RolloutStep::Applied if rollout.is_applying() => {
                     rollout.bulk.applied_at = Some(at);
                     rollout.bulk.has_deferred = rollout.pending.devices > 0;
                 }
+                RolloutStep::Applied if self.has_format_7() => {
+                    rollout.bulk.has_deferred &= rollout.pending.devices > 0;
+                }
+                RolloutStep::Baseline { device, steady_s } => {
+                    let record = rollout.records.get(&device).copied();
+                    if let Some(record) = record.filter(|it| it.start_index == position.index) {
+                        rollout.put_record(&device, RolloutRecord { steady_s, ..record });
+                    }
+                }
+                RolloutStep::Release(device) => receivers.push(device),
                 RolloutStep::PauseForQuota if is_running => rollout.state = RolloutState::PausedForQuota,
                 _ => {}
             }
@@ -75,15 +88,27 @@ impl Catalog {
                 rollout.state = RolloutState::PausedForFailures;
             }
         }
+        receivers
+    }
+
+    /// Whether each start gives a device a record, whether or not its mailbox has room.
+    fn queues_commands(&self, rollout: &Rollout) -> bool {
+        self.has_format_7() && rollout.is_bulk_command()
     }
 
     fn may_start(&self, rollout: &Rollout, device: &DeviceId, start: &DeviceStart) -> bool {
         let has_room = match start {
+            DeviceStart::Send(_) if self.queues_commands(rollout) => rollout.needs_pass(true),
             DeviceStart::Unchanged { .. } => rollout.state == RolloutState::Running,
+            DeviceStart::Overridden { .. } => true,
             _ => rollout.room() > 0,
         };
+        let is_overridden = matches!(start, DeviceStart::Overridden { .. });
         has_room
-            && rollout.records.get(device).is_none()
+            && rollout
+                .records
+                .stored(device)
+                .is_none_or(|it| is_overridden && it.status == RolloutStatus::Superseded)
             && self.device_of_registry(&rollout.registry, device.as_str()).is_some_and(|it| !it.is_disabled)
     }
 
@@ -96,6 +121,21 @@ impl Catalog {
         events: &mut Vec<Event>,
     ) {
         let command = if let DeviceStart::Send(id) = start { id } else { CommandId(0) };
+        let mut record = RolloutRecord {
+            command,
+            ..RolloutRecord::new(RolloutStatus::Started, rollout.wave, at, position.index)
+        };
+        if let DeviceStart::Overridden { by, .. } = &start {
+            record.overridden_by = rollout.overrides.number_of(by);
+        }
+        if matches!(start, DeviceStart::Send(_))
+            && self.queues_commands(rollout)
+            && let Some(owner) = self.devices.get(device).cloned()
+        {
+            self.queue_bulk_command(rollout, &owner, record, events);
+            rollout.pending.devices = rollout.pending.devices.saturating_sub(1);
+            return;
+        }
         let status = match self.make_change(rollout, device, start, (position, at), events) {
             Ok(status) => status,
             Err(Rejection::TooMany {
@@ -113,13 +153,12 @@ impl Catalog {
             Err(_) => RolloutStatus::Error,
         };
         let steady_s = if status.is_active() { self.steady_s(rollout, device, at) } else { 0 };
-        let record =
-            RolloutRecord { status, wave: rollout.wave, at, start_index: position.index, command, steady_s };
-        rollout.records.put(device, record);
+        rollout.put_record(device, RolloutRecord { status, steady_s, ..record });
         rollout.pending.devices = rollout.pending.devices.saturating_sub(1);
     }
 
-    /// How long a connection of a starting device must last, judging by its oldest one.
+    /// How long a connection of a starting device must last, judging by its oldest one. From format 7 on, the
+    /// leader corrects this with [`RolloutStep::Baseline`].
     fn steady_s(&self, rollout: &Rollout, device: &DeviceId, at: Timestamp) -> u32 {
         let watch_s = rollout.spec.watch_s;
         let device = self.devices.get(device).filter(|_| self.has_format_6() && watch_s > 0);
@@ -144,10 +183,8 @@ impl Catalog {
                 if self.is_bulk_command_outdated(rollout, device, &template.key) {
                     return Ok(RolloutStatus::Replaced);
                 }
-                // All copies of a bulk command expire together, however late they enter a mailbox.
-                let command =
-                    template.command(id, if spec.bulk { rollout.created_at } else { at }, spec.timeout_s);
-                self.change_mailbox(MailboxChange::send(device.clone(), command), events)?;
+                let Some(command) = rollout.command(id, at) else { return Ok(RolloutStatus::Error) };
+                self.accept_command(device, &Arc::new(command), Some(rollout), events)?;
                 return Ok(RolloutStatus::Started);
             }
             (RolloutPayload::Patch { part, .. }, DeviceStart::Patch { config, version }) => {
@@ -159,6 +196,8 @@ impl Catalog {
                 DeviceStart::Unchanged { config: Some(config), version },
             ) => (part, config, version, RolloutStatus::Unchanged),
             (_, DeviceStart::Unchanged { config: None, .. }) => return Ok(RolloutStatus::Unchanged),
+            (_, DeviceStart::Overridden { is_whole: true, .. }) => return Ok(RolloutStatus::Overridden),
+            (_, DeviceStart::Overridden { .. }) => return Ok(RolloutStatus::PartlyOverridden),
             _ => return Ok(RolloutStatus::Error),
         };
         let message = SetPermanent {
@@ -191,7 +230,7 @@ impl Catalog {
             .get(device)
             .filter(|it| it.status == from && (from.is_active() || is_late_failure));
         let Some(record) = record.copied() else { return };
-        rollout.records.put(device, RolloutRecord { status: to, at, ..record });
+        rollout.put_record(device, RolloutRecord { status: to, at, ..record });
         // The result is known, so a command that waits for another attempt must not be sent again.
         let is_command = matches!(rollout.spec.payload, RolloutPayload::Command(_));
         let command = self.mailboxes.get(device, record.command).filter(|_| is_command);

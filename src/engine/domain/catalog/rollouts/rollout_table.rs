@@ -35,7 +35,8 @@ impl RolloutTable {
         registry: &RegistryId,
         change: impl FnOnce(&mut Vec<Arc<Rollout>>),
     ) {
-        let count = |rollouts: &[Arc<Rollout>]| rollouts.iter().map(|it| it.records.count()).sum::<u64>();
+        let count =
+            |rollouts: &[Arc<Rollout>]| rollouts.iter().map(|it| it.records.stored_count()).sum::<u64>();
         let rollouts = Arc::make_mut(self.by_registry.entry(registry.clone()).or_default());
         let before = count(rollouts);
         change(rollouts);

@@ -1,0 +1,73 @@
+//! Relates a new rollout or command to the unfinished rollouts of its registry.
+
+use std::sync::Arc;
+
+use rookery_engine::domain::catalog::{Catalog, Device};
+use rookery_engine::domain::device_command::MailboxCommand;
+use rookery_engine::domain::id::RegistryId;
+use rookery_engine::domain::rollout::progress::Rollout;
+
+use super::plan::{PlanCache, RolloutPlan};
+use super::survey::Survey;
+
+/// A rollout that is ready to be created, and the older ones that its author must be warned about.
+pub struct NewRollout {
+    pub rollout: Rollout,
+    /// The rollouts that a bulk patch contradicts.
+    pub overrides: Vec<String>,
+    /// The rollouts whose command can reach a device after this one.
+    pub overtakes: Vec<String>,
+}
+
+impl NewRollout {
+    /// Compares a rollout with the unfinished ones, and counts its devices. The thread needs the stack for expressions.
+    pub fn new(view: Catalog, mut rollout: Rollout, plan: &RolloutPlan, has_bulk_changes: bool) -> Self {
+        let (mut plans, mut overrides) = (PlanCache::default(), Vec::new());
+        if has_bulk_changes && plan.patch.is_some() {
+            let open = view.rollouts_of(&rollout.registry).iter().filter(|it| !it.state.is_finished());
+            for older in open.filter(|it| it.spec.has_target_of(&rollout.spec)) {
+                if plans.get(older).is_some_and(|it| !it.contradicts(plan)) {
+                    rollout.independent_of.push(older.id);
+                } else if rollout.spec.bulk && !older.spec.bulk {
+                    overrides.push(older.name.to_string());
+                }
+            }
+        }
+        let overtaken =
+            rollout.template().map(|it| overtaken(&view, &rollout.registry, &it.subtopic, &it.key));
+        let overtakes = overtaken.into_iter().flatten().map(|it| it.name.to_string()).collect();
+        let mut survey = Survey::new(view, Arc::new(rollout.clone()), rollout.created_at);
+        survey.advance(&mut plans, usize::MAX, |_, _, _| {});
+        let rollout = Rollout { initial_matches: survey.pending.devices, pending: survey.pending, ..rollout };
+        Self { rollout, overrides, overtakes }
+    }
+}
+
+/// The rollouts whose command can reach a device after a single command that the device has just been sent.
+pub fn overtaken_by_command(catalog: &Catalog, device: &Device, command: &MailboxCommand) -> Vec<String> {
+    let subtopic = command.subtopic.as_deref().unwrap_or_default();
+    let is_unsent = |rollout: &&Arc<Rollout>| match rollout.records.stored(&device.id) {
+        Some(record) => rollout.spec.bulk && (record.status.is_active() || record.status.is_unstarted()),
+        None => rollout.admits_device(device.created_at),
+    };
+    let overtaken = overtaken(catalog, &device.registry_id, subtopic, &command.key);
+    overtaken.into_iter().filter(is_unsent).map(|it| it.name.to_string()).collect()
+}
+
+/// The unfinished rollouts on a subtopic that a new command neither replaces by key nor follows in the mailbox.
+fn overtaken<'a>(
+    catalog: &'a Catalog,
+    registry: &RegistryId,
+    subtopic: &str,
+    key: &str,
+) -> Vec<&'a Arc<Rollout>> {
+    let is_overtaken = |rollout: &&Arc<Rollout>| {
+        let is_replaced = catalog.has_format_7() && rollout.has_key(key);
+        let is_ahead = rollout.spec.bulk && !rollout.state.is_paused() && !rollout.bulk.has_deferred;
+        !rollout.state.is_finished()
+            && rollout.template().is_some_and(|it| it.subtopic == subtopic)
+            && !is_replaced
+            && !is_ahead
+    };
+    catalog.rollouts_of(registry).iter().filter(is_overtaken).collect()
+}
