@@ -14,7 +14,7 @@ const HEARTBEAT_INTERVAL_MS: u64 = 250;
 const ELECTION_TIMEOUT_MIN_MS: u64 = 700;
 pub(crate) const ELECTION_TIMEOUT_MAX_MS: u64 = 1000;
 /// Maximum number of entries per append. Log reads are also limited in bytes.
-const PAYLOAD_ENTRIES_MAX: Threshold<u64> = Threshold::new(64, 4);
+const PAYLOAD_ENTRIES_MAX: Threshold<u64> = Threshold::new(64, 16);
 /// A larger append takes noticeable time on a slow link. Nothing urgent may wait behind it, and a follower that may
 /// already have its entries is asked first.
 pub(crate) const LARGE_APPEND_BYTES: Threshold = Threshold::new(32 * 1024, 512);

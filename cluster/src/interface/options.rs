@@ -16,8 +16,8 @@ use crate::interface::group_commit::COMMIT_INTERVAL;
 
 pub(crate) const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
-const SNAPSHOT_ENTRIES: Threshold<u64> = Threshold::new(50_000, 200);
-const SNAPSHOT_LOG_BYTES: Threshold<u64> = Threshold::new(64 * 1024 * 1024, 256 * 1024);
+const SNAPSHOT_ENTRIES: Threshold<u64> = Threshold::new(50_000, 1000);
+const SNAPSHOT_LOG_BYTES: Threshold<u64> = Threshold::new(64 * 1024 * 1024, 1024 * 1024);
 const KEPT_ENTRIES: Threshold<u64> = Threshold::new(256, 16);
 
 /// Settings of a [`crate::ClusterNode`]. [`NodeOptions::new`] fills in the defaults named here.
@@ -181,7 +181,7 @@ impl PeerSettings {
 pub const COMMAND_BYTES_LIMIT: usize = 1024 * 1024;
 
 /// Maximum number of commands in one log entry.
-pub(crate) const BATCH_COMMANDS_MAX: Threshold = Threshold::new(1000, 3);
+pub(crate) const BATCH_COMMANDS_MAX: Threshold = Threshold::new(1000, 8);
 
 /// A log entry is closed when its commands reach this many bytes. A single larger command forms its own entry.
 pub(crate) const BATCH_BYTES_MAX: Threshold = Threshold::new(256 * 1024, 2048);

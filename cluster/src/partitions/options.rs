@@ -12,7 +12,7 @@ use crate::interface::group_commit::COMMIT_INTERVAL;
 use crate::interface::options::{SCRUB_INTERVAL, SyncObserver};
 
 const SEGMENT_BYTES: Threshold<u64> = Threshold::new(8 << 20, 16 * 1024);
-const CHECKPOINT_BYTES: Threshold<u64> = Threshold::new(32 << 20, 64 * 1024);
+const CHECKPOINT_BYTES: Threshold<u64> = Threshold::new(32 << 20, 256 * 1024);
 
 /// The settings of a node's partitions.
 #[derive(Clone)]

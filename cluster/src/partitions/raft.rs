@@ -31,7 +31,7 @@ pub(super) type StoredMembers = openraft::StoredMembership<u64, EmptyNode>;
 pub(super) type ReplicaSnapshotMeta = openraft::SnapshotMeta<u64, EmptyNode>;
 
 /// Maximum number of entries per append.
-const PAYLOAD_ENTRIES_MAX: Threshold<u64> = Threshold::new(256, 4);
+const PAYLOAD_ENTRIES_MAX: Threshold<u64> = Threshold::new(256, 32);
 
 /// openraft's timers are disabled, because the host drives heartbeats and elections for all groups. The intervals only
 /// set the RPC timeouts and the leader lease, during which a follower refuses to vote.

@@ -36,7 +36,7 @@ const BACKUP_PREFIX: u64 = u64::MAX;
 
 const PREFIX_BYTES: usize = 8;
 /// Bytes of records in one piece of a snapshot or backup. Entries wait behind a piece, on the thread and on the stream.
-const PIECE_BYTES: Threshold = Threshold::new(128 * 1024, 1024);
+const PIECE_BYTES: Threshold = Threshold::new(128 * 1024, 4096);
 /// Keys that are removed in one write, and between two flushes.
 const REMOVED_AT_ONCE: Threshold = Threshold::new(1024, 4);
 const REMOVED_PER_FLUSH: Threshold = Threshold::new(256 * REMOVED_AT_ONCE.normal(), 256);

@@ -18,7 +18,7 @@ use crate::entries::raft::{LogId, StorageError, Vote, index_bounds};
 use crate::partitions::raft::{self, ReplicaEntry, ReplicaTypes};
 
 /// Bytes of entries in one call to a follower, unless a single one is larger.
-const SENT_BYTES_MAX: Threshold = Threshold::new(512 * 1024, 2048);
+const SENT_BYTES_MAX: Threshold = Threshold::new(512 * 1024, 16 * 1024);
 
 /// The log of one replica.
 #[derive(Clone)]
