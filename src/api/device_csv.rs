@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::id;
 use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::name::{check_description, check_name};
@@ -110,6 +111,7 @@ fn device<'a>(table: &DeviceTable<'a>, row: &DeviceRow<'a>) -> pb::CsvDevice {
             Field::Id => &mut device.id,
             Field::Name => &mut device.name,
             Field::Description => &mut device.description,
+            Field::Type => &mut device.r#type,
             Field::Label(key) => device.labels.entry(key.clone()).or_default(),
             Field::Alias(alias) => device.topic_aliases.entry(alias.clone()).or_default(),
             Field::Password => &mut device.password,
@@ -135,6 +137,7 @@ fn violations(device: &pb::CsvDevice) -> Vec<String> {
         id::check(id).err().filter(|_| !id.is_empty()).map(|error| format!("id {error}")),
         check_name(name).err().map(|error| format!("name {error}")),
         check_description(&device.description).err().map(|error| format!("description {error}")),
+        DeviceType::parse_optional(&device.r#type).err().map(|error| format!("device.type {error}")),
         Labels::parse(&device.labels).err().map(|error| format!("labels: {error}")),
         parse_pem(pem).err().filter(|_| !pem.is_empty()).map(|error| error.to_string()),
     ];

@@ -158,6 +158,8 @@ fn code_of_rejection(rejection: &Rejection) -> Code {
         | Rejection::ExportExists { .. }
         | Rejection::HasOutput { .. }
         | Rejection::RuleNeedsStrictTopics { .. }
+        | Rejection::IsApplication { .. }
+        | Rejection::OtherType { .. }
         | Rejection::UsedByIdentitySource { .. }
         | Rejection::LastAdministrator { .. }
         | Rejection::NotAdmitted(_)

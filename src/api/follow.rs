@@ -77,7 +77,7 @@ impl ViewMetadata {
         self.catalog.read(|catalog| {
             let Ok(topic) = resolve::canonical(&self.reader, &message.topic, catalog) else { return };
             let space = self.reader.space();
-            let mut publisher = author::sole_publisher(&space, &topic);
+            let mut publisher = author::sole_publisher(catalog, &space, &topic);
             // Permanent topics store every message, and their messages may come without RETAIN.
             if let Some(stored) = catalog.stored_message(&space, topic.as_str())
                 && (message.retain || topic.is_permanent())
@@ -85,7 +85,7 @@ impl ViewMetadata {
             {
                 message.at = Some(convert::timestamp(stored.at));
                 message.retain |= stored.at < self.begun;
-                publisher = author::of_stored(&space, &topic, stored.publishing_device());
+                publisher = author::of_stored(catalog, &space, &topic, stored.publishing_device());
             }
             if message.publisher_id.is_empty() {
                 message.publisher_id = publisher.unwrap_or_default().to_owned();

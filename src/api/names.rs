@@ -33,7 +33,9 @@ fn inspect<'a>(catalog: &'a Catalog, space: &SpaceId, topic: &'a str) -> Option<
 /// The topic or filter with the ID in place of a name. A device resolves only its own name.
 pub fn resolve_topic(catalog: &Catalog, user: &Principal, topic: &str) -> String {
     match inspect(catalog, &user.space(), topic) {
-        Some(NotAnId::Name { name, id }) if user.device().is_none() || user.id() == id => {
+        Some(NotAnId::Name { name, id })
+            if user.device().is_none() || user.id() == id || catalog.type_of(user).is_application() =>
+        {
             topic.replacen(&format!("/{name}"), &format!("/{id}"), 1)
         }
         _ => topic.to_owned(),

@@ -57,9 +57,11 @@ function address(path, query = {}) {
 }
 
 /** One call, which is not repeated after a new sign-in. */
-export async function request(verb, path, { query, body, signal, bearer = token, resourceId, hasGeneratedPassword } = {}) {
+export async function request(verb, path, options = {}) {
+  const { query, body, signal, bearer = token, resourceId, deviceType, hasGeneratedPassword } = options;
   const headers = { authorization: `Bearer ${bearer}`, 'extended-names': 'true' };
   if (resourceId) headers['resource-id'] = resourceId;
+  if (deviceType && deviceType !== 'device') headers['device-type'] = deviceType;
   if (hasGeneratedPassword) headers['generated-password'] = 'true';
   // Old answers are better than none, and the page says that they are old.
   const allowsStale = verb === 'GET' && Boolean(staleSince);

@@ -7,7 +7,7 @@ use rookery_engine::domain::timestamp::Timestamp;
 use rookery_outputs::budget::Budget;
 use rookery_outputs::datum::Datum;
 use rookery_outputs::decode::PayloadDecoder;
-use rookery_outputs::expression::{NoValue, PART_PREFIX, ROLLOUT_PREFIX, Variables, device_variable};
+use rookery_outputs::expression::{NoValue, PART_PREFIX, ROLLOUT_PREFIX, Variables};
 
 use super::twin::StoredTwin;
 
@@ -58,7 +58,15 @@ impl VariableSource<'_> {
         let twin =
             || StoredTwin::read(catalog, device, name.strip_prefix(PART_PREFIX).unwrap_or_default(), *now);
         Ok(match name {
-            "device" => device_variable(device.id.as_str(), Some(*device), budget)?,
+            "device" => Datum::object(
+                [
+                    ("id", Datum::text(device.id.as_str(), budget)?),
+                    ("name", Datum::text(&device.name, budget)?),
+                    ("type", Datum::text(device.device_type.as_str(), budget)?),
+                    ("labels", Datum::texts(device.labels.iter(), budget)?),
+                ],
+                budget,
+            )?,
             "online" => Datum::Bool(catalog.online_since(device).is_some()),
             "offline_s" => Datum::unsigned(self.offline_s()),
             "config" => self.document("config", twin().config.as_deref()),

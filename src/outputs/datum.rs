@@ -134,7 +134,7 @@ impl Datum {
     }
 
     /// A map of texts, such as labels.
-    pub(crate) fn texts<'a>(
+    pub fn texts<'a>(
         entries: impl IntoIterator<Item = (&'a str, &'a str)>,
         budget: &Budget,
     ) -> Result<Self, OverBudget> {

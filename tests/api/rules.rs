@@ -59,7 +59,7 @@ fn bad_requests_name_their_fields() {
         let unknown = Entity::Registry("unknown".to_owned());
         let missing = api.rule_service().set_rules(rules(&unknown, 0, "a")).await;
         assert_eq!(missing.expect_err("no such registry").code(), Code::NotFound);
-        let rights = pb::GetRightsRequest { device_id: "unknown".to_owned(), question: None };
+        let rights = pb::GetRightsRequest { device_id: "unknown".to_owned(), ..Default::default() };
         let missing = api.rule_service().get_rights(rights).await;
         assert_eq!(missing.expect_err("no such device").code(), Code::NotFound);
     });

@@ -56,7 +56,10 @@ fn mistakes_name_the_pattern_and_the_rule() {
     let error = folder.fail(&[&ADD[..], &["--publish", "a", "--publish", "dt/{serial}/#"]].concat());
     assert!(error.contains("rules[0].publish[1]: {…} in a pattern must be {id}, {name}"), "{error}");
     let error = folder.fail(&[&ADD[..], &["--publish", "a", "--devices", "serial=7"]].concat());
-    assert!(error.contains("devices are selected by id, name or label.KEY (got \"serial\")"), "{error}");
+    assert!(
+        error.contains("devices are selected by type, id, name or label.KEY (got \"serial\")"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -80,7 +83,8 @@ fn rights_name_the_rule_that_allows_or_comes_closest() {
     let (code, answer) = asked(&folder, &["pump-1", "--publish", "$me/device/events"]);
     assert!(code == Some(0) && answer.starts_with("yes: built in, as $devices/"), "{answer}");
     let all = folder.json(&["device", "rights", "pump-1"]);
-    let right = |pattern, rule, note| json!({ "pattern": pattern, "rule": rule, "note": note });
+    let right =
+        |pattern, rule, note| json!({ "pattern": pattern, "rule": rule, "note": note, "exceptions": [] });
     assert_eq!(all["publish"], json!([right("all", 1, ""), right("dt/pump-1/#", 2, "telemetry")]));
     assert_eq!(all["subscribe"], json!([right("cmd/pump-1/#", 2, "telemetry")]));
     let error = folder.fail(&["device", "rights", "pump-1", "--publish", "dt/#"]);

@@ -138,6 +138,11 @@ fn usage_is_shown_and_quotas_are_edited() {
 }
 
 #[test]
+fn a_user_is_created_and_its_permissions_are_explained() {
+    run_of("applications.py", "", &Node::start(binary()));
+}
+
+#[test]
 fn certificate_rules_and_warnings() {
     run_of("fleet.py", "certificate_rules_and_warnings", &Node::start(binary()));
 }

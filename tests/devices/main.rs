@@ -64,6 +64,25 @@ cases!(delivery {
     watching,
 });
 
+cases!(applications {
+    nothing_without_a_rule,
+    an_application_is_no_target,
+    forbidden_and_absent_devices_look_alike,
+    a_sale_on_three_nodes,
+    events_about_devices_reach_their_owner,
+    permissions_apply_before_the_limit_of_stored_messages,
+    limits_of_users_and_services,
+    last_wills_and_retained_messages_with_client_ids,
+    nobody_takes_the_place_of_a_service,
+    invalid_rules_and_warnings,
+    explanations,
+    fleet_files_exports_and_backups,
+    before_format_7,
+    the_previous_cli_keeps_restrictions,
+});
+
+cases!(random_permissions { usual_thresholds, tiny_thresholds, imports_behave_as_mosquitto });
+
 cases!(mailbox { by_mqtt_and_api, what_passes_as_before, full });
 
 cases!(wakes { an_idle_queue_costs_no_commit_and_misses_nothing });

@@ -71,6 +71,13 @@ cases!(session_claims {
     other_credentials,
     before_format_5,
 });
+cases!(applications {
+    a_source_admits_only_its_own_type,
+    only_labels_of_the_operator_meet_a_condition,
+    new_users_do_not_use_up_the_rate_of_devices,
+    an_authenticator_keeps_its_type,
+});
+cases!(console_tutorial { owners_and_their_lamps });
 cases!(folders { colliding_names_and_ids, ambiguous_references });
 
 // Compatibility with providers.

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 
 pub use rookery_harness::paths::binary;
 use rookery_harness::{
-    api::Entity,
+    api::{Entity, result},
     certificates,
     client::{Client, Outcome},
     fixture::{Fixture, Role, unique_client_id},
@@ -13,6 +13,8 @@ use rookery_harness::{
     rules::Rule,
     tls::TlsOptions,
 };
+use rookery_proto::yandex::cloud::iot::devices::v1::{CreateDeviceRequest, Device};
+use tonic::metadata::MetadataValue;
 
 fn node() -> &'static Node {
     static NODE: OnceLock<Node> = OnceLock::new();
@@ -23,10 +25,27 @@ fn node() -> &'static Node {
 pub async fn fixture() -> Fixture<'static> {
     let fixture = fixture_on(node()).await;
     if !crate::RULES.is_empty() {
-        let rules = [Rule::new(crate::RULES, crate::RULES)];
+        let reader = Rule::new(&[], &["$devices/#"]).only("type", "service");
+        let rules = [Rule::new(crate::RULES, crate::RULES), reader];
         fixture.api.set_rules(fixture.entity(Role::R), &rules).await.expect("the rules are set");
+        subscribe_a_service(&fixture).await;
     }
     fixture
+}
+
+/// Leaves a persistent session of a service that reads `$devices/#`, which must change nothing for other clients.
+async fn subscribe_a_service(fixture: &Fixture<'_>) {
+    let registry_id = fixture.id(Role::R).into();
+    let mut request = tonic::Request::new(CreateDeviceRequest { registry_id, ..Default::default() });
+    request.metadata_mut().insert("device-type", MetadataValue::from_static("service"));
+    let operation = fixture.api.devices().create(request).await.expect("the service is created");
+    let service = Entity::Device(result::<Device>(operation.into_inner()).id);
+    let certificate = certificates::p256();
+    fixture.api.add_certificate(&service, &certificate.pem).await.expect("the certificate is registered");
+    let connect = Connect::new(&unique_client_id()).persistent(3600);
+    let mut client = Client::connected(fixture.node, &TlsOptions::with(&certificate), &connect).await;
+    assert_eq!(client.subscribe_one("$devices/#").await, 1);
+    client.disconnect().await;
 }
 
 /// New entities on another node; their clients speak the version of this run.

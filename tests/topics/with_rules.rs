@@ -1,4 +1,4 @@
-//! The numbered topic cases once more, in registries with a topic rule: no name means anything else because of it.
+//! The numbered topic cases once more, in registries with a topic rule and a service. Neither changes any result.
 
 mod aliases;
 mod choices;

@@ -1995,6 +1995,9 @@ pub struct Fleet {
     /// When the responding node stopped serving. While this is set, presence is unknown and all `online` counts are 0.
     #[prost(message, optional, tag = "4")]
     pub stale_since: ::core::option::Option<::prost_types::Timestamp>,
+    /// Users and services, which `devices` omits.
+    #[prost(message, optional, tag = "250")]
+    pub applications: ::core::option::Option<Presence>,
 }
 impl ::prost::Name for Fleet {
     const NAME: &'static str = "Fleet";

@@ -1494,6 +1494,9 @@ pub struct CsvDevice {
     pub password: ::prost::alloc::string::String,
     #[prost(string, tag = "8")]
     pub certificate_pem: ::prost::alloc::string::String,
+    /// `device`, `user` or `service`, from the column `device.type`; empty if there is none.
+    #[prost(string, tag = "250")]
+    pub r#type: ::prost::alloc::string::String,
 }
 impl ::prost::Name for CsvDevice {
     const NAME: &'static str = "CsvDevice";

@@ -2,13 +2,16 @@
 /// Grants topic permissions to a set of devices. There are no deny rules: anything that no rule allows is rejected.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Rule {
-    /// Selects devices by `id`, `name` or `label.KEY`. All entries must match. Empty selects every device in the registry.
+    /// Selects devices by `type`, `id`, `name` or `label.KEY`. All entries must match. Without `type`, the rule selects no
+    /// users or services.
     #[prost(map = "string, string", tag = "1")]
     pub devices: ::std::collections::HashMap<
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// Topic filters in which `{id}`, `{name}` and `{label.KEY}` stand for values of the device.
+    /// Topic filters in which `{id}`, `{name}`, `{label.KEY}` and `{client_id}` stand for values of the client. An entry
+    /// that starts with `{except}` removes its topics from the other entries of its list. A rule for users or services can
+    /// also have built-in topics, with a label condition such as `\[owner={name}\]` in place of the device ID.
     #[prost(string, repeated, tag = "2")]
     pub publish: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "3")]
@@ -37,7 +40,8 @@ pub struct Rules {
     /// Increases with every change; initially 0.
     #[prost(uint64, tag = "3")]
     pub revision: u64,
-    /// Up to 100 warnings about patterns that use another broker's syntax, such as `%u`. Ignored in requests.
+    /// Up to 100 warnings about rules that may not do what their author intended, such as `%u` in a pattern.
+    /// Ignored in requests.
     #[prost(string, repeated, tag = "4")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -72,6 +76,9 @@ impl ::prost::Name for GetRulesRequest {
 pub struct GetRightsRequest {
     #[prost(string, tag = "1")]
     pub device_id: ::prost::alloc::string::String,
+    /// The value of `{client_id}`. If empty, patterns with that placeholder grant nothing.
+    #[prost(string, tag = "4")]
+    pub client_id: ::prost::alloc::string::String,
     /// If unset, the response lists all permissions that the rules grant to the device.
     #[prost(oneof = "get_rights_request::Question", tags = "2, 3")]
     pub question: ::core::option::Option<get_rights_request::Question>,
@@ -99,7 +106,7 @@ impl ::prost::Name for GetRightsRequest {
         "type.googleapis.com/rookery.fleet.v1.GetRightsRequest".into()
     }
 }
-/// A device's permissions. Built-in topics need no rule and are not listed.
+/// The permissions that rules grant. A device's own built-in topics need no rule and are not listed.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Rights {
     #[prost(message, repeated, tag = "1")]
@@ -109,6 +116,12 @@ pub struct Rights {
     /// The result of the check, if the request had `publish` or `subscribe`.
     #[prost(message, optional, tag = "3")]
     pub answer: ::core::option::Option<Answer>,
+    /// The placeholders in the device's rules that have no value, such as `{label.site}`. Absent from a check.
+    #[prost(string, repeated, tag = "4")]
+    pub missing_values: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// `device`, `user` or `service`.
+    #[prost(string, tag = "5")]
+    pub device_type: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Rights {
     const NAME: &'static str = "Rights";
@@ -132,6 +145,9 @@ pub struct Right {
     /// The note of the rule.
     #[prost(string, tag = "3")]
     pub note: ::prost::alloc::string::String,
+    /// The topics that this rule removes from the pattern.
+    #[prost(string, repeated, tag = "4")]
+    pub exceptions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for Right {
     const NAME: &'static str = "Right";
@@ -151,10 +167,13 @@ pub struct Answer {
     /// The topics that the topic or filter resolves to. Built-in topics are in canonical form.
     #[prost(string, repeated, tag = "2")]
     pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The first rule that allows the topic, or else the closest match. Absent for built-in topics, or if there is no such
-    /// rule.
+    /// The first rule that allows the topic, or else the closest match. Absent for a device's own built-in topics, or if
+    /// there is no such rule.
     #[prost(message, optional, tag = "3")]
     pub right: ::core::option::Option<Right>,
+    /// Set if the topic is denied although a rule has a pattern for it.
+    #[prost(message, optional, tag = "4")]
+    pub obstacle: ::core::option::Option<Obstacle>,
 }
 impl ::prost::Name for Answer {
     const NAME: &'static str = "Answer";
@@ -164,6 +183,35 @@ impl ::prost::Name for Answer {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.fleet.v1.Answer".into()
+    }
+}
+/// What keeps a pattern from granting a topic.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Obstacle {
+    /// The rule's position, starting at 1.
+    #[prost(uint32, tag = "1")]
+    pub rule: u32,
+    /// The pattern as written in the rule.
+    #[prost(string, tag = "2")]
+    pub pattern: ::prost::alloc::string::String,
+    /// `excepted`, `condition_unmet`, `label_copied`, `missing_value`, `not_selected` or `unknown_device`.
+    #[prost(string, tag = "3")]
+    pub cause: ::prost::alloc::string::String,
+    /// The exception, label, placeholder or device ID that the cause refers to.
+    #[prost(string, tag = "4")]
+    pub subject: ::prost::alloc::string::String,
+    /// The explanation, in English.
+    #[prost(string, tag = "5")]
+    pub text: ::prost::alloc::string::String,
+}
+impl ::prost::Name for Obstacle {
+    const NAME: &'static str = "Obstacle";
+    const PACKAGE: &'static str = "rookery.fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.fleet.v1.Obstacle".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.fleet.v1.Obstacle".into()
     }
 }
 /// Generated client implementations.
@@ -1064,6 +1112,9 @@ pub struct Device {
     pub created_at: ::core::option::Option<::prost_types::Timestamp>,
     #[prost(bool, optional, tag = "10")]
     pub disabled: ::core::option::Option<bool>,
+    /// `device`, `user` or `service`. The type never changes. If empty, a new device gets the type `device`.
+    #[prost(string, tag = "250")]
+    pub r#type: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Device {
     const NAME: &'static str = "Device";
@@ -1258,6 +1309,9 @@ pub struct ApplyResponse {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// Effects on permissions that the author of the file may not intend.
+    #[prost(string, repeated, tag = "250")]
+    pub permission_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `ApplyResponse`.
 pub mod apply_response {
@@ -2197,8 +2251,9 @@ pub struct ListDeviceSummariesRequest {
     pub page_token: ::prost::alloc::string::String,
     #[prost(enumeration = "list_device_summaries_request::Order", tag = "6")]
     pub order: i32,
-    /// A CEL filter. It can read `device.id`, `device.name`, `device.labels`, `online` and `offline_s`. Editors can also
-    /// read `config`, `state` and `in_sync`, and the same three fields of `part("NAME")`, and `rollout("NAME")`.
+    /// A CEL filter. It can read `device.id`, `device.name`, `device.type`, `device.labels`, `online` and `offline_s`.
+    /// Editors can also read `config`, `state` and `in_sync`, and the same three fields of `part("NAME")`, and
+    /// `rollout("NAME")`.
     #[prost(string, tag = "7")]
     pub r#where: ::prost::alloc::string::String,
     /// A CEL expression to group and count devices by. The response then has `counts` instead of `devices`.
@@ -2207,6 +2262,9 @@ pub struct ListDeviceSummariesRequest {
     /// Reverses NATURAL, REGISTRY and PRESENCE.
     #[prost(bool, tag = "9")]
     pub descending: bool,
+    /// `device`, `user` or `service`. If empty, lists all types.
+    #[prost(string, tag = "250")]
+    pub r#type: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `ListDeviceSummariesRequest`.
 pub mod list_device_summaries_request {
@@ -2395,6 +2453,9 @@ pub struct DeviceSummary {
     pub disabled: bool,
     #[prost(string, tag = "10")]
     pub description: ::prost::alloc::string::String,
+    /// `device`, `user` or `service`.
+    #[prost(string, tag = "250")]
+    pub r#type: ::prost::alloc::string::String,
 }
 impl ::prost::Name for DeviceSummary {
     const NAME: &'static str = "DeviceSummary";

@@ -56,7 +56,7 @@ pub mod issuer {
         /// An ID or a unique name, instead of `registry`.
         #[prost(string, tag = "3")]
         pub broker: ::prost::alloc::string::String,
-        /// `device` (the default with `registry`), `registry` or `broker`.
+        /// `device` (the default with `registry`), `user`, `service`, `registry` or `broker`.
         #[prost(string, tag = "4")]
         pub r#as: ::prost::alloc::string::String,
         /// The claim with the device's name. The default is `sub`.
@@ -724,6 +724,9 @@ pub struct Authenticator {
     /// Decides by the status code alone, and ignores the response's body: 2xx allows, and 4xx denies.
     #[prost(bool, tag = "20")]
     pub status_only: bool,
+    /// The type of the admitted devices: `device` or `user`. If empty, an existing authenticator keeps its value.
+    #[prost(string, tag = "250")]
+    pub r#as: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Authenticator {
     const NAME: &'static str = "Authenticator";

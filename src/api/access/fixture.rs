@@ -7,6 +7,7 @@ use rookery_engine::domain::catalog::{
     RegistryStatus, SpaceAttributes,
 };
 use rookery_engine::domain::credential::{CredentialReference, Password};
+use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::id::{
     BrokerId, DeviceId, FolderId, OperationId, PasswordId, RegistryId, TokenId,
 };
@@ -42,6 +43,7 @@ pub fn fleet() -> Catalog {
             labels: Default::default(),
             topic_aliases: Default::default(),
             is_disabled: false,
+            device_type: DeviceType::Device,
         };
         let broker = Broker { id: BrokerId::new(format!("b{number}")), attributes, retained: true };
         let operation = Operation {
@@ -52,6 +54,7 @@ pub fn fleet() -> Catalog {
             response: OperationResponse::Empty,
         };
         let session = Session {
+            device_type: DeviceType::Device,
             id: session_id(number),
             epoch: 1,
             principal: Principal::Registry(registry.id.clone()),

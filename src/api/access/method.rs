@@ -57,6 +57,8 @@ enum Relaxation {
     View,
     /// The request may publish on behalf of a device or registry.
     Publisher,
+    /// The request may publish on behalf of an application, which needs the role for registries instead.
+    Application,
 }
 
 /// The access properties of one method.
@@ -167,10 +169,20 @@ impl Method {
             Relaxation::Nothing => action,
             Relaxation::View if asks_for_monitoring(request) => action,
             Relaxation::View => ApiAction::Inspect,
+            Relaxation::Application => {
+                let id = request.get_field_by_name("device_id");
+                let device = id.as_deref().and_then(|id| catalog.device(id.as_str()?));
+                if device.is_some_and(|it| it.device_type.is_application()) {
+                    ApiAction::PublishAsRegistry
+                } else {
+                    action
+                }
+            }
             Relaxation::Publisher => {
                 let entity = request.get_field_by_name("entity_id");
                 let entity = entity.as_deref().and_then(|id| catalog.principal(id.as_str()?));
                 match entity {
+                    Some(it) if catalog.type_of(&it).is_application() => ApiAction::PublishAsRegistry,
                     Some(Principal::Device { .. }) => ApiAction::PublishAsDevice,
                     Some(Principal::Registry(_)) => ApiAction::PublishAsRegistry,
                     Some(Principal::Broker(_)) | None => action,
@@ -203,7 +215,9 @@ fn needed(service: &str, method: &str, request: &MessageDescriptor) -> (Needed, 
         ("rookery.admin.v1.TokenService" | "rookery.admin.v1.AuditService", _)
         | ("rookery.identity.v1.IssuerService" | "rookery.identity.v1.AuthenticatorService", _)
         | ("rookery.devices.v1.AuthorityService", "Add") => Needed::Action(ApiAction::Administer),
-        ("yandex.cloud.iot.devices.v1.DeviceDataService", _) => Needed::Action(ApiAction::PublishAsDevice),
+        ("yandex.cloud.iot.devices.v1.DeviceDataService", _) => {
+            return (Needed::Action(ApiAction::PublishAsDevice), Relaxation::Application);
+        }
         ("yandex.cloud.iot.devices.v1.RegistryDataService", _) => {
             Needed::Action(ApiAction::PublishAsRegistry)
         }

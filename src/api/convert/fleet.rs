@@ -31,6 +31,7 @@ use crate::api::validate::FieldViolation;
 use pb::authority_list::Entry;
 use rookery_engine::clock;
 use rookery_engine::domain::authority::{AUTHORITIES_MAX, Authority};
+use rookery_engine::domain::device_type::DeviceType;
 
 /// A placeholder hash for dry runs, in which clients need not hash passwords. It matches no password.
 const HASH_OF_DRY_RUN: &str = "-";
@@ -167,11 +168,13 @@ impl Context {
             refused_publish: None,
             sessions: SessionSettingsPatch::default(),
         })?;
+        let device_type =
+            DeviceType::parse_optional(&device.r#type).map_err(|error| FieldViolation::new("type", error))?;
         let topic_aliases = device.topic_aliases.map(|aliases| topic_aliases(aliases.pairs));
         Ok((
             attributes,
             credentials,
-            PutEntity::Device { registry, topic_aliases, disabled: device.disabled },
+            PutEntity::Device { registry, device_type, topic_aliases, disabled: device.disabled },
         ))
     }
 
@@ -359,6 +362,11 @@ pub fn device_to_pb(device: &Device, credentials: Credentials) -> pb::FleetObjec
         passwords,
         created_at: Some(timestamp(device.created_at)),
         disabled: device.is_disabled.then_some(true),
+        r#type: if device.device_type.is_application() {
+            device.device_type.to_string()
+        } else {
+            String::new()
+        },
     };
     pb::FleetObject { object: Some(Object::Device(device)) }
 }

@@ -1,7 +1,11 @@
 //! Converts topic rules (ACL).
 
+use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::id::RegistryId;
+use rookery_engine::domain::obstacle::Obstacle;
 use rookery_engine::domain::rights::Right;
-use rookery_engine::domain::rule::{Rule, pattern_warnings};
+use rookery_engine::domain::rule::{Action, Rule, TYPE};
+use rookery_engine::domain::rule_warnings::entry_warnings;
 use rookery_proto::rookery::fleet::v1 as pb;
 use smol_str::SmolStr;
 
@@ -28,20 +32,59 @@ pub fn rules_of_request(rules: &[pb::Rule]) -> Vec<Rule> {
     rules.iter().map(rule).collect()
 }
 
-/// Lists the warnings about the patterns of a registry's rules.
-pub fn warnings(rules: &[Rule]) -> Vec<String> {
+/// Lists the warnings about a registry's rules. The cost is bounded by the limits on rules.
+pub fn warnings(catalog: &Catalog, registry: &RegistryId, rules: &[Rule]) -> Vec<String> {
     const WARNINGS_MAX: usize = 100;
-    let patterns = rules.iter().zip(1_usize..).flat_map(|(rule, number)| {
-        rule.publish.iter().chain(&rule.subscribe).map(move |pattern| (number, pattern.as_str()))
+    let lists = rules
+        .iter()
+        .zip(1_usize..)
+        .flat_map(|(rule, number)| Action::ALL.map(|it| (number, it, rule.entries(it))));
+    let of_entries = lists.flat_map(|(number, action, list)| {
+        list.iter().map(SmolStr::as_str).flat_map(move |entry| {
+            let warnings = entry_warnings(entry, list, action).into_iter();
+            warnings.map(move |advice| format!("rule {number}, {entry:?}: {advice}"))
+        })
     });
-    let warnings = patterns.flat_map(|(number, pattern)| {
-        pattern_warnings(pattern).map(move |advice| format!("rule {number}, {pattern:?}: {advice}"))
-    });
-    warnings.take(WARNINGS_MAX).collect()
+    selector_warnings(catalog, registry, rules).chain(of_entries).take(WARNINGS_MAX).collect()
+}
+
+/// Warns about each rule that names an application, but does not apply to it because the selector lacks its type.
+pub fn selector_warnings<'a>(
+    catalog: &'a Catalog,
+    registry: &'a RegistryId,
+    rules: &'a [Rule],
+) -> impl Iterator<Item = String> {
+    rules.iter().zip(1_usize..).filter(|(rule, _)| !rule.devices.contains_key(TYPE)).filter_map(|(rule, number)| {
+        let (word, device) = match (rule.devices.get("id"), rule.devices.get("name")) {
+            (Some(id), _) => (id, catalog.device_of_registry(registry, id)?),
+            (None, name) => (name?, &**catalog.device_by_name(registry, name?)?),
+        };
+        let device_type = Some(device.device_type).filter(|it| it.is_application())?;
+        Some(format!("rule {number} grants nothing, because {word} is a {device_type}: add type={device_type} to its devices"))
+    })
+}
+
+fn rule_number(position: usize) -> u32 {
+    u32::try_from(position + 1).unwrap_or(u32::MAX)
 }
 
 /// Converts a permission. `note` is the note of the rule that grants it.
 pub fn right(right: &Right<'_>, note: &str) -> pb::Right {
-    let number = u32::try_from(right.position + 1).unwrap_or(u32::MAX);
-    pb::Right { pattern: right.pattern.to_string(), rule: number, note: note.to_owned() }
+    pb::Right {
+        pattern: right.text(),
+        rule: rule_number(right.position),
+        note: note.to_owned(),
+        exceptions: right.exceptions.iter().map(ToString::to_string).collect(),
+    }
+}
+
+pub fn obstacle(obstacle: &Obstacle<'_>) -> pb::Obstacle {
+    let (cause, subject) = obstacle.cause.code_and_subject();
+    pb::Obstacle {
+        rule: rule_number(obstacle.position),
+        pattern: obstacle.pattern.to_owned(),
+        cause: cause.to_owned(),
+        subject,
+        text: obstacle.to_string(),
+    }
 }

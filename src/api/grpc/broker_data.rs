@@ -26,10 +26,12 @@ impl BrokerDataService for BrokerDataApi {
         &self,
         request: Request<pb::PublishBrokerDataRequest>,
     ) -> Result<Response<pb::PublishBrokerDataResponse>, Status> {
-        let (_, request) = accept(request)?;
+        let (call, request) = accept(request)?;
         let find =
             |catalog: &Catalog| Ok(Principal::Broker(catalog.require_broker(&request.broker_id)?.id.clone()));
-        self.backend.publish(find, ApiMessage::new(&request.topic, request.data.clone())).await?;
+        self.backend
+            .publish(&call.caller.token, find, ApiMessage::new(&request.topic, request.data.clone()))
+            .await?;
         Ok(Response::new(pb::PublishBrokerDataResponse {}))
     }
 }

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use prost::Name;
 use rookery_engine::domain::catalog::{Catalog, Change, IdempotencyKey, Rejection, Resource};
+use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::id;
 use rookery_engine::domain::principal::{Principal, SpaceId};
+use rookery_engine::domain::token::{ApiAction, ApiToken};
 use rookery_engine::store::queues::Queues;
 use rookery_engine::store::{CatalogHandle, MutationContext, fresh_id};
 use rookery_engine::verify::password::PasswordVerifier;
@@ -17,6 +19,7 @@ use smol_str::SmolStr;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
+use crate::api::access::decision::denied;
 use crate::api::access::{CalledMethod, Caller, hash_secret};
 use crate::api::audit::{AffectedResource, Auditor};
 use crate::api::consistency::deadline;
@@ -141,6 +144,17 @@ pub fn new_resource_id(metadata: &MetadataMap) -> Result<SmolStr, ApiError> {
     Ok(SmolStr::new(text))
 }
 
+/// The type of a new device: the value of the header `Device-Type`, for the same reason as in [`new_resource_id`].
+///
+/// # Errors
+/// INVALID_ARGUMENT if the header is not a type.
+pub fn new_device_type(metadata: &MetadataMap) -> Result<DeviceType, ApiError> {
+    const HEADER: &str = "device-type";
+    let Some(value) = metadata.get(HEADER) else { return Ok(DeviceType::Device) };
+    let parsed = String::from_utf8_lossy(value.as_encoded_bytes()).parse::<DeviceType>();
+    Ok(parsed.map_err(|error| FieldViolation::new(HEADER, error))?)
+}
+
 /// Returns the size of an unpaginated list, applying the default for 0.
 pub fn limit(asked: i64) -> usize {
     usize::try_from(asked).ok().filter(|limit| *limit > 0).unwrap_or(ENTRIES_DEFAULT)
@@ -201,10 +215,11 @@ impl Backend {
     /// If the principal is not found, the publish is rejected, or catching up fails.
     pub async fn publish(
         &self,
+        caller: &ApiToken,
         find: impl Fn(&Catalog) -> Result<Principal, Rejection> + Send + Sync,
         message: ApiMessage<'_>,
     ) -> Result<PublishReceipt, ApiError> {
-        match self.publish_as_known(&find, message.clone()).await {
+        match self.publish_as_known(caller, &find, message.clone()).await {
             Err(ApiError::Rejected(_) | ApiError::Publish(PublishError::NotAllowed { .. })) => {}
             Err(ApiError::Publish(
                 PublishError::NotFound { .. }
@@ -214,15 +229,28 @@ impl Backend {
             outcome => return outcome,
         }
         self.catalog.catch_up(None).await?;
-        self.publish_as_known(&find, message).await
+        self.publish_as_known(caller, &find, message).await
     }
 
     async fn publish_as_known(
         &self,
+        caller: &ApiToken,
         find: &(impl Fn(&Catalog) -> Result<Principal, Rejection> + Send + Sync),
         message: ApiMessage<'_>,
     ) -> Result<PublishReceipt, ApiError> {
-        let principal = self.catalog.read(find)?;
+        let principal = self.catalog.read(|catalog| {
+            let principal = find(catalog)?;
+            // An application may command devices, which the role `device-writer` must never allow. That role passes the
+            // access layer of `DeviceDataService` before the request is read.
+            let (action, folder) = (ApiAction::PublishAsRegistry, catalog.folder_of(&principal));
+            if catalog.type_of(&principal).is_application()
+                && !folder.is_some_and(|it| caller.allows_in(it, action))
+            {
+                let text = format!("publishing as a user or service: {}", denied(caller, action, folder));
+                return Err(ApiError::Denied(text));
+            }
+            Ok(principal)
+        })?;
         Ok(self.publisher.publish(principal, message).await?)
     }
 }

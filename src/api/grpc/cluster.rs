@@ -156,8 +156,12 @@ impl ClusterService for ClusterApi {
         accept(request)?;
         let catalog = self.backend.catalog.view();
         // This visits every space, so keep it off the runtime threads, which also renew leases.
-        let counting = tokio::task::spawn_blocking(move || (catalog.counts(), catalog.online()));
-        let (total, online) = counting.await.map_err(|_| Status::internal("counting failed"))?;
+        let counting = tokio::task::spawn_blocking(move || {
+            let (devices, applications) = catalog.device_and_application_totals();
+            (catalog.counts(), catalog.online(), devices, (applications, catalog.applications_online()))
+        });
+        let (total, online, devices, applications) =
+            counting.await.map_err(|_| Status::internal("counting failed"))?;
         let stale_since = self.backend.operators.stale_since();
         let presence = |total: usize, online: usize| {
             let last_online = online as u64;
@@ -166,7 +170,8 @@ impl ClusterService for ClusterApi {
         };
         Ok(Response::new(pb::Fleet {
             registries: presence(total.0, online.0),
-            devices: presence(total.1, online.1),
+            devices: presence(devices as usize, online.1),
+            applications: presence(applications.0 as usize, applications.1 as usize),
             brokers: presence(total.2, online.2),
             stale_since: stale_since.map(timestamp),
         }))

@@ -9,7 +9,7 @@ use rookery_proto::yandex::cloud::operation::Operation;
 use smol_str::SmolStr;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, accept_for, new_resource_id, not_found};
+use super::call::{Backend, accept, accept_for, new_device_type, new_resource_id, not_found};
 use crate::api::convert::attributes::{attributes_patch, edits, labels, topic_aliases};
 use crate::api::convert::credential::{device_certificate, device_password};
 use crate::api::convert::device::{device, monitoring_data};
@@ -104,12 +104,14 @@ impl DeviceService for DeviceApi {
 
     async fn create(&self, request: Request<pb::CreateDeviceRequest>) -> Result<Response<Operation>, Status> {
         let id = DeviceId::new(new_resource_id(request.metadata())?);
+        let device_type = new_device_type(request.metadata())?;
         let (call, request) = accept(request)?;
         let labels = labels(&request.labels).map_err(ApiError::from)?;
         let texts = request.certificates.iter().map(|certificate| certificate.certificate_data.as_str());
         let credentials = self.backend.new_credentials(&call, texts, request.password).await?;
         let change = Change::CreateDevice(CreateDevice {
             id,
+            device_type,
             registry_id: RegistryId::new(request.registry_id),
             name: SmolStr::new(request.name),
             description: SmolStr::new(request.description),

@@ -26,12 +26,14 @@ impl DeviceDataService for DeviceDataApi {
         &self,
         request: Request<pb::PublishDeviceDataRequest>,
     ) -> Result<Response<pb::PublishDeviceDataResponse>, Status> {
-        let (_, request) = accept(request)?;
+        let (call, request) = accept(request)?;
         let find = |catalog: &Catalog| {
             let entry = catalog.require_device(&request.device_id)?;
             Ok(Principal::Device { device: entry.id.clone(), registry: entry.registry_id.clone() })
         };
-        self.backend.publish(find, ApiMessage::new(&request.topic, request.data.clone())).await?;
+        self.backend
+            .publish(&call.caller.token, find, ApiMessage::new(&request.topic, request.data.clone()))
+            .await?;
         Ok(Response::new(pb::PublishDeviceDataResponse {}))
     }
 }

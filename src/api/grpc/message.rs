@@ -139,14 +139,16 @@ impl MessageService for MessageApi {
         &self,
         request: Request<pb::PublishRequest>,
     ) -> Result<Response<pb::PublishResponse>, Status> {
-        let (_, request) = accept(request)?;
+        let (call, request) = accept(request)?;
         let mut message = request.message.unwrap_or_default();
         message.topic = self.resolved(&request.entity_id, &message.topic);
         let message = convert::message::to_publish(&message).map_err(ApiError::from)?;
         let id = request.entity_id.as_str();
         let unknown = || Rejection::NotFound { resource: Resource::Registry, id: id.into() };
-        let published =
-            self.backend.publish(|catalog| catalog.principal(id).ok_or_else(unknown), message).await;
+        let published = self
+            .backend
+            .publish(&call.caller.token, |catalog| catalog.principal(id).ok_or_else(unknown), message)
+            .await;
         match published {
             Ok(receipt) => Ok(Response::new(pb::PublishResponse {
                 delivered: Some(receipt.is_delivered),

@@ -41,6 +41,7 @@ pub mod operation_filter;
 pub mod output;
 pub mod owned;
 pub mod partition;
+mod permission_check;
 pub mod queue;
 pub mod registry;
 pub mod registry_data;

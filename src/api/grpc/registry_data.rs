@@ -26,11 +26,13 @@ impl RegistryDataService for RegistryDataApi {
         &self,
         request: Request<pb::PublishRegistryDataRequest>,
     ) -> Result<Response<pb::PublishRegistryDataResponse>, Status> {
-        let (_, request) = accept(request)?;
+        let (call, request) = accept(request)?;
         let find = |catalog: &Catalog| {
             Ok(Principal::Registry(catalog.require_registry(&request.registry_id)?.id.clone()))
         };
-        self.backend.publish(find, ApiMessage::new(&request.topic, request.data.clone())).await?;
+        self.backend
+            .publish(&call.caller.token, find, ApiMessage::new(&request.topic, request.data.clone()))
+            .await?;
         Ok(Response::new(pb::PublishRegistryDataResponse {}))
     }
 }

@@ -125,6 +125,7 @@ impl TwinReading {
         &self,
         ConfigChange { request, patch, bytes_max }: &ConfigChange,
     ) -> Result<(pb::Twin, Option<Command>), ApiError> {
+        self.device.require_own_topics("a twin")?;
         let current = self.stored.version();
         if let Some(given) = request.if_version.filter(|given| *given != current) {
             return Err(Rejection::OtherVersion { given, current }.into());

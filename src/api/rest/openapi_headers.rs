@@ -27,13 +27,19 @@ struct RequestHeader {
     applies_to: fn(&MethodDescriptor) -> bool,
 }
 
-const REQUEST_HEADERS: [RequestHeader; 6] = [
+const REQUEST_HEADERS: [RequestHeader; 7] = [
     RequestHeader {
         name: "Resource-Id",
         kind: "string",
         description: "The ID of the new resource, which is its MQTT username: 1 to 50 letters, digits or `._:@-`, \
                       starting with a letter or digit. Generated if absent.",
         applies_to: |method| is_yandex_change(method) && method.name() == "Create",
+    },
+    RequestHeader {
+        name: "Device-Type",
+        kind: "string",
+        description: "The type of the new device: `device` (the default), `user` or `service`.",
+        applies_to: |method| method.full_name() == "yandex.cloud.iot.devices.v1.DeviceService.Create",
     },
     RequestHeader {
         name: "Idempotency-Key",

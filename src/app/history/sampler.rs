@@ -144,5 +144,6 @@ fn count_devices(catalog: &Catalog, total: &mut Figures, spaces: &mut BTreeMap<S
             all_online += online;
         }
     }
-    (total.devices, total.devices_online) = (catalog.counts().1 as f32, all_online as f32);
+    (total.devices, total.devices_online) =
+        (catalog.device_and_application_totals().0 as f32, all_online as f32);
 }

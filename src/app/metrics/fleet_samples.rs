@@ -44,11 +44,18 @@ pub fn sources(parts: &ListenerParts<'_>) -> (Source, FamilySource) {
 fn totals(environment: &Environment, history: &HistoryRecorder) -> Vec<Sample> {
     let catalog = environment.catalog.view();
     let online = catalog.all_registries().map(|registry| catalog.devices_online(&registry.id)).sum();
+    let (devices, applications) = catalog.device_and_application_totals();
     let (commands, command_bytes) = catalog.command_totals();
     let mut samples = vec![
         Sample::counter("process_cpu_milliseconds", "CPU time used by this node", usage::cpu_milliseconds()),
         Sample::gauge("process_resident_memory_bytes", "Resident memory of this node", usage::memory_bytes()),
-        Sample::gauge("devices", "Devices of the whole cluster", catalog.counts().1 as u64),
+        Sample::gauge("devices", "Devices of the whole cluster", devices),
+        Sample::gauge("applications", "Users and services of the whole cluster", applications),
+        Sample::gauge(
+            "applications_online",
+            "Users and services that are connected to any node",
+            if_known(environment, catalog.applications_online()),
+        ),
         Sample::gauge(
             "devices_online",
             "Devices that are connected to any node",

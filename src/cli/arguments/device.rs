@@ -1,6 +1,7 @@
 //! `rookery device`.
 
 use clap::{Args, Subcommand};
+use rookery_engine::domain::device_type::DeviceType;
 
 use super::credential::{CertificateCommand, CredentialArguments, PasswordCommand};
 use super::logs::LogsArguments;
@@ -62,7 +63,7 @@ pub enum DeviceCommand {
     AddTopicAliases(ChangeAliases),
     /// Remove topic aliases by name
     RemoveTopicAliases(ChangeAliases),
-    /// Show a device's permissions on custom topics, or check one topic against the topic rules (ACL)
+    /// Show the permissions that the topic rules (ACL) grant to a device, user or service, or check one topic
     #[command(after_help = "Examples:\n  \
         rookery device rights pump-1\n  \
         rookery device rights pump-1 --publish dt/pump-1/temp\n\n\
@@ -91,6 +92,9 @@ pub struct CreateDeviceArguments {
     /// Description
     #[arg(long)]
     pub description: Option<String>,
+    /// device, user or service. Users and services have only the permissions that topic rules grant. Cannot be changed
+    #[arg(long = "type", value_name = "TYPE", default_value = "device")]
+    pub device_type: DeviceType,
     /// Labels; topic rules can select devices by label
     #[arg(long, value_name = "KEY=VALUE,...", value_delimiter = ',')]
     pub labels: Vec<String>,

@@ -125,4 +125,7 @@ pub struct AdmittedDevices {
     /// Accept only devices that exist (listed), or create them at their first connection (any)
     #[arg(long, value_parser = ["listed", "any"], default_value = "listed")]
     pub admit: String,
+    /// The type of the admitted devices. Only issuers admit services, and need --require for them
+    #[arg(long = "as", value_name = "TYPE", value_parser = ["device", "user", "service"], default_value = "device")]
+    pub connects_as: String,
 }

@@ -2,6 +2,7 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
+use rookery_engine::domain::device_type::DeviceType;
 
 use super::LimitArgument;
 use super::target::{MaybeRegistry, Target};
@@ -50,7 +51,7 @@ impl SentenceLanguage {
 #[derive(Args, Clone, Debug)]
 pub struct FindDevices {
     /// Part of a name, ID or label, or a whole label as KEY=VALUE; case-insensitive
-    #[arg(value_name = "TEXT", required_unless_present_any = ["online", "offline", "condition", "count_by"])]
+    #[arg(value_name = "TEXT", required_unless_present_any = ["online", "offline", "device_type", "condition", "count_by"])]
     pub text: Option<String>,
     /// Only online devices
     #[arg(long, conflicts_with = "offline")]
@@ -58,8 +59,11 @@ pub struct FindDevices {
     /// Only offline devices
     #[arg(long)]
     pub offline: bool,
-    /// Filter by a CEL expression over device.id, device.name, device.labels, online and offline_s. Editors can also
-    /// use config, state and in_sync, directly or on part("NAME"), and rollout("NAME")
+    /// Only this type: device, user or service
+    #[arg(long = "type", value_name = "TYPE")]
+    pub device_type: Option<DeviceType>,
+    /// Filter by a CEL expression over device.id, device.name, device.type, device.labels, online and offline_s.
+    /// Editors can also use config, state and in_sync, directly or on part("NAME"), and rollout("NAME")
     #[arg(long = "where", value_name = "EXPRESSION", value_parser = NonEmptyStringValueParser::new())]
     pub condition: Option<String>,
     /// Count the devices by the value of this expression instead of listing them

@@ -5,13 +5,14 @@ use clap::{Args, Subcommand};
 
 use super::target::{MaybeRegistry, Reference, RegistryOwner, Target};
 
-/// Manage topic rules (ACL): which devices can use which custom topics
+/// Manage topic rules (ACL): which devices, users and services can use which topics
 #[derive(Subcommand, Clone, Debug)]
 pub enum RuleCommand {
     /// Add a rule. It takes effect immediately, even for connected devices
     #[command(after_help = "Examples:\n  \
         rookery registry rule add plant-7 --publish 'dt/{name}/#' --subscribe 'cmd/{name}/#'\n  \
-        rookery registry rule add plant-7 --devices label.role=display --subscribe 'dt/#'")]
+        rookery registry rule add plant-7 --devices label.role=display --subscribe 'dt/#' --subscribe '{except}dt/+/key'\n  \
+        rookery registry rule add homes --devices type=user --subscribe '$devices/[owner={name}]/state'")]
     Add(AddRule),
     /// List the rules
     List {
@@ -59,14 +60,15 @@ impl RemoveRules {
 pub struct AddRule {
     #[command(flatten)]
     pub owner: RegistryOwner,
-    /// Topics that devices can publish to; can be repeated. {id}, {name} and {label.KEY} expand to each device's values
+    /// Topics that devices can publish to; can be repeated. {id}, {name}, {label.KEY} and {client_id} expand to each
+    /// client's values. {except}PATTERN removes topics from the other patterns of this flag
     #[arg(long, value_name = "PATTERN", required_unless_present = "subscribe")]
     pub publish: Vec<String>,
     /// Topics that devices can subscribe to, in the same format; can be repeated
     #[arg(long, value_name = "PATTERN")]
     pub subscribe: Vec<String>,
-    /// Select devices by `id`, `name` or `label.KEY`. Without this flag the rule applies to every device in the
-    /// registry
+    /// Select devices by `type`, `id`, `name` or `label.KEY`. Without this flag the rule applies to every device in the
+    /// registry. It applies to users or services only with type=user or type=service
     #[arg(long, value_name = "KEY=VALUE,...", value_delimiter = ',')]
     pub devices: Vec<String>,
     /// Comment to show with the rule
@@ -85,4 +87,7 @@ pub struct RightsArguments {
     /// Check what the device would receive with this filter
     #[arg(long, value_name = "FILTER")]
     pub subscribe: Option<String>,
+    /// Client ID to use for {client_id} in the rules
+    #[arg(long, value_name = "ID")]
+    pub client_id: Option<String>,
 }

@@ -26,7 +26,11 @@ impl Client {
         self.supports(Feature::TOPIC_SETTINGS).await
     }
 
-    async fn supports(&mut self, feature: Feature) -> Result<bool, CliError> {
+    /// Whether the cluster has a feature of release 0.6 or later. Waits like [`Self::supports_topic_settings`].
+    ///
+    /// # Errors
+    /// [`CliError`] if the server cannot be asked.
+    pub async fn supports(&mut self, feature: Feature) -> Result<bool, CliError> {
         for _ in 0..FORMAT_POLLS_MAX {
             match self.data_format().await? {
                 None => return Ok(false),
@@ -45,6 +49,21 @@ impl Client {
             Err(error) => return Err(error),
         };
         Ok(Some(caller.data_format).filter(|format| *format > 0))
+    }
+
+    /// Fails unless the cluster has users and services. An older server would ignore the type, and create a device with
+    /// a device's permissions.
+    ///
+    /// # Errors
+    /// [`CliError`], which tells the user to upgrade.
+    pub async fn require_applications(&mut self) -> Result<(), CliError> {
+        let Feature { name, format } = Feature::APPLICATIONS;
+        match self.supports(Feature::APPLICATIONS).await? {
+            true => Ok(()),
+            false => Err(CliError::NotDone(format!(
+                "{name} need data format {format}: upgrade all nodes to release 0.7 or later first"
+            ))),
+        }
     }
 
     /// Fails unless [`Self::supports_topic_settings`].

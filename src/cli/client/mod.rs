@@ -23,6 +23,7 @@ use std::time::Duration;
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, Value};
 use rand::RngExt as _;
 use rookery_background::Backoff;
+use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::id;
 use rookery_engine::input::file;
 use rookery_engine::store::STORAGE_DIRECTORY;
@@ -93,6 +94,8 @@ pub struct Client {
     pub name_search: NameSearch,
     /// Whether the passwords in requests come from the generator, so that the server may store a fast hash.
     pub sends_generated_passwords: bool,
+    /// The type of the device that this command creates.
+    pub new_device_type: DeviceType,
     attempts: u32,
     /// The ID to request for the resource that this command creates.
     resource_id: Option<MetadataValue<Ascii>>,
@@ -136,6 +139,7 @@ impl Client {
             caller: None,
             name_search: NameSearch::SelectedFolder,
             sends_generated_passwords: false,
+            new_device_type: DeviceType::Device,
             attempts: arguments.retry,
             resource_id: None,
             literal_id: None,
@@ -277,6 +281,11 @@ impl Client {
         request.metadata_mut().insert("extended-names", MetadataValue::from_static("true"));
         if let Some(id) = &self.resource_id {
             request.metadata_mut().insert("resource-id", id.clone());
+        }
+        if self.new_device_type.is_application() {
+            request
+                .metadata_mut()
+                .insert("device-type", MetadataValue::from_static(self.new_device_type.as_str()));
         }
         if self.sends_generated_passwords {
             request.metadata_mut().insert("generated-password", MetadataValue::from_static("true"));

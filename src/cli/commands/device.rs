@@ -5,6 +5,7 @@ use serde_json::{Map, json};
 use super::CommandContext;
 use super::certificates::CREDENTIALS;
 use super::change::{Changes, insert};
+use super::search::is_application;
 use crate::arguments::FolderListArguments;
 use crate::arguments::device::{CreateDeviceArguments, DeviceCommand, UpdateDeviceArguments};
 use crate::arguments::target::{GetResources, OptionalRegistry, OwnerArguments as _, Targets};
@@ -51,14 +52,18 @@ impl CommandContext {
         }
     }
 
-    /// Prints devices with the Yandex API's fields, plus `disabled` for disabled devices.
+    /// Prints devices with the Yandex API's fields, plus `type` for applications and `disabled` for disabled devices.
     async fn get_devices(&mut self, arguments: &GetResources) -> Result<(), CliError> {
         self.client.name_search = arguments.name_search();
         let mut devices = Vec::new();
         for reference in arguments.targets.references() {
             let found = DEVICE.find(&mut self.client, &reference).await?;
             let mut device = Value::from_message(&found, self.format.spelling())?;
-            if self.summary_of(&found).await.is_some_and(|summary| summary.disabled) {
+            let summary = self.summary_of(&found).await.unwrap_or_default();
+            if is_application(&summary.r#type) {
+                device.push_text("type", &summary.r#type);
+            }
+            if summary.disabled {
                 device.push("disabled", Value::Bool(true));
             }
             devices.push(device);
@@ -86,6 +91,10 @@ impl CommandContext {
     async fn create_device(&mut self, arguments: &CreateDeviceArguments) -> Result<(), CliError> {
         let aliases = pairs::parse(FLAG, &arguments.topic_aliases)?;
         let registry_id = REGISTRY.id_of(&mut self.client, &arguments.registry.reference()).await?;
+        if arguments.device_type.is_application() {
+            self.client.require_applications().await?;
+            self.client.new_device_type = arguments.device_type;
+        }
         let mut request = Map::new();
         request.insert("registry_id".to_owned(), json!(registry_id));
         insert(&mut request, "name", arguments.positional_name.as_ref().or(arguments.name.as_ref()));

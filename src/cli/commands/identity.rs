@@ -164,7 +164,12 @@ impl CommandContext {
 
     async fn admitted(&mut self, devices: &AdmittedDevices) -> Result<Json, CliError> {
         let registry = REGISTRY.id_of(&mut self.client, &devices.owner.reference()).await?;
-        Ok(json!({ "registry": registry, "admit": devices.admit }))
+        let mut settings = json!({ "registry": registry, "admit": devices.admit });
+        if devices.connects_as != "device" {
+            self.client.require_applications().await?;
+            settings["as"] = json!(devices.connects_as);
+        }
+        Ok(settings)
     }
 
     /// Creates an issuer or authenticator. Fails if it exists, because `Put` would replace all its settings.

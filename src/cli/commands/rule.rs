@@ -6,6 +6,7 @@ use rookery_proto::rookery::fleet::v1 as pb;
 use serde_json::{Value as Json, json};
 
 use super::CommandContext;
+use super::search::is_application;
 use crate::arguments::Format;
 use crate::arguments::rule::{AddRule, RightsArguments, RuleCommand};
 use crate::arguments::target::{OwnerArguments as _, Reference};
@@ -31,7 +32,7 @@ const RULE_COLUMNS: &[Column] = &[
 
 const RIGHT_COLUMNS: &[Column] = &[
     Column::new("MAY", "may"),
-    Column::new("TOPICS", "pattern"),
+    Column::new("TOPICS", "topics"),
     Column::new("RULE", "rule").place(1),
     Column::new("NOTE", "note").place(2),
 ];
@@ -109,6 +110,9 @@ impl CommandContext {
         let reference = arguments.target.reference();
         let id = DEVICE.id_of(&mut self.client, &reference).await?;
         let mut request = json!({ "device_id": id });
+        if let Some(client_id) = &arguments.client_id {
+            request["client_id"] = json!(client_id);
+        }
         let question = match (&arguments.publish, &arguments.subscribe) {
             (Some(topic), _) => Some(("publish", "publish to", topic)),
             (None, Some(filter)) => Some(("subscribe", "read", filter)),
@@ -123,8 +127,7 @@ impl CommandContext {
             if self.format != Format::Text {
                 return print_facts(self.format, &answer);
             }
-            remark("built-in topics such as $me/device/events need no rule");
-            return write(&table::shown(RIGHT_COLUMNS, &right_rows(&rights)));
+            return print_rights(&rights);
         };
         let verdict = rights.get("answer").cloned().unwrap_or(Value::Null);
         let is_allowed = verdict.get("allowed") == Some(&Value::Bool(true));
@@ -138,6 +141,29 @@ impl CommandContext {
                 Err(CliError::NotDone(format!("device {id} may not {verb} {}", plain_text::one_line(text))))
             }
         }
+    }
+}
+
+fn print_rights(rights: &Value) -> Result<(), CliError> {
+    match rights.text("device_type") {
+        name if is_application(name) => {
+            remark(&format!("a {name} has only the permissions that rules grant"))
+        }
+        _ => remark("built-in topics such as $me/device/events need no rule"),
+    }
+    let missing = joined(rights.get("missing_values"));
+    if !missing.is_empty() {
+        let text = format!("note: some patterns grant nothing, because there is no value for {missing}");
+        note(&plain_text::one_line(&text));
+    }
+    write(&table::shown(RIGHT_COLUMNS, &right_rows(rights)))
+}
+
+/// The pattern of a permission, followed by its exceptions.
+fn with_exceptions(right: &Value) -> String {
+    match joined(right.get("exceptions")) {
+        exceptions if exceptions.is_empty() => right.text("pattern").to_owned(),
+        exceptions => format!("{} except {exceptions}", right.text("pattern")),
     }
 }
 
@@ -190,6 +216,8 @@ fn right_rows(rights: &Value) -> Vec<Value> {
         let Some(Value::List(list)) = rights.get(field) else { continue };
         rows.extend(list.iter().cloned().map(|mut right| {
             right.push_text("may", verb);
+            let topics = with_exceptions(&right);
+            right.push_text("topics", &topics);
             right
         }));
     }
@@ -199,13 +227,15 @@ fn right_rows(rights: &Value) -> Vec<Value> {
 /// Formats the result of a permission check as one line.
 fn said(verdict: &Value, is_allowed: bool) -> String {
     let yes_or_no = if is_allowed { "yes" } else { "no" };
+    let obstacle = verdict.get("obstacle").map_or("", |obstacle| obstacle.text("text"));
     let because = match verdict.get("right") {
+        _ if !obstacle.is_empty() => obstacle.to_owned(),
         Some(right @ Value::Object(_)) => {
             let note = match right.text("note") {
                 "" => String::new(),
                 note => format!(" ({note})"),
             };
-            format!("rule {} allows {}{note}", right.number("rule").unwrap_or(0), right.text("pattern"))
+            format!("rule {} allows {}{note}", right.number("rule").unwrap_or(0), with_exceptions(right))
         }
         _ if is_allowed => match joined(verdict.get("topics")) {
             topics if topics.is_empty() => "by the device's aliases".to_owned(),

@@ -1,6 +1,7 @@
 //! `rookery device find`, device status lookups for other commands, and probes for older servers.
 
 use prost_reflect::DynamicMessage;
+use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::plain_text;
 use rookery_proto::rookery::fleet::v1 as pb;
 use serde_json::{Value as Json, json};
@@ -24,6 +25,7 @@ const PAGE_MAX: u32 = 1000;
 const DEVICE_COLUMNS: [Column; 5] =
     [ID, NAME, Column::new("ONLINE", "online"), SINCE, Column::new("REGISTRY", "registry_name").place(2)];
 
+const TYPE: Column = Column::new("TYPE", "type");
 const DISABLED: Column = Column::new("DISABLED", "disabled");
 
 const COUNT_COLUMNS: &[Column] = &[Column::new("VALUE", "value"), Column::new("DEVICES", "devices")];
@@ -43,8 +45,12 @@ impl CommandContext {
         if arguments.condition.is_some() || arguments.count_by.is_some() {
             self.refuse_older_server("--where and --count-by").await?;
         }
+        if arguments.device_type.is_some_and(DeviceType::is_application) {
+            self.client.require_applications().await?;
+        }
         let request = json!({
-            "search": arguments.text.as_deref().unwrap_or_default(),
+        "type": arguments.device_type.map_or("", DeviceType::as_str),
+        "search": arguments.text.as_deref().unwrap_or_default(),
             "presence": presence,
             "registry_id": registry_id,
             "where": arguments.condition.as_deref().unwrap_or_default(),
@@ -104,8 +110,9 @@ impl CommandContext {
         limit: u32,
     ) -> Result<(), CliError> {
         let has_disabled = rows.iter().any(|row| row.get("disabled") == Some(&Value::Bool(true)));
-        let columns: Vec<_> =
-            DEVICE_COLUMNS.into_iter().chain(has_disabled.then_some(DISABLED)).chain(extra_column).collect();
+        let has_types = rows.iter().any(|row| is_application(row.text("type")));
+        let optional = [has_types.then_some(TYPE), has_disabled.then_some(DISABLED), extra_column];
+        let columns: Vec<_> = DEVICE_COLUMNS.into_iter().chain(optional.into_iter().flatten()).collect();
         self.print_rows(&columns, rows)?;
         if more {
             note_more(limit);
@@ -163,6 +170,11 @@ impl CommandContext {
         }
         None
     }
+}
+
+/// Whether the `type` in a response is that of a user or service. An older server sends no type.
+pub(super) fn is_application(device_type: &str) -> bool {
+    device_type.parse().is_ok_and(DeviceType::is_application)
 }
 
 /// Prints notes about the devices that a search skipped or omitted.

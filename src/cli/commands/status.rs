@@ -132,7 +132,7 @@ struct Summary<'a> {
 }
 
 /// The fields of the `GetFleet` response, one for each kind of client.
-const KINDS: [&str; 3] = ["devices", "registries", "brokers"];
+const KINDS: [&str; 4] = ["devices", "applications", "registries", "brokers"];
 
 impl Summary<'_> {
     /// The cluster's and the outputs' problems, each with its reason.
@@ -220,7 +220,7 @@ impl Summary<'_> {
         if let Some((fleet, flow)) = &self.fleet {
             for kind in KINDS {
                 let count = |field| fleet.get(kind).and_then(|of_kind| of_kind.number(field)).unwrap_or(0);
-                if kind != "brokers" || count("total") > 0 {
+                if matches!(kind, "devices" | "registries") || count("total") > 0 {
                     let (total, last) = (count("total"), count("last_online"));
                     // Piped output keeps the label that scripts parse.
                     let label =

@@ -46,6 +46,9 @@ impl CommandContext {
         if fleet.errors.count() == 0 && fleet.objects.iter().any(Object::has_topic_settings) {
             self.client.require_topic_settings().await?;
         }
+        if fleet.errors.count() == 0 && fleet.objects.iter().any(Object::has_applications) {
+            self.client.require_applications().await?;
+        }
         if fleet.lists_issuers || fleet.lists_authenticators {
             self.require_identity_support().await?;
             if let Some(feature) = fleet.objects.iter().find_map(Object::identity_feature) {

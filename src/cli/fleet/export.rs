@@ -259,6 +259,7 @@ fn device_value(device: pb::Device) -> Value {
     let mut fields = vec![
         text("name", device.name),
         text("id", device.id),
+        text("type", device.r#type),
         text("description", device.description.unwrap_or_default()),
         pairs("labels", device.labels),
         pairs("topic_aliases", device.topic_aliases),

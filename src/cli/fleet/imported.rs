@@ -12,8 +12,10 @@ use pb::apply_response::Change;
 use pb::certificate::Certificate;
 use pb::fleet_object::Object as Message;
 use rookery_engine::domain::labels::Labels;
-use rookery_engine::domain::rule::{DeviceAttributes, Rule};
+use rookery_engine::domain::pattern::DeviceAttributes;
+use rookery_engine::domain::rule::Rule;
 use rookery_engine::domain::topic_settings::TopicSettings;
+use rookery_engine::store::Feature;
 use rookery_engine::verify::certificate::parse_pem;
 use rookery_proto::rookery::fleet::v1 as pb;
 
@@ -56,6 +58,11 @@ pub(super) async fn compare(
     let mut folders: HashMap<String, Vec<(pb::Registry, Vec<pb::Device>)>> = HashMap::new();
     let mut spared = Vec::new();
     for (position, source) in std::mem::take(&mut fleet.sources) {
+        if imported_topics::has_new_syntax(&fleet.objects[position])
+            && !client.supports(Feature::RULE_SYNTAX).await?
+        {
+            imported_topics::omit_new_syntax(&mut fleet.objects[position]);
+        }
         let Some(Message::Registry(wanted)) = fleet.objects[position].message.other() else { continue };
         let folder =
             if wanted.folder_id.is_empty() { client.folder_id().await? } else { wanted.folder_id.clone() };
@@ -176,6 +183,11 @@ impl SourceComparison<'_> {
     ) {
         let source = self.source;
         let has_all = source.has_all(SourcePart::Devices);
+        // Otherwise an imported user with the name of a service would get a password for that service.
+        if !held.r#type.is_empty() && wanted.r#type != held.r#type {
+            let rule = format!("{} is a {}, and an import creates only devices", word(held), held.r#type);
+            return self.errors.add(location, &Path::Root, rule);
+        }
         if let Some(other) = source_of(held).filter(|other| has_all && **other != source.name) {
             let rule =
                 format!("{} was imported from {other:?}: a device can have only one source", word(held));
@@ -251,9 +263,8 @@ impl SourceComparison<'_> {
             let rule = selection(message);
             let first = |devices: &[(&pb::Device, Labels)]| {
                 let mut traits = devices.iter().map(|(it, labels)| DeviceAttributes {
-                    id: &it.id,
-                    name: &it.name,
-                    labels,
+                    device_type: it.r#type.parse().unwrap_or_default(),
+                    ..DeviceAttributes::new(&it.id, &it.name, labels)
                 });
                 traits.position(|device| rule.applies_to(&device))
             };

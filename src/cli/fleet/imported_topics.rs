@@ -5,6 +5,7 @@
 
 use pb::fleet_object::Object as Message;
 use rookery_engine::domain::kind::Kind;
+use rookery_engine::domain::pattern::{CLIENT_ID_PLACEHOLDER, exception};
 use rookery_engine::domain::rule::built_in_prefix;
 use rookery_engine::domain::topic_settings::TopicSettings;
 use rookery_engine::mqtt::topic::intersect;
@@ -26,6 +27,37 @@ pub(super) fn keep(object: &mut Object, chosen: TopicSettings, held: &pb::Regist
     for text in fit(registry, chosen, held) {
         note(&text);
     }
+}
+
+/// Whether an imported registry has exceptions or `{client_id}`.
+pub(super) fn has_new_syntax(object: &Object) -> bool {
+    let Some(Message::Registry(registry)) = object.message.other() else { return false };
+    let rules = registry.rules.iter().flat_map(|list| &list.rules);
+    let mut entries = rules.flat_map(|rule| rule.publish.iter().chain(&rule.subscribe));
+    entries.any(|entry| exception(entry).is_some() || entry.contains(CLIENT_ID_PLACEHOLDER))
+}
+
+/// Narrows the imported rules to what a cluster before format 7 can store, and prints a warning.
+pub(super) fn omit_new_syntax(object: &mut Object) {
+    let Some(pb::Registry { rules: Some(pb::RuleList { rules }), .. }) = registry_of(object) else { return };
+    let omitted = without_new_syntax(rules);
+    note(&format!(
+        "warning: omitting {omitted} imported patterns that have exceptions or {{client_id}}, which need release 0.7 or \
+         later on all nodes; apply the file again after the upgrade"
+    ));
+}
+
+/// A pattern is never kept without the exceptions of its list. Returns the number of omitted patterns.
+fn without_new_syntax(rules: &mut Vec<pb::Rule>) -> usize {
+    let mut omitted = 0;
+    for list in rules.iter_mut().flat_map(|rule| [&mut rule.publish, &mut rule.subscribe]) {
+        let patterns = list.iter().filter(|entry| exception(entry).is_none()).count();
+        let has_exceptions = patterns < list.len();
+        list.retain(|entry| !has_exceptions && !entry.contains(CLIENT_ID_PLACEHOLDER));
+        omitted += patterns - list.len();
+    }
+    rules.retain(|rule| !rule.publish.is_empty() || !rule.subscribe.is_empty());
+    omitted
 }
 
 fn registry_of(object: &mut Object) -> Option<&mut pb::Registry> {
@@ -54,16 +86,18 @@ fn fit(registry: &mut pb::Registry, chosen: TopicSettings, held: &pb::Registry) 
     }
     let Some(pb::RuleList { rules }) = &mut registry.rules else { return warnings };
     let mut patterns = rules.iter().flat_map(|rule| rule.publish.iter().chain(&rule.subscribe));
-    if let Some(pattern) = patterns.find(|pattern| covers_built_in_topics(pattern)) {
+    if let Some(pattern) = patterns.find(|it| exception(it).is_none() && covers_built_in_topics(it)) {
         warnings.push(format!(
             "warning: in registry {name}, devices/ID/events, state, commands and config, and registries/..., are \
              built-in topics, so imported rules such as {pattern:?} do not apply to them; to make them custom \
              topics, run `rookery registry update {name} --strict-topics` and apply the file again"
         ));
     }
-    for rule in &mut *rules {
-        rule.publish.retain(|pattern| built_in_prefix(pattern).is_none());
-        rule.subscribe.retain(|pattern| built_in_prefix(pattern).is_none());
+    for list in rules.iter_mut().flat_map(|rule| [&mut rule.publish, &mut rule.subscribe]) {
+        list.retain(|pattern| built_in_prefix(pattern).is_none());
+        if list.iter().all(|entry| exception(entry).is_some()) {
+            list.clear();
+        }
     }
     rules.retain(|rule| !rule.publish.is_empty() || !rule.subscribe.is_empty());
     warnings

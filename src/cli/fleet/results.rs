@@ -97,6 +97,7 @@ pub(super) async fn call(
             warn_of_topics(fleet, &objects[object], &answer.topic_warnings);
             warn_of_expressions(fleet, &objects[object], &answer);
             warn_of_superseded(fleet, &objects[object], &answer.superseded_certificates);
+            warn_of_permissions(fleet, &objects[object], &answer.permission_warnings);
         }
         answers.accepts_fast_hashes |= answer.accepts_fast_hashes;
         match (answer.change(), answer.error) {
@@ -157,6 +158,16 @@ fn warn_of_expressions(fleet: &FleetFile, output: &Object, answer: &pb::ApplyRes
     for (key, warning) in &answer.expression_warnings {
         let place = fleet.errors.show(output.location_of(key));
         note(&one_line(&format!("{place}: warning: {key}: {warning}")));
+    }
+}
+
+fn warn_of_permissions(fleet: &FleetFile, object: &Object, warnings: &[String]) {
+    for warning in warnings {
+        note(&one_line(&format!(
+            "{}: warning: {}: {warning}",
+            fleet.errors.show(object.location),
+            object.title
+        )));
     }
 }
 

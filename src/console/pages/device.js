@@ -20,7 +20,7 @@ import { labels } from '../parts/pairs.js';
 import { live } from '../parts/poll.js';
 import { publish } from '../parts/publish.js';
 import { waitingFor } from '../parts/queues.js';
-import { rights } from '../parts/rights.js';
+import { pathOfRights, rights, typeLabel } from '../parts/rights.js';
 import { deviceRollouts } from '../parts/rollouts.js';
 import { addRule, ruleText } from '../parts/rules.js';
 import { setAccess } from '../parts/selection.js';
@@ -34,7 +34,13 @@ const STATUS_EVERY_S = 5;
 const FILTERS_MAX = 32;
 
 export async function devicePage({ id, signal }) {
-  const device = await get(pathOf('device', id), { deviceView: 'FULL' }, signal);
+  const [stored, granted] = await Promise.all([
+    get(pathOf('device', id), { deviceView: 'FULL' }, signal),
+    // The section with the permissions reports a failure.
+    get(pathOfRights(id), {}, signal).catch(() => ({ deviceType: 'device' })),
+  ]);
+  const device = { ...stored, type: granted.deviceType };
+  const contentCards = mayEdit() && !typeLabel(device.type) ? [lastValues, twinCard, commandsCard] : [];
   const turn = accessSwitch(device);
   const unlogged = make('ul.log', { 'aria-label': t('device.evidence') });
   const [status, registry, access, log, allowed, sessions, waiting, ...contents] = await Promise.all([
@@ -45,7 +51,7 @@ export async function devicePage({ id, signal }) {
     section(rights(device, signal)),
     section(sessionsOf(device, signal)),
     section(waitingFor(id, signal)),
-    ...(mayEdit() ? [lastValues, twinCard, commandsCard] : []).map((card) => section(card(device, signal))),
+    ...contentCards.map((card) => section(card(device, signal))),
   ]);
   const send = contents.at(-1)?.querySelector('button[name=send]');
   const actions =
@@ -61,7 +67,7 @@ export async function devicePage({ id, signal }) {
     );
   return make(
     'section',
-    make('div.head', make('h1', nameOf(device)), actions),
+    make('div.head', make('h1', nameOf(device), typeLabel(device.type)), actions),
     status,
     make(
       'div.columns.main',
@@ -180,9 +186,17 @@ function messages(device, signal) {
     watching.abort();
     watching = new AbortController();
     const both = AbortSignal.any([signal, watching.signal]);
-    const allowed = await get(`/rookery/v1/devices/${encodeURIComponent(device.id)}/rights`, {}, both);
-    const free = [...new Set(allowed[direction].map(({ pattern }) => pattern))];
-    const filters = [`$devices/${device.id}/#`, `$registries/${device.registryId}/#`, ...free];
+    const allowed = await get(pathOfRights(device.id), {}, both);
+    const widened = (pattern) => pattern.replace(/^(\$\w+\/)\[[^/]*\]/, '$1+');
+    const free = [...new Set(allowed[direction].map(({ pattern }) => widened(pattern)))];
+    const own = typeLabel(device.type) ? [] : [`$devices/${device.id}/#`, `$registries/${device.registryId}/#`];
+    // Publishes with a client ID are found only through `#`, because the permissions here have no client ID.
+    const usesClientId = direction === 'publish' && allowed.missingValues.includes('{client_id}');
+    const filters = [...own, ...free, ...(usesClientId ? ['#'] : [])];
+    if (!filters.length) {
+      fill(body, make('p.soft', t('rights.application')));
+      return;
+    }
     const [filter, ...moreFilters] = filters.slice(0, FILTERS_MAX);
     const deviceId = direction === 'subscribe' ? device.id : undefined;
     const publisherId = deviceId ? undefined : device.id;

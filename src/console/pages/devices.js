@@ -14,6 +14,7 @@ import { newDevice } from '../parts/new_device.js';
 import { failure, say } from '../parts/notice.js';
 import { labels } from '../parts/pairs.js';
 import { keepingFocus, poll } from '../parts/poll.js';
+import { typeLabel } from '../parts/rights.js';
 import { newRollout } from '../parts/rollout_form.js';
 import { DeviceSelection } from '../parts/selection.js';
 import { empty, table } from '../parts/table.js';
@@ -322,6 +323,7 @@ const deviceTable = (found, view) =>
           view.selection?.boxes.get(each),
           make(`span.dot.${each.online ? 'good' : 'off'}`),
           make('a.device-name', { href: pageOf('device', each.id), title: nameOf(each) }, nameOf(each)),
+          typeLabel(each.type),
           each.disabled && make('span.label.bad', t('device.disabled')),
         ],
       },

@@ -67,7 +67,7 @@ export async function overview({ signal }) {
 /** How many there are and how many are online; with a role in some folders only, of the devices there. */
 async function counts(signal) {
   if (maySeeCluster()) return get('/rookery/v1/fleet', {}, signal);
-  const count = (which) => get('/rookery/v1/devices', { presence: which, pageSize: 1 }, signal);
+  const count = (which) => get('/rookery/v1/devices', { presence: which, type: 'device', pageSize: 1 }, signal);
   const [all, online] = await Promise.all([count(''), count('ONLINE')]);
   return { devices: { total: all.total, online: online.total }, brokers: { total: 0 }, staleSince };
 }
@@ -151,7 +151,8 @@ const trouble = ({ text, isBad, href = '#/cluster' }) =>
 /** Devices that were online today and are not now, the last one first. */
 async function recentlyLost(signal) {
   const place = make('div');
-  const read = () => get('/rookery/v1/devices', { presence: 'OFFLINE', order: 'LATEST', pageSize: SHOWN }, signal);
+  const query = { presence: 'OFFLINE', type: 'device', order: 'LATEST', pageSize: SHOWN };
+  const read = () => get('/rookery/v1/devices', query, signal);
   await live(LISTS_EVERY_S, signal, read, ({ devices, total }) => {
     const lost = devices.filter(({ since }) => since && Date.now() - new Date(since) < RECENT_MS);
     const rows = lost.map(({ id, name, since }) => {

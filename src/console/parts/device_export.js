@@ -9,6 +9,7 @@ import { download } from './download.js';
  * @property {string} id
  * @property {string} name
  * @property {string} description
+ * @property {string} type
  * @property {string} registryId
  * @property {string} registryName
  * @property {Record<string, string>} labels
@@ -41,7 +42,9 @@ export async function allMatching(conditions, signal, progress) {
 /** @param {Summary[]} devices */
 export function exportDevices(devices) {
   const keys = [...new Set(devices.flatMap(({ labels }) => Object.keys(labels)))].sort();
+  const hasTypes = devices.some(({ type }) => type !== 'device');
   const head = ['id', 'name', 'description', 'registry', 'online', 'since', 'disabled'];
+  if (hasTypes) head.push('device.type');
   const rows = devices.map((device) => [
     device.id,
     device.name,
@@ -50,6 +53,7 @@ export function exportDevices(devices) {
     device.presenceUnknown ? '' : String(device.online),
     device.since ?? '',
     String(device.disabled),
+    ...(hasTypes ? [device.type] : []),
     ...keys.map((key) => (Object.hasOwn(device.labels, key) ? device.labels[key] : '')),
   ]);
   download('devices.csv', writeTable([[...head, ...keys.map((key) => `label.${key}`)], ...rows]));

@@ -14,6 +14,7 @@ import { download } from './download.js';
 import { choice, field, form, mistake } from './form.js';
 import { labels } from './pairs.js';
 import { newPassword } from './password.js';
+import { typeLabel } from './rights.js';
 import { table } from './table.js';
 import { createResource } from './username.js';
 
@@ -23,6 +24,7 @@ import { createResource } from './username.js';
  * @property {string} id
  * @property {string} name
  * @property {string} description
+ * @property {string} type
  * @property {string} password
  * @property {string} certificatePem
  * @property {Record<string, string>} labels
@@ -82,7 +84,7 @@ function previewOf({ devices, errors, warnings, skippedColumns }) {
   if (errors.length) return messageList('div.failure', t('import.mistakes', { n: errors.length }), errors);
   /** @type {{title: string, kind?: string, cell: (entry: Entry) => unknown}[]} */
   const columns = [
-    { title: t('name'), kind: 'main', cell: nameOf },
+    { title: t('name'), kind: 'main', cell: (entry) => [nameOf(entry), typeLabel(entry.type)] },
     { title: t('login'), cell: ({ id }) => id || make('span.soft', t('import.generated_id')) },
     { title: t('description'), kind: 'plain', cell: ({ description }) => make('span.brief', description) },
     { title: t('labels'), kind: 'plain', cell: (entry) => labels(entry.labels) },
@@ -161,12 +163,13 @@ async function create(place, entries, registryId, generates) {
   // The passwords are nowhere else.
   addEventListener('beforeunload', (event) => event.preventDefault(), { signal: leaving.signal });
   /** @param {Entry} entry */
-  const act = async ({ id: username, name, description, labels: given, topicAliases, password, certificatePem }) => {
+  const act = async (entry) => {
+    const { id: username, name, description, labels: given, topicAliases, password, certificatePem } = entry;
     const generated = generates && !password && !certificatePem ? newPassword() : undefined;
     const certificates = certificatePem ? [{ certificateData: certificatesOf(certificatePem) }] : undefined;
     const device = { registryId, username, name, description, labels: given, topicAliases, certificates };
     const secrets = { password: password || undefined, generatedPassword: generated };
-    const { id } = await createResource(KINDS.device.path, { ...device, ...secrets });
+    const { id } = await createResource(KINDS.device.path, { ...device, deviceType: entry.type, ...secrets });
     if (generated) made.push([name, id, generated]);
   };
   await runBatch(place, entries, (entry) => onLine(entry.line, nameOf(entry)), act);

@@ -163,7 +163,7 @@ class IdentityInputs extends Inputs {
  */
 function bindingForm(stored, all) {
   const inputs = new IdentityInputs(stored);
-  const kinds = ['device', 'registry', 'broker'].map((each) => [each, t(`identity.as_${each}`)]);
+  const kinds = ['device', 'user', 'service', 'registry', 'broker'].map((each) => [each, t(`identity.as_${each}`)]);
   const kind = inputs.choose('as', t('identity.as'), kinds);
   const [registry, broker] = [inputs.space('registry', all), inputs.space('broker', all)];
   const device = [
@@ -174,7 +174,8 @@ function bindingForm(stored, all) {
   ];
   const audience = inputs.text('audience', texts('audience'));
   const expiry = inputs.flag('disconnectOnExpiry', t('identity.disconnect'), true);
-  const hidden = () => [kind.read() === 'broker' ? registry : broker, ...(kind.read() === 'device' ? [] : device)];
+  const isBackend = () => kind.read() === 'registry' || kind.read() === 'broker';
+  const hidden = () => [kind.read() === 'broker' ? registry : broker, ...(isBackend() ? device : [])];
   return inputs.group([audience, kind, registry, broker, ...device, inputs.claims(), expiry], hidden);
 }
 
@@ -231,6 +232,7 @@ export function authenticatorForm(stored, all) {
     inputs.ca(),
     inputs.plainHttp(),
     inputs.space('registry', all),
+    inputs.choose('as', t('identity.as'), ['device', 'user'].map((each) => [each, t(`identity.as_${each}`)])),
     inputs.text('usernamePrefix', texts('prefix')),
     inputs.flag('statusOnly', t('identity.status_only'), false),
     ...inputs.admission(),

@@ -12,12 +12,12 @@ import { newPassword } from './password.js';
 import { createResource, usernameField } from './username.js';
 
 /** Creates a device that logs in by password, or by certificate if there is one. */
-export async function createDevice({ registryId, name, username, certificate }) {
+export async function createDevice({ registryId, name, username, deviceType, certificate }) {
   const password = certificate ? undefined : newPassword();
   const certificates = certificate ? [{ certificateData: certificatesOf(certificate) }] : undefined;
-  const values = { registryId, name, username, generatedPassword: password, certificates };
+  const values = { registryId, name, username, deviceType, generatedPassword: password, certificates };
   const device = await createResource(KINDS.device.path, values);
-  return { device, password };
+  return { device, password, isApplication: Boolean(deviceType) && deviceType !== 'device' };
 }
 
 /** The dialog. What is known already, such as the certificate of a refused client, is filled in. */
@@ -88,17 +88,26 @@ function deviceForm({ registries, registryId, name, username, certificate }, clo
         registryId || registries[0].id,
       ),
     }),
+    field({
+      label: t('device_type'),
+      name: 'deviceType',
+      hint: t('device_type.hint'),
+      control: choice(
+        ['device', 'user', 'service'].map((type) => [type, t(`device_type.${type}`)]),
+        'device',
+      ),
+    }),
     usernameField(username),
     wayIn,
     byCertificate,
   );
 }
 
-function success({ device, password }, signal) {
+function success({ device, password, isApplication }, signal) {
   return make(
     'div.stack',
     password && secret(device.id, password),
-    firstMessage({ device, password, signal }),
+    isApplication ? make('p', t('rights.application')) : firstMessage({ device, password, signal }),
     make('div.actions', make('a.button.primary', { href: pageOf('device', device.id) }, t('new_device.open'))),
   );
 }

@@ -34,7 +34,22 @@ function placeOf(rule, all) {
 /** Adds a rule to those that there are. */
 export const addRule = (registryId, rule) => changeRules(registryId, (all) => [...all, rule]);
 
-const list = (patterns) => patterns.map((pattern, at) => [at ? ', ' : ' ', make('code', pattern)]);
+const EXCEPT = '{except}';
+
+/** @param {string} entry */
+const isException = (entry) => entry.startsWith(EXCEPT);
+
+/**
+ * The patterns of a list, and then its exceptions.
+ * @param {string[]} entries
+ */
+function list(entries) {
+  /** @param {string[]} patterns */
+  const codes = (patterns) => patterns.map((pattern, at) => [at ? ', ' : ' ', make('code', pattern)]);
+  const exceptions = entries.filter(isException).map((entry) => entry.slice(EXCEPT.length));
+  const patterns = codes(entries.filter((entry) => !isException(entry)));
+  return exceptions.length ? [patterns, ` ${t('rules.except')}`, codes(exceptions)] : patterns;
+}
 
 /** What a rule says. */
 export function ruleText(rule) {
@@ -103,11 +118,12 @@ export async function rules(registryId, signal) {
 // What cannot be taken for more than a part of one level.
 const PLAIN = /^[\w.:@-]+$/;
 
-/** The pattern with the values of a device in it, or nothing if the device lacks one. As `src/engine/domain/rule.rs`. */
+/** The pattern with the values of a device in it, or nothing if the device lacks one. As `domain/pattern.rs`. */
 function expanded(pattern, device) {
   let isWhole = true;
-  const text = pattern.replace(/\{([^}]*)\}/g, (_, key) => {
-    const value = key === 'id' || key === 'name' ? device[key] : device.labels[key.replace(/^label\./, '')];
+  const text = pattern.replace(/\{([^}]*)\}/g, (placeholder, key) => {
+    if (key === 'except' || key === 'client_id') return placeholder;
+    const value = ['id', 'name', 'type'].includes(key) ? device[key] : device.labels[key.replace(/^label\./, '')];
     isWhole &&= PLAIN.test(value ?? '');
     return value;
   });
@@ -158,7 +174,7 @@ async function edit(registryId, rule, save) {
         },
         make('p.hint', t('rules.hint')),
         field({ label: t('rules.may_publish'), name: 'publish', control: publish, hint: t('rules.patterns_hint') }),
-        field({ label: t('rules.may_subscribe'), name: 'subscribe', control: subscribe }),
+        field({ label: t('rules.may_subscribe'), name: 'subscribe', control: subscribe, hint: t('rules.syntax_hint') }),
         who.node,
         field({ label: t('rules.note'), name: 'note', value: rule.note }),
         devices.length > 0 &&
@@ -183,9 +199,14 @@ function example(devices, read) {
   );
   const draw = () => {
     const [device, rule] = [devices.find(({ id }) => id === select.value), read()];
-    const concerned = Object.entries(rule.devices).every(([key, value]) => expanded(`{${key}}`, device) === value);
-    const topics = (patterns) =>
-      concerned ? patterns.map((pattern) => expanded(pattern, device)).filter(Boolean) : [];
+    const selector = Object.entries({ type: 'device', ...rule.devices });
+    const concerned = selector.every(([key, value]) => expanded(`{${key}}`, device) === value);
+    const topics = (entries) => {
+      // An exception without a value turns off its whole list.
+      if (!concerned || entries.some((entry) => isException(entry) && !expanded(entry, device))) return [];
+      const granted = entries.map((entry) => expanded(entry, device)).filter(Boolean);
+      return granted.every(isException) ? [] : granted;
+    };
     const [publish, subscribe] = [topics(rule.publish), topics(rule.subscribe)];
     fill(
       result,

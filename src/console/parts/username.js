@@ -11,13 +11,14 @@ export const usernameField = (value = '') =>
 /**
  * Creates a resource. Without a username, the server generates the ID.
  * @param {string} path
- * @param {{username?: string, generatedPassword?: string} & Record<string, unknown>} values `generatedPassword` comes
- *   from `newPassword`, and `password` from a person
+ * @param {{username?: string, deviceType?: string, generatedPassword?: string} & Record<string, unknown>} values
+ *   `generatedPassword` comes from `newPassword`, and `password` from a person
  */
-export function createResource(path, { username = '', generatedPassword, ...body }) {
+export function createResource(path, { username = '', deviceType, generatedPassword, ...body }) {
   const id = username.trim();
   // Checked here because the browser reports an invalid header as a network failure.
   if (id && !/^[A-Za-z0-9][\w.:@-]*$/.test(id)) throw mistake('username', t('username.invalid'));
   if (generatedPassword) body.password = generatedPassword;
-  return change('POST', path, body, undefined, { resourceId: id, hasGeneratedPassword: Boolean(generatedPassword) });
+  const headers = { resourceId: id, deviceType, hasGeneratedPassword: Boolean(generatedPassword) };
+  return change('POST', path, body, undefined, headers);
 }

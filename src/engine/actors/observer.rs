@@ -8,8 +8,8 @@
 //! topic options ([`resolve::granted`]), which never change. Different options on other nodes affect only whether
 //! wildcards match permanent topics, whose messages are never forwarded between nodes.
 //!
-//! A device's access to custom topics does change with the topic rules (ACL), so the index stores those patterns
-//! ([`Space::select_custom`]). They are recomputed when the entry that changes the permissions is applied, or in the
+//! What the topic rules (ACL) grant to a device or application does change, so the index stores those patterns
+//! ([`Space::select`]). They are recomputed when the entry that changes the permissions is applied, or in the
 //! background if many sessions are affected ([`crate::actors::space::reindex`]).
 
 use std::collections::{BTreeMap, HashMap};
@@ -40,9 +40,10 @@ use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::interest::Interest;
 use crate::domain::lifecycle::LifecycleEvent;
 use crate::domain::placement::home_of_topic;
-use crate::domain::principal::{Principal, SpaceId};
+use crate::domain::principal::SpaceId;
 use crate::domain::queue::QueueId;
-use crate::domain::resolve::{self, CustomSelection, TopicOptions};
+use crate::domain::resolve::{self, TopicOptions};
+use crate::domain::rule_selection::RuleSelection;
 use crate::domain::session::{ClientName, CloseCause, Session, SessionId};
 use crate::domain::subscription::{Grant, SubscriptionOptions, split_shared};
 use crate::mqtt::properties::Properties;
@@ -75,7 +76,7 @@ impl ApplyObserver for Observer {
             Event::PermanentSet { space, topic, payload, properties, qos, origin, publisher, .. } => {
                 let author = match origin.and_then(|session| catalog.session(session)) {
                     Some(session) => Some(ClientName::new(&session.principal, &session.client_id)),
-                    None => author::of_stored(space, topic, publisher.as_ref())
+                    None => author::of_stored(catalog, space, topic, publisher.as_ref())
                         .map(|id| ClientName { login: id.into(), client_id: SmolStr::default() }),
                 };
                 let publisher = origin.filter(|session| self.is_own(*session)).map(OutboxSlot::from);
@@ -130,7 +131,7 @@ impl ApplyObserver for Observer {
                 if session.principal.device().is_some()
                     && let Some(group) = catalog.shared_subscription(session.id)
                 {
-                    space.select_custom(session.id, catalog.custom_selection(&group.session));
+                    self.select(&space, catalog, &group.session);
                 }
                 // Routes cache the members, so invalidate them.
                 space.names_changed();
@@ -186,17 +187,18 @@ impl ApplyObserver for Observer {
     }
 }
 
-/// Reindexes the custom topic subscriptions of one device, or of all devices of a registry, for the current
-/// permissions.
-fn select_custom(space: &Space, catalog: &Catalog, registry: &RegistryId, device: Option<&DeviceId>) {
-    for session in catalog.device_sessions(registry, device) {
-        space.select_custom(session.id, catalog.custom_selection(session));
-    }
-}
-
 impl Observer {
-    fn interest(&self, principal: &Principal, filter: &str) -> Option<Interest> {
-        resolve::granted(principal, filter, self.topics)
+    /// `None` for an application, which receives only what [`Self::select`] indexes.
+    fn interest(&self, session: &Session, filter: &str) -> Option<Interest> {
+        if session.device_type.is_application() {
+            return None;
+        }
+        resolve::granted(&session.principal, filter, self.topics)
+    }
+
+    /// Reindexes what a session receives because of the topic rules.
+    fn select(&self, space: &Space, catalog: &Catalog, session: &Session) {
+        space.select(session.id, catalog.rule_selection(session, self.topics));
     }
 
     fn is_own(&self, session: SessionId) -> bool {
@@ -294,7 +296,7 @@ impl Observer {
         removed: &[(SmolStr, SubscriptionOptions)],
     ) {
         let space = self.spaces.space(&session.principal.space());
-        let interest = |filter: &SmolStr| self.interest(&session.principal, filter);
+        let interest = |filter: &SmolStr| self.interest(session, filter);
         let gone: Vec<Interest> = removed.iter().filter_map(|(filter, _)| interest(filter)).collect();
         let new: Vec<(Interest, Grant)> = added
             .iter()
@@ -302,7 +304,7 @@ impl Observer {
             .collect();
         space.change(session.id, &gone, &new);
         if session.principal.device().is_some() {
-            space.select_custom(session.id, catalog.custom_selection(session));
+            self.select(&space, catalog, session);
         }
         let connection = catalog.persistence(session.id).and_then(|it| it.connection).unwrap_or(session.id);
         if self.is_own(connection) {
@@ -319,10 +321,10 @@ impl Observer {
         let Some(space) = self.space_of_subscriber(session) else { return };
         let interests = session.subscriptions.iter();
         let gone: Vec<Interest> =
-            interests.filter_map(|(filter, _)| self.interest(&session.principal, filter)).collect();
+            interests.filter_map(|(filter, _)| self.interest(session, filter)).collect();
         space.change(session.id, &gone, &[]);
         if session.principal.device().is_some() {
-            space.select_custom(session.id, CustomSelection::default());
+            space.select(session.id, RuleSelection::default());
         }
     }
 
@@ -338,11 +340,13 @@ impl Observer {
         let sessions = catalog.sessions_of_space_count(&space.id)
             + catalog.persistent_sessions_of_space_count(&space.id);
         if device.is_none() && sessions > INLINE_SESSIONS_MAX.get() {
-            space.reindex(catalog);
+            space.reindex(catalog, self.topics);
         } else {
-            select_custom(&space, catalog, registry, device);
+            catalog
+                .device_sessions(registry, device)
+                .for_each(|session| self.select(&space, catalog, session));
         }
-        // Routes cache the permission to publish, so invalidate them.
+        // Routes cache the permission to publish and the result of label conditions, so invalidate them.
         space.names_changed();
     }
 
@@ -420,11 +424,11 @@ impl Observer {
             let space = self.spaces.space(&id);
             space.replace(sessions.iter().flat_map(|session| {
                 session.grants().filter_map(|(filter, granted)| {
-                    Some((session.id, self.interest(&session.principal, filter)?, granted))
+                    Some((session.id, self.interest(session, filter)?, granted))
                 })
             }));
             for session in sessions.iter().filter(|session| session.principal.device().is_some()) {
-                space.select_custom(session.id, catalog.custom_selection(session));
+                self.select(&space, catalog, session);
             }
         }
     }
@@ -438,13 +442,16 @@ impl Observer {
         let hides_will = catalog.last_will_index() > self.effects.effective();
         let is_kept = |session: &Session| {
             let retains = catalog.keeps_retained(&session.principal.space());
+            // An application may read whatever its filters would give the backend.
+            let is_application = session.device_type.is_application();
+            let reader =
+                if is_application { session.principal.space().owner() } else { session.principal.clone() };
             let mut interests = session.subscriptions.iter();
             !interests.any(|(filter, _)| {
                 let filter = split_shared(filter).map_or(filter, |(_, filter)| filter);
                 hides_will
                     || retains && !filter.starts_with('$')
-                    || self
-                        .interest(&session.principal, filter)
+                    || resolve::granted(&reader, filter, self.topics)
                         .is_some_and(|interest| interest.covers_permanent())
             })
         };

@@ -121,7 +121,7 @@ pub struct ExternalApplicant {
 pub fn binding_credential(issuer: &Issuer, binding: &MqttBinding) -> ExternalCredential {
     let target = match &binding.identity {
         BoundIdentity::Device { admission, name_claim, .. } => {
-            ["device", admission.registry.as_str(), name_claim.as_str()]
+            [admission.device_type.as_str(), admission.registry.as_str(), name_claim.as_str()]
         }
         BoundIdentity::Registry(id) => ["registry", id.as_str(), ""],
         BoundIdentity::Broker(id) => ["broker", id.as_str(), ""],
@@ -134,7 +134,10 @@ pub fn binding_credential(issuer: &Issuer, binding: &MqttBinding) -> ExternalCre
 /// The credential of the clients of an authenticator. Changing its URL or headers does not change it.
 pub fn authenticator_credential(authenticator: &HttpAuthenticator) -> ExternalCredential {
     let settings = [authenticator.admission.registry.as_str(), authenticator.username_prefix.as_str()];
-    credential(IdentitySource::Authenticator(authenticator.name.clone()), settings.into_iter())
+    // The type `device` is left out, so that the digests of earlier releases stay valid.
+    let device_type = authenticator.admission.device_type;
+    let settings = settings.into_iter().chain(device_type.is_application().then(|| device_type.as_str()));
+    credential(IdentitySource::Authenticator(authenticator.name.clone()), settings)
 }
 
 /// Sessions store the digest, so its encoding must never change.

@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::address::CanonicalTopic;
 use super::alias::{conflicts, resolve_target, validate_alias};
+use super::device_type::DeviceType;
 use super::id::{BrokerId, DeviceId, RegistryId};
 use super::labels::Labels;
 use super::names::Names;
+use super::pattern::DeviceAttributes;
 use super::principal::Principal;
 use super::rights::Rules;
-use super::rule::{DeviceAttributes, Rule, check_rules};
+use super::rule::{Rule, check_rules};
 use super::topic_settings::TopicSettings;
 
 /// A minimal substitute for the catalog, with devices and validated aliases.
@@ -82,8 +84,12 @@ impl Names for Fixture {
         (owner == registry.as_str() && topic.starts_with(alias)).then_some((alias, target))
     }
 
-    fn device_in_registry(&self, registry: &RegistryId, device: &str) -> bool {
-        self.devices.contains(&(registry.to_string(), device.to_owned()))
+    fn device_type(&self, registry: &RegistryId, device: &str) -> Option<DeviceType> {
+        self.devices.contains(&(registry.to_string(), device.to_owned())).then_some(DeviceType::Device)
+    }
+
+    fn target_label(&self, registry: &RegistryId, device: &str, key: &str) -> Option<&str> {
+        self.labels.get(key).filter(|_| self.device_in_registry(registry, device))
     }
 
     fn aliases_of(&self, device: &DeviceId) -> Vec<(&str, &str)> {
@@ -91,7 +97,7 @@ impl Names for Fixture {
         own.map(|((_, alias), (_, target))| (alias.as_str(), target.as_str())).collect()
     }
 
-    fn rules_of(&self, registry: &RegistryId) -> Option<&Rules> {
+    fn all_rules_of(&self, registry: &RegistryId) -> Option<&Rules> {
         Some(&self.rules).filter(|rules| registry.as_str() == "r" && !rules.is_empty())
     }
 
@@ -102,7 +108,7 @@ impl Names for Fixture {
     /// Each device's name equals its ID.
     fn attributes_of(&self, registry: &RegistryId, device: &DeviceId) -> Option<DeviceAttributes<'_>> {
         let known = self.devices.get(&(registry.to_string(), device.to_string()));
-        known.map(|(_, id)| DeviceAttributes { id, name: id, labels: &self.labels })
+        known.map(|(_, id)| DeviceAttributes::new(id, id, &self.labels))
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smol_str::SmolStr;
 
+use super::device_type::DeviceType;
 use super::id::{BrokerId, RegistryId};
 use super::principal::SpaceId;
 use super::timestamp::Timestamp;
@@ -109,6 +110,11 @@ impl Issuer {
         self.endpoint.url == earlier.endpoint.url && new.client_id == old.client_id && new.roles == old.roles
     }
 
+    /// Whether a binding admits users or services.
+    pub fn admits_applications(&self) -> bool {
+        self.mqtt.iter().filter_map(|binding| binding.identity.device_type()).any(DeviceType::is_application)
+    }
+
     /// Whether several bindings have the same audience.
     pub fn shares_an_audience(&self) -> bool {
         self.mqtt.iter().map(|binding| &binding.audience).collect::<BTreeSet<_>>().len() < self.mqtt.len()
@@ -151,6 +157,14 @@ pub enum BoundIdentity {
 }
 
 impl BoundIdentity {
+    /// The type of the device that the client connects as; `None` for a backend.
+    pub fn device_type(&self) -> Option<DeviceType> {
+        match self {
+            Self::Device { admission, .. } => Some(admission.device_type),
+            Self::Registry(_) | Self::Broker(_) => None,
+        }
+    }
+
     /// The registry or broker that the client connects to.
     pub fn space(&self) -> SpaceId {
         match self {
@@ -167,6 +181,8 @@ impl BoundIdentity {
 pub struct DeviceAdmission {
     /// The registry of the devices.
     pub registry: RegistryId,
+    /// The type of the devices. Devices of other types are never admitted, not even with `adopts`.
+    pub device_type: DeviceType,
     /// Whether an unknown device is created at its first connection.
     pub admits_any: bool,
     /// Whether a device may be used although it has its own credentials, or another source created it.

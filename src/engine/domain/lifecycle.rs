@@ -12,6 +12,7 @@ use smol_str::SmolStr;
 use super::address::CanonicalTopic;
 use super::connection_event::End;
 use super::device_command::MailboxCommand;
+use super::device_type::DeviceType;
 use super::id::{DeviceId, RegistryId};
 use super::stamp::Stamp;
 use super::timestamp::Timestamp;
@@ -78,6 +79,7 @@ pub struct LifecycleEvent {
     /// The registry of the device.
     pub registry: RegistryId,
     pub device: DeviceId,
+    pub device_type: DeviceType,
     /// The device name at the time of the event.
     pub name: SmolStr,
     /// `None` if the log entry has no timestamp, as for a node eviction or a deleted credential. The publishing node
@@ -98,6 +100,9 @@ struct Payload<'a> {
     r#type: &'static str,
     device_id: &'a str,
     device_name: &'a str,
+    /// Only for applications.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    device_type: Option<&'static str>,
     time: String,
     sequence: u64,
     online: bool,
@@ -166,6 +171,7 @@ impl LifecycleEvent {
             r#type: self.kind.as_str(),
             device_id: self.device.as_str(),
             device_name: &self.name,
+            device_type: self.device_type.is_application().then(|| self.device_type.as_str()),
             time: Timestamp::from_nanoseconds(milliseconds * 1_000_000).rfc3339(),
             sequence: self.sequence,
             online: self.is_online,

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use super::device_type::DeviceType;
 use super::id::{DeviceId, RegistryId};
 use super::names::Names;
+use super::pattern::{CLIENT_ID_PLACEHOLDER, DeviceAttributes, exception};
 use super::principal::Principal;
 use super::resolve;
 use super::rights::Rules;
-use super::rule::{DeviceAttributes, Rule, check_rules};
+use super::rule::{Rule, TYPE, check_rules};
 use super::topic_settings::TopicSettings;
 use crate::mqtt::topic::levels;
 
@@ -22,15 +24,19 @@ impl<N: Names> Names for WithRules<'_, N> {
         self.names.alias_covering(registry, topic)
     }
 
-    fn device_in_registry(&self, registry: &RegistryId, device: &str) -> bool {
-        self.names.device_in_registry(registry, device)
+    fn device_type(&self, registry: &RegistryId, device: &str) -> Option<DeviceType> {
+        self.names.device_type(registry, device)
+    }
+
+    fn target_label(&self, registry: &RegistryId, device: &str, key: &str) -> Option<&str> {
+        self.names.target_label(registry, device, key)
     }
 
     fn aliases_of(&self, device: &DeviceId) -> Vec<(&str, &str)> {
         self.names.aliases_of(device)
     }
 
-    fn rules_of(&self, _registry: &RegistryId) -> Option<&Rules> {
+    fn all_rules_of(&self, _registry: &RegistryId) -> Option<&Rules> {
         Some(&self.rules)
     }
 
@@ -45,17 +51,25 @@ impl<N: Names> Names for WithRules<'_, N> {
 
 /// The narrowest rule that would let a device publish to `topic`. If the topic contains the device's ID, name or a
 /// label value, the rule uses placeholders and applies to all devices; otherwise it applies only to this device.
-/// Returns `None` if the publish is already allowed, or if no rule can allow it, as for built-in topics.
+/// Returns `None` if the publish is already allowed, or if no rule can allow it, as for a device's built-in topics.
 pub fn missing_rule(principal: &Principal, topic: &str, names: &impl Names) -> Option<Rule> {
     let Principal::Device { device, registry } = principal else { return None };
     if resolve::publish(principal, topic, names).is_ok() {
         return None;
     }
-    let pattern = generalized(topic, &names.attributes_of(registry, device)?);
-    let devices = match pattern == topic {
+    let attributes = names.attributes_of(registry, device)?;
+    // A topic that contains rule syntax cannot be written as a pattern.
+    if exception(topic).is_some() || topic.contains(CLIENT_ID_PLACEHOLDER) {
+        return None;
+    }
+    let pattern = if topic.starts_with('$') { topic.to_owned() } else { generalized(topic, &attributes) };
+    let mut devices = match pattern == topic {
         true => BTreeMap::from([("id".into(), device.as_str().into())]),
         false => BTreeMap::new(),
     };
+    if attributes.device_type.is_application() {
+        devices.insert(TYPE.into(), attributes.device_type.as_str().into());
+    }
     let rule = Rule { devices, publish: vec![pattern.into()], ..Rule::default() };
     if !check_rules(std::slice::from_ref(&rule), names.topic_settings(registry)).is_empty() {
         return None;
@@ -91,7 +105,7 @@ mod tests {
     #[test]
     fn a_rule_is_general_where_the_topic_has_values_of_the_device() {
         let labels = Labels::from_checked([("site".into(), "riga".into()), ("empty".into(), "".into())]);
-        let device = DeviceAttributes { id: "d1", name: "pump-1", labels: &labels };
+        let device = DeviceAttributes::new("d1", "pump-1", &labels);
         assert_eq!(generalized("dt/riga//pump-1/d1/temp", &device), "dt/{label.site}//{name}/{id}/temp");
         let unnamed = DeviceAttributes { name: "", ..device };
         assert_eq!(generalized("dt//pump-1", &unnamed), "dt//pump-1");

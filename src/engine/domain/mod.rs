@@ -5,9 +5,11 @@
 //!   [`stable_hash`];
 //! * topics: [`kind`] and [`address`] define the canonical form, and [`resolve`] converts to it using [`names`],
 //!   [`alias`] and the registry's [`topic_settings`];
-//! * authorization: [`permission`] decides, using the [`rights`] that each topic [`rule`] grants; [`refused_publish`]
-//!   is the policy for rejected messages;
-//! * subscriptions: [`narrow`] reduces a [`session`]'s [`subscription`] to an [`interest`], which the [`index`] stores;
+//! * authorization: [`permission`] decides, using the [`device_type`] and the [`rights`] that each [`pattern`] of a
+//!   topic [`rule`] grants; [`rule_warnings`] and [`obstacle`] explain rules; [`refused_publish`] is the policy for
+//!   rejected messages;
+//! * subscriptions: [`narrow`] reduces a [`session`]'s [`subscription`] to an [`interest`], and the rules reduce it
+//!   to a [`rule_selection`]; the [`index`] stores both;
 //! * flow control: the in-flight [`window`], and [`rate`] limits;
 //! * persistent sessions: each has a [`queue`], and [`placement`] assigns the queues' partitions to nodes;
 //! * resources: [`name`], [`labels`], [`credential`], [`log_options`], [`token`], [`output`], [`quota`], and the
@@ -47,6 +49,8 @@ pub mod lifecycle;
 pub mod monitoring;
 pub mod names;
 mod narrow;
+pub mod obstacle;
+pub mod pattern;
 pub mod permission;
 pub mod placement;
 pub mod plain_text;
@@ -54,6 +58,8 @@ pub mod queue;
 pub mod resolve;
 pub mod rights;
 pub mod rule;
+pub mod rule_selection;
+pub mod rule_warnings;
 pub mod running_time;
 pub mod session;
 pub mod subscription;
@@ -64,6 +70,7 @@ pub mod claims;
 pub mod credential;
 pub mod device_command;
 pub mod device_naming;
+pub mod device_type;
 pub mod external_credential;
 pub mod external_identity;
 pub mod fairness;

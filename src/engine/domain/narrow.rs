@@ -1,11 +1,8 @@
 //! Narrowing: rewrites a topic filter to patterns that match only the topics that the subscriber may read.
 //!
 //! Narrowing needs no catalog, so the same principal, filter and options give the same [`Interest`] at SUBSCRIBE and at
-//! UNSUBSCRIBE. `resolve` decides whether the filter is granted. A device's access to custom topics does depend on the
-//! current topic rules, so those patterns are kept apart from the interest ([`custom_selection`]).
-
-use std::borrow::Cow;
-use std::collections::BTreeMap;
+//! UNSUBSCRIBE. `resolve` decides whether the filter is granted. What topic rules grant can change at any time, so
+//! those patterns are kept apart from the interest ([`super::rule_selection`]).
 
 use smol_str::{SmolStr, format_smolstr};
 
@@ -16,11 +13,10 @@ use super::alias::ALIAS_CHARACTERS_MAX;
 use super::id::{DeviceId, RegistryId};
 use super::interest::{AliasReader, Form, Interest, Pattern, Rename, Scope, Slot};
 use super::kind::Kind;
-use super::names::Names;
-use super::permission::{Action, Side, custom_rights, readable_kinds};
+
+use super::permission::{Side, readable_kinds};
 use super::principal::Principal;
-use super::rights::Rights;
-use super::subscription::Grant;
+
 use crate::mqtt::topic::{TopicFilterError, intersect, validate_topic_filter};
 
 /// Maximum filter length for a registry or device, in characters: the longest alias plus the longest subtopic (U-T13,
@@ -285,31 +281,4 @@ fn one_device(second: Slot<'_>) -> Option<Option<DeviceId>> {
         Slot::Literal(id) => DeviceId::parse(id).ok().map(Some),
         Slot::Plus | Slot::Hash => Some(None),
     }
-}
-
-/// The custom topic patterns that a session receives, sorted and unique, each with its merged grant.
-///
-/// The selection is computed per session, because different filters, such as `#` and `cmd/#`, can narrow to the same
-/// pattern. The index therefore need not track which filter produced a pattern, and unsubscribing from one filter keeps
-/// the patterns of the others.
-pub type CustomSelection = Box<[(SmolStr, Grant)]>;
-
-/// Narrows a device's subscriptions to the custom topics that its topic rules let it read. Returns `None` if the
-/// subscriber is not a device, or if the registry has no rules.
-pub fn custom_selection<'a, G: Into<Grant>>(
-    principal: &Principal,
-    subscriptions: impl Iterator<Item = (&'a str, G)>,
-    names: &impl Names,
-) -> Option<CustomSelection> {
-    let Rights::Device(rights) = custom_rights(principal, names) else { return None };
-    let readable: Vec<Cow<'_, str>> = rights.list(Action::Subscribe).map(|right| right.pattern).collect();
-    let mut selected = BTreeMap::new();
-    for (filter, granted) in subscriptions.filter(|(filter, _)| !filter.starts_with('$')) {
-        let granted = granted.into();
-        for both in readable.iter().filter_map(|pattern| intersect(filter, pattern)) {
-            let all = selected.entry(SmolStr::new(both)).or_insert(granted);
-            *all = all.and(granted);
-        }
-    }
-    Some(selected.into_iter().collect())
 }

@@ -1,20 +1,44 @@
-//! Authorization for topics: a fixed permission matrix for built-in topics, and topic rules for custom topics.
+//! Authorization for topics: a fixed permission matrix for built-in topics, and topic rules for custom topics. An
+//! application gets the part of the backend's permissions that topic rules grant to it.
 //!
 //! Publishes, subscriptions, last wills and API publishes all use [`decide`]. No other code defines permissions.
 
 use super::address::{CanonicalTopic, TopicClass};
+use super::id::{DeviceId, RegistryId};
 use super::kind::Kind;
 use super::names::Names;
+use super::pattern::named_device;
 use super::principal::Principal;
-pub use super::rights::Action;
 use super::rights::{DeviceRights, Rights};
+pub use super::rule::Action;
 
 /// Whether `principal` may perform `action` on `topic`. The topic must be in the principal's topic space. `resolve`
 /// checks the registry, and that an addressed device exists.
 pub fn decide(principal: &Principal, topic: &CanonicalTopic, action: Action, names: &impl Names) -> bool {
+    match principal {
+        Principal::Device { device, registry } => match names.device_type(registry, device.as_str()) {
+            Some(device_type) => decide_as(principal, device_type.is_application(), topic, action, names),
+            None => false,
+        },
+        Principal::Registry(_) | Principal::Broker(_) => decide_as(principal, false, topic, action, names),
+    }
+}
+
+/// [`decide`], for a caller that has already looked up whether the principal is an application.
+#[inline]
+pub(super) fn decide_as(
+    principal: &Principal,
+    is_application: bool,
+    topic: &CanonicalTopic,
+    action: Action,
+    names: &impl Names,
+) -> bool {
     match (topic.class(), principal) {
         (TopicClass::Custom, _) => custom_rights(principal, names).allow(action, topic.as_str()),
         (_, Principal::Broker(_)) => false,
+        (_, Principal::Device { device, registry }) if is_application => {
+            decide_for_application(registry, device, topic, action, names)
+        }
         (
             TopicClass::Monitoring { device },
             Principal::Registry(registry) | Principal::Device { registry, .. },
@@ -30,6 +54,38 @@ pub fn decide(principal: &Principal, topic: &CanonicalTopic, action: Action, nam
             allows(Side::Registry, *kind, action)
         }
     }
+}
+
+/// No rule grants more than the backend may do, so only a device writes its own events and state.
+#[cold]
+fn decide_for_application(
+    registry: &RegistryId,
+    application: &DeviceId,
+    topic: &CanonicalTopic,
+    action: Action,
+    names: &impl Names,
+) -> bool {
+    let (text, target) = (topic.as_str(), named_device(topic.as_str()));
+    let meets = |condition: &_| target.is_some_and(|target| names.meets(registry, target, condition));
+    // Mailboxes find a device by its ID in the whole cluster, so the target of a publish must be in this registry. An
+    // absent target is forbidden like any other, which tells the application nothing.
+    let is_addressable = || target.is_none_or(|target| names.device_in_registry(registry, target));
+    decide_as(&Principal::Registry(registry.clone()), false, topic, action, names)
+        && (action == Action::Subscribe || is_addressable())
+        && granted_rights(registry, application, names)
+            .is_some_and(|rights| rights.list(action).any(|right| right.covers(text, meets)))
+}
+
+/// What the rules grant to a device or application, on custom and built-in topics.
+pub fn granted_rights<'a>(
+    registry: &RegistryId,
+    device: &DeviceId,
+    names: &'a impl Names,
+) -> Option<DeviceRights<'a>> {
+    Some(DeviceRights {
+        rules: names.all_rules_of(registry)?,
+        device: names.attributes_of(registry, device)?,
+    })
 }
 
 /// The current permissions of `principal` on custom topics. Broker clients may use all of them. In a registry with

@@ -5,16 +5,16 @@
 use super::address::{
     AddressError, CanonicalTopic, DEVICES, ME, MONITORING, REGISTRIES, SUBTOPIC_CHARACTERS_MAX, TopicClass,
 };
+use super::device_type::DeviceType;
 use super::id::{DeviceId, RegistryId};
 use super::interest::{Form, Interest, Rename, Scope};
 use super::kind::Kind;
 use super::names::Names;
 use super::narrow::narrow;
-pub use super::narrow::{
-    CUSTOM_TOPIC_CHARACTERS_MAX, CustomSelection, SubscribeRefusal, TopicOptions, custom_selection,
-};
-use super::permission::{Action, decide};
+pub use super::narrow::{CUSTOM_TOPIC_CHARACTERS_MAX, SubscribeRefusal, TopicOptions};
+use super::permission::{Action, decide, decide_as};
 use super::principal::Principal;
+use super::rule_selection;
 use crate::mqtt::characters::is_sendable;
 use crate::mqtt::topic::{TopicNameError, has_wildcard, validate_topic_name};
 
@@ -83,12 +83,17 @@ pub fn publish(
     names: &impl Names,
 ) -> Result<CanonicalTopic, PublishRefusal> {
     let canonical = canonical(principal, topic, names)?;
-    if !decide(principal, &canonical, Action::Publish, names) {
+    let own_type = match principal {
+        Principal::Device { device, registry } => names.device_type(registry, device.as_str()),
+        Principal::Registry(_) | Principal::Broker(_) => None,
+    };
+    let is_application = own_type.is_some_and(DeviceType::is_application);
+    if !decide_as(principal, is_application, &canonical, Action::Publish, names) {
         return Err(PublishRefusal::Forbidden);
     }
     let known = match (principal, canonical.class()) {
         // A device that was just deleted may still be connected. Reject its messages.
-        (Principal::Device { device, registry }, _) => names.device_in_registry(registry, device.as_str()),
+        (Principal::Device { .. }, _) => own_type.is_some(),
         (Principal::Registry(registry), TopicClass::Device { device, .. }) => {
             names.device_in_registry(registry, device.as_str())
         }
@@ -107,6 +112,11 @@ pub fn filter(
     names: &impl Names,
     options: TopicOptions,
 ) -> Result<Interest, SubscribeRefusal> {
+    if let Principal::Device { device, registry } = principal
+        && names.is_application(registry, device.as_str())
+    {
+        return application_filter(registry, device, filter, names, options);
+    }
     let mut interest = restrict(narrow(principal, filter, options)?, principal, names)?;
     let (registry, own) = match principal {
         Principal::Broker(_) => return Ok(interest),
@@ -142,9 +152,37 @@ pub fn filter(
     }
 }
 
+/// An application's interest matches nothing by itself. All that it receives comes from its [`rule_selection`].
+#[cold]
+fn application_filter(
+    registry: &RegistryId,
+    application: &DeviceId,
+    filter: &str,
+    names: &impl Names,
+    options: TopicOptions,
+) -> Result<Interest, SubscribeRefusal> {
+    narrow(&Principal::Registry(registry.clone()), filter, options)?;
+    // Applications receive no aliases, and no built-in topics without `$`.
+    let is_other_name = !filter.starts_with('$')
+        && !has_wildcard(filter)
+        && !session_topic(registry, None, filter, names).is_ok_and(|topic| topic.is_custom());
+    if is_other_name || !rule_selection::admits(registry, application, filter, names, options) {
+        return Err(SubscribeRefusal::NothingReadable);
+    }
+    Ok(Interest {
+        filter: filter.into(),
+        patterns: Box::default(),
+        form: Form::PLAIN,
+        aliases: None,
+        alias_target: None,
+    })
+}
+
 /// Recomputes the interest of an already granted subscription, even if its devices or aliases no longer exist. The
 /// result has no alias target, so it suits the index but cannot select stored messages. Returns `None` only if the
 /// options have changed since the subscription was granted.
+///
+/// Never call this for an application, which would get the built-in topics of a device.
 pub fn granted(principal: &Principal, filter: &str, options: TopicOptions) -> Option<Interest> {
     narrow(principal, filter, options).ok()
 }

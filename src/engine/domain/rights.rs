@@ -1,16 +1,20 @@
 //! A registry's indexed topic rules (ACL), and the permissions that they grant to an identity.
 //!
-//! A registry without rules has no custom topics. With rules, the registry's backend may use all custom topics, and a
-//! device may use those that a rule allows.
+//! A registry has custom topics once a rule has a pattern for them. The registry's backend may then use all custom
+//! topics, and a device may use those that a rule allows. Rules also grant built-in topics to applications.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use smol_str::SmolStr;
 
-use super::rule::{DeviceAttributes, Rule, expand, literal_prefix};
-use crate::mqtt::topic::{levels, levels_match};
+use super::pattern::{
+    DeviceAttributes, LabelCondition, exception, expand, is_built_in, literal_prefix, overlap,
+    split_condition,
+};
+use super::rule::{Action, Rule};
+use crate::mqtt::topic::{levels, levels_match, matches};
 
 /// The validated rules of one registry, in their original order.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -21,8 +25,10 @@ pub struct Rules {
     by_id: BTreeMap<SmolStr, Vec<usize>>,
     by_name: BTreeMap<SmolStr, Vec<usize>>,
     general: Vec<usize>,
-    /// Maps each literal prefix of a pattern to one pattern with that prefix.
+    /// Maps each literal prefix of a custom pattern to one pattern with that prefix.
     prefixes: BTreeMap<SmolStr, SmolStr>,
+    condition_keys: BTreeSet<SmolStr>,
+    has_built_in_patterns: bool,
 }
 
 impl Rules {
@@ -36,9 +42,14 @@ impl Rules {
                 (None, None) => &mut rules.general,
             };
             positions.push(position);
-            for pattern in rule.publish.iter().chain(&rule.subscribe) {
-                rules.prefixes.insert(SmolStr::new(literal_prefix(pattern)), pattern.clone());
+            for pattern in rule.patterns() {
+                if is_built_in(pattern) {
+                    rules.has_built_in_patterns = true;
+                } else {
+                    rules.prefixes.insert(SmolStr::new(literal_prefix(pattern)), pattern.clone());
+                }
             }
+            rules.condition_keys.extend(rule.condition_keys().map(SmolStr::new));
         }
         rules.list = list;
         rules
@@ -48,9 +59,25 @@ impl Rules {
         &self.list
     }
 
-    /// Whether there are no rules, and therefore no custom topics.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
+    }
+
+    /// Whether the registry has custom topics. Built-in patterns alone must not turn them on, because that changes how
+    /// names resolve and what the backend may publish.
+    #[inline]
+    pub fn has_custom_topics(&self) -> bool {
+        !self.prefixes.is_empty()
+    }
+
+    /// Whether any rule grants built-in topics to applications.
+    pub fn has_built_in_patterns(&self) -> bool {
+        self.has_built_in_patterns
+    }
+
+    /// The label keys that conditions use.
+    pub fn condition_keys(&self) -> &BTreeSet<SmolStr> {
+        &self.condition_keys
     }
 
     /// The rules that apply to a device, in order, with their positions.
@@ -76,13 +103,6 @@ impl Rules {
     }
 }
 
-/// The action to authorize on a topic.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Action {
-    Publish,
-    Subscribe,
-}
-
 /// An identity's permissions on the custom topics of its space.
 #[derive(Debug, Clone, Copy)]
 pub enum Rights<'a> {
@@ -104,8 +124,12 @@ pub struct DeviceRights<'a> {
 /// A pattern that a rule gives a device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Right<'a> {
-    /// The topic filter, with the placeholders replaced by the device's values.
+    /// The topic filter, with the placeholders replaced by the device's values, and `+` in place of a condition.
     pub pattern: Cow<'a, str>,
+    /// The label that the topic's device must have.
+    pub condition: Option<LabelCondition>,
+    /// The expanded exceptions of the pattern's list that overlap the pattern.
+    pub exceptions: Vec<SmolStr>,
     /// The position of the rule in the list, from 0.
     pub position: usize,
 }
@@ -121,28 +145,65 @@ impl Rights<'_> {
     }
 }
 
+impl Right<'_> {
+    /// The pattern with its label condition.
+    pub fn text(&self) -> String {
+        self.condition.as_ref().map_or_else(|| self.pattern.to_string(), |it| it.written_into(&self.pattern))
+    }
+
+    /// Whether the right covers a topic. `meets` tests a condition on the topic's device.
+    pub fn covers(&self, topic: &str, meets: impl FnOnce(&LabelCondition) -> bool) -> bool {
+        matches(&self.pattern, topic)
+            && !self.exceptions.iter().any(|excepted| matches(excepted, topic))
+            && self.condition.as_ref().is_none_or(meets)
+    }
+}
+
 impl<'a> DeviceRights<'a> {
-    /// The unexpanded patterns of all rules that apply to the device, in rule order.
-    fn patterns(&self, action: Action) -> impl Iterator<Item = (usize, &'a SmolStr)> {
-        let rules = self.rules.applying_to(&self.device);
-        rules.flat_map(move |(position, rule)| {
-            let patterns = if action == Action::Publish { &rule.publish } else { &rule.subscribe };
-            patterns.iter().map(move |pattern| (position, pattern))
+    /// The device's expanded patterns for an action, in rule order.
+    pub fn list(&self, action: Action) -> impl Iterator<Item = Right<'a>> {
+        let lists = self.rules.applying_to(&self.device).filter_map(move |(position, rule)| {
+            let entries = rule.entries(action);
+            Some((position, entries, self.exceptions(entries)?))
+        });
+        lists.flat_map(move |(position, entries, exceptions)| {
+            entries.iter().filter_map(move |entry| self.right(entry, &exceptions, position))
         })
     }
 
-    /// The device's expanded patterns for an action, in rule order.
-    pub fn list(&self, action: Action) -> impl Iterator<Item = Right<'a>> {
-        let patterns = self.patterns(action);
-        patterns.filter_map(|(position, text)| Some(Right { pattern: expand(text, &self.device)?, position }))
+    /// The expanded exceptions of a list. `None` if one lacks a value. The list then grants nothing, because a missing
+    /// label must never grant more.
+    fn exceptions(&self, entries: &'a [SmolStr]) -> Option<Vec<Cow<'a, str>>> {
+        entries.iter().filter_map(|entry| exception(entry)).map(|it| expand(it, &self.device)).collect()
     }
 
+    fn right(&self, entry: &'a str, exceptions: &[Cow<'a, str>], position: usize) -> Option<Right<'a>> {
+        let (pattern, condition) = match is_built_in(entry).then(|| split_condition(entry)) {
+            Some((pattern, Some((key, value)))) => {
+                let condition =
+                    LabelCondition { key: key.into(), value: expand(value, &self.device)?.into() };
+                (Cow::Owned(expand(&pattern, &self.device)?.into_owned()), Some(condition))
+            }
+            _ => (expand(entry, &self.device)?, None),
+        };
+        let overlapping = exceptions.iter().filter(|excepted| overlap(excepted, &pattern).is_some());
+        Some(Right { exceptions: overlapping.map(SmolStr::new).collect(), pattern, condition, position })
+    }
+
+    /// Like [`Right::covers`] for all of [`Self::list`], but expands only the patterns that may match. Only for custom
+    /// topics.
     fn allow(&self, action: Action, topic: &str) -> bool {
-        self.patterns(action).any(|(_, pattern)| {
+        let covers = |pattern: &SmolStr| {
             // The prefix check rules out most patterns cheaply. The slash is trimmed because `dt/#` matches `dt`.
             topic.starts_with(literal_prefix(pattern).trim_end_matches('/'))
                 && expand(pattern, &self.device).is_some_and(|pattern| levels_match(&pattern, topic))
-        })
+        };
+        let spares = |excepted| expand(excepted, &self.device).is_some_and(|it| !levels_match(&it, topic));
+        !is_built_in(topic)
+            && self.rules.applying_to(&self.device).any(|(_, rule)| {
+                let entries = rule.entries(action);
+                entries.iter().any(covers) && entries.iter().filter_map(|entry| exception(entry)).all(spares)
+            })
     }
 }
 

@@ -1,19 +1,24 @@
-//! Topic rules (ACL), which let the devices of a registry use custom topics.
+//! Topic rules (ACL), which let devices use custom topics, and applications use built-in topics too.
 //!
-//! There are no deny rules. A pattern is a topic filter with the optional placeholders `{id}`, `{name}` and
-//! `{label.KEY}`. It grants nothing to a device that lacks one of these values. [`check_rules`] validates syntax and
-//! limits, and [`super::rights`] evaluates the rules for a device.
+//! Rules only allow, and their order does not matter. Each has two lists of entries, whose syntax is in
+//! [`super::pattern`]. [`check_rules`] validates syntax and limits, and [`super::rights`] evaluates the rules for a
+//! device.
 
-use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use smol_str::SmolStr;
 
+use super::address::{DEVICES, LIFECYCLE, MONITORING, REGISTRIES};
+use super::device_type::DeviceType;
 use super::labels::Labels;
 use super::name::{NameError, check_description};
+use super::pattern::{
+    CLIENT_ID, CLIENT_ID_PLACEHOLDER, DeviceAttributes, ID, LABEL, NAME, exception, is_built_in, overlap,
+    split_condition, widen,
+};
 use super::topic_settings::TopicSettings;
-use crate::mqtt::topic::{TopicFilterError, validate_topic_filter};
+use crate::mqtt::topic::{TopicFilterError, levels, validate_topic_filter};
 
 /// Maximum number of rules of one registry.
 pub const RULES_MAX: usize = 1_000;
@@ -40,14 +45,59 @@ const BUILT_IN: [&str; 5] = [
     "devices/{id}/config",
 ];
 
-const ID: &str = "id";
-const NAME: &str = "name";
-const LABEL: &str = "label.";
+/// Maximum number of label keys in the conditions of one registry. Each key has an index.
+pub const CONDITION_KEYS_MAX: usize = 8;
+
+/// The selector key for the [`DeviceType`].
+pub const TYPE: &str = "type";
+
+/// The action to authorize on a topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Action {
+    Publish,
+    Subscribe,
+}
+
+impl Action {
+    pub const ALL: [Self; 2] = [Self::Publish, Self::Subscribe];
+
+    /// The name of the rule's list for this action.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Publish => "publish",
+            Self::Subscribe => "subscribe",
+        }
+    }
+
+    /// The parts of a filter that the registry's backend can use for this action. This serves validation and
+    /// explanations; [`super::permission::decide`] enforces the direction.
+    pub(super) fn usable_parts(self, filter: &str) -> Vec<String> {
+        let usable: &[&str] = match self {
+            Self::Publish => &[
+                "#",
+                "$devices/+/commands/#",
+                "$devices/+/config/#",
+                "$registries/+/commands/#",
+                "$registries/+/config/#",
+            ],
+            Self::Subscribe => &[
+                "#",
+                "$devices/+/events/#",
+                "$devices/+/state/#",
+                "$registries/+/events/#",
+                "$registries/+/state/#",
+                "$lifecycle/+/+",
+                "$monitoring/+/json",
+            ],
+        };
+        usable.iter().filter_map(|part| overlap(part, filter)).collect()
+    }
+}
 
 /// A device selector, and the topics that the selected devices may use.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Rule {
-    /// The required values of `id`, `name` or `label.KEY`. An empty map selects every device of the registry.
+    /// The required values of `type`, `id`, `name` or `label.KEY`. Without `type`, the rule selects no application.
     pub devices: BTreeMap<SmolStr, SmolStr>,
     /// The patterns that the devices may publish to.
     pub publish: Vec<SmolStr>,
@@ -69,30 +119,41 @@ impl fmt::Display for Rule {
     }
 }
 
-/// The device attributes that rules can refer to.
-#[derive(Debug, Clone, Copy)]
-pub struct DeviceAttributes<'a> {
-    pub id: &'a str,
-    /// May be empty.
-    pub name: &'a str,
-    pub labels: &'a Labels,
-}
-
-impl<'a> DeviceAttributes<'a> {
-    /// The value that `id`, `name` or `label.KEY` stands for.
-    fn value(&self, key: &str) -> Option<&'a str> {
-        match key {
-            ID => Some(self.id),
-            NAME => Some(self.name),
-            _ => self.labels.get(key.strip_prefix(LABEL)?),
-        }
-    }
-}
-
 impl Rule {
     /// Whether the rule applies to this device.
     pub fn applies_to(&self, device: &DeviceAttributes<'_>) -> bool {
-        self.devices.iter().all(|(key, value)| device.value(key) == Some(value))
+        (!device.device_type.is_application() || self.devices.contains_key(TYPE))
+            && self.devices.iter().all(|(key, value)| match key.as_str() {
+                TYPE => device.device_type.as_str() == value,
+                _ => device.value(key) == Some(value),
+            })
+    }
+
+    /// The patterns and exceptions for an action.
+    #[inline]
+    pub fn entries(&self, action: Action) -> &[SmolStr] {
+        if action == Action::Publish { &self.publish } else { &self.subscribe }
+    }
+
+    /// The entries of both lists that are not exceptions.
+    pub fn patterns(&self) -> impl Iterator<Item = &SmolStr> {
+        self.publish.iter().chain(&self.subscribe).filter(|entry| exception(entry).is_none())
+    }
+
+    /// Whether the selector has `type: user` or `type: service`.
+    pub fn selects_applications(&self) -> bool {
+        self.devices.get(TYPE).is_some_and(|name| name.parse().is_ok_and(DeviceType::is_application))
+    }
+
+    /// Whether the rule has syntax that releases before 0.7 do not know.
+    pub fn needs_format_7(&self) -> bool {
+        let is_new = |entry: &SmolStr| exception(entry).is_some() || entry.contains(CLIENT_ID_PLACEHOLDER);
+        self.devices.contains_key(TYPE) || self.publish.iter().chain(&self.subscribe).any(is_new)
+    }
+
+    /// The label keys of the rule's conditions.
+    pub(super) fn condition_keys(&self) -> impl Iterator<Item = &str> {
+        self.patterns().filter_map(|pattern| Some(split_condition(pattern).1?.0))
     }
 
     /// The device ID and the device name in the rule's selector.
@@ -105,37 +166,6 @@ impl Rule {
         let patterns = self.publish.iter().chain(&self.subscribe).map(|pattern| pattern.len());
         values.chain(patterns).sum::<usize>() + self.note.len()
     }
-}
-
-/// Replaces the placeholders in a pattern with a device's values. Returns `None` if the device lacks a value.
-///
-/// A value that could contain a wildcard or a level separator counts as missing, even if names and labels allow such
-/// characters in the future: a device named `#` must not get access to every topic.
-pub(super) fn expand<'a>(pattern: &'a str, device: &DeviceAttributes<'_>) -> Option<Cow<'a, str>> {
-    let Some((mut before, mut rest)) = pattern.split_once('{') else { return Some(Cow::Borrowed(pattern)) };
-    let mut text = String::with_capacity(pattern.len() + 32);
-    loop {
-        let (key, behind) = rest.split_once('}')?;
-        text.push_str(before);
-        text.push_str(device.value(key).filter(|value| is_plain(value))?);
-        match behind.split_once('{') {
-            Some((next_before, next_rest)) => (before, rest) = (next_before, next_rest),
-            None => {
-                text.push_str(behind);
-                return Some(Cow::Owned(text));
-            }
-        }
-    }
-}
-
-fn is_plain(value: &str) -> bool {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._:@-".contains(&byte);
-    !value.is_empty() && value.bytes().all(is_allowed)
-}
-
-/// The literal prefix of a pattern, before any placeholder or wildcard. Ignores that `dt/#` also matches `dt`.
-pub(super) fn literal_prefix(pattern: &str) -> &str {
-    pattern.split(['{', '+', '#']).next().unwrap_or_default()
 }
 
 /// Why a rule is rejected.
@@ -159,13 +189,45 @@ pub enum RuleError {
     #[error("a rule must have at least one publish or subscribe pattern")]
     AllowsNothing,
     /// The device selector has an unknown key.
-    #[error("devices are selected by id, name or label.KEY (got {key:?})")]
+    #[error("devices are selected by type, id, name or label.KEY (got {key:?})")]
     UnknownKey { key: String },
+    /// The device selector has an unknown type.
+    #[error("type must be device, user or service (got {value:?})")]
+    UnknownType { value: String },
+    /// A list has exceptions, but no pattern.
+    #[error("a list must have a pattern besides its exceptions, which apply only to their own list")]
+    OnlyExceptions,
+    /// A client could avoid the exception by choosing another client ID, or grant itself built-in topics.
+    #[error("{{client_id}} is allowed only in patterns for custom topics, and not in exceptions")]
+    MisplacedClientId,
+    /// Removing a label from a device would grant its topics.
+    #[error("an exception cannot have a label condition")]
+    ConditionInException,
+    /// The device level has brackets, but is not a valid condition.
+    #[error(
+        "a label condition must be [KEY=VALUE] in place of the device ID, where VALUE is a label value, {{id}}, \
+         {{name}} or {{label.KEY}} (got {found:?})"
+    )]
+    BadCondition { found: String },
+    /// More than [`CONDITION_KEYS_MAX`].
+    #[error("the label conditions of a registry must use at most {CONDITION_KEYS_MAX} keys (got {keys})")]
+    TooManyConditionKeys { keys: usize },
+    /// The first level starts with `$`, but is not one of the four families.
+    #[error(
+        "a pattern for built-in topics must start with $devices/, $registries/, $lifecycle/ or $monitoring/"
+    )]
+    UnknownFamily,
+    /// The pattern matches only topics that flow in the other direction, or that do not exist.
+    #[error("applications can publish only to the commands and config topics of devices and registries")]
+    NothingWritable,
+    /// As `NothingWritable`.
+    #[error("applications can read only events, state, $lifecycle/DEVICE/EVENT and $monitoring/DEVICE/json")]
+    NothingReadable,
     /// The selector has an empty ID or name. Unnamed devices cannot be selected by name.
     #[error("{key} must not be empty")]
     EmptyValue { key: String },
     /// The pattern has an unknown placeholder.
-    #[error("{{…}} in a pattern must be {{id}}, {{name}} or {{label.KEY}} (got {found:?})")]
+    #[error("{{…}} in a pattern must be {{id}}, {{name}}, {{label.KEY}} or {{client_id}} (got {found:?})")]
     UnknownPlaceholder {
         /// The rest of the pattern, starting at the brace.
         found: String,
@@ -176,8 +238,8 @@ pub enum RuleError {
     /// The pattern is longer than any topic.
     #[error("a pattern must have at most {PATTERN_CHARACTERS_MAX} characters (got {characters})")]
     PatternTooLong { characters: usize },
-    /// The pattern matches built-in topics.
-    #[error("{beginning} names built-in topics, for which there are no rules")]
+    /// The pattern matches built-in topics, but the rule selects no applications.
+    #[error("{beginning} names built-in topics, which only rules for the type user or service can grant")]
     BuiltIn {
         /// The reserved prefix.
         beginning: &'static str,
@@ -222,6 +284,10 @@ pub fn check_rules(rules: &[Rule], settings: TopicSettings) -> Vec<RuleViolation
     if bytes > RULES_BYTES_MAX {
         add("rules".to_owned(), RuleError::TooLong { bytes });
     }
+    let keys = rules.iter().flat_map(Rule::condition_keys).collect::<BTreeSet<_>>().len();
+    if keys > CONDITION_KEYS_MAX {
+        add("rules".to_owned(), RuleError::TooManyConditionKeys { keys });
+    }
     for (number, rule) in rules.iter().enumerate() {
         let patterns = rule.publish.len() + rule.subscribe.len();
         match patterns {
@@ -234,9 +300,13 @@ pub fn check_rules(rules: &[Rule], settings: TopicSettings) -> Vec<RuleViolation
                 add(format!("rules[{number}].devices"), error);
             }
         }
-        for (field, patterns) in [("publish", &rule.publish), ("subscribe", &rule.subscribe)] {
-            for (position, pattern) in patterns.iter().enumerate() {
-                if let Err(error) = check_pattern(pattern, settings) {
+        for action in Action::ALL {
+            let (field, entries) = (action.as_str(), rule.entries(action));
+            if !entries.is_empty() && entries.iter().all(|entry| exception(entry).is_some()) {
+                add(format!("rules[{number}].{field}[0]"), RuleError::OnlyExceptions);
+            }
+            for (position, entry) in entries.iter().enumerate() {
+                if let Err(error) = check_entry(entry, rule, action, settings) {
                     add(format!("rules[{number}].{field}[{position}]"), error);
                 }
             }
@@ -248,22 +318,13 @@ pub fn check_rules(rules: &[Rule], settings: TopicSettings) -> Vec<RuleViolation
     violations
 }
 
-/// Syntax of other brokers that is literal text in a pattern, with advice for each.
-const FOREIGN_SYNTAX: [(&str, &str); 4] = [
-    ("%u", "%u is literal text; use {id} for the username"),
-    ("%c", "%c is literal text; the client ID has no placeholder, so use {id} or {name}"),
-    ("${", "the $ before a placeholder is literal text; write {name}, not ${name}"),
-    ("*", "* is literal text; use + for one topic level or # for all remaining levels"),
-];
-
-/// Warns about syntax of other brokers in a pattern. Such a pattern is valid, because topics may contain this text.
-pub fn pattern_warnings(pattern: &str) -> impl Iterator<Item = &'static str> {
-    FOREIGN_SYNTAX.into_iter().filter(move |(syntax, _)| pattern.contains(syntax)).map(|(_, advice)| advice)
-}
-
 fn check_selector(key: &str, value: &str) -> Result<(), RuleError> {
     match key {
         ID | NAME if value.is_empty() => Err(RuleError::EmptyValue { key: key.to_owned() }),
+        TYPE => value
+            .parse::<DeviceType>()
+            .map(drop)
+            .map_err(|_| RuleError::UnknownType { value: excerpt(value) }),
         _ if is_key(key) => Ok(()),
         _ => Err(RuleError::UnknownKey { key: excerpt(key) }),
     }
@@ -273,7 +334,44 @@ fn is_key(key: &str) -> bool {
     matches!(key, ID | NAME) || key.strip_prefix(LABEL).is_some_and(|label| !label.is_empty())
 }
 
-fn check_pattern(pattern: &str, settings: TopicSettings) -> Result<(), RuleError> {
+fn check_entry(entry: &str, rule: &Rule, action: Action, settings: TopicSettings) -> Result<(), RuleError> {
+    let (pattern, is_exception) = exception(entry).map_or((entry, false), |pattern| (pattern, true));
+    check_syntax(pattern)?;
+    if (is_exception || is_built_in(pattern)) && pattern.contains(CLIENT_ID_PLACEHOLDER) {
+        return Err(RuleError::MisplacedClientId);
+    }
+    if !is_built_in(pattern) {
+        let reserved = built_in_prefix(entry).filter(|_| !settings.strict_topics);
+        return reserved.map_or(Ok(()), |beginning| Err(RuleError::NeedsStrictTopics { beginning }));
+    }
+    if !rule.selects_applications() {
+        return Err(RuleError::BuiltIn { beginning: "$" });
+    }
+    let (family, rest) = pattern.split_once('/').ok_or(RuleError::UnknownFamily)?;
+    if ![DEVICES, REGISTRIES, LIFECYCLE, MONITORING].contains(&family) {
+        return Err(RuleError::UnknownFamily);
+    }
+    let (filter, condition) = split_condition(pattern);
+    let second = levels(rest).next().unwrap_or_default();
+    if second.contains(['[', ']']) && !condition.is_some_and(is_valid_condition) {
+        return Err(RuleError::BadCondition { found: excerpt(second) });
+    }
+    match action {
+        _ if is_exception => condition.map_or(Ok(()), |_| Err(RuleError::ConditionInException)),
+        _ if !action.usable_parts(&widen(&filter, None)).is_empty() => Ok(()),
+        Action::Publish => Err(RuleError::NothingWritable),
+        Action::Subscribe => Err(RuleError::NothingReadable),
+    }
+}
+
+fn is_valid_condition((key, value): (&str, &str)) -> bool {
+    let placeholder = value.strip_prefix('{').and_then(|rest| rest.strip_suffix('}'));
+    let is_placeholder = placeholder.is_some_and(|key| is_key(key) && !key.contains('}'));
+    !value.is_empty() && Labels::parse([(key, if is_placeholder { "" } else { value })]).is_ok()
+}
+
+/// Checks that a pattern is a topic filter once its placeholders are replaced.
+fn check_syntax(pattern: &str) -> Result<(), RuleError> {
     let characters = pattern.chars().count();
     if characters > PATTERN_CHARACTERS_MAX {
         return Err(RuleError::PatternTooLong { characters });
@@ -284,7 +382,7 @@ fn check_pattern(pattern: &str, settings: TopicSettings) -> Result<(), RuleError
         let unknown = || RuleError::UnknownPlaceholder { found: excerpt(&rest[at..]) };
         let (key, behind) =
             rest[at..].strip_prefix('{').and_then(|rest| rest.split_once('}')).ok_or_else(unknown)?;
-        if !is_key(key) {
+        if key.contains(['{', '/']) && is_built_in(pattern) || !is_key(key) && key != CLIENT_ID {
             return Err(unknown());
         }
         text.push_str(&rest[..at]);
@@ -293,11 +391,7 @@ fn check_pattern(pattern: &str, settings: TopicSettings) -> Result<(), RuleError
         rest = behind;
     }
     text.push_str(rest);
-    validate_topic_filter(&text)?;
-    if let Some(beginning) = built_in_prefix(pattern).filter(|_| !settings.strict_topics) {
-        return Err(RuleError::NeedsStrictTopics { beginning });
-    }
-    if pattern.starts_with('$') { Err(RuleError::BuiltIn { beginning: "$" }) } else { Ok(()) }
+    Ok(validate_topic_filter(&text)?)
 }
 
 /// The prefix that makes a pattern valid only in a registry with `strict_topics`, if the pattern has one.
@@ -350,14 +444,23 @@ mod tests {
     fn errors_name_the_field_and_the_violated_rule() {
         for (pattern, rule) in [
             ("", "topic filter is empty"),
-            ("dt/{name", "{…} in a pattern must be {id}, {name} or {label.KEY} (got \"{name\")"),
-            ("dt/{serial}", "{…} in a pattern must be {id}, {name} or {label.KEY} (got \"{serial}\")"),
-            ("a}", "{…} in a pattern must be {id}, {name} or {label.KEY} (got \"}\")"),
-            ("{label.}", "{…} in a pattern must be {id}, {name} or {label.KEY} (got \"{label.}\")"),
+            ("dt/{name", "{…} in a pattern must be {id}, {name}, {label.KEY} or {client_id} (got \"{name\")"),
+            (
+                "dt/{serial}",
+                "{…} in a pattern must be {id}, {name}, {label.KEY} or {client_id} (got \"{serial}\")",
+            ),
+            ("a}", "{…} in a pattern must be {id}, {name}, {label.KEY} or {client_id} (got \"}\")"),
+            (
+                "{label.}",
+                "{…} in a pattern must be {id}, {name}, {label.KEY} or {client_id} (got \"{label.}\")",
+            ),
             ("+{name}", "wildcard + does not fill its level"),
             ("{name}#", "wildcard # does not fill its level"),
             ("#/{id}", "wildcard # is not the last level"),
-            ("$devices/{id}/events", "$ names built-in topics, for which there are no rules"),
+            (
+                "$devices/{id}/events",
+                "$ names built-in topics, which only rules for the type user or service can grant",
+            ),
             (
                 "registries/+/x",
                 "registries names built-in topics, for which there are no rules; with strict_topics, it names \
@@ -400,20 +503,69 @@ mod tests {
         assert_eq!(violations(&vec![long; 65]).len(), 1);
     }
 
+    fn error_of(device_type: &str, action: Action, entries: &[&str]) -> Option<RuleError> {
+        let mut rule = Rule { devices: [(TYPE.into(), device_type.into())].into(), ..Rule::default() };
+        let list = if action == Action::Publish { &mut rule.publish } else { &mut rule.subscribe };
+        list.extend(entries.iter().map(SmolStr::new));
+        check_rules(&[rule], TopicSettings::default()).pop().map(|violation| violation.error)
+    }
+
     #[test]
-    fn values_with_wildcards_or_separators_grant_nothing() {
-        let labels = Labels::from_checked([("site".into(), "riga".into()), ("empty".into(), "".into())]);
-        let expanded = |pattern, name| {
-            let device = DeviceAttributes { id: "d1", name, labels: &labels };
-            expand(pattern, &device).map(Cow::into_owned)
+    fn built_in_patterns_need_an_application_and_the_direction_of_the_backend() {
+        let read = |pattern| error_of("user", Action::Subscribe, &[pattern]);
+        for pattern in [
+            "$devices/#",
+            "$devices/[owner={name}]/state/#",
+            "$lifecycle/[home={label.home}]/+",
+            "$monitoring/[site=riga]/json",
+            "$registries/+/events",
+            "$devices/{label.lamp}/{label.kind}",
+            "a/[b=c]",
+        ] {
+            assert_eq!(read(pattern), None, "{pattern}");
+        }
+        for level in
+            ["[owner]", "[owner=]", "[=a]", "[Owner=a]", "[o=a{id}]", "[o={id}{id}]", "[o=a,p=b]", "x[o=a]"]
+        {
+            let found = error_of("user", Action::Subscribe, &[&format!("$devices/{level}/state")]);
+            assert_eq!(found, Some(RuleError::BadCondition { found: level.to_owned() }));
+        }
+        assert!(matches!(read("$registries/[o=a]/state"), Some(RuleError::BadCondition { .. })));
+        assert_eq!(read("$devices/+/commands"), Some(RuleError::NothingReadable));
+        assert_eq!(read("$me/device/state"), Some(RuleError::UnknownFamily));
+        assert_eq!(read("$devices/{client_id}/state"), Some(RuleError::MisplacedClientId));
+        assert_eq!(read("$devices/[o={client_id}]/state"), Some(RuleError::MisplacedClientId));
+        assert_eq!(
+            error_of("service", Action::Publish, &["$devices/+/events"]),
+            Some(RuleError::NothingWritable)
+        );
+        assert!(matches!(
+            error_of("device", Action::Subscribe, &["$devices/#"]),
+            Some(RuleError::BuiltIn { .. })
+        ));
+        assert!(matches!(error_of("users", Action::Subscribe, &["a"]), Some(RuleError::UnknownType { .. })));
+    }
+
+    #[test]
+    fn exceptions_cannot_depend_on_what_a_client_or_target_controls() {
+        let with = |entry| error_of("user", Action::Subscribe, &["#", entry]);
+        assert_eq!(with("{except}registries/{id}/#"), None);
+        assert_eq!(with("{except}$lifecycle/+/command"), None);
+        assert_eq!(with("{except}a/{client_id}"), Some(RuleError::MisplacedClientId));
+        assert_eq!(with("{except}$devices/[a=b]/#"), Some(RuleError::ConditionInException));
+        for entry in ["{except}", "{except}{except}a", "a/{except}", " {except}a"] {
+            assert!(with(entry).is_some(), "{entry}");
+        }
+        assert_eq!(error_of("user", Action::Publish, &["{except}a"]), Some(RuleError::OnlyExceptions));
+    }
+
+    #[test]
+    fn conditions_use_few_keys() {
+        let error = |count: usize| {
+            let patterns: Vec<_> = (0..count).map(|number| format!("$devices/[k{number}=a]/state")).collect();
+            error_of("user", Action::Subscribe, &patterns.iter().map(String::as_str).collect::<Vec<_>>())
         };
-        assert_eq!(expanded("a/{name}/{label.site}-{id}/#", "p_1").as_deref(), Some("a/p_1/riga-d1/#"));
-        assert_eq!(expanded("a/#", "#").as_deref(), Some("a/#"));
-        for name in ["", "+", "#", "a/b", "$x", "a b", "{id}", "\0", "ж"] {
-            assert_eq!(expanded("{name}/#", name), None, "{name}");
-        }
-        for pattern in ["{label.empty}", "{label.other}"] {
-            assert_eq!(expanded(pattern, "p_1"), None, "{pattern}");
-        }
+        assert_eq!(error(CONDITION_KEYS_MAX), None);
+        assert_eq!(error(9), Some(RuleError::TooManyConditionKeys { keys: 9 }));
     }
 }

@@ -16,6 +16,8 @@ use smol_str::SmolStr;
 
 use super::connection_event::End;
 use super::credential::CredentialReference;
+use super::device_type::DeviceType;
+use super::pattern::ClientIdValue;
 use super::principal::Principal;
 use super::running_time::RunningInstant;
 use super::stamp::Stamp;
@@ -97,6 +99,9 @@ pub struct Session {
     /// The version of MQTT that the client speaks.
     pub version: Version,
     pub subscriptions: Subscriptions,
+    /// The type of the principal's device, and the default for other principals. The session outlives the record of
+    /// a deleted device for a moment, so it has its own copy.
+    pub device_type: DeviceType,
 }
 
 impl Session {
@@ -104,6 +109,19 @@ impl Session {
     /// does not count as a client of that entity.
     pub fn is_view(&self) -> bool {
         matches!(self.credential, CredentialReference::Token(_))
+    }
+
+    /// The value of `{client_id}` in topic rules.
+    pub fn client_id_value(&self) -> ClientIdValue<'_> {
+        match self.is_view() || self.id.is_shared_subscription() {
+            true => ClientIdValue::Missing,
+            false => ClientIdValue::Sent(&self.client_id),
+        }
+    }
+
+    /// Whether the limits of backends apply, rather than those of devices.
+    pub fn has_backend_limits(&self) -> bool {
+        self.principal.device().is_none() || self.device_type == DeviceType::Service
     }
 
     /// The session's filters with their grants.

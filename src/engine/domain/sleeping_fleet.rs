@@ -17,6 +17,7 @@ use super::principal::SpaceId;
 use super::queue::QueueId;
 use super::session::SessionId;
 use super::timestamp::Timestamp;
+use crate::domain::device_type::DeviceType;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::version::Version;
 
@@ -73,6 +74,7 @@ impl SleepingFleet {
         for device in 0..devices {
             let password = Some(NewPassword { id: PasswordId::new("p"), hash: "hash".into() });
             fleet.apply(fleet.mutation(Change::CreateDevice(CreateDevice {
+                device_type: DeviceType::Device,
                 id: device_id(device),
                 registry_id: RegistryId::new("r"),
                 name: "".into(),

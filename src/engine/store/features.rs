@@ -147,4 +147,8 @@ impl Feature {
     pub const TWO_WAY_BRIDGES: Self = Self::since(FORMAT_7, "bridges whose receive overlaps topics");
     /// Keeping a paused bulk command unsent.
     pub const PAUSED_BULK_COMMANDS: Self = Self::since(FORMAT_7, "paused bulk commands");
+    /// Devices of type `user` or `service`, and the identity sources that admit them.
+    pub const APPLICATIONS: Self = Self::since(FORMAT_7, "users and services");
+    /// Exceptions, `{client_id}`, and selectors with a type.
+    pub const RULE_SYNTAX: Self = Self::since(FORMAT_7, "topic rules with {except}, {client_id} or a type");
 }

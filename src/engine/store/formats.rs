@@ -13,10 +13,12 @@ use crate::domain::catalog::{
     SessionSettingsPatch, SetPermanent, UpdateBroker, UpdateRegistry,
 };
 use crate::domain::device_naming::NamingRule;
+use crate::domain::device_type::DeviceType;
 use crate::domain::names::Names as _;
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::WEEK_S;
 use crate::domain::refused_publish::RefusedPublish;
+use crate::domain::rollout::change::RolloutAction;
 use crate::domain::rule::Rule;
 use crate::verify::hash;
 
@@ -81,7 +83,7 @@ impl CatalogHandle {
         let written = self.proposer().format();
         (written + 1..=super::FORMATS.newest()).rev().find_map(|format| {
             let name = match format {
-                FORMAT_7 => of_existing_credentials(command),
+                FORMAT_7 => of_existing_credentials(command).or_else(|| of_permissions(command)),
                 FORMAT_6 => of_topic_settings(command),
                 FORMAT_5 => of_fifth_format(command),
                 FORMAT_4 => of_fourth_format(command).or_else(|| of_certificate_rules(command)),
@@ -104,6 +106,42 @@ fn of_existing_credentials(command: &Command) -> Option<&'static str> {
         }
         _ => None,
     }
+}
+
+/// A node of an older release would give an application the topics of a device, and would read an exception as a
+/// pattern that restricts nothing.
+fn of_permissions(command: &Command) -> Option<&'static str> {
+    let of_type = |it: DeviceType| it.is_application().then_some(Feature::APPLICATIONS.name);
+    let of_syntax =
+        |rules: &[Rule]| rules.iter().any(Rule::needs_format_7).then_some(Feature::RULE_SYNTAX.name);
+    match command {
+        Command::Mutate(mutation) => match &mutation.change {
+            Change::CreateDevice(input) => of_type(input.device_type),
+            Change::SetRules(input) => of_syntax(&input.rules),
+            _ => None,
+        },
+        Command::Put(put) => match &put.entity {
+            PutEntity::Registry { rules, .. } => of_syntax(rules.as_deref()?),
+            PutEntity::Device { device_type, .. } => of_type((*device_type)?),
+            PutEntity::Broker { .. } => None,
+        },
+        Command::ChangeIdentity(IdentityChange::PutIssuer(issuer)) => {
+            issuer.admits_applications().then_some(Feature::APPLICATIONS.name)
+        }
+        Command::ChangeIdentity(IdentityChange::PutAuthenticator(it)) => of_type(it.admission.device_type),
+        Command::ChangeRollout(change) => {
+            let RolloutAction::Create(rollout) = &change.action else { return None };
+            let expressions = [&rollout.spec.selector, &rollout.spec.done_when, &rollout.spec.failed_when];
+            expressions.iter().any(|it| reads_device_type(it)).then_some("rollouts that use device.type")
+        }
+        _ => None,
+    }
+}
+
+/// Whether an expression contains `device.type`, which an older release cannot compile.
+fn reads_device_type(expression: &str) -> bool {
+    let mut paths = expression.split(|it: char| !(it.is_alphanumeric() || it == '_' || it == '.'));
+    paths.any(|path| path.split('.').take(2).eq(["device", "type"]))
 }
 
 /// A node of an older release would ignore the topic settings, and deliver messages that they exclude.

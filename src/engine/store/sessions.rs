@@ -14,6 +14,7 @@ use crate::domain::catalog::{
     PageRequest, SessionFilter, WillKey,
 };
 use crate::domain::label_source::LabelSource;
+use crate::domain::pattern::ClientIdValue;
 use crate::domain::principal::Principal;
 use crate::domain::queue::copies::each_partition;
 use crate::domain::session::{Session, SessionId};
@@ -54,12 +55,20 @@ impl ChangedSubscriptions {
 }
 
 impl CatalogHandle {
-    /// Rechecks a subscriber's permission for a message that was permitted when it was queued. Only permissions on a
-    /// registry's custom topics can change.
-    pub fn may_still_read(&self, principal: &Principal, labels: &LabelSource, topic: &str) -> bool {
-        topic.starts_with('$')
-            || matches!(principal, Principal::Broker(_))
-            || self.read(|catalog| catalog.may_read(principal, labels, topic))
+    /// Rechecks a subscriber's permission for a message that was permitted when it was queued. Only permissions that
+    /// come from topic rules can change.
+    pub fn may_still_read(
+        &self,
+        principal: &Principal,
+        labels: &LabelSource,
+        client_id: ClientIdValue<'_>,
+        topic: &str,
+    ) -> bool {
+        match principal {
+            Principal::Broker(_) => true,
+            Principal::Registry(_) if topic.starts_with('$') => true,
+            _ => self.read(|catalog| catalog.may_read(principal, labels, client_id, topic)),
+        }
     }
 
     /// Proposes to open a session, without waiting. See [`Self::set_permanent_async`] for `on_done`. After an error

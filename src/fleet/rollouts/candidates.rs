@@ -92,6 +92,7 @@ impl<'a> PendingSet<'a> {
     fn eligibility(&self, seen: DeviceInView<'_>) -> Eligibility<'a> {
         let (rollout, device) = (self.rollout, seen.device);
         if device.is_disabled
+            || device.device_type.is_application()
             || !rollout.admits_device(device.created_at)
             || rollout.record_of(&device.id, device.created_at).is_some()
             || rollout.spec.bulk && rollout.records.unstarted(&device.id).is_some()

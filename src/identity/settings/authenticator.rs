@@ -7,6 +7,7 @@ use rookery_egress::error::InvalidKey;
 use rookery_egress::settings::connection::{ProxyKeys, TlsKeys, check_headers};
 use rookery_egress::settings::resource::{TIME_UNITS, time};
 use rookery_engine::domain::amount;
+use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::identity::HttpAuthenticator;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::timestamp::Timestamp;
@@ -24,6 +25,13 @@ const TIMEOUT_RANGE_MS: RangeInclusive<u64> = 100..=20_000;
 const CACHE_DEFAULT_MS: u64 = 300_000;
 const CACHE_RANGE_MS: RangeInclusive<u64> = 0..=86_400_000;
 
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum ConnectsAs {
+    Device,
+    User,
+}
+
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct AuthenticatorKeys {
@@ -33,6 +41,8 @@ struct AuthenticatorKeys {
     tls: Option<TlsKeys>,
     proxy: Option<ProxyKeys>,
     registry: String,
+    #[serde(rename = "as")]
+    connects_as: Option<ConnectsAs>,
     username_prefix: String,
     admit: Option<AdmitPolicy>,
     adopt: bool,
@@ -59,6 +69,12 @@ pub(super) fn read(
     let before = spaces.catalog.authenticator(name);
     let current = before.map(|it| SpaceId::Registry(it.admission.registry.clone()));
     let registry = spaces.registry(&keys.registry, current.as_ref())?;
+    let device_type = match keys.connects_as {
+        Some(ConnectsAs::Device) => DeviceType::Device,
+        Some(ConnectsAs::User) => DeviceType::User,
+        // The export of an older CLI lacks the key, and applying that file must not turn new users into devices.
+        None => before.map(|it| it.admission.device_type).unwrap_or_default(),
+    };
     Ok(HttpAuthenticator {
         name: name.into(),
         created_at: before.map_or(now, |it| it.created_at),
@@ -70,7 +86,7 @@ pub(super) fn read(
             .filter_map(|(name, value)| Some((name.into(), value.as_str()?.into())))
             .collect(),
         username_prefix: keys.username_prefix.into(),
-        admission: admission(registry, keys.admit, keys.adopt, keys.per_minute)?,
+        admission: admission(registry, device_type, keys.admit, keys.adopt, keys.per_minute)?,
         timeout_ms: timeout.as_millis() as u32,
         cache_ms: cache.as_millis() as u32,
         is_status_only: keys.status_only,
@@ -86,6 +102,9 @@ pub(super) fn to_json(authenticator: &HttpAuthenticator) -> Json {
         "status_only": authenticator.is_status_only,
     });
     admission_to_json(&authenticator.admission, &mut keys);
+    if authenticator.admission.device_type.is_application() {
+        keys["as"] = json!(authenticator.admission.device_type.as_str());
+    }
     endpoint::to_json(&authenticator.endpoint, &mut keys);
     keys
 }

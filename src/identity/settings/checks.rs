@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use rookery_egress::error::{InvalidKey, require};
 use rookery_engine::domain::authority::PER_MINUTE_DEFAULT;
 use rookery_engine::domain::catalog::{Catalog, SpaceReference};
+use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::id::{BrokerId, RegistryId};
 use rookery_engine::domain::identity::DeviceAdmission;
 use rookery_engine::domain::principal::SpaceId;
@@ -65,13 +66,20 @@ pub(super) enum AdmitPolicy {
 
 pub(super) fn admission(
     registry: RegistryId,
+    device_type: DeviceType,
     admit: Option<AdmitPolicy>,
     adopts: bool,
     per_minute: Option<u32>,
 ) -> Result<DeviceAdmission, InvalidKey> {
     let per_minute = per_minute.unwrap_or(PER_MINUTE_DEFAULT);
     require(per_minute > 0, "per_minute", "must be at least 1")?;
-    Ok(DeviceAdmission { registry, admits_any: admit == Some(AdmitPolicy::Any), adopts, per_minute })
+    Ok(DeviceAdmission {
+        registry,
+        device_type,
+        admits_any: admit == Some(AdmitPolicy::Any),
+        adopts,
+        per_minute,
+    })
 }
 
 pub(super) fn admission_to_json(admission: &DeviceAdmission, keys: &mut Json) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use rookery_egress::error::{InvalidKey, require};
 use rookery_egress::settings::connection::{ProxyKeys, TlsKeys};
+use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::id::FolderId;
 use rookery_engine::domain::identity::{
     BoundIdentity, IdentityEndpoint, Issuer, JWKS_BYTES_MAX, MqttBinding, RoleMapping, SHARED_SECRET,
@@ -56,8 +57,21 @@ struct IssuerKeys {
 #[serde(rename_all = "lowercase")]
 enum ConnectsAs {
     Device,
+    User,
+    Service,
     Registry,
     Broker,
+}
+
+impl ConnectsAs {
+    fn device_type(self) -> Option<DeviceType> {
+        match self {
+            Self::Device => Some(DeviceType::Device),
+            Self::User => Some(DeviceType::User),
+            Self::Service => Some(DeviceType::Service),
+            Self::Registry | Self::Broker => None,
+        }
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -186,12 +200,19 @@ fn binding(
         .map(|it| it.identity.space());
     let current = current.as_ref();
     let identity = match (&keys.registry, &keys.broker, keys.connects_as) {
-        (Some(registry), None, None | Some(ConnectsAs::Device)) => {
+        (Some(registry), None, None | Some(ConnectsAs::Device | ConnectsAs::User | ConnectsAs::Service)) => {
+            let device_type = keys.connects_as.and_then(ConnectsAs::device_type).unwrap_or_default();
+            if device_type == DeviceType::Service && require.is_empty() {
+                let rule =
+                    "must name at least one claim, or every account of the issuer could connect as a service";
+                return Err(InvalidKey::new("require", rule));
+            }
             Labels::parse(keys.labels_from.keys().map(|label| (label, "")))
                 .map_err(|error| InvalidKey::new("labels_from", error))?;
             BoundIdentity::Device {
                 admission: admission(
                     spaces.registry(registry, current)?,
+                    device_type,
                     keys.admit,
                     keys.adopt,
                     keys.per_minute,
@@ -206,7 +227,9 @@ fn binding(
         (None, Some(broker), None | Some(ConnectsAs::Broker)) => {
             BoundIdentity::Broker(spaces.broker(broker, current)?)
         }
-        (Some(_), None, _) => return Err(InvalidKey::new("as", "must be device or registry for a registry")),
+        (Some(_), None, _) => {
+            return Err(InvalidKey::new("as", "must be device, user, service or registry for a registry"));
+        }
         (None, Some(_), _) => return Err(InvalidKey::new("as", "must be broker for a broker")),
         (Some(_), Some(_), _) => return Err(InvalidKey::new("broker", "cannot be combined with `registry`")),
         (None, None, _) => return Err(InvalidKey::new("registry", "is required, unless `broker` is given")),
@@ -230,7 +253,7 @@ fn check_backend_binding(keys: &BindingKeys) -> Result<(), InvalidKey> {
         ("per_minute", keys.per_minute.is_some()),
         ("labels_from", !keys.labels_from.is_empty()),
     ] {
-        require(!is_given, key, "applies only to `as: device`")?;
+        require(!is_given, key, "applies only to `as: device`, `as: user` and `as: service`")?;
     }
     let rule = "must name at least one claim, because this binding gives access to all topics";
     require(!keys.require.is_empty(), "require", rule)
@@ -311,7 +334,7 @@ pub(super) fn to_json(issuer: &Issuer) -> Json {
 fn binding_to_json(binding: &MqttBinding) -> Json {
     let mut keys = match &binding.identity {
         BoundIdentity::Device { admission, name_claim, labels_from } => {
-            let mut keys = json!({ "as": "device", "name_claim": name_claim.as_str() });
+            let mut keys = json!({ "as": admission.device_type.as_str(), "name_claim": name_claim.as_str() });
             keys["labels_from"] = map_to_json(labels_from);
             admission_to_json(admission, &mut keys);
             keys

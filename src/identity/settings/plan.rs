@@ -15,7 +15,7 @@ use rookery_egress::settings::secret_keys::{GivenSecrets, merge_secrets, take_se
 use rookery_egress::url::TargetUrl;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Catalog, Command};
-use rookery_engine::domain::identity::{CLIENT_SECRET, IdentityEndpoint, SHARED_SECRET};
+use rookery_engine::domain::identity::{CLIENT_SECRET, IdentityEndpoint, MqttBinding, SHARED_SECRET};
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::store::Feature;
 use rookery_engine::verify::shared_secret::HmacAlgorithm;
@@ -44,6 +44,8 @@ pub struct IdentityPlan {
     pub command: Option<Command>,
     /// The settings that change; empty for a new resource.
     pub differences: Vec<String>,
+    /// Effects of the change that the caller may not intend.
+    pub warnings: Vec<String>,
 }
 
 /// Validates the settings. The returned resource has the names of its secrets, but not their values.
@@ -93,7 +95,7 @@ pub(crate) async fn plan(
         let added_folders = &resource.folders(catalog) - &before.folders(catalog);
         changed.extend(added_folders.iter().map(|folder| format!("sends clients to folder {folder}")));
         if changed.is_empty() {
-            return Ok(IdentityPlan { command: None, differences: Vec::new() });
+            return Ok(IdentityPlan { command: None, differences: Vec::new(), warnings: Vec::new() });
         }
     }
     match secrets {
@@ -107,7 +109,32 @@ pub(crate) async fn plan(
         }
         None => resource.endpoint_mut().secrets = stored.secrets,
     }
-    Ok(IdentityPlan { command: Some(resource.put()), differences: changed.into_iter().collect() })
+    let warnings = before.map(|before| type_warnings(&before, &resource)).unwrap_or_default();
+    Ok(IdentityPlan { command: Some(resource.put()), differences: changed.into_iter().collect(), warnings })
+}
+
+/// A device's type never changes, so a new `as` locks out the devices that were admitted with the old one.
+fn type_warnings(before: &IdentityResource, after: &IdentityResource) -> Vec<String> {
+    let changes: Vec<_> = match (before, after) {
+        (IdentityResource::Issuer(before), IdentityResource::Issuer(after)) => {
+            let change = |old: &MqttBinding| {
+                let same = after.mqtt.iter().filter(|new| new.audience == old.audience);
+                let types: Vec<_> = same.filter_map(|new| new.identity.device_type()).collect();
+                Some((old.identity.device_type().filter(|old| !types.contains(old))?, *types.first()?))
+            };
+            before.mqtt.iter().filter_map(change).collect()
+        }
+        (IdentityResource::Authenticator(before), IdentityResource::Authenticator(after)) => {
+            vec![(before.admission.device_type, after.admission.device_type)]
+        }
+        _ => Vec::new(),
+    };
+    let warning = |(old, new)| {
+        format!(
+            "`as` changes from {old} to {new}: each existing {old} is disconnected, and cannot connect this way again"
+        )
+    };
+    changes.into_iter().filter(|(old, new)| old != new).map(warning).collect()
 }
 
 fn check_secrets(endpoint: &IdentityEndpoint, secrets: &Secrets) -> Result<(), InvalidKey> {

@@ -42,7 +42,9 @@ const MESSAGE_VARIABLES: &[&str] = &[
 ];
 const FORMAT_4_VARIABLES: &[&str] = &["client_id", "content_type", "retained", "payload", "index"];
 const DEVICE_VARIABLES: &[&str] = &["device", "online", "offline_s", "config", "state", "in_sync"];
-const DEVICE_KEYS: [&str; 3] = ["id", "name", "labels"];
+const DEVICE_KEYS: &[&str] = &["id", "name", "labels"];
+/// Outputs lack `type`, because a record that contains the whole `device` must not change.
+const SEARCHED_DEVICE_KEYS: &[&str] = &["id", "name", "type", "labels"];
 /// Type names are values, as in `type(json.t) == string`.
 const TYPES: [&str; 10] =
     ["bool", "bytes", "double", "int", "list", "map", "null_type", "string", "type", "uint"];
@@ -220,10 +222,9 @@ impl Compiler {
     fn select(&mut self, node: &IdedExpr, select: &SelectExpr) -> Result<Term, ExpressionError> {
         let field = SmolStr::new(&select.field);
         let is_device = matches!(&select.operand.expr, Expr::Ident(name) if name == "device");
-        if is_device && !DEVICE_KEYS.contains(&field.as_str()) {
-            return Err(
-                self.error(node, format_args!("device has no {field}; it has {}", DEVICE_KEYS.join(", ")))
-            );
+        let keys = if self.vocabulary == Vocabulary::Device { SEARCHED_DEVICE_KEYS } else { DEVICE_KEYS };
+        if is_device && !keys.contains(&field.as_str()) {
+            return Err(self.error(node, format_args!("device has no {field}; it has {}", keys.join(", "))));
         }
         let operand = match &select.operand.expr {
             // In `type.a`, the name is a variable that does not exist. Stored outputs must still compile.

@@ -86,10 +86,11 @@ impl Migration {
     }
 }
 
-/// What the server's rules give a device.
+/// What the server's rules give a device whose client ID is `c`.
 fn rights(device_id: &str) -> pb::Rights {
     static API: OnceLock<Api> = OnceLock::new();
-    let request = pb::GetRightsRequest { device_id: device_id.to_owned(), question: None };
+    let request =
+        pb::GetRightsRequest { device_id: device_id.to_owned(), client_id: "c".into(), question: None };
     let answer =
         run(async { API.get_or_init(|| Api::connect(node())).rule_service().get_rights(request).await });
     answer.expect("the device exists").into_inner()
@@ -122,7 +123,7 @@ fn topics_of(levels: &[&str]) -> Vec<String> {
 
 /// One action of one device here, to be compared with the source.
 struct Comparison {
-    granted: Vec<String>,
+    granted: Vec<pb::Right>,
     /// The filters for which the report names the device.
     reported: Vec<String>,
     title: String,
@@ -152,7 +153,7 @@ impl Comparison {
                     values.iter().fold(pattern.to_owned(), |text, (key, value)| text.replace(key, value));
                 (is_named && actions.contains(action)).then_some(filter)
             });
-            let granted = granted.into_iter().map(|right| right.pattern).collect();
+
             Self { granted, reported: reported.collect(), title: format!("{action} of {name} in {case}") }
         })
     }
@@ -160,7 +161,8 @@ impl Comparison {
     /// The source allows the topic in all circumstances (`always`), or in some (`ever`).
     fn check(&self, topic: &str, always: bool, ever: bool, tally: &mut Tally) {
         let Self { granted, reported, title } = self;
-        if granted.iter().any(|filter| selects(filter, topic)) {
+        let is_excepted = |right: &pb::Right| right.exceptions.iter().any(|filter| selects(filter, topic));
+        if granted.iter().any(|right| selects(&right.pattern, topic) && !is_excepted(right)) {
             assert!(always, "wider: {topic} by {granted:?}: {title}");
             tally.kept += 1;
         } else if ever {

@@ -25,8 +25,8 @@ from stage import same, until
 from targets import PASSWORD, postgres
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
-# These pages need other machines or files, and have their own suites.
-TESTED_ELSEWHERE = ("operations", "migration")
+# These pages need other machines, files or a browser, and have their own suites.
+TESTED_ELSEWHERE = ("operations", "migration", "tutorials/user-app.md")
 SERVE = "target/debug/rookery serve --data-dir ./data\n"
 STEP = re.compile(
     r"Save this as `(?P<file>[^`]+)`:\n\n```\w+\n(?P<content>.*?)^```$"
@@ -39,7 +39,7 @@ def reading_order():
     links = re.findall(r"\]\(([\w-]+/[\w-]+\.md)\)", (ROOT / "docs/README.md").read_text())
     pages = [ROOT / "docs" / link for link in dict.fromkeys(links) if not link.startswith(TESTED_ELSEWHERE)]
     pages = [page for page in pages if "```sh\n" in page.read_text()]
-    tutorials = set((ROOT / "docs/tutorials").iterdir())
+    tutorials = set((ROOT / "docs/tutorials").iterdir()) - {ROOT / "docs" / it for it in TESTED_ELSEWHERE}
     same(set(pages[: len(tutorials)]), tutorials)
     return [ROOT / "README.md", *pages]
 
@@ -102,7 +102,7 @@ class Terminal:
         def difference():
             return f"{commands}did not print {missing_lines(shown, output.read_text())}:\n{output.read_text()}"
 
-        if repeat or commands.endswith("&\n"):
+        if repeat or re.search(r"&\n(\w+=\$!\n)?\Z", commands):
             until(matches, difference)
         else:
             assert matches(), difference()
@@ -110,12 +110,16 @@ class Terminal:
 
 
 def follow(page, terminal, replacements):
+    print(f"following {page.relative_to(ROOT)}")
+    follow_text(page.read_text(), terminal, replacements)
+
+
+def follow_text(markdown, terminal, replacements):
     def localized(text):
         pattern = "|".join(map(re.escape, replacements))
         return re.sub(pattern, lambda found: replacements[found[0]], text)
 
-    print(f"following {page.relative_to(ROOT)}")
-    for step in STEP.finditer(page.read_text()):
+    for step in STEP.finditer(markdown):
         if step["file"]:
             terminal.stage.file(step["file"], localized(step["content"]))
         elif step["commands"] != SERVE:

@@ -35,6 +35,7 @@ use super::identities::FileIdentities;
 use super::outputs::{FileOutputs, ListedOutput};
 use super::superseded;
 use super::target::PutTarget;
+use super::warnings;
 use crate::api::convert::fleet::{Context, Parts};
 use crate::api::convert::identity::{wanted_authenticator, wanted_issuer};
 use crate::api::error::ApiError;
@@ -366,6 +367,10 @@ impl Apply {
                     new_passwords: result.new_passwords().map(ToString::to_string).collect(),
                     accepts_fast_hashes: result.new_passwords().next().is_some()
                         && self.shared.catalog.supports(Feature::FAST_HASHES),
+                    permission_warnings: self
+                        .shared
+                        .machine
+                        .read(|it| warnings::of_put(it, &command, &result)),
                     superseded_certificates,
                     ..pb::ApplyResponse::default()
                 };

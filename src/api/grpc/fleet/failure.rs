@@ -54,6 +54,7 @@ pub(super) fn field_of(error: &ApiError) -> &str {
         Some(Rejection::IdTaken { resource: Resource::Password, .. }) => "passwords",
         Some(Rejection::IdTaken { .. }) => "id",
         Some(Rejection::NameTaken { .. }) => "name",
+        Some(Rejection::OtherType { .. }) => "type",
         Some(Rejection::SettingTaken { setting, .. }) => setting,
         Some(Rejection::CertificateTaken { .. }) => "certificates",
         Some(
@@ -66,6 +67,7 @@ pub(super) fn field_of(error: &ApiError) -> &str {
             Rejection::AliasConflict { .. }
             | Rejection::AliasHidesRule { .. }
             | Rejection::InvalidAlias(_)
+            | Rejection::IsApplication { .. }
             | Rejection::TooManyAliases { .. },
         ) => "topic_aliases",
         Some(Rejection::NotFound { resource: Resource::Password, .. }) => "passwords",

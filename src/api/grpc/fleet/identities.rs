@@ -91,6 +91,7 @@ impl FileIdentities {
             change: change.into(),
             id: name,
             details: plan.differences,
+            permission_warnings: plan.warnings,
             ..Default::default()
         })
     }

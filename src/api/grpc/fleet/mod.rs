@@ -3,7 +3,8 @@
 //! Reading order: [`apply`] writes the objects of a fleet file to a [`target`], and its [`outputs`] last; [`author`]
 //! decides which of them the caller may change; [`export`] streams the whole fleet.
 //! [`conflict`] words the rejections, and [`superseded`] leaves out certificates that were renewed.
-//! [`failure`] classifies errors. [`identities`] applies issuers and authenticators.
+//! [`failure`] classifies errors. [`identities`] applies issuers and authenticators. [`warnings`] finds changes that
+//! move permissions.
 
 mod apply;
 mod author;
@@ -14,6 +15,7 @@ mod identities;
 mod outputs;
 mod superseded;
 mod target;
+mod warnings;
 
 use std::pin::Pin;
 use std::sync::Arc;

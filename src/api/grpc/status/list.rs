@@ -6,6 +6,7 @@ use std::sync::Arc;
 use rookery_engine::domain::catalog::{
     Catalog, Device, DeviceDirectory, DevicePosition, DeviceSearch, FoundDevices, PageRequest,
 };
+use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::token::ApiToken;
 use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_proto::rookery::fleet::v1::list_device_summaries_request::{Order, Presence};
@@ -16,6 +17,7 @@ use super::scan::Scan;
 use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::offset::Offset;
+use crate::api::validate::FieldViolation;
 
 /// Maximum number of devices per page.
 const PAGE_SIZE_MAX: usize = 1000;
@@ -96,6 +98,8 @@ impl DeviceListing {
         Ok(DeviceSearch {
             registry,
             text: SmolStr::new(&self.request.search),
+            device_type: DeviceType::parse_optional(&self.request.r#type)
+                .map_err(|error| FieldViolation::new("type", error))?,
             is_online: match self.request.presence() {
                 Presence::Unspecified => None,
                 Presence::Online => Some(true),
@@ -156,6 +160,7 @@ impl DeviceListing {
                 since: since.filter(|_| !self.is_stale).map(convert::timestamp),
                 presence_unknown: self.is_stale,
                 disabled: device.is_disabled,
+                r#type: device.device_type.to_string(),
                 description: device.description.to_string(),
             }
         };

@@ -28,6 +28,7 @@ use std::path::Path as FilePath;
 
 use pb::fleet_object::Object as Message;
 use rookery_engine::domain::alias;
+use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::id::{self, DeviceId};
 use rookery_engine::domain::labels::{LABELS_MAX, Labels};
 use rookery_engine::domain::name::{check_description, check_name};
@@ -68,9 +69,10 @@ const REGISTRY_KEYS: [&str; 24] = [
     "source",
     "outputs",
 ];
-const DEVICE_KEYS: [&str; 9] = [
+const DEVICE_KEYS: [&str; 10] = [
     "id",
     "name",
+    "type",
     "description",
     "labels",
     "topic_aliases",
@@ -164,6 +166,16 @@ impl Object {
     /// Whether the object turns on a topic setting, which a server before 0.6.0 would silently ignore.
     pub fn has_topic_settings(&self) -> bool {
         matches!(self.message.other(), Some(Message::Registry(it)) if it.private_monitoring() || it.strict_topics())
+    }
+
+    /// Whether the object is or admits a user or service. A server before 0.7.0 would silently make that a device.
+    pub fn has_applications(&self) -> bool {
+        let is_application = |name: &str| name.parse().is_ok_and(DeviceType::is_application);
+        match self.message.unpack() {
+            Message::Device(device) => is_application(&device.r#type),
+            Message::Authenticator(authenticator) => is_application(&authenticator.r#as),
+            _ => false,
+        }
     }
 
     /// The position of a field, or of the object.
@@ -332,12 +344,14 @@ impl FleetFile {
             self.aliases(node, &common.id, &path)
         });
         let disabled = self.flag(&mut fields, "disabled", path);
+        let device_type = rules::device_type(&mut fields, path, &mut self.errors);
         self.check_unique(&mut common, parent.scope.clone(), path);
         let title = format!("device {}/{}", parent.word, common.word());
         let EntityFields { location, fields: locations, sources, is_identified, .. } = common;
         let message = Message::Device(pb::Device {
             id: common.id,
             registry_id: String::new(),
+            r#type: device_type,
             name: common.name,
             description: common.description,
             labels: common.labels,

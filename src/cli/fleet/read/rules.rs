@@ -1,8 +1,10 @@
-//! Topic rules of a registry.
+//! Topic rules of a registry, and the device types that rules select by.
 
 use std::collections::HashMap;
 
-use rookery_engine::domain::rule::{Rule, RuleError, check_rules, pattern_warnings};
+use rookery_engine::domain::device_type::DeviceType;
+use rookery_engine::domain::rule::{Action, PATTERNS_PER_RULE_MAX, Rule, RuleError, TYPE, check_rules};
+use rookery_engine::domain::rule_warnings::entry_warnings;
 use rookery_engine::domain::topic_settings::TopicSettings;
 use rookery_proto::rookery::fleet::v1::Rule as Message;
 
@@ -54,18 +56,24 @@ fn rule(node: Node, index: usize, list: &Path<'_>, places: &mut Places, errors: 
     };
     place("", location, &path, None);
     let mut fields = node.into_fields(&RULE_KEYS, &path, errors);
-    let [publish, subscribe] = ["publish", "subscribe"].map(|key| {
-        let (path, mut patterns) = (Path::Key(&path, key), Vec::new());
+    let [publish, subscribe] = Action::ALL.map(|action| {
+        let key = action.as_str();
+        let (path, mut patterns, mut origins) = (Path::Key(&path, key), Vec::new(), Vec::new());
         let nodes = fields.take(key).map(|node| node.into_list(&path, errors)).unwrap_or_default();
         for (number, node) in nodes.into_iter().enumerate() {
             let path = Path::Index(&path, number);
             let location = node.location;
             let pattern = node.into_text(&path, errors);
-            for warning in pattern_warnings(pattern.as_deref().unwrap_or_default()) {
-                errors.note(location, &path, warning);
-            }
             place(&format!(".{key}[{}]", patterns.len()), location, &path, pattern.clone());
+            origins.extend(pattern.is_some().then_some((number, location)));
             patterns.extend(pattern);
+        }
+        // A longer list is an error, and comparing all its entries with each other would take long.
+        let list: Vec<_> = patterns.iter().take(PATTERNS_PER_RULE_MAX).map(Into::into).collect();
+        for (entry, (number, location)) in patterns.iter().zip(origins).take(list.len()) {
+            for warning in entry_warnings(entry, &list, action) {
+                errors.note(location, &Path::Index(&path, number), warning);
+            }
         }
         patterns
     });
@@ -108,11 +116,25 @@ fn selector(node: Node, path: &Path<'_>, errors: &mut FileErrors) -> Vec<(String
     let mut selector = Vec::new();
     for (key, node) in node.into_entries(path, errors) {
         let path = Path::Key(path, &key.text);
-        if !["id", "name"].contains(&key.text.as_str()) && !key.text.starts_with("label.") {
-            errors.add(key.location, &path, "unknown key; expected id, name, label.KEY");
+        if ![TYPE, "id", "name"].contains(&key.text.as_str()) && !key.text.starts_with("label.") {
+            errors.add(key.location, &path, "unknown key; expected type, id, name, label.KEY");
         } else if let Some(value) = node.into_text(&path, errors) {
             selector.push((key.text.clone(), value));
         }
     }
     selector
+}
+
+/// Parses the `type` of a device. Empty if the key is absent or has an error.
+pub(super) fn device_type(device: &mut Fields, path: &Path<'_>, errors: &mut FileErrors) -> String {
+    let (Some(node), path) = (device.take(TYPE), Path::Key(path, TYPE)) else { return String::new() };
+    let location = node.location;
+    let Some(text) = node.into_text(&path, errors) else { return String::new() };
+    match text.parse::<DeviceType>() {
+        Ok(_) => text,
+        Err(error) => {
+            errors.add_value(location, &path, error, &text);
+            String::new()
+        }
+    }
 }

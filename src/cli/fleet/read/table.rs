@@ -98,6 +98,7 @@ fn device(table: &DeviceTable<'_>, row: &DeviceRow<'_>, location: Location, has_
             Field::Id => (&mut device, "id", cell),
             Field::Name => (&mut device, "name", cell),
             Field::Description => (&mut device, "description", cell),
+            Field::Type => (&mut device, "type", cell),
             Field::CreatedAt => (&mut device, "created_at", cell),
             Field::Label(key) => (&mut labels, key.as_str(), cell),
             Field::Alias(alias) => (&mut aliases, alias.as_str(), cell),

@@ -94,7 +94,7 @@ fn rules_are_read_and_checked() {
     let said = errors(&fleet(&[("f.yaml", text)]));
     assert_eq!(said.len(), 1, "{said:?}");
     assert!(
-        said[0].contains("rules[0].devices.colour: unknown key; expected id, name, label.KEY"),
+        said[0].contains("rules[0].devices.colour: unknown key; expected type, id, name, label.KEY"),
         "{said:?}"
     );
 }

@@ -159,7 +159,8 @@ impl<'p> Evaluation<'_, 'p> {
     /// The connection's permissions. Reading a topic requires both `iot:Subscribe` and `iot:Receive`.
     fn rights(&self) -> SourceRights {
         let subscribed = self.topics(PolicyAction::Subscribe, &[]);
-        let received = self.topics(PolicyAction::Receive, &subscribed.sure);
+        let hints: Vec<_> = subscribed.granted().map(|(filter, _)| filter.clone()).collect();
+        let received = self.topics(PolicyAction::Receive, &hints);
         SourceRights {
             publish: self.topics(PolicyAction::Publish, &[]),
             subscribe: received.intersect(&subscribed),
@@ -181,7 +182,11 @@ impl<'p> Evaluation<'_, 'p> {
                 continue;
             }
             for (_, resource) in self.resources(statement) {
-                topics.subtract(&resource.glob, holds == Truth::Yes && resource.is_exact());
+                let is_certain = holds == Truth::Yes && resource.is_exact();
+                match action {
+                    PolicyAction::Subscribe => topics.subtract_subscriptions(&resource.glob, is_certain),
+                    _ => topics.subtract(&resource.glob, is_certain),
+                }
             }
         }
         topics

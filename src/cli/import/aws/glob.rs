@@ -122,6 +122,12 @@ impl Glob {
 }
 
 impl DeniedTopics for Glob {
+    fn as_exception(&self) -> (SourceFilter, bool) {
+        let outer = self.outer("+/#");
+        let is_exact = self.example("+/#").as_ref() == Some(&outer);
+        (outer, is_exact)
+    }
+
     fn covers(&self, filter: &SourceFilter) -> bool {
         // An MQTT wildcard stands for many strings, so only `*` can match it, not `?`.
         let takes = |text| matches_with(&self.0.text, text, |character| !MQTT_WILDCARDS.contains(&character));

@@ -1,6 +1,8 @@
 //! Evaluates Mosquitto ACL entries. A user's entries are checked in order, and the first match wins.
 
-use crate::import::rights::topics::{SourceFilter, TopicSet};
+use rookery_engine::domain::pattern::CLIENT_ID_PLACEHOLDER;
+
+use crate::import::rights::topics::{CLIENT_ID_MARK, SourceFilter, TopicSet};
 
 /// The username of a client that has none.
 pub(super) const ANONYMOUS: &str = "";
@@ -11,7 +13,6 @@ const USER: &str = "%u";
 /// The client ID placeholder.
 const CLIENT: &str = "%c";
 
-const ANY_CLIENT: &str = "`%c` is the client ID, which any client can choose: use the device ID instead";
 const WHICH_RELEASE: &str = "the plugin supports `%u` and `%c` only since Mosquitto 2.1, and the file looks older: save it with 2.1, or \
      write a rule";
 const NO_FILTER: &str = "it is not a valid topic filter";
@@ -41,6 +42,8 @@ pub(super) struct MosquittoLogin<'a> {
     pub(super) is_id: bool,
     /// The client ID that the user is restricted to, if any.
     pub(super) client_id: Option<&'a str>,
+    /// Whether Mosquitto replaces the client ID with the username (`use_username_as_clientid`).
+    pub(super) is_client_id_username: bool,
 }
 
 impl AccessEntry {
@@ -56,26 +59,16 @@ impl AccessEntry {
         let mut doubt = None;
         if self.is_pattern() {
             let is_plain = |value: &&str| !value.contains(['+', '#']);
-            let client_id = login.client_id.filter(is_plain);
-            if client_id.is_none() && self.topic.contains(CLIENT) {
-                doubt = Some(ANY_CLIENT);
-                // A client ID can span several levels. A denial needs only one: a client could avoid the rest with
-                // another ID.
-                filter = match self.is_allow {
-                    true => filter.cut(|level| level.contains(CLIENT), "+/#"),
-                    false => {
-                        let level =
-                            |level: (_, _)| if str::contains(level.0, CLIENT) { ("+", "+") } else { level };
-                        SourceFilter::of_levels(filter.levels().map(level))
-                    }
-                };
-            }
-            let replace = |text: &str, user: &str| {
-                let parts = text.split(USER).map(|part| part.replace(CLIENT, client_id.unwrap_or_default()));
-                parts.collect::<Vec<_>>().join(user)
+            let user = (login.name, if login.is_id { "{id}" } else { login.name });
+            let client = match login.client_id.filter(is_plain) {
+                _ if login.is_client_id_username && login.name != ANONYMOUS => user,
+                Some(fixed) => (fixed, fixed),
+                None => (CLIENT_ID_MARK, CLIENT_ID_PLACEHOLDER),
             };
-            filter.template = replace(&filter.text, if login.is_id { "{id}" } else { login.name });
-            filter.text = replace(&filter.text, login.name);
+            let replace = |user: &str, client: &str| {
+                self.topic.split(USER).map(|part| part.replace(CLIENT, client)).collect::<Vec<_>>().join(user)
+            };
+            filter = SourceFilter { text: replace(user.0, client.0), template: replace(user.1, client.1) };
             if self.placeholders == Placeholders::Unknown {
                 doubt = Some(WHICH_RELEASE);
             } else if !is_plain(&login.name) {
@@ -89,16 +82,23 @@ impl AccessEntry {
     }
 }
 
-/// The topics whose first matching entry allows them. `is_allowed` is the default if no entry matches.
+/// The topics whose first matching entry allows them. `is_allowed` is the default if no entry matches. `is_subscribe`
+/// says that the entries match subscription filters instead of topics.
 pub(super) fn first_match<'a>(
     entries: impl IntoIterator<Item = &'a AccessEntry>,
     is_allowed: bool,
+    is_subscribe: bool,
     login: MosquittoLogin<'_>,
 ) -> TopicSet {
     let mut topics = TopicSet::default();
     let mut denied: Vec<(SourceFilter, bool)> = Vec::new();
     let mut allow = |mut allowed: TopicSet, denied: &[(SourceFilter, bool)]| {
-        denied.iter().for_each(|(filter, is_certain)| allowed.subtract(filter, *is_certain));
+        for (filter, is_certain) in denied {
+            match is_subscribe {
+                true => allowed.subtract_subscriptions(filter, *is_certain),
+                false => allowed.subtract(filter, *is_certain),
+            }
+        }
         topics.add(allowed);
     };
     for entry in entries {
@@ -109,7 +109,13 @@ pub(super) fn first_match<'a>(
         match (entry.filter(login), entry.is_allow) {
             ((filter, None), true) => allow(TopicSet::of(filter), &denied),
             ((filter, Some(reason)), true) => allow(TopicSet::part_of(filter, &entry.topic, reason), &denied),
-            ((filter, doubt), false) => denied.push((filter, doubt.is_none())),
+            ((filter, doubt), false) => {
+                // An older plugin denies the topic as written.
+                if doubt == Some(WHICH_RELEASE) {
+                    denied.push((SourceFilter::literal(&entry.topic), false));
+                }
+                denied.push((filter, doubt.is_none()));
+            }
         }
     }
     if is_allowed {

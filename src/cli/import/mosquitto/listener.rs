@@ -37,7 +37,7 @@ pub(super) struct ListenerOptions {
     pub(super) has_crl: bool,
     pub(super) accepts_expired: bool,
     /// `use_username_as_clientid` rejects clients without a username.
-    needs_username: bool,
+    pub(super) needs_username: bool,
 }
 
 impl ListenerOptions {

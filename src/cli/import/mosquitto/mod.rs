@@ -55,6 +55,8 @@ struct MosquittoUsers {
     hashes: BTreeMap<String, Vec<Zeroizing<String>>>,
     access_list: Option<AccessList>,
     plugin: Option<DynamicSecurity>,
+    /// As in [`MosquittoLogin`].
+    is_client_id_username: bool,
 }
 
 /// Converts Mosquitto's files to a fleet and an import report.
@@ -71,8 +73,9 @@ pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportRe
     let MosquittoArguments { passwords, acl, dynsec, .. } = arguments.clone();
     let files =
         configuration.as_ref().map_or(SecurityFiles { passwords, acl, dynsec }, |it| it.files.clone());
-    let users = MosquittoUsers::read(&files, arguments.text.encoding, &mut errors, &mut report);
+    let mut users = MosquittoUsers::read(&files, arguments.text.encoding, &mut errors, &mut report);
     let listeners = configuration.as_ref().map_or(&[][..], |it| &it.listeners);
+    users.is_client_id_username = listeners.iter().any(|it| it.files == files && it.options.needs_username);
     let mut of_listeners = BTreeMap::new();
     for own in listeners.iter().map(|listener| &listener.files).filter(|own| **own != files) {
         let read =
@@ -185,7 +188,7 @@ impl MosquittoUsers {
         for name in users {
             let (id, client) = (names.form(name), self.client(name));
             let client_id = client.and_then(|client| client.client_id.as_deref());
-            rights.push(self.rights(MosquittoLogin { name, is_id: id == name, client_id }));
+            rights.push(self.rights(self.login(name, id == name, client_id)));
             let description = client.map(|client| client.description.clone()).unwrap_or_default();
             let mut device =
                 ImportedDevice { name: id.clone(), id, description, ..ImportedDevice::default() };
@@ -218,6 +221,10 @@ impl MosquittoUsers {
         rights::grant(registry, rights, report);
     }
 
+    fn login<'a>(&self, name: &'a str, is_id: bool, client_id: Option<&'a str>) -> MosquittoLogin<'a> {
+        MosquittoLogin { name, is_id, client_id, is_client_id_username: self.is_client_id_username }
+    }
+
     /// A user's permissions. Reading a topic requires permission both to subscribe and to receive.
     fn rights(&self, login: MosquittoLogin<'_>) -> SourceRights {
         let [publish, received, subscribed] =
@@ -237,7 +244,7 @@ impl MosquittoUsers {
             Some(_) if is_allowed || action == PluginAction::Subscribe => is_allowed = true,
             Some(list) => entries.extend(list.entries(login.name, action == PluginAction::Send)),
         }
-        first_match(entries, is_allowed, login)
+        first_match(entries, is_allowed, action == PluginAction::Subscribe, login)
     }
 
     fn report(&self, report: &mut ImportReport) {
@@ -293,7 +300,7 @@ impl MosquittoUsers {
 
     /// The permissions of [`ANONYMOUS`] or [`ANY_NAME`].
     fn rights_of_unlisted(&self, name: &str) -> SourceRights {
-        self.rights(MosquittoLogin { name, is_id: true, client_id: None })
+        self.rights(self.login(name, true, None))
     }
 
     fn patterns(&self) -> impl Iterator<Item = &AccessEntry> {

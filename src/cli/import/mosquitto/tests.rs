@@ -92,16 +92,19 @@ pattern write c/%c
 ";
     let (registry, report) = imported(&[("passwd", PASSWORDS), ("acl", list)]).unwrap();
     let second = registry.devices.iter().find(|device| device.id.starts_with("pump-2-")).unwrap();
-    let expected =
-        ["homeassistant: #; #", "old: dt/{id}/#; cmd/{id}/+", "pump-1: dt/{id}/# logs/my pump; cmd/{id}/+"];
-    let of_second = format!("{}: ; cmd/pump 2/+", second.id);
+    let expected = [
+        "homeassistant: #; #",
+        "old: c/{client_id} dt/{id}/#; cmd/{id}/+",
+        "pump-1: c/{client_id} dt/{id}/# logs/my pump; cmd/{id}/+",
+    ];
+    let of_second = format!("{}: c/{{client_id}}; cmd/pump 2/+", second.id);
     assert_eq!(rules(&registry), [expected[0], expected[1], &of_second, expected[2]], "{report}");
     for part in [
         &format!("`pump 2` is `{}`", second.id),
         "Topics of anonymous clients: 1",
-        "publish `c/+/#` (from `c/%c`) of `old`, `pump-2-",
+        "Topics that depend on the client ID: 1",
         "subscribe `$SYS/#` of `homeassistant`",
-        "--devices id=anonymous --subscribe='news/#'",
+        "--devices id=anonymous --publish='c/{client_id}' --subscribe='news/#'",
     ] {
         assert!(report.contains(part), "{part}: {report}");
     }
@@ -256,7 +259,7 @@ fn patterns_for_certificates_are_reported_as_commands() {
         for part in [
             "rookery registry authority add mosquitto --registry-name plant-7 --certificate-file ca.crt",
             r"--devices label.ca=mosquitto --publish='meters/{name}/it'\''s' --subscribe='all/#'",
-            "no rule allows subscribe `c/+/#`: `%c` is the client ID",
+            "--subscribe='c/{client_id}'",
         ] {
             assert!(commands.contains(part), "{part}: {commands}");
         }
@@ -275,7 +278,7 @@ fn anonymous_clients_get_commands_with_their_own_permissions_only() {
     assert_eq!(registry.devices.len(), 2, "the import itself admits nobody");
     let commands = section(&report, "Anonymous clients");
     assert!(commands.contains("--devices id=anonymous --publish='inbox' --subscribe='time'\n"), "{commands}");
-    assert!(commands.contains("no rule allows subscribe `news/#`: a part of it is denied"), "{commands}");
+    assert!(commands.contains("--subscribe='news/#' --subscribe='{except}news/internal'\n"), "{commands}");
     assert!(report.contains("--anonymous-addresses 0.0.0.0:1883 "), "{report}");
     assert!(!with("allow_anonymous false").1.contains("--anonymous-username"));
 }

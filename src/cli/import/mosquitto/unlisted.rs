@@ -3,12 +3,15 @@
 //! An import only prints these commands. Both kinds of client widen who can connect, which the operator must decide.
 //! [`super::addresses`] makes sure that no command admits a client which Mosquitto rejected.
 
+use std::collections::BTreeSet;
+
 use super::addresses::AddressPlan;
 use super::listener::CertificateUsername;
 use crate::import::fleet::{ImportedRegistry, ImportedSpace};
 use crate::import::report::{ImportReport, code};
-use crate::import::rights::topics::TopicSet;
-use crate::import::rights::{SourceRights, is_valid_pattern};
+use crate::import::rights::SourceRights;
+use crate::import::rights::lists::{ImportedPattern, RuleLists, is_valid_pattern, pack};
+use crate::import::rights::topics::{PartialFilter, TopicSet};
 use crate::import::settings::{PAYLOAD_ADVICE, payload_line};
 use crate::source::SOURCE_LABEL;
 
@@ -129,7 +132,14 @@ pub(super) fn report_certificates(
         for topics in [&mut rights.publish, &mut rights.subscribe] {
             let named: Vec<_> =
                 topics.sure.extract_if(.., |filter| filter.template.contains("{id}")).collect();
-            named.into_iter().for_each(|filter| topics.add(TopicSet::part_of(filter, "", SUBJECT)));
+            let has_name = |it: &mut PartialFilter| {
+                it.exceptions.iter().chain([&it.filter]).any(|filter| filter.template.contains("{id}"))
+            };
+            let partial: Vec<_> = topics.partial.extract_if(.., has_name).map(|it| it.filter).collect();
+            named
+                .into_iter()
+                .chain(partial)
+                .for_each(|filter| topics.add(TopicSet::part_of(filter, "", SUBJECT)));
         }
     }
     let owner = owner_flag(&registry.space);
@@ -193,30 +203,39 @@ fn owner_flag(registry: &ImportedSpace) -> String {
 
 /// The commands that grant `rights` to the selected devices, and report entries for the topics that they do not cover.
 fn rule_commands(owner: &str, selector: &str, rights: SourceRights) -> (Vec<String>, Vec<String>) {
-    let (mut flags, mut entries) = (Vec::new(), Vec::new());
+    let (mut patterns, mut entries) = (BTreeSet::new(), Vec::new());
     for (action, mut topics) in [("publish", rights.publish), ("subscribe", rights.subscribe)] {
         topics.simplify();
-        let TopicSet { sure, lost } = topics;
         let mut skip = |template: &str, reason: &str| {
             entries.push(format!("no rule allows {action} {}: {reason}", code(&by_name(template))));
         };
-        for filter in sure {
-            match !filter.text.contains(['{', '}']) && is_valid_pattern(&filter.template) {
-                true => flags.push(format!("--{action}={}", quoted(&by_name(&filter.template)))),
-                false => skip(&filter.template, "a pattern cannot start with `$` or contain braces"),
+        for granted in topics.granted() {
+            match ImportedPattern::new(action == "subscribe", granted, is_valid_pattern) {
+                Ok(pattern) => patterns.extend([pattern]),
+                Err(_) if granted.0.text.starts_with('$') => {
+                    skip(&granted.0.template, "a pattern cannot start with `$`");
+                }
+                Err(reason) => skip(&granted.0.template, reason),
             }
         }
-        for topics in lost {
+        for topics in &topics.lost {
             skip(&topics.filter.template, topics.reason);
         }
     }
-    if flags.is_empty() {
+    if patterns.is_empty() {
         entries.push("the imported ACL allows these clients no topic that a rule can express".to_owned());
     }
-    let command = |flags: &[String]| {
-        format!("rookery registry rule add {owner} --devices {selector} {}", flags.join(" "))
+    let command = |lists: RuleLists| {
+        let lists = ["publish", "subscribe"].into_iter().zip(lists);
+        let flags = lists.flat_map(|(action, list)| {
+            list.into_iter().map(move |entry| format!("--{action}={}", quoted(&by_name(&entry))))
+        });
+        format!(
+            "rookery registry rule add {owner} --devices {selector} {}",
+            flags.collect::<Vec<_>>().join(" ")
+        )
     };
-    (flags.chunks(PATTERNS_PER_COMMAND_MAX).map(command).collect(), entries)
+    (pack(&patterns, PATTERNS_PER_COMMAND_MAX).into_iter().map(command).collect(), entries)
 }
 
 /// A provisioned device has a generated ID, and its Mosquitto username as its name.

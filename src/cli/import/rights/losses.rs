@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, HashMap};
 
 use rookery_engine::domain::kind::Kind;
-use rookery_engine::domain::rule::{Rule, check_rules};
 
+use super::lists::{ImportedPattern, is_valid_pattern};
 use super::topics::{DeniedTopics as _, LostTopics, SourceFilter, TopicSet};
-use crate::import::STANDARD_TOPICS;
 use crate::import::fleet::{ImportedDevice, ImportedRegistry};
 use crate::import::report::{ImportReport, code, codes};
 
@@ -15,9 +14,6 @@ const NAMED_MAX: usize = 20;
 
 const OF_THE_SERVER: &str = "topics that begin with `$` are reserved, and devices have only their built-in permissions there; `$SYS`, \
      `$CONTROL` and `$aws` do not exist";
-const BRACKETS: &str = "braces are reserved for device placeholders in a rule";
-const NO_PATTERN: &str = "no rule can have this pattern";
-
 /// The pattern template, the text in the source, the reason, and whether the action is publish.
 type LossKey = (String, String, &'static str, bool);
 
@@ -28,11 +24,6 @@ pub(super) struct Losses {
     patterns: HashMap<String, bool>,
     /// The indexes of the devices that each loss affects.
     found: BTreeMap<LossKey, Vec<usize>>,
-}
-
-/// Whether the registry that an import creates accepts this pattern in a rule.
-pub fn is_valid_pattern(pattern: &str) -> bool {
-    check_rules(&[Rule { publish: vec![pattern.into()], ..Rule::default() }], STANDARD_TOPICS).is_empty()
 }
 
 impl Losses {
@@ -46,18 +37,15 @@ impl Losses {
         (position, device): (usize, &ImportedDevice),
         mut topics: TopicSet,
         is_publish: bool,
-    ) -> Vec<String> {
+    ) -> Vec<ImportedPattern> {
         topics.simplify();
-        let TopicSet { sure, mut lost } = topics;
-        let mut patterns = Vec::with_capacity(sure.len());
-        for filter in sure {
-            let mut lose = |filter, reason| lost.push(LostTopics { filter, written: String::new(), reason });
-            if filter.text.contains(['{', '}']) {
-                lose(filter, BRACKETS);
-            } else if self.is_pattern(&filter.template) {
-                patterns.push(filter.template);
-            } else {
-                lose(filter, NO_PATTERN);
+        let (mut lost, mut patterns) = (std::mem::take(&mut topics.lost), Vec::new());
+        for granted in topics.granted() {
+            match ImportedPattern::new(!is_publish, granted, |entry| self.is_pattern(entry)) {
+                Ok(pattern) => patterns.push(pattern),
+                Err(reason) => {
+                    lost.push(LostTopics { filter: granted.0.clone(), written: String::new(), reason });
+                }
             }
         }
         for LostTopics { filter, written, reason } in lost {
@@ -72,6 +60,15 @@ impl Losses {
             }
         }
         patterns
+    }
+
+    /// Records that the device at `position` does not get a pattern after all.
+    pub(super) fn add(&mut self, position: usize, pattern: ImportedPattern, reason: &'static str) {
+        let key = (pattern.pattern, String::new(), reason, !pattern.is_subscribe);
+        let devices = self.found.entry(key).or_default();
+        if devices.last() != Some(&position) {
+            devices.push(position);
+        }
     }
 
     /// [`is_valid_pattern`], with a cache.

@@ -1,27 +1,31 @@
 //! Converts another broker's per-user permissions to a few topic rules that each cover many devices.
 //!
 //! An importer computes each device's permissions as sets of [`topics`], and [`losses`] reports those that rules cannot
-//! express. Devices with equal permissions share a rule. Every rule selects one device or an import label, because the
-//! registry may also hold devices from other sources.
+//! express. Devices with equal permissions share a rule, whose [`lists`] keep each pattern with its exceptions. Every
+//! rule selects one device or an import label, because the registry may also hold devices from other sources.
 
+pub mod lists;
 mod losses;
 pub mod topics;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use rookery_engine::domain::pattern::CLIENT_ID_PLACEHOLDER;
 use rookery_engine::domain::rule::{GENERAL_RULES_MAX, PATTERNS_PER_RULE_MAX, Rule, check_rules};
 
+use self::lists::{ImportedPattern, pack};
 use self::losses::Losses;
-pub use self::losses::is_valid_pattern;
 use self::topics::TopicSet;
 use super::STANDARD_TOPICS;
 use super::fleet::{ImportedDevice, ImportedRegistry, ImportedRule};
 use super::names::digest;
-use super::report::ImportReport;
+use super::report::{ImportReport, code};
 use crate::source::{RIGHTS_LABEL, SOURCE_LABEL};
 
 /// Length of the hash in the label that identifies a set of permissions.
 const RIGHTS_DIGITS: usize = 16;
+
+const NO_ROOM: &str = "with its exceptions or client ID, the registry would have too many rules";
 
 /// One device's permissions in the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,8 +36,7 @@ pub struct SourceRights {
     pub subscribe: TopicSet,
 }
 
-/// Rule patterns, each flagged true for subscribe or false for publish.
-type RulePatterns = BTreeSet<(bool, String)>;
+type RulePatterns = BTreeSet<ImportedPattern>;
 
 impl SourceRights {
     /// Forms the union with `other`.
@@ -56,17 +59,28 @@ pub fn grant(registry: &mut ImportedRegistry, rights: Vec<SourceRights>, report:
     let mut losses = Losses::new(registry);
     let mut patterns: Vec<RulePatterns> = Vec::with_capacity(rights.len());
     for (device, own) in registry.devices.iter().enumerate().zip(rights) {
-        let publish = losses.patterns(device, own.publish, true).into_iter().map(|it| (false, it));
-        let subscribe = losses.patterns(device, own.subscribe, false).into_iter().map(|it| (true, it));
-        patterns.push(publish.chain(subscribe).collect());
+        let publish = losses.patterns(device, own.publish, true);
+        patterns.push(publish.into_iter().chain(losses.patterns(device, own.subscribe, false)).collect());
     }
     generalize(&registry.devices, &mut patterns, &mut losses);
-    losses.report(&registry.devices, report);
     for device in &mut registry.devices {
         device.labels.insert(SOURCE_LABEL.to_owned(), registry.source.name.clone());
     }
-    let rules = rules(&mut registry.devices, patterns, &registry.source.name);
-    let errors = check_rules(&rules.iter().map(as_on_server).collect::<Vec<_>>(), STANDARD_TOPICS);
+    let check = |rules: &[ImportedRule]| {
+        check_rules(&rules.iter().map(as_on_server).collect::<Vec<_>>(), STANDARD_TOPICS)
+    };
+    let mut rules = build_rules(&mut registry.devices, &patterns, &registry.source.name);
+    if !check(&rules).is_empty() {
+        // Exceptions need rules of their own. A registry that fits without them must still be imported.
+        for (position, own) in patterns.iter_mut().enumerate() {
+            let dropped = own.extract_if(.., ImportedPattern::needs_format_7);
+            dropped.for_each(|pattern| losses.add(position, pattern, NO_ROOM));
+        }
+        rules = build_rules(&mut registry.devices, &patterns, &registry.source.name);
+    }
+    losses.report(&registry.devices, report);
+    report_client_ids(&patterns, report);
+    let errors = check(&rules);
     report.missing(
         "Too many topic rules",
         "`rookery apply` will reject them. Give devices with the same permissions topics that differ only by ID, \
@@ -76,15 +90,26 @@ pub fn grant(registry: &mut ImportedRegistry, rights: Vec<SourceRights>, report:
     registry.rules = Some(rules);
 }
 
+fn report_client_ids(patterns: &[RulePatterns], report: &mut ImportReport) {
+    let all = patterns.iter().flatten().map(|it| it.pattern.as_str());
+    let by_client_id: BTreeSet<&str> = all.filter(|it| it.contains(CLIENT_ID_PLACEHOLDER)).collect();
+    report.widened(
+        "Topics that depend on the client ID",
+        "As in the source, a client can choose any client ID. Here, a client with another username can also use the \
+         same ID without disconnecting its holder. Prefer `{id}` if the client ID equals the username.",
+        by_client_id.into_iter().map(code).collect(),
+    );
+}
+
 /// Builds one rule for the patterns common to all devices. Devices with the same remaining patterns share a label and a
 /// rule.
-fn rules(devices: &mut [ImportedDevice], patterns: Vec<RulePatterns>, source: &str) -> Vec<ImportedRule> {
+fn build_rules(devices: &mut [ImportedDevice], patterns: &[RulePatterns], source: &str) -> Vec<ImportedRule> {
     let mut common = patterns.first().cloned().unwrap_or_default();
     common.retain(|pattern| patterns.iter().all(|own| own.contains(pattern)));
     let mut groups: HashMap<RulePatterns, Vec<usize>> = HashMap::new();
-    for (position, mut own) in patterns.into_iter().enumerate() {
-        own.retain(|pattern| !common.contains(pattern));
-        groups.entry(own).or_default().push(position);
+    for (position, own) in patterns.iter().enumerate() {
+        devices[position].labels.remove(RIGHTS_LABEL);
+        groups.entry(own - &common).or_default().push(position);
     }
     let mut groups: Vec<_> = groups.into_iter().filter(|(own, _)| !own.is_empty()).collect();
     // The number of label-based rules is limited, so the largest groups get them first.
@@ -93,11 +118,16 @@ fn rules(devices: &mut [ImportedDevice], patterns: Vec<RulePatterns>, source: &s
     add(&mut rules, &format!("label.{SOURCE_LABEL}"), source, &common);
     let mut general_count = rules.len();
     for (own, members) in groups {
-        let count = own.len().div_ceil(PATTERNS_PER_RULE_MAX);
+        let count = pack(&own, PATTERNS_PER_RULE_MAX).len();
         if members.len() > 1 && general_count + count <= GENERAL_RULES_MAX {
             general_count += count;
             // The label is a hash of the permissions, so it is stable across imports.
-            let text: String = own.iter().map(|(reads, pattern)| format!("{reads}\0{pattern}\0")).collect();
+            let text = |it: &ImportedPattern| {
+                let exceptions: String =
+                    it.exceptions.iter().flat_map(|pattern| [pattern.as_str(), "\0"]).collect();
+                format!("{}\0{}\0{exceptions}", it.is_subscribe, it.pattern)
+            };
+            let text: String = own.iter().map(text).collect();
             let value = digest(&text, RIGHTS_DIGITS);
             for member in members {
                 devices[member].labels.insert(RIGHTS_LABEL.to_owned(), value.clone());
@@ -126,7 +156,11 @@ fn generalize(devices: &[ImportedDevice], patterns: &mut [RulePatterns], losses:
     // The first device that has a template, and whether another has it too.
     let mut users: HashMap<String, (usize, bool)> = HashMap::new();
     for (position, (device, own)) in devices.iter().zip(patterns.iter()).enumerate() {
-        for template in own.iter().filter_map(|(_, pattern)| template(device, pattern)) {
+        for template in own
+            .iter()
+            .flat_map(|it| it.exceptions.iter().chain([&it.pattern]))
+            .filter_map(|it| template(device, it))
+        {
             let (first, is_shared) = users.entry(template).or_insert((position, false));
             *is_shared |= *first != position;
         }
@@ -136,24 +170,21 @@ fn generalize(devices: &[ImportedDevice], patterns: &mut [RulePatterns], losses:
         return;
     }
     for (device, own) in devices.iter().zip(patterns) {
-        let shared = |(reads, pattern): (bool, String)| {
-            (reads, template(device, &pattern).filter(|it| users.contains_key(it)).unwrap_or(pattern))
+        let general =
+            |text: String| template(device, &text).filter(|it| users.contains_key(it)).unwrap_or(text);
+        let shared = |ImportedPattern { is_subscribe, pattern, exceptions }| ImportedPattern {
+            is_subscribe,
+            pattern: general(pattern),
+            exceptions: exceptions.into_iter().map(general).collect(),
         };
         *own = std::mem::take(own).into_iter().map(shared).collect();
     }
 }
 
 fn add(rules: &mut Vec<ImportedRule>, key: &str, value: &str, patterns: &RulePatterns) {
-    for patterns in Vec::from_iter(patterns).chunks(PATTERNS_PER_RULE_MAX) {
-        let those = |wanted: bool| {
-            patterns
-                .iter()
-                .filter(|(reads, _)| *reads == wanted)
-                .map(|(_, pattern)| pattern.clone())
-                .collect()
-        };
+    for [publish, subscribe] in pack(patterns, PATTERNS_PER_RULE_MAX) {
         let devices = BTreeMap::from([(key.to_owned(), value.to_owned())]);
-        rules.push(ImportedRule { devices, publish: those(false), subscribe: those(true) });
+        rules.push(ImportedRule { devices, publish, subscribe });
     }
 }
 
@@ -181,7 +212,7 @@ mod tests {
             registry.devices.push(ImportedDevice { id: (*id).to_owned(), ..ImportedDevice::default() });
             let sure = filters.iter().map(|text| SourceFilter::literal(text)).collect();
             rights.push(SourceRights {
-                publish: TopicSet { sure, lost: Vec::new() },
+                publish: TopicSet { sure, ..TopicSet::default() },
                 ..SourceRights::default()
             });
         }

@@ -128,6 +128,12 @@ impl RowReader<'_> {
                     Ok(()) => text.clone_into(&mut device.description),
                     Err(error) => self.errors.add(location, format!("description {error}")),
                 },
+                Field::Type if text == "device" => {}
+                // Importing an application as a device would give it the permissions of the devices.
+                Field::Type => self.errors.add(
+                    location,
+                    "device.type must be device; list users and services in a fleet file's devices_from instead",
+                ),
                 Field::CreatedAt if is_time(text) => text.clone_into(&mut device.created_at),
                 Field::CreatedAt => self.unknown_times.push(format!("line {line}: {}", code(text))),
                 Field::Label(key) => {

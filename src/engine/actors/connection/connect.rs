@@ -43,6 +43,8 @@ use crate::actors::space::traffic::Presence;
 use crate::actors::space_actor::SpaceActor;
 use crate::actors::space_actor::messages::{Attach, Attached, NotAttached};
 use crate::domain::catalog::{Catalog, SessionRequest};
+use crate::domain::device_type::DeviceType;
+use crate::domain::pattern::ClientIdValue;
 use crate::domain::queue::{QueueAddress, QueueId};
 use crate::domain::resolve;
 use crate::domain::session::{ClientName, SessionId, Will};
@@ -449,7 +451,7 @@ impl ConnectionActor {
             );
         }
         if let Some(will) = connecting.will.as_ref().filter(|will| !is_bridge_state(&will.topic)) {
-            self.check_will(&identity, &will.topic);
+            self.check_will(&identity, &granted.client_id, &will.topic);
         }
         let settings = &self.environment.settings;
         self.packet_bytes_max = settings.payload_bytes_max + TOPIC_BYTES_MAX + PACKET_OVERHEAD_BYTES;
@@ -478,6 +480,11 @@ impl ConnectionActor {
         session.persistent = granted.persistent;
         session.wants_persistence = session_expiry_s > 0;
         session.is_bridge = is_bridge;
+        if session.identity.principal.device().is_some() {
+            // A session that has already ended gets the type with the most checks, until its connection closes.
+            let stored = |it: &Catalog| it.session(session.session_lease.id).map(|stored| stored.device_type);
+            session.device_type = self.environment.catalog.read(stored).unwrap_or(DeviceType::User);
+        }
         self.phase = Phase::Live(Box::new(session));
         Flow::Continue
     }
@@ -508,9 +515,10 @@ impl ConnectionActor {
     }
 
     /// Logs a forbidden last will topic at CONNECT. Otherwise the user would notice only when the last will is due.
-    fn check_will(&self, identity: &ClientIdentity, topic: &str) {
+    fn check_will(&self, identity: &ClientIdentity, client_id: &str, topic: &str) {
         let decide = |catalog: &Catalog| {
-            resolve::publish(&identity.principal, topic, &catalog.with_labels(identity.credential.labels()))
+            let names = catalog.with_client(identity.credential.labels(), ClientIdValue::Sent(client_id));
+            resolve::publish(&identity.principal, topic, &names)
         };
         if self.environment.catalog.read(decide).is_err() {
             self.environment.event_log.will_not_allowed(identity, topic);

@@ -231,7 +231,8 @@ impl LiveSession {
             return Ok(Rc::clone(route));
         }
         let (principal, labels) = (&self.identity.principal, self.identity.credential.labels());
-        let route = lookup::find(&environment.catalog, shard, &self.space, principal, labels, topic)?;
+        let client = (labels, self.client.client_id.as_str());
+        let route = lookup::find(&environment.catalog, shard, &self.space, principal, client, topic)?;
         self.last_route = Some(Rc::clone(&route));
         Ok(route)
     }

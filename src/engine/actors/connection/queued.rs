@@ -342,11 +342,10 @@ impl LiveSession {
         let outlived = || next.has_begun().then(|| queued.properties_with_expiry(1));
         let properties = queued.properties_at(shard.time()).or_else(outlived).ok_or(DropReason::Expired)?;
         let (topic, name) = queued.topic_and_name().ok_or(DropReason::Damaged)?;
-        if !environment.catalog.may_still_read(
-            &self.identity.principal,
-            self.identity.credential.labels(),
-            topic,
-        ) {
+        let (principal, labels) = (&self.identity.principal, self.identity.credential.labels());
+        let is_by_rule = !topic.starts_with('$') || self.device_type.is_application();
+        if is_by_rule && !environment.catalog.may_still_read(principal, labels, self.client_id_value(), topic)
+        {
             return Err(DropReason::Forbidden);
         }
         let Some(outbox) = shard.get(target) else { return Ok(None) };

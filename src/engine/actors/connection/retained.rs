@@ -20,7 +20,7 @@ use crate::actors::shard::{self, ShardState, flusher};
 use crate::actors::space_actor::messages::{FilterRequest, StoredDelivery};
 use crate::domain::catalog::{Catalog, DueMessage, LogPosition, RetainedReader, StoredMessage};
 use crate::domain::connection_event::SubscriptionFault;
-use crate::domain::label_source::LabelSource;
+
 use crate::domain::principal::SpaceId;
 use crate::domain::subscription::SubscriptionOptions;
 use crate::mqtt::packet::subscribe::RetainHandling;
@@ -42,10 +42,15 @@ pub struct CatchUp {
 
 impl CatchUp {
     /// Must be called before the SUBSCRIBE is proposed.
-    pub(super) fn new(environment: &Environment, shard: &mut ShardState, labels: &LabelSource) -> Self {
+    pub(super) fn new(environment: &Environment, shard: &mut ShardState, session: &LiveSession) -> Self {
         let held_from_index = environment.catalog.read(Catalog::applied_index);
         flusher::drain_inbox(shard);
-        Self { reader: RetainedReader::new(labels.clone()), held_from_index, has_used_window: false }
+        let reader = RetainedReader::new(session.identity.credential.labels().clone());
+        Self {
+            reader: reader.with_client_id(session.client_id_value()),
+            held_from_index,
+            has_used_window: false,
+        }
     }
 
     /// Records the stored messages that were sent with a SUBACK.

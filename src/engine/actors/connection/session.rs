@@ -19,6 +19,8 @@ use crate::actors::space::Space;
 use crate::actors::space::namesakes::is_shared;
 use crate::actors::space_actor::SpaceActor;
 use crate::actors::space_actor::activity::{Activity, Reporter};
+use crate::domain::device_type::DeviceType;
+use crate::domain::pattern::ClientIdValue;
 use crate::domain::principal::Principal;
 use crate::domain::rate::Rate;
 use crate::domain::session::{ClientName, SessionId, Will};
@@ -57,6 +59,8 @@ pub struct LiveSession {
     pub(super) withheld_stored_for: Option<u16>,
     /// Whether the client is an MQTT 3.x bridge, which needs No Local and Retain As Published but cannot request them.
     pub is_bridge: bool,
+    /// As in the catalog's session.
+    pub device_type: DeviceType,
     /// The route of the last publish: most clients publish to one topic.
     pub(super) last_route: Option<Rc<Route>>,
     /// The client's retained messages that are in flight through the Raft log.
@@ -98,6 +102,7 @@ impl LiveSession {
             has_reported_reply: false,
             withheld_stored_for: None,
             is_bridge: false,
+            device_type: DeviceType::default(),
             last_route: None,
             logged: RetainedOrder::default(),
             catch_up: None,
@@ -117,11 +122,22 @@ impl LiveSession {
             && !self.space.namesakes.is_newest(&self.client.client_id, self.session_lease.id)
     }
 
+    /// The value of `{client_id}` in topic rules.
+    pub(super) fn client_id_value(&self) -> ClientIdValue<'_> {
+        if self.identity.is_view() {
+            ClientIdValue::Missing
+        } else {
+            ClientIdValue::Sent(&self.client.client_id)
+        }
+    }
+
     /// The publish rate limit of this device connection, or of the whole broker namespace (U-M11).
     #[inline]
     pub(super) fn rate(&self, settings: &ConnectionSettings) -> Option<Rate> {
         match self.identity.principal {
-            Principal::Device { .. } => settings.device_rate,
+            Principal::Device { .. } => {
+                settings.device_rate.filter(|_| self.device_type != DeviceType::Service)
+            }
             Principal::Broker(_) => settings.broker_rate,
             _ => None,
         }

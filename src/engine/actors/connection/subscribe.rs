@@ -79,10 +79,7 @@ impl LiveSession {
         run: PacketRun<FilterRequest>,
         context: &Context<ConnectionActor>,
     ) -> bool {
-        let begun = self
-            .catch_up
-            .is_none()
-            .then(|| Box::new(CatchUp::new(environment, shard, self.identity.credential.labels())));
+        let begun = self.catch_up.is_none().then(|| Box::new(CatchUp::new(environment, shard, self)));
         let message = Subscribe {
             session_lease: Arc::clone(&self.session_lease),
             span: traces::subscribe(run.filters.len()),

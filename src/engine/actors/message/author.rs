@@ -5,6 +5,7 @@
 //! they never receive it, because a node removes such properties from forwarded messages.
 
 use crate::domain::address::CanonicalTopic;
+use crate::domain::catalog::Catalog;
 use crate::domain::id::DeviceId;
 use crate::domain::principal::SpaceId;
 use crate::domain::session::ClientName;
@@ -37,12 +38,20 @@ pub fn decode(properties: Properties<'_>) -> Option<ClientName> {
 }
 
 /// The only identity that may publish to a built-in topic. `None` if several may.
-pub fn sole_publisher<'a>(space: &'a SpaceId, topic: &'a CanonicalTopic) -> Option<&'a str> {
-    if topic.kind()?.is_from_device() { topic.device().map(DeviceId::as_str) } else { Some(space.as_str()) }
+pub fn sole_publisher<'a>(
+    catalog: &Catalog,
+    space: &'a SpaceId,
+    topic: &'a CanonicalTopic,
+) -> Option<&'a str> {
+    match topic.kind()?.is_from_device() {
+        true => topic.device().map(DeviceId::as_str),
+        false => (!catalog.may_have_other_senders(space)).then(|| space.as_str()),
+    }
 }
 
 /// The publisher of a stored message. The catalog records `device` only for custom topics.
 pub fn of_stored<'a>(
+    catalog: &Catalog,
     space: &'a SpaceId,
     topic: &'a CanonicalTopic,
     device: Option<&'a DeviceId>,
@@ -50,7 +59,7 @@ pub fn of_stored<'a>(
     if topic.is_custom() {
         Some(device.map_or(space.as_str(), DeviceId::as_str))
     } else {
-        sole_publisher(space, topic)
+        sole_publisher(catalog, space, topic)
     }
 }
 

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use smol_str::SmolStr;
 
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::space::shared_subscriptions::LiveSharedSubscription;
@@ -48,6 +49,8 @@ pub struct Route {
     /// and 0 if there are none. Other nodes skip newer connections, whose client may have received the message before
     /// it moved there.
     pub(crate) last_attached: u64,
+    /// Set if the publish is allowed only with this client ID.
+    pub(crate) client_id: Option<Box<SmolStr>>,
 }
 
 /// The route of QoS 1 and 2 messages to a topic that has queues.
@@ -310,6 +313,7 @@ impl Route {
             groups,
             queued: None,
             last_attached: 0,
+            client_id: None,
         }
     }
 }

@@ -23,6 +23,7 @@ use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::Catalog;
 use crate::domain::index::{Matches, NameGroup};
 use crate::domain::label_source::LabelSource;
+use crate::domain::pattern::ClientIdValue;
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueueId;
 use crate::domain::queue::copies::{self, is_queued};
@@ -63,7 +64,7 @@ pub fn find(
     shard: &ShardState,
     space: &Space,
     principal: &Principal,
-    labels: &LabelSource,
+    (labels, client_id): (&LabelSource, &str),
     topic: &str,
 ) -> Result<Rc<Route>, PublishRefusal> {
     let key = RouteKey { publisher: principal.clone(), labels: labels.clone(), topic: topic.into() };
@@ -72,11 +73,18 @@ pub fn find(
         let cached = cache.entry(key);
         if let Entry::Occupied(cached) = &cached
             && cached.get().is_current(topic, space)
+            && cached.get().client_id.as_ref().is_none_or(|needed| **needed == client_id)
         {
             return Ok(Rc::clone(cached.get()));
         }
         shard.handle().counters.route_misses.add(1);
-        let route = Rc::new(compute(catalog, space, principal, labels, topic)?);
+        let route = match compute(catalog, space, principal, labels, topic) {
+            Ok(route) => Rc::new(route),
+            Err(PublishRefusal::Forbidden) => {
+                compute_for_client(catalog, space, principal, (labels, client_id), topic)?
+            }
+            Err(refusal) => return Err(refusal),
+        };
         cached.insert_entry(Rc::clone(&route));
         if cache.len() > CACHED_ROUTES_MAX.get() {
             cache.clear();
@@ -85,10 +93,25 @@ pub fn find(
     })
 }
 
-/// Resolves a publish and finds its subscribers.
+/// The route of a publish that is forbidden without a client ID. Only such a route records the ID, so that clients
+/// with one username still share all other routes.
+#[cold]
+fn compute_for_client(
+    catalog: &CatalogHandle,
+    space: &Space,
+    principal: &Principal,
+    (labels, client_id): (&LabelSource, &str),
+    topic: &str,
+) -> Result<Rc<Route>, PublishRefusal> {
+    let route = compute_with(catalog, space, principal, (labels, ClientIdValue::Sent(client_id)), topic)?;
+    Ok(Rc::new(Route { client_id: Some(Box::new(client_id.into())), ..route }))
+}
+
+/// Resolves a publish without a client ID, and finds its subscribers.
 ///
 /// # Errors
 /// [`PublishRefusal`].
+#[inline]
 pub fn compute(
     catalog: &CatalogHandle,
     space: &Space,
@@ -96,9 +119,19 @@ pub fn compute(
     labels: &LabelSource,
     topic: &str,
 ) -> Result<Route, PublishRefusal> {
+    compute_with(catalog, space, principal, (labels, ClientIdValue::Missing), topic)
+}
+
+fn compute_with(
+    catalog: &CatalogHandle,
+    space: &Space,
+    principal: &Principal,
+    (labels, client_id): (&LabelSource, ClientIdValue<'_>),
+    topic: &str,
+) -> Result<Route, PublishRefusal> {
     let sends_authors = catalog.supports(Feature::MESSAGE_AUTHORS);
     let (begun, retains, mailbox) = catalog.read(|catalog| {
-        let canonical = resolve::publish(principal, topic, &catalog.with_labels(labels))?;
+        let canonical = resolve::publish(principal, topic, &catalog.with_client(labels, client_id))?;
         let retains = canonical.is_custom() && catalog.keeps_retained(&space.id);
         let mailbox = catalog.mailbox_use(&space.id, &canonical);
         Ok::<_, PublishRefusal>((begin(space, canonical, topic, catalog), retains, mailbox))
@@ -350,6 +383,7 @@ fn to_connections(
         groups: Box::default(),
         queued: None,
         last_attached: 0,
+        client_id: None,
     }
 }
 

@@ -274,13 +274,12 @@ impl EventLog {
 
     /// Logs granted filters that can never match, because the client looks healthy but receives nothing. Clients
     /// resubscribe on each connection, so the line in the node's log is rate-limited.
-    pub fn unmatchable_subscriptions(
-        &self,
-        principal: &Principal,
-        address: Option<IpAddr>,
-        filters: &[&str],
-    ) {
+    pub fn unmatchable_subscriptions(&self, session: &Session, filters: &[&str]) {
+        let (principal, address) = (&session.principal, session.peer);
         let remedy = match principal.device() {
+            Some(_) if session.device_type.is_application() => {
+                "an application reads only what topic rules grant to it"
+            }
             Some(_) => "a device reads $me/device/commands/#, $me/device/config/# and its aliases",
             None => "a registry reads $devices/+/events/#, $devices/+/state/# and aliases of its devices",
         };
@@ -319,10 +318,10 @@ impl EventLog {
 
     /// Logs that a persistent session was deleted to make room for another.
     pub fn session_displaced(&self, session: &Session, cause: DisplacementCause) {
-        let limit = match (cause, session.principal.device()) {
+        let limit = match (cause, session.has_backend_limits()) {
             (DisplacementCause::GroupFull, _) => "the member limit of a shared subscription",
-            (DisplacementCause::SessionQuota, Some(_)) => "quotas.sessions_per_device_max",
-            (DisplacementCause::SessionQuota, None) => "quotas.sessions_per_login_max",
+            (DisplacementCause::SessionQuota, false) => "quotas.sessions_per_device_max",
+            (DisplacementCause::SessionQuota, true) => "quotas.sessions_per_login_max",
         };
         if cause == DisplacementCause::SessionQuota
             && let Some(messages) = self.displaced_queues.take(session.id)

@@ -16,6 +16,7 @@ use crate::actors::address::slot::LocalSlot;
 use crate::actors::message::{AssignedMessage, OutgoingMessage};
 use crate::actors::space::shared_subscriptions::{ConnectedMember, LiveSharedSubscriptions};
 use crate::domain::catalog::MailboxStep;
+use crate::domain::pattern::ClientIdValue;
 use crate::domain::queue::ledger::DropReason;
 use crate::domain::queue::shared_subscription_feed::{SharedQueuePosition, SharedSubscriptionFeed};
 use crate::domain::queue::{QueueAddress, QueueId, QueuedMessage};
@@ -322,7 +323,12 @@ impl PersistentSharedSubscriptions<'_> {
         let (topic, name) = queued.topic_and_name().ok_or(DropReason::Damaged)?;
         let context = self.shard.groups.context.as_ref();
         if !context.is_some_and(|context| {
-            context.catalog.may_still_read(&consumer.principal, &consumer.labels, topic)
+            context.catalog.may_still_read(
+                &consumer.principal,
+                &consumer.labels,
+                ClientIdValue::Missing,
+                topic,
+            )
         }) {
             return Err(DropReason::Forbidden);
         }

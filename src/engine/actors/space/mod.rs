@@ -17,7 +17,7 @@ pub mod table;
 pub mod traffic;
 
 use std::collections::{HashMap, HashSet};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -34,9 +34,11 @@ use crate::domain::catalog::Catalog;
 use crate::domain::index::{Matches, SubscriptionIndex};
 use crate::domain::interest::Interest;
 use crate::domain::names::Names as _;
+use crate::domain::pattern::named_device;
 use crate::domain::principal::SpaceId;
 use crate::domain::rate::Rate;
-use crate::domain::resolve::CustomSelection;
+use crate::domain::resolve::TopicOptions;
+use crate::domain::rule_selection::RuleSelection;
 use crate::domain::session::SessionId;
 use crate::domain::subscription::Grant;
 use crate::store::queues::QueueAllowance;
@@ -82,6 +84,8 @@ pub struct Space {
     names_epoch: AtomicU64,
     /// The number of subscriptions to monitoring topics, on all nodes.
     monitoring: AtomicUsize,
+    /// Whether an application receives monitoring topics.
+    is_monitored_by_rule: AtomicBool,
     /// The end of [`Self::repeat_monitoring`], in seconds since 1970.
     repeats_until_s: AtomicU64,
     /// When the rate limit bucket that the space's clients share is full again, see [`Rate`].
@@ -105,6 +109,7 @@ impl Space {
             index_epoch: AtomicU64::new(0),
             names_epoch: AtomicU64::new(0),
             monitoring: AtomicUsize::new(0),
+            is_monitored_by_rule: AtomicBool::new(false),
             repeats_until_s: AtomicU64::new(0),
             full_at_ns: AtomicU64::new(0),
             snapshots: Mutex::default(),
@@ -151,39 +156,43 @@ impl Space {
         self.index_epoch.fetch_add(1, Ordering::Release);
     }
 
-    /// Replaces the custom topic patterns of a device's session. For the observer only, like [`Self::change`].
-    pub fn select_custom(&self, session: SessionId, selection: CustomSelection) {
+    /// Replaces what a session receives because of the topic rules. For the observer only, like [`Self::change`].
+    pub fn select(&self, session: SessionId, selection: RuleSelection) {
         self.reindexing.skip(session);
-        if self.index.write().select_custom(session, selection) {
+        let mut index = self.index.write();
+        if index.select(session, selection) {
+            self.is_monitored_by_rule.store(index.has_monitoring_entries(), Ordering::Relaxed);
             self.index_epoch.fetch_add(1, Ordering::Release);
         }
     }
 
-    /// Runs [`Self::select_custom`] in the background for all sessions of a registry, with the topic rules in
-    /// `catalog`.
-    pub fn reindex(self: &Arc<Self>, catalog: &Catalog) {
+    /// Runs [`Self::select`] in the background for all sessions of a registry, with the topic rules in `catalog`.
+    pub fn reindex(self: &Arc<Self>, catalog: &Catalog, options: TopicOptions) {
         if !self.reindexing.request(catalog) {
             return;
         }
         let space = Arc::clone(self);
         let worker = std::thread::Builder::new().name("reindex".to_owned());
-        if let Err(error) = worker.spawn(move || space.run_passes()) {
+        if let Err(error) = worker.spawn(move || space.run_passes(options)) {
             tracing::warn!(target: LOG_TARGET, %error, "cannot start a thread to apply new topic rules; clients wait until the rules are applied");
-            self.run_passes();
+            self.run_passes(options);
         }
     }
 
-    fn run_passes(&self) {
+    fn run_passes(&self, options: TopicOptions) {
         let SpaceId::Registry(registry) = &self.id else { unreachable!("only registries have rules") };
         while let Some(catalog) = self.reindexing.next_pass() {
             std::thread::sleep(PASS_DELAY.get());
             let mut fresh = SubscriptionIndex::default();
             for session in catalog.device_sessions(registry, None) {
-                fresh.select_custom(session.id, catalog.custom_selection(session));
+                fresh.select(session.id, catalog.rule_selection(session, options));
             }
             // The swap moves the old patterns into `fresh`, which frees them after the locks are released.
-            self.reindexing
-                .commit(|changed| self.index.write().swap_custom(&mut fresh, changed.iter().copied()));
+            self.reindexing.commit(|changed| {
+                let mut index = self.index.write();
+                index.swap_custom(&mut fresh, changed.iter().copied());
+                self.is_monitored_by_rule.store(index.has_monitoring_entries(), Ordering::Relaxed);
+            });
             self.index_epoch.fetch_add(1, Ordering::Release);
         }
     }
@@ -199,6 +208,7 @@ impl Space {
         self.reindexing.cancel();
         let mut index = self.index.write();
         let old = std::mem::replace(&mut *index, fresh);
+        self.is_monitored_by_rule.store(false, Ordering::Relaxed);
         self.monitoring.store(monitoring, Ordering::Relaxed);
         self.index_epoch.fetch_add(1, Ordering::Release);
         self.names_changed();
@@ -214,15 +224,24 @@ impl Space {
     /// The subscribers of the topic on all nodes, and the names they get it under. The caller holds the catalog's lock.
     pub fn matches(&self, topic: &CanonicalTopic, catalog: &Catalog) -> Matches<SessionId> {
         let aliases = topic.device().map(|device| catalog.aliases_of(device)).unwrap_or_default();
-        let may_be_outdated = topic.is_custom() && self.reindexing.is_running();
+        let is_reindexing = self.reindexing.is_running();
         let mut found = Matches::default();
         let settings = || catalog.topic_settings_of(&self.id);
-        self.index.read().matches_with(topic, &aliases, || settings().strict_topics, &mut found);
+        let label = |key: &str| match &self.id {
+            SpaceId::Registry(registry) => catalog.target_label(registry, named_device(topic.as_str())?, key),
+            SpaceId::Broker(_) => None,
+        };
+        let index = self.index.read();
+        index.matches_with(topic, &aliases, || settings().strict_topics, label, &mut found);
+        let may_be_outdated = is_reindexing && (topic.is_custom() || index.has_built_in_entries());
+        drop(index);
         if let TopicClass::Monitoring { device } = topic.class() {
             let settings = settings();
             if settings.private_monitoring {
                 found.retain(|id| {
-                    catalog.session(id).is_some_and(|it| settings.shows_monitoring(&it.principal, device))
+                    catalog.session(id).is_some_and(|it| {
+                        it.device_type.is_application() || settings.shows_monitoring(&it.principal, device)
+                    })
                 });
             }
         }
@@ -244,7 +263,7 @@ impl Space {
         let online = found.groups.iter().flat_map(|group| catalog.without_offline(&group.targets));
         let forbidden: HashSet<SessionId> = online
             .map(|(id, _)| id)
-            .filter(|id| is_checked(*id) && !catalog.may_read_custom(*id, topic.as_str()))
+            .filter(|id| is_checked(*id) && !catalog.rules_still_allow(*id, topic.as_str()))
             .collect();
         if !forbidden.is_empty() {
             found.retain(|id| !forbidden.contains(&id));
@@ -258,7 +277,7 @@ impl Space {
 
     /// Whether a session of the cluster subscribes to monitoring topics of the space.
     pub fn is_monitored(&self) -> bool {
-        self.monitoring.load(Ordering::Relaxed) > 0
+        self.monitoring.load(Ordering::Relaxed) > 0 || self.is_monitored_by_rule.load(Ordering::Relaxed)
     }
 
     /// Called when a local session subscribes to monitoring topics. It may have missed recent updates from other nodes,

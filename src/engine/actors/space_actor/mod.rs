@@ -6,9 +6,11 @@
 //!
 //! [`messages`] defines its requests and responses. `sessions` handles CONNECT, and `subscriptions` handles SUBSCRIBE
 //! and UNSUBSCRIBE, with a shortcut for a `repeated_config`. `monitoring` tracks when devices were last seen, from the
-//! reports of [`activity`]. `running` starts and finds the actors.
+//! reports of [`activity`]. `applications` get their first messages by their rules. `running` starts and finds the
+//! actors.
 
 pub mod activity;
+mod applications;
 pub mod messages;
 mod monitoring;
 mod repeated_config;

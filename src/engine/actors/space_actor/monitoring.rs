@@ -13,10 +13,11 @@ use crate::actors::message::OutgoingMessage;
 use crate::actors::routing::fan_out;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::command::LastSeen;
-use crate::domain::catalog::page::PageRequest;
+
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::interest::{Interest, MonitoringScope};
 use crate::domain::monitoring::{Access, MonitoringRecord};
+use crate::domain::names::Names as _;
 use crate::domain::principal::SpaceId;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::properties::Properties;
@@ -79,7 +80,7 @@ impl SpaceActor {
     }
 
     /// A device's record from the catalog, merged with its unproposed updates.
-    fn record(&self, device: &DeviceId) -> MonitoringRecord {
+    pub(super) fn record(&self, device: &DeviceId) -> MonitoringRecord {
         let known = self.services.catalog.read(|catalog| catalog.monitoring(device));
         let mut record = known.unwrap_or_default();
         if let Some(unproposed) = self.monitoring.unproposed.get(device) {
@@ -88,10 +89,18 @@ impl SpaceActor {
         record
     }
 
+    /// An application has no monitoring topic, because all devices could read its address there.
+    fn has_monitoring_topic(&self, registry: &RegistryId, device: &DeviceId) -> bool {
+        self.services.catalog.read(|catalog| catalog.device_in_registry(registry, device.as_str()))
+    }
+
     /// Sends the monitoring message of a device to its subscribers on all nodes, if there are any: a fleet without
     /// subscribers to monitoring costs nothing here.
     fn send_message(&self, device: &DeviceId) {
-        let Some(registry) = self.registry_id().filter(|_| self.space.is_monitored()) else { return };
+        let registry = self.registry_id().filter(|_| self.space.is_monitored());
+        let Some(registry) = registry.filter(|registry| self.has_monitoring_topic(registry, device)) else {
+            return;
+        };
         let topic = CanonicalTopic::monitoring(device);
         let route = self.services.dispatcher.route(&self.space, &topic);
         if route.is_empty() {
@@ -105,7 +114,9 @@ impl SpaceActor {
     /// Publishes a device's newly stored times to local subscribers only. They may have subscribed after another node
     /// published those times.
     fn send_message_here(&self, device: &DeviceId) {
-        let Some(registry) = self.registry_id() else { return };
+        let Some(registry) = self.registry_id().filter(|it| self.has_monitoring_topic(it, device)) else {
+            return;
+        };
         let topic = CanonicalTopic::monitoring(device);
         let route = self.services.dispatcher.route(&self.space, &topic);
         let json = self.record(device).to_json(registry, device);
@@ -147,10 +158,7 @@ impl SpaceActor {
         let devices: Vec<DeviceId> = match scope {
             MonitoringScope::Device(device) => vec![device.clone()],
             MonitoringScope::EveryDevice => {
-                let page = PageRequest::first(room);
-                let devices =
-                    self.services.catalog.read(|catalog| catalog.devices_of_registry(registry, &page));
-                devices.items.iter().map(|device| device.id.clone()).collect()
+                self.services.catalog.view().monitored_devices(registry).take(room).cloned().collect()
             }
         };
         found.extend(devices.iter().take(room).filter_map(|device| {

@@ -206,6 +206,10 @@ fn at_limit(limit: Limit) -> Option<(Refusal, &'static str)> {
             Refusal::DeviceSessionLimit,
             "all persistent sessions that quotas.sessions_per_device_max allows are connected",
         ),
+        Limit::ConnectionsPerUser => (
+            Refusal::DeviceSessionLimit,
+            "the user has as many connections as quotas.sessions_per_device_max allows",
+        ),
         Limit::SessionsPerLogin => (
             Refusal::BackendSessionLimit,
             "all persistent sessions that quotas.sessions_per_login_max allows are connected",

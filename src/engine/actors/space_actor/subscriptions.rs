@@ -22,6 +22,7 @@ use actix::prelude::{AsyncContext, Context, Handler, Message};
 use rookery_thresholds::Threshold;
 
 use super::SpaceActor;
+use super::applications::{LABEL_INDEX_POLL_INTERVAL, selects_stored};
 use super::messages::{FilterRequest, StoredDelivery, Subscribe, Subscribed, Unsubscribe, Unsubscribed};
 use crate::actors::address::post::post_always;
 use crate::actors::close::CloseReason;
@@ -35,8 +36,10 @@ use crate::domain::catalog::rejection::Rejection;
 use crate::domain::catalog::{Catalog, LogPosition};
 use crate::domain::connection_event::SubscriptionFault;
 use crate::domain::credential::CredentialReference;
+use crate::domain::device_type::DeviceType;
 use crate::domain::interest::Interest;
-use crate::domain::principal::{Principal, SpaceId};
+use crate::domain::pattern::ClientIdValue;
+use crate::domain::principal::SpaceId;
 use crate::domain::resolve::{self, SubscribeRefusal, TopicOptions};
 use crate::domain::session::Session;
 use crate::domain::subscription::split_shared;
@@ -76,6 +79,9 @@ fn interest_of(
     catalog: &Catalog,
     (topics, has_groups): (TopicOptions, bool),
 ) -> Result<Interest, SubscriptionFault> {
+    // The members of a shared subscription have different client IDs.
+    let client_id =
+        if split_shared(filter).is_some() { ClientIdValue::Missing } else { session.client_id_value() };
     let filter = match split_shared(filter) {
         None if filter.starts_with("$share/") => return Err(SubscriptionFault::Malformed),
         None => filter,
@@ -84,9 +90,11 @@ fn interest_of(
         Some(_) if matches!(session.credential, CredentialReference::Token(_)) => {
             return Err(SubscriptionFault::NotAllowed);
         }
+        // Each shared subscription has its own queues, and anyone who can sign up may be a user.
+        Some(_) if session.device_type == DeviceType::User => return Err(SubscriptionFault::NotAllowed),
         Some((_, filter)) => filter,
     };
-    let names = catalog.with_labels(session.credential.labels());
+    let names = catalog.with_client(session.credential.labels(), client_id);
     resolve::filter(&session.principal, filter, &names, topics).map_err(|refusal| match refusal {
         SubscribeRefusal::Malformed(_) | SubscribeRefusal::TooLong { .. } => SubscriptionFault::Malformed,
         SubscribeRefusal::UnknownDevice => SubscriptionFault::UnknownDevice,
@@ -154,7 +162,8 @@ impl SpaceActor {
         let mut resolve_all = |catalog: &Catalog| {
             let resolve_one = |filter| {
                 let interest = interest_of(session, filter, catalog, options)?;
-                if catalog.cannot_match(principal, session.credential.labels(), &interest) {
+                let names = catalog.with_client(session.credential.labels(), session.client_id_value());
+                if catalog.cannot_match(principal, &names, &interest) {
                     unmatchable.push(filter);
                 }
                 Ok(interest)
@@ -168,7 +177,7 @@ impl SpaceActor {
             false => resolve_all(&services.catalog.view()),
         };
         if !unmatchable.is_empty() {
-            services.event_log.unmatchable_subscriptions(principal, session.peer, &unmatchable);
+            services.event_log.unmatchable_subscriptions(session, &unmatchable);
         }
         interests
     }
@@ -185,6 +194,7 @@ impl SpaceActor {
     /// For each valid filter, whether it requests stored messages and can match any.
     fn wants_stored(
         &self,
+        session: &Session,
         request: &Subscribe,
         interests: &[Result<Interest, SubscriptionFault>],
     ) -> Vec<bool> {
@@ -192,7 +202,8 @@ impl SpaceActor {
         let valid =
             request.requests.iter().zip(interests).filter_map(|(asked, it)| Some((asked, it.as_ref().ok()?)));
         let wants = valid.map(|(asked, interest)| {
-            let selects = interest.stored().is_some() || retains && !asked.filter.starts_with('$');
+            let selects = selects_stored(session, interest, self.services.settings.topics)
+                || retains && !asked.filter.starts_with('$');
             selects && asked.retain_handling != RetainHandling::DoNotSend
         });
         wants.collect()
@@ -215,9 +226,10 @@ impl SpaceActor {
         }
         let mut interests = self.interests(&session, &request);
         limit_shared(known, &request.requests, &mut interests, services.settings.subscriptions_max);
-        let selects_stored = request.requests.iter().zip(&interests).any(|(asked, interest)| {
+        let needs_snapshot = request.requests.iter().zip(&interests).any(|(asked, interest)| {
             let is_queued = session.id != id && asked.options.qos != QoS::AtMostOnce;
-            !is_queued && interest.as_ref().is_ok_and(|interest| interest.stored().is_some())
+            !is_queued
+                && interest.as_ref().is_ok_and(|it| selects_stored(&session, it, services.settings.topics))
         });
         let refused: Vec<Option<SubscriptionFault>> =
             interests.iter().map(|interest| interest.as_ref().err().copied()).collect();
@@ -226,15 +238,19 @@ impl SpaceActor {
             return refuse(request, decisions);
         }
         let added = request.requests.iter().zip(&refused).filter(|(_, refused)| refused.is_none());
-        let subscriptions_max = match session.principal.device() {
-            Some(_) => services.settings.subscriptions_max,
-            None => services.settings.backend_subscriptions_max,
+        let subscriptions_max = match session.has_backend_limits() {
+            false => services.settings.subscriptions_max,
+            true => services.settings.backend_subscriptions_max,
         };
         let command = ChangeSubscriptions {
             id,
             epoch: request.session_lease.epoch,
             added: added.map(|(asked, _)| (asked.filter.clone(), asked.options)).collect(),
-            wants_stored: if session.id == id { Vec::new() } else { self.wants_stored(&request, &interests) },
+            wants_stored: if session.id == id {
+                Vec::new()
+            } else {
+                self.wants_stored(&session, &request, &interests)
+            },
             removed: Vec::new(),
             subscriptions_max: u32::try_from(subscriptions_max).unwrap_or(u32::MAX),
         };
@@ -248,7 +264,7 @@ impl SpaceActor {
                 result: Ok(changed),
             });
         }
-        let snapshot = selects_stored.then(|| self.space.snapshot_at_change(id));
+        let snapshot = needs_snapshot.then(|| self.space.snapshot_at_change(id));
         let actor = context.address();
         services.catalog.change_subscriptions_async(
             command,
@@ -294,7 +310,7 @@ impl SpaceActor {
         let stored = request.packets.iter().map(|packet| {
             let Range { start, end } = packet.filters;
             let decided = request.requests[start..end].iter().zip(&decisions[start..end]);
-            self.stored_for(&session.principal, decided, uses_queue, at_change)
+            self.stored_for(&session, decided, uses_queue, at_change)
         });
         let (stored, position) = (stored.collect(), changed.position);
         let Subscribe { packets, requests, at, span, reply, .. } = request;
@@ -328,13 +344,13 @@ impl SpaceActor {
     /// The stored and monitoring messages to send right after the SUBACK of one packet.
     fn stored_for<'a>(
         &mut self,
-        principal: &Principal,
+        session: &Session,
         decided: impl Iterator<Item = (&'a FilterRequest, &'a Result<QoS, SubscriptionFault>)>,
         uses_queue: bool,
         at_change: Option<&Catalog>,
     ) -> Vec<StoredDelivery> {
         let services = Arc::clone(&self.services);
-        let settings = &services.settings;
+        let (settings, principal) = (&services.settings, &session.principal);
         let mut stored: Vec<StoredDelivery> = Vec::new();
         let mut monitoring = Vec::new();
         for (asked, decision) in decided {
@@ -342,7 +358,12 @@ impl SpaceActor {
             if asked.retain_handling == RetainHandling::DoNotSend {
                 continue;
             }
-            if let Some(catalog) = at_change.filter(|_| !uses_queue || *granted == QoS::AtMostOnce)
+            let at_change = at_change.filter(|_| !uses_queue || *granted == QoS::AtMostOnce);
+            if session.device_type.is_application() {
+                self.start_application(session, (asked, *granted), at_change, &mut stored);
+                continue;
+            }
+            if let Some(catalog) = at_change
                 && let Ok(interest) = resolve::filter(principal, filter, catalog, settings.topics)
             {
                 let room = settings.stored_messages_per_subscribe_max.saturating_sub(stored.len());
@@ -445,6 +466,10 @@ impl Handler<Subscribe> for SpaceActor {
     type Result = ();
 
     fn handle(&mut self, message: Subscribe, context: &mut Self::Context) {
+        if self.awaits_label_index(&message) {
+            context.notify_later(message, LABEL_INDEX_POLL_INTERVAL);
+            return;
+        }
         self.subscribe(message, context);
     }
 }

@@ -21,6 +21,7 @@ use super::resources::put_command::Put;
 use super::session_state::session_settings::SessionSettingsPatch;
 use crate::domain::connection_event::End;
 use crate::domain::credential::{CertificateDigest, CredentialReference, Fingerprint};
+use crate::domain::device_type::DeviceType;
 use crate::domain::fairness::QuotaChanges;
 use crate::domain::id::{
     BrokerId, DeviceId, ExportId, FolderId, OperationId, PasswordId, RegistryId, TokenId,
@@ -199,6 +200,8 @@ pub struct CreateRegistry {
 /// A device to create.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateDevice {
+    /// Applications exist from format 7 on.
+    pub device_type: DeviceType,
     pub id: DeviceId,
     pub registry_id: RegistryId,
     /// May be empty.

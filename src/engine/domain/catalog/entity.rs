@@ -8,13 +8,14 @@ use bytes::Bytes;
 use smol_str::SmolStr;
 
 use super::session_state::session_settings::SessionSettings;
+use crate::domain::device_type::DeviceType;
 use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, RegistryId};
 use crate::domain::label_source::LabelClaims;
 use crate::domain::labels::Labels;
 use crate::domain::log_options::LogOptions;
+use crate::domain::pattern::DeviceAttributes;
 use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::rights::Rules;
-use crate::domain::rule::DeviceAttributes;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
 
@@ -153,12 +154,17 @@ pub struct Device {
     pub topic_aliases: TopicAliases,
     /// A disabled device cannot connect.
     pub is_disabled: bool,
+    /// Never changes.
+    pub device_type: DeviceType,
 }
 
 impl Device {
     /// The values that rules match on.
     pub fn traits(&self) -> DeviceAttributes<'_> {
-        DeviceAttributes { id: self.id.as_str(), name: &self.name, labels: &self.labels }
+        DeviceAttributes {
+            device_type: self.device_type,
+            ..DeviceAttributes::new(self.id.as_str(), &self.name, &self.labels)
+        }
     }
 }
 

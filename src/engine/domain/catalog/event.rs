@@ -72,7 +72,7 @@ pub enum Event {
     SpaceCreated { space: SpaceId },
     /// Topic resolution in a registry changed: a device was created or deleted, or an alias changed.
     NamesChanged { registry: RegistryId },
-    /// Permissions on custom topics may have changed, because the topic rules or a device's name or labels changed. The
+    /// Permissions may have changed, because the topic rules or a device's name or labels changed. The
     /// affected subscriptions must be narrowed again.
     RightsChanged {
         registry: RegistryId,

@@ -9,6 +9,7 @@ use crate::domain::alias::{ALIASES_PER_DEVICE_MAX, AliasError};
 use crate::domain::authority::ProvisioningError;
 use crate::domain::credential::Fingerprint;
 use crate::domain::device_command::{CommandId, CommandStatus};
+use crate::domain::device_type::DeviceType;
 use crate::domain::fairness::SharedResource;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::labels::LabelError;
@@ -72,6 +73,12 @@ pub enum Rejection {
     /// Without `strict_topics`, a pattern of a rule would name built-in topics and grant nothing.
     #[error("strict_topics: the topic rule {pattern:?} needs this setting; remove the rule first")]
     RuleNeedsStrictTopics { pattern: SmolStr },
+    /// Applications have no built-in topics of their own.
+    #[error("{id} is a {device_type}, and only devices have {feature}")]
+    IsApplication { id: DeviceId, device_type: DeviceType, feature: &'static str },
+    /// A fleet file gives an existing device another type.
+    #[error("type: {id} is a {device_type}, and its type cannot change; delete it first")]
+    OtherType { id: DeviceId, device_type: DeviceType },
     /// Another change has replaced the rules meanwhile.
     #[error("revision: the rules of registry {registry} have revision {current} now (got {given})")]
     OldRevision {
@@ -239,7 +246,9 @@ pub enum Limit {
     ClientsPerBroker,
     /// Persistent sessions of one device.
     SessionsPerDevice,
-    /// Persistent sessions of one registry or broker identity.
+    /// Connections of one user.
+    ConnectionsPerUser,
+    /// Persistent sessions of one registry, service or broker identity.
     SessionsPerLogin,
     /// Outputs of one registry or broker.
     OutputsPerSpace,
@@ -294,7 +303,7 @@ impl Limit {
             Self::PermanentBytes | Self::FairShare(SharedResource::StoredBytes) => "permanent_bytes_max",
             Self::Tokens => "tokens_max",
             Self::ClientsPerBroker => "clients_per_broker_max",
-            Self::SessionsPerDevice => "sessions_per_device_max",
+            Self::SessionsPerDevice | Self::ConnectionsPerUser => "sessions_per_device_max",
             Self::SessionsPerLogin => "sessions_per_login_max",
             Self::OutputsPerSpace => "outputs_per_space_max",
             Self::Outputs | Self::FairShare(SharedResource::Outputs) => "outputs_max",
@@ -323,6 +332,7 @@ impl std::fmt::Display for Limit {
             Self::Logins => "number of single sign-on logins",
             Self::ClientsPerBroker => "number of clients of the broker",
             Self::SessionsPerDevice => "number of persistent sessions of the device",
+            Self::ConnectionsPerUser => "number of connections of the user",
             Self::SessionsPerLogin => "number of persistent sessions of the identity",
             Self::OutputsPerSpace => "number of outputs of the registry or broker",
             Self::Outputs => "number of outputs",

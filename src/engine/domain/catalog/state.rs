@@ -27,6 +27,7 @@ use super::queries::record_index::RecordIndex;
 use super::queues::spool_table::Spool;
 use super::rejection::Rejection;
 use super::resources::credential_table::CredentialTable;
+use super::resources::label_index::LabelIndex;
 use super::resources::login_index::LoginIndex;
 use super::resources::operation::{IdempotencyKey, IdempotencyRecord};
 use super::rollouts::rollout_table::RolloutTable;
@@ -127,7 +128,10 @@ pub(super) struct Indices {
     pub(super) brokers_by_folder: Listing,
     pub(super) devices_by_registry: RecordIndex<DevicesByAge>,
     pub(super) devices_by_name: RecordIndex<DevicesByName>,
+    /// Includes applications.
     pub(super) device_counts: OrdMap<RegistryId, u64>,
+    pub(super) application_counts: OrdMap<RegistryId, u64>,
+    pub(super) labels: LabelIndex,
     pub(super) export_of_registry: OrdMap<RegistryId, ExportId>,
     pub(super) operations_by_entity: RecordIndex<OperationsByEntity>,
     pub(super) operations_by_time: RecordIndex<OperationsByAge>,
@@ -258,7 +262,14 @@ impl Catalog {
     /// change with every connection, because a change to a table that is shared with a copy has to duplicate a part.
     #[must_use]
     pub fn for_stored_messages(&self) -> Self {
+        // An application's permissions depend on which labels are copies of claims.
+        let has_applications = !self.index.application_counts.is_empty();
         Self {
+            provisioning: if has_applications {
+                self.provisioning.clone()
+            } else {
+                ProvisioningTable::default()
+            },
             stamp: self.stamp,
             registries: self.registries.clone(),
             devices: self.devices.clone(),

@@ -8,8 +8,10 @@ use proptest::{prop_assert, prop_assert_eq, prop_oneof, proptest};
 use super::{Matches, SubscriptionIndex};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::fixture::{Fixture, principal};
+use crate::domain::pattern::EXCEPT;
 use crate::domain::permission::{Action, decide};
 use crate::domain::resolve::{self, TopicOptions};
+use crate::domain::rule_selection;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::topic::levels_match;
 
@@ -41,6 +43,10 @@ fn filter() -> impl Strategy<Value = String> {
 }
 
 fn names(patterns: &[String]) -> Fixture {
+    // Every third entry is an exception.
+    let entry =
+        |(number, text): (usize, &String)| format!("{}{text}", if number % 3 == 2 { EXCEPT } else { "" });
+    let patterns: Vec<String> = patterns.iter().enumerate().map(entry).collect();
     let patterns: Vec<&str> = patterns.iter().map(String::as_str).collect();
     Fixture::with_rules(&["nothing/of/this"], &patterns)
 }
@@ -48,8 +54,10 @@ fn names(patterns: &[String]) -> Fixture {
 /// Updates the index as a node does after a subscription or permission changes.
 fn select(index: &mut SubscriptionIndex<u8>, names: &Fixture, held: &Held, session: u8) {
     let filters = held.get(&session).into_iter().flatten().map(|(filter, qos)| (filter.as_str(), *qos));
-    let selection = resolve::custom_selection(&principal(who(session)), filters, names);
-    index.select_custom(session, selection.unwrap_or_default());
+    index.select(
+        session,
+        rule_selection::select(&principal(who(session)), filters, names, TopicOptions::default()),
+    );
 }
 
 fn expected(names: &Fixture, held: &Held, topic: &str) -> Option<Vec<(u8, QoS)>> {
@@ -123,8 +131,15 @@ fn removing_one_of_two_overlapping_filters_keeps_the_other() {
     let mut found = Matches::new();
     let topic = resolve::publish(&principal("r"), "do/d1/reboot", &names).unwrap();
     let mut granted = |filters: &[(&str, QoS)]| {
-        let selection = resolve::custom_selection(&principal("d1"), filters.iter().copied(), &names).unwrap();
-        index.select_custom(1, selection);
+        index.select(
+            1,
+            rule_selection::select(
+                &principal("d1"),
+                filters.iter().copied(),
+                &names,
+                TopicOptions::default(),
+            ),
+        );
         index.matches(&topic, &[], &mut found);
         let targets = found.groups.iter().flat_map(|group| group.targets.clone());
         targets.map(|(session, granted)| (session, granted.qos())).collect::<Vec<(u8, QoS)>>()

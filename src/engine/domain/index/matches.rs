@@ -66,6 +66,11 @@ impl<K: Copy + Ord> Matches<K> {
         });
     }
 
+    /// Adds one subscriber that receives the canonical name; [`Self::name_collected`] must follow.
+    pub(super) fn collect_canonical(&mut self, key: K, granted: Grant) {
+        self.collected[Rename::Canonical as usize].push((key, granted));
+    }
+
     /// Discards the collected subscribers of one rename rule, if there are any and `condition` holds.
     pub(super) fn discard_collected_if(&mut self, rename: Rename, condition: impl FnOnce() -> bool) {
         let collected = &mut self.collected[rename as usize];

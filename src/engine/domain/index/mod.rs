@@ -10,10 +10,12 @@
 //!   would hold the write lock for 100 ms.
 //!
 //! Reading order: `subscribers` (the subscribers of one filter), `trie` (wildcard filters), `filters` (all filters of
-//! one scope), `matches` (lookup results), and this file for the whole space.
+//! one scope), `restricted` (exceptions and applications), `matches` (lookup results), and this file for the whole
+//! space.
 
 mod filters;
 mod matches;
+mod restricted;
 mod subscribers;
 mod trie;
 
@@ -27,12 +29,13 @@ use std::collections::BTreeMap;
 pub use matches::{Matches, NameGroup};
 
 use self::filters::FilterIndex;
+use self::restricted::RestrictedIndex;
 use self::subscribers::{Subscriber, SubscriberSet};
 use super::address::{CanonicalTopic, TopicClass};
 use super::id::DeviceId;
 use super::interest::{AliasReader, Form, Interest, Rename, Scope, alias_names};
-use super::narrow::CustomSelection;
 use super::permission::{Side, reads};
+use super::rule_selection::{CustomSelection, RuleSelection};
 use super::subscription::Grant;
 
 /// All subscriptions of one space. `K` identifies a session.
@@ -49,6 +52,7 @@ pub struct SubscriptionIndex<K> {
     custom: FilterIndex<K>,
     /// The custom topic patterns that [`Self::select_custom`] has indexed for each subscriber.
     selected: BTreeMap<K, CustomSelection>,
+    restricted: RestrictedIndex<K>,
     registry_aliases: FilterIndex<K>,
     device_aliases: BTreeMap<DeviceId, FilterIndex<K>>,
     subscriptions: usize,
@@ -65,6 +69,7 @@ impl<K> Default for SubscriptionIndex<K> {
             lifecycle: FilterIndex::default(),
             custom: FilterIndex::default(),
             selected: BTreeMap::new(),
+            restricted: RestrictedIndex::default(),
             registry_aliases: FilterIndex::default(),
             device_aliases: BTreeMap::new(),
             subscriptions: 0,
@@ -141,11 +146,18 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         was_there
     }
 
-    /// Replaces the custom topic patterns of a device's session. Returns whether anything changed.
+    /// Replaces what a session receives because of the topic rules. Returns whether anything changed.
     ///
     /// Other patterns are recomputed for removal. These patterns are stored instead, because the topic rules that
     /// produced them may have changed by then.
-    pub fn select_custom(&mut self, subscriber: K, selection: CustomSelection) -> bool {
+    pub fn select(&mut self, subscriber: K, selection: RuleSelection) -> bool {
+        let RuleSelection { plain, restricted, subscriptions } = selection;
+        let is_restricted = !self.restricted.is_empty() || !restricted.is_empty() || subscriptions > 0;
+        let has_changed = is_restricted && self.restricted.select(subscriber, (restricted, subscriptions));
+        self.select_custom(subscriber, plain) || has_changed
+    }
+
+    fn select_custom(&mut self, subscriber: K, selection: CustomSelection) -> bool {
         let before = self.selected.get(&subscriber).map(AsRef::as_ref).unwrap_or_default();
         if *before == *selection {
             return false;
@@ -170,31 +182,35 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         true
     }
 
-    /// Swaps the patterns set by [`Self::select_custom`] with those of `other`, except that the `kept` subscribers keep
+    /// Swaps the patterns set by [`Self::select`] with those of `other`, except that the `kept` subscribers keep
     /// their current patterns. Use this only for registries, because brokers store their ordinary subscriptions in the
     /// same field.
     pub fn swap_custom(&mut self, other: &mut Self, kept: impl Iterator<Item = K>) {
         for subscriber in kept {
             other.select_custom(subscriber, self.selected.remove(&subscriber).unwrap_or_default());
+            other.restricted.select(subscriber, self.restricted.take(subscriber));
         }
         std::mem::swap(&mut self.custom, &mut other.custom);
         std::mem::swap(&mut self.selected, &mut other.selected);
+        std::mem::swap(&mut self.restricted, &mut other.restricted);
     }
 
     /// Finds the subscribers of `topic`: one entry per distinct (subscriber, topic name), with the merged grant of its
     /// filters (U-T7). `aliases` has the (alias, target) pairs of the topic's device, if any. Clears `out` first, and
     /// reuses its memory.
     pub fn matches(&self, topic: &CanonicalTopic, aliases: &[(&str, &str)], out: &mut Matches<K>) {
-        self.matches_with(topic, aliases, || false, out);
+        self.matches_with(topic, aliases, || false, |_| None, out);
     }
 
     /// Like [`Self::matches`], but omits the form without `$` if the registry `has_strict_topics`. The closure is
-    /// called only if a subscriber uses that form.
-    pub fn matches_with(
+    /// called only if a subscriber uses that form. `label` returns the labels that conditions see on the topic's
+    /// device.
+    pub fn matches_with<'l>(
         &self,
         topic: &CanonicalTopic,
         aliases: &[(&str, &str)],
         has_strict_topics: impl FnOnce() -> bool,
+        label: impl Fn(&str) -> Option<&'l str>,
         out: &mut Matches<K>,
     ) {
         out.clear();
@@ -221,6 +237,9 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
                 self.registry_aliases.visit(suffix, &mut |set| out.collect(set));
             }
         }
+        if !self.restricted.is_empty() {
+            self.restricted.visit(topic.as_str(), label, |key, granted| out.collect_canonical(key, granted));
+        }
         out.discard_collected_if(Rename::DollarLess, has_strict_topics);
         out.name_collected(|rename| rename.name(topic));
         if let Some(filters) = self.alias_filters(topic) {
@@ -243,7 +262,17 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
 
     /// The number of subscriptions: distinct pairs of subscriber and filter.
     pub fn len(&self) -> usize {
-        self.subscriptions
+        self.subscriptions + self.restricted.subscriptions
+    }
+
+    /// Whether the rules give any subscriber built-in topics.
+    pub fn has_built_in_entries(&self) -> bool {
+        self.restricted.has_built_in_entries()
+    }
+
+    /// Whether the rules give any subscriber monitoring topics.
+    pub fn has_monitoring_entries(&self) -> bool {
+        self.restricted.monitoring > 0
     }
 
     /// Whether all internal structures are empty, as they must be after the last subscription is removed.
@@ -253,6 +282,7 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
             [&self.every_device, &self.registry, &self.lifecycle, &self.custom, &self.registry_aliases];
         self.devices.is_empty()
             && self.selected.is_empty()
+            && self.restricted.holds_nothing()
             && self.monitoring.is_empty()
             && self.device_aliases.is_empty()
             && self.every_monitoring.is_empty()
@@ -261,7 +291,7 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
 
     /// Whether there are no subscriptions.
     pub fn is_empty(&self) -> bool {
-        self.subscriptions == 0
+        self.len() == 0
     }
 }
 

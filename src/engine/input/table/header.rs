@@ -19,6 +19,8 @@ pub enum Field {
     Id,
     Name,
     Description,
+    /// The column [`TYPE_COLUMN`].
+    Type,
     CreatedAt,
     Label(String),
     Alias(String),
@@ -33,7 +35,11 @@ pub enum Field {
     PasswordGenerate,
 }
 
-/// Column names of all fields except labels and aliases.
+/// The column with a device's type. Many inventories have a column `type` or `Device Type` that means something else,
+/// so those names are neither accepted nor treated as misspellings.
+const TYPE_COLUMN: &str = "device.type";
+
+/// Column names of all fields except the type, labels and aliases.
 const FIELDS: [(&str, Field); 13] = [
     ("id", Field::Id),
     ("name", Field::Name),
@@ -55,6 +61,7 @@ impl Field {
     pub fn parse(name: &str) -> Option<Self> {
         match name.split_once('.') {
             Some((_, "")) => None,
+            _ if name.eq_ignore_ascii_case(TYPE_COLUMN) => Some(Self::Type),
             Some((word, key)) if word.eq_ignore_ascii_case("label") => Some(Self::Label(key.to_lowercase())),
             Some((word, alias)) if word.eq_ignore_ascii_case("alias") => Some(Self::Alias(alias.to_owned())),
             _ => {
@@ -68,7 +75,13 @@ impl Field {
     pub fn is_credential(&self) -> bool {
         !matches!(
             self,
-            Self::Id | Self::Name | Self::Description | Self::CreatedAt | Self::Label(_) | Self::Alias(_)
+            Self::Id
+                | Self::Name
+                | Self::Description
+                | Self::Type
+                | Self::CreatedAt
+                | Self::Label(_)
+                | Self::Alias(_)
         )
     }
 }

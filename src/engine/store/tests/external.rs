@@ -6,6 +6,7 @@ use super::sample;
 use crate::domain::catalog::admission::NotAdmitted;
 use crate::domain::catalog::{Command, IdentityChange, OpenSession, ProvisioningChange};
 use crate::domain::credential::CredentialReference;
+use crate::domain::device_type::DeviceType;
 use crate::domain::external_credential::ExternalCredential;
 use crate::domain::external_identity::{ClaimedDevice, ExternalApplicant, authenticator_credential};
 use crate::domain::id::{DeviceId, RegistryId};
@@ -34,6 +35,7 @@ fn check_states(format: u32, labels: LabelSource) {
         headers: [].into(),
         username_prefix: "meter".into(),
         admission: DeviceAdmission {
+            device_type: DeviceType::Device,
             registry: registry.clone(),
             admits_any: true,
             adopts: false,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::sample;
 use crate::domain::catalog::{Catalog, Command, IdentityChange, Limit, Rejection};
+use crate::domain::device_type::DeviceType;
 use crate::domain::id::FolderId;
 use crate::domain::identity::{
     BoundIdentity, CLIENT_SECRET, DeviceAdmission, EndpointProxy, HttpAuthenticator, ISSUERS_MAX,
@@ -29,7 +30,13 @@ fn endpoint(url: &str) -> IdentityEndpoint {
 
 fn admission(catalog: &Catalog) -> DeviceAdmission {
     let registry = catalog.all_registries().next().unwrap().id.clone();
-    DeviceAdmission { registry, admits_any: true, adopts: false, per_minute: 7 }
+    DeviceAdmission {
+        registry,
+        device_type: DeviceType::Device,
+        admits_any: true,
+        adopts: false,
+        per_minute: 7,
+    }
 }
 
 fn issuer(catalog: &Catalog, name: &str, url: &str) -> Issuer {

@@ -10,6 +10,7 @@ use crate::domain::catalog::{
     UpdateBroker, UpdateDevice, UpdateRegistry,
 };
 use crate::domain::credential::{CredentialReference, Fingerprint};
+use crate::domain::device_type::DeviceType;
 use crate::domain::id::{
     BrokerId, DeviceId, ExportId, FolderId, OperationId, PasswordId, RegistryId, TokenId,
 };
@@ -131,6 +132,7 @@ pub(super) fn create_registry(id: &str) -> Change {
 fn create_device(id: &str, registry: &str, certificate: u8) -> Change {
     let aliases = [("alias/", "$devices/{id}/"), ("state", "$devices/{id}/state/x")];
     Change::CreateDevice(CreateDevice {
+        device_type: DeviceType::Device,
         id: DeviceId::new(id),
         registry_id: RegistryId::new(registry),
         name: "device".into(),
@@ -448,8 +450,13 @@ pub(super) fn puts() -> [Command; 4] {
             rules: Some(vec![Rule { publish: vec!["dt/{name}/#".into()], ..Rule::default() }]),
             authorities: None,
         },
-        PutEntity::Device { registry: by_name, topic_aliases: Some(aliases), disabled: None },
-        PutEntity::Device { registry: by_id, topic_aliases: None, disabled: None },
+        PutEntity::Device {
+            device_type: None,
+            registry: by_name,
+            topic_aliases: Some(aliases),
+            disabled: None,
+        },
+        PutEntity::Device { device_type: None, registry: by_id, topic_aliases: None, disabled: None },
         PutEntity::Broker { folder_id: FolderId::new("f"), log_options: None, retained: Some(false) },
     ];
     entities.map(|entity| {

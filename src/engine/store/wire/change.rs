@@ -4,6 +4,7 @@ use bytes::Bytes;
 use rookery_proto::rookery::storage::v1 as pb;
 use smol_str::SmolStr;
 
+use super::device_type::{device_type_from_wire, device_type_to_wire};
 use super::persistent::{settings_patch_from_wire, settings_patch_to_wire};
 use super::resource::{
     aliases_from_wire, aliases_to_wire, digest, labels_from_wire, labels_to_wire, log_options_from_wire,
@@ -164,6 +165,7 @@ fn create_registry_from_wire(input: pb::CreateRegistry) -> Result<CreateRegistry
 
 fn create_device_to_wire(input: &CreateDevice) -> pb::CreateDevice {
     pb::CreateDevice {
+        device_type: device_type_to_wire(input.device_type),
         id: input.id.to_string(),
         registry_id: input.registry_id.to_string(),
         name: input.name.to_string(),
@@ -176,6 +178,7 @@ fn create_device_to_wire(input: &CreateDevice) -> pb::CreateDevice {
 
 fn create_device_from_wire(input: pb::CreateDevice) -> Result<CreateDevice, WireError> {
     Ok(CreateDevice {
+        device_type: device_type_from_wire(input.device_type)?,
         id: DeviceId::new(input.id),
         registry_id: RegistryId::new(input.registry_id),
         name: input.name.into(),

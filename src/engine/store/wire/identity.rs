@@ -6,6 +6,7 @@ use std::sync::Arc;
 use rookery_proto::rookery::storage::v1 as pb;
 use smol_str::SmolStr;
 
+use super::device_type::{device_type_from_wire, device_type_to_wire};
 use super::outputs::{secrets_from_wire, secrets_to_wire};
 use super::resource::{
     grant_from_wire, grant_to_wire, pair, pair_from_wire, role_from_wire, role_to_wire, time,
@@ -240,14 +241,22 @@ fn endpoint_from_wire(endpoint: Option<pb::IdentityEndpoint>) -> Result<Identity
 }
 
 fn admission_to_wire(admission: &DeviceAdmission) -> pb::DeviceAdmission {
-    let DeviceAdmission { ref registry, admits_any, adopts, per_minute } = *admission;
-    pb::DeviceAdmission { registry_id: registry.to_string(), admits_any, adopts, per_minute }
+    let DeviceAdmission { ref registry, device_type, admits_any, adopts, per_minute } = *admission;
+    let device_type = device_type_to_wire(device_type);
+    pb::DeviceAdmission { registry_id: registry.to_string(), device_type, admits_any, adopts, per_minute }
 }
 
 fn admission_from_wire(admission: Option<pb::DeviceAdmission>) -> Result<DeviceAdmission, WireError> {
-    let pb::DeviceAdmission { registry_id, admits_any, adopts, per_minute } =
+    let pb::DeviceAdmission { registry_id, device_type, admits_any, adopts, per_minute } =
         required(admission, "admission")?;
-    Ok(DeviceAdmission { registry: RegistryId::new(registry_id), admits_any, adopts, per_minute })
+    let device_type = device_type_from_wire(device_type)?;
+    Ok(DeviceAdmission {
+        registry: RegistryId::new(registry_id),
+        device_type,
+        admits_any,
+        adopts,
+        per_minute,
+    })
 }
 
 fn map_to_wire(map: &BTreeMap<SmolStr, SmolStr>) -> Vec<pb::Pair> {

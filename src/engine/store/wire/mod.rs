@@ -12,6 +12,7 @@
 
 mod change;
 mod command;
+mod device_type;
 mod endings;
 mod exchanges;
 mod external;

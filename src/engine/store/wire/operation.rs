@@ -144,7 +144,7 @@ fn response_from_wire(response: Response, part: &str) -> Result<OperationRespons
     Ok(match response {
         Response::Empty(_) => OperationResponse::Empty,
         Response::Registry(registry) => OperationResponse::Registry(Arc::new(registry_from_wire(registry)?)),
-        Response::Device(device) => OperationResponse::Device(Arc::new(device_from_wire(device))),
+        Response::Device(device) => OperationResponse::Device(Arc::new(device_from_wire(device)?)),
         Response::Broker(broker) => OperationResponse::Broker(Arc::new(broker_from_wire(broker)?)),
         Response::Certificate(certificate) => {
             OperationResponse::Certificate(Arc::new(certificate_from_wire(certificate)?))

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use rookery_proto::rookery::storage::v1 as pb;
 use smol_str::SmolStr;
 
+use super::device_type::{device_type_from_wire, device_type_to_wire};
 use super::mailbox::{device_command_from_wire, device_command_to_wire};
 use super::persistent::partition_from_wire;
 use super::resource::{own, publisher_from_wire, publisher_to_wire, space_from_wire, space_to_wire, time};
@@ -143,6 +144,7 @@ pub(super) fn lifecycle_to_wire(event: &LifecycleEvent) -> pb::LifecycleEvent {
         name: event.name.to_string(),
         at: event.at.map(|at| at.nanoseconds),
         sequence: event.sequence,
+        device_type: device_type_to_wire(event.device_type),
         is_online: event.is_online,
         client_id: client_id.map(Into::into),
         address: address.flatten().map(|it| it.to_string()).unwrap_or_default(),
@@ -158,6 +160,7 @@ pub(super) fn lifecycle_from_wire(event: pb::LifecycleEvent) -> Result<Lifecycle
         name: event.name.into(),
         at: event.at.map(time),
         sequence: event.sequence,
+        device_type: device_type_from_wire(event.device_type)?,
         is_online: event.is_online,
         client: event.client_id.map(|client_id| (client_id.into(), event.address.parse().ok())),
         command: event.command.map(device_command_from_wire).transpose()?,

@@ -12,6 +12,7 @@ use crate::domain::catalog::{
     ExpiryCap, PendingWill, QueueLimitsPatch, Record, SessionRequest, SessionSettings, SessionSettingsPatch,
     SharedSubscription, WillStage,
 };
+use crate::domain::device_type::DeviceType;
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::once::Seen;
 use crate::domain::queue::{QueueId, QueueLimits};
@@ -219,6 +220,7 @@ pub(super) fn pending_will_to_wire(pending: &PendingWill) -> pb::PendingWill {
         peer: None,
         opened_at: Timestamp::default(),
         version: Version::V3_1_1,
+        device_type: DeviceType::default(),
         subscriptions: Subscriptions::default(),
     };
     pb::PendingWill {

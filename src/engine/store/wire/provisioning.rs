@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use rookery_proto::rookery::storage::v1 as pb;
 
+use super::device_type::{device_type_from_wire, device_type_to_wire};
 use super::resource::{
     certificate_from_wire, certificate_to_wire, digest, labels_from_wire, labels_to_wire,
     publisher_from_wire, publisher_to_wire, time,
@@ -145,7 +146,8 @@ pub(super) fn provisioning_item_to_wire(
         ProvisioningItem::External(device, record) => {
             Item::External(external::record_to_wire(device, record))
         }
-        ProvisioningItem::ExternalRate(source, at) => Item::ExternalRate(pb::ExternalRate {
+        ProvisioningItem::ExternalRate(source, device_type, at) => Item::ExternalRate(pb::ExternalRate {
+            device_type: device_type_to_wire(*device_type),
             source: Some(external::source_to_wire(source)),
             rested_at: at.nanoseconds,
         }),
@@ -182,9 +184,11 @@ pub(super) fn provisioning_item_from_wire(wire: pb::OnboardingItem) -> Result<Re
         Item::Retired(identity) => ProvisioningItem::Retired(digest(&identity, "removed certificate")?),
         Item::Stripped(device) => ProvisioningItem::Stripped(DeviceId::new(device)),
         Item::External(record) => external::record_from_wire(record)?,
-        Item::ExternalRate(rate) => {
-            ProvisioningItem::ExternalRate(external::source_from_wire(rate.source)?, time(rate.rested_at))
-        }
+        Item::ExternalRate(rate) => ProvisioningItem::ExternalRate(
+            external::source_from_wire(rate.source)?,
+            device_type_from_wire(rate.device_type)?,
+            time(rate.rested_at),
+        ),
         Item::Key(key) => ProvisioningItem::Key(digest(&key, "key of an authority")?),
     };
     Ok(Record::Onboarding { registry: RegistryId::new(wire.registry_id), item })

@@ -6,6 +6,7 @@ use smol_str::SmolStr;
 use super::change::{
     new_certificate_from_wire, new_certificate_to_wire, new_password_from_wire, new_password_to_wire,
 };
+use super::device_type::{device_type_from_wire, device_type_to_wire};
 use super::persistent::{settings_patch_from_wire, settings_patch_to_wire};
 use super::provisioning::{authorities_from_wire, authorities_to_wire};
 use super::resource::{
@@ -93,19 +94,22 @@ fn entity_to_wire(entity: &PutEntity) -> Entity {
                 authorities: authorities.as_ref().map(|it| authorities_to_wire(&it.list, it.may_add)),
             })
         }
-        PutEntity::Device { registry, topic_aliases, disabled } => Entity::Device(pb::PutDevice {
-            disabled: *disabled,
-            registry: Some(match registry {
-                RegistryReference::Id(id) => Registry::RegistryId(id.to_string()),
-                RegistryReference::Name(folder_id, name) => Registry::RegistryName(RegistryName {
-                    folder_id: folder_id.to_string(),
-                    name: name.to_string(),
+        PutEntity::Device { registry, device_type, topic_aliases, disabled } => {
+            Entity::Device(pb::PutDevice {
+                device_type: device_type.map(device_type_to_wire),
+                disabled: *disabled,
+                registry: Some(match registry {
+                    RegistryReference::Id(id) => Registry::RegistryId(id.to_string()),
+                    RegistryReference::Name(folder_id, name) => Registry::RegistryName(RegistryName {
+                        folder_id: folder_id.to_string(),
+                        name: name.to_string(),
+                    }),
                 }),
-            }),
-            topic_aliases: topic_aliases
-                .as_ref()
-                .map(|aliases| pb::Pairs { pairs: aliases_to_wire(aliases) }),
-        }),
+                topic_aliases: topic_aliases
+                    .as_ref()
+                    .map(|aliases| pb::Pairs { pairs: aliases_to_wire(aliases) }),
+            })
+        }
         PutEntity::Broker { folder_id, log_options, retained } => Entity::Broker(pb::PutBroker {
             folder_id: folder_id.to_string(),
             log_options: log_options.as_ref().map(log_options_to_wire),
@@ -135,6 +139,7 @@ fn entity_from_wire(entity: Entity) -> Result<PutEntity, WireError> {
             },
             topic_aliases: device.topic_aliases.map(|aliases| aliases_from_wire(aliases.pairs)),
             disabled: device.disabled,
+            device_type: device.device_type.map(device_type_from_wire).transpose()?,
         },
         Entity::Broker(broker) => PutEntity::Broker {
             folder_id: FolderId::new(broker.folder_id),

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use rookery_proto::rookery::storage::v1 as pb;
 use smol_str::SmolStr;
 
+use super::device_type::{device_type_from_wire, device_type_to_wire};
 use super::external::{claims_from_wire, claims_to_wire};
 use super::persistent::{settings_from_wire, settings_to_wire};
 use super::{WireError, required};
@@ -174,11 +175,12 @@ pub(super) fn device_to_wire(device: &Device) -> pb::Device {
         labels: labels_to_wire(&device.labels),
         topic_aliases: aliases_to_wire(&device.topic_aliases),
         disabled: device.is_disabled,
+        device_type: device_type_to_wire(device.device_type),
     }
 }
 
-pub(super) fn device_from_wire(device: pb::Device) -> Device {
-    Device {
+pub(super) fn device_from_wire(device: pb::Device) -> Result<Device, WireError> {
+    Ok(Device {
         id: DeviceId::new(device.id),
         registry_id: RegistryId::new(device.registry_id),
         created_at: time(device.created_at),
@@ -187,7 +189,8 @@ pub(super) fn device_from_wire(device: pb::Device) -> Device {
         labels: labels_from_wire(device.labels),
         topic_aliases: aliases_from_wire(device.topic_aliases),
         is_disabled: device.disabled,
-    }
+        device_type: device_type_from_wire(device.device_type)?,
+    })
 }
 
 pub(super) fn broker_to_wire(broker: &Broker) -> pb::Broker {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use rookery_proto::rookery::storage::v1 as pb;
 use smol_str::SmolStr;
 
+use super::device_type::{device_type_from_wire, device_type_to_wire};
 use super::persistent::{request_from_wire, request_to_wire, will_from_wire, will_to_wire};
 use super::resource::{digest, qos_from_wire, qos_to_wire, space_from_wire, space_to_wire, time};
 use super::{WireError, external, required};
@@ -119,6 +120,8 @@ fn address_from_wire(bytes: &[u8]) -> Result<Option<IpAddr>, WireError> {
 
 pub(super) fn open_to_wire(open: &OpenSession, format: u32) -> pb::OpenSession {
     let session = pb::Session {
+        // The catalog looks the type up when it opens the session.
+        device_type: 0,
         id: Some(id_to_wire(open.id)),
         epoch: open.epoch,
         space: Some(space_to_wire(&open.principal.space())),
@@ -218,6 +221,7 @@ pub(super) fn session_to_wire(session: &Session) -> pb::Session {
             .map(|(filter, options)| subscription_to_wire(filter, options, Feature::MQTT_5.format))
             .collect(),
         protocol_level: version_to_wire(session.version),
+        device_type: device_type_to_wire(session.device_type),
     }
 }
 
@@ -240,6 +244,7 @@ pub(super) fn session_from_wire(session: pb::Session) -> Result<Session, WireErr
         peer: address_from_wire(&session.peer)?,
         opened_at: time(session.opened_at),
         version: version_from_wire(session.protocol_level)?,
+        device_type: device_type_from_wire(session.device_type)?,
         subscriptions,
     })
 }

@@ -337,7 +337,7 @@ fn record_from_wire(item: Item) -> Result<Record, WireError> {
         Item::HasFormat7(_) => Record::Format7,
         Item::Limits(limits) => Record::Limits(limits_from_wire(limits)),
         Item::Registry(registry) => Record::Registry(Arc::new(registry_from_wire(registry)?)),
-        Item::Device(device) => Record::Device(Arc::new(device_from_wire(device))),
+        Item::Device(device) => Record::Device(Arc::new(device_from_wire(device)?)),
         Item::Broker(broker) => Record::Broker(Arc::new(broker_from_wire(broker)?)),
         Item::Certificate(owned) => Record::Certificate {
             owner: owner_from_wire(owned.owner)?,

@@ -135,6 +135,7 @@ impl SimulatedCluster {
     pub fn create_device(&mut self, id: &DeviceId, is_pump: bool) {
         let password = NewPassword { id: PasswordId::new(PASSWORD), hash: "$argon2id$".into() };
         self.mutate(Change::CreateDevice(CreateDevice {
+            device_type: Default::default(),
             id: id.clone(),
             registry_id: registry(),
             name: "".into(),

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 
-use super::retained::{is_valid, patterns};
+use super::retained::is_valid;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::entity::StoredMessage;
 use crate::domain::catalog::state::Catalog;
@@ -20,6 +20,7 @@ use crate::domain::queue::QueuedMessage;
 use crate::domain::queue::command::Backfill;
 use crate::domain::queue::copies::{encode_identifiers, name_of};
 use crate::domain::resolve::{self, TopicOptions};
+use crate::domain::rule_selection::RuleEntry;
 use crate::domain::session::{Session, SessionId};
 use crate::domain::subscription::SubscriptionOptions;
 use crate::mqtt::qos::QoS;
@@ -35,11 +36,19 @@ pub struct BackfillSettings {
     pub retain_flag_on_stored: bool,
 }
 
-/// A filter over canonical topics, with the next message that it selects.
+/// Where a [`Cursor`] finds its messages.
+enum CursorSource {
+    /// The permanent topics of a device or backend.
+    Permanent(StoredFilter),
+    /// The custom topics of a backend or a broker's client, by its filter.
+    Custom(SmolStr),
+    /// What a rule grants to a device or application.
+    Rule(RuleEntry),
+}
+
+/// A part of a subscription, with the next message that it may select.
 struct Cursor<'a> {
-    filter: SmolStr,
-    /// Set for filters on permanent topics; `None` for custom topics.
-    stored: Option<StoredFilter>,
+    source: CursorSource,
     asked: SubscriptionOptions,
     /// The position of the subscription among the filters of the backfill.
     rank: usize,
@@ -70,11 +79,11 @@ impl Catalog {
             for cursor in
                 cursors.iter_mut().filter(|it| it.next.is_some_and(|next| Arc::ptr_eq(next, stored)))
             {
-                if let Some(name) = self.name_for(cursor, &space, stored) {
+                if let Some(name) = self.name_for(&cursor.source, &space, stored) {
                     names.entry(name).or_default().push(cursor.asked);
                     rank = rank.min(cursor.rank);
                 }
-                cursor.next = self.stored_after(&space, &cursor.filter, &stored.topic);
+                cursor.next = self.next_of(&cursor.source, &space, &stored.topic);
             }
             let properties =
                 stored.sendable_at(stored.at).filter(|_| (stored.index, stored.offset) <= backfill.since);
@@ -111,27 +120,47 @@ impl Catalog {
         for (filter, asked) in session.subscriptions.iter() {
             let Some(&rank) = ranks.get(filter).filter(|_| asked.qos != QoS::AtMostOnce) else { continue };
             let permanent = resolve::filter(principal, filter, self, topics).ok().and_then(|it| it.stored());
-            let permanent =
-                permanent.into_iter().flat_map(|it| it.filters).map(|it| (it.filter().into(), Some(it)));
-            let custom = if self.keeps_retained(&space) {
-                patterns(&self.with_labels(session.credential.labels()), principal, &filter.into())
-            } else {
-                Vec::new()
-            };
-            for (filter, stored) in permanent.chain(custom.into_iter().map(|pattern| (pattern, None))) {
-                let next = self.stored_after(&space, &filter, &backfill.after);
-                cursors.push(Cursor { filter, stored, asked, rank, next });
+            let mut sources: Vec<_> =
+                permanent.into_iter().flat_map(|it| it.filters).map(CursorSource::Permanent).collect();
+            let reads_custom = self.keeps_retained(&space) && !filter.starts_with('$');
+            if principal.device().is_none() {
+                sources.extend(reads_custom.then(|| CursorSource::Custom(filter.into())));
+            } else if reads_custom || session.device_type.is_application() {
+                let entries = self.entries_of(session, filter, topics).into_iter();
+                sources.extend(entries.filter(|it| reads_custom || it.reads_state()).map(CursorSource::Rule));
+            }
+            for source in sources {
+                let next = self.next_of(&source, &space, &backfill.after);
+                cursors.push(Cursor { source, asked, rank, next });
             }
         }
         cursors
     }
 
-    fn name_for(&self, cursor: &Cursor<'_>, space: &SpaceId, message: &StoredMessage) -> Option<Arc<str>> {
-        match (&cursor.stored, space) {
-            (Some(stored), SpaceId::Registry(registry)) => {
-                CanonicalTopic::parse(&message.topic, registry).ok().map(|topic| stored.name(&topic))
+    fn next_of(&self, source: &CursorSource, space: &SpaceId, after: &str) -> Option<&Arc<StoredMessage>> {
+        match (source, space) {
+            (CursorSource::Permanent(stored), _) => self.stored_after(space, stored.filter(), after),
+            (CursorSource::Custom(filter), _) => self.stored_after(space, filter, after),
+            (CursorSource::Rule(entry), SpaceId::Registry(registry)) => {
+                self.candidate_after(registry, entry, after)
             }
-            _ => is_valid(self, space, message).then(|| Arc::clone(&message.topic)),
+            (CursorSource::Rule(_), SpaceId::Broker(_)) => None,
+        }
+    }
+
+    /// `None` if the message must not be sent. Such a message takes no room in the queue.
+    fn name_for(&self, source: &CursorSource, space: &SpaceId, message: &StoredMessage) -> Option<Arc<str>> {
+        let topic = &message.topic;
+        match (source, space) {
+            (CursorSource::Permanent(stored), SpaceId::Registry(registry)) => {
+                CanonicalTopic::parse(topic, registry).ok().map(|topic| stored.name(&topic))
+            }
+            (CursorSource::Rule(entry), SpaceId::Registry(registry))
+                if !entry.admits(topic, registry, self) =>
+            {
+                None
+            }
+            _ => (topic.starts_with('$') || is_valid(self, space, message)).then(|| Arc::clone(topic)),
         }
     }
 }

@@ -235,19 +235,19 @@ impl Catalog {
             }
         };
         self.existing_registry(registry)?;
-        let existing = |device: &DeviceId| match self.device_in_registry(registry, device.as_str()) {
-            true => Ok(()),
-            false => Err(not_found(Resource::Device, device.as_str())),
+        let existing = |id: &DeviceId| {
+            self.device_of_registry(registry, id.as_str())
+                .ok_or_else(|| not_found(Resource::Device, id.as_str()))
         };
         if !topic.starts_with('$') {
-            publisher.map_or(Ok(()), existing)?;
+            publisher.map(existing).transpose()?;
             return Ok(CanonicalTopic::custom(topic));
         }
         let canonical = CanonicalTopic::parse(topic, registry).map_err(|_| refused())?;
         if !canonical.is_permanent() || publisher.is_some() {
             return Err(refused());
         }
-        canonical.device().map_or(Ok(()), existing)?;
+        canonical.device().map_or(Ok(()), |id| existing(id)?.require_own_topics("a twin"))?;
         Ok(canonical)
     }
 }

@@ -1,11 +1,13 @@
 //! Connected clients, and the messages that they store.
 //!
 //! Reading order: [`admission`]; [`sessions`] in their [`session_table`]; [`monitoring`] and the [`activity_table`];
-//! stored [`messages`] in their [`message_table`], with [`retained`] and [`backfill`] for new subscribers.
+//! stored [`messages`] in their [`message_table`], with [`retained`], [`entry_reads`] and [`backfill`] for new
+//! subscribers.
 
 pub(super) mod activity_table;
 pub mod admission;
 pub(super) mod backfill;
+pub(super) mod entry_reads;
 pub(super) mod message_table;
 pub(super) mod messages;
 pub(super) mod monitoring;

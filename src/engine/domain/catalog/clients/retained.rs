@@ -19,10 +19,12 @@ use crate::domain::catalog::entity::StoredMessage;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::label_source::LabelSource;
 use crate::domain::names::Names;
+use crate::domain::pattern::ClientIdValue;
 use crate::domain::permission::custom_rights;
 use crate::domain::principal::{Principal, SpaceId};
-use crate::domain::resolve::{self, custom_selection};
+use crate::domain::resolve::{self, TopicOptions};
 use crate::domain::rights::Rights;
+use crate::domain::rule_selection::select_filter;
 use crate::domain::subscription::SubscriptionOptions;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
@@ -34,6 +36,8 @@ const OVERTAKEN_TOPICS_MAX: usize = 250_000;
 #[derive(Debug, Default)]
 pub struct RetainedReader {
     labels: LabelSource,
+    /// The value of `{client_id}`; empty if there is none.
+    client_id: SmolStr,
     /// The subscriptions that still have messages to read, by filter.
     subscriptions: BTreeMap<SmolStr, Subscription>,
     /// The next topic of each pattern, with the pattern's filter and index. Each pattern starts at the empty topic,
@@ -72,6 +76,13 @@ impl RetainedReader {
         Self { labels, ..Self::default() }
     }
 
+    /// Sets the value of `{client_id}` in the session's rules.
+    #[must_use]
+    pub fn with_client_id(self, client_id: ClientIdValue<'_>) -> Self {
+        let ClientIdValue::Sent(client_id) = client_id else { return self };
+        Self { client_id: client_id.into(), ..self }
+    }
+
     /// Whether everything was read.
     pub fn is_empty(&self) -> bool {
         self.next.is_empty()
@@ -90,7 +101,11 @@ impl RetainedReader {
         self.remove(filter);
         self.newest = position;
         let beginning: Arc<str> = Arc::from("");
-        let patterns = patterns(&catalog.with_labels(&self.labels), reader, filter);
+        let patterns = patterns(
+            &catalog.with_client(&self.labels, ClientIdValue::Sent(&self.client_id)),
+            reader,
+            filter,
+        );
         if patterns.is_empty() {
             return;
         }
@@ -138,7 +153,7 @@ impl RetainedReader {
             |it: &&Subscription| stored <= it.position && overtaken.is_none_or(|at| *at < it.position);
         let granted: Vec<_> = granted.filter(is_due).map(|it| it.granted).collect();
         let qos = granted.iter().map(|it| it.qos).max()?.min(message.qos);
-        let may_read = catalog.may_read(reader, &self.labels, topic);
+        let may_read = catalog.may_read(reader, &self.labels, ClientIdValue::Sent(&self.client_id), topic);
         if !may_read || !is_valid(catalog, &space, message) {
             return None;
         }
@@ -174,23 +189,18 @@ impl RetainedReader {
     }
 }
 
-/// Narrows a filter to the custom topics that `reader` may read under the current rules.
-pub(in crate::domain::catalog) fn patterns(
-    names: &impl Names,
-    reader: &Principal,
-    filter: &SmolStr,
-) -> Vec<SmolStr> {
+/// Narrows a filter to the custom patterns that `reader` has under the current rules, ignoring their exceptions.
+fn patterns(names: &impl Names, reader: &Principal, filter: &SmolStr) -> Vec<SmolStr> {
     if filter.starts_with('$') {
         return Vec::new();
     }
     match custom_rights(reader, names) {
         Rights::Nothing => Vec::new(),
         Rights::Everything => vec![filter.clone()],
-        Rights::Device(_) => {
-            let subscription = std::iter::once((filter.as_str(), QoS::AtMostOnce));
-            let selection = custom_selection(reader, subscription, names).unwrap_or_default();
-            selection.into_iter().map(|(pattern, _)| pattern).collect()
-        }
+        Rights::Device(_) => select_filter(reader, filter, names, TopicOptions::default())
+            .into_entries()
+            .map(|it| it.pattern)
+            .collect(),
     }
 }
 
@@ -204,6 +214,7 @@ pub(super) fn is_valid(catalog: &Catalog, space: &SpaceId, message: &StoredMessa
         None => Principal::Registry(registry),
     };
     let labels = message.claims().cloned().map_or(LabelSource::Device, LabelSource::Claims);
-    resolve::publish(&publisher, &message.topic, &catalog.with_labels(&labels))
+    // The publisher could choose any client ID again.
+    resolve::publish(&publisher, &message.topic, &catalog.with_client(&labels, ClientIdValue::Any))
         .is_ok_and(|topic| topic.is_custom())
 }

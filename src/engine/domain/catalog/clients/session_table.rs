@@ -32,8 +32,9 @@ pub(in crate::domain::catalog) struct Sessions {
     counts_by_node: OrdMap<u32, u64>,
     /// The number of sessions that subscribe to lifecycle events.
     lifecycle_readers: OrdMap<SpaceId, u64>,
-    /// The number of online devices, not counting live views.
+    /// The number of online devices, not counting applications and live views.
     online: OrdMap<RegistryId, u64>,
+    applications_online: u64,
 }
 
 /// How many sessions [`Sessions::deduplicated`] compares.
@@ -200,7 +201,7 @@ impl Sessions {
 
     fn count_reader(&mut self, before: Option<&Session>, after: Option<&Session>) {
         let reads = |session: &&Session| {
-            matches!(session.principal, Principal::Registry(_))
+            (matches!(session.principal, Principal::Registry(_)) || session.device_type.is_application())
                 && session.subscriptions.iter().any(|(filter, _)| filter.starts_with(LIFECYCLE))
         };
         if let Some(before) = before.filter(reads) {
@@ -213,6 +214,10 @@ impl Sessions {
 
     pub(in crate::domain::catalog) fn devices_online(&self, registry: &RegistryId) -> u64 {
         self.online.get(registry).copied().unwrap_or_default()
+    }
+
+    pub(in crate::domain::catalog) fn applications_online(&self) -> u64 {
+        self.applications_online
     }
 
     /// The device's registry, if the device has no connection other than `session`. `session` must not be in the table.
@@ -230,8 +235,10 @@ impl Sessions {
     /// Adds a session, whose ID must be unused.
     pub(in crate::domain::catalog) fn insert(&mut self, session: Arc<Session>) {
         let id = session.id;
-        if let Some(registry) = self.registry_if_alone(&session) {
-            *self.online.entry(registry).or_insert(0) += 1;
+        match self.registry_if_alone(&session) {
+            Some(_) if session.device_type.is_application() => self.applications_online += 1,
+            Some(registry) => *self.online.entry(registry).or_insert(0) += 1,
+            None => {}
         }
         self.by_owner.insert(owner_key(&session));
         if let CredentialReference::Token(token) = &session.credential {
@@ -253,8 +260,10 @@ impl Sessions {
     pub(in crate::domain::catalog) fn remove(&mut self, id: SessionId) -> Option<Arc<Session>> {
         let session = self.table.remove(&id)?;
         self.by_owner.remove(&owner_key(&session));
-        if let Some(registry) = self.registry_if_alone(&session) {
-            count_down(&mut self.online, registry);
+        match self.registry_if_alone(&session) {
+            Some(_) if session.device_type.is_application() => self.applications_online -= 1,
+            Some(registry) => count_down(&mut self.online, registry),
+            None => {}
         }
         if let CredentialReference::Token(token) = &session.credential {
             self.by_token.remove(&(token.clone(), id));

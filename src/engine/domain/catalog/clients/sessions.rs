@@ -15,6 +15,7 @@ use crate::domain::catalog::rejection::{Limit, Rejection};
 use crate::domain::catalog::state::Catalog;
 use crate::domain::connection_event::End;
 use crate::domain::credential::CredentialReference;
+use crate::domain::device_type::DeviceType;
 use crate::domain::fairness::SharedResource;
 use crate::domain::id::TokenId;
 use crate::domain::lifecycle::LifecycleKind;
@@ -82,6 +83,10 @@ impl Catalog {
         self.end_session(input.id, CloseCause::Closed, Some(input.at), events);
         let Opening { persistent, ended, displaced, taken_over } = self.plan_opening(&mut input)?;
         self.check_clients(&input.principal, taken_over.len())?;
+        let device_type = self.type_of(&input.principal);
+        if device_type == DeviceType::User {
+            self.check_user_connections(&input, &taken_over, displaced)?;
+        }
         let space = input.principal.space();
         let replaces_session = ended.is_some() || displaced.is_some();
         let adds_session = !replaces_session && persistent.is_some_and(|id| self.persistence(id).is_none());
@@ -119,6 +124,7 @@ impl Catalog {
             opened_at: at,
             version,
             subscriptions,
+            device_type,
         };
         let session = Arc::new(session);
         self.sessions.insert(Arc::clone(&session));
@@ -181,6 +187,26 @@ impl Catalog {
         }
     }
 
+    /// Anyone who can sign up may be a user, so even clean sessions count toward a user's quota.
+    fn check_user_connections(
+        &self,
+        input: &OpenSession,
+        taken_over: &[SessionId],
+        displaced: Option<SessionId>,
+    ) -> Result<(), Rejection> {
+        let displaced = displaced.and_then(|id| self.persistence(id)?.connection);
+        let staying = self.sessions.unsorted_of_entity(&input.principal).filter(|it| {
+            !it.is_view() && !self.is_ending(it) && !taken_over.contains(&it.id) && displaced != Some(it.id)
+        });
+        let max = self.limits.sessions_per_device_max;
+        match matches!(input.credential, CredentialReference::Token(_))
+            || (staying.count() as u64) < max.max(1)
+        {
+            true => Ok(()),
+            false => Err(Rejection::TooMany { limit: Limit::ConnectionsPerUser, max }),
+        }
+    }
+
     pub(in crate::domain::catalog) fn change_subscriptions(
         &mut self,
         position: LogPosition,
@@ -191,8 +217,7 @@ impl Catalog {
         let subscriber = connection.and_then(|connection| self.subscriber_of(connection.id));
         let before = Arc::clone(subscriber.ok_or(Rejection::SessionOver { id: input.id })?);
         let is_persistent = before.id != input.id;
-        let mut edit =
-            Edit::new(&before.subscriptions, self.has_format_4() && before.principal.device().is_none());
+        let mut edit = Edit::new(&before.subscriptions, self.has_format_4() && before.has_backend_limits());
         for filter in &input.removed {
             edit.remove(filter);
         }
@@ -237,6 +262,10 @@ impl Catalog {
             if let Some(device) = before.principal.device() {
                 self.hand_over(device, None, events);
             }
+        }
+        // Only the leader asks for ticks, and its label index may be complete before this node's.
+        if before.device_type.is_application() {
+            self.advance_label_index();
         }
         let spooled = item.map(|item| self.add_to_spool(item, None, events));
         Ok(Outcome::SubscriptionsChanged { position, codes, spooled })

@@ -121,6 +121,7 @@ impl Catalog {
     ) -> Result<Arc<MailboxCommand>, Rejection> {
         let (id, at) = (command.id, command.created_at);
         let owner = Arc::clone(self.existing_device(device)?);
+        owner.require_own_topics("commands")?;
         if let Some(first) = self.mailboxes.get(device, id) {
             return Ok(Arc::clone(first));
         }

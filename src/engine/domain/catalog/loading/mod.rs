@@ -51,6 +51,8 @@ impl Catalog {
         let mut records = (0..).zip(records).peekable();
         while loader.load_next(&mut records)? {}
         loader.join()?;
+        let index = &mut loader.catalog.index;
+        index.labels.advance(&index.devices_by_registry, usize::MAX);
         Ok(loader.catalog)
     }
 }

@@ -94,7 +94,7 @@ impl Catalog {
             self.check_alias_conflicts(registry_id, id, topic_aliases)?;
             self.replace_aliases(registry_id, id, &TopicAliases::new(), topic_aliases);
         }
-        *self.index.device_counts.entry(registry_id.clone()).or_insert(0) += 1;
+        self.count_device(device);
         self.devices.insert(id.clone(), Arc::clone(device));
         Ok(())
     }

@@ -47,6 +47,7 @@ impl Catalog {
             Record::Export(export) => self.insert_checked_export(&export)?,
             Record::Rules { registry, rules } => {
                 self.existing_registry(&registry)?;
+                self.index.labels.set_keys(&registry, rules.rules.condition_keys());
                 self.rules.insert(registry, rules);
             }
             Record::Idempotency(record) => {

@@ -95,6 +95,7 @@ impl Catalog {
             registry: registry.clone(),
             device: device.clone(),
             name: self.name_of(&principal).into(),
+            device_type: self.type_of(&principal),
             at,
             sequence: LifecycleEvent::sequence_of(self.next_stamp()),
             is_online,

@@ -80,8 +80,8 @@ impl Catalog {
             (ProvisioningItem::Stripped(device), Some(known)) => drop(known.stripped.insert(device)),
             (ProvisioningItem::Key(key), Some(known)) => drop(known.keys.insert(key)),
             (ProvisioningItem::External(device, record), Some(known)) => known.external.put(device, record),
-            (ProvisioningItem::ExternalRate(source, at), Some(known)) => {
-                known.external.rested_at.insert(source, at);
+            (ProvisioningItem::ExternalRate(source, device_type, at), Some(known)) => {
+                known.external.rested_at.insert((source, device_type), at);
             }
             _ => {
                 return Err(Rejection::IdTaken {

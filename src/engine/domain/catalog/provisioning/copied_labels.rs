@@ -13,6 +13,7 @@ use crate::domain::id::RegistryId;
 use crate::domain::identity::BoundIdentity;
 use crate::domain::label_source::LabelClaims;
 use crate::domain::labels::Labels;
+use crate::domain::names::Names as _;
 
 impl ExternalRecord {
     /// Whether the device may have copies from format 4, which `copied_labels` does not list.
@@ -76,6 +77,38 @@ impl Catalog {
     ) -> bool {
         device.labels.get(key) == Some(value)
             && self.external_record(&device.id).is_some_and(|it| it.copied_labels.get(key) == Some(value))
+    }
+
+    /// Like [`Self::is_copied_label`] for a label that the device has, but also true if format 4 may have copied it.
+    pub(in crate::domain::catalog) fn may_be_copied_label(
+        &self,
+        device: &Device,
+        key: &str,
+        value: &str,
+    ) -> bool {
+        let known = self.provisioning.get(&device.registry_id);
+        known.and_then(|known| known.external.records.get(&device.id)).is_some_and(|record| {
+            record.copied_labels.get(key) == Some(value)
+                || record.may_have_unlisted_copies()
+                    && (record.label_keys.contains(key) || self.is_label_bound(&device.registry_id, key))
+        })
+    }
+
+    /// Keeps a device's claims away from the operator's labels that conditions use. Otherwise a device could lock its
+    /// owner out.
+    pub(super) fn protect_condition_labels(
+        &self,
+        device: &Device,
+        record: &mut ExternalRecord,
+        edits: &mut LabelClaims,
+    ) {
+        let registry = &device.registry_id;
+        for key in self.all_rules_of(registry).into_iter().flat_map(|rules| rules.condition_keys()) {
+            if self.target_label(registry, device.id.as_str(), key).is_some() {
+                edits.remove(key);
+                record.label_keys.remove(key);
+            }
+        }
     }
 
     /// The keys of the copies that end because an operator changes the labels of `device` to `after`. `is_written`

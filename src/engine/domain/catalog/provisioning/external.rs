@@ -13,6 +13,7 @@ use crate::domain::catalog::resources::new_credentials::NewCredentials;
 use crate::domain::catalog::resources::registries::check_count;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::credential::CredentialReference;
+use crate::domain::device_type::DeviceType;
 use crate::domain::external_credential::{ExternalCredential, IdentitySource};
 use crate::domain::external_identity::{ExternalApplicant, authenticator_credential, binding_credential};
 use crate::domain::id::{DeviceId, RegistryId};
@@ -33,6 +34,7 @@ pub struct ExternalPlan {
     pub is_adopted: bool,
     /// Whether anything changes. If not, no log entry is needed.
     pub is_change: bool,
+    device_type: DeviceType,
     record: ExternalRecord,
     /// The state of the source's rate limit afterwards, if the device is created.
     rested_at: Option<Timestamp>,
@@ -142,6 +144,10 @@ impl Catalog {
             return Err(ProvisioningError::Blocked.into());
         }
         let device = self.external_device(registry, &claimed.name);
+        // Otherwise a device's token that carries the name of a service would get the permissions of that service.
+        if device.is_some_and(|device| device.device_type != admission.device_type) {
+            return Err(ProvisioningError::NameTaken.into());
+        }
         let own = ExternalOwner {
             source: credential.source.clone(),
             name: claimed.name.clone(),
@@ -165,6 +171,9 @@ impl Catalog {
                 edits.entry(key).or_default();
             }
         }
+        if let Some(device) = device {
+            self.protect_condition_labels(device, &mut record, &mut edits);
+        }
         let no_labels = Labels::default();
         let current = device.map_or(&no_labels, |device| &device.labels);
         if credential.labels != LabelSource::Device {
@@ -175,6 +184,7 @@ impl Catalog {
             device: device.map_or(&applicant.fresh_id, |device| &device.id).clone(),
             is_change: record != before || device.is_none_or(|device| device.labels != labels),
             labels,
+            device_type: admission.device_type,
             is_adopted,
             record,
             rested_at,
@@ -222,7 +232,8 @@ impl Catalog {
         }
         check_count(self.devices.len(), self.limits.devices_max, Limit::Devices)?;
         let known = self.provisioning.get(&admission.registry);
-        let rested_at = known.and_then(|known| known.external.rested_at.get(&applicant.credential.source));
+        let limiter = (applicant.credential.source.clone(), admission.device_type);
+        let rested_at = known.and_then(|known| known.external.rested_at.get(&limiter));
         charge_provisioning_rate(rested_at.copied().unwrap_or_default(), admission.per_minute, applicant.at)
             .ok_or_else(|| ProvisioningError::TooFast.into())
     }
@@ -233,10 +244,11 @@ impl Catalog {
         applicant: ExternalApplicant,
         events: &mut Vec<Event>,
     ) -> Result<(), Rejection> {
-        let ExternalPlan { device: id, labels, record, rested_at, .. } =
+        let ExternalPlan { device: id, labels, record, device_type, rested_at, .. } =
             self.plan_external(registry, &applicant)?;
         if let Some(rested_at) = rested_at {
             let device = CreateDevice {
+                device_type,
                 id: id.clone(),
                 registry_id: registry.clone(),
                 name: applicant.device.name,
@@ -250,7 +262,7 @@ impl Catalog {
                 .get_or_insert(registry)
                 .external
                 .rested_at
-                .insert(applicant.credential.source, rested_at);
+                .insert((applicant.credential.source, device_type), rested_at);
         } else {
             let attributes = AttributesPatch { labels: Some(labels), ..AttributesPatch::default() };
             self.update_device(

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use imbl::OrdMap;
 use smol_str::SmolStr;
 
+use crate::domain::device_type::DeviceType;
 use crate::domain::external_credential::IdentitySource;
 use crate::domain::id::DeviceId;
 use crate::domain::labels::Labels;
@@ -40,8 +41,9 @@ pub struct ExternalRecord {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(in crate::domain::catalog) struct ExternalTable {
     pub(in crate::domain::catalog) records: OrdMap<DeviceId, ExternalRecord>,
-    /// Rate limiter state: when each source has its full per-minute allowance of new devices again.
-    pub(in crate::domain::catalog) rested_at: OrdMap<IdentitySource, Timestamp>,
+    /// Rate limiter state: when each source has its full per-minute allowance of new devices again. Each type has
+    /// its own allowance, so that people who sign up cannot keep devices out.
+    pub(in crate::domain::catalog) rested_at: OrdMap<(IdentitySource, DeviceType), Timestamp>,
     /// Derived from the owners in `records`.
     pub(in crate::domain::catalog) by_name: OrdMap<SmolStr, DeviceId>,
 }

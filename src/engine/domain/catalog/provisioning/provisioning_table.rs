@@ -9,6 +9,7 @@ use super::external_table::{ExternalRecord, ExternalTable};
 use crate::domain::authority::{Applicant, Authority};
 use crate::domain::credential::CertificateDigest;
 use crate::domain::device_naming::FieldValues;
+use crate::domain::device_type::DeviceType;
 use crate::domain::external_credential::IdentitySource;
 use crate::domain::external_identity::ExternalApplicant;
 use crate::domain::id::{DeviceId, RegistryId};
@@ -62,7 +63,7 @@ pub enum ProvisioningItem {
     /// A device that connects through an issuer or authenticator. From format 4 on.
     External(DeviceId, ExternalRecord),
     /// The state of the rate limit of an issuer or authenticator. From format 4 on.
-    ExternalRate(IdentitySource, Timestamp),
+    ExternalRate(IdentitySource, DeviceType, Timestamp),
 }
 
 /// The provisioning state of one registry. It outlives the last CA, so that adding the CA again does not readmit
@@ -109,7 +110,7 @@ impl Provisioning {
                 self.external
                     .rested_at
                     .iter()
-                    .map(|(source, at)| ProvisioningItem::ExternalRate(source.clone(), *at)),
+                    .map(|((source, it), at)| ProvisioningItem::ExternalRate(source.clone(), *it, *at)),
             )
     }
 }

@@ -16,6 +16,7 @@ use crate::domain::catalog::resources::operation::OperationMetadata;
 use crate::domain::catalog::resources::registries::check_count;
 use crate::domain::catalog::state::{Catalog, not_found};
 use crate::domain::credential::Certificate;
+use crate::domain::device_type::DeviceType;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::timestamp::Timestamp;
 
@@ -166,6 +167,10 @@ impl Catalog {
                 .ok_or(ProvisioningError::NameTaken);
         }
         let listed = self.device_by_name(registry, &applicant.name);
+        // A CA never provisions an application, or a certificate with the name of a service could claim that service.
+        if listed.is_some_and(|it| it.device_type.is_application()) {
+            return Err(ProvisioningError::NameTaken);
+        }
         if listed.is_some_and(|it| known.stripped.contains(&it.id) || self.has_or_had_credential(&it.id)) {
             return Err(ProvisioningError::NameTaken);
         }
@@ -204,6 +209,7 @@ impl Catalog {
         let Applicant { certificate, not_before_s, name, .. } = applicant;
         if is_new {
             let device = CreateDevice {
+                device_type: DeviceType::Device,
                 id: provisioned.device.clone(),
                 registry_id: registry.clone(),
                 name: name.clone(),

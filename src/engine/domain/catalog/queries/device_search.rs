@@ -18,6 +18,7 @@ use crate::domain::catalog::state::Catalog;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::principal::Principal;
 
+use crate::domain::device_type::DeviceType;
 use crate::domain::timestamp::Timestamp;
 use crate::domain::token::{ApiAction, ApiToken};
 
@@ -28,6 +29,7 @@ pub struct DeviceSearch {
     /// Case-insensitive search terms, separated by spaces or commas. `key=value` matches a whole label, `key=` a whole
     /// key and `=value` a whole value. Any other term must occur in the device's name, its ID or one of its labels.
     pub text: SmolStr,
+    pub device_type: Option<DeviceType>,
     /// Selects only online or only offline devices.
     pub is_online: Option<bool>,
     /// Maximum number of devices.
@@ -154,6 +156,9 @@ impl DeviceDirectory {
         let fits = |position: &usize| {
             registry.is_none_or(|wanted| wanted == Some(&self.entries[*position].registry))
                 && readable.as_ref().is_none_or(|readable| readable[self.entries[*position].registry])
+                && search
+                    .device_type
+                    .is_none_or(|wanted| self.entries[*position].device.device_type == wanted)
                 && online.as_ref().is_none_or(|(wanted, online)| online[*position] == *wanted)
         };
         let start = search.after.as_ref().map_or(0, |after| {
@@ -241,7 +246,7 @@ impl Catalog {
         sessions.filter(|session| !session.is_view()).map(|session| session.opened_at).min()
     }
 
-    /// The number of online devices in a registry. Live views do not count.
+    /// The number of online devices in a registry. Applications and live views do not count.
     pub fn devices_online(&self, registry: &RegistryId) -> u64 {
         self.sessions.devices_online(registry)
     }

@@ -135,14 +135,14 @@ impl Catalog {
         self.brokers.values()
     }
 
-    /// The number of registries, devices and brokers.
+    /// The number of registries, devices and brokers, as quotas count them: devices include applications.
     pub fn counts(&self) -> (usize, usize, usize) {
         (self.registries.len(), self.devices.len(), self.brokers.len())
     }
 
-    /// How many devices a registry has.
+    /// How many devices a registry has, without applications.
     pub fn device_count(&self, registry: &RegistryId) -> u64 {
-        self.index.device_counts.get(registry).copied().unwrap_or_default()
+        self.index.device_counts.get(registry).copied().unwrap_or_default() - self.application_count(registry)
     }
 
     /// Looks up a registry by name in a folder. An empty name never matches.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::device_search::{DeviceSearch, FoundDevices};
 use crate::domain::catalog::entity::{Device, Registry};
 use crate::domain::catalog::state::Catalog;
+use crate::domain::device_type::DeviceType;
 use crate::domain::timestamp::Timestamp;
 use crate::domain::token::ApiAction;
 
@@ -15,7 +16,7 @@ impl Catalog {
     /// this on a clone of the catalog.
     ///
     /// Returns `None` if the search needs the directory, or is faster with it: if the search has a text, matches only a
-    /// minority of the fleet, or would list devices that never connected.
+    /// minority of the fleet, includes applications, or would list devices that never connected.
     pub fn recently_offline(&self, search: &DeviceSearch) -> Option<FoundDevices> {
         let is_searched = |registry: &Registry| {
             let folder = &registry.attributes.folder_id;
@@ -24,6 +25,10 @@ impl Catalog {
         };
         let registries: HashSet<_> =
             self.registries.values().filter(|it| is_searched(it)).map(|it| &it.id).collect();
+        let has_applications = || registries.iter().any(|id| self.application_count(id) > 0);
+        if search.device_type.map_or_else(has_applications, DeviceType::is_application) {
+            return None;
+        }
         let offline =
             registries.iter().map(|id| self.device_count(id).saturating_sub(self.devices_online(id)));
         let total = offline.sum::<u64>() as usize;
@@ -38,7 +43,10 @@ impl Catalog {
             if found.len() >= search.size && !is_tied {
                 break;
             }
-            let device = self.devices.get(id).filter(|it| registries.contains(&it.registry_id));
+            let device = self
+                .devices
+                .get(id)
+                .filter(|it| registries.contains(&it.registry_id) && !it.device_type.is_application());
             found.extend(device.filter(|it| self.online_since(it).is_none()).map(|it| (Reverse(at), it)));
         }
         found.sort_unstable_by_key(|&(at, device)| (at, &device.name, &device.id));

@@ -9,15 +9,17 @@ use crate::domain::catalog::rejection::Rejection;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::interest::Interest;
-use crate::domain::label_source::LabelSource;
+
 use crate::domain::names::Names;
+use crate::domain::pattern::DeviceAttributes;
 use crate::domain::permission::{Side, custom_rights};
 use crate::domain::principal::Principal;
-use crate::domain::resolve::custom_selection;
+use crate::domain::resolve::TopicOptions;
 use crate::domain::rights::{Rights, Rules};
-use crate::domain::rule::DeviceAttributes;
+use crate::domain::rule_selection::select_filter;
 use crate::domain::topic_settings::TopicSettings;
-use crate::mqtt::qos::QoS;
+
+use crate::domain::device_type::DeviceType;
 
 /// An alias that is a prefix of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -111,10 +113,11 @@ impl Catalog {
 impl Catalog {
     /// Whether a subscription cannot currently match any readable topic or alias. The check is cheap for any filter,
     /// and returns `false` when in doubt.
-    pub fn cannot_match(&self, reader: &Principal, labels: &LabelSource, interest: &Interest) -> bool {
+    /// `names` is the view for the subscriber's session.
+    pub fn cannot_match(&self, reader: &Principal, names: &impl Names, interest: &Interest) -> bool {
         let literal = interest.filter().split(['+', '#']).next().unwrap_or_default();
         interest.depends_on_aliases()
-            && !self.selects_custom_topics(reader, labels, interest.filter())
+            && !selects_by_rules(reader, names, interest.filter())
             && match reader {
                 Principal::Broker(_) => false,
                 Principal::Registry(registry) => {
@@ -131,19 +134,10 @@ impl Catalog {
     }
 }
 
-impl Catalog {
-    /// Whether `reader` may read some of the custom topics that a filter matches.
-    fn selects_custom_topics(&self, reader: &Principal, labels: &LabelSource, filter: &str) -> bool {
-        let names = self.with_labels(labels);
-        match custom_rights(reader, &names) {
-            Rights::Nothing => false,
-            Rights::Everything => true,
-            Rights::Device(_) => {
-                let subscription = std::iter::once((filter, QoS::AtMostOnce));
-                custom_selection(reader, subscription, &names).is_some_and(|selection| !selection.is_empty())
-            }
-        }
-    }
+/// Whether `reader` may read some of the custom topics, or an application some of the topics, that a filter matches.
+fn selects_by_rules(reader: &Principal, names: &impl Names, filter: &str) -> bool {
+    matches!(custom_rights(reader, names), Rights::Everything)
+        || !select_filter(reader, filter, names, TopicOptions::default()).is_empty()
 }
 
 impl Names for Catalog {
@@ -151,8 +145,17 @@ impl Names for Catalog {
         self.alias_of_topic(registry, topic).map(|found| (found.alias, found.target))
     }
 
-    fn device_in_registry(&self, registry: &RegistryId, device: &str) -> bool {
-        self.device_of_registry(registry, device).is_some()
+    fn device_type(&self, registry: &RegistryId, device: &str) -> Option<DeviceType> {
+        self.device_of_registry(registry, device).map(|device| device.device_type)
+    }
+
+    #[inline]
+    fn is_application(&self, registry: &RegistryId, device: &str) -> bool {
+        self.has_applications() && self.device_type(registry, device).is_some_and(DeviceType::is_application)
+    }
+
+    fn target_label(&self, registry: &RegistryId, device: &str, key: &str) -> Option<&str> {
+        self.operator_label(self.device_of_registry(registry, device)?, key)
     }
 
     fn aliases_of(&self, device: &DeviceId) -> Vec<(&str, &str)> {
@@ -160,7 +163,7 @@ impl Names for Catalog {
         aliases.into_iter().flatten().map(|(alias, target)| (alias.as_str(), target.as_str())).collect()
     }
 
-    fn rules_of(&self, registry: &RegistryId) -> Option<&Rules> {
+    fn all_rules_of(&self, registry: &RegistryId) -> Option<&Rules> {
         self.rules.get(registry).map(|known| &known.rules).filter(|rules| !rules.is_empty())
     }
 

@@ -9,13 +9,14 @@ use crate::domain::catalog::queries::listing::Listing;
 use crate::domain::catalog::rejection::Rejection;
 use crate::domain::catalog::session_state::session_settings::SessionSettings;
 use crate::domain::catalog::state::{Catalog, Indices, NameScope};
+use crate::domain::device_type::DeviceType;
 use crate::domain::id::FolderId;
 use crate::domain::labels::Labels;
 use crate::domain::log_options::LogOptions;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::queue::QueueLimits;
 use crate::domain::refused_publish::RefusedPublish;
-use crate::domain::session::SessionId;
+use crate::domain::session::{Session, SessionId};
 use crate::domain::timestamp::Timestamp;
 use crate::domain::topic_settings::TopicSettings;
 
@@ -111,10 +112,12 @@ impl Catalog {
     /// The queue limits of a persistent session, or the combined limits of a shared subscription's queues. `None` if
     /// the session has ended.
     pub fn queue_limits(&self, session: SessionId) -> Option<QueueLimits> {
-        let principal = &self.session(session).filter(|_| session.node == 0)?.principal;
+        let Session { principal, device_type, .. } =
+            &**self.session(session).filter(|_| session.node == 0)?;
         let settings = self.session_settings(&principal.space())?;
         Some(match principal {
             Principal::Registry(_) => settings.backend_queue,
+            Principal::Device { .. } if *device_type == DeviceType::Service => settings.backend_queue,
             Principal::Broker(_) if session.is_shared_subscription() => settings.backend_queue,
             Principal::Device { .. } | Principal::Broker(_) => settings.device_queue,
         })

@@ -39,7 +39,9 @@ impl Catalog {
             labels: input.labels,
             topic_aliases,
             is_disabled: false,
+            device_type: input.device_type,
         });
+        device.check_may_have_its_aliases()?;
         self.insert_device(&device);
         self.forget_predecessor(&device);
         self.insert_new_credentials(&Owner::Device(id.clone()), at, input.credentials);
@@ -52,7 +54,7 @@ impl Catalog {
     pub(in crate::domain::catalog) fn insert_device(&mut self, device: &Arc<Device>) {
         let registry_id = &device.registry_id;
         self.replace_aliases(registry_id, &device.id, &TopicAliases::new(), &device.topic_aliases);
-        *self.index.device_counts.entry(registry_id.clone()).or_insert(0) += 1;
+        self.count_device(device);
         self.store_device(device);
     }
 
@@ -62,7 +64,8 @@ impl Catalog {
             self.index.devices_by_name.insert(device);
         }
         self.index.devices_by_registry.insert(device);
-        self.devices.insert(device.id.clone(), Arc::clone(device));
+        let before = self.devices.insert(device.id.clone(), Arc::clone(device));
+        self.index.labels.replace(before.as_deref(), Some(device));
     }
 
     /// Undoes [`Self::insert_device`].
@@ -71,10 +74,8 @@ impl Catalog {
         self.replace_aliases(registry_id, &device.id, &device.topic_aliases, &TopicAliases::new());
         self.index.devices_by_name.remove_record(device);
         self.index.devices_by_registry.remove_record(device);
-        match self.index.device_counts.get(registry_id).copied() {
-            Some(count) if count > 1 => self.index.device_counts.insert(registry_id.clone(), count - 1),
-            _ => self.index.device_counts.remove(registry_id),
-        };
+        self.uncount_device(device);
+        self.index.labels.replace(Some(device), None);
         self.devices.remove(&device.id);
     }
 
@@ -113,6 +114,9 @@ impl Catalog {
             None => None,
         };
 
+        if topic_aliases.as_ref().is_some_and(|aliases| !aliases.is_empty()) {
+            device.require_own_topics("topic aliases")?;
+        }
         if let Some(name) = patch.name {
             self.index.devices_by_name.remove_record(&before);
             device.name = name;

@@ -3,9 +3,11 @@
 //! Reading order: [`registries`], [`devices`] and [`brokers`], with their [`attributes`], [`entries`], [`aliases`] and
 //! [`rules`]; [`credentials`] in their [`credential_table`], added as [`new_credentials`]; API [`tokens`] with their
 //! [`login_index`]; [`put`] for fleet files ([`put_command`], [`put_result`]); [`parts`] for commands that exceed one
-//! log entry. [`operation`] and [`history`] record API changes.
+//! log entry. [`operation`] and [`history`] record API changes. [`applications`] and the [`label_index`] serve rules
+//! for users and services.
 
 pub(super) mod aliases;
+pub(super) mod applications;
 pub(super) mod attributes;
 pub(super) mod brokers;
 pub(super) mod credential_table;
@@ -13,6 +15,7 @@ pub(super) mod credentials;
 pub(super) mod devices;
 pub(super) mod entries;
 pub(super) mod history;
+pub(super) mod label_index;
 pub(super) mod login_index;
 pub(super) mod new_credentials;
 pub mod operation;

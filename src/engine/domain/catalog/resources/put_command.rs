@@ -6,6 +6,7 @@ use super::new_credentials::{NewCertificate, NewPassword};
 use crate::domain::catalog::entity::TopicAliases;
 use crate::domain::catalog::provisioning::provisioning_table::PutAuthorities;
 use crate::domain::catalog::session_state::session_settings::SessionSettingsPatch;
+use crate::domain::device_type::DeviceType;
 use crate::domain::id::{FolderId, OperationId, RegistryId};
 use crate::domain::labels::Labels;
 use crate::domain::log_options::LogOptions;
@@ -72,6 +73,8 @@ pub enum PutEntity {
     },
     Device {
         registry: RegistryReference,
+        /// The type of a new device, which an existing device must already have. From format 7 on.
+        device_type: Option<DeviceType>,
         /// Replaces all aliases. Targets may contain `{id}`.
         topic_aliases: Option<TopicAliases>,
         /// From format 3 on.

@@ -1,5 +1,6 @@
 //! Creates, updates and deletes registries and their data stream exports.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use smol_str::SmolStr;
@@ -97,6 +98,7 @@ impl Catalog {
         }
         self.remove_messages_of(&SpaceId::Registry(id.clone()));
         self.rules.remove(&id);
+        self.index.labels.set_keys(&id, &BTreeSet::new());
         self.change_rollouts_of(&id, Vec::clear);
         self.provisioning.remove(&id);
         self.take_out_registry(&registry);

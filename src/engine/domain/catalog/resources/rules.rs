@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::operation::{OperationMetadata, OperationResponse};
 use super::registries::Changed;
+use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::clients::session_table::Sessions;
 use crate::domain::catalog::command::SetRules;
 use crate::domain::catalog::entity::{Device, RegistryRules};
@@ -13,11 +14,13 @@ use crate::domain::catalog::state::Catalog;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::label_source::LabelSource;
 use crate::domain::names::Names as _;
-use crate::domain::permission::{Action, custom_rights};
+use crate::domain::pattern::ClientIdValue;
+use crate::domain::permission::{Action, custom_rights, decide};
 use crate::domain::principal::{Principal, SpaceId};
-use crate::domain::resolve::{self, CustomSelection};
+use crate::domain::resolve::TopicOptions;
 use crate::domain::rights::Rules;
 use crate::domain::rule::built_in_prefix;
+use crate::domain::rule_selection::{self, RuleSelection};
 use crate::domain::session::{Session, SessionId};
 
 impl Catalog {
@@ -50,6 +53,8 @@ impl Catalog {
         if rules != known.rules {
             events.push(Event::RightsChanged { registry: registry.clone(), device: None });
         }
+        self.index.labels.set_keys(registry, rules.condition_keys());
+        self.advance_label_index();
         let rules = RegistryRules { rules, revision: known.revision + 1 };
         self.rules.insert(registry.clone(), Arc::new(rules));
     }
@@ -91,22 +96,35 @@ impl Catalog {
         }
     }
 
-    /// The custom topic patterns that a device's session receives under the topic rules. Empty for other sessions.
-    pub fn custom_selection(&self, session: &Session) -> CustomSelection {
+    /// What the session of a device or application receives because of the topic rules. Empty for other sessions.
+    pub fn rule_selection(&self, session: &Session, options: TopicOptions) -> RuleSelection {
         let labels = self.subscriber_labels(session);
-        resolve::custom_selection(&session.principal, session.grants(), &self.with_labels(&labels))
-            .unwrap_or_default()
+        let names = self.with_client(&labels, session.client_id_value());
+        rule_selection::select(&session.principal, session.grants(), &names, options)
     }
 
-    /// Whether a subscriber with these labels may read a custom topic.
-    pub fn may_read(&self, reader: &Principal, labels: &LabelSource, topic: &str) -> bool {
-        custom_rights(reader, &self.with_labels(labels)).allow(Action::Subscribe, topic)
+    /// Whether a subscriber with these labels and this client ID may read a canonical topic.
+    pub fn may_read(
+        &self,
+        reader: &Principal,
+        labels: &LabelSource,
+        client_id: ClientIdValue<'_>,
+        topic: &str,
+    ) -> bool {
+        let names = self.with_client(labels, client_id);
+        if !topic.starts_with('$') {
+            return custom_rights(reader, &names).allow(Action::Subscribe, topic);
+        }
+        let SpaceId::Registry(registry) = reader.space() else { return false };
+        CanonicalTopic::parse(topic, &registry).is_ok_and(|it| decide(reader, &it, Action::Subscribe, &names))
     }
 
-    /// Whether a session exists and may read a custom topic.
-    pub fn may_read_custom(&self, session: SessionId, topic: &str) -> bool {
-        self.session(session)
-            .is_some_and(|it| self.may_read(&it.principal, &self.subscriber_labels(it), topic))
+    /// Whether a session exists, and the current rules let it read a topic that the index has matched for it.
+    pub fn rules_still_allow(&self, session: SessionId, topic: &str) -> bool {
+        self.session(session).is_some_and(|it| {
+            topic.starts_with('$') && !it.device_type.is_application()
+                || self.may_read(&it.principal, &self.subscriber_labels(it), it.client_id_value(), topic)
+        })
     }
 
     /// The sessions of one device of a registry, or of all its devices: connections, persistent sessions, and shared

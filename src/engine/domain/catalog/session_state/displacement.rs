@@ -7,6 +7,7 @@ use super::shared_subscription_table::SharedSubscription;
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::rejection::Limit;
 use crate::domain::catalog::state::Catalog;
+use crate::domain::device_type::DeviceType;
 use crate::domain::principal::Principal;
 use crate::domain::session::{CloseCause, DisplacementCandidate, DisplacementCause, SessionId};
 use crate::domain::subscription::split_shared;
@@ -17,7 +18,7 @@ const CANDIDATES_MAX: usize = 32;
 impl Catalog {
     /// The quota of persistent sessions for an identity.
     pub(super) fn session_quota(&self, principal: &Principal) -> (Limit, u64) {
-        match principal.device() {
+        match principal.device().filter(|_| self.type_of(principal) != DeviceType::Service) {
             Some(_) => (Limit::SessionsPerDevice, self.limits.sessions_per_device_max),
             None => (Limit::SessionsPerLogin, self.limits.sessions_per_login_max),
         }
@@ -33,14 +34,15 @@ impl Catalog {
         principal: &Principal,
         has_keep_alive: bool,
     ) -> Vec<DisplacementCandidate> {
-        if self.persistent.count_of(principal) < self.session_quota(principal).1 {
+        let (limit, max) = self.session_quota(principal);
+        if self.persistent.count_of(principal) < max {
             return Vec::new();
         }
         let offline = self.persistent.offline(principal, None).take(CANDIDATES_MAX);
         let mut found: Vec<_> = offline
             .map(|(since, session)| DisplacementCandidate { session, offline_since: Some(since) })
             .collect();
-        if found.is_empty() && !has_keep_alive && principal.device().is_some() {
+        if found.is_empty() && !has_keep_alive && limit == Limit::SessionsPerDevice {
             let mut connected = self.persistent.sessions.of_entity(principal);
             connected.sort_by_key(|id| self.persistence(*id).map(|it| it.attached));
             connected.truncate(CANDIDATES_MAX);

@@ -70,7 +70,10 @@ impl Catalog {
             .into_iter()
             .chain(will.map(|(at, _)| at))
             .chain(self.next_command_due())
-            .chain((self.has_expiry_caps() || !self.endings.is_empty()).then(Timestamp::default))
+            .chain(
+                (self.has_expiry_caps() || !self.endings.is_empty() || !self.index.labels.is_finished())
+                    .then(Timestamp::default),
+            )
             .chain(self.index.logins.first_to_expire().map(|(at, _)| *at))
             .min()
     }
@@ -82,6 +85,7 @@ impl Catalog {
         events: &mut Vec<Event>,
     ) {
         self.advance_expiry_caps();
+        self.advance_label_index();
         self.end_next_piece(Some((position, now)), events);
         let mut wills_left = if self.has_format_6() { ENDED_AT_ONCE.get() } else { TICK_ITEMS_MAX.get() };
         let mut expired = 0;

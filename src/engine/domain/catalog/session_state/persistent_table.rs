@@ -34,9 +34,10 @@ pub(in crate::domain::catalog) struct PersistentSessions {
     due: OrdSet<(Timestamp, SessionId)>,
     /// The offline sessions that have left `due` because of pauses, by the running time at which they expire.
     postponed: OrdSet<(RunningInstant, SessionId)>,
-    /// The offline sessions of registries and brokers, by username and disconnect time.
+    /// The offline sessions of registries, services and brokers, by username and disconnect time.
     offline: OrdSet<(SmolStr, Timestamp, SessionId)>,
-    /// Session counts by registry or broker username. A device has so few sessions that they are counted on demand.
+    /// Session counts of registries, services and brokers. A device has so few sessions that they are counted on
+    /// demand.
     counts: OrdMap<SmolStr, u64>,
     /// The unfinished expiry caps of each space, oldest first. No list is empty.
     pub(in crate::domain::catalog) caps: OrdMap<SpaceId, Vec<ExpiryCap>>,
@@ -78,9 +79,10 @@ impl PersistentSessions {
     }
 
     pub(super) fn count_of(&self, principal: &Principal) -> u64 {
-        match principal.device() {
-            Some(_) => self.sessions.of_entity(principal).len() as u64,
-            None => self.counts.get(principal.id()).copied().unwrap_or_default(),
+        match self.counts.get(principal.id()) {
+            Some(count) => *count,
+            None if principal.device().is_some() => self.sessions.of_entity(principal).len() as u64,
+            None => 0,
         }
     }
 
@@ -95,7 +97,8 @@ impl PersistentSessions {
         from: Option<(Timestamp, SessionId)>,
     ) -> impl Iterator<Item = (Timestamp, SessionId)> {
         let (since, id) = from.unwrap_or((Timestamp::default(), SessionId::first_of(0)));
-        let own = if principal.device().is_some() { self.sessions.of_entity(principal) } else { Vec::new() };
+        let is_indexed = principal.device().is_none() || self.counts.contains_key(principal.id());
+        let own = if is_indexed { Vec::new() } else { self.sessions.of_entity(principal) };
         let offline = own.into_iter().filter_map(|id| Some((offline_since(self.state(id)?)?, id)));
         let mut of_device: Vec<_> = offline.filter(|position| *position >= (since, id)).collect();
         of_device.sort_unstable();
@@ -111,7 +114,7 @@ impl PersistentSessions {
 
     /// Adds a session, whose ID must be unused.
     pub(in crate::domain::catalog) fn insert(&mut self, session: Arc<Session>, state: Arc<Persistence>) {
-        if session.principal.device().is_none() {
+        if session.has_backend_limits() {
             *self.counts.entry(session.principal.id().into()).or_insert(0) += 1;
         }
         self.index(&session, &state);
@@ -152,7 +155,7 @@ impl PersistentSessions {
         id: SessionId,
     ) -> Option<(Arc<Session>, Arc<Persistence>)> {
         let (session, state) = (self.sessions.remove(id)?, self.states.remove(&id)?);
-        if session.principal.device().is_none() {
+        if session.has_backend_limits() {
             count_down(&mut self.counts, session.principal.id().into());
         }
         self.unindex(&session, &state);
@@ -192,6 +195,6 @@ fn offline_since(state: &Persistence) -> Option<Timestamp> {
 }
 
 fn offline_key(session: &Session, state: &Persistence) -> Option<(SmolStr, Timestamp, SessionId)> {
-    let since = offline_since(state).filter(|_| session.principal.device().is_none())?;
+    let since = offline_since(state).filter(|_| session.has_backend_limits())?;
     Some((session.principal.id().into(), since, session.id))
 }

@@ -12,6 +12,7 @@ use crate::domain::catalog::command::{LogPosition, SetPermanent};
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::queues::spool_table::{SPOOL_BYTES_MAX, SpoolItem};
 use crate::domain::catalog::state::Catalog;
+use crate::domain::pattern::ClientIdValue;
 use crate::domain::resolve;
 use crate::domain::session::{ClientName, Session, SessionId, Will};
 use crate::domain::stable_hash::topic_hash;
@@ -172,8 +173,9 @@ impl Catalog {
         if delay_s > 0 && !matches!(will.stage, WillStage::Delayed(_)) {
             return self.wills.set_stage(&will, WillStage::Delayed(now.plus_seconds(delay_s.into())));
         }
+        let (labels, client_id) = (will.credential.labels(), ClientIdValue::Sent(&will.client_id));
         let resolved =
-            resolve::publish(&will.principal, &will.will.topic, &self.with_labels(will.credential.labels()));
+            resolve::publish(&will.principal, &will.will.topic, &self.with_client(labels, client_id));
         let fate = if admitted(self, &will.principal, &will.credential).is_err() {
             WillFate::Withdrawn
         } else if let Ok(topic) = resolved {

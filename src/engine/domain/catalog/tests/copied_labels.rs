@@ -6,6 +6,7 @@ use super::{Fixture, put};
 use crate::domain::catalog::{
     AttributesPatch, Change, Command, IdentityChange, Outcome, ProvisioningChange, PutChange, UpdateDevice,
 };
+use crate::domain::device_type::DeviceType;
 use crate::domain::external_credential::ExternalCredential;
 use crate::domain::external_identity::{ClaimedDevice, ExternalApplicant, authenticator_credential};
 use crate::domain::id::{DeviceId, OperationId, RegistryId};
@@ -27,6 +28,7 @@ fn authenticator() -> HttpAuthenticator {
         headers: [].into(),
         username_prefix: "".into(),
         admission: DeviceAdmission {
+            device_type: DeviceType::Device,
             registry: RegistryId::new("r"),
             admits_any: true,
             adopts: false,

@@ -157,6 +157,7 @@ fn put() -> impl Strategy<Value = Put> {
                 },
                 1 => PutEntity::Broker { folder_id, log_options: None, retained: Some(is_all) },
                 _ => PutEntity::Device {
+                    device_type: None,
                     registry: RegistryReference::Id(RegistryId::new(registry)),
                     topic_aliases: is_all.then(|| aliases(&[("ab", "$devices/{id}/")])),
                     disabled: Some(number == 0),

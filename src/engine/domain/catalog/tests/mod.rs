@@ -1,6 +1,7 @@
 //! Tests of the catalog as a whole. The fixture has the same devices and aliases as the fixture of the topic tests.
 
 mod alias_cases;
+mod applications;
 mod copied_labels;
 mod determinism;
 mod device_search;
@@ -37,6 +38,7 @@ use super::{
     TopicAliases, UpdateDevice,
 };
 use crate::domain::credential::Fingerprint;
+use crate::domain::device_type::DeviceType;
 use crate::domain::id::{BrokerId, DeviceId, FolderId, OperationId, PasswordId, RegistryId};
 use crate::domain::labels::Labels;
 use crate::domain::principal::SpaceId;
@@ -184,6 +186,7 @@ fn create_broker(id: &str, name: &str) -> Change {
 
 fn device(id: &str, registry: &str) -> CreateDevice {
     CreateDevice {
+        device_type: DeviceType::Device,
         id: DeviceId::new(id),
         registry_id: RegistryId::new(registry),
         name: "".into(),

@@ -22,6 +22,7 @@ pub(super) fn device(name: &str) -> Put {
         },
         credentials: PutCredentials::default(),
         entity: PutEntity::Device {
+            device_type: None,
             registry: RegistryReference::Id(RegistryId::new("r")),
             topic_aliases: None,
             disabled: None,
@@ -114,6 +115,7 @@ fn devices_may_name_a_registry_that_has_just_been_made() {
     let mut put = device("x");
     let by_name = RegistryReference::Name(FolderId::new("f"), "plant".into());
     put.entity = PutEntity::Device {
+        device_type: None,
         registry: by_name,
         topic_aliases: Some(aliases(&[("a", "$devices/{id}/")])),
         disabled: None,

@@ -17,6 +17,7 @@ use crate::domain::catalog::resources::put_result::{Difference, PutChange, PutRe
 use crate::domain::catalog::resources::registries::check_count;
 use crate::domain::catalog::session_state::session_settings::SessionSettings;
 use crate::domain::catalog::state::{Catalog, NameScope, not_found};
+use crate::domain::device_type::DeviceType;
 use crate::domain::id::{BrokerId, DeviceId, FolderId, RegistryId};
 use crate::domain::labels::Labels;
 use crate::domain::lifecycle::LifecycleKind;
@@ -86,8 +87,9 @@ impl Catalog {
             PutEntity::Registry { folder_id, disabled, log_options, .. } => {
                 self.plan_registry(put.at, attributes, folder_id, *disabled, log_options.as_ref(), &mut found)
             }
-            PutEntity::Device { registry, topic_aliases, disabled } => {
-                self.plan_device(put.at, attributes, registry, topic_aliases.as_ref(), *disabled, &mut found)
+            PutEntity::Device { registry, device_type, topic_aliases, disabled } => {
+                let settings = (*device_type, topic_aliases.as_ref(), *disabled);
+                self.plan_device(put.at, attributes, registry, settings, &mut found)
             }
             PutEntity::Broker { folder_id, log_options, retained } => {
                 self.plan_broker(put.at, attributes, folder_id, log_options.as_ref(), *retained, &mut found)
@@ -209,8 +211,7 @@ impl Catalog {
         at: Timestamp,
         attributes: &PutAttributes,
         registry: &RegistryReference,
-        topic_aliases: Option<&TopicAliases>,
-        disabled: Option<bool>,
+        (device_type, topic_aliases, disabled): (Option<DeviceType>, Option<&TopicAliases>, Option<bool>),
         found: &mut Vec<Difference>,
     ) -> Result<Entity, Rejection> {
         let registry_id = self.referred_registry(registry)?;
@@ -232,6 +233,13 @@ impl Catalog {
         }
         let mut device =
             before.map_or_else(|| new_device(at, &id, registry_id), |before| Device::clone(before));
+        if let Some(wanted) = device_type.filter(|wanted| *wanted != device.device_type) {
+            if before.is_some() {
+                return Err(Rejection::OtherType { id: device.id, device_type: device.device_type });
+            }
+            Difference::of_value(found, "type", "", wanted.as_str());
+            device.device_type = wanted;
+        }
         let mut description = SmolStr::new(&device.description);
         attributes.put(
             &mut device.name,
@@ -247,6 +255,7 @@ impl Catalog {
             let aliases = self.check_aliases(registry_id, &device.id, aliases)?;
             Difference::of_entries(found, "alias", texts(&device.topic_aliases), texts(&aliases));
             device.topic_aliases = aliases;
+            device.check_may_have_its_aliases()?;
         }
         if let Some(disabled) = disabled {
             Difference::of_value(found, "status", status_word(device.is_disabled), status_word(disabled));
@@ -531,6 +540,7 @@ fn new_device(at: Timestamp, id: &str, registry_id: &RegistryId) -> Device {
         labels: Labels::default(),
         topic_aliases: TopicAliases::new(),
         is_disabled: false,
+        device_type: DeviceType::Device,
     }
 }
 

@@ -1,0 +1,101 @@
+//! What an application gets when it subscribes: the stored and monitoring messages that its rules cover. Permissions
+//! apply before the limit on stored messages, so other owners' devices take no room.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::SpaceActor;
+use super::messages::{FilterRequest, StoredDelivery, Subscribe};
+use crate::clock;
+use crate::domain::address::{CanonicalTopic, MONITORING};
+use crate::domain::catalog::Catalog;
+use crate::domain::interest::Interest;
+use crate::domain::monitoring::MonitoringRecord;
+use crate::domain::pattern::named_device;
+use crate::domain::principal::SpaceId;
+use crate::domain::resolve::{self, TopicOptions};
+use crate::domain::session::Session;
+use crate::mqtt::qos::QoS;
+
+/// How long an application's SUBSCRIBE waits for the label index, and how often it checks. After that, the stored
+/// messages are found by a scan.
+const LABEL_INDEX_WAIT_MAX: Duration = Duration::from_secs(10);
+pub(super) const LABEL_INDEX_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Whether a granted subscription can select stored messages of permanent topics.
+pub(super) fn selects_stored(session: &Session, interest: &Interest, options: TopicOptions) -> bool {
+    if !session.device_type.is_application() {
+        return interest.stored().is_some();
+    }
+    let of_backend = resolve::granted(&session.principal.space().owner(), interest.filter(), options);
+    interest.filter().starts_with('$') && of_backend.is_some_and(|it| it.stored().is_some())
+}
+
+impl SpaceActor {
+    /// Whether to postpone a SUBSCRIBE. Right after a rule has brought a new condition key to a large registry, reading
+    /// stored messages would scan the fleet on a connection thread.
+    pub(super) fn awaits_label_index(&self, request: &Subscribe) -> bool {
+        let SpaceId::Registry(registry) = &self.space.id else { return false };
+        let awaits = |catalog: &Catalog| {
+            catalog.is_indexing_labels(registry)
+                && catalog.session(request.session_lease.id).is_some_and(|it| it.device_type.is_application())
+        };
+        self.services.catalog.read(awaits) && request.at.elapsed() < LABEL_INDEX_WAIT_MAX
+    }
+
+    /// Adds the messages for one granted filter of an application to `found`. `at_change` is the catalog at the start
+    /// of the subscription, unless the stored messages go through the session's queue.
+    pub(super) fn start_application(
+        &self,
+        session: &Session,
+        (asked, granted): (&FilterRequest, QoS),
+        at_change: Option<&Catalog>,
+        found: &mut Vec<StoredDelivery>,
+    ) {
+        let (settings, filter) = (&self.services.settings, asked.filter.as_str());
+        let room = settings.stored_messages_per_subscribe_max.saturating_sub(found.len());
+        if filter.starts_with(MONITORING) {
+            return self.monitoring_for_application(session, filter, room, found);
+        }
+        let stored = at_change.map(|it| it.stored_for_application(session, filter, settings.topics, room));
+        found.extend(stored.into_iter().flatten().filter_map(|message| {
+            Some(StoredDelivery {
+                name: Arc::clone(&message.topic),
+                payload: message.payload.clone(),
+                properties: message.sendable_at(clock::now())?,
+                qos: message.qos.min(granted),
+                retain: settings.retain_flag_on_stored,
+            })
+        }));
+    }
+
+    fn monitoring_for_application(
+        &self,
+        session: &Session,
+        filter: &str,
+        room: usize,
+        found: &mut Vec<StoredDelivery>,
+    ) {
+        let (SpaceId::Registry(registry), catalog) = (&self.space.id, self.services.catalog.view()) else {
+            return;
+        };
+        if catalog.epochs().nth(1).is_some() {
+            self.space.repeat_monitoring();
+        }
+        for device in catalog.monitored_by_application(session, filter, self.services.settings.topics, room) {
+            let record = self.record(&device);
+            // As for a backend, a subscription to one device is answered even if nothing is known of it yet.
+            if record != MonitoringRecord::default() || named_device(filter).is_some() {
+                found.push(StoredDelivery {
+                    name: CanonicalTopic::monitoring(&device).shared(),
+                    payload: record.to_json(registry, &device).into(),
+                    properties: Bytes::new(),
+                    qos: QoS::AtMostOnce,
+                    retain: false,
+                });
+            }
+        }
+    }
+}
