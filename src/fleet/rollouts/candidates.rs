@@ -37,7 +37,8 @@ impl NewerPatch<'_> {
     fn was_stored_for(&self, seen: DeviceInView<'_>) -> bool {
         self.rollout.record_of(&seen.device.id, seen.device.created_at).is_some_and(|record| {
             let is_doubtful = record.status == RolloutStatus::Error || record.at < seen.device.created_at;
-            !record.status.is_overridden() && (!is_doubtful || self.plan.is_in_config_of(seen))
+            let was_started = !record.status.is_overridden() || record.start_index > 0;
+            was_started && (!is_doubtful || self.plan.is_in_config_of(seen))
         })
     }
 }

@@ -31,7 +31,7 @@ pub enum RolloutStatus {
     Replaced = 12,
     /// An operator has canceled the device's copy of a bulk command. This and the following exist from format 7 on.
     Canceled = 13,
-    /// Before the device started, it took newer changes that replace all of this change.
+    /// The device took newer changes that replace all of this change, before it started or before a patch succeeded.
     Overridden = 14,
     /// As `Overridden`, but a part of the patch was not replaced. The device lacks that part.
     PartlyOverridden = 15,
@@ -124,7 +124,8 @@ pub struct RolloutRecord {
     pub wave: u8,
     /// When the device got this status.
     pub at: Timestamp,
-    /// The log index of the start. Only states with a higher index are evaluated.
+    /// The log index of the start. Only states with a higher index are evaluated. 0 if the device was overridden
+    /// before it started.
     pub start_index: u64,
     /// The device's command; 0 in a rollout of a patch.
     pub command: CommandId,

@@ -299,6 +299,29 @@ impl World {
         self.devices[device].taken.contains(&number) || keys.iter().all(is_replaced)
     }
 
+    /// Only a boot loop lets a device time out or revert after a newer patch has contradicted its rollout. Call this
+    /// before [`Self::observe`], because the leader could not know the patches that its own round has stored.
+    pub fn check_new_failures(&mut self, before: &[Arc<Rollout>]) {
+        for old in before.iter().filter(|it| !it.state.is_finished()) {
+            let Some(rollout) = self.cluster.rollout(&old.name) else { continue };
+            let number = self.number_of(&old.name);
+            let keys = self.changes[number].keys;
+            for (_, id) in old.records.active_after(None) {
+                let status = rollout.records.get(id).map(|it| it.status);
+                if !matches!(status, Some(RolloutStatus::TimedOut | RolloutStatus::Reverted)) {
+                    continue;
+                }
+                let device = self.device_with(id);
+                let is_overridden = self
+                    .newer_changes(device, number)
+                    .map(|it| &self.changes[it])
+                    .any(|it| it.scope != Scope::Single && it.keys.iter().any(|key| keys.contains(key)));
+                let is_right = !is_overridden || self.devices[device].was_unhealthy;
+                self.require(is_right, Property::Counted, || format!("{id} is overridden in {rollout:?}"));
+            }
+        }
+    }
+
     /// `before` has the rollouts as they were before the leader's round.
     pub fn check_history(&mut self, before: &[Arc<Rollout>]) {
         let now = |it: &Rollout| self.cluster.rollout(&it.name);

@@ -3,6 +3,7 @@
 //! Each rule used to be tested alone, and the faults lay between the rules. Here an [`operator`] and the [`devices`]
 //! act at random on a [`cluster`] with a driven clock, small quotas and changing leaders. The [`checker`] compares what
 //! the devices are sent with a loop over unlimited mailboxes. [`cost`] tests that bulk commands do not delay rollouts.
+//! [`overrides`] tests a newer patch for a device that has already started.
 //!
 //! `ROOKERY_ROLLOUT_RUNS` sets the number of seeds, and `ROOKERY_TEST_SEED` the first one. Even seeds use the tiny
 //! thresholds.
@@ -12,6 +13,7 @@ mod cluster;
 mod cost;
 mod devices;
 mod operator;
+mod overrides;
 
 use std::collections::BTreeSet;
 
@@ -77,6 +79,7 @@ impl World {
     fn lead(&mut self) -> bool {
         let before = self.cluster.catalog.rollouts_of(&cluster::registry()).to_vec();
         let wait = self.cluster.round();
+        self.check_new_failures(&before);
         self.observe();
         self.check_history(&before);
         wait.is_zero()

@@ -39,6 +39,11 @@ impl Catalog {
         for step in steps {
             let is_running = rollout.state == RolloutState::Running;
             match step {
+                RolloutStep::Start(device, DeviceStart::Overridden { by, is_whole })
+                    if rollout.records.get(&device).is_some_and(|it| it.status.is_active()) =>
+                {
+                    override_active_device(rollout, &device, &by, is_whole, at);
+                }
                 RolloutStep::Start(device, start) if self.may_start(rollout, &device, &start) => {
                     let growth = rollout.records.stored_count() - stored_records + 1;
                     if self.make_room_for_records(&rollout.registry, growth) {
@@ -127,6 +132,7 @@ impl Catalog {
         };
         if let DeviceStart::Overridden { by, .. } = &start {
             record.overridden_by = rollout.overrides.number_of(by);
+            record.start_index = 0;
         }
         if matches!(start, DeviceStart::Send(_))
             && self.queues_commands(rollout)
@@ -238,4 +244,13 @@ impl Catalog {
             self.withdraw_command(device, record.command, at, events);
         }
     }
+}
+
+/// Skips a started or watched device of a patch. The device keeps its wave and `start_index`, and needs no new record.
+fn override_active_device(rollout: &mut Rollout, device: &DeviceId, by: &str, is_whole: bool, at: Timestamp) {
+    let record = rollout.records.get(device).filter(|_| rollout.template().is_none());
+    let Some(record) = record.copied() else { return };
+    let status = if is_whole { RolloutStatus::Overridden } else { RolloutStatus::PartlyOverridden };
+    let overridden_by = rollout.overrides.number_of(by);
+    rollout.put_record(device, RolloutRecord { status, at, overridden_by, ..record });
 }
