@@ -276,6 +276,15 @@ def fleet_files_exports_and_backups(stage):
     for options, code in ((["--dry-run"], 3), ([], 0)):
         printed = homes.node.run("apply", "-f", homes.fleet(), *options, code=code)
         assert "owner" in printed and "warning" in printed.lower(), printed
+    # An outdated file restored a removed owner without a warning.
+    homes.node.run("device", "remove-labels", "d1", "--labels", "owner")
+    assert "have access" in homes.node.run("apply", "-f", homes.fleet())
+    # A user who had signed up under the name of a future device got its labels.
+    homes.registry["devices"].append({"name": "mallory", "type": "user"})
+    homes.change()
+    homes.registry["devices"][-1] = {"name": "mallory", "labels": {"owner": "alice"}}
+    assert "is a user" in homes.node.run("apply", "-f", homes.fleet(), code=1)
+    homes.registry["devices"].pop()
     exported = homes.node.run("export")
     assert "type: service" in exported and "{except}" in exported, exported
     homes.registry["devices"][-1]["type"] = "user"

@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt as _, stream};
-use rookery_engine::domain::catalog::{Broker, Catalog, Owner, PageRequest, Registry};
+use rookery_engine::domain::catalog::{Broker, Catalog, Device, Owner, PageRequest, Registry};
+use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_thresholds::Threshold;
@@ -113,10 +114,24 @@ impl ExportCursor {
         let found = self.catalog.devices_of_registry(&registry.id, page);
         for device in &found.items {
             let credentials = self.credentials(&Owner::Device(device.id.clone()));
-            self.ready.push_back(device_to_pb(device, credentials));
+            self.ready.push_back(device_to_pb(&self.exported(device), credentials));
         }
         let after = found.next.map(|next| PageRequest { size: DEVICES_AT_ONCE.get(), after: Some(next) });
         self.devices = after.map(|page| (registry, page));
+    }
+
+    /// Applying an export makes its labels the operator's. Where labels can grant built-in topics, copies of claims are
+    /// therefore left out.
+    fn exported(&self, device: &Device) -> Device {
+        let mut exported = device.clone();
+        if self.catalog.may_have_other_senders(&SpaceId::Registry(device.registry_id.clone())) {
+            let own = device
+                .labels
+                .iter()
+                .filter(|(key, value)| !self.catalog.may_be_copied_label(device, key, value));
+            exported.labels = Labels::from_checked(own.map(|(key, value)| (key.into(), value.into())));
+        }
+        exported
     }
 
     fn credentials(&self, owner: &Owner) -> Credentials {

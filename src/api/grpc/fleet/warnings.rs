@@ -1,6 +1,6 @@
 //! Warns about effects of a fleet file on permissions that its author may not intend.
 
-use rookery_engine::domain::catalog::{Catalog, Command, Difference, PutEntity, PutResult};
+use rookery_engine::domain::catalog::{Catalog, Command, Difference, PutChange, PutEntity, PutResult};
 use rookery_engine::domain::id::RegistryId;
 use rookery_engine::domain::names::Names as _;
 
@@ -13,8 +13,8 @@ pub(super) fn of_put(catalog: &Catalog, command: &Command, result: &PutResult) -
         PutEntity::Registry { rules: Some(rules), .. } => {
             selector_warnings(catalog, &RegistryId::new(result.id.as_str()), rules).collect()
         }
-        PutEntity::Device { .. } => of_labels(catalog, result),
-        PutEntity::Registry { .. } | PutEntity::Broker { .. } => Vec::new(),
+        PutEntity::Device { .. } if result.change == PutChange::Updated => of_labels(catalog, result),
+        PutEntity::Device { .. } | PutEntity::Registry { .. } | PutEntity::Broker { .. } => Vec::new(),
     }
 }
 
@@ -22,7 +22,7 @@ pub(super) fn of_put(catalog: &Catalog, command: &Command, result: &PutResult) -
 fn of_labels(catalog: &Catalog, result: &PutResult) -> Vec<String> {
     let device = || catalog.device(&result.id).filter(|it| !it.device_type.is_application());
     let warning = |difference: &Difference| {
-        let Difference::Entry { word: "label", key, before: Some(_), .. } = difference else { return None };
+        let Difference::Entry { word: "label", key, .. } = difference else { return None };
         let is_used = catalog.all_rules_of(&device()?.registry_id)?.condition_keys().contains(key);
         is_used.then(|| format!("{difference}: this changes which applications have access to the device"))
     };

@@ -230,8 +230,8 @@ impl TopicSet {
         self.lost.retain(|lost| !(is_certain && denied.covers(&lost.filter)));
     }
 
-    /// Like [`Self::subtract`], for a denial that applies only to subscription filters. In the source, an allowed filter
-    /// that is wider than the denial still delivers the denied topics, so they are `lost`.
+    /// Like [`Self::subtract`], for a denial that applies only to subscription filters. In the source, an allowed
+    /// filter that is wider than the denial still delivers the denied topics, so they are `lost`.
     pub fn subtract_subscriptions(&mut self, denied: &impl DeniedTopics, is_certain: bool) {
         let allowed = self.granted().map(|(filter, _)| filter);
         let wider = allowed.filter(|filter| denied.touches(filter) && !denied.covers(filter));

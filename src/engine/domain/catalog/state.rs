@@ -270,6 +270,7 @@ impl Catalog {
             } else {
                 ProvisioningTable::default()
             },
+            identities: if has_applications { self.identities.clone() } else { IdentityTable::default() },
             stamp: self.stamp,
             registries: self.registries.clone(),
             devices: self.devices.clone(),

@@ -80,12 +80,7 @@ impl Catalog {
     }
 
     /// Like [`Self::is_copied_label`] for a label that the device has, but also true if format 4 may have copied it.
-    pub(in crate::domain::catalog) fn may_be_copied_label(
-        &self,
-        device: &Device,
-        key: &str,
-        value: &str,
-    ) -> bool {
+    pub fn may_be_copied_label(&self, device: &Device, key: &str, value: &str) -> bool {
         let known = self.provisioning.get(&device.registry_id);
         known.and_then(|known| known.external.records.get(&device.id)).is_some_and(|record| {
             record.copied_labels.get(key) == Some(value)

@@ -233,6 +233,9 @@ impl Catalog {
         }
         let mut device =
             before.map_or_else(|| new_device(at, &id, registry_id), |before| Device::clone(before));
+        // Anyone may sign up under the name of a future device, and must not get that device's labels and credentials.
+        let is_user_by_name = attributes.id.is_none() && device.device_type == DeviceType::User;
+        let device_type = device_type.or(is_user_by_name.then_some(DeviceType::Device));
         if let Some(wanted) = device_type.filter(|wanted| *wanted != device.device_type) {
             if before.is_some() {
                 return Err(Rejection::OtherType { id: device.id, device_type: device.device_type });
