@@ -2,7 +2,7 @@
 
 from selenium.webdriver.support.select import Select
 
-from fleet import call, closed, console, downloaded, has_row, looks_right, submit
+from fleet import call, closed, console, downloaded, looks_right, submit
 
 registry = call("POST", "/iot-devices/v1/registries", {"folderId": "default", "name": "homes"})["response"]["id"]
 lamp = call("POST", "/iot-devices/v1/devices", {"registryId": registry, "name": "lamp"})["response"]["id"]
@@ -52,7 +52,7 @@ with console() as (browser, folder):
     assert call("GET", f"/rookery/v1/registries/{registry}/rules")["rules"][0]["subscribe"] == rules[0]["subscribe"]
 
     browser.open("devices")
-    has_row(browser, "alice User")
+    browser.wait(lambda: [it.text for it in browser.visible("td.main .label")] == ["User"], "type of alice")
     browser.press("Export")
     exported = downloaded(browser, folder / "devices.csv").read_text(encoding="utf-8-sig")
     assert "device.type" in exported and ",user" in exported, exported

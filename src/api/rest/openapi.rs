@@ -406,7 +406,14 @@ mod tests {
             let parameters = document["paths"][path][verb]["parameters"].as_array().expect("a list");
             parameters.iter().filter(|it| it["in"] == "header").filter_map(|it| it["name"].as_str()).collect()
         };
-        let all = ["Resource-Id", "Idempotency-Key", "Extended-Names", "Generated-Password", "X-Request-Id"];
+        let all = [
+            "Resource-Id",
+            "Device-Type",
+            "Idempotency-Key",
+            "Extended-Names",
+            "Generated-Password",
+            "X-Request-Id",
+        ];
         assert_eq!(headers("/iot-devices/v1/devices", "post"), all);
         assert_eq!(headers("/iot-devices/v1/devices", "get"), ["Allow-Stale", "X-Request-Id"]);
         let commands = "/rookery/v1/devices/{deviceId}/commands";

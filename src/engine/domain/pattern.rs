@@ -248,7 +248,8 @@ mod tests {
         for id in ["esp-7", "!a b", "ж", "{id}", "a$"] {
             assert_eq!(expanded("x/{client_id}/#", ClientIdValue::Sent(id)), Some(format!("x/{id}/#")));
         }
-        for id in ["", "$devices", "a/b", "+", "a#", "\0", &"x".repeat(CLIENT_ID_CHARACTERS_MAX + 1)] {
+        let long = "x".repeat(CLIENT_ID_CHARACTERS_MAX + 1);
+        for id in ["", "$devices", "a/b", "+", "a#", "\0", &long] {
             assert_eq!(expanded("{client_id}/#", ClientIdValue::Sent(id)), None, "{id}");
         }
         assert_eq!(expanded("{id}/a-{client_id}/b", ClientIdValue::Any).as_deref(), Some("d1/+/b"));

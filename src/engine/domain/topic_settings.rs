@@ -75,7 +75,7 @@ mod tests {
         let topic = resolve::publish(&principal("d1"), "$me/device/events", &Fixture::new()).unwrap();
         let names = |aliases: &[(&str, &str)], is_strict: bool| -> Vec<String> {
             let mut found = Matches::new();
-            index.matches_with(&topic, aliases, || is_strict, &mut found);
+            index.matches_with(&topic, aliases, || is_strict, |_| None, &mut found);
             found.groups.iter().map(|group| group.name.to_string()).collect()
         };
         assert_eq!(names(&[], false), ["devices/d1/events"]);

@@ -9,6 +9,7 @@ use rookery_engine::domain::catalog::{
     Catalog, Change, Command, CreateDevice, CreateRegistry, Event, Mutation, NewCredentials, NewPassword,
     Outcome, Rejection, TopicAliases,
 };
+use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::id::{DeviceId, FolderId, OperationId, PasswordId, RegistryId};
 use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::quota::CatalogLimits;
@@ -135,7 +136,7 @@ impl SimulatedCluster {
     pub fn create_device(&mut self, id: &DeviceId, is_pump: bool) {
         let password = NewPassword { id: PasswordId::new(PASSWORD), hash: "$argon2id$".into() };
         self.mutate(Change::CreateDevice(CreateDevice {
-            device_type: Default::default(),
+            device_type: DeviceType::Device,
             id: id.clone(),
             registry_id: registry(),
             name: "".into(),

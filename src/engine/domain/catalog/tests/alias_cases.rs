@@ -5,7 +5,6 @@ use crate::domain::catalog::{
     AttributesPatch, Change, CreateDevice, Event, PageRequest, Rejection, UpdateDevice,
 };
 use crate::domain::id::{DeviceId, RegistryId};
-use crate::domain::label_source::LabelSource;
 use crate::domain::names::Names as _;
 use crate::domain::resolve::{self, TopicOptions};
 
@@ -150,7 +149,7 @@ fn subscriptions_that_cannot_match_are_detected() {
         let reader = fixture.catalog.principal(id).expect("it exists");
         let options = TopicOptions::default();
         let interest = resolve::filter(&reader, filter, &fixture.catalog, options).expect("it is granted");
-        fixture.catalog.cannot_match(&reader, &LabelSource::Device, &interest)
+        fixture.catalog.cannot_match(&reader, &fixture.catalog, &interest)
     };
     for filter in ["sensors/#", "my/other/+"] {
         assert!(cannot_match(&fixture, "r", filter) && cannot_match(&fixture, "d1", filter), "{filter}");

@@ -144,6 +144,7 @@ impl Generator {
             at: self.now,
             operation_id: OperationId::new(format!("o{}", self.next_serial())),
             entity: PutEntity::Device {
+                device_type: None,
                 registry: RegistryReference::Id(RegistryId::new("r1")),
                 topic_aliases: None,
                 disabled: Some(false),
