@@ -11,15 +11,16 @@ use std::collections::BTreeMap;
 
 use rookery_engine::domain::address::{CanonicalTopic, TopicClass};
 use rookery_engine::domain::alias::{ALIASES_PER_DEVICE_MAX, conflicts, resolve_target, validate_alias};
+use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::id::{BrokerId, DeviceId, RegistryId};
 use rookery_engine::domain::index::{Matches, SubscriptionIndex};
 use rookery_engine::domain::interest::Interest;
 use rookery_engine::domain::names::Names;
+use rookery_engine::domain::pattern::DeviceAttributes;
 use rookery_engine::domain::permission::{Action, decide};
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::domain::resolve::{self, TopicOptions};
 use rookery_engine::domain::rights::Rules;
-use rookery_engine::domain::rule::DeviceAttributes;
 use rookery_engine::domain::topic_settings::TopicSettings;
 use rookery_engine::mqtt::qos::QoS;
 use rookery_engine::mqtt::topic::{has_wildcard, levels_match, validate_topic_name};
@@ -89,8 +90,12 @@ impl Names for Registry {
         covering.first().map(|(alias, target)| (alias.as_str(), target.as_str()))
     }
 
-    fn device_in_registry(&self, _registry: &RegistryId, device: &str) -> bool {
-        matches!(device, "d1" | "d2")
+    fn device_type(&self, _registry: &RegistryId, device: &str) -> Option<DeviceType> {
+        matches!(device, "d1" | "d2").then_some(DeviceType::Device)
+    }
+
+    fn target_label(&self, _registry: &RegistryId, _device: &str, _key: &str) -> Option<&str> {
+        None
     }
 
     fn aliases_of(&self, device: &DeviceId) -> Vec<(&str, &str)> {
@@ -98,7 +103,7 @@ impl Names for Registry {
         own.map(|(alias, target)| (alias.as_str(), target.as_str())).collect()
     }
 
-    fn rules_of(&self, _registry: &RegistryId) -> Option<&Rules> {
+    fn all_rules_of(&self, _registry: &RegistryId) -> Option<&Rules> {
         None
     }
 
