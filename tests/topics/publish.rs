@@ -81,7 +81,7 @@ closes! {
 #[test]
 fn case_014_singular_device_topic_closes_and_is_logged() {
     run(async {
-        closes_and_logs(Role::D1, "$device/{D1}/events").await;
+        Box::pin(closes_and_logs(Role::D1, "$device/{D1}/events")).await;
     });
 }
 

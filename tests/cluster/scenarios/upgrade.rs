@@ -166,6 +166,6 @@ fn a_held_format_allows_a_downgrade() {
     let mut unknown = Node::command(Path::new(binary()), &directory);
     let output = unknown.env("ROOKERY_CLUSTER__HOLD_FORMAT", "9").output().expect("the program runs");
     let text = String::from_utf8_lossy(&output.stderr);
-    assert!(text.contains("cluster.hold_format must be 1 to 6 (is 9)"), "{text}");
+    assert!(text.contains("cluster.hold_format must be 1 to 7 (is 9)"), "{text}");
     assert!(!output.status.success());
 }

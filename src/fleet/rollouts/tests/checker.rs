@@ -128,7 +128,7 @@ impl World {
                 }
                 Event::PermanentSet { topic, payload, .. } if topic.kind() == Some(Kind::Config) => {
                     let device = self.device_with(topic.device().unwrap());
-                    self.observe_config(device, serde_json::from_slice(&payload).unwrap());
+                    self.observe_config(device, &serde_json::from_slice(&payload).unwrap());
                 }
                 _ => {}
             }
@@ -177,7 +177,7 @@ impl World {
         self.violations.extend(violations);
     }
 
-    fn observe_config(&mut self, number: usize, config: BTreeMap<String, usize>) {
+    fn observe_config(&mut self, number: usize, config: &BTreeMap<String, usize>) {
         let before = std::mem::replace(&mut self.devices[number].config, config.clone());
         for (key, &value) in config.iter().filter(|(key, value)| before.get(*key) != Some(*value)) {
             let is_whole = self.changes[value].keys.iter().all(|key| config.get(*key) == Some(&value));

@@ -211,9 +211,9 @@ impl World {
 
     fn control(&mut self, number: usize, action: RolloutAction) {
         let change = &mut self.changes[number];
-        if self.cluster.control(&change.name, action.clone()).is_ok() {
-            change.is_paused = action == RolloutAction::Pause;
-            change.is_canceled = action == RolloutAction::Cancel;
+        let (is_pause, is_cancel) = (action == RolloutAction::Pause, action == RolloutAction::Cancel);
+        if self.cluster.control(&change.name, action).is_ok() {
+            (change.is_paused, change.is_canceled) = (is_pause, is_cancel);
         }
     }
 
