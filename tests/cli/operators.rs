@@ -376,6 +376,7 @@ fn the_doctor_looks_at_the_machine_and_finds_what_is_wrong() {
     std::fs::write(tree.join("current"), "cut").expect("the directory is writable");
     let said = text(&doctor(&[]).stdout);
     assert!(said.contains("cannot read the queues' manifest") && said.contains("state/current"), "{said}");
+    std::fs::remove_dir_all(&tree).expect("the directory is writable");
 
     let ill = doctor(&["--join", "nowhere.invalid:8550"]);
     assert_eq!(ill.status.code(), Some(1));
