@@ -25,6 +25,7 @@ fn the_status_says_who_is_online_and_how_much_flows() {
         "nodes",
         "connections",
         "devices",
+        "applications",
         "registries",
         "brokers",
         "messages_received_per_second",
