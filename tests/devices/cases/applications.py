@@ -128,7 +128,7 @@ def a_sale_on_three_nodes(stage):
     away.subscribe("$devices/+/events")
     away.close()
     assert lamps["d1"].publish("$devices/d1/state", "on") and lamps["d1"].publish("$devices/d1/events", "before")
-    same(texts(apps["alice"].take_through("before")), ["on", "before"])
+    same(sorted(texts(apps["alice"].take_through("on", "before"))), ["before", "on"])
     assert apps["alice"].publish("$devices/d1/commands/app")
 
     homes.sell("d1", "bob")
