@@ -71,7 +71,7 @@ def nothing_without_a_rule(stage):
         same(set(alice.publish_all([(it, "x") for it in built_in])), {False})
         same(alice.publish("custom"), "devices" in str(rules))
     assert alice.subscribe("#") == [True] and homes.open("d1").publish("$devices/d1/events")
-    assert homes.open(REGISTRY).publish_all([(f"$registries/{REGISTRY}/commands", "all"), ("custom", "end")])
+    assert all(homes.open(REGISTRY).publish_all([(f"$registries/{REGISTRY}/commands", "all"), ("custom", "end")]))
     same(texts(alice.take_through("end")), ["end"])
 
 
@@ -133,9 +133,11 @@ def a_sale_on_three_nodes(stage):
 
     homes.sell("d1", "bob")
     homes.sell("d2", "alice")
-    while not apps["bob"].received:
-        apps["bob"].step()
-    same(apps["bob"].received.pop()[0], "$lifecycle/d1/updated")
+    # The events show that the apps' node has applied both sales, which it may do after the API has responded.
+    for owner, device in (("bob", "d1"), ("alice", "d2")):
+        while not apps[owner].received:
+            apps[owner].step()
+        same(apps[owner].received.pop()[0], f"$lifecycle/{device}/updated")
     same([app.publish("$devices/d1/commands/app") for app in apps.values()], [False, True])
     assert lamps["d1"].publish("$devices/d1/events", "after") and lamps["d2"].publish("$devices/d2/events", "end")
     same(texts(apps["bob"].take_through("after")), ["after"])
