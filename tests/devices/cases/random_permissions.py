@@ -82,7 +82,7 @@ class Reader:
             raise AssertionError(f"{self} misses messages") from error
         for topic, text in taken:
             if topic.startswith("$lifecycle/"):
-                states = self.world.history[-2:]
+                states = self.world.recent_states
                 assert any(allowed(*it, it[1][self.login], "subscribe", topic) for it in states), f"{self} got {topic}"
             elif not topic.startswith("end/") and not (TYPES[self.login] == "device" and text.startswith("to ")):
                 assert text in (permitted or required), f"{self} got {text}"
@@ -111,6 +111,8 @@ class World:
 
     def set_rules(self, rules):
         """Each version of the rules grants a new marker topic, which shows when a session has gained them."""
+        if self.rules:
+            assert self.backend.publish(self.marker_topic, "", retain=True)
         self.rules, self.marker_topic = rules, f"end/{next(self.numbers)}"
         markers = [{"devices": {"type": it}, "subscribe": [self.marker_topic]} for it in ("device", "user", "service")]
         revision = self.api.get(f"registries/{REGISTRY}/rules").get("revision", 0)
@@ -123,17 +125,21 @@ class World:
         )
 
     def change(self):
-        chance = self.generate.chance
+        """A late `disconnected` event can fall between two label changes, so `recent_states` has every step."""
+        chance, self.recent_states = self.generate.chance, [(self.rules, self.fleet)]
         if chance.random() < 0.5:
             for login in chance.sample(list(TYPES), 3):
                 self.relabel(login)
+                self.recent_states.append((self.rules, self.fleet))
         else:
             self.set_rules([*chance.sample(self.rules, 3), self.generate.rule(), self.generate.rule()])
+            self.recent_states.append((self.rules, self.fleet))
         self.history.append((self.rules, self.fleet))
 
     def mark(self):
+        """The marker is retained, because a non-retained message can overtake the stored messages before it."""
         self.marker = f"marker {next(self.numbers)}"
-        assert self.backend.publish(self.marker_topic, self.marker)
+        assert self.backend.publish(self.marker_topic, self.marker, retain=True)
 
     def until_indexed(self, readers):
         end, first = time.monotonic() + PATIENCE_S, next(self.numbers)
@@ -194,6 +200,8 @@ class World:
         for reader in away:
             reader.client.close()
         queued = self.broadcast()
+        # Stored messages are queued after their PUBACK, possibly under the new permissions.
+        stored = set(self.stored.values())
         self.check_live(present, queued)
         were_due = [it.due(queued) for it in away]
         were_readable = [{topic for topic in self.topics if it.may_read(topic)} for it in present]
@@ -207,7 +215,7 @@ class World:
         for reader, readable in zip(present, were_readable):
             reader.check(reader.due([it for it in early if it[0] in readable]), reader.due(early))
         for reader, texts in zip(away, were_due):
-            reader.check(texts & reader.due(queued), texts & reader.due(queued) | reader.due(early))
+            reader.check(texts & reader.due(queued), (texts | stored) & reader.due(queued) | reader.due(early))
 
     def run(self, seed):
         self.generate = Generator(random.Random(seed), REGISTRY)
@@ -216,6 +224,7 @@ class World:
             self.relabel(login)
         self.set_rules([self.generate.rule() for _ in range(5)])
         self.history.append((self.rules, self.fleet))
+        self.recent_states = [(self.rules, self.fleet)]
         self.writers = {it: SteppedClient(self.port, it, "writer") for it in DEVICES}
         self.broadcast()
         readers = [Reader(self, login, mode) for login in TYPES for mode in ("clean", "kept")]
