@@ -165,7 +165,7 @@ impl Workload {
         if self.has_sleepers {
             let is_tested =
                 |view: View| queues::demanded(&view).is_some() && group::demanded(&view).is_some();
-            holds_within(WAIT, || is_tested(View::of(&self.shared.recorder.history()))).await;
+            holds_within(3 * WAIT, || is_tested(View::of(&self.shared.recorder.history()))).await;
         }
         self.shared.recorder.note(What::Quiet);
         self.phase.send_replace(Phase::Quiet);

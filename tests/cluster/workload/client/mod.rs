@@ -216,9 +216,11 @@ impl Session<'_> {
     }
 
     /// Whether it should have left so long ago. A client whose QoS 2 window is full stays: if responses take longer
-    /// than its visits, it would otherwise never publish again.
+    /// than its visits, it would otherwise never publish again. A subscriber stays until its first SUBACK, because no
+    /// message is promised to it before.
     fn is_overdue(&self, by: Duration) -> bool {
         self.memory.exchanges.len() < WINDOW
+            && (self.memory.has_subscribed || self.script.filters.is_empty())
             && self.shared.is_running()
             && self.leaves_at.is_some_and(|leaves_at| Instant::now() > leaves_at + by)
     }
