@@ -39,6 +39,8 @@ with console() as (browser, folder):
     looks_right(browser)
 
     browser.open(f"devices/{lamp}")
+    # The previous page has the same form.
+    browser.heading("lamp")
     check(browser, "dt/esp/t", "there is no value for {client_id}")
     browser.write("Client ID", "esp")
     check(browser, "dt/esp/t", "Rule 2 allows dt/esp/#")

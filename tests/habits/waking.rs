@@ -207,7 +207,14 @@ fn a_busy_device_ends_with_its_new_config_without_the_retain_flag() {
         busy.send(&[packet::subscribe(1, &[(CONFIG, 1)])]).await;
         assert!(matches!(busy.next().await, Packet::SubAck { .. }));
         fleet.send(0, "config", &["new".to_owned()]).await;
+        let mut received: Vec<Message> = Vec::new();
+        while !received.iter().any(|message| message.text() == "new") {
+            let Packet::Publish(message) = busy.next().await else { panic!("the device gets its config") };
+            received.push(message);
+        }
+        // Nothing is acknowledged for three redelivery intervals.
         let_time_pass(Duration::from_secs(3)).await;
-        assert_eq!(texts(&busy.request(packet::PINGREQ.into()).await), ["old", "new"]);
+        received.extend(busy.request(packet::PINGREQ.into()).await);
+        assert_eq!(texts(&received), ["old", "new"]);
     });
 }

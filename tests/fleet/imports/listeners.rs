@@ -166,11 +166,18 @@ impl Deployment {
         }
         let mut access = Access { connected: visits.iter().copied().collect(), ..Access::default() };
         for (receiver, client) in &mut clients {
-            client.fence().await;
-            let messages = client.take_inbox().into_iter();
-            access
-                .delivered
-                .extend(messages.map(|it| (*receiver, visits[usize::from(it.payload[0])], it.topic)));
+            // Mosquitto keeps only 20 messages in flight, so one fence may not reach the end of the queue.
+            loop {
+                client.fence().await;
+                let messages = client.take_inbox();
+                if messages.is_empty() {
+                    break;
+                }
+                for message in messages {
+                    let publisher = visits[usize::from(message.payload[0])];
+                    access.delivered.insert((*receiver, publisher, message.topic));
+                }
+            }
         }
         access
     }

@@ -121,8 +121,15 @@ class TwoWay:
         until_subscribed(self.centre, self.site, "site/plant/knock")
 
     def counts(self):
-        """How often each payload has arrived at the site, and at the centre."""
-        return [Counter(it for _, it in side.heard() if it != b"knock") for side in (self.site, self.centre)]
+        """How often each payload has arrived at the site, and at the centre.
+
+        A killed node redelivers recently acknowledged messages with DUP. Such a copy is not an echo."""
+        site, centre = Counter(), Counter()
+        for counts, client in ((site, self.site), (centre, self.centre)):
+            for message in list(client.received):
+                if message.payload != b"knock" and not (message.dup and message.payload in counts):
+                    counts[message.payload] += 1
+        return [site, centre]
 
     def until_arrived(self, payloads):
         until(lambda: all(set(payloads) <= it.keys() for it in self.counts()), self.counts)
@@ -146,6 +153,8 @@ def same_topics_both_ways(stage, mosquitto):
     centre.publish(b"retained down", topic="site/plant/down", retain=True)
     centre.publish(b"command", topic="site/devices/d1/commands")
     centre.publish(b"config", topic="site/devices/d1/config")
+    # The markers can overtake retained messages, which would then be in flight during the restart.
+    bridge.until_arrived([b"retained up", b"retained down"])
     bridge.settle("start")
     mosquitto.restart_with("")
     until(centre.paho.is_connected, "the centre reconnects")
