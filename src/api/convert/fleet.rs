@@ -5,7 +5,7 @@ use std::sync::Arc;
 use pb::fleet_object::Object;
 use rookery_engine::domain::catalog::{
     Broker, Device, NewCertificate, NewPassword, PutAttributes, PutAuthorities, PutCredentials, PutEntity,
-    Registry, RegistryReference, RegistryStatus, SessionSettingsPatch,
+    Registry, RegistryReference, RegistryStatus, SpaceSettingsPatch,
 };
 use rookery_engine::domain::credential::{Certificate, CertificateDigest, Fingerprint, Password};
 use rookery_engine::domain::id::{self, FolderId, PasswordId, RegistryId};
@@ -66,7 +66,7 @@ struct ObjectFields<'a> {
     certificates: Vec<pb::Certificate>,
     passwords: Vec<pb::Password>,
     refused_publish: Option<RefusedPublish>,
-    sessions: SessionSettingsPatch,
+    sessions: SpaceSettingsPatch,
 }
 
 impl Context {
@@ -114,7 +114,7 @@ impl Context {
             certificates: registry.certificates,
             passwords: registry.passwords,
             refused_publish: refused_publish(registry.refused_publish)?,
-            sessions: SessionSettingsPatch {
+            sessions: SpaceSettingsPatch {
                 mailbox_s: mailbox(registry.mailbox_s)?,
                 reject_expired_certificates: registry.reject_expired_certificates,
                 private_monitoring: registry.private_monitoring,
@@ -166,7 +166,7 @@ impl Context {
             certificates: device.certificates,
             passwords: device.passwords,
             refused_publish: None,
-            sessions: SessionSettingsPatch::default(),
+            sessions: SpaceSettingsPatch::default(),
         })?;
         let device_type =
             DeviceType::parse_optional(&device.r#type).map_err(|error| FieldViolation::new("type", error))?;

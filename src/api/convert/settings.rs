@@ -1,6 +1,6 @@
 //! Converts the settings of registries and brokers.
 
-use rookery_engine::domain::catalog::{QueueLimitsPatch, SessionSettingsPatch};
+use rookery_engine::domain::catalog::{QueueLimitsPatch, SpaceSettingsPatch};
 use rookery_engine::domain::queue::QueueLimits;
 use rookery_engine::domain::refused_publish::RefusedPublish;
 use rookery_proto::rookery::fleet::v1 as pb;
@@ -39,12 +39,12 @@ pub fn sessions_patch(
     expiry_s: Option<u32>,
     device_queue: Option<pb::QueueLimits>,
     backend_queue: Option<pb::QueueLimits>,
-) -> Result<SessionSettingsPatch, FieldViolation> {
-    Ok(SessionSettingsPatch {
+) -> Result<SpaceSettingsPatch, FieldViolation> {
+    Ok(SpaceSettingsPatch {
         expiry_s,
         device_queue: limits_patch("device_queue", device_queue.unwrap_or_default())?,
         backend_queue: limits_patch("backend_queue", backend_queue.unwrap_or_default())?,
-        ..SessionSettingsPatch::default()
+        ..SpaceSettingsPatch::default()
     })
 }
 

@@ -1,7 +1,7 @@
 //! `rookery.fleet.v1.SettingsService`.
 
 use rookery_engine::domain::catalog::{
-    AttributesPatch, Change, SessionSettingsPatch, UpdateBroker, UpdateRegistry,
+    AttributesPatch, Change, SpaceSettingsPatch, UpdateBroker, UpdateRegistry,
 };
 use rookery_engine::domain::principal::SpaceId;
 use rookery_proto::rookery::fleet::v1::{self as pb, settings_service_server::SettingsService};
@@ -75,7 +75,7 @@ impl SettingsService for SettingsApi {
         let wanted = refused_publish(request.refused_publish).map_err(ApiError::from)?;
         let sessions = sessions_patch(request.session_expiry_s, request.device_queue, request.backend_queue)
             .map_err(ApiError::from)?;
-        let sessions = SessionSettingsPatch {
+        let sessions = SpaceSettingsPatch {
             mailbox_s: mailbox(request.mailbox_s).map_err(ApiError::from)?,
             reject_expired_certificates: request.reject_expired_certificates,
             private_monitoring: request.private_monitoring,

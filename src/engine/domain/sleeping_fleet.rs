@@ -6,7 +6,7 @@ use super::address::CanonicalTopic;
 use super::catalog::{
     AttributesPatch, Catalog, Change, ChangeSubscriptions, CloseSession, Command, CreateDevice,
     CreateRegistry, MailboxChange, Mutation, NewCredentials, NewPassword, OpenSession, SessionRequest,
-    SessionSettingsPatch, SetPermanent, TopicAliases, UpdateRegistry,
+    SetPermanent, SpaceSettingsPatch, TopicAliases, UpdateRegistry,
 };
 use super::credential::CredentialReference;
 use super::device_command::{CommandId, MailboxCommand};
@@ -107,7 +107,7 @@ impl SleepingFleet {
 
     /// The command that sets the registry's session expiry.
     pub(crate) fn expiry_change(&self, expiry_s: u32) -> Command {
-        let sessions = SessionSettingsPatch { expiry_s: Some(expiry_s), ..SessionSettingsPatch::default() };
+        let sessions = SpaceSettingsPatch { expiry_s: Some(expiry_s), ..SpaceSettingsPatch::default() };
         let attributes = AttributesPatch { sessions, ..AttributesPatch::default() };
         let id = RegistryId::new("r");
         self.mutation(Change::UpdateRegistry(UpdateRegistry { id, attributes, log_options: None }))

@@ -9,8 +9,8 @@ use super::features::{FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, Feature}
 use crate::clock;
 use crate::domain::authority::Authority;
 use crate::domain::catalog::{
-    Catalog, Change, Command, IdentityChange, MailboxStep, ProvisioningChange, PutEntity, SessionSettings,
-    SessionSettingsPatch, SetPermanent, UpdateBroker, UpdateRegistry,
+    Catalog, Change, Command, IdentityChange, MailboxStep, ProvisioningChange, PutEntity, SetPermanent,
+    SpaceSettings, SpaceSettingsPatch, UpdateBroker, UpdateRegistry,
 };
 use crate::domain::device_naming::NamingRule;
 use crate::domain::device_type::DeviceType;
@@ -228,7 +228,7 @@ fn of_certificate_rules(command: &Command) -> Option<&'static str> {
     let of_authority = |authority: &Authority| {
         (authority.naming != NamingRule::default()).then_some("CAs with name_from or name_pattern")
     };
-    let of_settings = |patch: &SessionSettingsPatch| {
+    let of_settings = |patch: &SpaceSettingsPatch| {
         (patch.reject_expired_certificates == Some(true))
             .then_some("registries with reject_expired_certificates")
     };
@@ -256,8 +256,8 @@ fn of_choice(refused_publish: Option<RefusedPublish>) -> Option<&'static str> {
 }
 
 /// Older formats imply the default session settings, so a patch that keeps the defaults needs no newer format.
-fn of_sessions(patch: &SessionSettingsPatch) -> Option<&'static str> {
-    let usual = SessionSettings::default();
+fn of_sessions(patch: &SpaceSettingsPatch) -> Option<&'static str> {
+    let usual = SpaceSettings::default();
     match usual.patched(patch) {
         patched if patched.mailbox_s > 0 => Some("registries with a mailbox"),
         patched => (patched != usual).then_some("session_expiry and the limits of queues"),

@@ -18,7 +18,7 @@ use super::provisioning::provisioning_table::ProvisioningChange;
 use super::resources::new_credentials::{NewCertificate, NewCredentials, NewPassword};
 use super::resources::operation::IdempotencyKey;
 use super::resources::put_command::Put;
-use super::session_state::session_settings::SessionSettingsPatch;
+use super::resources::space_settings::SpaceSettingsPatch;
 use crate::domain::connection_event::End;
 use crate::domain::credential::{CertificateDigest, CredentialReference, Fingerprint};
 use crate::domain::device_type::DeviceType;
@@ -263,7 +263,7 @@ pub struct AttributesPatch {
     /// Only for registries and brokers. From format 3 on.
     pub refused_publish: Option<RefusedPublish>,
     /// Only for registries and brokers. From format 3 on.
-    pub sessions: SessionSettingsPatch,
+    pub sessions: SpaceSettingsPatch,
 }
 
 /// Changes to a map: `Some` sets an entry, and `None` removes it. Other entries are unchanged.

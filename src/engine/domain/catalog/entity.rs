@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smol_str::SmolStr;
 
-use super::session_state::session_settings::SessionSettings;
+use super::resources::space_settings::SpaceSettings;
 use crate::domain::device_type::DeviceType;
 use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, RegistryId};
 use crate::domain::label_source::LabelClaims;
@@ -127,7 +127,7 @@ pub struct SpaceAttributes {
     pub log_options: LogOptions,
     /// The policy for rejected publishes.
     pub refused_publish: RefusedPublish,
-    pub sessions: SessionSettings,
+    pub sessions: SpaceSettings,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -92,8 +92,8 @@ pub use resources::operation::{
 };
 pub use resources::put_command::{Put, PutAttributes, PutCredentials, PutEntity, RegistryReference};
 pub use resources::put_result::{Difference, PutChange, PutResult};
+pub use resources::space_settings::{QueueLimitsPatch, SpaceSettings, SpaceSettingsPatch};
 pub use session_state::persistent_table::ExpiryCap;
-pub use session_state::session_settings::{QueueLimitsPatch, SessionSettings, SessionSettingsPatch};
 pub use session_state::shared_subscription_table::SharedSubscription;
 pub use session_state::shared_subscriptions::SHARED_SUBSCRIPTION_MEMBERS_MAX;
 pub use session_state::will_table::{PendingWill, WillFate, WillKey, WillStage};

@@ -6,7 +6,7 @@ use super::sample;
 use crate::domain::authority::{Applicant, Authority};
 use crate::domain::catalog::{
     AttributesPatch, Change, Command, MailboxChange, MailboxStep, OpenSession, ProvisioningChange,
-    SessionSettingsPatch, TokenCondition, UpdateDevice, UpdateRegistry,
+    SpaceSettingsPatch, TokenCondition, UpdateDevice, UpdateRegistry,
 };
 use crate::domain::credential::{Certificate, Fingerprint};
 use crate::domain::device_command::{CommandId, MailboxCommand};
@@ -101,7 +101,7 @@ fn provisioning() -> Vec<Command> {
 fn others() -> Vec<Command> {
     let mut token = sample::token(9, Role::Viewer, TokenCondition::Always);
     token.token.expires_at = Some(NOW);
-    let sessions = SessionSettingsPatch { mailbox_s: Some(5), ..SessionSettingsPatch::default() };
+    let sessions = SpaceSettingsPatch { mailbox_s: Some(5), ..SpaceSettingsPatch::default() };
     let attributes = AttributesPatch { sessions, ..AttributesPatch::default() };
     let disable = UpdateDevice {
         id: DeviceId::new("d1"),

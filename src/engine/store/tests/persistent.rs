@@ -14,8 +14,8 @@ use crate::clock;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::{
     AttributesPatch, Catalog, Change, ChangeSubscriptions, CloseSession, Command, Event, OpenSession,
-    OutputChange, QueueLimitsPatch, Record, SessionRequest, SessionSettingsPatch, SetPermanent,
-    UpdateRegistry, WillFate,
+    OutputChange, QueueLimitsPatch, Record, SessionRequest, SetPermanent, SpaceSettingsPatch, UpdateRegistry,
+    WillFate,
 };
 use crate::domain::id::RegistryId;
 use crate::domain::index::Matches;
@@ -36,12 +36,12 @@ use crate::store::queues::destinations::{SubscriberIndex, pending_partitions};
 use crate::store::{CatalogHandle, Effects, FORMATS, NoPeers, Store, StoreError, StoreOptions, backup, wire};
 
 pub(super) fn configure(expiry_s: u32) -> Change {
-    let sessions = SessionSettingsPatch {
+    let sessions = SpaceSettingsPatch {
         expiry_s: Some(expiry_s),
         device_queue: QueueLimitsPatch { messages_max: Some(None), bytes_max: Some(5), age_max_s: None },
         backend_queue: QueueLimitsPatch { messages_max: Some(Some(0)), bytes_max: None, age_max_s: Some(6) },
         mailbox_s: None,
-        ..SessionSettingsPatch::default()
+        ..SpaceSettingsPatch::default()
     };
     let attributes = AttributesPatch { sessions, ..AttributesPatch::default() };
     Change::UpdateRegistry(UpdateRegistry { id: RegistryId::new("r1"), attributes, log_options: None })

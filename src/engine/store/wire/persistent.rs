@@ -9,8 +9,8 @@ use super::resource::{own, qos_from_wire, space_from_wire, space_to_wire, time};
 use super::session::{id_from_wire, id_to_wire, session_from_wire, session_to_wire};
 use super::{WireError, required};
 use crate::domain::catalog::{
-    ExpiryCap, PendingWill, QueueLimitsPatch, Record, SessionRequest, SessionSettings, SessionSettingsPatch,
-    SharedSubscription, WillStage,
+    ExpiryCap, PendingWill, QueueLimitsPatch, Record, SessionRequest, SharedSubscription, SpaceSettings,
+    SpaceSettingsPatch, WillStage,
 };
 use crate::domain::device_type::DeviceType;
 use crate::domain::principal::SpaceId;
@@ -56,13 +56,13 @@ pub(super) fn expiry_cap_from_wire(stored: pb::ExpiryCap) -> Result<Record, Wire
 }
 
 /// Omits default settings, so that data from older formats keeps its encoding.
-pub(super) fn settings_to_wire(settings: SessionSettings) -> Option<pb::SessionSettings> {
+pub(super) fn settings_to_wire(settings: SpaceSettings) -> Option<pb::SessionSettings> {
     let whole = |limits: QueueLimits| QueueLimitsPatch {
         messages_max: Some(limits.messages_max),
         bytes_max: Some(limits.bytes_max),
         age_max_s: Some(limits.age_max_s),
     };
-    let patch = SessionSettingsPatch {
+    let patch = SpaceSettingsPatch {
         expiry_s: Some(settings.expiry_s),
         device_queue: whole(settings.device_queue),
         backend_queue: whole(settings.backend_queue),
@@ -71,21 +71,21 @@ pub(super) fn settings_to_wire(settings: SessionSettings) -> Option<pb::SessionS
         private_monitoring: settings.topics.private_monitoring.then_some(true),
         strict_topics: settings.topics.strict_topics.then_some(true),
     };
-    settings_patch_to_wire(patch).filter(|_| settings != SessionSettings::default())
+    settings_patch_to_wire(patch).filter(|_| settings != SpaceSettings::default())
 }
 
-pub(super) fn settings_from_wire(settings: Option<pb::SessionSettings>) -> SessionSettings {
-    SessionSettings::default().patched(&settings_patch_from_wire(settings))
+pub(super) fn settings_from_wire(settings: Option<pb::SessionSettings>) -> SpaceSettings {
+    SpaceSettings::default().patched(&settings_patch_from_wire(settings))
 }
 
-pub(super) fn settings_patch_to_wire(patch: SessionSettingsPatch) -> Option<pb::SessionSettings> {
+pub(super) fn settings_patch_to_wire(patch: SpaceSettingsPatch) -> Option<pb::SessionSettings> {
     let limits = |patch: QueueLimitsPatch| pb::session_settings::Queue {
         messages_max: patch.messages_max.flatten(),
         has_any_number: patch.messages_max == Some(None),
         bytes_max: patch.bytes_max,
         age_max_s: patch.age_max_s,
     };
-    (patch != SessionSettingsPatch::default()).then(|| pb::SessionSettings {
+    (patch != SpaceSettingsPatch::default()).then(|| pb::SessionSettings {
         expiry_s: patch.expiry_s,
         device_queue: Some(limits(patch.device_queue)),
         backend_queue: Some(limits(patch.backend_queue)),
@@ -96,14 +96,14 @@ pub(super) fn settings_patch_to_wire(patch: SessionSettingsPatch) -> Option<pb::
     })
 }
 
-pub(super) fn settings_patch_from_wire(patch: Option<pb::SessionSettings>) -> SessionSettingsPatch {
+pub(super) fn settings_patch_from_wire(patch: Option<pb::SessionSettings>) -> SpaceSettingsPatch {
     let limits = |queue: pb::session_settings::Queue| QueueLimitsPatch {
         messages_max: if queue.has_any_number { Some(None) } else { queue.messages_max.map(Some) },
         bytes_max: queue.bytes_max,
         age_max_s: queue.age_max_s,
     };
     let patch = patch.unwrap_or_default();
-    SessionSettingsPatch {
+    SpaceSettingsPatch {
         expiry_s: patch.expiry_s,
         device_queue: limits(patch.device_queue.unwrap_or_default()),
         backend_queue: limits(patch.backend_queue.unwrap_or_default()),

@@ -7,7 +7,7 @@ use crate::domain::catalog::entity::SpaceAttributes;
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::queries::listing::Listing;
 use crate::domain::catalog::rejection::Rejection;
-use crate::domain::catalog::session_state::session_settings::SessionSettings;
+use crate::domain::catalog::resources::space_settings::SpaceSettings;
 use crate::domain::catalog::state::{Catalog, Indices, NameScope};
 use crate::domain::device_type::DeviceType;
 use crate::domain::id::FolderId;
@@ -26,7 +26,7 @@ impl SpaceAttributes {
         let log_options = LogOptions::default_for(&folder_id);
         let (name, description) = (SmolStr::default(), SmolStr::default());
         let (labels, refused_publish) = (Labels::default(), RefusedPublish::default());
-        let sessions = SessionSettings::default();
+        let sessions = SpaceSettings::default();
         Self { folder_id, created_at, name, description, labels, log_options, refused_publish, sessions }
     }
 }
@@ -97,7 +97,7 @@ impl Catalog {
     }
 
     /// The settings of a registry or broker; `None` if it does not exist.
-    pub fn session_settings(&self, space: &SpaceId) -> Option<SessionSettings> {
+    pub fn session_settings(&self, space: &SpaceId) -> Option<SpaceSettings> {
         match space {
             SpaceId::Registry(id) => self.registries.get(id).map(|it| it.attributes.sessions),
             SpaceId::Broker(id) => self.brokers.get(id).map(|it| it.attributes.sessions),
@@ -132,7 +132,7 @@ impl Catalog {
     pub(super) fn settings_changed(
         &mut self,
         space: SpaceId,
-        before: SessionSettings,
+        before: SpaceSettings,
         events: &mut Vec<Event>,
     ) {
         let Some(after) = self.session_settings(&space).filter(|after| *after != before) else { return };

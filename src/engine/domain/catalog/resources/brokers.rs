@@ -8,7 +8,7 @@ use crate::domain::catalog::command::{CreateBroker, UpdateBroker};
 use crate::domain::catalog::entity::{Broker, Owner, Resource, SpaceAttributes};
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::rejection::{Limit, Rejection};
-use crate::domain::catalog::session_state::session_settings::SessionSettings;
+use crate::domain::catalog::resources::space_settings::SpaceSettings;
 use crate::domain::catalog::state::{Catalog, NameScope, not_found};
 use crate::domain::id::BrokerId;
 use crate::domain::log_options::LogOptions;
@@ -36,7 +36,7 @@ impl Catalog {
                 description: input.description,
                 labels: input.labels,
                 log_options,
-                sessions: SessionSettings::with_expiry(input.session_expiry_s),
+                sessions: SpaceSettings::with_expiry(input.session_expiry_s),
                 ..SpaceAttributes::new(input.folder_id, at)
             },
             retained: input.retained,

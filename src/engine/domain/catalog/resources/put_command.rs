@@ -5,7 +5,7 @@ use smol_str::SmolStr;
 use super::new_credentials::{NewCertificate, NewPassword};
 use crate::domain::catalog::entity::TopicAliases;
 use crate::domain::catalog::provisioning::provisioning_table::PutAuthorities;
-use crate::domain::catalog::session_state::session_settings::SessionSettingsPatch;
+use crate::domain::catalog::resources::space_settings::SpaceSettingsPatch;
 use crate::domain::device_type::DeviceType;
 use crate::domain::id::{FolderId, OperationId, RegistryId};
 use crate::domain::labels::Labels;
@@ -43,7 +43,7 @@ pub struct PutAttributes {
     /// Only for registries and brokers. From format 3 on.
     pub refused_publish: Option<RefusedPublish>,
     /// Only for registries and brokers. From format 3 on.
-    pub sessions: SessionSettingsPatch,
+    pub sessions: SpaceSettingsPatch,
     /// The session expiry of a new registry or broker, unless `sessions` specifies one. The store sets this.
     pub new_session_expiry_s: u32,
 }

@@ -6,7 +6,7 @@ use std::fmt;
 use smol_str::SmolStr;
 
 use crate::domain::amount::{self, BYTE_UNITS, UNLIMITED, time_text};
-use crate::domain::catalog::SessionSettings;
+use crate::domain::catalog::SpaceSettings;
 use crate::domain::credential::Fingerprint;
 use crate::domain::id::PasswordId;
 use crate::domain::queue::QueueLimits;
@@ -95,7 +95,7 @@ impl Difference {
     }
 
     /// Records the settings of sessions that differ.
-    pub(super) fn of_sessions(found: &mut Vec<Difference>, before: SessionSettings, after: SessionSettings) {
+    pub(super) fn of_sessions(found: &mut Vec<Difference>, before: SpaceSettings, after: SpaceSettings) {
         const FIELDS: [&str; 11] = [
             "session_expiry",
             "mailbox",
@@ -114,7 +114,7 @@ impl Difference {
             let bytes = amount::text(limits.bytes_max, &BYTE_UNITS);
             [messages, bytes, time_text(limits.age_max_s)]
         };
-        let texts = |it: SessionSettings| {
+        let texts = |it: SpaceSettings| {
             let flags =
                 [it.reject_expired_certificates, it.topics.private_monitoring, it.topics.strict_topics];
             [time_text(it.expiry_s), time_text(it.mailbox_s)]

@@ -10,7 +10,7 @@ use crate::domain::catalog::command::{CreateRegistry, NewExport, UpdateRegistry}
 use crate::domain::catalog::entity::{Export, Owner, Registry, RegistryStatus, Resource, SpaceAttributes};
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::rejection::{Limit, Rejection};
-use crate::domain::catalog::session_state::session_settings::SessionSettings;
+use crate::domain::catalog::resources::space_settings::SpaceSettings;
 use crate::domain::catalog::state::{Catalog, NameScope, not_found};
 use crate::domain::id::{ExportId, RegistryId};
 use crate::domain::log_options::LogOptions;
@@ -41,7 +41,7 @@ impl Catalog {
                 description: input.description,
                 labels: input.labels,
                 log_options,
-                sessions: SessionSettings::with_expiry(input.session_expiry_s),
+                sessions: SpaceSettings::with_expiry(input.session_expiry_s),
                 ..SpaceAttributes::new(input.folder_id, at)
             },
             status: RegistryStatus::Active,

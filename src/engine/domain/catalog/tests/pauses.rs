@@ -3,7 +3,7 @@
 use super::Fixture;
 use super::persistent::{EXPIRY_S, at, keeping};
 use super::sessions::id;
-use crate::domain::catalog::{Command, SessionSettingsPatch};
+use crate::domain::catalog::{Command, SpaceSettingsPatch};
 use crate::domain::running_time::{ExpiryPause, PauseChange};
 use crate::domain::session::SessionId;
 
@@ -62,7 +62,7 @@ fn a_postponed_session_follows_a_step_back_and_a_lower_setting() {
     fixture.tick(1000);
     change(&mut fixture, PauseChange::Remove(pause(40, 1000)));
     assert_eq!(fixture.catalog.next_due(), Some(at(10 + EXPIRY_S)));
-    fixture.configure(SessionSettingsPatch { expiry_s: Some(35), ..SessionSettingsPatch::default() });
+    fixture.configure(SpaceSettingsPatch { expiry_s: Some(35), ..SpaceSettingsPatch::default() });
     fixture.tick(44);
     assert!(fixture.lasts(session));
     fixture.tick(45);

@@ -4,7 +4,7 @@ use super::sessions::{EPOCH, fixture, id, open};
 use super::{Fixture, owner};
 use crate::domain::catalog::{
     AttributesPatch, Catalog, Change, CloseSession, Command, Event, Limit, OpenSession, Outcome, PageRequest,
-    QueueLimitsPatch, Rejection, SessionFilter, SessionRequest, SessionSettingsPatch, UpdateBroker,
+    QueueLimitsPatch, Rejection, SessionFilter, SessionRequest, SpaceSettingsPatch, UpdateBroker,
     UpdateRegistry,
 };
 use crate::domain::id::{BrokerId, DeviceId, PasswordId, RegistryId};
@@ -28,7 +28,7 @@ pub(super) fn at(seconds: u32) -> Timestamp {
 /// The session fixture, with persistent sessions enabled for `r` and `b`.
 pub(super) fn keeping() -> Fixture {
     let mut fixture = fixture();
-    let sessions = SessionSettingsPatch { expiry_s: Some(EXPIRY_S), ..SessionSettingsPatch::default() };
+    let sessions = SpaceSettingsPatch { expiry_s: Some(EXPIRY_S), ..SpaceSettingsPatch::default() };
     fixture.configure(sessions);
     let attributes = AttributesPatch { sessions, ..AttributesPatch::default() };
     let id = BrokerId::new("b");
@@ -38,7 +38,7 @@ pub(super) fn keeping() -> Fixture {
 }
 
 impl Fixture {
-    pub(super) fn configure(&mut self, sessions: SessionSettingsPatch) {
+    pub(super) fn configure(&mut self, sessions: SpaceSettingsPatch) {
         let attributes = AttributesPatch { sessions, ..AttributesPatch::default() };
         self.done(Change::UpdateRegistry(UpdateRegistry {
             id: RegistryId::new("r"),
@@ -227,10 +227,10 @@ fn lower_settings_apply_to_the_sessions_that_exist() {
         [(1, "d1"), (2, "r"), (3, "b")].map(|(number, entity)| fixture.resume(id(1, number), entity, "c", 0));
     fixture.leave(id(1, 1), 0, false);
     let device_queue = QueueLimitsPatch { messages_max: Some(Some(3)), ..QueueLimitsPatch::default() };
-    fixture.configure(SessionSettingsPatch {
+    fixture.configure(SpaceSettingsPatch {
         expiry_s: Some(0),
         device_queue,
-        ..SessionSettingsPatch::default()
+        ..SpaceSettingsPatch::default()
     });
     assert!(matches!(fixture.events.last(), Some(Event::SessionSettingsChanged { .. })));
     let limits = [

@@ -15,7 +15,7 @@ use crate::domain::catalog::rejection::{Limit, Rejection};
 use crate::domain::catalog::resources::put_command::{Put, PutAttributes, PutEntity, RegistryReference};
 use crate::domain::catalog::resources::put_result::{Difference, PutChange, PutResult};
 use crate::domain::catalog::resources::registries::check_count;
-use crate::domain::catalog::session_state::session_settings::SessionSettings;
+use crate::domain::catalog::resources::space_settings::SpaceSettings;
 use crate::domain::catalog::state::{Catalog, NameScope, not_found};
 use crate::domain::device_type::DeviceType;
 use crate::domain::id::{BrokerId, DeviceId, FolderId, RegistryId};
@@ -451,9 +451,9 @@ impl PutAttributes {
         }
     }
 
-    fn put_sessions(&self, present: &mut SessionSettings, is_known: bool, found: &mut Vec<Difference>) {
+    fn put_sessions(&self, present: &mut SpaceSettings, is_known: bool, found: &mut Vec<Difference>) {
         // For a new entity, report differences from the standard defaults, regardless of the data format.
-        let usual = if is_known { *present } else { SessionSettings::with_expiry(WEEK_S) };
+        let usual = if is_known { *present } else { SpaceSettings::with_expiry(WEEK_S) };
         Difference::of_sessions(found, usual, usual.patched(&self.sessions));
         if !is_known {
             present.expiry_s = self.new_session_expiry_s;

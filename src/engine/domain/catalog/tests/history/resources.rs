@@ -9,7 +9,7 @@ use crate::domain::catalog::tests::{
 };
 use crate::domain::catalog::{
     AttributesPatch, Change, Command, CreateDevice, IdempotencyKey, Mutation, NewCredentials, OutputChange,
-    Owner, Put, PutCredentials, PutEntity, RegistryReference, SessionSettingsPatch, SetRules, UpdateDevice,
+    Owner, Put, PutCredentials, PutEntity, RegistryReference, SetRules, SpaceSettingsPatch, UpdateDevice,
     UpdateRegistry,
 };
 use crate::domain::id::{BrokerId, DeviceId, OperationId, PasswordId, RegistryId};
@@ -119,10 +119,10 @@ impl Generator {
     }
 
     fn update_registry(&mut self, id: &str) -> Change {
-        let sessions = SessionSettingsPatch {
+        let sessions = SpaceSettingsPatch {
             expiry_s: Some(self.pick(&[20, 60, 600])),
             private_monitoring: (self.format >= 6).then(|| self.one_in(2)),
-            ..SessionSettingsPatch::default()
+            ..SpaceSettingsPatch::default()
         };
         Change::UpdateRegistry(UpdateRegistry {
             id: RegistryId::new(id),

@@ -16,7 +16,7 @@ use super::faults::Nemesis;
 use super::world::{NODES, World};
 use super::{FAULTS_FOR, STEP, place_on, until};
 use crate::domain::catalog::{
-    AttributesPatch, Change, Command, Mutation, QueueLimitsPatch, SessionSettingsPatch, UpdateBroker,
+    AttributesPatch, Change, Command, Mutation, QueueLimitsPatch, SpaceSettingsPatch, UpdateBroker,
 };
 use crate::domain::id::{BrokerId, OperationId};
 use crate::domain::queue::command::{QueueBatch, QueueCommand};
@@ -57,7 +57,7 @@ fn limit_broker(world: &mut World) {
     let backend_queue =
         QueueLimitsPatch { messages_max: Some(Some(QUEUE_MESSAGES.into())), ..Default::default() };
     let sessions =
-        SessionSettingsPatch { expiry_s: Some(SESSION_EXPIRY_S), backend_queue, ..Default::default() };
+        SpaceSettingsPatch { expiry_s: Some(SESSION_EXPIRY_S), backend_queue, ..Default::default() };
     let attributes = AttributesPatch { sessions, ..Default::default() };
     let update = UpdateBroker { id: BrokerId::new("b"), attributes, log_options: None, retained: None };
     let (at, operation_id, change) = (world.now(), OperationId::new("limit"), Change::UpdateBroker(update));

@@ -6,7 +6,7 @@ use crate::domain::topic_settings::TopicSettings;
 
 /// The settings of one registry or broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct SessionSettings {
+pub struct SpaceSettings {
     /// How long a session may outlive its connection, in seconds; 0 allows no persistent sessions.
     pub expiry_s: u32,
     /// The queue limits for a device or a broker client.
@@ -22,16 +22,16 @@ pub struct SessionSettings {
     pub topics: TopicSettings,
 }
 
-impl Default for SessionSettings {
+impl Default for SpaceSettings {
     /// The settings for data written by releases without persistent sessions.
     fn default() -> Self {
         Self::with_expiry(0)
     }
 }
 
-/// Changes to [`SessionSettings`]. `None` leaves a value unchanged.
+/// Changes to [`SpaceSettings`]. `None` leaves a value unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct SessionSettingsPatch {
+pub struct SpaceSettingsPatch {
     /// The new expiry. A lower one also caps the sessions that exist.
     pub expiry_s: Option<u32>,
     pub device_queue: QueueLimitsPatch,
@@ -55,7 +55,7 @@ pub struct QueueLimitsPatch {
     pub age_max_s: Option<u32>,
 }
 
-impl SessionSettings {
+impl SpaceSettings {
     /// The default settings with this session expiry.
     pub const fn with_expiry(expiry_s: u32) -> Self {
         Self {
@@ -70,7 +70,7 @@ impl SessionSettings {
 
     /// The settings after a change.
     #[must_use]
-    pub fn patched(self, patch: &SessionSettingsPatch) -> Self {
+    pub fn patched(self, patch: &SpaceSettingsPatch) -> Self {
         let limits = |present: QueueLimits, patch: &QueueLimitsPatch| QueueLimits {
             messages_max: patch.messages_max.unwrap_or(present.messages_max),
             bytes_max: patch.bytes_max.unwrap_or(present.bytes_max),
