@@ -11,7 +11,8 @@
 //! Utilities: [`entity`], [`pairs`], [`period`], [`certificate`], [`secret`] and [`session_settings`] parse arguments.
 //! [`confirm`] prompts for confirmation, [`next`] suggests follow-up commands, [`sealed`] encrypts backups,
 //! [`kubernetes`] calls the Kubernetes API, and [`resource_keys`] converts the settings of outputs, issuers and
-//! authenticators. [`generated_certificate`] creates client certificates.
+//! authenticators. [`generated_certificate`] creates client certificates. [`registry_settings`] lists the settings
+//! that only registries have.
 //!
 //! Exit codes: 0 success; 1 failure; 2 usage error; 3 `apply --dry-run` found changes.
 
@@ -36,6 +37,7 @@ mod pairs;
 mod period;
 mod ready;
 mod recover;
+mod registry_settings;
 mod resource;
 mod resource_keys;
 mod rollout_file;

@@ -1,7 +1,7 @@
 //! `rookery.fleet.v1.SettingsService`.
 
 use rookery_engine::domain::catalog::{
-    AttributesPatch, Change, SpaceSettingsPatch, UpdateBroker, UpdateRegistry,
+    AttributesPatch, Change, SpaceSetting, SpaceSettingsPatch, UpdateBroker, UpdateRegistry,
 };
 use rookery_engine::domain::principal::SpaceId;
 use rookery_proto::rookery::fleet::v1::{self as pb, settings_service_server::SettingsService};
@@ -46,14 +46,12 @@ impl SettingsApi {
 }
 
 /// Rejects a request for a broker that turns on a setting of registries.
-fn check_no_registry_flag(request: &pb::Settings) -> Result<(), FieldViolation> {
-    let flags = [
-        ("reject_expired_certificates", request.reject_expired_certificates()),
-        ("private_monitoring", request.private_monitoring()),
-        ("strict_topics", request.strict_topics()),
-    ];
-    match flags.into_iter().find(|(_, is_on)| *is_on) {
-        Some((field, _)) => Err(FieldViolation::new(field, "applies only to registries")),
+fn check_broker_settings(patch: &SpaceSettingsPatch) -> Result<(), FieldViolation> {
+    match patch.non_default_settings().into_iter().find(|setting| !setting.applies_to_brokers()) {
+        Some(SpaceSetting::Mailbox) => {
+            Err(FieldViolation::new("mailbox_s", "applies only to registries: a broker has no devices"))
+        }
+        Some(setting) => Err(FieldViolation::new(setting.key(), "applies only to registries")),
         None => Ok(()),
     }
 }
@@ -91,12 +89,8 @@ impl SettingsService for SettingsApi {
             SpaceId::Registry(id) => {
                 Change::UpdateRegistry(UpdateRegistry { id, attributes, log_options: None })
             }
-            SpaceId::Broker(_) if request.mailbox_s.is_some_and(|seconds| seconds > 0) => {
-                let rule = "applies only to registries: a broker has no devices";
-                return Err(ApiError::from(FieldViolation::new("mailbox_s", rule)).into());
-            }
             SpaceId::Broker(id) => {
-                check_no_registry_flag(&request).map_err(ApiError::from)?;
+                check_broker_settings(&attributes.sessions).map_err(ApiError::from)?;
                 Change::UpdateBroker(UpdateBroker { id, attributes, log_options: None, retained: None })
             }
         };

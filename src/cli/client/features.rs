@@ -66,14 +66,6 @@ impl Client {
         }
     }
 
-    /// Fails unless [`Self::supports_topic_settings`].
-    ///
-    /// # Errors
-    /// [`CliError`], which tells the user to upgrade.
-    pub async fn require_topic_settings(&mut self) -> Result<(), CliError> {
-        self.require_feature(Feature::TOPIC_SETTINGS).await
-    }
-
     /// Fails unless the cluster writes the format of `feature`, which must be 6 or later.
     ///
     /// # Errors

@@ -1,24 +1,24 @@
 //! `rookery broker`.
 
 use super::CommandContext;
-use super::space::RegistrySettings;
 use crate::arguments::broker::BrokerCommand;
 use crate::error::CliError;
 use crate::output::table::ID_AND_NAME;
+use crate::registry_settings::RegistrySettings;
 use crate::resource::BROKER;
 
 impl CommandContext {
     pub async fn broker(&mut self, command: &BrokerCommand) -> Result<(), CliError> {
         match command {
             BrokerCommand::Create(arguments) => {
-                self.create_space(&BROKER, arguments, RegistrySettings::default()).await
+                self.create_space(&BROKER, arguments, &RegistrySettings::default()).await
             }
             BrokerCommand::Update(arguments) => {
                 self.update_space(
                     &BROKER,
                     &arguments.resource,
                     arguments.retained,
-                    RegistrySettings::default(),
+                    &RegistrySettings::default(),
                 )
                 .await
             }

@@ -1,10 +1,10 @@
 //! `rookery registry`.
 
 use super::CommandContext;
-use super::space::RegistrySettings;
 use crate::arguments::registry::RegistryCommand;
 use crate::error::CliError;
 use crate::output::table::{Column, ID, NAME};
+use crate::registry_settings::RegistrySettings;
 use crate::resource::{Pages, REGISTRY};
 
 const STATUS: Column = Column::new("STATUS", "status");
@@ -22,17 +22,19 @@ impl CommandContext {
                 let settings = RegistrySettings {
                     mailbox_s: arguments.mailbox,
                     reject_expired_certificates: arguments.reject_expired_certificates,
-                    topics: arguments.topics,
+                    private_monitoring: arguments.topics.private_monitoring,
+                    strict_topics: arguments.topics.strict_topics,
                 };
-                self.create_space(&REGISTRY, &arguments.resource, settings).await
+                self.create_space(&REGISTRY, &arguments.resource, &settings).await
             }
             RegistryCommand::Update(arguments) => {
                 let settings = RegistrySettings {
                     mailbox_s: arguments.mailbox,
                     reject_expired_certificates: arguments.reject_expired_certificates,
-                    topics: arguments.topics,
+                    private_monitoring: arguments.topics.private_monitoring,
+                    strict_topics: arguments.topics.strict_topics,
                 };
-                self.update_space(&REGISTRY, &arguments.resource, None, settings).await
+                self.update_space(&REGISTRY, &arguments.resource, None, &settings).await
             }
             RegistryCommand::Get(arguments) => self.get_spaces(&REGISTRY, arguments).await,
             RegistryCommand::List(list) => self.list_resources(&REGISTRY, *list, &[ID, NAME, STATUS]).await,

@@ -7,24 +7,17 @@ use tonic::Code;
 
 use super::CommandContext;
 use super::change::folder_changes;
-use crate::arguments::registry::{CreateResource, RefusedPublishArgument, TopicArguments, UpdateResource};
+use crate::arguments::registry::{CreateResource, RefusedPublishArgument, UpdateResource};
 use crate::arguments::target::{GetResources, Reference};
 use crate::error::CliError;
-use crate::output::settings::{mailbox_field, reject_expired_field, session_fields, topic_fields};
+use crate::output::settings::{registry_fields, session_fields};
 use crate::output::value::{Spelling, Value};
+use crate::registry_settings::RegistrySettings;
 use crate::resource::{BROKER, ResourceKind, id_in, typed};
 use crate::session_settings::GivenSessionSettings;
 
 const RETAINED: &str = "rookery.fleet.v1.RetainedService";
 const SETTINGS: &str = "rookery.fleet.v1.SettingsService";
-
-/// The settings that only registries have. `None` leaves a setting unchanged.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct RegistrySettings {
-    pub(super) mailbox_s: Option<u32>,
-    pub(super) reject_expired_certificates: Option<bool>,
-    pub(super) topics: TopicArguments,
-}
 
 impl CommandContext {
     /// `create`. Prints the resource before applying its settings, so that a failure cannot lose a generated password.
@@ -32,7 +25,7 @@ impl CommandContext {
         &mut self,
         kind: &'static ResourceKind,
         arguments: &CreateResource,
-        registry: RegistrySettings,
+        registry: &RegistrySettings,
     ) -> Result<(), CliError> {
         self.check_server_supports(registry).await?;
         let created = self.create_in_folder(kind, arguments).await?;
@@ -72,7 +65,7 @@ impl CommandContext {
         kind: &'static ResourceKind,
         arguments: &UpdateResource,
         retained: Option<bool>,
-        registry: RegistrySettings,
+        registry: &RegistrySettings,
     ) -> Result<(), CliError> {
         self.check_server_supports(registry).await?;
         let settings = settings_request(arguments.refused_publish, arguments.sessions, registry);
@@ -96,15 +89,15 @@ impl CommandContext {
         self.print_spaces(kind, &[Reference::Id(id)]).await
     }
 
-    async fn check_server_supports(&mut self, settings: RegistrySettings) -> Result<(), CliError> {
+    async fn check_server_supports(&mut self, settings: &RegistrySettings) -> Result<(), CliError> {
         if settings.mailbox_s.is_some_and(|seconds| seconds > 0) {
             self.refuse_older_server("--mailbox").await?;
         }
         if settings.reject_expired_certificates == Some(true) {
             self.require_release_0_4("--reject-expired-certificates").await?;
         }
-        if [settings.topics.private_monitoring, settings.topics.strict_topics].contains(&Some(true)) {
-            self.client.require_topic_settings().await?;
+        if let Some(feature) = settings.newest_feature() {
+            self.client.require_feature(feature).await?;
         }
         Ok(())
     }
@@ -136,13 +129,10 @@ impl CommandContext {
             let name = if matches!(spelling, Spelling::Snake) { "refused_publish" } else { "refusedPublish" };
             space.push_text(name, "drop");
         }
-        let pb::Settings { session_expiry_s: expiry_s, device_queue, backend_queue, mailbox_s, .. } =
-            settings;
+        let pb::Settings { session_expiry_s: expiry_s, device_queue, backend_queue, .. } = settings;
         let sessions = GivenSessionSettings { expiry_s, device_queue, backend_queue };
         session_fields(sessions.without_defaults(), spelling)
-            .chain(mailbox_field(mailbox_s))
-            .chain(reject_expired_field(settings.reject_expired_certificates, spelling))
-            .chain(topic_fields(settings.private_monitoring, settings.strict_topics, spelling))
+            .chain(registry_fields(&RegistrySettings::from(&settings), spelling))
             .for_each(|(name, value)| space.push(&name, value));
         Ok(space)
     }
@@ -166,11 +156,13 @@ impl CommandContext {
 fn settings_request(
     refused_publish: Option<RefusedPublishArgument>,
     sessions: GivenSessionSettings,
-    registry: RegistrySettings,
+    registry: &RegistrySettings,
 ) -> Option<Json> {
     let limits = |limits: Option<pb::QueueLimits>| {
         limits.map(|it| json!({ "messages": it.messages, "bytes": it.bytes, "age_s": it.age_s }))
     };
+    let RegistrySettings { mailbox_s, reject_expired_certificates, private_monitoring, strict_topics } =
+        registry;
     let request = json!({
         "refused_publish": refused_publish.map(|choice| match choice {
             RefusedPublishArgument::Disconnect => "DISCONNECT",
@@ -179,13 +171,13 @@ fn settings_request(
         "session_expiry_s": sessions.expiry_s,
         "device_queue": limits(sessions.device_queue),
         "backend_queue": limits(sessions.backend_queue),
-        "mailbox_s": registry.mailbox_s,
-        "reject_expired_certificates": registry.reject_expired_certificates,
-        "private_monitoring": registry.topics.private_monitoring,
-        "strict_topics": registry.topics.strict_topics,
+        "mailbox_s": mailbox_s,
+        "reject_expired_certificates": reject_expired_certificates,
+        "private_monitoring": private_monitoring,
+        "strict_topics": strict_topics,
     });
     (refused_publish.is_some()
-        || registry != RegistrySettings::default()
+        || *registry != RegistrySettings::default()
         || sessions != GivenSessionSettings::default())
     .then_some(request)
 }

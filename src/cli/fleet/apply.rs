@@ -43,8 +43,9 @@ impl CommandContext {
         if fleet.errors.count() == 0 && fleet.objects.iter().any(Object::needs_newer_server) {
             self.refuse_older_server("mailbox, authorities, and disabled of a device").await?;
         }
-        if fleet.errors.count() == 0 && fleet.objects.iter().any(Object::has_topic_settings) {
-            self.client.require_topic_settings().await?;
+        let newest = fleet.objects.iter().filter_map(Object::settings_feature).max_by_key(|it| it.format);
+        if let Some(feature) = newest.filter(|_| fleet.errors.count() == 0) {
+            self.client.require_feature(feature).await?;
         }
         if fleet.errors.count() == 0 && fleet.objects.iter().any(Object::has_applications) {
             self.client.require_applications().await?;

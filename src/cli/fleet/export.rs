@@ -18,9 +18,10 @@ use crate::arguments::fleet::ExportArguments;
 use crate::commands::CommandContext;
 use crate::error::CliError;
 use crate::output::progress::ProgressLine;
-use crate::output::settings::{mailbox_field, reject_expired_field, session_fields, topic_fields};
+use crate::output::settings::{registry_fields, session_fields};
 use crate::output::value::{Spelling, Value};
 use crate::output::{json, write_bytes, yaml};
+use crate::registry_settings::RegistrySettings;
 use crate::resource_keys;
 use crate::session_settings::GivenSessionSettings;
 
@@ -233,6 +234,7 @@ impl Document {
 }
 
 fn registry_value(registry: pb::Registry) -> Value {
+    let settings = RegistrySettings::from(&registry);
     let mut fields = vec![
         text("name", registry.name),
         text("id", registry.id),
@@ -245,10 +247,7 @@ fn registry_value(registry: pb::Registry) -> Value {
         refused_publish(registry.refused_publish),
     ];
     fields.extend(sessions(registry.session_expiry_s, registry.device_queue, registry.backend_queue));
-    fields.push(mailbox_field(registry.mailbox_s));
-    fields.push(reject_expired_field(registry.reject_expired_certificates, Spelling::Snake));
-    fields
-        .extend(topic_fields(registry.private_monitoring, registry.strict_topics, Spelling::Snake).map(Some));
+    fields.extend(registry_fields(&settings, Spelling::Snake).into_iter().map(Some));
     fields.push(registry.rules.map(rules));
     fields.push(registry.authorities.and_then(authorities));
     fields.extend(credentials(registry.certificates, registry.passwords));

@@ -4,6 +4,7 @@ use rookery_engine::domain::amount::{self, BYTE_UNITS, UNLIMITED, time_text};
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::value::{Spelling, Value};
+use crate::registry_settings::{EnabledValue, RegistrySettings};
 use crate::session_settings::{GivenSessionSettings, LIMIT_KEYS};
 
 /// The session settings that are set, as output fields.
@@ -22,33 +23,29 @@ pub fn session_fields(
     given(names, [expiry, settings.device_queue.map(limits_value), settings.backend_queue.map(limits_value)])
 }
 
-/// The key `mailbox`, unless it is off.
-pub fn mailbox_field(mailbox_s: Option<u32>) -> Option<(String, Value)> {
-    let seconds = mailbox_s.filter(|seconds| *seconds > 0)?;
-    Some(("mailbox".to_owned(), Value::Text(time_text(seconds))))
+/// The registry settings that are on, as output fields.
+pub fn registry_fields(settings: &RegistrySettings, spelling: Spelling) -> Vec<(String, Value)> {
+    let fields = settings.enabled().into_iter().map(|(setting, value)| {
+        let name = match spelling {
+            Spelling::Snake => setting.key().to_owned(),
+            Spelling::Camel => camel_case(setting.key()),
+        };
+        match value {
+            EnabledValue::True => (name, Value::Bool(true)),
+            EnabledValue::Text(text) => (name, Value::Text(text)),
+        }
+    });
+    fields.collect()
 }
 
-/// The key `reject_expired_certificates`, unless it is off.
-pub fn reject_expired_field(is_on: Option<bool>, spelling: Spelling) -> Option<(String, Value)> {
-    let name = match spelling {
-        Spelling::Snake => "reject_expired_certificates",
-        Spelling::Camel => "rejectExpiredCertificates",
-    };
-    is_on?.then(|| (name.to_owned(), Value::Bool(true)))
-}
-
-/// The keys `private_monitoring` and `strict_topics`, each unless it is off.
-pub fn topic_fields(
-    private_monitoring: Option<bool>,
-    strict_topics: Option<bool>,
-    spelling: Spelling,
-) -> impl Iterator<Item = (String, Value)> {
-    let names = match spelling {
-        Spelling::Snake => ["private_monitoring", "strict_topics"],
-        Spelling::Camel => ["privateMonitoring", "strictTopics"],
-    };
-    let fields = names.into_iter().zip([private_monitoring, strict_topics]);
-    fields.filter(|(_, is_on)| *is_on == Some(true)).map(|(name, _)| (name.to_owned(), Value::Bool(true)))
+fn camel_case(key: &str) -> String {
+    let mut words = key.split('_');
+    let mut name = words.next().unwrap_or_default().to_owned();
+    for mut letters in words.map(str::chars) {
+        name.extend(letters.next().map(|first| first.to_ascii_uppercase()));
+        name.extend(letters);
+    }
+    name
 }
 
 fn limits_value(limits: pb::QueueLimits) -> Value {
@@ -63,4 +60,24 @@ fn limits_value(limits: pb::QueueLimits) -> Value {
 
 fn given(names: [&'static str; 3], values: [Option<Value>; 3]) -> impl Iterator<Item = (String, Value)> {
     names.into_iter().zip(values).filter_map(|(name, value)| Some((name.to_owned(), value?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_enabled_registry_settings_are_printed_in_both_spellings() {
+        let settings = RegistrySettings {
+            mailbox_s: Some(3600),
+            reject_expired_certificates: Some(true),
+            private_monitoring: Some(false),
+            ..RegistrySettings::default()
+        };
+        let names = |spelling| -> Vec<String> {
+            registry_fields(&settings, spelling).into_iter().map(|(name, _)| name).collect()
+        };
+        assert_eq!(names(Spelling::Snake), ["mailbox", "reject_expired_certificates"]);
+        assert_eq!(names(Spelling::Camel), ["mailbox", "rejectExpiredCertificates"]);
+    }
 }

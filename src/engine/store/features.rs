@@ -1,6 +1,8 @@
 //! The table of features that need a data format. A node of an older release would skip or misread such a feature, so
 //! the feature stays off until the cluster writes its format.
 
+use crate::domain::catalog::SpaceSetting;
+
 /// The format of release 0.2.0.
 pub const FORMAT_2: u32 = 2;
 /// The format of release 0.3.0.
@@ -31,6 +33,26 @@ impl Feature {
     /// Whether `format` has this feature.
     pub const fn is_in(self, format: u32) -> bool {
         format >= self.format
+    }
+
+    /// The feature that a non-default value of a registry or broker setting needs.
+    pub const fn of_setting(setting: SpaceSetting) -> Self {
+        match setting {
+            SpaceSetting::SessionExpiry
+            | SpaceSetting::DeviceQueueMessages
+            | SpaceSetting::DeviceQueueBytes
+            | SpaceSetting::DeviceQueueAge
+            | SpaceSetting::BackendQueueMessages
+            | SpaceSetting::BackendQueueBytes
+            | SpaceSetting::BackendQueueAge => {
+                Self::since(FORMAT_3, "session_expiry and the limits of queues")
+            }
+            SpaceSetting::Mailbox => Self::since(FORMAT_3, "registries with a mailbox"),
+            SpaceSetting::RejectExpiredCertificates => {
+                Self::since(FORMAT_4, "registries with reject_expired_certificates")
+            }
+            SpaceSetting::PrivateMonitoring | SpaceSetting::StrictTopics => Self::TOPIC_SETTINGS,
+        }
     }
 }
 

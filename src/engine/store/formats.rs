@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use super::catalog::CatalogHandle;
 use super::error::StoreError;
-use super::features::{FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, Feature};
+use super::features::{FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_7, Feature};
 use crate::clock;
 use crate::domain::authority::Authority;
 use crate::domain::catalog::{
     Catalog, Change, Command, IdentityChange, MailboxStep, ProvisioningChange, PutEntity, SetPermanent,
-    SpaceSettings, SpaceSettingsPatch, UpdateBroker, UpdateRegistry,
+    UpdateBroker, UpdateRegistry,
 };
 use crate::domain::device_naming::NamingRule;
 use crate::domain::device_type::DeviceType;
@@ -84,13 +84,12 @@ impl CatalogHandle {
         (written + 1..=super::FORMATS.newest()).rev().find_map(|format| {
             let name = match format {
                 FORMAT_7 => of_existing_credentials(command).or_else(|| of_permissions(command)),
-                FORMAT_6 => of_topic_settings(command),
                 FORMAT_5 => of_fifth_format(command),
                 FORMAT_4 => of_fourth_format(command).or_else(|| of_certificate_rules(command)),
                 FORMAT_3 => self.read(|catalog| of_third_format(command, catalog)),
                 _ => None,
             };
-            Some(Feature::since(format, name?))
+            name.map(|name| Feature::since(format, name)).or_else(|| of_settings(command, format))
         })
     }
 }
@@ -144,19 +143,18 @@ fn reads_device_type(expression: &str) -> bool {
     paths.any(|path| path.split('.').take(2).eq(["device", "type"]))
 }
 
-/// A node of an older release would ignore the topic settings, and deliver messages that they exclude.
-fn of_topic_settings(command: &Command) -> Option<&'static str> {
+/// The feature of a registry or broker setting that needs exactly `format`. An older node would ignore the setting.
+fn of_settings(command: &Command, format: u32) -> Option<Feature> {
     let patch = match command {
         Command::Mutate(mutation) => match &mutation.change {
-            Change::UpdateRegistry(update) => &update.attributes.sessions,
+            Change::UpdateRegistry(UpdateRegistry { attributes, .. })
+            | Change::UpdateBroker(UpdateBroker { attributes, .. }) => &attributes.sessions,
             _ => return None,
         },
         Command::Put(put) => &put.attributes.sessions,
         _ => return None,
     };
-    [patch.private_monitoring, patch.strict_topics]
-        .contains(&Some(true))
-        .then_some(Feature::TOPIC_SETTINGS.name)
+    patch.non_default_settings().into_iter().map(Feature::of_setting).find(|it| it.format == format)
 }
 
 /// The feature of a command that needs format 5, as the subject of a sentence.
@@ -197,21 +195,17 @@ fn of_third_format(command: &Command, catalog: &Catalog) -> Option<&'static str>
     match command {
         Command::Mutate(mutation) => match &mutation.change {
             Change::UpdateRegistry(UpdateRegistry { attributes, .. })
-            | Change::UpdateBroker(UpdateBroker { attributes, .. }) => {
-                of_choice(attributes.refused_publish).or(of_sessions(&attributes.sessions))
-            }
+            | Change::UpdateBroker(UpdateBroker { attributes, .. }) => of_choice(attributes.refused_publish),
             Change::SetRules(input) => of_rules(&input.rules),
             Change::UpdateDevice(input) => of_device(input.disabled),
             _ => None,
         },
-        Command::Put(put) => of_choice(put.attributes.refused_publish)
-            .or(of_sessions(&put.attributes.sessions))
-            .or_else(|| match &put.entity {
-                PutEntity::Registry { authorities: Some(it), .. } if !it.list.is_empty() => Some("CAs"),
-                PutEntity::Registry { rules, .. } => of_rules(rules.as_deref()?),
-                PutEntity::Device { disabled, .. } => of_device(*disabled),
-                PutEntity::Broker { .. } => None,
-            }),
+        Command::Put(put) => of_choice(put.attributes.refused_publish).or_else(|| match &put.entity {
+            PutEntity::Registry { authorities: Some(it), .. } if !it.list.is_empty() => Some("CAs"),
+            PutEntity::Registry { rules, .. } => of_rules(rules.as_deref()?),
+            PutEntity::Device { disabled, .. } => of_device(*disabled),
+            PutEntity::Broker { .. } => None,
+        }),
         Command::SetPermanent(message) => of_message(message, catalog),
         Command::DeleteSession { .. } => Some("persistent sessions"),
         Command::ChangeOutput(_) => Some("outputs"),
@@ -228,20 +222,12 @@ fn of_certificate_rules(command: &Command) -> Option<&'static str> {
     let of_authority = |authority: &Authority| {
         (authority.naming != NamingRule::default()).then_some("CAs with name_from or name_pattern")
     };
-    let of_settings = |patch: &SpaceSettingsPatch| {
-        (patch.reject_expired_certificates == Some(true))
-            .then_some("registries with reject_expired_certificates")
-    };
     match command {
         Command::ChangeOnboarding(_, ProvisioningChange::Add(authority)) => of_authority(authority),
-        Command::Mutate(mutation) => match &mutation.change {
-            Change::UpdateRegistry(update) => of_settings(&update.attributes.sessions),
-            _ => None,
-        },
-        Command::Put(put) => of_settings(&put.attributes.sessions).or_else(|| match &put.entity {
+        Command::Put(put) => match &put.entity {
             PutEntity::Registry { authorities: Some(all), .. } => all.list.iter().find_map(of_authority),
             _ => None,
-        }),
+        },
         _ => None,
     }
 }
@@ -253,15 +239,6 @@ fn of_device(disabled: Option<bool>) -> Option<&'static str> {
 fn of_choice(refused_publish: Option<RefusedPublish>) -> Option<&'static str> {
     (refused_publish == Some(RefusedPublish::Drop))
         .then_some("registries and brokers with refused_publish: drop")
-}
-
-/// Older formats imply the default session settings, so a patch that keeps the defaults needs no newer format.
-fn of_sessions(patch: &SpaceSettingsPatch) -> Option<&'static str> {
-    let usual = SpaceSettings::default();
-    match usual.patched(patch) {
-        patched if patched.mailbox_s > 0 => Some("registries with a mailbox"),
-        patched => (patched != usual).then_some("session_expiry and the limits of queues"),
-    }
 }
 
 /// Older releases grant nothing for a pattern below `devices/{id}`, and reject later edits of rules that contain one.

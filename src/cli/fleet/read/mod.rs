@@ -33,12 +33,14 @@ use rookery_engine::domain::id::{self, DeviceId};
 use rookery_engine::domain::labels::{LABELS_MAX, Labels};
 use rookery_engine::domain::name::{check_description, check_name};
 use rookery_engine::input::document::TextEncoding;
+use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 pub use self::credentials::{PasswordLocation, PasswordReference};
 pub use self::files::{read, read_without_secrets};
 pub use self::packed::PackedMessage;
 use crate::period;
+use crate::registry_settings::RegistrySettings;
 use crate::source::ImportSource;
 pub use crate::tree::location::{FileErrors, Location, Path};
 use crate::tree::node::{self, Fields, Node};
@@ -163,9 +165,10 @@ impl Object {
             || authorities.any(|it| !it.name_from.is_empty() || !it.name_pattern.is_empty())
     }
 
-    /// Whether the object turns on a topic setting, which a server before 0.6.0 would silently ignore.
-    pub fn has_topic_settings(&self) -> bool {
-        matches!(self.message.other(), Some(Message::Registry(it)) if it.private_monitoring() || it.strict_topics())
+    /// The newest feature that a registry's settings need. An older server would silently ignore the setting.
+    pub fn settings_feature(&self) -> Option<Feature> {
+        let Some(Message::Registry(registry)) = self.message.other() else { return None };
+        RegistrySettings::from(registry).newest_feature()
     }
 
     /// Whether the object is or admits a user or service. A server before 0.7.0 would silently make that a device.

@@ -92,6 +92,7 @@ pub use resources::operation::{
 };
 pub use resources::put_command::{Put, PutAttributes, PutCredentials, PutEntity, RegistryReference};
 pub use resources::put_result::{Difference, PutChange, PutResult};
+pub use resources::setting_table::SpaceSetting;
 pub use resources::space_settings::{QueueLimitsPatch, SpaceSettings, SpaceSettingsPatch};
 pub use session_state::persistent_table::ExpiryCap;
 pub use session_state::shared_subscription_table::SharedSubscription;

@@ -4,7 +4,7 @@
 //! [`rules`]; [`credentials`] in their [`credential_table`], added as [`new_credentials`]; API [`tokens`] with their
 //! [`login_index`]; [`put`] for fleet files ([`put_command`], [`put_result`]); [`parts`] for commands that exceed one
 //! log entry. [`operation`] and [`history`] record API changes. [`applications`] and the [`label_index`] serve rules
-//! for users and services. Registries and brokers have [`space_settings`].
+//! for users and services. Registries and brokers have [`space_settings`], which the [`setting_table`] lists.
 
 pub(super) mod aliases;
 pub(super) mod applications;
@@ -25,5 +25,6 @@ pub(super) mod put_command;
 pub(super) mod put_result;
 pub(super) mod registries;
 pub(super) mod rules;
+pub(super) mod setting_table;
 pub(super) mod space_settings;
 pub(super) mod tokens;

@@ -5,11 +5,8 @@ use std::fmt;
 
 use smol_str::SmolStr;
 
-use crate::domain::amount::{self, BYTE_UNITS, UNLIMITED, time_text};
-use crate::domain::catalog::SpaceSettings;
 use crate::domain::credential::Fingerprint;
 use crate::domain::id::PasswordId;
-use crate::domain::queue::QueueLimits;
 
 /// The number of fingerprint digits to display, which is enough to distinguish one entity's certificates.
 const FINGERPRINT_DIGITS: usize = 8;
@@ -91,40 +88,6 @@ impl Difference {
         let (before, after) = (SmolStr::new(before), SmolStr::new(after));
         if before != after {
             found.push(Difference::Value { field, before, after });
-        }
-    }
-
-    /// Records the settings of sessions that differ.
-    pub(super) fn of_sessions(found: &mut Vec<Difference>, before: SpaceSettings, after: SpaceSettings) {
-        const FIELDS: [&str; 11] = [
-            "session_expiry",
-            "mailbox",
-            "reject_expired_certificates",
-            "private_monitoring",
-            "strict_topics",
-            "device_queue.messages",
-            "device_queue.bytes",
-            "device_queue.age",
-            "backend_queue.messages",
-            "backend_queue.bytes",
-            "backend_queue.age",
-        ];
-        let queue = |limits: QueueLimits| {
-            let messages = limits.messages_max.map_or_else(|| UNLIMITED.to_owned(), |max| max.to_string());
-            let bytes = amount::text(limits.bytes_max, &BYTE_UNITS);
-            [messages, bytes, time_text(limits.age_max_s)]
-        };
-        let texts = |it: SpaceSettings| {
-            let flags =
-                [it.reject_expired_certificates, it.topics.private_monitoring, it.topics.strict_topics];
-            [time_text(it.expiry_s), time_text(it.mailbox_s)]
-                .into_iter()
-                .chain(flags.map(|flag| flag.to_string()))
-                .chain(queue(it.device_queue))
-                .chain(queue(it.backend_queue))
-        };
-        for (field, (before, after)) in FIELDS.into_iter().zip(texts(before).zip(texts(after))) {
-            Self::of_value(found, field, before, after);
         }
     }
 

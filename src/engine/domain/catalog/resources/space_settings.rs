@@ -70,7 +70,7 @@ impl SpaceSettings {
 
     /// The settings after a change.
     #[must_use]
-    pub fn patched(self, patch: &SpaceSettingsPatch) -> Self {
+    pub fn patched(&self, patch: &SpaceSettingsPatch) -> Self {
         let limits = |present: QueueLimits, patch: &QueueLimitsPatch| QueueLimits {
             messages_max: patch.messages_max.unwrap_or(present.messages_max),
             bytes_max: patch.bytes_max.unwrap_or(present.bytes_max),

@@ -202,7 +202,7 @@ impl Catalog {
         }
         put_log_options(&mut registry.attributes.log_options, log_options, found);
         attributes.put_refused_publish(&mut registry.attributes, found);
-        attributes.put_sessions(&mut registry.attributes.sessions, before.is_some(), found);
+        attributes.put_settings(&mut registry.attributes.sessions, before.is_some(), found);
         Ok(Entity::Registry(before.cloned(), Arc::new(registry)))
     }
 
@@ -316,7 +316,7 @@ impl Catalog {
         self.check_name_is_free(NameScope::Brokers(folder_id.clone()), &broker.attributes.name, &id)?;
         put_log_options(&mut broker.attributes.log_options, log_options, found);
         attributes.put_refused_publish(&mut broker.attributes, found);
-        attributes.put_sessions(&mut broker.attributes.sessions, before.is_some(), found);
+        attributes.put_settings(&mut broker.attributes.sessions, before.is_some(), found);
         if let Some(retained) = retained {
             Difference::of_value(found, "retained", broker.retained.to_string(), retained.to_string());
             broker.retained = retained;
@@ -451,10 +451,12 @@ impl PutAttributes {
         }
     }
 
-    fn put_sessions(&self, present: &mut SpaceSettings, is_known: bool, found: &mut Vec<Difference>) {
+    fn put_settings(&self, present: &mut SpaceSettings, is_known: bool, found: &mut Vec<Difference>) {
         // For a new entity, report differences from the standard defaults, regardless of the data format.
         let usual = if is_known { *present } else { SpaceSettings::with_expiry(WEEK_S) };
-        Difference::of_sessions(found, usual, usual.patched(&self.sessions));
+        for (setting, before, after) in usual.changes(&self.sessions) {
+            Difference::of_value(found, setting.key(), before, after);
+        }
         if !is_known {
             present.expiry_s = self.new_session_expiry_s;
         }

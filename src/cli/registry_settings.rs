@@ -1,0 +1,69 @@
+//! The settings that only registries have, as flags, fleet files and the API give them.
+
+use rookery_engine::domain::amount::time_text;
+use rookery_engine::domain::catalog::SpaceSetting;
+use rookery_engine::store::Feature;
+use rookery_engine::store::features::FORMAT_6;
+use rookery_proto::rookery::fleet::v1 as pb;
+
+/// `None` leaves a setting unchanged.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct RegistrySettings {
+    pub mailbox_s: Option<u32>,
+    pub reject_expired_certificates: Option<bool>,
+    pub private_monitoring: Option<bool>,
+    pub strict_topics: Option<bool>,
+}
+
+/// The value of a setting that is on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum EnabledValue {
+    True,
+    /// In fleet file syntax.
+    Text(String),
+}
+
+impl RegistrySettings {
+    /// The settings that are on, in the order of the output.
+    pub fn enabled(&self) -> Vec<(SpaceSetting, EnabledValue)> {
+        let Self { mailbox_s, reject_expired_certificates, private_monitoring, strict_topics } = self;
+        let flag = |value: Option<bool>| (value == Some(true)).then_some(EnabledValue::True);
+        let mailbox = mailbox_s.filter(|seconds| *seconds > 0).map(time_text);
+        let rows = [
+            (SpaceSetting::Mailbox, mailbox.map(EnabledValue::Text)),
+            (SpaceSetting::RejectExpiredCertificates, flag(*reject_expired_certificates)),
+            (SpaceSetting::PrivateMonitoring, flag(*private_monitoring)),
+            (SpaceSetting::StrictTopics, flag(*strict_topics)),
+        ];
+        rows.into_iter().filter_map(|(setting, value)| Some((setting, value?))).collect()
+    }
+
+    /// The newest feature that the settings need. Features before format 6 are omitted and have their own checks,
+    /// because only servers from release 0.6 on report their data format.
+    pub fn newest_feature(&self) -> Option<Feature> {
+        let features = self.enabled().into_iter().map(|(setting, _)| Feature::of_setting(setting));
+        features.filter(|feature| feature.format >= FORMAT_6).max_by_key(|feature| feature.format)
+    }
+}
+
+impl From<&pb::Settings> for RegistrySettings {
+    fn from(settings: &pb::Settings) -> Self {
+        Self {
+            mailbox_s: settings.mailbox_s,
+            reject_expired_certificates: settings.reject_expired_certificates,
+            private_monitoring: settings.private_monitoring,
+            strict_topics: settings.strict_topics,
+        }
+    }
+}
+
+impl From<&pb::Registry> for RegistrySettings {
+    fn from(registry: &pb::Registry) -> Self {
+        Self {
+            mailbox_s: registry.mailbox_s,
+            reject_expired_certificates: registry.reject_expired_certificates,
+            private_monitoring: registry.private_monitoring,
+            strict_topics: registry.strict_topics,
+        }
+    }
+}
