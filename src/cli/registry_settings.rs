@@ -2,6 +2,7 @@
 
 use rookery_engine::domain::amount::time_text;
 use rookery_engine::domain::catalog::SpaceSetting;
+use rookery_engine::domain::silent_after::NEVER;
 use rookery_engine::store::Feature;
 use rookery_engine::store::features::FORMAT_6;
 use rookery_proto::rookery::fleet::v1 as pb;
@@ -13,6 +14,8 @@ pub struct RegistrySettings {
     pub reject_expired_certificates: Option<bool>,
     pub private_monitoring: Option<bool>,
     pub strict_topics: Option<bool>,
+    /// In its canonical text.
+    pub silent_after: Option<String>,
 }
 
 /// The value of a setting that is on.
@@ -26,7 +29,8 @@ pub enum EnabledValue {
 impl RegistrySettings {
     /// The settings that are on, in the order of the output.
     pub fn enabled(&self) -> Vec<(SpaceSetting, EnabledValue)> {
-        let Self { mailbox_s, reject_expired_certificates, private_monitoring, strict_topics } = self;
+        let Self { mailbox_s, reject_expired_certificates, private_monitoring, strict_topics, silent_after } =
+            self;
         let flag = |value: Option<bool>| (value == Some(true)).then_some(EnabledValue::True);
         let mailbox = mailbox_s.filter(|seconds| *seconds > 0).map(time_text);
         let rows = [
@@ -34,6 +38,10 @@ impl RegistrySettings {
             (SpaceSetting::RejectExpiredCertificates, flag(*reject_expired_certificates)),
             (SpaceSetting::PrivateMonitoring, flag(*private_monitoring)),
             (SpaceSetting::StrictTopics, flag(*strict_topics)),
+            (
+                SpaceSetting::SilentAfter,
+                silent_after.clone().filter(|text| text != NEVER).map(EnabledValue::Text),
+            ),
         ];
         rows.into_iter().filter_map(|(setting, value)| Some((setting, value?))).collect()
     }
@@ -53,6 +61,7 @@ impl From<&pb::Settings> for RegistrySettings {
             reject_expired_certificates: settings.reject_expired_certificates,
             private_monitoring: settings.private_monitoring,
             strict_topics: settings.strict_topics,
+            silent_after: settings.silent_after.clone(),
         }
     }
 }
@@ -64,6 +73,7 @@ impl From<&pb::Registry> for RegistrySettings {
             reject_expired_certificates: registry.reject_expired_certificates,
             private_monitoring: registry.private_monitoring,
             strict_topics: registry.strict_topics,
+            silent_after: registry.silent_after.clone(),
         }
     }
 }

@@ -83,6 +83,13 @@ cases!(applications {
 
 cases!(random_permissions { usual_thresholds, tiny_thresholds, imports_behave_as_mosquitto });
 
+cases!(silent_after {
+    through_the_api,
+    restart_and_restore,
+    before_format_7,
+    the_previous_cli_keeps_the_setting
+});
+
 cases!(mailbox { by_mqtt_and_api, what_passes_as_before, full });
 
 cases!(wakes { an_idle_queue_costs_no_commit_and_misses_nothing });

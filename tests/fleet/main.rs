@@ -13,6 +13,7 @@ mod recipes;
 mod refused;
 mod sessions;
 mod shared_usernames;
+mod silent_after;
 mod topic_settings;
 mod workers;
 

@@ -539,6 +539,12 @@ pub struct Settings {
     /// `registries/…` are custom topics. Off by default. A change also applies to open subscriptions.
     #[prost(bool, optional, tag = "251")]
     pub strict_topics: ::core::option::Option<bool>,
+    /// Registries only. How long a device may publish nothing before it counts as silent: up to 16 comma-separated entries
+    /// of `\[KEY=VALUE:\]DURATION`, such as `2h, role=meter:26h`. A duration is `10s` to `365d`, or `never`. A device gets
+    /// the longest duration among the entries that match its labels, or else that of the entry without a label. The
+    /// default is `never`. Responses have the entries in a canonical order.
+    #[prost(string, optional, tag = "252")]
+    pub silent_after: ::core::option::Option<::prost::alloc::string::String>,
 }
 impl ::prost::Name for Settings {
     const NAME: &'static str = "Settings";
@@ -1020,6 +1026,9 @@ pub struct Registry {
     /// Must be true if `rules` has a pattern that would otherwise name built-in topics, such as `devices/{id}/events`.
     #[prost(bool, optional, tag = "251")]
     pub strict_topics: ::core::option::Option<bool>,
+    /// As in `Settings`. An export omits it while it is `never`.
+    #[prost(string, optional, tag = "252")]
+    pub silent_after: ::core::option::Option<::prost::alloc::string::String>,
     /// The complete list of topic rules.
     #[prost(message, optional, tag = "20")]
     pub rules: ::core::option::Option<RuleList>,

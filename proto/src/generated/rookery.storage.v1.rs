@@ -149,7 +149,7 @@ impl ::prost::Name for LogOptions {
 }
 /// The session settings of a registry or broker. An absent value means the default or, in an update, no change. From
 /// format 3 on.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SessionSettings {
     #[prost(uint32, optional, tag = "1")]
     pub expiry_s: ::core::option::Option<u32>,
@@ -168,6 +168,9 @@ pub struct SessionSettings {
     /// From format 6 on.
     #[prost(bool, optional, tag = "251")]
     pub strict_topics: ::core::option::Option<bool>,
+    /// In its canonical text. A snapshot omits it while it is off. From format 7 on.
+    #[prost(string, optional, tag = "252")]
+    pub silent_after: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `SessionSettings`.
 pub mod session_settings {

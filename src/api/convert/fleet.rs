@@ -24,7 +24,9 @@ use smol_str::SmolStr;
 use super::attributes::{labels, labels_to_pb, topic_aliases, topic_aliases_to_pb};
 use super::authority::{authority, entry_to_pb};
 use super::rule::{rule, rules_of_request};
-use super::settings::{limits_to_pb, mailbox, refused_publish, refused_publish_to_pb, sessions_patch};
+use super::settings::{
+    limits_to_pb, mailbox, refused_publish, refused_publish_to_pb, sessions_patch, silent_after,
+};
 use super::timestamp;
 use crate::api::credential::read_certificate;
 use crate::api::validate::FieldViolation;
@@ -119,6 +121,7 @@ impl Context {
                 reject_expired_certificates: registry.reject_expired_certificates,
                 private_monitoring: registry.private_monitoring,
                 strict_topics: registry.strict_topics,
+                silent_after: silent_after(registry.silent_after.as_deref())?,
                 ..sessions_patch(registry.session_expiry_s, registry.device_queue, registry.backend_queue)?
             },
         })?;
@@ -340,6 +343,7 @@ pub fn registry_to_pb(
         reject_expired_certificates: registry.attributes.sessions.reject_expired_certificates.then_some(true),
         private_monitoring: registry.attributes.sessions.topics.private_monitoring.then_some(true),
         strict_topics: registry.attributes.sessions.topics.strict_topics.then_some(true),
+        silent_after: (!registry.silent_after().is_off()).then(|| registry.silent_after().to_string()),
         authorities: (!authorities.is_empty())
             .then(|| pb::AuthorityList { authorities: authorities.iter().map(entry_to_pb).collect() }),
         rules: (!rules.is_empty()).then(|| pb::RuleList { rules: rules.iter().map(rule).collect() }),

@@ -3,6 +3,7 @@
 use rookery_engine::domain::catalog::{QueueLimitsPatch, SpaceSettingsPatch};
 use rookery_engine::domain::queue::QueueLimits;
 use rookery_engine::domain::refused_publish::RefusedPublish;
+use rookery_engine::domain::silent_after::SilentAfter;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use crate::api::validate::FieldViolation;
@@ -60,6 +61,16 @@ pub fn mailbox(seconds: Option<u32>) -> Result<Option<u32>, FieldViolation> {
         )),
         _ => Ok(seconds),
     }
+}
+
+/// Parses the `silent_after` setting; `None` if it is absent.
+///
+/// # Errors
+/// If `silent_after` is invalid.
+pub fn silent_after(text: Option<&str>) -> Result<Option<SilentAfter>, FieldViolation> {
+    text.map(str::parse::<SilentAfter>)
+        .transpose()
+        .map_err(|error| FieldViolation::new("silent_after", error))
 }
 
 fn limits_patch(field: &str, limits: pb::QueueLimits) -> Result<QueueLimitsPatch, FieldViolation> {

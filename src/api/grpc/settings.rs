@@ -9,7 +9,7 @@ use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
 use crate::api::convert::settings::{
-    limits_to_pb, mailbox, refused_publish, refused_publish_to_pb, sessions_patch,
+    limits_to_pb, mailbox, refused_publish, refused_publish_to_pb, sessions_patch, silent_after,
 };
 use crate::api::error::ApiError;
 use crate::api::validate::FieldViolation;
@@ -38,6 +38,7 @@ impl SettingsApi {
                 reject_expired_certificates: is_registry.then_some(sessions.reject_expired_certificates),
                 private_monitoring: is_registry.then_some(sessions.topics.private_monitoring),
                 strict_topics: is_registry.then_some(sessions.topics.strict_topics),
+                silent_after: is_registry.then(|| sessions.silent_after.to_string()),
             };
             Some((space, settings))
         });
@@ -78,6 +79,7 @@ impl SettingsService for SettingsApi {
             reject_expired_certificates: request.reject_expired_certificates,
             private_monitoring: request.private_monitoring,
             strict_topics: request.strict_topics,
+            silent_after: silent_after(request.silent_after.as_deref()).map_err(ApiError::from)?,
             ..sessions
         };
         if self.find(&request.space_id).is_err() {

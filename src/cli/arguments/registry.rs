@@ -1,6 +1,7 @@
 //! `rookery registry`.
 
 use clap::{Args, Subcommand, ValueEnum};
+use rookery_engine::domain::silent_after::SilentAfter;
 
 use super::authority::AuthorityCommand;
 use super::cluster::Confirmed;
@@ -87,6 +88,10 @@ pub struct CreateRegistryArguments {
     pub reject_expired_certificates: Option<bool>,
     #[command(flatten)]
     pub topics: TopicArguments,
+    /// Report a device as silent after it has published nothing for this long, such as 2h, or by label, such as
+    /// 2h,role=meter:26h. The value never turns this off, as in new registries
+    #[arg(long, value_name = "[KEY=VALUE:]TIME,...", conflicts_with = "no_wait")]
+    pub silent_after: Option<SilentAfter>,
 }
 
 /// Arguments of `registry update`.
@@ -103,6 +108,10 @@ pub struct UpdateRegistryArguments {
     pub reject_expired_certificates: Option<bool>,
     #[command(flatten)]
     pub topics: TopicArguments,
+    /// Report a device as silent after it has published nothing for this long, such as 2h, or by label, such as
+    /// 2h,role=meter:26h. The value never turns this off, as in new registries
+    #[arg(long, value_name = "[KEY=VALUE:]TIME,...")]
+    pub silent_after: Option<SilentAfter>,
 }
 
 /// The topic settings of a registry. `None` leaves a setting unchanged.

@@ -24,6 +24,7 @@ impl CommandContext {
                     reject_expired_certificates: arguments.reject_expired_certificates,
                     private_monitoring: arguments.topics.private_monitoring,
                     strict_topics: arguments.topics.strict_topics,
+                    silent_after: arguments.silent_after.as_ref().map(ToString::to_string),
                 };
                 self.create_space(&REGISTRY, &arguments.resource, &settings).await
             }
@@ -33,6 +34,7 @@ impl CommandContext {
                     reject_expired_certificates: arguments.reject_expired_certificates,
                     private_monitoring: arguments.topics.private_monitoring,
                     strict_topics: arguments.topics.strict_topics,
+                    silent_after: arguments.silent_after.as_ref().map(ToString::to_string),
                 };
                 self.update_space(&REGISTRY, &arguments.resource, None, &settings).await
             }

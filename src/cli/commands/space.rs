@@ -161,8 +161,13 @@ fn settings_request(
     let limits = |limits: Option<pb::QueueLimits>| {
         limits.map(|it| json!({ "messages": it.messages, "bytes": it.bytes, "age_s": it.age_s }))
     };
-    let RegistrySettings { mailbox_s, reject_expired_certificates, private_monitoring, strict_topics } =
-        registry;
+    let RegistrySettings {
+        mailbox_s,
+        reject_expired_certificates,
+        private_monitoring,
+        strict_topics,
+        silent_after,
+    } = registry;
     let request = json!({
         "refused_publish": refused_publish.map(|choice| match choice {
             RefusedPublishArgument::Disconnect => "DISCONNECT",
@@ -175,6 +180,7 @@ fn settings_request(
         "reject_expired_certificates": reject_expired_certificates,
         "private_monitoring": private_monitoring,
         "strict_topics": strict_topics,
+        "silent_after": silent_after,
     });
     (refused_publish.is_some()
         || *registry != RegistrySettings::default()

@@ -19,6 +19,7 @@ import { live } from '../parts/poll.js';
 import { publish } from '../parts/publish.js';
 import { rules } from '../parts/rules.js';
 import { mailboxSettings, sessionSettings } from '../parts/session_settings.js';
+import { silentAfterCard } from '../parts/silent_after.js';
 import { facts } from '../parts/table.js';
 import { topicSettingsCard } from '../parts/topic_settings.js';
 import { link, show } from '../router.js';
@@ -39,8 +40,10 @@ export async function spacePage(kind, { id, signal }) {
     isRegistry && section(mailboxSettings(id, signal)),
     isRegistry && section(expiredCertificatesCard(id, signal)),
     isRegistry && section(topicSettingsCard(id, signal)),
+    isRegistry && section(silentAfterCard(id, signal)),
   ]);
-  const [access, log, special, refusals, persistent, counts, authorities, mailbox, expired, topics] = sections;
+  const [access, log, special, refusals, persistent, counts, authorities, mailbox, expired, topics, silence] =
+    sections;
   const isDisabled = entity.status === 'DISABLED';
   return make(
     'section',
@@ -67,7 +70,7 @@ export async function spacePage(kind, { id, signal }) {
     make(
       'div.columns.main',
       make('div', special, authorities, persistent, log),
-      make('div', about(kind, entity), access, mailbox, refusals, topics, expired),
+      make('div', about(kind, entity), access, silence, mailbox, refusals, topics, expired),
     ),
   );
 }

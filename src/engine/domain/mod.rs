@@ -15,7 +15,8 @@
 //! * resources: [`name`], [`labels`], [`credential`], [`log_options`], [`token`], [`output`], [`quota`], and the
 //!   [`catalog`] that holds them;
 //! * shared resources: the [`fairness`] rule, and [`memory`] thresholds;
-//! * device management: [`device_command`], [`twin`], and provisioning by a CA ([`authority`], [`device_naming`]);
+//! * device management: [`device_command`], [`twin`], the thresholds of [`silent_after`], and provisioning by a CA
+//!   ([`authority`], [`device_naming`]);
 //! * external authentication: an [`identity`] source supplies [`claims`], which map to an [`external_identity`], whose
 //!   session has an [`external_credential`] with a [`label_source`];
 //! * reporting and formatting: [`monitoring`], [`lifecycle`], [`connection_event`], [`client_limit`], [`missing_rule`],
@@ -85,6 +86,7 @@ pub mod quota;
 pub mod rate;
 pub mod refused_publish;
 pub mod rollout;
+pub mod silent_after;
 pub mod token;
 pub mod twin;
 

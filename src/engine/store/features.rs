@@ -52,6 +52,7 @@ impl Feature {
                 Self::since(FORMAT_4, "registries with reject_expired_certificates")
             }
             SpaceSetting::PrivateMonitoring | SpaceSetting::StrictTopics => Self::TOPIC_SETTINGS,
+            SpaceSetting::SilentAfter => Self::SILENT_DEVICES,
         }
     }
 }
@@ -173,4 +174,6 @@ impl Feature {
     pub const APPLICATIONS: Self = Self::since(FORMAT_7, "users and services");
     /// Exceptions, `{client_id}`, and selectors with a type.
     pub const RULE_SYNTAX: Self = Self::since(FORMAT_7, "topic rules with {except}, {client_id} or a type");
+    /// The registry setting `silent_after`, and the detection of silent devices.
+    pub const SILENT_DEVICES: Self = Self::since(FORMAT_7, "registries with silent_after");
 }

@@ -10,6 +10,7 @@ mod kafka_response;
 mod oauth_response;
 mod payload;
 mod property;
+mod silent_after;
 mod snapshot;
 mod topic_filter;
 mod websocket;
@@ -19,7 +20,7 @@ use std::path::{Path, PathBuf};
 
 type Target = fn(&[u8]);
 
-const TARGETS: [(&str, Target); 13] = [
+const TARGETS: [(&str, Target); 14] = [
     ("address", |input| address::fuzz(&String::from_utf8_lossy(input))),
     ("chunk", chunk::fuzz),
     ("codec", codec::fuzz),
@@ -30,6 +31,7 @@ const TARGETS: [(&str, Target); 13] = [
     ("oauth_response", oauth_response::fuzz),
     ("payload", payload::fuzz),
     ("property", property::fuzz),
+    ("silent_after", |input| silent_after::fuzz(&String::from_utf8_lossy(input))),
     ("snapshot", snapshot::fuzz),
     ("topic_filter", |input| topic_filter::fuzz(&String::from_utf8_lossy(input))),
     ("websocket", websocket::fuzz),

@@ -45,7 +45,7 @@ use crate::source::ImportSource;
 pub use crate::tree::location::{FileErrors, Location, Path};
 use crate::tree::node::{self, Fields, Node};
 
-const REGISTRY_KEYS: [&str; 24] = [
+const REGISTRY_KEYS: [&str; 25] = [
     "id",
     "name",
     "folder",
@@ -62,6 +62,7 @@ const REGISTRY_KEYS: [&str; 24] = [
     "reject_expired_certificates",
     "private_monitoring",
     "strict_topics",
+    "silent_after",
     "refused_publish",
     "session_expiry",
     "device_queue",
@@ -290,6 +291,7 @@ impl FleetFile {
             reject_expired_certificates: self.flag(&mut fields, "reject_expired_certificates", path),
             private_monitoring: self.flag(&mut fields, "private_monitoring", path),
             strict_topics,
+            silent_after: sessions::silent_after(&mut fields, path, &mut self.errors),
             rules: rules.map(|rules| pb::RuleList { rules }),
             authorities,
         });

@@ -1,7 +1,8 @@
-//! The keys `session_expiry`, `device_queue` and `backend_queue` of a registry or broker.
+//! The keys `session_expiry`, `device_queue` and `backend_queue` of a registry or broker, and `silent_after`.
 
 use std::fmt::Display;
 
+use rookery_engine::domain::silent_after::SilentAfter;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use crate::session_settings::{GivenSessionSettings, LIMIT_KEYS, seconds, set_limit};
@@ -15,6 +16,16 @@ pub(super) fn settings(space: &mut Fields, path: &Path<'_>, errors: &mut FileErr
         device_queue: limits(space, "device_queue", path, errors),
         backend_queue: limits(space, "backend_queue", path, errors),
     }
+}
+
+/// Parses `silent_after`, and returns its canonical text.
+pub(super) fn silent_after(
+    registry: &mut Fields,
+    path: &Path<'_>,
+    errors: &mut FileErrors,
+) -> Option<String> {
+    value(registry, "silent_after", path, errors, str::parse::<SilentAfter>)
+        .map(|setting| setting.to_string())
 }
 
 fn limits(

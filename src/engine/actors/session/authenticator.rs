@@ -377,7 +377,8 @@ impl Authenticator {
             let reason = "a web page needs a password, or its origin in listen.websocket_origins";
             return Err(refusal(code, reason, Refusal::ForeignPage, Some(owner.principal.id())));
         }
-        let settings = self.catalog.read(|catalog| catalog.session_settings(&owner.principal.space()));
+        let settings =
+            self.catalog.read(|catalog| catalog.session_settings(&owner.principal.space()).cloned());
         // The presented certificate is read, because the catalog may know only its digest.
         if settings.is_some_and(|it| it.reject_expired_certificates)
             && der.is_none_or(|der| has_expired(der, clock::now().seconds().cast_signed()))

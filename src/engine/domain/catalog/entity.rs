@@ -16,6 +16,7 @@ use crate::domain::log_options::LogOptions;
 use crate::domain::pattern::DeviceAttributes;
 use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::rights::Rules;
+use crate::domain::silent_after::SilentAfter;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
 
@@ -136,6 +137,13 @@ pub struct Registry {
     pub id: RegistryId,
     pub attributes: SpaceAttributes,
     pub status: RegistryStatus,
+}
+
+impl Registry {
+    /// How long the registry's devices may publish nothing before they count as silent.
+    pub fn silent_after(&self) -> &SilentAfter {
+        &self.attributes.sessions.silent_after
+    }
 }
 
 /// A device of a registry.

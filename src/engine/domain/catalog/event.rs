@@ -145,7 +145,7 @@ pub enum Event {
         /// The limit that was reached.
         cause: DisplacementCause,
     },
-    /// The expiry of sessions or the limits of queues changed.
+    /// A setting of a registry or broker changed.
     SessionSettingsChanged { space: SpaceId },
     /// A last will was published, withdrawn or rejected.
     WillEnded { will: Arc<PendingWill>, fate: WillFate },

@@ -290,7 +290,8 @@ async fn older_formats_refuse_the_settings_and_give_new_registries_no_expiry() {
         let catalog = store.catalog();
         assert_eq!(store.format(), newest);
         catalog.mutate(sample::create_registry("r1"), context()).await.unwrap();
-        let settings = catalog.read(|it| it.session_settings(&SpaceId::Registry(RegistryId::new("r1"))));
+        let settings =
+            catalog.read(|it| it.session_settings(&SpaceId::Registry(RegistryId::new("r1"))).cloned());
         assert_eq!(settings.map(|it| it.expiry_s), Some(expiry_s));
         let changed = catalog.mutate(configure(9), context()).await;
         assert_eq!(

@@ -224,7 +224,7 @@ fn patch_to_wire(patch: &AttributesPatch) -> pb::AttributesPatch {
         labels: patch.labels.as_ref().map(|labels| pb::Pairs { pairs: labels_to_wire(labels) }),
         entries: (patch.entries != EntriesPatch::default()).then(|| entries_to_wire(&patch.entries)),
         refused_publish: patch.refused_publish.map(refused_publish_to_wire),
-        sessions: settings_patch_to_wire(patch.sessions),
+        sessions: settings_patch_to_wire(&patch.sessions),
     }
 }
 
@@ -235,7 +235,7 @@ fn patch_from_wire(patch: pb::AttributesPatch) -> Result<AttributesPatch, WireEr
         labels: patch.labels.map(|labels| labels_from_wire(labels.pairs)),
         entries: patch.entries.map(entries_from_wire).transpose()?.unwrap_or_default(),
         refused_publish: patch.refused_publish.map(refused_publish_from_wire).transpose()?,
-        sessions: settings_patch_from_wire(patch.sessions),
+        sessions: settings_patch_from_wire(patch.sessions)?,
     })
 }
 

@@ -18,6 +18,7 @@ use crate::domain::queue::once::Seen;
 use crate::domain::queue::{QueueId, QueueLimits};
 use crate::domain::running_time::{ExpiryPause, RunningInstant};
 use crate::domain::session::{DisplacementCandidate, Persistence, Session, SessionId, Will};
+use crate::domain::silent_after::SilentAfter;
 use crate::domain::stamp::Stamp;
 use crate::domain::subscription::Subscriptions;
 use crate::domain::timestamp::Timestamp;
@@ -56,7 +57,7 @@ pub(super) fn expiry_cap_from_wire(stored: pb::ExpiryCap) -> Result<Record, Wire
 }
 
 /// Omits default settings, so that data from older formats keeps its encoding.
-pub(super) fn settings_to_wire(settings: SpaceSettings) -> Option<pb::SessionSettings> {
+pub(super) fn settings_to_wire(settings: &SpaceSettings) -> Option<pb::SessionSettings> {
     let whole = |limits: QueueLimits| QueueLimitsPatch {
         messages_max: Some(limits.messages_max),
         bytes_max: Some(limits.bytes_max),
@@ -70,22 +71,23 @@ pub(super) fn settings_to_wire(settings: SpaceSettings) -> Option<pb::SessionSet
         reject_expired_certificates: settings.reject_expired_certificates.then_some(true),
         private_monitoring: settings.topics.private_monitoring.then_some(true),
         strict_topics: settings.topics.strict_topics.then_some(true),
+        silent_after: (!settings.silent_after.is_off()).then(|| settings.silent_after.clone()),
     };
-    settings_patch_to_wire(patch).filter(|_| settings != SpaceSettings::default())
+    settings_patch_to_wire(&patch).filter(|_| *settings != SpaceSettings::default())
 }
 
-pub(super) fn settings_from_wire(settings: Option<pb::SessionSettings>) -> SpaceSettings {
-    SpaceSettings::default().patched(&settings_patch_from_wire(settings))
+pub(super) fn settings_from_wire(settings: Option<pb::SessionSettings>) -> Result<SpaceSettings, WireError> {
+    Ok(SpaceSettings::default().patched(&settings_patch_from_wire(settings)?))
 }
 
-pub(super) fn settings_patch_to_wire(patch: SpaceSettingsPatch) -> Option<pb::SessionSettings> {
+pub(super) fn settings_patch_to_wire(patch: &SpaceSettingsPatch) -> Option<pb::SessionSettings> {
     let limits = |patch: QueueLimitsPatch| pb::session_settings::Queue {
         messages_max: patch.messages_max.flatten(),
         has_any_number: patch.messages_max == Some(None),
         bytes_max: patch.bytes_max,
         age_max_s: patch.age_max_s,
     };
-    (patch != SpaceSettingsPatch::default()).then(|| pb::SessionSettings {
+    (*patch != SpaceSettingsPatch::default()).then(|| pb::SessionSettings {
         expiry_s: patch.expiry_s,
         device_queue: Some(limits(patch.device_queue)),
         backend_queue: Some(limits(patch.backend_queue)),
@@ -93,17 +95,21 @@ pub(super) fn settings_patch_to_wire(patch: SpaceSettingsPatch) -> Option<pb::Se
         reject_expired_certificates: patch.reject_expired_certificates,
         private_monitoring: patch.private_monitoring,
         strict_topics: patch.strict_topics,
+        silent_after: patch.silent_after.as_ref().map(ToString::to_string),
     })
 }
 
-pub(super) fn settings_patch_from_wire(patch: Option<pb::SessionSettings>) -> SpaceSettingsPatch {
+pub(super) fn settings_patch_from_wire(
+    patch: Option<pb::SessionSettings>,
+) -> Result<SpaceSettingsPatch, WireError> {
     let limits = |queue: pb::session_settings::Queue| QueueLimitsPatch {
         messages_max: if queue.has_any_number { Some(None) } else { queue.messages_max.map(Some) },
         bytes_max: queue.bytes_max,
         age_max_s: queue.age_max_s,
     };
     let patch = patch.unwrap_or_default();
-    SpaceSettingsPatch {
+    let silent_after = patch.silent_after.as_deref().map(str::parse::<SilentAfter>).transpose();
+    Ok(SpaceSettingsPatch {
         expiry_s: patch.expiry_s,
         device_queue: limits(patch.device_queue.unwrap_or_default()),
         backend_queue: limits(patch.backend_queue.unwrap_or_default()),
@@ -111,7 +117,8 @@ pub(super) fn settings_patch_from_wire(patch: Option<pb::SessionSettings>) -> Sp
         reject_expired_certificates: patch.reject_expired_certificates,
         private_monitoring: patch.private_monitoring,
         strict_topics: patch.strict_topics,
-    }
+        silent_after: silent_after.map_err(|_| WireError::Malformed { field: "silent_after" })?,
+    })
 }
 
 pub(super) fn request_to_wire(request: SessionRequest) -> pb::SessionRequest {
@@ -245,4 +252,36 @@ pub(super) fn pending_will_from_wire(stored: pb::PendingWill) -> Result<PendingW
     };
     let (session, will) = (optional_id(stored.session)?, will_from_wire(required(stored.will, "will")?)?);
     Ok(PendingWill { key: (id, epoch), principal, client_id, credential, session, will, stage })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silent_after_is_stored_only_while_it_is_on() {
+        assert_eq!(settings_to_wire(&SpaceSettings::with_expiry(60)).unwrap().silent_after, None);
+        let on =
+            SpaceSettings { silent_after: "a=b:never,120m".parse().unwrap(), ..SpaceSettings::default() };
+        let stored = settings_to_wire(&on).unwrap();
+        assert_eq!(stored.silent_after.as_deref(), Some("2h, a=b:never"));
+        assert_eq!(settings_from_wire(Some(stored)).unwrap(), on);
+    }
+
+    #[test]
+    fn a_patch_that_turns_silent_after_off_differs_from_one_that_omits_it() {
+        for silent_after in [None, Some(SilentAfter::OFF)] {
+            let patch = SpaceSettingsPatch { silent_after, ..SpaceSettingsPatch::default() };
+            assert_eq!(settings_patch_from_wire(settings_patch_to_wire(&patch)).unwrap(), patch);
+        }
+    }
+
+    #[test]
+    fn a_malformed_silent_after_is_not_read_as_off() {
+        let stored = pb::SessionSettings { silent_after: Some("soon".to_owned()), ..Default::default() };
+        assert!(matches!(
+            settings_from_wire(Some(stored)),
+            Err(WireError::Malformed { field: "silent_after" })
+        ));
+    }
 }

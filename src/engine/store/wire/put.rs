@@ -64,7 +64,7 @@ fn attributes_to_wire(attributes: &PutAttributes) -> pb::PutAttributes {
         labels: attributes.labels.as_ref().map(|labels| pb::Pairs { pairs: labels_to_wire(labels) }),
         created_at: attributes.created_at.map(|at| at.nanoseconds),
         refused_publish: attributes.refused_publish.map(refused_publish_to_wire),
-        sessions: settings_patch_to_wire(attributes.sessions),
+        sessions: settings_patch_to_wire(&attributes.sessions),
         new_session_expiry_s: attributes.new_session_expiry_s,
     }
 }
@@ -78,7 +78,7 @@ fn attributes_from_wire(attributes: pb::PutAttributes) -> Result<PutAttributes, 
         labels: attributes.labels.map(|labels| labels_from_wire(labels.pairs)),
         created_at: attributes.created_at.map(time),
         refused_publish: attributes.refused_publish.map(refused_publish_from_wire).transpose()?,
-        sessions: settings_patch_from_wire(attributes.sessions),
+        sessions: settings_patch_from_wire(attributes.sessions)?,
         new_session_expiry_s: attributes.new_session_expiry_s,
     })
 }

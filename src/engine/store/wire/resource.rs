@@ -143,7 +143,7 @@ pub(super) fn registry_to_wire(registry: &Registry) -> pb::Registry {
         disabled: registry.status == RegistryStatus::Disabled,
         log_options: Some(log_options_to_wire(&registry.attributes.log_options)),
         refused_publish: refused_publish_to_wire(registry.attributes.refused_publish),
-        sessions: settings_to_wire(registry.attributes.sessions),
+        sessions: settings_to_wire(&registry.attributes.sessions),
     }
 }
 
@@ -159,7 +159,7 @@ pub(super) fn registry_from_wire(registry: pb::Registry) -> Result<Registry, Wir
             labels: labels_from_wire(registry.labels),
             log_options: log_options_from_wire(required(registry.log_options, "log_options")?)?,
             refused_publish: refused_publish_from_wire(registry.refused_publish)?,
-            sessions: settings_from_wire(registry.sessions),
+            sessions: settings_from_wire(registry.sessions)?,
         },
         status,
     })
@@ -203,7 +203,7 @@ pub(super) fn broker_to_wire(broker: &Broker) -> pb::Broker {
         labels: labels_to_wire(&broker.attributes.labels),
         log_options: Some(log_options_to_wire(&broker.attributes.log_options)),
         refused_publish: refused_publish_to_wire(broker.attributes.refused_publish),
-        sessions: settings_to_wire(broker.attributes.sessions),
+        sessions: settings_to_wire(&broker.attributes.sessions),
         retained: broker.retained,
     }
 }
@@ -219,7 +219,7 @@ pub(super) fn broker_from_wire(broker: pb::Broker) -> Result<Broker, WireError> 
             labels: labels_from_wire(broker.labels),
             log_options: log_options_from_wire(required(broker.log_options, "log_options")?)?,
             refused_publish: refused_publish_from_wire(broker.refused_publish)?,
-            sessions: settings_from_wire(broker.sessions),
+            sessions: settings_from_wire(broker.sessions)?,
         },
         retained: broker.retained,
     })

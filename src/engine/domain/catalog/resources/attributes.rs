@@ -97,10 +97,10 @@ impl Catalog {
     }
 
     /// The settings of a registry or broker; `None` if it does not exist.
-    pub fn session_settings(&self, space: &SpaceId) -> Option<SpaceSettings> {
+    pub fn session_settings(&self, space: &SpaceId) -> Option<&SpaceSettings> {
         match space {
-            SpaceId::Registry(id) => self.registries.get(id).map(|it| it.attributes.sessions),
-            SpaceId::Broker(id) => self.brokers.get(id).map(|it| it.attributes.sessions),
+            SpaceId::Registry(id) => self.registries.get(id).map(|it| &it.attributes.sessions),
+            SpaceId::Broker(id) => self.brokers.get(id).map(|it| &it.attributes.sessions),
         }
     }
 
@@ -128,16 +128,17 @@ impl Catalog {
         self.session_settings(space).map_or(0, |settings| settings.expiry_s.min(asked_s))
     }
 
-    /// If the session settings differ from `before`, caps the expiry of existing sessions and emits an event.
+    /// If the settings differ from `before`, caps the expiry of existing sessions and emits an event.
     pub(super) fn settings_changed(
         &mut self,
         space: SpaceId,
-        before: SpaceSettings,
+        before: &SpaceSettings,
         events: &mut Vec<Event>,
     ) {
         let Some(after) = self.session_settings(&space).filter(|after| *after != before) else { return };
-        if after.expiry_s < before.expiry_s {
-            self.cap_expiry(&space, after.expiry_s);
+        let expiry_s = after.expiry_s;
+        if expiry_s < before.expiry_s {
+            self.cap_expiry(&space, expiry_s);
         }
         events.push(Event::SessionSettingsChanged { space });
     }

@@ -67,14 +67,14 @@ impl Catalog {
         let mut broker = Broker::clone(self.existing_broker(&input.id)?);
         let scope = NameScope::Brokers(broker.attributes.folder_id.clone());
         let (id, log_options) = (input.id.as_str(), input.log_options.as_ref());
-        let sessions = broker.attributes.sessions;
+        let sessions = broker.attributes.sessions.clone();
         self.patch_attributes(id, scope, &mut broker.attributes, input.attributes, log_options)?;
         broker.retained = input.retained.unwrap_or(broker.retained);
         let broker = Arc::new(broker);
         if let Some(before) = self.brokers.insert(input.id.clone(), Arc::clone(&broker)) {
             self.retained_changed(&before, &broker, events);
         }
-        self.settings_changed(SpaceId::Broker(input.id.clone()), sessions, events);
+        self.settings_changed(SpaceId::Broker(input.id.clone()), &sessions, events);
         Ok((OperationMetadata::UpdateBroker { id: input.id }, OperationResponse::Broker(broker)))
     }
 

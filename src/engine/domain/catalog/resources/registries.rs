@@ -72,12 +72,12 @@ impl Catalog {
         let mut registry = Registry::clone(self.existing_registry(&input.id)?);
         let scope = NameScope::Registries(registry.attributes.folder_id.clone());
         let (id, log_options) = (input.id.as_str(), input.log_options.as_ref());
-        let sessions = registry.attributes.sessions;
+        let sessions = registry.attributes.sessions.clone();
         self.check_strict_topics(&input.id, input.attributes.sessions.strict_topics, None)?;
         self.patch_attributes(id, scope, &mut registry.attributes, input.attributes, log_options)?;
         let registry = Arc::new(registry);
         self.registries.insert(input.id.clone(), Arc::clone(&registry));
-        self.settings_changed(SpaceId::Registry(input.id.clone()), sessions, events);
+        self.settings_changed(SpaceId::Registry(input.id.clone()), &sessions, events);
         Ok((OperationMetadata::UpdateRegistry { id: input.id }, OperationResponse::Registry(registry)))
     }
 

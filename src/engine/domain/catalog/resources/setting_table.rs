@@ -15,6 +15,7 @@ pub enum SpaceSetting {
     RejectExpiredCertificates,
     PrivateMonitoring,
     StrictTopics,
+    SilentAfter,
     DeviceQueueMessages,
     DeviceQueueBytes,
     DeviceQueueAge,
@@ -32,6 +33,7 @@ impl SpaceSetting {
             Self::RejectExpiredCertificates => "reject_expired_certificates",
             Self::PrivateMonitoring => "private_monitoring",
             Self::StrictTopics => "strict_topics",
+            Self::SilentAfter => "silent_after",
             Self::DeviceQueueMessages => "device_queue.messages",
             Self::DeviceQueueBytes => "device_queue.bytes",
             Self::DeviceQueueAge => "device_queue.age",
@@ -59,8 +61,15 @@ impl SpaceSetting {
 impl SpaceSettings {
     /// Every setting with its value in fleet file syntax. Different values must have different texts.
     fn rows(&self) -> Vec<(SpaceSetting, String)> {
-        let Self { expiry_s, device_queue, backend_queue, mailbox_s, reject_expired_certificates, topics } =
-            self;
+        let Self {
+            expiry_s,
+            device_queue,
+            backend_queue,
+            mailbox_s,
+            reject_expired_certificates,
+            topics,
+            silent_after,
+        } = self;
         let TopicSettings { private_monitoring, strict_topics } = topics;
         let [device_messages, device_bytes, device_age] = limit_texts(*device_queue);
         let [backend_messages, backend_bytes, backend_age] = limit_texts(*backend_queue);
@@ -70,6 +79,7 @@ impl SpaceSettings {
             (SpaceSetting::RejectExpiredCertificates, reject_expired_certificates.to_string()),
             (SpaceSetting::PrivateMonitoring, private_monitoring.to_string()),
             (SpaceSetting::StrictTopics, strict_topics.to_string()),
+            (SpaceSetting::SilentAfter, silent_after.to_string()),
             (SpaceSetting::DeviceQueueMessages, device_messages),
             (SpaceSetting::DeviceQueueBytes, device_bytes),
             (SpaceSetting::DeviceQueueAge, device_age),
@@ -125,6 +135,7 @@ mod tests {
             reject_expired_certificates: Some(true),
             private_monitoring: Some(true),
             strict_topics: Some(true),
+            silent_after: Some("120m".parse().unwrap()),
         };
         let changes = SpaceSettings::default().changes(&patch);
         let lines: Vec<_> = changes.iter().map(|(it, _, after)| format!("{}: {after}", it.key())).collect();
@@ -134,6 +145,7 @@ mod tests {
             "reject_expired_certificates: true",
             "private_monitoring: true",
             "strict_topics: true",
+            "silent_after: 2h",
             "device_queue.messages: unlimited",
             "device_queue.bytes: 1KiB",
             "device_queue.age: 1s",
@@ -152,6 +164,7 @@ mod tests {
             mailbox_s: Some(0),
             private_monitoring: Some(false),
             strict_topics: Some(true),
+            silent_after: Some("never".parse().unwrap()),
             ..SpaceSettingsPatch::default()
         };
         assert_eq!(patch.non_default_settings(), [SpaceSetting::StrictTopics]);

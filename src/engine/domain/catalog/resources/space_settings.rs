@@ -1,11 +1,12 @@
-//! The settings of a registry or broker: session expiry, queue limits, the mailbox, certificate expiry checks and topic
-//! settings.
+//! The settings of a registry or broker: session expiry, queue limits, the mailbox, certificate expiry checks, topic
+//! settings and silence thresholds.
 
 use crate::domain::queue::QueueLimits;
+use crate::domain::silent_after::SilentAfter;
 use crate::domain::topic_settings::TopicSettings;
 
 /// The settings of one registry or broker.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SpaceSettings {
     /// How long a session may outlive its connection, in seconds; 0 allows no persistent sessions.
     pub expiry_s: u32,
@@ -20,6 +21,8 @@ pub struct SpaceSettings {
     pub reject_expired_certificates: bool,
     /// Registries only. From format 6 on.
     pub topics: TopicSettings,
+    /// Registries only. From format 7 on.
+    pub silent_after: SilentAfter,
 }
 
 impl Default for SpaceSettings {
@@ -30,7 +33,7 @@ impl Default for SpaceSettings {
 }
 
 /// Changes to [`SpaceSettings`]. `None` leaves a value unchanged.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SpaceSettingsPatch {
     /// The new expiry. A lower one also caps the sessions that exist.
     pub expiry_s: Option<u32>,
@@ -44,6 +47,8 @@ pub struct SpaceSettingsPatch {
     pub private_monitoring: Option<bool>,
     /// Registries only. Also applies to open subscriptions.
     pub strict_topics: Option<bool>,
+    /// Registries only. Replaces all entries.
+    pub silent_after: Option<SilentAfter>,
 }
 
 /// Changes to [`QueueLimits`]. `None` leaves a value unchanged.
@@ -65,6 +70,7 @@ impl SpaceSettings {
             mailbox_s: 0,
             reject_expired_certificates: false,
             topics: TopicSettings { private_monitoring: false, strict_topics: false },
+            silent_after: SilentAfter::OFF,
         }
     }
 
@@ -88,6 +94,7 @@ impl SpaceSettings {
                 private_monitoring: patch.private_monitoring.unwrap_or(self.topics.private_monitoring),
                 strict_topics: patch.strict_topics.unwrap_or(self.topics.strict_topics),
             },
+            silent_after: patch.silent_after.as_ref().unwrap_or(&self.silent_after).clone(),
         }
     }
 }

@@ -29,7 +29,7 @@ pub(super) fn at(seconds: u32) -> Timestamp {
 pub(super) fn keeping() -> Fixture {
     let mut fixture = fixture();
     let sessions = SpaceSettingsPatch { expiry_s: Some(EXPIRY_S), ..SpaceSettingsPatch::default() };
-    fixture.configure(sessions);
+    fixture.configure(sessions.clone());
     let attributes = AttributesPatch { sessions, ..AttributesPatch::default() };
     let id = BrokerId::new("b");
     fixture.done(Change::UpdateBroker(UpdateBroker { id, attributes, log_options: None, retained: None }));

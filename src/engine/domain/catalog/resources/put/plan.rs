@@ -372,7 +372,7 @@ impl Catalog {
         }
         let metadata = match before {
             Some(before) => {
-                self.settings_changed(SpaceId::Registry(id.clone()), before.attributes.sessions, events);
+                self.settings_changed(SpaceId::Registry(id.clone()), &before.attributes.sessions, events);
                 OperationMetadata::UpdateRegistry { id }
             }
             None => {
@@ -427,7 +427,7 @@ impl Catalog {
         let id = broker.id.clone();
         let metadata = match before {
             Some(before) => {
-                self.settings_changed(SpaceId::Broker(id.clone()), before.attributes.sessions, events);
+                self.settings_changed(SpaceId::Broker(id.clone()), &before.attributes.sessions, events);
                 OperationMetadata::UpdateBroker { id }
             }
             None => {
@@ -453,7 +453,7 @@ impl PutAttributes {
 
     fn put_settings(&self, present: &mut SpaceSettings, is_known: bool, found: &mut Vec<Difference>) {
         // For a new entity, report differences from the standard defaults, regardless of the data format.
-        let usual = if is_known { *present } else { SpaceSettings::with_expiry(WEEK_S) };
+        let usual = if is_known { present.clone() } else { SpaceSettings::with_expiry(WEEK_S) };
         for (setting, before, after) in usual.changes(&self.sessions) {
             Difference::of_value(found, setting.key(), before, after);
         }
