@@ -4,7 +4,7 @@ import { ApiError, callerOf, useToken } from './api.js';
 import { t } from './i18n.js';
 
 // Each includes the ones before it. Other roles only publish, or read without seeing who is online.
-const ORDER = ['VIEWER', 'EDITOR', 'ADMIN'];
+const ORDER = ['VIEWER', 'READER', 'EDITOR', 'ADMIN'];
 
 /** The token without its secret. */
 export let caller = null;
@@ -27,6 +27,8 @@ export async function signIn(secret) {
 /** Whether the role is given everywhere, or in some folder. */
 const has = (role) => rolesOf(caller).some((given) => ORDER.indexOf(given) >= ORDER.indexOf(role));
 
+/** Payloads: messages, twins, commands, rollouts and traces. */
+export const mayReadMessages = () => has('READER');
 export const mayEdit = () => has('EDITOR');
 export const mayEndSessions = () => has('ADMIN');
 /** What belongs to no folder is only for roles that hold everywhere: nodes, and clients that nobody knows. */

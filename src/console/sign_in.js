@@ -39,7 +39,7 @@ export function askForToken(shell, text) {
           'details',
           make('summary', t('sign_in.how')),
           make('p', t('sign_in.make')),
-          command('rookery token create me --role viewer'),
+          command('rookery token create me --role reader'),
           make('p', t('sign_in.admin')),
           command('cat data/admin.token'),
         ),

@@ -44,7 +44,8 @@ pub struct Token {
 }
 /// Nested message and enum types in `Token`.
 pub mod token {
-    /// A set of permissions, either global or in one folder. EDITOR includes VIEWER, and ADMIN includes EDITOR.
+    /// A set of permissions, either global or in one folder. Each of VIEWER, READER, EDITOR and ADMIN includes the
+    /// roles before it.
     #[derive(
         Clone,
         Copy,
@@ -71,6 +72,8 @@ pub mod token {
         DeviceWriter = 5,
         /// Publishes on behalf of registries, and nothing else.
         RegistryWriter = 6,
+        /// As VIEWER, and can read messages, twins, commands, rollouts and traces. Needs data format 7.
+        Reader = 7,
     }
     impl Role {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -86,6 +89,7 @@ pub mod token {
                 Self::Auditor => "AUDITOR",
                 Self::DeviceWriter => "DEVICE_WRITER",
                 Self::RegistryWriter => "REGISTRY_WRITER",
+                Self::Reader => "READER",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -98,6 +102,7 @@ pub mod token {
                 "AUDITOR" => Some(Self::Auditor),
                 "DEVICE_WRITER" => Some(Self::DeviceWriter),
                 "REGISTRY_WRITER" => Some(Self::RegistryWriter),
+                "READER" => Some(Self::Reader),
                 _ => None,
             }
         }

@@ -531,6 +531,8 @@ pub mod api_token {
         Auditor = 4,
         DeviceWriter = 5,
         RegistryWriter = 6,
+        /// From format 7 on.
+        Reader = 7,
     }
     impl Role {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -546,6 +548,7 @@ pub mod api_token {
                 Self::Auditor => "AUDITOR",
                 Self::DeviceWriter => "DEVICE_WRITER",
                 Self::RegistryWriter => "REGISTRY_WRITER",
+                Self::Reader => "READER",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -558,6 +561,7 @@ pub mod api_token {
                 "AUDITOR" => Some(Self::Auditor),
                 "DEVICE_WRITER" => Some(Self::DeviceWriter),
                 "REGISTRY_WRITER" => Some(Self::RegistryWriter),
+                "READER" => Some(Self::Reader),
                 _ => None,
             }
         }

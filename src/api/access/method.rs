@@ -22,6 +22,10 @@ const LOGIN_SERVICE: &str = "rookery.admin.v1.LoginService";
 /// Yandex-compatible methods that show only the attributes of registries, devices and brokers.
 const INSPECTIONS: [&str; 5] = ["Get", "GetByName", "List", "ListDeviceTopicAliases", "ListOperations"];
 
+/// Services whose reads all return payloads, which viewers must not see.
+const PAYLOAD_SERVICES: [&str; 3] =
+    ["rookery.devices.v1.CommandService", "rookery.devices.v1.RolloutService", "rookery.devices.v1.TwinService"];
+
 /// The request field and value that select monitoring data.
 const VIEW: (&str, &str) = ("device_view", "FULL");
 
@@ -224,11 +228,12 @@ fn needed(service: &str, method: &str, request: &MessageDescriptor) -> (Needed, 
         ("rookery.messages.v1.MessageService", "Publish") => {
             return (Needed::Action(ApiAction::Change), Relaxation::Publisher);
         }
-        // Payloads require the editor role, as in a live view.
+        // The handler of `Export` also requires the editor role, unless the request omits password hashes.
         ("rookery.admin.v1.QueueService", "Peek")
-        | ("rookery.devices.v1.CommandService" | "rookery.devices.v1.TwinService", _)
-        | ("rookery.devices.v1.RolloutService", _)
-        | ("rookery.outputs.v1.OutputService", "ListDeadLetters") => Needed::Action(ApiAction::Change),
+        | ("rookery.fleet.v1.FleetService", "Export")
+        | ("rookery.messages.v1.MessageService", "Follow" | "ReadStored" | "Trace")
+        | ("rookery.outputs.v1.OutputService", "ListDeadLetters") => Needed::Action(ApiAction::ReadMessages),
+        _ if is_read(method) && PAYLOAD_SERVICES.contains(&service) => Needed::Action(ApiAction::ReadMessages),
         _ if service.starts_with("yandex.") && INSPECTIONS.contains(&method) => {
             if request.get_field_by_name(VIEW.0).is_some() {
                 return (Needed::Action(ApiAction::Read), Relaxation::View);

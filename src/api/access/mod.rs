@@ -513,7 +513,6 @@ mod tests {
             (PUBLISH, [false, true, true]),
             (UNKNOWN, [false, true, true]),
             (LIST_TOKENS, [false, false, true]),
-            // An export contains password hashes.
             ("/rookery.fleet.v1.FleetService/Export", [false, true, true]),
             // Viewers cannot read payloads.
             ("/rookery.messages.v1.MessageService/ReadStored", [false, true, true]),

@@ -32,13 +32,14 @@ pub fn roles(
 fn role(number: i32, field: &str) -> Result<Role, FieldViolation> {
     match WireRole::try_from(number) {
         Ok(WireRole::Viewer) => Ok(Role::Viewer),
+        Ok(WireRole::Reader) => Ok(Role::Reader),
         Ok(WireRole::Editor) => Ok(Role::Editor),
         Ok(WireRole::Admin) => Ok(Role::Administrator),
         Ok(WireRole::Auditor) => Ok(Role::Auditor),
         Ok(WireRole::DeviceWriter) => Ok(Role::DeviceWriter),
         Ok(WireRole::RegistryWriter) => Ok(Role::RegistryWriter),
         Ok(WireRole::Unspecified) | Err(_) => {
-            let rule = "must be VIEWER, EDITOR, ADMIN, AUDITOR, DEVICE_WRITER or REGISTRY_WRITER";
+            let rule = "must be VIEWER, READER, EDITOR, ADMIN, AUDITOR, DEVICE_WRITER or REGISTRY_WRITER";
             Err(FieldViolation::new(field, format!("{rule} (got {number})")))
         }
     }
@@ -47,6 +48,7 @@ fn role(number: i32, field: &str) -> Result<Role, FieldViolation> {
 fn role_to_pb(role: Role) -> WireRole {
     match role {
         Role::Viewer => WireRole::Viewer,
+        Role::Reader => WireRole::Reader,
         Role::Editor => WireRole::Editor,
         Role::Administrator => WireRole::Admin,
         Role::Auditor => WireRole::Auditor,

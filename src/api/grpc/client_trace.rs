@@ -43,10 +43,10 @@ pub fn start(
     token: Arc<ApiToken>,
     request: pb::TraceRequest,
 ) -> Result<mpsc::Receiver<TraceItem>, Status> {
-    let folders = convert::session::allowed_folders(&token, ApiAction::Change);
+    let folders = convert::session::allowed_folders(&token, ApiAction::ReadMessages);
     if folders.as_ref().is_some_and(|folders| folders.ids.is_empty()) {
         return Err(Status::permission_denied(format!(
-            "this needs the role editor in the client's folder (the token has {})",
+            "this needs the role reader in the client's folder (the token has {})",
             token.roles()
         )));
     }

@@ -15,9 +15,10 @@ use super::error::SsoError;
 const NAME_BYTES_MAX: usize = 255;
 
 /// Each role comes before the roles that it includes.
-const ROLES_BY_RANK: [Role; 6] = [
+const ROLES_BY_RANK: [Role; 7] = [
     Role::Administrator,
     Role::Editor,
+    Role::Reader,
     Role::Viewer,
     Role::Auditor,
     Role::RegistryWriter,
@@ -62,6 +63,7 @@ pub fn roles(claims: &Claims, mappings: &[RoleMapping]) -> (Vec<Role>, Vec<Folde
         ROLES_BY_RANK.into_iter().filter(|role| matching.iter().any(|it| it.role == Some(*role))).collect();
     match global.first() {
         Some(Role::Administrator | Role::Editor) => global.truncate(1),
+        Some(Role::Reader) => global.retain(|role| !matches!(role, Role::Viewer | Role::Auditor)),
         Some(Role::Viewer) => global.retain(|role| *role != Role::Auditor),
         _ => {}
     }

@@ -37,7 +37,7 @@ pub struct LoginArguments {
 pub enum TokenCommand {
     /// Create a token and print its secret, which is shown only once
     #[command(after_help = "Example:\n  \
-        rookery token create grafana --role viewer --format json | jq -r .secret > grafana.token\n  \
+        rookery token create grafana --role reader --format json | jq -r .secret > grafana.token\n  \
         rookery token create contractor --grant plant-a=editor --expires 90d")]
     Create {
         /// Token name
@@ -115,8 +115,10 @@ impl FromStr for GrantArgument {
 /// Roles of tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum TokenRole {
-    /// Read-only access
+    /// Read-only access, without message contents
     Viewer,
+    /// Read-only access, including messages, twins, commands, rollouts and traces
+    Reader,
     /// Read, change and publish
     Editor,
     /// Full access, including tokens. In a folder: editor permissions, plus disconnecting clients

@@ -210,6 +210,7 @@ fn row(mut token: Value) -> Value {
 fn role_name(role: TokenRole) -> &'static str {
     match role {
         TokenRole::Viewer => "VIEWER",
+        TokenRole::Reader => "READER",
         TokenRole::Editor => "EDITOR",
         TokenRole::Admin => "ADMIN",
         TokenRole::Auditor => "AUDITOR",

@@ -13,7 +13,7 @@ import { table } from '../parts/table.js';
 
 const DAY_S = 86400;
 const LIFETIMES_DAYS = [1, 7, 30, 90, 365];
-const ROLES = ['VIEWER', 'EDITOR', 'ADMIN', 'AUDITOR', 'DEVICE_WRITER', 'REGISTRY_WRITER'];
+const ROLES = ['VIEWER', 'READER', 'EDITOR', 'ADMIN', 'AUDITOR', 'DEVICE_WRITER', 'REGISTRY_WRITER'];
 
 export async function access({ signal }) {
   const place = make('div');

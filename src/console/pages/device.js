@@ -1,7 +1,7 @@
 // One device. First of all: why it is online or offline, as the server says it.
 
 import { get, staleSince } from '../api.js';
-import { mayEndSessions, mayEdit } from '../caller.js';
+import { mayEndSessions, mayEdit, mayReadMessages } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { exact, when } from '../format.js';
 import { language, t } from '../i18n.js';
@@ -40,7 +40,7 @@ export async function devicePage({ id, signal }) {
     get(pathOfRights(id), {}, signal).catch(() => ({ deviceType: 'device' })),
   ]);
   const device = { ...stored, type: granted.deviceType };
-  const contentCards = mayEdit() && !typeLabel(device.type) ? [lastValues, twinCard, commandsCard] : [];
+  const contentCards = mayReadMessages() && !typeLabel(device.type) ? [lastValues, twinCard, commandsCard] : [];
   const turn = accessSwitch(device);
   const unlogged = make('ul.log', { 'aria-label': t('device.evidence') });
   const [status, registry, access, log, allowed, sessions, waiting, ...contents] = await Promise.all([
@@ -55,15 +55,15 @@ export async function devicePage({ id, signal }) {
   ]);
   const send = contents.at(-1)?.querySelector('button[name=send]');
   const actions =
-    mayEdit() &&
+    mayReadMessages() &&
     make(
       'div.actions',
       send && make('button.button.primary', { onclick: () => send.click() }, t('command.send')),
-      make('button.button', { onclick: () => publish('device', device, registry) }, t('publish')),
+      mayEdit() && make('button.button', { onclick: () => publish('device', device, registry) }, t('publish')),
       make('a.button', { href: link('trace', { entity: device.id }) }, t('nav.trace')),
-      make('button.button', { onclick: () => edit('device', device) }, t('edit')),
-      turn.button,
-      make('button.button', { onclick: () => remove('device', device) }, t('delete')),
+      mayEdit() && make('button.button', { onclick: () => edit('device', device) }, t('edit')),
+      mayEdit() && turn.button,
+      mayEdit() && make('button.button', { onclick: () => remove('device', device) }, t('delete')),
     );
   return make(
     'section',
@@ -71,7 +71,7 @@ export async function devicePage({ id, signal }) {
     status,
     make(
       'div.columns.main',
-      make('div', contents, waiting, mayEdit() && messages(device, signal), log, allowed),
+      make('div', contents, waiting, mayReadMessages() && messages(device, signal), log, allowed),
       make('div', about(device, registry), access, sessions),
     ),
   );

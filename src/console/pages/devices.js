@@ -1,7 +1,7 @@
 // All devices: found by a part of their name, id or label, or by an expression; sorted, counted and selected.
 
 import { events, get } from '../api.js';
-import { mayEdit } from '../caller.js';
+import { mayEdit, mayReadMessages } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { howLong, number } from '../format.js';
 import { t } from '../i18n.js';
@@ -142,7 +142,7 @@ function exportButton(view) {
 function expressions(view) {
   const { where, countBy } = view.wanted;
   const act = (values) => view.change({ where: values.where.trim(), countBy: values.countBy.trim() });
-  const example = mayEdit() ? 'device.labels.site == "riga" && !in_sync' : 'device.labels.site == "riga" && !online';
+  const example = `device.labels.site == "riga" && ${mayReadMessages() ? '!in_sync' : '!online'}`;
   return make(
     'details.expressions',
     { open: Boolean(where || countBy) },

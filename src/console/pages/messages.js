@@ -1,6 +1,7 @@
 // Live messages of a registry or broker, by topic filter.
 
 import { get } from '../api.js';
+import { mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
 import { nameOf, pathOf, spaces } from '../kinds.js';
@@ -87,7 +88,7 @@ export async function messages({ query, signal }) {
   await watch(Object.fromEntries(new FormData(controls))).catch((error) => fill(list, failure(error)));
   return make(
     'section',
-    head(make('button.button', { onclick: send }, t('publish'))),
+    head(mayEdit() && make('button.button', { onclick: send }, t('publish'))),
     make('p.lead', t('messages.lead')),
     controls,
     list,

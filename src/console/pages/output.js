@@ -1,7 +1,7 @@
 // One output: how it is doing, its keys, its dead letters, and what an editor can do about them.
 
 import { change, get, staleSince } from '../api.js';
-import { mayEdit } from '../caller.js';
+import { mayEdit, mayReadMessages } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { bytes, exact, number, when } from '../format.js';
 import { pieces, t } from '../i18n.js';
@@ -44,7 +44,7 @@ export async function outputPage({ id, name, signal }) {
     }
   };
   const buttons = mayEdit() ? actions(() => output, refresh, outcome) : undefined;
-  const dead = mayEdit() ? deadLetters(path, refresh, signal) : undefined;
+  const dead = mayReadMessages() ? deadLetters(path, refresh, signal) : undefined;
   const parts = [warnings, outcome, make('div.columns', status, keys), dead?.node];
   const [showWarnings, showStatus, showKeys] = [warnings, status, keys].map(whenChanged);
   const draw = () => {

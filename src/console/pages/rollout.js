@@ -1,6 +1,7 @@
 // One rollout: its progress by wave, its devices, and the buttons that pause, resume and cancel it.
 
 import { change, exchange, get } from '../api.js';
+import { mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { exact, number, when } from '../format.js';
 import { knows, t } from '../i18n.js';
@@ -250,7 +251,7 @@ export async function rolloutPage({ id, name, signal }) {
     else await devices.read();
     if (mine !== reads) return;
     const { state, reason, counts, finishedTime } = rollout;
-    drawActions([state, reason, rollout.failuresExceeded], () => buttons(rollout, control, trouble));
+    drawActions([state, reason, rollout.failuresExceeded], () => mayEdit() && buttons(rollout, control, trouble));
     drawStatus([state, reason, counts, rollout.waitingFor, rollout.errors], () => summary(rollout));
     drawWaves([state, rollout.wave, rollout.waves, counts], () => [
       make('h2', t('rollout.key.waves')),
@@ -258,7 +259,7 @@ export async function rolloutPage({ id, name, signal }) {
     ]);
     const patch = () => parse(text).get('spec').get('config');
     const offers = [counts.failed > 0, hasChanged(counts), rollout.archived];
-    drawRecovery(offers, () => recoveryCard(rollout, registry, patch()));
+    drawRecovery(offers, () => mayEdit() && recoveryCard(rollout, registry, patch()));
     drawSettings([finishedTime], () => settingsCard(rollout, registry, patch()));
   };
   /** @type {(verb: string, body?: object) => Promise<void>} */

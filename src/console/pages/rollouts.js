@@ -1,6 +1,7 @@
 // The list of rollouts, newest first.
 
 import { exchange } from '../api.js';
+import { mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { number, when } from '../format.js';
 import { t } from '../i18n.js';
@@ -37,7 +38,7 @@ function withChanges(text) {
 }
 
 /**
- * Omits the registries in which the caller is not an editor.
+ * Omits the registries in which the caller may not read rollouts.
  * @param {Registry[]} registries
  * @param {AbortSignal} signal
  * @returns {Promise<Rollout[]>}
@@ -104,7 +105,7 @@ export async function rollouts({ query, signal }) {
     make(
       'div.head',
       make('h1', t('nav.rollouts')),
-      registries.length > 0 && make('button.button.primary', { onclick }, t('rollout.new')),
+      mayEdit() && registries.length > 0 && make('button.button.primary', { onclick }, t('rollout.new')),
     ),
     make('p.lead', t('rollouts.lead')),
     registries.length > 1 && make('div.bar', filter),

@@ -1,7 +1,7 @@
 // Sessions: first those for whose clients most bytes wait. Two more views show those that are kept for later.
 
 import { get, staleSince } from '../api.js';
-import { mayEdit, mayEndSessions, maySeeCluster } from '../caller.js';
+import { mayEndSessions, mayReadMessages, maySeeCluster } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { bytes, number, when } from '../format.js';
 import { t } from '../i18n.js';
@@ -145,7 +145,7 @@ function trafficRows({ sessions: busiest, silentNodes }, { order, clientIdPrefix
   const columns = [
     { title: t('sessions.client'), kind: 'main', cell: ({ session }) => [clientOf(session), connection(session)] },
     ...trafficColumns(order),
-    mayEdit() && { title: t('action'), kind: 'act', cell: ({ session }) => traceLink(session) },
+    mayReadMessages() && { title: t('action'), kind: 'act', cell: ({ session }) => traceLink(session) },
   ].filter(Boolean);
   const entries = busiest.map((session) => ({ session }));
   return [

@@ -1,7 +1,7 @@
 // One registry or broker: the back end's login, topic rules, log, and the switch that turns it off.
 
 import { change, get, staleSince } from '../api.js';
-import { mayEdit } from '../caller.js';
+import { mayEdit, mayReadMessages } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { exact } from '../format.js';
 import { t } from '../i18n.js';
@@ -97,10 +97,10 @@ function about(kind, entity) {
   const links = [
     kind === 'registry' && make('a', { href: link('devices', { registryId: entity.id }) }, t('registry.devices')),
     kind === 'registry' &&
-      mayEdit() &&
+      mayReadMessages() &&
       make('a', { href: link('rollouts', { registryId: entity.id }) }, t('nav.rollouts')),
-    mayEdit() && make('a', { href: link('messages', { space: entity.id }) }, t('space.messages')),
-    mayEdit() && make('a', { href: link('topics', { space: entity.id }) }, t('nav.topics')),
+    mayReadMessages() && make('a', { href: link('messages', { space: entity.id }) }, t('space.messages')),
+    mayReadMessages() && make('a', { href: link('topics', { space: entity.id }) }, t('nav.topics')),
     make('a', { href: link('outputs', { space: entity.id }) }, t('outputs.of_space')),
   ];
   return make(

@@ -1,6 +1,7 @@
 // The stored messages of a registry or broker, as a tree that is read as it is opened.
 
 import { change, get } from '../api.js';
+import { mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { when } from '../format.js';
 import { t } from '../i18n.js';
@@ -179,7 +180,8 @@ class StoredTree {
     const open = async () => {
       const rows = await this.extend(list, prefix, '', new Set());
       if (rows.length === 1) rows[0].querySelector('details')?.setAttribute('open', '');
-      else details.append(make('button.quiet.hint', { onclick }, t('topics.delete_all', { topic: prefix })));
+      else if (mayEdit())
+        details.append(make('button.quiet.hint', { onclick }, t('topics.delete_all', { topic: prefix })));
     };
     details.addEventListener('toggle', () => open().catch((error) => this.fail(list, error)), { once: true });
     return row;
@@ -198,7 +200,7 @@ class StoredTree {
     button.addEventListener('click', () => {
       this.root.querySelector('[aria-current]')?.removeAttribute('aria-current');
       button.setAttribute('aria-current', 'true');
-      const remove = make('button.button.small', { onclick }, t('delete'));
+      const remove = mayEdit() && make('button.button.small', { onclick }, t('delete'));
       fill(this.detail, make('div.head', make('code.strong', topic), remove), messageDetails(message));
       this.detail.scrollIntoView({ block: 'nearest' });
     });

@@ -2,6 +2,7 @@
 
 import { change, get } from '../api.js';
 import { decoded, encodedText, textOf } from '../bytes.js';
+import { mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { duration, when } from '../format.js';
 import { knows, pieces, t } from '../i18n.js';
@@ -140,7 +141,7 @@ export async function commandsCard({ id }, signal) {
     { onclick: () => openDialog(t('command.send'), build), name: 'send' },
     t('command.send'),
   );
-  return make('section.card', make('header.head', heading, send), trouble, list);
+  return make('section.card', make('header.head', heading, mayEdit() && send), trouble, list);
 }
 
 /**
@@ -175,7 +176,8 @@ function row(command, cancel) {
       command.failureReason && make('p.reply', { lang: 'en' }, command.failureReason),
       reply && make('p.reply', make('span.soft', t('command.reply')), ' ', make('code', replyText(reply))),
     ),
-    !done &&
+    mayEdit() &&
+      !done &&
       (status === 'waiting' || status === 'sent') &&
       make('button.button.small', { onclick: () => cancel(command), 'data-key': id }, t('command.cancel')),
   );

@@ -1,6 +1,7 @@
 // The dead letters of an output, page by page, and the ways to retry or delete one or all.
 
 import { change, get } from '../api.js';
+import { mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { when } from '../format.js';
 import { t } from '../i18n.js';
@@ -93,8 +94,8 @@ export function deadLetters(outputPath, refresh, signal) {
   const buttons = make(
     'div.actions',
     button(t('queue.peek'), () => turn([''])),
-    button(t('dead.retry_all'), askToRetry),
-    button(t('dead.delete_all'), () => askToDelete([])),
+    mayEdit() && button(t('dead.retry_all'), askToRetry),
+    mayEdit() && button(t('dead.delete_all'), () => askToDelete([])),
   );
   /** @param {number} count */
   const update = (count) => {
@@ -137,10 +138,11 @@ function letterRow({ id, message, error, time }, retry, askToDelete) {
   return make(
     'li',
     make('div', make('p.soft', when(time), ' · ', error), details),
-    make(
-      'div.actions',
-      button(t('dead.retry'), () => retry(id), id),
-      button(t('delete'), () => askToDelete([id]), id),
-    ),
+    mayEdit() &&
+      make(
+        'div.actions',
+        button(t('dead.retry'), () => retry(id), id),
+        button(t('delete'), () => askToDelete([id]), id),
+      ),
   );
 }

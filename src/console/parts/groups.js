@@ -1,6 +1,6 @@
 // Groups as rows of a table, for their own page and for the list of queues.
 
-import { mayEdit } from '../caller.js';
+import { mayReadMessages } from '../caller.js';
 import { make } from '../dom.js';
 import { bytes, number, when } from '../format.js';
 import { t } from '../i18n.js';
@@ -72,7 +72,7 @@ export function groupTable(groups, refresh) {
     { title: t('message.size'), kind: 'number', cell: ofQueue((queue) => bytes(queue.bytes)) },
     { title: t('queue.oldest'), kind: 'wide', cell: ofQueue((queue) => when(queue.oldestAt)) },
   ];
-  if (mayEdit() && groups.some(({ queue }) => queue?.messages > 0))
+  if (mayReadMessages() && groups.some(({ queue }) => queue?.messages > 0))
     columns.push({ title: t('action'), kind: 'act', cell: (group) => groupActions(group, refresh) });
   return table(t('nav.groups'), columns, groups);
 }

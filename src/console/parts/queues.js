@@ -1,7 +1,7 @@
 // Persistent sessions with what waits for them, and the ways to look into a queue, empty it and delete its session.
 
 import { change, get, staleSince } from '../api.js';
-import { mayEdit, mayEndSessions } from '../caller.js';
+import { mayEndSessions, mayReadMessages } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { bytes, number, when } from '../format.js';
 import { knows, pieces, t } from '../i18n.js';
@@ -213,7 +213,7 @@ export function queueButtons(id, queue, texts, refresh) {
   const path = `/rookery/v1/queues/${encodeURIComponent(id)}`;
   const question = { title: t('queue.purge_title'), text: texts.purge, action: t('queue.purge') };
   return [
-    mayEdit() && button(id, t('queue.peek'), () => peek(path, texts.peek, queue.messages, refresh)),
+    mayReadMessages() && button(id, t('queue.peek'), () => peek(path, texts.peek, queue.messages, refresh)),
     mayEndSessions() && afterQuestion(id, `${path}:purge`, question, refresh),
   ];
 }

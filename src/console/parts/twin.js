@@ -1,6 +1,7 @@
 // The twin of a device: what it should be beside what it says it is, and the editor of the first.
 
 import { exchange, get } from '../api.js';
+import { mayEdit } from '../caller.js';
 import { fill, freshId, make } from '../dom.js';
 import { when } from '../format.js';
 import { pieces, t } from '../i18n.js';
@@ -99,7 +100,8 @@ export async function twinCard(device, signal) {
   const open = () => edit(device.id, part, edited).catch(fail);
   await Promise.all([read(), findParts()]);
   poll(EVERY_S, signal, read);
-  const actions = make('div.actions', chooser, parts, make('button.button.small', { onclick: open }, t('twin.edit')));
+  const editButton = mayEdit() && make('button.button.small', { onclick: open }, t('twin.edit'));
+  const actions = make('div.actions', chooser, parts, editButton);
   return make(
     'section.card.twin',
     make('header.head', make('div.title', make('h2', t('twin')), mark), actions),

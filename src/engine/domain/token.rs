@@ -27,6 +27,8 @@ pub enum Role {
     Editor,
     /// Has all permissions, including token management.
     Administrator,
+    /// Reads what a viewer reads, and messages. From format 7 on.
+    Reader,
 }
 
 /// The permission that an API call requires.
@@ -36,11 +38,13 @@ pub enum ApiAction {
     Inspect,
     /// Reads anything but messages.
     Read,
+    /// Reads payloads without consuming them: messages, twins, commands, rollouts and traces.
+    ReadMessages,
     /// Publishes on behalf of a device.
     PublishAsDevice,
     /// Publishes on behalf of a registry.
     PublishAsRegistry,
-    /// Changes registries, devices and brokers, reads their messages, publishes on behalf of any entity.
+    /// Changes registries, devices and brokers, exports password hashes, publishes on behalf of any entity.
     Change,
     /// Changes sessions, nodes, the cluster and tokens.
     Administer,
@@ -51,6 +55,7 @@ impl Role {
         match self {
             Self::Auditor => matches!(action, ApiAction::Inspect),
             Self::Viewer => matches!(action, ApiAction::Inspect | ApiAction::Read),
+            Self::Reader => matches!(action, ApiAction::Inspect | ApiAction::Read | ApiAction::ReadMessages),
             Self::DeviceWriter => matches!(action, ApiAction::PublishAsDevice),
             Self::RegistryWriter => matches!(action, ApiAction::PublishAsRegistry),
             Self::Editor => !matches!(action, ApiAction::Administer),
@@ -65,6 +70,7 @@ impl ApiAction {
         match self {
             Self::Inspect => Role::Auditor,
             Self::Read => Role::Viewer,
+            Self::ReadMessages => Role::Reader,
             Self::PublishAsDevice => Role::DeviceWriter,
             Self::PublishAsRegistry => Role::RegistryWriter,
             Self::Change => Role::Editor,
@@ -78,6 +84,7 @@ impl fmt::Display for Role {
         f.write_str(match self {
             Self::Auditor => "auditor",
             Self::Viewer => "viewer",
+            Self::Reader => "reader",
             Self::DeviceWriter => "device-writer",
             Self::RegistryWriter => "registry-writer",
             Self::Editor => "editor",
@@ -176,6 +183,11 @@ impl ApiToken {
         self.role.iter().chain(self.sso.iter().flat_map(|sso| &sso.additional_roles)).copied()
     }
 
+    /// Whether the token has exactly this role, globally or in some folder.
+    pub fn has_role(&self, role: Role) -> bool {
+        self.global_roles().chain(self.grants.iter().map(|grant| grant.role)).any(|it| it == role)
+    }
+
     pub fn has_expired(&self, now: Timestamp) -> bool {
         self.expires_at.is_some_and(|end| end <= now)
     }
@@ -245,9 +257,10 @@ impl fmt::Debug for ApiToken {
 mod tests {
     use super::*;
 
-    const ACTIONS: [ApiAction; 6] = [
+    const ACTIONS: [ApiAction; 7] = [
         ApiAction::Inspect,
         ApiAction::Read,
+        ApiAction::ReadMessages,
         ApiAction::PublishAsDevice,
         ApiAction::PublishAsRegistry,
         ApiAction::Change,

@@ -176,4 +176,6 @@ impl Feature {
     pub const RULE_SYNTAX: Self = Self::since(FORMAT_7, "topic rules with {except}, {client_id} or a type");
     /// The registry setting `silent_after`, and the detection of silent devices.
     pub const SILENT_DEVICES: Self = Self::since(FORMAT_7, "registries with silent_after");
+    /// The API role `reader`, in tokens and in the role mappings of issuers.
+    pub const READER_ROLE: Self = Self::since(FORMAT_7, "tokens and logins with the role reader");
 }

@@ -20,6 +20,7 @@ use crate::domain::queue::WEEK_S;
 use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::rollout::change::RolloutAction;
 use crate::domain::rule::Rule;
+use crate::domain::token::Role;
 use crate::verify::hash;
 
 /// How long a change waits for the cluster to switch to a newer format. Covers several of the leader's format checks.
@@ -83,7 +84,7 @@ impl CatalogHandle {
         let written = self.proposer().format();
         (written + 1..=super::FORMATS.newest()).rev().find_map(|format| {
             let name = match format {
-                FORMAT_7 => of_existing_credentials(command).or_else(|| of_permissions(command)),
+                FORMAT_7 => of_existing_credentials(command).or_else(|| of_permissions(command)).or_else(|| of_reader_role(command)),
                 FORMAT_5 => of_fifth_format(command),
                 FORMAT_4 => of_fourth_format(command).or_else(|| of_certificate_rules(command)),
                 FORMAT_3 => self.read(|catalog| of_third_format(command, catalog)),
@@ -135,6 +136,18 @@ fn of_permissions(command: &Command) -> Option<&'static str> {
         }
         _ => None,
     }
+}
+
+/// A node of an older release cannot decode the role `reader`.
+fn of_reader_role(command: &Command) -> Option<&'static str> {
+    let has_reader = match command {
+        Command::CreateToken(new) => new.token.has_role(Role::Reader),
+        Command::ChangeIdentity(IdentityChange::PutIssuer(issuer)) => {
+            issuer.sso.as_ref().is_some_and(|sso| sso.gives_role(Role::Reader))
+        }
+        _ => false,
+    };
+    has_reader.then_some(Feature::READER_ROLE.name)
 }
 
 /// Whether an expression contains `device.type`, which an older release cannot compile.

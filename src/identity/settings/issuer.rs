@@ -30,9 +30,10 @@ use super::endpoint;
 const LIST_ENTRIES_MAX: usize = 256;
 /// Every login requests these scopes.
 const STANDARD_SCOPES: [&str; 3] = ["openid", "profile", "email"];
-const ROLES: [Role; 6] = [
+const ROLES: [Role; 7] = [
     Role::Auditor,
     Role::Viewer,
+    Role::Reader,
     Role::DeviceWriter,
     Role::RegistryWriter,
     Role::Editor,

@@ -98,7 +98,7 @@ class Tokens(ApiTest):
 
     def test_a_role_is_required(self):
         self.refused(grpc.StatusCode.INVALID_ARGUMENT, self.call, ("CreateToken", "Create"))
-        self.refused(grpc.StatusCode.INVALID_ARGUMENT, self.call, ("CreateToken", "Create"), role=7)
+        self.refused(grpc.StatusCode.INVALID_ARGUMENT, self.call, ("CreateToken", "Create"), role=99)
 
 
 class Access(ApiTest):

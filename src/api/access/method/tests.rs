@@ -9,9 +9,10 @@ use super::*;
 use crate::api::access::decision::{AccessRefusal, Verdict, before_reading, of_request};
 use crate::api::access::fixture::{fleet, session_id, token};
 
-const ROLES: [Role; 6] = [
+const ROLES: [Role; 7] = [
     Role::Auditor,
     Role::Viewer,
+    Role::Reader,
     Role::DeviceWriter,
     Role::RegistryWriter,
     Role::Editor,
@@ -51,15 +52,15 @@ fn outcome(token: &ApiToken, method: &Method, request: &DynamicMessage) -> Resul
 /// The roles in folder `own` that may call a method, as the initials of [`ROLES`]; `-` if there are none.
 fn reached_by(method: &Method) -> String {
     let reaches = |role: &Role| outcome(&token(None, &[("own", *role)]), method, &request(method, 1)).is_ok();
-    let letters = ["a", "v", "d", "r", "E", "A"].into_iter().zip(ROLES);
+    let letters = ["a", "v", "R", "d", "r", "E", "A"].into_iter().zip(ROLES);
     let found: String = letters.filter(|(_, role)| reaches(role)).map(|(letter, _)| letter).collect();
     if found.is_empty() { "-".to_owned() } else { found }
 }
 
-/// The expected methods of each service, grouped by role initials. `-` means that a global role is required.
+/// The expected methods of each service, grouped by role initials. `R` is reader, and `-` requires a global role.
 const REACHED: &str = "
 rookery.admin.v1.AccessService
-  avdrEA: GetCaller GetServerAuthority ListFolders ListResources
+  avRdrEA: GetCaller GetServerAuthority ListFolders ListResources
 rookery.admin.v1.AuditService
   -: List
 rookery.admin.v1.BackupService
@@ -67,97 +68,103 @@ rookery.admin.v1.BackupService
 rookery.admin.v1.ClusterService
   -: GetFleet GetStatus ListMembers PromoteMember RemoveMember SetLease TransferLeadership WatchEvents
 rookery.admin.v1.ConnectionLogService
-  vEA: List
+  vREA: List
 rookery.admin.v1.GroupService
-  vEA: Get List
+  vREA: Get List
 rookery.admin.v1.LoginService
-  avdrEA: FinishBrowserLogin FinishCliLogin ListProviders Logout StartBrowserLogin StartCliLogin
+  avRdrEA: FinishBrowserLogin FinishCliLogin ListProviders Logout StartBrowserLogin StartCliLogin
 rookery.admin.v1.NodeService
   -: CreateSnapshot Drain Evacuate GetStatus SetLogFilter Shed Undrain
 rookery.admin.v1.PartitionService
   -: AcknowledgeLosses List Recover Verify
 rookery.admin.v1.QueueService
   A: Purge RemoveMessage
-  EA: Peek
-  vEA: List
+  REA: Peek
+  vREA: List
 rookery.admin.v1.SessionService
   A: Delete Kick
-  vEA: Get List
+  vREA: Get List
 rookery.admin.v1.SpaceService
   -: List
-  vEA: GetRoutes
+  vREA: GetRoutes
 rookery.admin.v1.TokenService
   -: AddKey Create List Revoke
 rookery.admin.v1.UsageService
   -: UpdateQuotas
-  vEA: Get
+  vREA: Get
 rookery.devices.v1.AuthorityService
   -: Add
   EA: Remove Unblock
-  vEA: List
+  vREA: List
 rookery.devices.v1.CommandService
-  EA: Cancel Get List Send
+  EA: Cancel Send
+  REA: Get List
 rookery.devices.v1.CredentialService
   EA: DisableDevice EnableDevice
-  vEA: ListCertificates
+  vREA: ListCertificates
 rookery.devices.v1.ImportService
   EA: ParseCsv
 rookery.devices.v1.RolloutService
-  EA: Cancel Get List ListDevices Pause Resume Start
+  EA: Cancel Pause Resume Start
+  REA: Get List ListDevices
 rookery.devices.v1.TwinService
-  EA: Get Update
+  EA: Update
+  REA: Get
 rookery.fleet.v1.FleetService
-  EA: Apply Export
+  EA: Apply
+  REA: Export
 rookery.fleet.v1.HistoryService
-  vEA: GetHistory
+  vREA: GetHistory
 rookery.fleet.v1.RetainedService
   EA: SetRetained
-  vEA: GetRetained
+  vREA: GetRetained
 rookery.fleet.v1.RuleService
   EA: SetRules
-  vEA: GetRights GetRules
+  vREA: GetRights GetRules
 rookery.fleet.v1.SettingsService
   EA: UpdateSettings
-  vEA: GetSettings
+  vREA: GetSettings
 rookery.fleet.v1.StatusService
   -: ListBacklogs ListRefusedClients
-  vEA: GetBackendStatus GetDeviceStatus ListDevices ListWarnings
+  vREA: GetBackendStatus GetDeviceStatus ListDevices ListWarnings
 rookery.identity.v1.AuthenticatorService
   -: Delete Get List Put Test
 rookery.identity.v1.IssuerService
   -: Delete Get List Put Test
 rookery.messages.v1.MessageService
-  EA: DeleteStored Follow ReadStored Trace
+  EA: DeleteStored
+  REA: Follow ReadStored Trace
   dEA: Publish
 rookery.outputs.v1.OutputService
-  EA: Delete DeleteDeadLetters ListDeadLetters Pause Preview Put Resume RetryDeadLetters Skip Test TestDraft
-  vEA: Get List
+  EA: Delete DeleteDeadLetters Pause Preview Put Resume RetryDeadLetters Skip Test TestDraft
+  REA: ListDeadLetters
+  vREA: Get List
 yandex.cloud.endpoint.ApiEndpointService
-  avdrEA: Get List
+  avRdrEA: Get List
 yandex.cloud.iam.v1.IamTokenService
-  avdrEA: Create
+  avRdrEA: Create
 yandex.cloud.iot.broker.v1.BrokerDataService
   EA: Publish
 yandex.cloud.iot.broker.v1.BrokerService
   EA: AddCertificate AddPassword Create Delete DeleteCertificate DeletePassword Update
-  avEA: Get List ListOperations
-  vEA: ListCertificates ListPasswords
+  avREA: Get List ListOperations
+  vREA: ListCertificates ListPasswords
 yandex.cloud.iot.devices.v1.DeviceDataService
   dEA: Publish
 yandex.cloud.iot.devices.v1.DeviceService
   EA: AddCertificate AddPassword Create Delete DeleteCertificate DeletePassword Update
-  avEA: Get GetByName List ListOperations
-  vEA: ListCertificates ListPasswords
+  avREA: Get GetByName List ListOperations
+  vREA: ListCertificates ListPasswords
 yandex.cloud.iot.devices.v1.RegistryDataService
   rEA: Publish
 yandex.cloud.iot.devices.v1.RegistryService
   EA: AddCertificate AddDataStreamExport AddPassword Create Delete DeleteCertificate DeleteDataStreamExport
       DeletePassword Disable Enable Update
-  avEA: Get GetByName List ListDeviceTopicAliases ListOperations
-  vEA: ListCertificates ListDataStreamExports ListPasswords
+  avREA: Get GetByName List ListDeviceTopicAliases ListOperations
+  vREA: ListCertificates ListDataStreamExports ListPasswords
 yandex.cloud.operation.OperationService
   EA: Cancel
-  avEA: Get
+  avREA: Get
 ";
 
 #[test]
@@ -231,6 +238,7 @@ fn publishing_needs_the_role_for_the_publisher() {
         (Role::RegistryWriter, [false, true, false]),
         (Role::Editor, [true, true, true]),
         (Role::Viewer, [false, false, false]),
+        (Role::Reader, [false, false, false]),
     ];
     for (role, expected) in expected {
         for token in [token(None, &[("own", role)]), token(Some(role), &[])] {

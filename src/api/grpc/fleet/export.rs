@@ -5,12 +5,15 @@ use std::sync::Arc;
 
 use futures::{Stream, StreamExt as _, stream};
 use rookery_engine::domain::catalog::{Broker, Catalog, Device, Owner, PageRequest, Registry};
+use rookery_engine::domain::id::FolderId;
 use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::domain::token::{ApiAction, ApiToken};
 use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_thresholds::Threshold;
 use tonic::Status;
 
+use crate::api::access::decision::denied;
 use crate::api::convert::fleet::{
     Credentials, broker_to_pb, certificate_to_pb, device_to_pb, password_to_pb, registry_to_pb,
 };
@@ -29,6 +32,20 @@ struct ExportCursor {
     /// The next page of devices of the registry that was sent last.
     devices: Option<(Arc<Registry>, PageRequest)>,
     ready: VecDeque<pb::FleetObject>,
+}
+
+/// Denies password hashes to a reader. Omitting them silently would make an incomplete export look like a full one.
+pub(super) fn check_access(token: &ApiToken, request: &pb::ExportRequest) -> Result<(), Status> {
+    let folder = (!request.folder_id.is_empty()).then(|| FolderId::new(request.folder_id.as_str()));
+    let is_editor = token.allows(ApiAction::Change)
+        || folder.as_ref().is_some_and(|folder| token.allows_in(folder, ApiAction::Change));
+    if is_editor || request.without_passwords {
+        return Ok(());
+    }
+    Err(Status::permission_denied(format!(
+        "exporting password hashes: {}; omit them with --without-passwords",
+        denied(token, ApiAction::Change, folder.as_ref())
+    )))
 }
 
 /// Streams the catalog's objects in creation order, which is preserved when the export is applied elsewhere.

@@ -77,6 +77,7 @@ impl FleetService for FleetApi {
         request: Request<pb::ExportRequest>,
     ) -> Result<Response<Self::ExportStream>, Status> {
         let (call, request) = accept(request)?;
+        export::check_access(&call.caller.token, &request)?;
         tracing::info!(subject = %call.caller.token.id, "Export fleet");
         let view = self.backend.catalog.view();
         let is_global_admin = call.caller.token.allows(ApiAction::Administer);

@@ -70,7 +70,7 @@ async fn rollouts_of(
     let catalog = backend.catalog.view();
     let is_shown = |device: &&Arc<Device>| {
         let registry = catalog.registry(device.registry_id.as_str());
-        registry.is_some_and(|it| reader.allows_in(&it.attributes.folder_id, ApiAction::Change))
+        registry.is_some_and(|it| reader.allows_in(&it.attributes.folder_id, ApiAction::ReadMessages))
             && !catalog.rollouts_of(&device.registry_id).is_empty()
             && backend.operators.stale_since().is_none()
     };

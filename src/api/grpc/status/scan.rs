@@ -121,10 +121,10 @@ impl<'a> Scan<'a> {
             .filter(|it| registry_id.is_empty() || it.id.as_str() == registry_id);
         let mut folders =
             searched.map(|it| &it.attributes.folder_id).filter(|it| token.allows_in(it, ApiAction::Read));
-        match folders.find(|folder| !token.allows_in(folder, ApiAction::Change)) {
+        match folders.find(|folder| !token.allows_in(folder, ApiAction::ReadMessages)) {
             Some(folder) => Err(ApiError::Denied(format!(
                 "searching by {what}: {}",
-                denied(token, ApiAction::Change, Some(folder))
+                denied(token, ApiAction::ReadMessages, Some(folder))
             ))),
             None => Ok(()),
         }

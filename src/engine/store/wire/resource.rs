@@ -290,6 +290,7 @@ pub(super) fn export_from_wire(export: pb::Export) -> Export {
 pub(super) fn role_to_wire(role: Role) -> pb::api_token::Role {
     match role {
         Role::Viewer => pb::api_token::Role::Viewer,
+        Role::Reader => pb::api_token::Role::Reader,
         Role::Editor => pb::api_token::Role::Editor,
         Role::Administrator => pb::api_token::Role::Administrator,
         Role::Auditor => pb::api_token::Role::Auditor,
@@ -301,6 +302,7 @@ pub(super) fn role_to_wire(role: Role) -> pb::api_token::Role {
 pub(super) fn role_from_wire(role: i32) -> Result<Role, WireError> {
     match pb::api_token::Role::try_from(role) {
         Ok(pb::api_token::Role::Viewer) => Ok(Role::Viewer),
+        Ok(pb::api_token::Role::Reader) => Ok(Role::Reader),
         Ok(pb::api_token::Role::Editor) => Ok(Role::Editor),
         Ok(pb::api_token::Role::Administrator) => Ok(Role::Administrator),
         Ok(pb::api_token::Role::Auditor) => Ok(Role::Auditor),

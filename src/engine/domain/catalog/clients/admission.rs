@@ -41,7 +41,7 @@ fn has_credential(catalog: &Catalog, principal: &Principal, credential: &Credent
         CredentialReference::Token(id) => {
             let (token, folder) = (catalog.token(id), catalog.folder_of(principal));
             let may_read =
-                token.zip(folder).is_some_and(|(token, it)| token.allows_in(it, ApiAction::Change));
+                token.zip(folder).is_some_and(|(token, it)| token.allows_in(it, ApiAction::ReadMessages));
             may_read && catalog.principal(principal.id()).as_ref() == Some(principal)
         }
     }

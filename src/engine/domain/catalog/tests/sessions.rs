@@ -432,9 +432,9 @@ fn a_broker_has_as_many_clients_as_its_quota_allows() {
 }
 
 #[test]
-fn a_token_of_an_editor_opens_views_and_they_end_with_it() {
+fn a_token_that_may_read_messages_opens_views_and_they_end_with_it() {
     let mut fixture = fixture();
-    let in_folder = |folder: &str| vec![FolderGrant { folder_id: FolderId::new(folder), role: Role::Editor }];
+    let in_folder = |folder: &str| vec![FolderGrant { folder_id: FolderId::new(folder), role: Role::Reader }];
     let tokens = [
         ("editor", Some(Role::Editor), vec![]),
         ("viewer", Some(Role::Viewer), vec![]),
