@@ -9,6 +9,7 @@ use super::external_table::ExternalRecord;
 use crate::domain::catalog::entity::Device;
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::state::Catalog;
+use crate::domain::external_credential::IdentitySource;
 use crate::domain::id::RegistryId;
 use crate::domain::identity::BoundIdentity;
 use crate::domain::label_source::LabelClaims;
@@ -68,22 +69,30 @@ impl Catalog {
         })
     }
 
-    /// Whether the device has this label as a copy of a claim.
+    /// Whether any label of the device may be a copy from format 4. Only the issuer's `labels_from` told which keys
+    /// were copied, and the issuer has been deleted.
+    fn has_unknown_copies(&self, record: &ExternalRecord) -> bool {
+        let source = record.owner.as_ref().map(|owner| &owner.source);
+        record.may_have_unlisted_copies()
+            && matches!(source, Some(IdentitySource::Issuer(url)) if self.issuer_by_url(url).is_none())
+    }
+
+    /// Whether the device has this label, and it is or may be a copy of a claim.
     pub(in crate::domain::catalog) fn is_copied_label(
         &self,
         device: &Device,
         key: &str,
         value: &str,
     ) -> bool {
-        device.labels.get(key) == Some(value)
-            && self.external_record(&device.id).is_some_and(|it| it.copied_labels.get(key) == Some(value))
+        device.labels.get(key) == Some(value) && self.may_be_copied_label(device, key, value)
     }
 
-    /// Like [`Self::is_copied_label`] for a label that the device has, but also true if format 4 may have copied it.
+    /// Whether a label that the device has is a copy of a claim, or format 4 may have copied it.
     pub fn may_be_copied_label(&self, device: &Device, key: &str, value: &str) -> bool {
         let known = self.provisioning.get(&device.registry_id);
         known.and_then(|known| known.external.records.get(&device.id)).is_some_and(|record| {
             record.copied_labels.get(key) == Some(value)
+                || self.has_unknown_copies(record)
                 || record.may_have_unlisted_copies()
                     && (record.label_keys.contains(key) || self.is_label_bound(&device.registry_id, key))
         })
@@ -124,6 +133,12 @@ impl Catalog {
                 || record.label_keys.contains(key)
                     && self.authenticators().any(|it| it.admission.registry == *registry)
         };
+        if self.has_format_7() && self.has_unknown_copies(record) {
+            // The record cannot tell single labels apart, so the operator must write all of them at once.
+            let is_operators = |key: &str| is_written(key) && !is_supplied(key);
+            let are_all_written = after.iter().all(|(key, _)| is_operators(key));
+            return after.iter().filter(|_| are_all_written).map(|(key, _)| key.into()).collect();
+        }
         let ending = record.copied_labels.iter().filter(|&(key, value)| {
             device.labels.get(key) != Some(value)
                 || after.get(key) != Some(value)

@@ -4,13 +4,18 @@ use std::sync::Arc;
 
 use super::{Fixture, put};
 use crate::domain::catalog::{
-    AttributesPatch, Change, Command, IdentityChange, Outcome, ProvisioningChange, PutChange, UpdateDevice,
+    AttributesPatch, Catalog, Change, Command, IdentityChange, Outcome, ProvisioningChange, PutChange,
+    PutEntity, UpdateDevice,
 };
 use crate::domain::device_type::DeviceType;
 use crate::domain::external_credential::ExternalCredential;
-use crate::domain::external_identity::{ClaimedDevice, ExternalApplicant, authenticator_credential};
+use crate::domain::external_identity::{
+    ClaimedDevice, ExternalApplicant, authenticator_credential, binding_credential,
+};
 use crate::domain::id::{DeviceId, OperationId, RegistryId};
-use crate::domain::identity::{DeviceAdmission, HttpAuthenticator, IdentityEndpoint};
+use crate::domain::identity::{
+    BoundIdentity, DeviceAdmission, HttpAuthenticator, IdentityEndpoint, Issuer, MqttBinding,
+};
 use crate::domain::label_source::LabelSource;
 use crate::domain::labels::Labels;
 use crate::domain::names::Names as _;
@@ -139,4 +144,73 @@ fn a_repeated_label_is_a_copy_only_if_it_may_come_from_format_4() {
     upgraded.catalog.enter_format_6();
     connect(&mut upgraded, Some("riga"), false);
     assert!(!is_granted(&upgraded));
+}
+
+/// An issuer copied `site` under format 4, and the operator has added `tier`. The cluster now writes format 7.
+fn upgraded_with_issuer() -> Fixture {
+    let binding = MqttBinding {
+        audience: "mqtt".into(),
+        identity: BoundIdentity::Device {
+            admission: authenticator().admission,
+            name_claim: "sub".into(),
+            labels_from: [("site".into(), "site".into())].into(),
+        },
+        require: [].into(),
+        disconnect_on_expiry: false,
+    };
+    let issuer = Issuer {
+        name: "company".into(),
+        created_at: Timestamp::default(),
+        revision: 1,
+        endpoint: IdentityEndpoint { url: "company-url".into(), ..IdentityEndpoint::default() },
+        jwks: None,
+        mqtt: vec![binding.clone()],
+        sso: None,
+        allows_short_secret: false,
+    };
+    let credential =
+        ExternalCredential { labels: LabelSource::Device, ..binding_credential(&issuer, &binding) };
+    let mut fixture = Fixture::new();
+    fixture.apply(Command::ChangeIdentity(IdentityChange::PutIssuer(Arc::new(issuer)))).unwrap();
+    let device = ClaimedDevice::new("meter", std::iter::once(("site", Some("riga")))).unwrap();
+    let applicant =
+        ExternalApplicant { credential, device, fresh_id: DeviceId::new(METER), at: fixture.now() };
+    let change = ProvisioningChange::AdmitExternal(Box::new(applicant));
+    fixture.apply(Command::ChangeOnboarding(RegistryId::new("r"), change)).unwrap();
+    edit(&mut fixture, "tier", Some("gold"));
+    fixture.catalog.enter_format_6();
+    fixture.catalog.enter_format_7();
+    fixture
+}
+
+/// The values of `site` and `tier` that label conditions see.
+fn condition_labels(catalog: &Catalog) -> [Option<&str>; 2] {
+    ["site", "tier"].map(|key| catalog.target_label(&RegistryId::new("r"), METER, key))
+}
+
+/// Deleting the issuer made a label that format 4 had copied from a claim meet label conditions.
+#[test]
+fn a_copy_from_format_4_meets_no_condition_after_its_issuer_is_deleted() {
+    let mut fixture = upgraded_with_issuer();
+    assert_eq!(condition_labels(&fixture.catalog), [None, Some("gold")]);
+    fixture.apply(Command::ChangeIdentity(IdentityChange::DeleteIssuer("company".into()))).unwrap();
+    assert_eq!(condition_labels(&fixture.catalog), [None, None]);
+    edit(&mut fixture, "tier", Some("gold"));
+    assert_eq!(condition_labels(&fixture.catalog), [None, None], "site was not written");
+
+    let labels = [("site", "riga"), ("tier", "gold")];
+    assert_eq!(apply_file(&mut fixture, &labels), PutChange::Updated);
+    assert_eq!(condition_labels(&fixture.catalog), [Some("riga"), Some("gold")]);
+    assert_eq!(apply_file(&mut fixture, &labels), PutChange::Unchanged);
+}
+
+/// The catalog copy for stored messages had no issuers, so a label that format 4 had copied met label conditions there.
+#[test]
+fn stored_messages_see_the_same_condition_labels_as_live_messages() {
+    let mut fixture = upgraded_with_issuer();
+    let mut user = put::device("alice");
+    let PutEntity::Device { device_type, .. } = &mut user.entity else { panic!("expected a device") };
+    *device_type = Some(DeviceType::User);
+    fixture.apply(Command::Put(user)).unwrap();
+    assert_eq!(condition_labels(&fixture.catalog.for_stored_messages()), [None, Some("gold")]);
 }
