@@ -9,9 +9,9 @@ pub(super) fn in_english(refusal: Refusal) -> Option<(&'static str, &'static str
 pub(super) fn in_russian(refusal: Refusal) -> Option<(&'static str, &'static str)> {
     Some(match refusal {
         Refusal::DeviceSessionLimit => (
-            "все постоянные сессии, которые допускает quotas.sessions_per_device_max, уже подключены",
-            "Увеличьте quotas.sessions_per_device_max на всех узлах или создайте каждому клиенту своё \
-             устройство.",
+            "все сессии, которые допускает quotas.sessions_per_device_max, уже подключены",
+            "Увеличьте quotas.sessions_per_device_max на всех узлах, закройте лишние соединения или дайте каждому \
+             клиенту своё имя для входа. У устройства считаются постоянные сессии, у пользователя все соединения.",
         ),
         Refusal::BackendSessionLimit => (
             "все постоянные сессии, которые допускает quotas.sessions_per_login_max, уже подключены",

@@ -35,8 +35,9 @@ fn at_connect(refusal: Refusal) -> Option<LimitTexts> {
     Some(match refusal {
         Refusal::DeviceSessionLimit => (
             "quotas.sessions_per_device_max",
-            "all persistent sessions that quotas.sessions_per_device_max allows are connected",
-            "Raise quotas.sessions_per_device_max on all nodes, or give each client its own device.",
+            "all sessions that quotas.sessions_per_device_max allows are connected",
+            "Raise quotas.sessions_per_device_max on all nodes, close unused connections, or give each client its \
+             own identity. The limit counts the persistent sessions of a device, and all connections of a user.",
         ),
         Refusal::BackendSessionLimit => (
             "quotas.sessions_per_login_max",

@@ -269,7 +269,7 @@ coded!(
         TakeoversTooOften = "refused-takeovers-too-often",
         /// The server is at capacity, or has lost contact with the cluster.
         ServerUnavailable = "refused-server-unavailable",
-        /// All persistent sessions that a device may have are connected.
+        /// All persistent sessions that a device may have are connected, or a user has too many connections.
         DeviceSessionLimit = "refused-limit-device-sessions",
         /// All persistent sessions that a registry or broker identity may have are connected.
         BackendSessionLimit = "refused-limit-backend-sessions",
