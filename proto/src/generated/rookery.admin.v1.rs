@@ -6667,7 +6667,7 @@ pub mod queue_service_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.QueueService", "List"));
             self.inner.unary(req, path, codec).await
         }
-        /// Returns the oldest messages of a queue without removing them. Requires the EDITOR role, because viewers cannot read
+        /// Returns the oldest messages of a queue without removing them. Requires the READER role, because viewers cannot read
         /// payloads.
         pub async fn peek(
             &mut self,
@@ -6794,7 +6794,7 @@ pub mod queue_service_server {
         ) -> impl Future<
             Output = Result<Response<super::ListQueuesResponse>, Status>,
         > + Send;
-        /// Returns the oldest messages of a queue without removing them. Requires the EDITOR role, because viewers cannot read
+        /// Returns the oldest messages of a queue without removing them. Requires the READER role, because viewers cannot read
         /// payloads.
         fn peek(
             &self,

@@ -1104,7 +1104,7 @@ pub mod command_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Sends and tracks device commands. Requires the EDITOR role, because viewers cannot read payloads.
+    /// Sends and tracks device commands. Reads require the READER role, and changes require EDITOR.
     #[derive(Debug, Clone)]
     pub struct CommandServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1316,7 +1316,7 @@ pub mod command_service_server {
     > {
         crate::server::UnaryCodec::new()
     }
-    /// Sends and tracks device commands. Requires the EDITOR role, because viewers cannot read payloads.
+    /// Sends and tracks device commands. Reads require the READER role, and changes require EDITOR.
     pub trait CommandService: Send + Sync + 'static {
         /// Sends a command, and returns once a quorum has stored it on disk. A retry with the same `idempotency-key` header
         /// returns the original command for as long as that command is kept.
@@ -2206,7 +2206,7 @@ pub mod rollout_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Starts, follows and controls rollouts. Requires the EDITOR role, because a rollout contains a payload.
+    /// Starts, follows and controls rollouts. Reads require the READER role, and changes require EDITOR.
     #[derive(Debug, Clone)]
     pub struct RolloutServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2512,7 +2512,7 @@ pub mod rollout_service_server {
     > {
         crate::server::UnaryCodec::new()
     }
-    /// Starts, follows and controls rollouts. Requires the EDITOR role, because a rollout contains a payload.
+    /// Starts, follows and controls rollouts. Reads require the READER role, and changes require EDITOR.
     pub trait RolloutService: Send + Sync + 'static {
         /// Starts a rollout. Repeating the call with the same name and specification returns the existing rollout, and a
         /// different specification fails with ALREADY_EXISTS. For a bulk change, waits up to 10 s for `applying` to end.
@@ -2754,8 +2754,8 @@ pub mod twin_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Reads and updates device twins. Requires the EDITOR role. `config`, `state` and `difference` are JSON strings in
-    /// gRPC, and JSON objects in REST.
+    /// Reads and updates device twins. Reads require the READER role, and updates require EDITOR.
+    /// `config`, `state` and `difference` are JSON strings in gRPC, and JSON objects in REST.
     #[derive(Debug, Clone)]
     pub struct TwinServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2901,8 +2901,8 @@ pub mod twin_service_server {
     > {
         crate::server::UnaryCodec::new()
     }
-    /// Reads and updates device twins. Requires the EDITOR role. `config`, `state` and `difference` are JSON strings in
-    /// gRPC, and JSON objects in REST.
+    /// Reads and updates device twins. Reads require the READER role, and updates require EDITOR.
+    /// `config`, `state` and `difference` are JSON strings in gRPC, and JSON objects in REST.
     pub trait TwinService: Send + Sync + 'static {
         /// Returns a device's twin, or one part of it.
         fn get(

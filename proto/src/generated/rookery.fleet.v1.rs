@@ -1413,7 +1413,7 @@ pub mod fleet_service_client {
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
     /// Applies and exports the objects of a fleet file. Requires the EDITOR role, because the objects contain password
-    /// hashes.
+    /// hashes. READER is enough for an export with `without_passwords`.
     #[derive(Debug, Clone)]
     pub struct FleetServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1558,7 +1558,7 @@ pub mod fleet_service_server {
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
     /// Applies and exports the objects of a fleet file. Requires the EDITOR role, because the objects contain password
-    /// hashes.
+    /// hashes. READER is enough for an export with `without_passwords`.
     pub trait FleetService: Send + Sync + 'static {
         type ApplyStream: tonic::codegen::tokio_stream::Stream<
                 Item = Result<super::ApplyResponse, Status>,
@@ -2261,7 +2261,7 @@ pub struct ListDeviceSummariesRequest {
     #[prost(enumeration = "list_device_summaries_request::Order", tag = "6")]
     pub order: i32,
     /// A CEL filter. It can read `device.id`, `device.name`, `device.type`, `device.labels`, `online` and `offline_s`.
-    /// Editors can also read `config`, `state` and `in_sync`, and the same three fields of `part("NAME")`, and
+    /// Readers can also read `config`, `state` and `in_sync`, and the same three fields of `part("NAME")`, and
     /// `rollout("NAME")`.
     #[prost(string, tag = "7")]
     pub r#where: ::prost::alloc::string::String,
@@ -2521,7 +2521,7 @@ pub struct DeviceStatus {
     /// Nodes that did not respond. Their events are missing.
     #[prost(string, repeated, tag = "9")]
     pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Up to 20 rollouts that the device has yet to finish, or has failed. Empty unless the caller has the EDITOR role.
+    /// Up to 20 rollouts that the device has yet to finish, or has failed. Empty unless the caller has the READER role.
     #[prost(message, repeated, tag = "230")]
     pub rollouts: ::prost::alloc::vec::Vec<DeviceRollout>,
 }

@@ -107,7 +107,7 @@ pub mod issuer {
             ::prost::alloc::string::String,
             ::prost::alloc::string::String,
         >,
-        /// The role in all folders: `auditor`, `viewer`, `device-writer`, `registry-writer`, `editor` or `admin`.
+        /// The role in all folders: `auditor`, `viewer`, `reader`, `device-writer`, `registry-writer`, `editor` or `admin`.
         #[prost(string, tag = "2")]
         pub role: ::prost::alloc::string::String,
         /// Folders, each with a role.

@@ -492,7 +492,7 @@ pub mod message_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Publishes and reads messages. Requires the EDITOR role, because viewers cannot read payloads.
+    /// Publishes and reads messages. Reads and traces require the READER role, and changes require EDITOR.
     #[derive(Debug, Clone)]
     pub struct MessageServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -628,7 +628,7 @@ pub mod message_service_client {
             self.inner.server_streaming(req, path, codec).await
         }
         /// Streams the packets of the selected clients on all nodes, across reconnects, with the outcome of each publish. The
-        /// first response confirms that the trace has started. Covers only folders in which the caller is an editor.
+        /// first response confirms that the trace has started. Covers only folders in which the caller is a reader.
         pub async fn trace(
             &mut self,
             request: impl tonic::IntoRequest<super::TraceRequest>,
@@ -738,7 +738,7 @@ pub mod message_service_server {
     > {
         crate::server::UnaryCodec::new()
     }
-    /// Publishes and reads messages. Requires the EDITOR role, because viewers cannot read payloads.
+    /// Publishes and reads messages. Reads and traces require the READER role, and changes require EDITOR.
     pub trait MessageService: Send + Sync + 'static {
         /// Publishes on behalf of a registry, device or broker, with the same rules as an MQTT publish. Returns once every
         /// subscriber's session has the message and, for a stored message, once it is on disk.
@@ -765,7 +765,7 @@ pub mod message_service_server {
             + Send
             + 'static;
         /// Streams the packets of the selected clients on all nodes, across reconnects, with the outcome of each publish. The
-        /// first response confirms that the trace has started. Covers only folders in which the caller is an editor.
+        /// first response confirms that the trace has started. Covers only folders in which the caller is a reader.
         fn trace(
             &self,
             request: Request<super::TraceRequest>,

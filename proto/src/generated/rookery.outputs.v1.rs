@@ -807,8 +807,8 @@ pub mod output_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Manages outputs. `List` and `Get` require the VIEWER role, and the other methods require EDITOR. No method returns a
-    /// secret.
+    /// Manages outputs. `List` and `Get` require the VIEWER role, `ListDeadLetters` requires READER, and the other
+    /// methods require EDITOR. No method returns a secret.
     #[derive(Debug, Clone)]
     pub struct OutputServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1289,8 +1289,8 @@ pub mod output_service_server {
     > {
         crate::server::UnaryCodec::new()
     }
-    /// Manages outputs. `List` and `Get` require the VIEWER role, and the other methods require EDITOR. No method returns a
-    /// secret.
+    /// Manages outputs. `List` and `Get` require the VIEWER role, `ListDeadLetters` requires READER, and the other
+    /// methods require EDITOR. No method returns a secret.
     pub trait OutputService: Send + Sync + 'static {
         /// Creates an output, or replaces all its settings. The output receives every matching message that is accepted after
         /// the call returns. Fails with PERMISSION_DENIED if the target requires a global admin and the caller is not one.

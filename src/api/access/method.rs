@@ -23,8 +23,11 @@ const LOGIN_SERVICE: &str = "rookery.admin.v1.LoginService";
 const INSPECTIONS: [&str; 5] = ["Get", "GetByName", "List", "ListDeviceTopicAliases", "ListOperations"];
 
 /// Services whose reads all return payloads, which viewers must not see.
-const PAYLOAD_SERVICES: [&str; 3] =
-    ["rookery.devices.v1.CommandService", "rookery.devices.v1.RolloutService", "rookery.devices.v1.TwinService"];
+const PAYLOAD_SERVICES: [&str; 3] = [
+    "rookery.devices.v1.CommandService",
+    "rookery.devices.v1.RolloutService",
+    "rookery.devices.v1.TwinService",
+];
 
 /// The request field and value that select monitoring data.
 const VIEW: (&str, &str) = ("device_view", "FULL");
@@ -233,7 +236,9 @@ fn needed(service: &str, method: &str, request: &MessageDescriptor) -> (Needed, 
         | ("rookery.fleet.v1.FleetService", "Export")
         | ("rookery.messages.v1.MessageService", "Follow" | "ReadStored" | "Trace")
         | ("rookery.outputs.v1.OutputService", "ListDeadLetters") => Needed::Action(ApiAction::ReadMessages),
-        _ if is_read(method) && PAYLOAD_SERVICES.contains(&service) => Needed::Action(ApiAction::ReadMessages),
+        _ if is_read(method) && PAYLOAD_SERVICES.contains(&service) => {
+            Needed::Action(ApiAction::ReadMessages)
+        }
         _ if service.starts_with("yandex.") && INSPECTIONS.contains(&method) => {
             if request.get_field_by_name(VIEW.0).is_some() {
                 return (Needed::Action(ApiAction::Read), Relaxation::View);

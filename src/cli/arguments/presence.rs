@@ -63,7 +63,7 @@ pub struct FindDevices {
     #[arg(long = "type", value_name = "TYPE")]
     pub device_type: Option<DeviceType>,
     /// Filter by a CEL expression over device.id, device.name, device.type, device.labels, online and offline_s.
-    /// Editors can also use config, state and in_sync, directly or on part("NAME"), and rollout("NAME")
+    /// Readers can also use config, state and in_sync, directly or on part("NAME"), and rollout("NAME")
     #[arg(long = "where", value_name = "EXPRESSION", value_parser = NonEmptyStringValueParser::new())]
     pub condition: Option<String>,
     /// Count the devices by the value of this expression instead of listing them

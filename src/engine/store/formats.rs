@@ -84,7 +84,9 @@ impl CatalogHandle {
         let written = self.proposer().format();
         (written + 1..=super::FORMATS.newest()).rev().find_map(|format| {
             let name = match format {
-                FORMAT_7 => of_existing_credentials(command).or_else(|| of_permissions(command)).or_else(|| of_reader_role(command)),
+                FORMAT_7 => of_existing_credentials(command)
+                    .or_else(|| of_permissions(command))
+                    .or_else(|| of_reader_role(command)),
                 FORMAT_5 => of_fifth_format(command),
                 FORMAT_4 => of_fourth_format(command).or_else(|| of_certificate_rules(command)),
                 FORMAT_3 => self.read(|catalog| of_third_format(command, catalog)),
