@@ -173,6 +173,11 @@ fn a_viewer_is_offered_what_viewers_may_do() {
 }
 
 #[test]
+fn a_reader_sees_payloads_and_no_button_that_changes_anything() {
+    run_of("reader.py", "", &Node::start(binary()));
+}
+
+#[test]
 fn an_offline_device_for_each_reason() {
     let root = repository();
     script::run_python(root, &root.join("tests/console/offline.py"), &[], &json!({ "program": binary() }));

@@ -271,6 +271,15 @@ cases!(passwords { only_generated_passwords_get_a_fast_hash, no_fast_hash_before
 
 cases!(folders { twins_and_commands, authorities_and_certificates, search_and_counts, history, reused_id });
 
+cases!(reader {
+    every_method,
+    only_its_folder,
+    live_views_consume_nothing,
+    command_line,
+    before_format_7,
+    the_previous_cli_gains_nothing,
+});
+
 cases!(sharing {
     noisy_neighbor,
     memory_below_the_quotas,

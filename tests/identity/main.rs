@@ -42,7 +42,7 @@ cases!(resources {
 
 // Single sign-on.
 cases!(console_login { through_a_load_balancer });
-cases!(login { device_flow, roles_and_audit, issuer_changes, expiry });
+cases!(login { device_flow, roles_and_audit, reader_role, issuer_changes, expiry });
 cases!(login_refusals { invalid_responses, invalid_id_tokens, unhealthy_issuer });
 
 // Authentication of MQTT clients.
@@ -50,6 +50,7 @@ cases!(tokens {
     paho_and_mqttjs_connect,
     each_rejection_has_its_reason,
     claims_become_labels,
+    exports_omit_copied_labels,
     devices_keep_their_owner,
     expiry_closes_the_connection,
     removing_a_binding_closes_its_connections,

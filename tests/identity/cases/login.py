@@ -149,6 +149,19 @@ def roles_and_audit(stage):
     company.check_secrecy()
 
 
+def reader_role(stage):
+    company = Company(stage)
+    node = company.node
+    node.run("device", "create", "pump", "--id", "pump", "--registry", "plant")
+    # The operator also matches the entries for viewer, which reader includes, and for device-writer.
+    cases = [({"role": "reader"}, "reader, device-writer"), ({"grants": {"default": "reader"}}, "reader in default")]
+    for mapping, roles in cases:
+        company.apply(roles=[*ROLES[:2], {"require": {"groups": "riga"}} | mapping])
+        reader, viewer = company.login("operator-1"), company.login("unverified-1")
+        same([node.rest("GET", "/rookery/v1/devices/pump/twin", token=it)[0] for it in (reader, viewer)], [200, 403])
+        assert f"{roles})" in node.run("device", "disable", "pump", token=reader, code=1)
+
+
 def issuer_changes(stage):
     # This provider does not accept HTTP Basic authentication.
     company = Company(stage, client_authentication="client_secret_post")

@@ -137,6 +137,22 @@ def claims_become_labels(stage):
     same((provider.requests("/jwks"), provider.requests("/.well-known/openid-configuration")), (1, 0))
 
 
+def exports_omit_copied_labels(stage):
+    """Applying an export turned a device's own claim into an operator's label, which meets label conditions."""
+    provider = Provider(stage)
+    keys = stage.secret(json.dumps(provider.jwks()))
+    fleet = MqttFleet(stage, issuers=[issuer(provider, {"labels_from": {"owner": "owner"}}, jwks=keys)])
+    node, path = fleet.node, f"/rookery/v1/registries/{REGISTRY}/rules"
+    fleet.connect(provider.token("pump", AUDIENCE, owner="claimed-owner"))
+    node.run("device", "add-labels", "pump", "--labels", "hall=assigned-hall")
+    assert "claimed-owner" in node.run("export")
+
+    rule = {"devices": {"type": "user"}, "subscribe": ["$devices/[owner={name}]/state"]}
+    same(node.rest("PUT", path, {"rules": [rule], "revision": node.rest("GET", path)[1]["revision"]})[0], 200)
+    exported = node.run("export")
+    assert "assigned-hall" in exported and "claimed-owner" not in exported, exported
+
+
 def devices_keep_their_owner(stage):
     provider = Provider(stage)
     static = {"name": "partner", "url": "https://partner.invalid", "jwks": stage.secret(json.dumps(provider.jwks()))}

@@ -1,0 +1,47 @@
+"""A reader sees every payload in the console, and no button that changes anything. Called as `cases.py` is."""
+
+import base64
+
+from browser import Browser
+
+from fleet import PLAN, call, rows
+
+CHANGES = {
+    *("Publish", "Edit", "Disable", "Delete", "Edit config", "Send a command", "Cancel command"),
+    *("New device", "New rollout", "Import", "Pause", "Resume", "Cancel rollout", "Roll back"),
+}
+
+registry = call("POST", "/iot-devices/v1/registries", {"folderId": "default", "name": "plant"})["response"]["id"]
+pump = call("POST", "/iot-devices/v1/devices", {"registryId": registry, "name": "pump"})["response"]["id"]
+call("PATCH", f"/rookery/v1/devices/{pump}/twin", {"config": {"mode": "economy"}})
+call("POST", f"/rookery/v1/devices/{pump}/commands", {"payload": base64.b64encode(b"open-valve").decode()})
+call("POST", f"/rookery/v1/registries/{registry}/rollouts", {"name": "v2", "spec": {"config": {"version": "second"}}})
+secret = call("POST", "/rookery/v1/tokens", {"name": "support", "role": "READER"})["secret"]
+
+
+def check_no_changes(browser):
+    offered = CHANGES.intersection(rows(browser, "main button"))
+    assert not offered, offered
+
+
+with Browser(PLAN["url"]) as browser:
+    browser.sign_in(secret)
+    menu = {each.text for each in browser.visible("nav a")}
+    assert {"Rollouts", "Live messages", "Stored messages", "Trace"} <= menu and "API tokens" not in menu, menu
+    pages = {
+        "devices": ["pump"],
+        f"devices/{pump}": ["economy", "open-valve"],
+        "rollouts": ["second"],
+        f"rollouts/{registry}/v2": ["second"],
+        f"messages?space={registry}": ["economy"],
+        f"registries/{registry}": ["plant"],
+    }
+    for page, texts in pages.items():
+        # Otherwise the previous page could pass for this one.
+        browser.open("nothing")
+        browser.heading("Page not found")
+        browser.open(page)
+        for text in texts:
+            browser.says(text)
+        check_no_changes(browser)
+    assert not (logged := browser.complaints()), logged
