@@ -9,7 +9,8 @@
 //!   the components, [`time_sync`] obtains the cluster time, the [`pause_recorder`] records downtime, and
 //!   [`listeners`] opens the ports.
 //! * Serving: [`backends`] implements the API. [`questions`] sends requests to peers, and [`answers`] handles them.
-//! * Monitoring: [`monitor`], [`metrics`] and the [`history`] behind the console's charts.
+//! * Monitoring: [`monitor`], [`metrics`] and the [`history`] behind the console's charts. The rounds of [`listening`]
+//!   advance the clock by which devices become silent.
 //! * Reloading, draining and shutdown: [`lifecycle`].
 
 mod answers;
@@ -17,6 +18,7 @@ mod backends;
 mod history;
 mod lifecycle;
 mod listeners;
+mod listening;
 mod metrics;
 mod monitor;
 mod parts;
@@ -387,6 +389,7 @@ fn watch(
     service.spawn(task::optional("rebalancing", rebalancing).boxed());
     let recording = Arc::clone(&conditions.history).run(Arc::clone(&conditions.usage));
     service.spawn(task::optional("history", recording).boxed());
+    service.spawn(task::essential("listening clock", listening::run(Arc::clone(store))).boxed());
     let settings = RolloutSettings {
         config_bytes_max: MessagePath(Arc::clone(environment)).payload_bytes_max(),
         topics: topic_options(&config.limits),

@@ -11,6 +11,7 @@ use rookery_engine::domain::amount::{self, BYTE_UNITS};
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::store::Feature;
 use serde_json::Value as Json;
 
 use crate::definition::Definition;
@@ -44,7 +45,8 @@ pub struct OutputPlan {
     pub warnings: Vec<InvalidKey>,
     pub(crate) needs_format_4: bool,
     pub(crate) needs_format_5: bool,
-    pub(crate) needs_format_7: bool,
+    /// The feature of format 7 that the output needs, if any.
+    pub(crate) format_7_feature: Option<Feature>,
     /// `None` keeps the stored secrets.
     pub(crate) secrets: Option<Secrets>,
 }
@@ -108,7 +110,7 @@ pub(crate) async fn plan(
     let reads_client_id = definition.expressions().any(|(_, it)| it.variables.contains("client_id"));
     let needs_format_4 = definition.needs_format_4();
     let needs_format_5 = definition.needs_format_5();
-    let needs_format_7 = definition.needs_format_7();
+    let format_7_feature = definition.format_7_feature();
     let output = Output {
         id: before.map_or_else(|| Output::id_of(rand::random()), |it| it.id),
         space,
@@ -130,7 +132,7 @@ pub(crate) async fn plan(
         differences,
         needs_format_4,
         needs_format_5,
-        needs_format_7,
+        format_7_feature,
         secrets,
     })
 }

@@ -131,8 +131,8 @@ impl Outputs {
             })
         };
         environment.catalog.until_writable(&put(output.clone())).await?;
-        if plan.needs_format_7 {
-            environment.catalog.until_supported(Feature::TWO_WAY_BRIDGES).await?;
+        if let Some(feature) = plan.format_7_feature {
+            environment.catalog.until_supported(feature).await?;
         } else if plan.needs_format_5 {
             environment.catalog.until_supported(Feature::OUTPUT_SETTINGS_0_5).await?;
         } else if plan.needs_format_4 {

@@ -4,7 +4,7 @@
 pub struct Question {
     #[prost(
         oneof = "question::Question",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 140, 10, 20, 21, 22, 23, 24, 120, 30, 31, 32, 33, 34, 130, 35, 60, 150, 151, 152"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 140, 10, 20, 21, 22, 23, 24, 120, 30, 31, 32, 33, 34, 130, 35, 60, 150, 151, 152, 160"
     )]
     pub question: ::core::option::Option<question::Question>,
 }
@@ -78,6 +78,8 @@ pub mod question {
         SessionTraffic(::prost::alloc::string::String),
         #[prost(message, tag = "152")]
         Trace(super::PollTrace),
+        #[prost(message, tag = "160")]
+        FlushActivity(super::FlushActivity),
     }
 }
 impl ::prost::Name for Question {
@@ -88,6 +90,19 @@ impl ::prost::Name for Question {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.node.v1.Question".into()
+    }
+}
+/// Stores the activity of the node's devices. The response is `done`, unless activity has been lost.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FlushActivity {}
+impl ::prost::Name for FlushActivity {
+    const NAME: &'static str = "FlushActivity";
+    const PACKAGE: &'static str = "rookery.node.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.node.v1.FlushActivity".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.node.v1.FlushActivity".into()
     }
 }
 /// Requests the node's metric history.

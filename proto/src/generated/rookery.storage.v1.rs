@@ -1578,6 +1578,182 @@ impl ::prost::Name for OnboardingItem {
         "type.googleapis.com/rookery.storage.v1.OnboardingItem".into()
     }
 }
+/// A command of the leader.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SilenceChange {
+    #[prost(oneof = "silence_change::Change", tags = "1, 2")]
+    pub change: ::core::option::Option<silence_change::Change>,
+}
+/// Nested message and enum types in `SilenceChange`.
+pub mod silence_change {
+    /// Every node has stored the reports that it had received when the round began.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Listened {
+        /// The round is ignored in another Raft term.
+        #[prost(uint64, tag = "1")]
+        pub term: u64,
+        /// Absent for a leader's first round, and after a failed or late round.
+        #[prost(uint32, optional, tag = "2")]
+        pub since_previous_ms: ::core::option::Option<u32>,
+    }
+    impl ::prost::Name for Listened {
+        const NAME: &'static str = "Listened";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.SilenceChange.Listened".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.SilenceChange.Listened".into()
+        }
+    }
+    /// Marks or unmarks each device, if that is still due.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Review {
+        #[prost(fixed64, tag = "1")]
+        pub at: u64,
+        #[prost(string, repeated, tag = "2")]
+        pub device_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    }
+    impl ::prost::Name for Review {
+        const NAME: &'static str = "Review";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.SilenceChange.Review".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.SilenceChange.Review".into()
+        }
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Change {
+        #[prost(message, tag = "1")]
+        Listened(Listened),
+        #[prost(message, tag = "2")]
+        Review(Review),
+    }
+}
+impl ::prost::Name for SilenceChange {
+    const NAME: &'static str = "SilenceChange";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.SilenceChange".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.SilenceChange".into()
+    }
+}
+/// An item of a snapshot.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SilenceItem {
+    #[prost(oneof = "silence_item::Item", tags = "1, 2, 3")]
+    pub item: ::core::option::Option<silence_item::Item>,
+}
+/// Nested message and enum types in `SilenceItem`.
+pub mod silence_item {
+    /// The listening clock.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Clock {
+        #[prost(uint64, tag = "1")]
+        pub elapsed_ms: u64,
+        /// The reading at which reports may last have been lost.
+        #[prost(uint32, optional, tag = "2")]
+        pub fault: ::core::option::Option<u32>,
+        /// The reading at which the cluster was restored from a backup.
+        #[prost(uint32, tag = "3")]
+        pub restored: u32,
+        /// Whether there has been a round since the first registry got a threshold.
+        #[prost(bool, tag = "4")]
+        pub has_round: bool,
+    }
+    impl ::prost::Name for Clock {
+        const NAME: &'static str = "Clock";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.SilenceItem.Clock".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.SilenceItem.Clock".into()
+        }
+    }
+    /// The reading at which the timers of a registry's devices were restarted.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Restart {
+        #[prost(string, tag = "1")]
+        pub registry_id: ::prost::alloc::string::String,
+        #[prost(uint32, tag = "2")]
+        pub at: u32,
+    }
+    impl ::prost::Name for Restart {
+        const NAME: &'static str = "Restart";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.SilenceItem.Restart".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.SilenceItem.Restart".into()
+        }
+    }
+    /// A silent device.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Mark {
+        #[prost(string, tag = "1")]
+        pub device_id: ::prost::alloc::string::String,
+        /// Whether the device has reported since it was marked.
+        #[prost(bool, tag = "2")]
+        pub has_reported: bool,
+    }
+    impl ::prost::Name for Mark {
+        const NAME: &'static str = "Mark";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.SilenceItem.Mark".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.SilenceItem.Mark".into()
+        }
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Item {
+        #[prost(message, tag = "1")]
+        Clock(Clock),
+        #[prost(message, tag = "2")]
+        Restart(Restart),
+        #[prost(message, tag = "3")]
+        Mark(Mark),
+    }
+}
+impl ::prost::Name for SilenceItem {
+    const NAME: &'static str = "SilenceItem";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.SilenceItem".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.SilenceItem".into()
+    }
+}
+/// The fields of the lifecycle events `silent` and `resumed`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SilenceDetails {
+    #[prost(fixed64, optional, tag = "1")]
+    pub last_report: ::core::option::Option<u64>,
+    /// For `silent`.
+    #[prost(uint32, optional, tag = "2")]
+    pub threshold_s: ::core::option::Option<u32>,
+    /// For `resumed`.
+    #[prost(bool, optional, tag = "3")]
+    pub has_reported: ::core::option::Option<bool>,
+}
+impl ::prost::Name for SilenceDetails {
+    const NAME: &'static str = "SilenceDetails";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.SilenceDetails".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.SilenceDetails".into()
+    }
+}
 /// An output of a registry or broker.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Output {
@@ -1782,6 +1958,9 @@ pub struct LifecycleEvent {
     /// From format 7 on.
     #[prost(enumeration = "DeviceType", tag = "250")]
     pub device_type: i32,
+    /// From format 7 on.
+    #[prost(message, optional, tag = "251")]
+    pub silence: ::core::option::Option<SilenceDetails>,
 }
 impl ::prost::Name for LifecycleEvent {
     const NAME: &'static str = "LifecycleEvent";
@@ -3234,7 +3413,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Body",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 150, 200, 55, 130, 60, 61, 170, 171"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 150, 200, 55, 130, 60, 61, 170, 171, 220"
     )]
     pub body: ::core::option::Option<command::Body>,
 }
@@ -3318,6 +3497,9 @@ pub mod command {
         /// Ignored unless the last pause ends where this period does. From format 5 on.
         #[prost(message, tag = "171")]
         RemovePause(super::Pause),
+        /// From format 7 on.
+        #[prost(message, tag = "220")]
+        ChangeSilence(super::SilenceChange),
     }
 }
 impl ::prost::Name for Command {
@@ -5362,7 +5544,7 @@ impl ::prost::Name for QueueAnswer {
 pub struct SnapshotItem {
     #[prost(
         oneof = "snapshot_item::Item",
-        tags = "1, 2, 3, 61, 153, 210, 220, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 150, 151, 152, 200, 201, 130, 60, 170, 180, 211, 212, 213"
+        tags = "1, 2, 3, 61, 153, 210, 220, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 150, 151, 152, 200, 201, 130, 60, 170, 180, 211, 212, 213, 221"
     )]
     pub item: ::core::option::Option<snapshot_item::Item>,
 }
@@ -5482,6 +5664,9 @@ pub mod snapshot_item {
         /// From format 6 on.
         #[prost(message, tag = "213")]
         DeferredClose(super::DeferredClose),
+        /// From format 7 on.
+        #[prost(message, tag = "221")]
+        Silence(super::SilenceItem),
     }
 }
 impl ::prost::Name for SnapshotItem {
@@ -5755,6 +5940,9 @@ pub struct DeviceMonitoring {
     pub device_id: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
     pub monitoring: ::core::option::Option<Monitoring>,
+    /// The reading of the listening clock at which the silence timer started. From format 7 on.
+    #[prost(uint32, tag = "3")]
+    pub heard: u32,
 }
 impl ::prost::Name for DeviceMonitoring {
     const NAME: &'static str = "DeviceMonitoring";

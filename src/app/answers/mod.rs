@@ -159,6 +159,15 @@ fn queues(inspection: Inspection) -> SessionQueues {
 }
 
 impl NodeAnswers {
+    async fn flush_activity(&self) -> Result<answer::Answer, Status> {
+        let Environment { space_actors, catalog, lease, .. } = &*self.environment;
+        // A node without a lease does not read its connections.
+        if lease.is_valid() && space_actors.flush_activity(catalog).await {
+            return Ok(answer::Answer::Done(Done {}));
+        }
+        Err(unavailable("the activity of some devices is not stored"))
+    }
+
     async fn decide(&self, question: question::Question) -> Result<answer::Answer, Status> {
         Ok(match question {
             question::Question::Details(_) => answer::Answer::Details(self.details().await),
@@ -182,6 +191,7 @@ impl NodeAnswers {
                 answer::Answer::HoldsToken(self.conditions.token.is(&hash))
             }
             question::Question::Usage(_) => answer::Answer::Usage(self.conditions.sharing.report()),
+            question::Question::FlushActivity(_) => self.flush_activity().await?,
             question::Question::Undrain(_) => {
                 self.conditions.drain.end();
                 answer::Answer::Done(Done {})

@@ -77,8 +77,9 @@ impl RunningNode {
         }
         let clean = timeout_at(deadline, all_closed(&self.environment)).await.is_ok();
         // The last messages and wills of the clients must reach the other nodes before this one reports that it has
-        // stopped. An unreachable node does not hold up the shutdown.
-        let _ = tokio::time::timeout(SENT_MAX, all_sent(&self.store)).await;
+        // stopped, and the devices' last activity must reach the log. An unreachable node does not hold up the shutdown.
+        let activity = self.environment.space_actors.flush_activity(&self.environment.catalog);
+        let _ = tokio::time::timeout(SENT_MAX, futures::future::join(all_sent(&self.store), activity)).await;
         self.outputs.stop().await;
         self.store.queues().hand_over().await;
         tracing::info!(target: LOG_TARGET, clean, "MQTT clients are disconnected");

@@ -36,17 +36,23 @@ pub enum LifecycleKind {
     Deleted,
     /// A command for the device finished.
     Command,
+    /// The device has not published for as long as its threshold.
+    Silent,
+    /// A silent device has published, or is no longer watched.
+    Resumed,
 }
 
 impl LifecycleKind {
     /// One event of each kind.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 8] = [
         Self::Connected,
         Self::Disconnected(End::Disconnected),
         Self::Created,
         Self::Updated,
         Self::Deleted,
         Self::Command,
+        Self::Silent,
+        Self::Resumed,
     ];
 
     /// The last level of the event's topic.
@@ -58,7 +64,14 @@ impl LifecycleKind {
             Self::Updated => "updated",
             Self::Deleted => "deleted",
             Self::Command => "command",
+            Self::Silent => "silent",
+            Self::Resumed => "resumed",
         }
+    }
+
+    /// Whether the event exists only for registries with `silent_after`.
+    pub const fn is_about_silence(self) -> bool {
+        matches!(self, Self::Silent | Self::Resumed)
     }
 
     /// Why a connection has ended.
@@ -68,7 +81,7 @@ impl LifecycleKind {
 
     /// The inverse of [`Self::as_str`] and [`Self::reason`].
     pub fn parse(text: &str, reason: Option<End>) -> Option<Self> {
-        let others = [Self::Connected, Self::Created, Self::Updated, Self::Deleted, Self::Command];
+        let others = Self::ALL.into_iter().filter(|kind| kind.reason().is_none());
         reason.map(Self::Disconnected).into_iter().chain(others).find(|kind| kind.as_str() == text)
     }
 }
@@ -93,6 +106,18 @@ pub struct LifecycleEvent {
     pub client: Option<(SmolStr, Option<IpAddr>)>,
     /// The finished command, for command events.
     pub command: Option<Arc<MailboxCommand>>,
+    pub silence: Option<SilenceDetails>,
+}
+
+/// The fields of the events `silent` and `resumed`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SilenceDetails {
+    /// `None` before the device's first report.
+    pub last_report: Option<Timestamp>,
+    /// For `silent`.
+    pub threshold_s: Option<u32>,
+    /// For `resumed`: false if the device merely stopped being watched.
+    pub has_reported: Option<bool>,
 }
 
 #[derive(Serialize)]
@@ -114,6 +139,12 @@ struct Payload<'a> {
     reason: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     command: Option<CommandFields<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_report_time: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    silent_after_s: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reported: Option<bool>,
 }
 
 /// The API representation of a command, without its payload.
@@ -166,19 +197,22 @@ impl LifecycleEvent {
 
     /// The JSON payload. `now` is used if the event has no timestamp.
     pub fn payload(&self, now: Timestamp) -> Bytes {
-        let milliseconds = self.at.unwrap_or(now).nanoseconds / 1_000_000;
+        let text = |at: Timestamp| Timestamp::from_nanoseconds(at.nanoseconds / 1_000_000 * 1_000_000).rfc3339();
         let payload = Payload {
             r#type: self.kind.as_str(),
             device_id: self.device.as_str(),
             device_name: &self.name,
             device_type: self.device_type.is_application().then(|| self.device_type.as_str()),
-            time: Timestamp::from_nanoseconds(milliseconds * 1_000_000).rfc3339(),
+            time: text(self.at.unwrap_or(now)),
             sequence: self.sequence,
             online: self.is_online,
             client_id: self.client.as_ref().map(|(client_id, _)| client_id.as_str()),
             address: self.client.as_ref().and_then(|(_, address)| address.map(|it| it.to_string())),
             reason: self.kind.reason().map(End::code),
             command: self.command.as_deref().map(CommandFields::of),
+            last_report_time: self.silence.and_then(|it| it.last_report).map(text),
+            silent_after_s: self.silence.and_then(|it| it.threshold_s),
+            reported: self.silence.and_then(|it| it.has_reported),
         };
         serde_json::to_vec(&payload).expect("texts and numbers are JSON").into()
     }

@@ -14,6 +14,7 @@
 //! * persistent sessions: each has a [`queue`], and [`placement`] assigns the queues' partitions to nodes;
 //! * resources: [`name`], [`labels`], [`credential`], [`log_options`], [`token`], [`output`], [`quota`], and the
 //!   [`catalog`] that holds them;
+//! * silent devices: the [`listening_clock`];
 //! * shared resources: the [`fairness`] rule, and [`memory`] thresholds;
 //! * device management: [`device_command`], [`twin`], the thresholds of [`silent_after`], and provisioning by a CA
 //!   ([`authority`], [`device_naming`]);
@@ -47,6 +48,7 @@ pub mod index;
 pub mod interest;
 pub mod kind;
 pub mod lifecycle;
+pub mod listening_clock;
 pub mod monitoring;
 pub mod names;
 mod narrow;

@@ -20,7 +20,7 @@ use super::waits::Waits;
 use super::wire;
 use crate::clock;
 use crate::domain::catalog::{
-    Catalog, Change, Command, CommandPart, IdempotencyKey, LastSeen, Mutation, NewToken, Operation, Outcome,
+    Catalog, Change, Command, CommandPart, IdempotencyKey, Mutation, NewToken, Operation, Outcome,
     SetPermanent, TokenCondition,
 };
 use crate::domain::id::{self, OperationId, TokenId};
@@ -28,11 +28,6 @@ use crate::domain::quota::CatalogLimits;
 use crate::domain::token::{ApiToken, Role, TokenHash, TokenProof};
 use crate::observe::histogram::Histogram;
 use crate::observe::traces;
-
-const LOG_TARGET: &str = "rookery::store::catalog";
-
-/// Maximum number of devices in one last-seen command, which keeps it far below the size limit. Longer lists are split.
-const LAST_SEEN_PER_COMMAND_MAX: Threshold = Threshold::new(1_000, 2);
 
 /// The largest command that is proposed without being split.
 const WHOLE_COMMAND_BYTES_MAX: Threshold = Threshold::new(512 * 1024, 1024);
@@ -406,22 +401,6 @@ impl CatalogHandle {
             // If a part is lost, applying the last part reports the error.
             self.proposer.try_submit(part, drop);
             number += 1;
-        }
-    }
-
-    /// Records when devices were last seen, without waiting. Failures are ignored, because later updates supersede this
-    /// one.
-    pub fn last_seen(&self, batch: Vec<LastSeen>) {
-        let mut rest = batch;
-        while !rest.is_empty() {
-            let later = rest.split_off(rest.len().min(LAST_SEEN_PER_COMMAND_MAX.get()));
-            let command = self.encode(&Command::LastSeen(rest));
-            self.proposer.try_submit(command, |response| {
-                if let Err(error) = response {
-                    tracing::debug!(target: LOG_TARGET, %error, "monitoring data is not stored");
-                }
-            });
-            rest = later;
         }
     }
 

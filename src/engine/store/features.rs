@@ -168,6 +168,8 @@ impl Feature {
     pub const STATUS_ONLY_AUTHENTICATORS: Self = Self::since(FORMAT_7, "authenticators with status_only");
     /// Bridges that receive topics which they also send.
     pub const TWO_WAY_BRIDGES: Self = Self::since(FORMAT_7, "bridges whose receive overlaps topics");
+    /// Output filters that match only the lifecycle events `silent` and `resumed`.
+    pub const SILENCE_OUTPUTS: Self = Self::since(FORMAT_7, "outputs of silent or resumed events");
     /// Keeping a paused bulk command unsent.
     pub const PAUSED_BULK_COMMANDS: Self = Self::since(FORMAT_7, "paused bulk commands");
     /// Devices of type `user` or `service`, and the identity sources that admit them.

@@ -12,6 +12,7 @@
 //!   [`memory_guard`] rejects growth while memory is low. [`snapshot_memory`] counts what a running snapshot keeps in
 //!   memory.
 //! * Time: [`pauses`] keeps downtime and clock steps from expiring sessions and messages.
+//! * Devices' [`activity`] is stored in batches, and [`silence`] marks the devices that have stopped reporting.
 //! * Startup: [`duty`] retries startup changes such as [`limits`], and [`certificates`] is a one-time migration.
 //! * [`queues`] is the other replicated state: the messages of persistent sessions, shared subscriptions and outputs.
 //!   [`isolation`] limits the effects of a stopped partition, and [`verification`] compares replicas on request.
@@ -24,6 +25,7 @@
 //! Invariants: storage wire types stay in [`wire`]. Raft is not visible above this module, and this module uses no
 //! actors or sockets. Lock order: the catalog's lock comes before any lock of a [`replica::ApplyObserver`].
 
+mod activity;
 pub mod backup;
 pub mod catalog;
 mod certificates;
@@ -54,6 +56,7 @@ pub mod replica;
 pub mod rollout_inbox;
 mod rollouts;
 pub mod sessions;
+mod silence;
 mod snapshot_memory;
 mod tick_pacing;
 pub mod verification;

@@ -23,6 +23,7 @@ use super::limits::ConfiguredLimits;
 use super::queues::destinations::SubscriberIndex;
 use super::queues::{QueueDirectory, QueueSignals, Queues};
 use super::replica::{ApplyObserver, CatalogReplica};
+use super::silence::SilenceReview;
 use crate::domain::memory::unsaved_queue_bytes_max;
 use crate::domain::placement::StorageSettings;
 use crate::domain::quota::CatalogLimits;
@@ -93,6 +94,7 @@ pub struct Store {
     limits: ConfiguredLimits,
     _certificates: Option<Background>,
     _leading: Background,
+    _silence: Background,
     spool_sweeper: OnceLock<Background>,
 }
 
@@ -134,6 +136,7 @@ pub async fn open(
         status: node.status(),
         members: node.members(),
     };
+    let silence = SilenceReview { catalog: catalog.clone(), lease: node.lease(), status: node.status() };
     let sync_times = options.sync_times;
     Ok(Store {
         queues,
@@ -148,6 +151,7 @@ pub async fn open(
         limits,
         _certificates: certificates,
         _leading: leading.start(),
+        _silence: silence.start(),
         spool_sweeper: OnceLock::new(),
     })
 }

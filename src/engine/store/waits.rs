@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
@@ -37,6 +38,17 @@ pub(super) struct Waits {
     /// Signals that a rollout may have changed.
     pub(super) rollouts: watch::Sender<()>,
     pub(super) rollout_inbox: RolloutInbox,
+    pub(super) activity: Arc<ActivityWrites>,
+    /// When this node last saw the listening clock advance.
+    pub(super) listened_at: Mutex<Option<Instant>>,
+}
+
+/// The batches of device activity that this node has proposed.
+#[derive(Default)]
+pub(super) struct ActivityWrites {
+    /// Each pending batch holds a receiver.
+    pub(super) pending: Mutex<watch::Sender<()>>,
+    pub(super) has_failed: AtomicBool,
 }
 
 impl Waits {

@@ -1,6 +1,11 @@
 //! Detects output settings that an older release cannot run. Any node may run an output, so these need a newer format.
 
-use super::Definition;
+use rookery_engine::domain::address::LIFECYCLE;
+use rookery_engine::domain::lifecycle::LifecycleKind;
+use rookery_engine::domain::output::Intake;
+use rookery_engine::store::Feature;
+
+use super::{Definition, lifecycle_kinds};
 use super::target::TargetKeys;
 
 impl TargetKeys {
@@ -15,6 +20,19 @@ impl TargetKeys {
 }
 
 impl Definition {
+    pub fn format_7_feature(&self) -> Option<Feature> {
+        let selects_only_silence = |filter: &str| {
+            filter.starts_with(LIFECYCLE) && lifecycle_kinds(filter).all(LifecycleKind::is_about_silence)
+        };
+        match &self.intake {
+            _ if self.receives_what_it_sends() => Some(Feature::TWO_WAY_BRIDGES),
+            Intake::Topics(filters) if filters.iter().any(|it| selects_only_silence(it)) => {
+                Some(Feature::SILENCE_OUTPUTS)
+            }
+            _ => None,
+        }
+    }
+
     pub fn needs_format_5(&self) -> bool {
         self.target.needs_format_5() || self.expressions().any(|(_, expression)| expression.format >= 5)
     }

@@ -297,6 +297,12 @@ fn check_filters(
 /// The placeholder ID for previewing an output whose registry does not exist yet.
 pub const SOME_REGISTRY: &str = "REGISTRY";
 
+/// The kinds of lifecycle events that a filter can match.
+fn lifecycle_kinds(filter: &str) -> impl Iterator<Item = LifecycleKind> {
+    let matches = move |kind: &LifecycleKind| intersect(filter, &format!("{LIFECYCLE}/+/{}", kind.as_str())).is_some();
+    LifecycleKind::ALL.into_iter().filter(matches)
+}
+
 /// Why a filter can never match, if so. Such an output would report `ok` without ever sending anything.
 fn cannot_select(filter: &str, space: &SpaceId) -> Option<String> {
     let first = filter.split('/').next().filter(|first| first.starts_with('$'))?;
@@ -316,9 +322,7 @@ fn cannot_select(filter: &str, space: &SpaceId) -> Option<String> {
         }
         ME => format!("{ME}/registry"),
         LIFECYCLE => {
-            let kinds = LifecycleKind::ALL.map(LifecycleKind::as_str);
-            let selects =
-                kinds.iter().any(|kind| intersect(filter, &format!("{LIFECYCLE}/+/{kind}")).is_some());
+            let selects = lifecycle_kinds(filter).next().is_some();
             return (!selects)
                 .then(|| "selects nothing: lifecycle events are $lifecycle/DEVICE/TYPE".to_owned());
         }

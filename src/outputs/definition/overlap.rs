@@ -45,7 +45,7 @@ impl Definition {
     }
 
     /// Whether release 0.6 would reject the bridge as a loop.
-    pub fn needs_format_7(&self) -> bool {
+    pub(super) fn receives_what_it_sends(&self) -> bool {
         let (receive, topics) = self.bridge_filters();
         receive.iter().any(|filter| first_overlap(&topics, filter).is_some())
     }

@@ -129,7 +129,7 @@ fn a_bridge_that_receives_what_it_sends_needs_mqtt_5() {
         let bridge =
             read(json!({ "topics": [topic], "mqtt": { "url": "mqtt://a", "receive": [filter] } })).unwrap();
         let TargetKeys::Mqtt(mqtt) = &bridge.target else { panic!("{bridge:?}") };
-        let found = (mqtt.is_two_way, bridge.needs_format_7(), bridge.overlap_warnings().len());
+        let found = (mqtt.is_two_way, bridge.format_7_feature().is_some(), bridge.overlap_warnings().len());
         assert_eq!(found, (is_two_way, needs_format_7, warnings), "{topic} {filter}");
     }
 }
@@ -186,4 +186,19 @@ proptest::proptest! {
 fn a_registry_that_does_not_exist_yet_may_have_any_id() {
     let keys = json!({ "topics": ["$registries/plant-id/events"], "http": { "url": "https://example.com" } });
     assert!(Definition::read(&keys, &SpaceId::Registry(RegistryId::new(SOME_REGISTRY))).is_ok());
+}
+
+/// Release 0.6 rejects such a filter, because it selects none of that release's events.
+#[test]
+fn a_filter_for_only_the_events_about_silence_needs_format_7() {
+    for (topic, needs_format_7) in [
+        ("$lifecycle/+/silent", true),
+        ("$lifecycle/d1/resumed", true),
+        ("$lifecycle/+/connected", false),
+        ("$lifecycle/#", false),
+        ("plant/silent", false),
+    ] {
+        let output = read(json!({ "topics": [topic], "mqtt": { "url": "mqtt://a" } })).unwrap();
+        assert_eq!(output.format_7_feature().is_some(), needs_format_7, "{topic}");
+    }
 }

@@ -485,6 +485,9 @@ impl ConnectionActor {
             let stored = |it: &Catalog| it.session(session.session_lease.id).map(|stored| stored.device_type);
             session.device_type = self.environment.catalog.read(stored).unwrap_or(DeviceType::User);
         }
+        if let Some(reporter) = session.reporter.clone() {
+            self.link.publish_watcher.get_or_init(|| reporter);
+        }
         self.phase = Phase::Live(Box::new(session));
         Flow::Continue
     }

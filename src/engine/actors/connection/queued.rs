@@ -231,6 +231,8 @@ impl LiveSession {
             let rejection = self.space.queue_allowance.rejection();
             (MessageRefusal::NotStored(rejection.clone().into()), rejection.to_string())
         };
+        // A full queue must not make a healthy device silent.
+        self.note(shard, Activity::Publish);
         let response = match shard.is_withheld(slot) {
             true => RefusalResponse::Withhold,
             false => self.response(environment, version(shard, slot), packet, &refusal),
@@ -273,6 +275,7 @@ impl LiveSession {
             || self.response(environment, version(shard, slot), packet, &refusal) == RefusalResponse::Withhold
         {
             self.withheld_stored_for = Some(partition);
+            self.note(shard, Activity::Publish);
             self.withhold(environment, shard, slot, packet, (&refusal, partition));
         }
         self.withheld_stored_for.is_some()

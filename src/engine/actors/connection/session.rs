@@ -76,7 +76,7 @@ pub struct LiveSession {
     full_at_ns: u64,
     /// The minute, wrapping around, in which messages that were dropped at the rate limit were last reported.
     pub(super) rate_reported_in_minute: Option<u16>,
-    reporter: Option<Rc<Reporter>>,
+    pub(super) reporter: Option<Rc<Reporter>>,
 }
 
 impl LiveSession {

@@ -1,5 +1,7 @@
 //! A connection's timers: the CONNECT timeout, keep-alive and redelivery.
 
+use std::rc::Rc;
+
 use super::state::ShardState;
 use super::wheel::TICK_MS;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
@@ -75,6 +77,12 @@ impl ShardState {
             self.handle().counters.keep_alive_timeouts.add(1);
             link.request_close(CloseReason::KeepAliveTimeout);
             return;
+        }
+        let awaits_puback = outbox.acknowledgements.as_ref().is_some_and(|state| !state.pending.is_empty());
+        if let Some(watcher) = link.publish_watcher.get()
+            && (awaits_puback || link.is_paused_at_publish() || self.is_withheld(self.slot(target)))
+        {
+            Rc::clone(watcher).note_held_back(self.time());
         }
         // The partition has not sent a page in time.
         self.release_responses(target);

@@ -1,12 +1,14 @@
 //! The state that a connection's actor, read stream and outbox share.
 
-use std::cell::{Cell, Ref, RefCell};
+use std::cell::{Cell, OnceCell, Ref, RefCell};
+use std::rc::Rc;
 use std::task::Waker;
 
 use super::buffer::Transport;
 use super::pause::PauseReason;
 use crate::actors::client_trace::tap::{ConnectionTap, PacketNotes};
 use crate::actors::close::CloseReason;
+use crate::domain::timestamp::Timestamp;
 use crate::mqtt::version::Version;
 
 /// Whether a connection has a backlog to send: retained messages, held live messages, device commands or queued
@@ -55,6 +57,11 @@ pub enum LargePacket {
     Admitted { since_tick: u32 },
 }
 
+/// Learns that the server still holds back a client's PUBLISH. A client that waits for its PUBACK is not silent.
+pub trait PublishWatcher {
+    fn note_held_back(self: Rc<Self>, now: Timestamp);
+}
+
 /// The shared part of a connection: its actor, its read stream and its outbox hold it, all on one thread.
 pub struct Link {
     /// The byte stream. Borrowed for the length of one read or write only.
@@ -97,6 +104,8 @@ pub struct Link {
     pub read_turn: Cell<ReadTurn>,
     /// Set while the connection is traced.
     pub tap: RefCell<Option<Box<ConnectionTap>>>,
+    /// Set for the connection of a device.
+    pub publish_watcher: OnceCell<Rc<dyn PublishWatcher>>,
 }
 
 impl Link {
@@ -123,6 +132,7 @@ impl Link {
             backlog: Cell::new(BacklogState::Over),
             read_turn: Cell::new(ReadTurn::None),
             tap: RefCell::new(None),
+            publish_watcher: OnceCell::new(),
         }
     }
 
@@ -212,6 +222,11 @@ impl Link {
         self.is_paused()
             || self.read_again_at.get().is_some()
             || self.large_packet.get() == LargePacket::Waiting
+    }
+
+    /// Whether the connection is paused at a PUBLISH.
+    pub fn is_paused_at_publish(&self) -> bool {
+        self.paused.get().is_some_and(PauseReason::is_at_publish)
     }
 
     /// Whether a close has been requested.

@@ -30,3 +30,10 @@ pub enum PauseReason {
     /// A publish rate limit is reached. Ends at the tick.
     Rate,
 }
+
+impl PauseReason {
+    /// Whether the packet that waits is a PUBLISH.
+    pub const fn is_at_publish(self) -> bool {
+        !matches!(self, Self::Connect | Self::Subscriptions | Self::Backlog)
+    }
+}

@@ -8,7 +8,8 @@ use std::rc::Rc;
 
 use actix::prelude::Addr;
 
-use crate::actors::address::post::post;
+use crate::actors::address::post::{PostError, post};
+use crate::actors::shard::link::PublishWatcher;
 use crate::actors::space_actor::SpaceActor;
 use crate::actors::space_actor::messages::{ActivityReport, DeviceActivity};
 use crate::domain::id::DeviceId;
@@ -16,6 +17,8 @@ use crate::domain::timestamp::Timestamp;
 
 thread_local! {
     static ACTIVE: RefCell<Vec<Rc<Reporter>>> = const { RefCell::new(Vec::new()) };
+    /// Whether a report has found a full mailbox since the last [`flush`].
+    static HAS_LOST_REPORT: Cell<bool> = const { Cell::new(false) };
 }
 
 /// The activity of one device connection since its last report.
@@ -62,6 +65,12 @@ impl Reporter {
     }
 }
 
+impl PublishWatcher for Reporter {
+    fn note_held_back(self: Rc<Self>, now: Timestamp) {
+        self.note(Activity::Publish, now);
+    }
+}
+
 /// Reports all activity of this thread since the last call. A report for an actor that has ended is dropped: the
 /// device's next report goes to its successor.
 #[expect(clippy::mutable_key_type, reason = "an address is hashed by its identity, which does not change")]
@@ -78,6 +87,14 @@ pub fn report() {
         by_actor.entry(reporter.space_actor.clone()).or_default().push(activity);
     }
     for (actor, activities) in by_actor {
-        let _ = post(&actor, ActivityReport { activities });
+        if post(&actor, ActivityReport { activities }) == Err(PostError::Overloaded) {
+            HAS_LOST_REPORT.set(true);
+        }
     }
+}
+
+/// As [`report`]. Returns whether all reports since the last flush have reached their actors.
+pub(super) fn flush() -> bool {
+    report();
+    !HAS_LOST_REPORT.take()
 }

@@ -233,6 +233,15 @@ impl Message for ActivityReport {
     type Result = ();
 }
 
+/// Proposes the activity that the actor has collected.
+pub struct ProposeActivity {
+    pub proposed: tokio::sync::oneshot::Sender<()>,
+}
+
+impl Message for ProposeActivity {
+    type Result = ();
+}
+
 /// The activity of one device connection since its last report.
 #[derive(Debug, Clone)]
 pub struct DeviceActivity {

@@ -8,7 +8,7 @@ use actix::prelude::Handler;
 use bytes::Bytes;
 
 use super::SpaceActor;
-use super::messages::{ActivityReport, DeviceDeleted, MonitoringStored, StoredDelivery};
+use super::messages::{ActivityReport, DeviceDeleted, MonitoringStored, ProposeActivity, StoredDelivery};
 use crate::actors::message::OutgoingMessage;
 use crate::actors::routing::fan_out;
 use crate::domain::address::CanonicalTopic;
@@ -133,13 +133,13 @@ impl SpaceActor {
         self.monitoring.sent = due;
         self.monitoring.ticks += 1;
         if self.monitoring.ticks >= PROPOSAL_TICKS {
-            self.monitoring.ticks = 0;
             self.propose_last_seen();
         }
     }
 
     /// Proposes the pending updates. On failure, such as a full disk, they are dropped; later activity replaces them.
     fn propose_last_seen(&mut self) {
+        self.monitoring.ticks = 0;
         let unproposed = std::mem::take(&mut self.monitoring.unproposed);
         if unproposed.is_empty() {
             return;
@@ -193,6 +193,16 @@ impl Handler<MonitoringStored> for SpaceActor {
 
     fn handle(&mut self, message: MonitoringStored, _context: &mut Self::Context) {
         self.send_message_here(&message.0);
+    }
+}
+
+impl Handler<ProposeActivity> for SpaceActor {
+    type Result = ();
+
+    fn handle(&mut self, message: ProposeActivity, _context: &mut Self::Context) {
+        self.propose_last_seen();
+        // The requester may have stopped waiting.
+        let _ = message.proposed.send(());
     }
 }
 

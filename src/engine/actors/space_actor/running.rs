@@ -6,12 +6,14 @@ use std::sync::Arc;
 use actix::prelude::{Actor, ActorContext as _, Addr, Handler};
 use actix_rt::ArbiterHandle;
 use parking_lot::RwLock;
+use tokio::sync::oneshot;
 
-use super::messages::SpaceDeleted;
-use super::{SpaceActor, SpaceServices};
+use super::messages::{ProposeActivity, SpaceDeleted};
+use super::{SpaceActor, SpaceServices, activity};
 use crate::actors::address::post::post_always;
 use crate::actors::space::Space;
 use crate::domain::principal::SpaceId;
+use crate::store::CatalogHandle;
 
 /// The running actors, one for each space that a session of this node has used.
 pub struct SpaceActors {
@@ -45,6 +47,28 @@ impl SpaceActors {
     /// The actor of a space, if it runs.
     pub fn find(&self, id: &SpaceId) -> Option<Addr<SpaceActor>> {
         self.running.read().get(id).filter(|known| known.connected()).cloned()
+    }
+
+    /// Stores all activity of this node's devices. Returns whether none has been lost since the last call.
+    pub async fn flush_activity(&self, catalog: &CatalogHandle) -> bool {
+        let mut is_complete = true;
+        for arbiter in &self.arbiters {
+            let (sender, flushed) = oneshot::channel();
+            arbiter.spawn_fn(move || {
+                let _has_stopped_waiting = sender.send(activity::flush());
+            });
+            is_complete &= flushed.await.unwrap_or(false);
+        }
+        let mut proposals = Vec::new();
+        for (_, address) in self.running.read().iter().filter(|(id, _)| matches!(id, SpaceId::Registry(_))) {
+            let (proposed, proposal) = oneshot::channel();
+            post_always(address, ProposeActivity { proposed });
+            proposals.push(proposal);
+        }
+        for proposal in proposals {
+            let _is_deleted = proposal.await;
+        }
+        catalog.is_activity_stored().await && is_complete
     }
 
     /// Stops the actor of a deleted space, if it runs.

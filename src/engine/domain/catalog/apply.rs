@@ -57,6 +57,7 @@ impl Catalog {
             Command::TokenUsed { id, at } => self.note_token_use(&id, at),
             Command::SetPermanent(message) => self.set_permanent(position, message, events)?,
             Command::LastSeen(batch) => self.last_seen(batch, events),
+            Command::ChangeSilence(change) => self.change_silence(change, events),
             Command::SetLimits(limits) => self.limits = limits,
             Command::ChangeQuotas(folder, changes) => self.change_quotas(folder, changes)?,
             Command::CloseSession(input) => self.close_session(position, &input, events),

@@ -20,6 +20,7 @@ use super::resources::operation::IdempotencyKey;
 use super::resources::put_command::Put;
 use super::resources::space_settings::SpaceSettingsPatch;
 use crate::domain::connection_event::End;
+use super::silence::silence_change::SilenceChange;
 use crate::domain::credential::{CertificateDigest, CredentialReference, Fingerprint};
 use crate::domain::device_type::DeviceType;
 use crate::domain::fairness::QuotaChanges;
@@ -60,6 +61,8 @@ pub enum Command {
     SetPermanent(SetPermanent),
     /// Records when devices were last seen. Unknown devices are skipped.
     LastSeen(Vec<LastSeen>),
+    /// Advances the listening clock, or marks silent devices. From format 7 on.
+    ChangeSilence(SilenceChange),
     /// Replaces the limits.
     SetLimits(CatalogLimits),
     /// Sets or removes quotas of a folder. From format 4 on.

@@ -20,6 +20,7 @@
 //! * [`device_commands`] and [`rollouts`];
 //! * [`provisioning`]: CAs, issuers and authenticators;
 //! * [`outgoing`]: outputs and lifecycle events;
+//! * [`silence`]: devices that have stopped reporting;
 //! * [`fairness`]: fair shares and folder quotas;
 //! * [`queries`]: lists, search and their indices.
 
@@ -44,6 +45,7 @@ mod queues;
 mod resources;
 mod rollouts;
 mod session_state;
+mod silence;
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -98,4 +100,6 @@ pub use session_state::persistent_table::ExpiryCap;
 pub use session_state::shared_subscription_table::SharedSubscription;
 pub use session_state::shared_subscriptions::SHARED_SUBSCRIPTION_MEMBERS_MAX;
 pub use session_state::will_table::{PendingWill, WillFate, WillKey, WillStage};
+pub use silence::silence_change::SilenceChange;
+pub use silence::silence_table::SilenceItem;
 pub use state::Catalog;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::record::Record;
+use super::silence::silence_table::SilenceItem;
 use crate::domain::rollout::progress::RolloutState;
 use crate::domain::stamp::Stamp;
 
@@ -35,6 +36,10 @@ impl PortableRecords {
             }
             Record::Rollout(rollout) if rollout.state == RolloutState::Running => {
                 Arc::make_mut(rollout).state = RolloutState::PausedByRestore;
+                true
+            }
+            Record::Silence(SilenceItem::Clock(clock)) => {
+                *clock = clock.after_restore();
                 true
             }
             Record::Epoch { .. }

@@ -14,12 +14,14 @@ use super::resources::operation::{IdempotencyRecord, Operation};
 use super::session_state::persistent_table::ExpiryCap;
 use super::session_state::shared_subscription_table::SharedSubscription;
 use super::session_state::will_table::PendingWill;
+use super::silence::silence_table::SilenceItem;
 use super::state::Catalog;
 use crate::domain::credential::{Certificate, Password};
 use crate::domain::device_command::MailboxCommand;
 use crate::domain::fairness::FolderQuotas;
 use crate::domain::id::{DeviceId, FolderId, RegistryId};
 use crate::domain::identity::{HttpAuthenticator, Issuer, IssuerDiscovery};
+use crate::domain::listening_clock::Reading;
 use crate::domain::monitoring::MonitoringRecord;
 use crate::domain::output::Output;
 use crate::domain::placement::{DataLoss, Placement, StorageSettings};
@@ -85,7 +87,11 @@ pub enum Record {
     Monitoring {
         device: DeviceId,
         monitoring: Arc<MonitoringRecord>,
+        /// When the device's silence timer started.
+        heard: Reading,
     },
+    /// A part of the state behind silent devices.
+    Silence(SilenceItem),
     /// The epoch of a serving node.
     Epoch {
         /// The node's Raft ID.
@@ -199,9 +205,10 @@ impl Catalog {
             .messages
             .iter()
             .map(|(space, message)| Record::Message { space: space.clone(), message: Arc::clone(message) });
-        let monitoring = self.monitoring.iter().map(|(device, monitoring)| Record::Monitoring {
+        let monitoring = self.monitoring.iter().map(|(device, monitoring, heard)| Record::Monitoring {
             device: device.clone(),
             monitoring: Arc::new(monitoring),
+            heard,
         });
         std::iter::once(Record::Limits(self.limits.clone()))
             .chain(self.has_format_4.then_some(Record::Format4))
@@ -224,6 +231,7 @@ impl Catalog {
             .chain(self.tokens.values().cloned().map(Record::Token))
             .chain(messages)
             .chain(monitoring)
+            .chain(self.silence.items().map(Record::Silence))
             .chain(self.records_of_connections())
             .chain(self.certificates_are_clean.then_some(Record::CertificatesAreClean))
             .chain(self.parts.values().cloned().map(Record::Part))

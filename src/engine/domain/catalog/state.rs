@@ -34,6 +34,7 @@ use super::rollouts::rollout_table::RolloutTable;
 use super::session_state::persistent_table::PersistentSessions;
 use super::session_state::shared_subscription_table::SharedSubscriptionTable;
 use super::session_state::will_table::WillTable;
+use super::silence::silence_table::SilenceTable;
 use crate::domain::credential::CertificateDigest;
 use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, RegistryId, TokenId};
 use crate::domain::placement::{DataLoss, Placement, StorageSettings};
@@ -64,6 +65,7 @@ pub struct Catalog {
     pub(super) tokens: OrdMap<TokenId, Arc<ApiToken>>,
     pub(super) messages: Messages,
     pub(super) monitoring: ActivityTable,
+    pub(super) silence: SilenceTable,
     /// The sessions of open connections.
     pub(super) sessions: Sessions,
     pub(super) persistent: PersistentSessions,
@@ -254,6 +256,7 @@ impl Catalog {
             parts: OrdMap::new(),
             running_time: RunningTime::default(),
             certificates_are_clean: false,
+            silence: self.silence.after_restore(),
             ..self.without_carriers().with_rollouts_paused()
         }
     }
@@ -310,6 +313,7 @@ impl Catalog {
     #[must_use]
     pub fn restored_with_sessions(&self, deadline: Timestamp) -> Self {
         let mut restored = Self { wills: WillTable::default(), losses: OrdMap::new(), ..self.clone() };
+        restored.silence = self.silence.after_restore();
         restored.finish_expiry_caps();
         while !restored.endings.is_empty() {
             restored.end_next_piece(None, &mut Vec::new());

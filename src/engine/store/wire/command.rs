@@ -27,6 +27,7 @@ use super::session::{
     close_from_wire, close_to_wire, id_from_wire, id_to_wire, open_from_wire, open_to_wire,
     subscriptions_from_wire, subscriptions_to_wire,
 };
+use super::silence::{silence_change_from_wire, silence_change_to_wire};
 use super::{WireError, is_known, required};
 use crate::domain::catalog::{
     CertificateLocation, CleanCertificates, Command, CommandPart, LastSeen, Mutation, NewToken, SetPermanent,
@@ -52,6 +53,7 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
         Command::LastSeen(batch) => {
             Body::LastSeen(pb::LastSeenBatch { entries: batch.iter().map(last_seen_to_wire).collect() })
         }
+        Command::ChangeSilence(change) => Body::ChangeSilence(silence_change_to_wire(change)),
         Command::SetLimits(limits) => Body::SetLimits(limits_to_wire(limits)),
         Command::ChangeQuotas(folder, changes) => Body::ChangeQuotas(quotas_to_wire(folder, changes)),
         Command::OpenSession(open) => Body::OpenSession(open_to_wire(open, format)),
@@ -124,6 +126,7 @@ fn command_from_wire(body: Body) -> Result<Command, WireError> {
             let entries = batch.entries.into_iter().map(last_seen_from_wire);
             Command::LastSeen(entries.collect::<Result<_, _>>()?)
         }
+        Body::ChangeSilence(change) => Command::ChangeSilence(silence_change_from_wire(change)?),
         Body::SetLimits(limits) => Command::SetLimits(limits_from_wire(limits)),
         Body::ChangeQuotas(changes) => quota_changes_from_wire(&changes)?,
         Body::OpenSession(open) => Command::OpenSession(open_from_wire(open)?),

@@ -6,9 +6,9 @@
 //!
 //! Reading order: [`resource`] and [`rules`] encode values. [`command`] is the envelope for the commands in [`change`],
 //! [`put`], [`session`], [`persistent`], [`partitions`], [`outputs`], [`identity`], [`external`], [`mailbox`],
-//! [`provisioning`], [`rollouts`] and [`quotas`]. [`operation`] encodes the API's record of a change, and [`snapshot`]
-//! the whole catalog with its [`endings`]. [`queue`], [`queue_request`] and [`exchanges`] encode the data of
-//! partitions. [`loading`] runs the threads that turn decoded records into a catalog.
+//! [`provisioning`], [`rollouts`], [`silence`] and [`quotas`]. [`operation`] encodes the API's record of a change, and
+//! [`snapshot`] the whole catalog with its [`endings`]. [`queue`], [`queue_request`] and [`exchanges`] encode the data
+//! of partitions. [`loading`] runs the threads that turn decoded records into a catalog.
 
 mod change;
 mod command;
@@ -32,6 +32,7 @@ mod resource;
 mod rollouts;
 mod rules;
 mod session;
+mod silence;
 mod snapshot;
 
 pub use command::{decode_command, encode_command};

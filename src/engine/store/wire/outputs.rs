@@ -11,6 +11,7 @@ use super::device_type::{device_type_from_wire, device_type_to_wire};
 use super::mailbox::{device_command_from_wire, device_command_to_wire};
 use super::persistent::partition_from_wire;
 use super::resource::{own, publisher_from_wire, publisher_to_wire, space_from_wire, space_to_wire, time};
+use super::silence::{silence_details_from_wire, silence_details_to_wire};
 use super::{WireError, required};
 use crate::domain::catalog::OutputChange;
 use crate::domain::connection_event::End;
@@ -149,6 +150,7 @@ pub(super) fn lifecycle_to_wire(event: &LifecycleEvent) -> pb::LifecycleEvent {
         client_id: client_id.map(Into::into),
         address: address.flatten().map(|it| it.to_string()).unwrap_or_default(),
         command: event.command.as_deref().map(device_command_to_wire),
+        silence: event.silence.map(silence_details_to_wire),
     }
 }
 
@@ -164,5 +166,6 @@ pub(super) fn lifecycle_from_wire(event: pb::LifecycleEvent) -> Result<Lifecycle
         is_online: event.is_online,
         client: event.client_id.map(|client_id| (client_id.into(), event.address.parse().ok())),
         command: event.command.map(device_command_from_wire).transpose()?,
+        silence: event.silence.map(silence_details_from_wire),
     })
 }

@@ -43,6 +43,7 @@ use super::rollouts::{
 };
 use super::rules::{rules_from_wire, rules_to_wire};
 use super::session::{session_from_wire, session_to_wire};
+use super::silence::{silence_item_from_wire, silence_item_to_wire};
 use super::{WireError, is_known, loading, required};
 use crate::domain::catalog::{Catalog, ImportError, Record, RegistryRules};
 use crate::domain::id::{DeviceId, RegistryId};
@@ -285,10 +286,12 @@ fn record_to_wire(record: &Record) -> Item {
             space: Some(space_to_wire(space)),
             message: Some(message_to_wire(message)),
         }),
-        Record::Monitoring { device, monitoring } => Item::Monitoring(pb::DeviceMonitoring {
+        Record::Monitoring { device, monitoring, heard } => Item::Monitoring(pb::DeviceMonitoring {
             device_id: device.to_string(),
             monitoring: Some(monitoring_to_wire(monitoring)),
+            heard: *heard,
         }),
+        Record::Silence(item) => Item::Silence(silence_item_to_wire(item)),
         Record::Quotas(folder, quotas) => Item::Quotas(quotas_to_wire(folder, quotas)),
         Record::Epoch { node, epoch } => Item::Epoch(pb::NodeEpoch { node: *node, epoch: *epoch }),
         Record::Sweep(sweep) => Item::Sweep(sweep_to_wire(sweep)),
@@ -365,7 +368,9 @@ fn record_from_wire(item: Item) -> Result<Record, WireError> {
         Item::Monitoring(seen) => Record::Monitoring {
             device: DeviceId::new(seen.device_id),
             monitoring: Arc::new(monitoring_from_wire(seen.monitoring)?),
+            heard: seen.heard,
         },
+        Item::Silence(item) => Record::Silence(silence_item_from_wire(item)?),
         Item::Quotas(quotas) => quotas_from_wire(&quotas)?,
         Item::Epoch(epoch) => Record::Epoch { node: epoch.node, epoch: epoch.epoch },
         Item::Sweep(sweep) => sweep_from_wire(sweep)?,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::domain::catalog::queries::record_index::{RecordIndex, RecordKey, RecordOrder, id_key};
 use crate::domain::id::DeviceId;
+use crate::domain::listening_clock::Reading;
 use crate::domain::monitoring::MonitoringRecord;
 use crate::domain::timestamp::Timestamp;
 
@@ -15,10 +16,12 @@ struct DeviceActivity {
     times: [Timestamp; 5],
     has_time: [bool; 5],
     address: Option<IpAddr>,
+    /// When the silence timer started: at the last report, or when the device began to be watched.
+    heard: Reading,
 }
 
 impl DeviceActivity {
-    fn new(device: DeviceId, record: &MonitoringRecord) -> Self {
+    fn new(device: DeviceId, record: &MonitoringRecord, heard: Reading) -> Self {
         let MonitoringRecord {
             last_auth_time,
             last_auth_ip,
@@ -39,6 +42,7 @@ impl DeviceActivity {
             times: times.map(Option::unwrap_or_default),
             has_time: times.map(|time| time.is_some()),
             address: last_auth_ip,
+            heard,
         }
     }
 
@@ -77,8 +81,18 @@ impl ActivityTable {
         self.0.get(id_key(device.as_str())).map(|activity| activity.record())
     }
 
-    pub(in crate::domain::catalog) fn insert(&mut self, device: DeviceId, record: &MonitoringRecord) {
-        self.0.insert(&Arc::new(DeviceActivity::new(device, record)));
+    /// When a device's silence timer started; `None` if the device was never seen.
+    pub(in crate::domain::catalog) fn heard(&self, device: &DeviceId) -> Option<Reading> {
+        self.0.get(id_key(device.as_str())).map(|activity| activity.heard)
+    }
+
+    /// Both [`Self::get`] and [`Self::heard`], with one search.
+    pub(in crate::domain::catalog) fn entry(&self, device: &DeviceId) -> Option<(MonitoringRecord, Reading)> {
+        self.0.get(id_key(device.as_str())).map(|activity| (activity.record(), activity.heard))
+    }
+
+    pub(in crate::domain::catalog) fn insert(&mut self, device: DeviceId, record: &MonitoringRecord, heard: Reading) {
+        self.0.insert(&Arc::new(DeviceActivity::new(device, record, heard)));
     }
 
     pub(in crate::domain::catalog) fn remove(&mut self, device: &DeviceId) {
@@ -90,7 +104,10 @@ impl ActivityTable {
     }
 
     /// All records, by device ID.
-    pub(in crate::domain::catalog) fn iter(&self) -> impl Iterator<Item = (&DeviceId, MonitoringRecord)> {
-        self.0.iter().map(|activity| (&activity.device, activity.record()))
+    pub(in crate::domain::catalog) fn iter(&self) -> impl Iterator<Item = (&DeviceId, MonitoringRecord, Reading)> {
+        self.0.iter().map(|activity| (&activity.device, activity.record(), activity.heard))
     }
 }
+
+// With the two counters of its `Arc`, a record must stay within the allocator's size class of 112 bytes.
+const _: () = assert!(size_of::<DeviceActivity>() <= 96);

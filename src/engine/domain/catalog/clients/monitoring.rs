@@ -23,18 +23,27 @@ impl Catalog {
     /// catalog, outside the lock.
     pub fn is_alone_at(&self, device: &DeviceId, address: IpAddr) -> bool {
         let is_there = |known: &MonitoringRecord| known.last_auth_ip == Some(address);
-        !self.monitoring.iter().any(|(other, known)| other != device && is_there(&known))
+        !self.monitoring.iter().any(|(other, known, _)| other != device && is_there(&known))
     }
 
     pub(in crate::domain::catalog) fn last_seen(&mut self, batch: Vec<LastSeen>, events: &mut Vec<Event>) {
         for LastSeen { device_id, monitoring: update } in batch {
             let Some(device) = self.devices.get(&device_id) else { continue };
-            let known = self.monitoring.get(&device_id);
+            let registry = device.registry_id.clone();
+            let (known, known_heard) = self.monitoring.entry(&device_id).unzip();
             let mut monitoring = known.clone().unwrap_or_default();
             monitoring.merge(&update);
-            if known.as_ref() != Some(&monitoring) {
-                let registry = device.registry_id.clone();
-                self.monitoring.insert(device_id.clone(), &monitoring);
+            // A report counts whatever its time, because the wall clock may have stepped back.
+            let is_report = update.last_pub_activity_time.is_some();
+            let heard = known_heard.filter(|_| !is_report).unwrap_or(self.silence.clock.now());
+            let has_new_times = known.as_ref() != Some(&monitoring);
+            if has_new_times || known_heard != Some(heard) {
+                self.monitoring.insert(device_id.clone(), &monitoring, heard);
+            }
+            if is_report {
+                self.note_report(&registry, &device_id);
+            }
+            if has_new_times {
                 events.push(Event::MonitoringChanged { registry, device: device_id });
             }
         }

@@ -51,6 +51,7 @@ impl Catalog {
         }
         self.sessions.set_epoch(node, epoch);
         let Some(epoch) = ending else { return };
+        self.note_lost_reports();
         self.end_unreported_wills(node);
         if !self.sweep_if_large(SweepScope::Epoch { node, epoch }, events) {
             for id in self.sessions.of_node(node) {

@@ -24,6 +24,7 @@ impl Catalog {
                 let scope = NameScope::Registries(registry.attributes.folder_id.clone());
                 self.check_name_is_free(scope, &registry.attributes.name, registry.id.as_str())?;
                 self.insert_registry(&registry);
+                self.update_registry_timers(None, &registry);
             }
             Record::Broker(broker) => {
                 self.check_id_is_free(broker.id.as_str())?;
@@ -56,10 +57,11 @@ impl Catalog {
                 self.insert_key(record);
             }
             Record::Token(token) => self.insert_checked_token(&token)?,
-            Record::Monitoring { device, monitoring } => {
+            Record::Monitoring { device, monitoring, heard } => {
                 self.require_device(device.as_str())?;
-                self.monitoring.insert(device, &monitoring);
+                self.monitoring.insert(device, &monitoring, heard);
             }
+            Record::Silence(item) => self.insert_silence_item(item)?,
             Record::Epoch { node, epoch } => self.insert_epoch(node, epoch)?,
             Record::Sweep(sweep) => Arc::make_mut(&mut self.endings.sweeps).push(*sweep),
             Record::Spared { id, opened } => drop(self.endings.spared.insert(id, opened)),

@@ -11,16 +11,17 @@ use crate::domain::catalog::state::Catalog;
 use crate::domain::connection_event::End;
 use crate::domain::device_command::{CommandStatus, MailboxCommand};
 use crate::domain::id::{DeviceId, RegistryId};
-use crate::domain::lifecycle::{LifecycleEvent, LifecycleKind};
+use crate::domain::lifecycle::{LifecycleEvent, LifecycleKind, SilenceDetails};
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::session::Session;
 use crate::domain::timestamp::Timestamp;
 
-/// The connection or command that an event refers to.
+/// The connection, command or silence that an event refers to.
 #[derive(Clone, Copy)]
 pub(in crate::domain::catalog) enum LifecycleSource<'a> {
     Connection(&'a Session),
     Command(&'a Arc<MailboxCommand>),
+    Silence(SilenceDetails),
 }
 
 impl Catalog {
@@ -67,6 +68,13 @@ impl Catalog {
         );
     }
 
+    /// Whether a registry's events go through the spool.
+    pub(in crate::domain::catalog) fn queues_lifecycle(&self, space: &SpaceId) -> bool {
+        self.persistent.sessions.reads_lifecycle(space)
+            || self.groups.sessions.reads_lifecycle(space) && self.has_queues(space)
+            || self.outputs_of(space).any(|output| output.intake.has_lifecycle())
+    }
+
     /// Emits an event for a device, which must still be in the catalog.
     pub(in crate::domain::catalog) fn note_lifecycle(
         &mut self,
@@ -77,9 +85,7 @@ impl Catalog {
         events: &mut Vec<Event>,
     ) {
         let space = SpaceId::Registry(registry.clone());
-        let is_queued = self.persistent.sessions.reads_lifecycle(&space)
-            || self.groups.sessions.reads_lifecycle(&space) && self.has_queues(&space)
-            || self.outputs_of(&space).any(|output| output.intake.has_lifecycle());
+        let is_queued = self.queues_lifecycle(&space);
         if !is_queued
             && !self.sessions.reads_lifecycle(&space)
             && !self.groups.sessions.reads_lifecycle(&space)
@@ -108,6 +114,7 @@ impl Catalog {
             } else {
                 None
             },
+            silence: if let Some(LifecycleSource::Silence(it)) = source { Some(it) } else { None },
         });
         let item = SpoolItem::Lifecycle(Arc::clone(&event));
         // Like a last will, an event cannot be retried, so it gets twice the usual spool limit.

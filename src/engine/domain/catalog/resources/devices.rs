@@ -134,6 +134,7 @@ impl Catalog {
         }
         device.is_disabled = input.disabled.unwrap_or(device.is_disabled);
         self.traits_changed(&before, &device, events);
+        self.update_device_timer(&before, &device);
         let device = Arc::new(device);
         self.store_device(&device);
         if device != before {
@@ -183,6 +184,7 @@ impl Catalog {
         let space = SpaceId::Registry(registry_id.clone());
         self.change_messages(&space, |messages| messages.remove_device(&registry_id, &id));
         self.monitoring.remove(&id);
+        self.silence.remove_mark(&registry_id, &id);
         let principal = Principal::Device { device: id.clone(), registry: registry_id.clone() };
         self.end_sessions_of(&principal, events);
         self.note_lifecycle((&registry_id, &id), LifecycleKind::Deleted, None, None, events);

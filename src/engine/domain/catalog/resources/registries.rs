@@ -76,7 +76,7 @@ impl Catalog {
         self.check_strict_topics(&input.id, input.attributes.sessions.strict_topics, None)?;
         self.patch_attributes(id, scope, &mut registry.attributes, input.attributes, log_options)?;
         let registry = Arc::new(registry);
-        self.registries.insert(input.id.clone(), Arc::clone(&registry));
+        self.replace_registry_record(&registry);
         self.settings_changed(SpaceId::Registry(input.id.clone()), &sessions, events);
         Ok((OperationMetadata::UpdateRegistry { id: input.id }, OperationResponse::Registry(registry)))
     }
@@ -101,6 +101,7 @@ impl Catalog {
         self.index.labels.set_keys(&id, &BTreeSet::new());
         self.change_rollouts_of(&id, Vec::clear);
         self.provisioning.remove(&id);
+        self.silence.watching.remove(&id);
         self.take_out_registry(&registry);
         let principal = Principal::Registry(id.clone());
         self.end_sessions_of(&principal, events);
@@ -136,8 +137,14 @@ impl Catalog {
             return Ok((Arc::clone(registry), false));
         }
         let registry = Arc::new(Registry { status, ..Registry::clone(registry) });
-        self.registries.insert(id.clone(), Arc::clone(&registry));
+        self.replace_registry_record(&registry);
         Ok((registry, true))
+    }
+
+    /// Stores a new version of a registry whose indices are up to date.
+    fn replace_registry_record(&mut self, registry: &Arc<Registry>) {
+        let before = self.registries.insert(registry.id.clone(), Arc::clone(registry));
+        self.update_registry_timers(before.as_deref(), registry);
     }
 
     pub(in crate::domain::catalog) fn existing_registry(

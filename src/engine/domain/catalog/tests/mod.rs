@@ -24,6 +24,7 @@ mod rules;
 mod sessions;
 mod shared_subscriptions;
 mod sharing;
+mod silence;
 mod stored;
 mod topic_rules;
 mod wills;

@@ -366,6 +366,7 @@ impl Catalog {
             self.take_out_registry(before);
         }
         self.insert_registry(&registry);
+        self.update_registry_timers(before, &registry);
         if is_closed {
             self.end_sessions_of_space(&SpaceId::Registry(id.clone()), events);
             events.push(Event::RegistryDisabled { id: id.clone() });
@@ -399,6 +400,7 @@ impl Catalog {
         }
         if let Some(before) = before {
             self.traits_changed(before, &device, events);
+            self.update_device_timer(before, &device);
             self.device_access_changed(before, &device, events);
         }
         if before != Some(&device) {
