@@ -2,10 +2,11 @@
 
 use std::borrow::Borrow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_cluster::{Lease, LeaseState, Proposer, StateReader, Urgency, now_ns};
+use rookery_cluster::{Barrier, Lease, LeaseState, Proposer, StateReader, Urgency, now_ns};
 use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 use tracing::Instrument as _;
@@ -73,10 +74,13 @@ pub struct CatalogHandle {
     proposer: Proposer<CatalogReplica>,
     reader: StateReader,
     lease: Lease,
+    barrier: Barrier,
     commit_times: Arc<Histogram>,
     pub(super) memory: Arc<MemoryGuard>,
     /// How long a user's change waits for a leader.
     leader_wait: Duration,
+    /// How long a change of permissions waits for the other nodes.
+    permission_wait: Duration,
     /// Serializes read-modify-write updates on this node.
     updates: Arc<tokio::sync::Mutex<()>>,
 }
@@ -91,15 +95,18 @@ impl CatalogHandle {
         proposer: Proposer<CatalogReplica>,
         reader: StateReader,
         lease: Lease,
+        barrier: Barrier,
     ) -> Self {
         Self {
             replica,
             proposer,
             reader,
             lease,
+            barrier,
             commit_times: Arc::default(),
             memory: Arc::default(),
             leader_wait: LEADER_WAIT,
+            permission_wait: LEADER_WAIT,
             updates: Arc::default(),
         }
     }
@@ -107,7 +114,8 @@ impl CatalogHandle {
     /// A handle whose user changes wait for a leader until the caller's timeout.
     #[must_use]
     pub fn waiting(&self, at_most: Option<Duration>) -> Self {
-        Self { leader_wait: at_most.unwrap_or(LEADER_WAIT), ..self.clone() }
+        let permission_wait = at_most.map_or(LEADER_WAIT, |timeout| LEADER_WAIT.min(timeout / 2));
+        Self { leader_wait: at_most.unwrap_or(LEADER_WAIT), permission_wait, ..self.clone() }
     }
 
     /// The guard that refuses growth while memory is low.
@@ -248,9 +256,22 @@ impl CatalogHandle {
             idempotency_key: context.idempotency_key,
             change,
         };
-        match self.propose_user_change(&Command::Mutate(mutation)).await? {
-            Outcome::Operation(operation) => Ok(operation),
-            outcome => Err(unexpected(&outcome)),
+        let (begun, index) = (clock::monotonic(), self.read(Catalog::applied_index));
+        let outcome = self.propose_user_change(&Command::Mutate(mutation)).await?;
+        let Outcome::Operation(operation) = outcome else { return Err(unexpected(&outcome)) };
+        self.until_permissions_in_effect(index, begun.elapsed()).await;
+        Ok(operation)
+    }
+
+    /// If an entry after `index` has changed what topic rules grant, waits until every serving node enforces that. A
+    /// node that does not respond is evicted. The change is committed anyway, so the wait ends without an error, well
+    /// before the caller's timeout. `spent` is the part of that timeout that is used up.
+    pub async fn until_permissions_in_effect(&self, index: u64, spent: Duration) {
+        let changed_at = self.waits().permissions_changed_at.load(Ordering::Acquire);
+        if changed_at > index {
+            let (done, in_effect) = tokio::sync::oneshot::channel::<()>();
+            self.barrier.wait(changed_at, move || drop(done));
+            let _is_late = tokio::time::timeout(self.permission_wait.saturating_sub(spent), in_effect).await;
         }
     }
 

@@ -122,7 +122,7 @@ pub async fn open(
     if options.waits_for_time && node.peer_address().is_some() && !serves_alone {
         node.lease().hold("the node has not learned the cluster time yet");
     }
-    let catalog = CatalogHandle::new(replica, node.proposer(), node.reader(), node.lease());
+    let catalog = CatalogHandle::new(replica, node.proposer(), node.reader(), node.lease(), node.barrier());
     catalog.allow_expiry(!options.waits_for_time);
     catalog.set_unrecorded_pause(options.waits_for_time);
     let limits = ConfiguredLimits::put(&catalog, node.lease(), options.limits, node.lease().is_valid()).await;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
@@ -38,6 +38,8 @@ pub(super) struct Waits {
     /// Signals that a rollout may have changed.
     pub(super) rollouts: watch::Sender<()>,
     pub(super) rollout_inbox: RolloutInbox,
+    /// The index of the latest entry that changed what topic rules grant.
+    pub(super) permissions_changed_at: AtomicU64,
     pub(super) activity: Arc<ActivityWrites>,
     /// When this node last saw the listening clock advance.
     pub(super) listened_at: Mutex<Option<Instant>>,
@@ -66,6 +68,9 @@ impl Waits {
                 }
                 Event::PlacementChanged => self.placement.send_replace(()),
                 Event::OutputChanged { .. } => self.outputs.send_replace(()),
+                Event::RightsChanged { .. } => {
+                    self.permissions_changed_at.store(catalog.applied_index(), Ordering::Release)
+                }
                 Event::RolloutChanged => self.rollouts.send_replace(()),
                 _ => {}
             }

@@ -228,6 +228,7 @@ impl Apply {
             is_administrator: self.shared.author.token.allows(ApiAction::Administer),
             new_id: String::new(),
         };
+        let index = self.shared.catalog.read(Catalog::applied_index);
         self.take_objects(requests, context).await?;
         self.repeat_postponed().await?;
         self.put_outputs().await?;
@@ -238,6 +239,7 @@ impl Apply {
         };
         if !self.options.dry_run {
             let Self { shared, created, updated, refused, .. } = self;
+            shared.catalog.until_permissions_in_effect(index, std::time::Duration::ZERO).await;
             let subject = shared.author.subject();
             tracing::info!(%subject, created, updated, deleted, refused, "Apply fleet file");
         }
