@@ -218,6 +218,17 @@ cases!(search {
     viewers_do_not_see_twins,
 });
 
+cases!(silence {
+    a_device_that_only_pings_is_silent_until_it_reports,
+    a_graceful_stop_keeps_the_last_report,
+    an_idle_node_writes_only_while_a_threshold_is_set,
+    full_queues_mark_no_healthy_device,
+    an_old_backup_marks_no_healthy_device,
+    a_mark_survives_a_restart_and_a_backup,
+    a_rolling_restart_marks_only_the_dead_device,
+    a_node_that_cannot_flush_stops_the_clock,
+});
+
 cases!(onboarding {
     created,
     listed,
