@@ -31,6 +31,7 @@
 //! | a minority is fenced | `a_cut_off_follower_is_fenced`, `a_cut_off_leader_is_fenced`, `a_link_that_is_broken_one_way_counts_as_broken`, `of_two_nodes_that_cannot_reach_each_other_one_steps_back`, `a_node_that_slept_acknowledges_nothing_stale`; `liveness::simulation` in the package `cluster` |
 //! | a slow link never stops replication | `scenarios::slow_links` |
 //! | one sick node harms nothing else | `one_sick_node_harms_nothing_else` |
+//! | faults make no healthy device silent | `workload::silence` in `random_faults_break_no_promise` and `one_sick_node_harms_nothing_else` |
 //! | memory is bounded | `hostile` in `tests/mqtt` |
 
 mod checker;

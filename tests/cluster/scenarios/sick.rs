@@ -29,7 +29,7 @@ use super::{
 use crate::{
     history::What,
     nemesis::sickness::{ALL_STORAGE, DISK_MEBIBYTES, Sickness, YEAR_S},
-    workload::{Workload, probe::Probe},
+    workload::{Workload, probe::Probe, silence::Silence},
 };
 
 /// Long enough for an eviction, and for the elections that follow.
@@ -74,6 +74,7 @@ fn one_sick_node_harms_nothing_else() {
     let seed = seed();
     on_own_nodes(options.with_tiny_thresholds(seed.is_multiple_of(2)), |cluster| {
         let probe = run(Probe::create(cluster));
+        let silence = run(Silence::start(cluster, total));
         let workload = run(Workload::start(Arc::clone(cluster), seed));
         wait_until_recovered(cluster);
         if total.is_zero() {
@@ -100,6 +101,9 @@ fn one_sick_node_harms_nothing_else() {
         }
         run(probe.round(&Vec::from_iter(0..nodes), WAIT));
         run(workload.flows());
+        if let Some(silence) = silence {
+            run(silence.finish());
+        }
         expect_no_violation(workload);
     });
 }

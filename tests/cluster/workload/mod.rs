@@ -10,6 +10,7 @@ pub mod probe;
 mod requests;
 mod revocation;
 mod script;
+pub mod silence;
 pub mod wakers;
 mod writers;
 
