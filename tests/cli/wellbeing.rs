@@ -28,6 +28,7 @@ fn the_status_says_who_is_online_and_how_much_flows() {
         "applications",
         "registries",
         "brokers",
+        "silent_devices",
         "messages_received_per_second",
         "messages_sent_per_second",
     ];

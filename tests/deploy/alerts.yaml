@@ -76,6 +76,23 @@ tests:
           - {labels: '{alertname="RookeryQuotaNearlyFull"}', value: 1}
           - {labels: '{alertname="RookeryQuotaNearlyFull", folder="full"}', value: 1}
 
+  - name: silent devices alert from ten devices and 5% of a registry, once for all nodes
+    interval: 1m
+    input_series:
+      - {series: 'rookery_registry_devices_silent{instance="a", registry="many"}', values: 10+0x5}
+      - {series: 'rookery_registry_devices{instance="a", registry="many"}', values: 200+0x5}
+      - {series: 'rookery_registry_devices_silent{instance="b", registry="many"}', values: 10+0x5}
+      - {series: 'rookery_registry_devices{instance="b", registry="many"}', values: 200+0x5}
+      - {series: 'rookery_registry_devices_silent{instance="a", registry="small"}', values: 9+0x5}
+      - {series: 'rookery_registry_devices{instance="a", registry="small"}', values: 9+0x5}
+      - {series: 'rookery_registry_devices_silent{instance="a", registry="large"}', values: 10+0x5}
+      - {series: 'rookery_registry_devices{instance="a", registry="large"}', values: 201+0x5}
+    promql_expr_test:
+      - expr: count by (alertname, registry) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="RookeryDevicesSilent", registry="many"}', value: 1}
+
   - name: an identity source alerts only if it keeps failing
     interval: 1m
     input_series:

@@ -2000,6 +2000,9 @@ pub struct Fleet {
     /// When the responding node stopped serving. While this is set, presence is unknown and all `online` counts are 0.
     #[prost(message, optional, tag = "4")]
     pub stale_since: ::core::option::Option<::prost_types::Timestamp>,
+    /// The number of devices that are marked as silent, whether they are connected or not.
+    #[prost(uint64, tag = "5")]
+    pub silent_devices: u64,
     /// Users and services, which `devices` omits.
     #[prost(message, optional, tag = "250")]
     pub applications: ::core::option::Option<Presence>,

@@ -158,9 +158,16 @@ impl ClusterService for ClusterApi {
         // This visits every space, so keep it off the runtime threads, which also renew leases.
         let counting = tokio::task::spawn_blocking(move || {
             let (devices, applications) = catalog.device_and_application_totals();
-            (catalog.counts(), catalog.online(), devices, (applications, catalog.applications_online()))
+            let silent: usize = catalog.all_registries().map(|it| catalog.silent_devices(&it.id)).sum();
+            (
+                catalog.counts(),
+                catalog.online(),
+                devices,
+                (applications, catalog.applications_online()),
+                silent,
+            )
         });
-        let (total, online, devices, applications) =
+        let (total, online, devices, applications, silent) =
             counting.await.map_err(|_| Status::internal("counting failed"))?;
         let stale_since = self.backend.operators.stale_since();
         let presence = |total: usize, online: usize| {
@@ -173,6 +180,7 @@ impl ClusterService for ClusterApi {
             devices: presence(devices as usize, online.1),
             applications: presence(applications.0 as usize, applications.1 as usize),
             brokers: presence(total.2, online.2),
+            silent_devices: silent as u64,
             stale_since: stale_since.map(timestamp),
         }))
     }

@@ -21,6 +21,8 @@ pub(super) const KINDS: &[&WarningKind] = &[
     &WarningKind::LIMIT_REACHED,
     &WarningKind::QUOTA_NEARLY_FULL,
     &WarningKind::ROLLOUT_PAUSED,
+    &WarningKind::DEVICES_SILENT,
+    &WarningKind::SILENCE_UNCHECKED,
     &WarningKind::SESSION_STALLED,
     &WarningKind::MESSAGES_DROPPED,
     &WarningKind::SESSION_LIMIT,
@@ -120,6 +122,32 @@ impl WarningKind {
         russian: [
             "Приостановленные развёртывания",
             "Изучите сбои командой `rookery rollout devices` или увеличьте квоту. Затем возобновите или отмените развёртывание.",
+        ],
+    };
+
+    /// Many devices of a registry have stopped publishing.
+    pub const DEVICES_SILENT: Self = Self {
+        code: "devices_silent",
+        english: [
+            "Silent devices",
+            "List them with `rookery device find --where silent`, and run `rookery device why` for one of them.",
+        ],
+        russian: [
+            "Молчащие устройства",
+            "Найдите их командой `rookery device find --where silent` и выполните `rookery device why` для одного.",
+        ],
+    };
+
+    /// The cluster cannot confirm that it has recorded all reports, so it marks no device as silent.
+    pub const SILENCE_UNCHECKED: Self = Self {
+        code: "silence_unchecked",
+        english: [
+            "Silent devices are not being detected",
+            "A node cannot record device activity. Look for a full disk or a failing node in `rookery cluster status`.",
+        ],
+        russian: [
+            "Молчащие устройства не выявляются",
+            "Узел не может записать активность устройств. Проверьте диски и узлы: `rookery cluster status`.",
         ],
     };
 

@@ -3,10 +3,12 @@
 //! [`kind`] lists the kinds with their advice, and [`set`] collects the cases that a caller may see. `ListWarnings`
 //! gathers them from the catalog, the partitions and every node. Warnings are computed on request, and never stored.
 //! [`clients`] finds the clients that miss messages or reach a limit.
+//! [`silence`] finds the registries with many silent devices.
 //! [`usage`] checks shared resources and memory, and [`rollouts`] finds the rollouts that have paused themselves.
 
 pub mod clients;
 pub mod kind;
 pub mod rollouts;
 pub mod set;
+pub mod silence;
 pub mod usage;

@@ -16,12 +16,13 @@ use crate::app::parts::ListenerParts;
 pub const SPACES_MAX: usize = 10_000;
 
 /// Names and help of the metrics of a registry, in the order of [`values`].
-const OF_REGISTRIES: [(&str, &str); 5] = [
+const OF_REGISTRIES: [(&str, &str); 6] = [
     ("rookery_registry_messages_received", "Messages that clients of a `registry` have published"),
     ("rookery_registry_refusals", "Refused CONNECTs and publishes of a `registry`"),
     ("rookery_registry_backlog_messages", "Messages of a `registry` in the partitions that this node leads"),
     ("rookery_registry_devices", "Devices of a `registry`"),
     ("rookery_registry_devices_online", "Devices of a `registry` that are connected to any node"),
+    ("rookery_registry_devices_silent", "Devices of a `registry` that are marked as silent"),
 ];
 
 /// The broker equivalents of [`OF_REGISTRIES`].
@@ -83,8 +84,8 @@ fn totals(environment: &Environment, history: &HistoryRecorder) -> Vec<Sample> {
 }
 
 /// A node without a lease reports 0, so that the maximum across nodes is never stale.
-fn if_known(environment: &Environment, online: u64) -> u64 {
-    if environment.lease.is_valid() { online } else { 0 }
+fn if_known(environment: &Environment, count: u64) -> u64 {
+    if environment.lease.is_valid() { count } else { 0 }
 }
 
 /// Every node exports the series of every topic space, so series do not disappear as clients and partitions move.
@@ -111,12 +112,14 @@ fn values(
     environment: &Environment,
     catalog: &Catalog,
     backlogs: &SpaceBacklogs,
-) -> [SampleValue; 5] {
+) -> [SampleValue; 6] {
     let in_use = environment.spaces.find(space);
     let (messages, refusals) = in_use.map_or((0, 0), |it| (it.traffic.messages(), it.traffic.refusals()));
-    let (devices, online) = match space {
-        SpaceId::Registry(id) => (catalog.device_count(id), catalog.devices_online(id)),
-        SpaceId::Broker(_) => (0, 0),
+    let (devices, online, silent) = match space {
+        SpaceId::Registry(id) => {
+            (catalog.device_count(id), catalog.devices_online(id), catalog.silent_devices(id))
+        }
+        SpaceId::Broker(_) => (0, 0, 0),
     };
     [
         SampleValue::Counter(messages),
@@ -124,5 +127,6 @@ fn values(
         SampleValue::Gauge(backlogs.get(space).copied().unwrap_or_default()),
         SampleValue::Gauge(devices),
         SampleValue::Gauge(if_known(environment, online)),
+        SampleValue::Gauge(if_known(environment, silent as u64)),
     ]
 }

@@ -16,7 +16,7 @@ use crate::arguments::presence::StatusArguments;
 use crate::error::CliError;
 use crate::output::table::seconds;
 use crate::output::value::{Spelling, Value};
-use crate::output::{note, print_object, terminal, write};
+use crate::output::{counted, note, print_object, terminal, write};
 
 /// How long messages are counted to get their rate.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -237,6 +237,9 @@ impl Summary<'_> {
                     }
                 }
             }
+            if let Some(silent @ 1..) = fleet.number("silent_devices") {
+                say("silent", &format!("{}: rookery device find --where silent", counted(silent, "device")));
+            }
             say("messages", &format!("{}/s in, {}/s out", flow.received, flow.sent));
         }
         if let Some(queues) = health::queues(self.status) {
@@ -270,6 +273,7 @@ impl Summary<'_> {
         ];
         if let Some((fleet, _)) = &self.fleet {
             fields.extend(KINDS.map(|kind| (kind, fleet.get(kind).cloned().unwrap_or(Value::Null))));
+            fields.push(("silent_devices", number(fleet.number("silent_devices").unwrap_or(0))));
             fields.extend(
                 fleet
                     .get("stale_since")
@@ -332,6 +336,19 @@ mod tests {
         let well: Value =
             serde_json::from_str(r#"{"leader":"n1","nodes":[{"name":"n1","state":"leader"}]}"#).unwrap();
         assert!(summary(&well).text(80).starts_with("healthy "));
+    }
+
+    #[test]
+    fn silent_devices_are_counted_without_a_warning() {
+        let status: Value =
+            serde_json::from_str(r#"{"leader":"n1","nodes":[{"name":"n1","state":"leader"}]}"#).unwrap();
+        let mut summary = summary(&status);
+        assert!(!summary.text(80).contains("silent"));
+        summary.fleet.as_mut().unwrap().0 = serde_json::from_str(r#"{"silent_devices":2}"#).unwrap();
+        let text = summary.text(80);
+        assert!(text.starts_with("healthy      no problems found\n"), "{text}");
+        assert!(text.contains("silent       2 devices: rookery device find --where silent\n"), "{text}");
+        assert_eq!(summary.object(Spelling::Snake).number("silent_devices"), Some(2));
     }
 
     #[test]

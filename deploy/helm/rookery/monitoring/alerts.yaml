@@ -80,6 +80,17 @@ groups:
         annotations:
           summary: "only {{ $value | humanizePercentage }} of the devices of registry {{ $labels.registry }} are online, far fewer than in the last hour"
           action: "Run rookery refused to see rejected connections, or rookery device why NAME for one device."
+      - alert: RookeryDevicesSilent
+        # The limits of the status warning devices_silent. Every fleet has a few dead devices.
+        expr: >-
+          max without (instance, pod) (rookery_registry_devices_silent) >= 10
+          and max without (instance, pod) (rookery_registry_devices_silent) * 20
+          >= max without (instance, pod) (rookery_registry_devices)
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} devices of registry {{ $labels.registry }} have stopped publishing"
+          action: "Run rookery device find --where silent to list them, and rookery device why NAME for one device."
       - alert: RookerySlowSubscribers
         expr: >-
           rate(rookery_messages_dropped_outbox_full_total[5m]) > 0

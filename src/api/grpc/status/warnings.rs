@@ -10,7 +10,7 @@ use crate::api::operators::{ClusterAnswers, ask_all};
 use crate::api::queue_reports::QueueReports;
 use crate::api::usage::ask_nodes;
 use crate::api::warnings::set::WarningSet;
-use crate::api::warnings::{clients, rollouts, usage};
+use crate::api::warnings::{clients, rollouts, silence, usage};
 use crate::diagnosis::language::Language;
 
 /// The default number of cases listed for each kind.
@@ -36,10 +36,13 @@ pub async fn list(
     let queues = QueueReports::troubled(&backend.queues, &catalog, QUEUES_MAX);
     let (ClusterAnswers { responses, silent_nodes }, reports, queues) =
         tokio::join!(nodes, ask_nodes(&*backend.operators), queues);
+    let unchecked_for = backend.catalog.silence_unchecked_for();
     run_blocking(move || {
         let mut warnings = WarningSet::new(&catalog, &query);
         clients::add_mailboxes(&mut warnings, &catalog);
         rollouts::add_halted(&mut warnings, &catalog);
+        silence::add_silent(&mut warnings, &catalog);
+        silence::add_unchecked(&mut warnings, unchecked_for);
         for (owner, report) in &queues.found {
             clients::add_queue(&mut warnings, *owner, report);
         }
