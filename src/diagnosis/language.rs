@@ -123,7 +123,7 @@ pub fn with_commands(words: Words, commands: Option<&WaitingCommands>, language:
     followed_by(&words, &more)
 }
 
-fn followed_by(words: &Words, more: &Words) -> Words {
+pub(super) fn followed_by(words: &Words, more: &Words) -> Words {
     let advice = format!("{} {}", words.advice, more.advice);
     Words::new(format!("{} {}", words.sentence, more.sentence), advice.trim())
 }

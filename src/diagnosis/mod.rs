@@ -6,7 +6,7 @@
 //! and queued commands. [`english`] and [`russian`] contain the texts, and [`words`] their shared helpers. [`external`]
 //! contains the texts about tokens and authentication services.
 //! [`handshake`] has the texts for failed TLS handshakes, [`limits`] those about limits, and [`rollouts`] those about a
-//! device's rollouts.
+//! device's rollouts. [`reports`] says when a device last published, and whether it is silent.
 
 mod english;
 mod external;
@@ -14,6 +14,7 @@ mod handshake;
 pub mod language;
 mod limits;
 pub mod message;
+pub mod reports;
 pub mod rollouts;
 mod russian;
 pub mod sessions;

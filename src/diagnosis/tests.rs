@@ -1,6 +1,7 @@
 //! Tests which finding follows from which facts, and that both languages have a text for each finding.
 
 use super::language::{Language, say};
+use super::reports::{rejected_since_last_report, with_last_report};
 use super::*;
 
 const SECOND: u64 = 1_000_000_000;
@@ -130,6 +131,50 @@ fn a_client_that_may_be_the_device_counts_less_than_the_device() {
     );
     let both = known(vec![namesake, refused_for(50, Refusal::CredentialRemoved)]);
     assert_eq!(reason(&both), "refused-credential-removed");
+}
+
+/// A connected device that had stopped publishing was described only as online.
+#[test]
+fn the_last_report_is_named_with_and_without_a_threshold() {
+    let said = |facts: &DeviceFacts, exceeded_s: Option<u32>, language: Language| {
+        with_last_report(say(&diagnose(facts), language), facts, exceeded_s, language)
+    };
+    let online = "The device has been online since 2026-12-23 08:00 UTC.";
+    let mut facts = DeviceFacts { online_since: Some(at(0)), ..known(Vec::new()) };
+    assert_eq!(said(&facts, None, Language::English).sentence, online);
+    assert_eq!(
+        said(&facts, Some(600), Language::English).sentence,
+        format!("{online} It has never published, and is silent after 10m.")
+    );
+
+    facts.monitoring.last_pub_activity_time = Some(at(300));
+    let reporting = said(&facts, None, Language::English);
+    assert_eq!(reporting.sentence, format!("{online} The device last published at 2026-12-23 08:05 UTC."));
+    assert_eq!(reporting.advice, "");
+    let silent = said(&facts, Some(7200), Language::English);
+    assert_eq!(
+        silent.sentence,
+        format!("{online} It has published nothing since 2026-12-23 08:05 UTC, and is silent after 2h.")
+    );
+    assert!(silent.advice.contains("silent_after"), "{}", silent.advice);
+    let russian = said(&facts, Some(7200), Language::Russian).sentence;
+    assert!(russian.contains("не публиковало с 23.12.2026 08:05 UTC"), "{russian}");
+
+    facts.stale_since = Some(at(400));
+    assert!(!said(&facts, Some(7200), Language::English).sentence.contains("published"));
+}
+
+#[test]
+fn a_publish_rejected_on_an_earlier_connection_counts_until_the_next_report() {
+    let rejection = Happening { subject: "dt/pump".to_owned(), ..ended_by(20, End::PublishNotAllowed) };
+    let rejected_topic =
+        |facts: &DeviceFacts| rejected_since_last_report(facts, &diagnose(facts)).map(|it| it.topic);
+    assert_eq!(rejected_topic(&known(vec![rejection.clone()])), None, "the finding already names it");
+    let happenings = vec![happening(21, ConnectionEvent::Connected), rejection];
+    let mut facts = DeviceFacts { online_since: Some(at(21)), ..known(happenings) };
+    assert_eq!(rejected_topic(&facts).as_deref(), Some("dt/pump"));
+    facts.monitoring.last_pub_activity_time = Some(at(30));
+    assert_eq!(rejected_topic(&facts), None);
 }
 
 #[test]

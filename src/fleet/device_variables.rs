@@ -69,6 +69,9 @@ impl VariableSource<'_> {
             )?,
             "online" => Datum::Bool(catalog.online_since(device).is_some()),
             "offline_s" => Datum::unsigned(self.offline_s()),
+            "last_report_s" => Datum::unsigned(self.last_report_s()),
+            "silent" => Datum::Bool(catalog.is_silent(&device.id)),
+            "disabled" => Datum::Bool(device.is_disabled),
             "config" => self.document("config", twin().config.as_deref()),
             "state" => self.document("state", twin().state.as_deref()),
             "in_sync" => Datum::Bool(twin().is_in_sync()),
@@ -97,6 +100,12 @@ impl VariableSource<'_> {
         };
         self.unreadable.get_or_init(|| format!("the {side} cannot be read: {error}"));
         Datum::Null
+    }
+
+    /// Seconds since the device last published, or since its creation if it has never published.
+    fn last_report_s(&self) -> u64 {
+        let report = self.catalog.monitoring(&self.device.id).and_then(|it| it.last_pub_activity_time);
+        self.now.seconds().saturating_sub(report.unwrap_or(self.device.created_at).seconds())
     }
 
     /// Seconds since the device went offline, or since its creation if it has never connected. A disconnect is recorded

@@ -229,6 +229,12 @@ cases!(silence {
     a_node_that_cannot_flush_stops_the_clock,
 });
 
+cases!(last_reports {
+    a_quiet_device_is_found_without_a_threshold,
+    thresholds_and_disabled_devices,
+    bulk_changes_need_format_7,
+});
+
 cases!(onboarding {
     created,
     listed,

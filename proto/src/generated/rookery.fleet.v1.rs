@@ -2260,7 +2260,8 @@ pub struct ListDeviceSummariesRequest {
     pub page_token: ::prost::alloc::string::String,
     #[prost(enumeration = "list_device_summaries_request::Order", tag = "6")]
     pub order: i32,
-    /// A CEL filter. It can read `device.id`, `device.name`, `device.type`, `device.labels`, `online` and `offline_s`.
+    /// A CEL filter. It can read `device.id`, `device.name`, `device.type`, `device.labels`, `online`, `offline_s`,
+    /// `last_report_s`, `silent` and `disabled`.
     /// Readers can also read `config`, `state` and `in_sync`, and the same three fields of `part("NAME")`, and
     /// `rollout("NAME")`.
     #[prost(string, tag = "7")]
@@ -2462,6 +2463,15 @@ pub struct DeviceSummary {
     pub disabled: bool,
     #[prost(string, tag = "10")]
     pub description: ::prost::alloc::string::String,
+    /// Whether the device is marked as silent, because it has published nothing for `silent_after_s`.
+    #[prost(bool, tag = "11")]
+    pub silent: bool,
+    /// When the device last published. A publish appears after a few seconds. Absent if the device has never published.
+    #[prost(message, optional, tag = "12")]
+    pub last_report_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// The device's threshold, from its registry's `silent_after`. Absent if the device has none.
+    #[prost(uint32, optional, tag = "13")]
+    pub silent_after_s: ::core::option::Option<u32>,
     /// `device`, `user` or `service`.
     #[prost(string, tag = "250")]
     pub r#type: ::prost::alloc::string::String,
@@ -2521,6 +2531,15 @@ pub struct DeviceStatus {
     /// Nodes that did not respond. Their events are missing.
     #[prost(string, repeated, tag = "9")]
     pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the device is marked as silent, because it has published nothing for `silent_after_s`.
+    #[prost(bool, tag = "10")]
+    pub silent: bool,
+    /// When the device last published. A publish appears after a few seconds. Absent if the device has never published.
+    #[prost(message, optional, tag = "11")]
+    pub last_report_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// The device's threshold, from its registry's `silent_after`. Absent if the device has none.
+    #[prost(uint32, optional, tag = "12")]
+    pub silent_after_s: ::core::option::Option<u32>,
     /// Up to 20 rollouts that the device has yet to finish, or has failed. Empty unless the caller has the READER role.
     #[prost(message, repeated, tag = "230")]
     pub rollouts: ::prost::alloc::vec::Vec<DeviceRollout>,
@@ -2902,8 +2921,8 @@ impl ::prost::Name for ListWarningsResponse {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Warning {
     /// `session_stalled`, `messages_dropped`, `mailbox_full`, `subscription_rejected`, `quota_nearly_full`,
-    /// `session_limit`, `limit_reached`, `anonymous_rejected`, `memory_pressure`, `rollout_paused`, `issuer_unreachable`
-    /// or `authenticator_unreachable`. Later releases may add kinds.
+    /// `session_limit`, `limit_reached`, `anonymous_rejected`, `memory_pressure`, `rollout_paused`, `devices_silent`,
+    /// `silence_unchecked`, `issuer_unreachable` or `authenticator_unreachable`. Later releases may add kinds.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     /// A short description of the problem.

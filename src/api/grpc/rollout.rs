@@ -39,7 +39,8 @@ pub struct RolloutApi {
 
 /// The result of validating a request to start a rollout.
 enum Prepared {
-    New(Box<NewRollout>),
+    /// With the data format that the expressions need.
+    New(Box<NewRollout>, u32),
     Existing(Arc<Rollout>),
 }
 
@@ -73,7 +74,7 @@ fn prepare(
         };
         return Err(FieldViolation::new(field, rule).into());
     }
-    Ok(Prepared::New(Box::new(NewRollout::new(view, rollout, &plan, has_bulk_changes))))
+    Ok(Prepared::New(Box::new(NewRollout::new(view, rollout, &plan, has_bulk_changes)), plan.format()))
 }
 
 fn list_devices(
@@ -160,7 +161,11 @@ impl RolloutService for RolloutApi {
                 let applied = self.until_applied(rollout).await;
                 Response::new(convert::rollout(&applied))
             }
-            Prepared::New(new) => {
+            Prepared::New(new, format) => {
+                if Feature::REPORT_VARIABLES.is_in(format) {
+                    let supported = self.backend.catalog.until_supported(Feature::REPORT_VARIABLES);
+                    supported.await.map_err(ApiError::from)?;
+                }
                 let NewRollout { rollout, overrides, overtakes } = *new;
                 let started = match is_dry_run {
                     true => Response::new(pb::Rollout { applying: false, ..convert::rollout(&rollout) }),

@@ -43,6 +43,7 @@ pub enum DeviceCommand {
     #[command(after_help = "Examples:\n  \
         rookery device find pump\n  \
         rookery device find site=riga --offline\n  \
+        rookery device find --where silent\n  \
         rookery device find --where '!in_sync && offline_s > 3600'\n  \
         rookery device find --where 'device.labels.site == \"riga\"' --count-by state.firmware")]
     Find(FindDevices),

@@ -1,6 +1,7 @@
 //! `rookery device find`, device status lookups for other commands, and probes for older servers.
 
 use prost_reflect::DynamicMessage;
+use rookery_engine::domain::amount::{self, TIME_UNITS};
 use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::plain_text;
 use rookery_proto::rookery::fleet::v1 as pb;
@@ -10,9 +11,9 @@ use super::CommandContext;
 use super::list::{FOLDER, note_more};
 use super::login::LOGIN_SERVICE;
 use super::presence::STATUS;
-use crate::arguments::FolderListArguments;
 use crate::arguments::presence::FindDevices;
 use crate::arguments::target::OptionalRegistry;
+use crate::arguments::{FolderListArguments, Format};
 use crate::client::folder::{ACCESS, is_unknown_method};
 use crate::error::CliError;
 use crate::output::table::{Column, ID, NAME, SINCE};
@@ -27,6 +28,9 @@ const DEVICE_COLUMNS: [Column; 5] =
 
 const TYPE: Column = Column::new("TYPE", "type");
 const DISABLED: Column = Column::new("DISABLED", "disabled");
+const SILENT: Column = Column::new("SILENT", "silent");
+const LAST_REPORT: Column = Column::new("LAST REPORT", "last_report_time");
+const SILENT_AFTER: Column = Column::new("SILENT AFTER", "silent_after").place(3);
 
 const COUNT_COLUMNS: &[Column] = &[Column::new("VALUE", "value"), Column::new("DEVICES", "devices")];
 
@@ -64,7 +68,13 @@ impl CommandContext {
             Pages::of_service(STATUS, "ListDevices", "devices", request).inspecting_first(note_left_out);
         let (devices, more) = pages.take(&mut self.client, limit, PAGE_MAX).await?;
         let rows = devices.iter().map(|device| Value::facts(device, self.format.spelling()));
-        self.print_summaries(rows.collect::<Result<_, _>>()?, None, more, limit)
+        let reads_reports = arguments.condition.as_ref().is_some_and(|it| it.contains("last_report_s"));
+        self.print_summaries(
+            rows.collect::<Result<_, _>>()?,
+            reads_reports.then_some(LAST_REPORT),
+            more,
+            limit,
+        )
     }
 
     /// `device list --status`: the devices of one registry, of the selected folder, or of all folders.
@@ -104,16 +114,19 @@ impl CommandContext {
 
     fn print_summaries(
         &self,
-        rows: Vec<Value>,
+        mut rows: Vec<Value>,
         extra_column: Option<Column>,
         more: bool,
         limit: u32,
     ) -> Result<(), CliError> {
-        let has_disabled = rows.iter().any(|row| row.get("disabled") == Some(&Value::Bool(true)));
-        let has_types = rows.iter().any(|row| is_application(row.text("type")));
-        let optional = [has_types.then_some(TYPE), has_disabled.then_some(DISABLED), extra_column];
-        let columns: Vec<_> = DEVICE_COLUMNS.into_iter().chain(optional.into_iter().flatten()).collect();
-        self.print_rows(&columns, rows)?;
+        if self.format == Format::Text {
+            for row in &mut rows {
+                if let Some(seconds) = row.number("silent_after_s") {
+                    row.push_text(SILENT_AFTER.field, &amount::text(seconds, &TIME_UNITS));
+                }
+            }
+        }
+        self.print_rows(&summary_columns(&rows, extra_column), rows)?;
         if more {
             note_more(limit);
         }
@@ -172,6 +185,20 @@ impl CommandContext {
     }
 }
 
+/// Optional columns appear only if a listed device uses their feature, because scripts may parse the table.
+fn summary_columns(rows: &[Value], extra_column: Option<Column>) -> Vec<Column> {
+    let has_flag = |field: &str| rows.iter().any(|row| row.get(field) == Some(&Value::Bool(true)));
+    let mut columns = DEVICE_COLUMNS.to_vec();
+    columns.extend(rows.iter().any(|row| is_application(row.text("type"))).then_some(TYPE));
+    columns.extend(has_flag("disabled").then_some(DISABLED));
+    if has_flag("silent") || rows.iter().any(|row| row.number("silent_after_s").is_some()) {
+        columns.extend([SILENT, LAST_REPORT, SILENT_AFTER]);
+    }
+    let extra_column = extra_column.filter(|extra| columns.iter().all(|column| column.field != extra.field));
+    columns.extend(extra_column);
+    columns
+}
+
 /// Whether the `type` in a response is that of a user or service. An older server sends no type.
 pub(super) fn is_application(device_type: &str) -> bool {
     device_type.parse().is_ok_and(DeviceType::is_application)
@@ -188,4 +215,25 @@ fn note_left_out(answer: &DynamicMessage) -> Result<(), CliError> {
         note(&format!("note: omitted {} with other values", counted(others, "device")));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn optional_headings(row: &str, extra_column: Option<Column>) -> Vec<&'static str> {
+        let row: Value = serde_json::from_str(row).unwrap();
+        let columns = summary_columns(&[row], extra_column);
+        columns[DEVICE_COLUMNS.len()..].iter().map(|column| column.heading).collect()
+    }
+
+    #[test]
+    fn report_columns_need_a_threshold_or_a_search_for_reports() {
+        let unwatched = r#"{"silent":false,"last_report_time":"2026-12-23T08:05:01Z"}"#;
+        assert!(optional_headings(unwatched, None).is_empty());
+        assert_eq!(optional_headings(unwatched, Some(LAST_REPORT)), ["LAST REPORT"]);
+        for row in [r#"{"silent":false,"silent_after_s":7200}"#, r#"{"silent":true}"#] {
+            assert_eq!(optional_headings(row, Some(LAST_REPORT)), ["SILENT", "LAST REPORT", "SILENT AFTER"]);
+        }
+    }
 }

@@ -170,6 +170,9 @@ impl Feature {
     pub const TWO_WAY_BRIDGES: Self = Self::since(FORMAT_7, "bridges whose receive overlaps topics");
     /// Output filters that match only the lifecycle events `silent` and `resumed`.
     pub const SILENCE_OUTPUTS: Self = Self::since(FORMAT_7, "outputs of silent or resumed events");
+    /// Search variables that a leader of release 0.6.0 cannot compile, so that the rollout would stall.
+    pub const REPORT_VARIABLES: Self =
+        Self::since(FORMAT_7, "rollouts that use last_report_s, silent or disabled");
     /// Keeping a paused bulk command unsent.
     pub const PAUSED_BULK_COMMANDS: Self = Self::since(FORMAT_7, "paused bulk commands");
     /// Devices of type `user` or `service`, and the identity sources that admit them.

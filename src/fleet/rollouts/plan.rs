@@ -130,6 +130,12 @@ impl RolloutPlan {
         .flat_map(|(field, expression)| expression.rollouts.iter().map(move |name| (field, name.as_str())))
     }
 
+    /// The first data format whose nodes can all compile the expressions.
+    pub fn format(&self) -> u32 {
+        let expressions = [&self.selector, &self.done_when, &self.failed_when];
+        expressions.into_iter().flatten().map(|expression| expression.format).max().unwrap_or_default()
+    }
+
     /// Whether a device matches `where`.
     ///
     /// # Errors

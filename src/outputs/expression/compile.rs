@@ -42,6 +42,7 @@ const MESSAGE_VARIABLES: &[&str] = &[
 ];
 const FORMAT_4_VARIABLES: &[&str] = &["client_id", "content_type", "retained", "payload", "index"];
 const DEVICE_VARIABLES: &[&str] = &["device", "online", "offline_s", "config", "state", "in_sync"];
+const FORMAT_7_DEVICE_VARIABLES: &[&str] = &["last_report_s", "silent", "disabled"];
 const DEVICE_KEYS: &[&str] = &["id", "name", "labels"];
 /// Outputs lack `type`, because a record that contains the whole `device` must not change.
 const SEARCHED_DEVICE_KEYS: &[&str] = &["id", "name", "type", "labels"];
@@ -194,7 +195,7 @@ impl Compiler {
             return Ok(Term::Constant(Datum::Type(name)));
         }
         let known = match self.vocabulary {
-            Vocabulary::Device => DEVICE_VARIABLES.to_vec(),
+            Vocabulary::Device => [DEVICE_VARIABLES, FORMAT_7_DEVICE_VARIABLES].concat(),
             Vocabulary::Message | Vocabulary::Item => [MESSAGE_VARIABLES, FORMAT_4_VARIABLES].concat(),
         };
         match known.iter().copied().find(|known| *known == name) {
@@ -206,6 +207,9 @@ impl Compiler {
                 self.variables.insert(name);
                 if FORMAT_4_VARIABLES.contains(&name) {
                     self.format = self.format.max(4);
+                }
+                if FORMAT_7_DEVICE_VARIABLES.contains(&name) {
+                    self.format = self.format.max(7);
                 }
                 Ok(Term::Variable(SmolStr::new_static(name)))
             }

@@ -25,6 +25,7 @@ use crate::api::operators::ClusterAnswers;
 use crate::api::queue_reports::QueueReports;
 use crate::diagnosis::language::{self, Language};
 use crate::diagnosis::message::{RefusedMessage, refused_message};
+use crate::diagnosis::reports::{rejected_since_last_report, with_last_report};
 use crate::diagnosis::rollouts::{RolloutFacts, with_rollouts};
 use crate::diagnosis::sessions::{CommandObstacle, PersistentSessionFacts, QueueFacts, WaitingCommands};
 use crate::diagnosis::{DeviceFacts, Finding, Happening, Permission, Rival, diagnose};
@@ -159,6 +160,11 @@ impl DiagnosisInput {
             rival.take_if(|rival| *rival == Rival::TakesOver);
         }
         let mut refused = refused_message(&known, &finding);
+        let silent = self.catalog.is_silent(&self.device.id);
+        let silent_after_s = self.catalog.silence_threshold_s(&self.device);
+        if silent && refused.is_none() {
+            refused = rejected_since_last_report(&known, &finding);
+        }
         let rule = match (&mut finding, &mut refused) {
             (Finding::Ended { end: End::PublishNotAllowed, subject: topic, permission, .. }, _)
             | (_, Some(RefusedMessage { fault: MessageFault::NotAllowed, topic, permission, .. })) => {
@@ -183,6 +189,7 @@ impl DiagnosisInput {
             language,
         );
         let words = with_rollouts(words, &self.rollouts, language);
+        let words = with_last_report(words, &known, silent_after_s.filter(|_| silent), language);
         let rollouts = self.rollouts.iter().map(|facts| {
             let (status, reason) = facts.standing.codes();
             pb::DeviceRollout {
@@ -201,6 +208,9 @@ impl DiagnosisInput {
             evidence,
             missing_rule: rule.as_ref().map(convert::rule::rule),
             silent_nodes: known.silent_nodes,
+            silent,
+            last_report_time: known.monitoring.last_pub_activity_time.map(convert::timestamp),
+            silent_after_s,
             rollouts: rollouts.collect(),
         };
         (status, matches!(finding, Finding::Ended { end: End::NodeLost, .. }))

@@ -115,7 +115,9 @@ impl DeviceListing {
         let scan = Scan::new(&self.request, &self.catalog)?;
         scan.check(&self.reader, &self.request.registry_id)?;
         if self.is_stale && scan.reads_presence() {
-            return Err(Status::unavailable("this node is not serving, so online status is unknown"));
+            return Err(Status::unavailable(
+                "this node is not serving, so online status and last reports are unknown",
+            ));
         }
         Ok(scan)
     }
@@ -150,6 +152,7 @@ impl DeviceListing {
         let summary = |device: &Arc<Device>| {
             let online_since = self.catalog.online_since(device);
             let since = online_since.or_else(|| self.catalog.offline_since(device));
+            let last_report = self.catalog.monitoring(&device.id).and_then(|it| it.last_pub_activity_time);
             pb::DeviceSummary {
                 id: device.id.to_string(),
                 name: device.name.to_string(),
@@ -160,6 +163,9 @@ impl DeviceListing {
                 since: since.filter(|_| !self.is_stale).map(convert::timestamp),
                 presence_unknown: self.is_stale,
                 disabled: device.is_disabled,
+                silent: self.catalog.is_silent(&device.id),
+                last_report_time: last_report.map(convert::timestamp),
+                silent_after_s: self.catalog.silence_threshold_s(device),
                 r#type: device.device_type.to_string(),
                 description: device.description.to_string(),
             }

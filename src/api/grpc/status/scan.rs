@@ -101,9 +101,9 @@ impl<'a> Scan<'a> {
         self.expressions().any(|expression| expression.variables.contains(variable))
     }
 
-    /// Whether an expression reads presence, which only a serving node knows.
+    /// Whether an expression reads presence or the age of a report, which only a serving node knows.
     pub fn reads_presence(&self) -> bool {
-        self.reads("online") || self.reads("offline_s")
+        self.reads("online") || self.reads("offline_s") || self.reads("last_report_s")
     }
 
     /// Reading twins or rollouts requires the editor role for every searched registry. Silently skipping the other
