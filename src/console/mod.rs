@@ -136,6 +136,7 @@ const FILES: &[(&str, &[u8])] = files! {
     "parts/session_settings.js"
     "parts/shell.js"
     "parts/silent_after.js"
+    "parts/silent_label.js"
     "parts/stream.js"
     "parts/table.js"
     "parts/topic_settings.js"

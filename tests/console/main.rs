@@ -143,6 +143,11 @@ fn a_user_is_created_and_its_permissions_are_explained() {
 }
 
 #[test]
+fn silent_devices_are_counted_filtered_and_labeled() {
+    run_of("silent_devices.py", "", &Node::start(binary()));
+}
+
+#[test]
 fn certificate_rules_and_warnings() {
     run_of("fleet.py", "certificate_rules_and_warnings", &Node::start(binary()));
 }

@@ -25,6 +25,7 @@ import { deviceRollouts } from '../parts/rollouts.js';
 import { addRule, ruleText } from '../parts/rules.js';
 import { setAccess } from '../parts/selection.js';
 import { sessionRows } from '../parts/session_rows.js';
+import { silentLabel } from '../parts/silent_label.js';
 import { facts } from '../parts/table.js';
 import { twinCard } from '../parts/twin.js';
 import { link, show } from '../router.js';
@@ -112,6 +113,7 @@ async function statusOf(device, turn, unlogged, signal) {
         make(`span.dot.${isOnline ? 'good' : isUnknown ? 'off' : 'bad'}`),
         t(isOnline ? 'online' : isUnknown ? 'unknown' : 'offline'),
         status.isDisabled && make('span.label.bad', t('device.disabled')),
+        silentLabel(status),
       ),
       make('h2.sentence', status.sentence),
       status.advice && make('p.advice', status.advice),

@@ -17,6 +17,7 @@ import { keepingFocus, poll } from '../parts/poll.js';
 import { typeLabel } from '../parts/rights.js';
 import { newRollout } from '../parts/rollout_form.js';
 import { DeviceSelection } from '../parts/selection.js';
+import { silentLabel } from '../parts/silent_label.js';
 import { empty, table } from '../parts/table.js';
 import { note } from '../router.js';
 
@@ -32,6 +33,7 @@ export async function devices({ query, signal }) {
   const wanted = {
     search: query.get('search') ?? '',
     presence: query.get('presence') ?? '',
+    silent: query.get('silent') ? 'true' : '',
     registryId: query.get('registryId') ?? '',
     where: query.get('where') ?? '',
     countBy: query.get('countBy') ?? '',
@@ -108,6 +110,7 @@ export async function devices({ query, signal }) {
         value: wanted.presence,
         onchange: (presence) => view.change({ presence }),
       }),
+      silentFilter(view),
       ofRegistry,
       view.sorting,
       make('span.gap'),
@@ -119,6 +122,13 @@ export async function devices({ query, signal }) {
     view.selection?.node,
     list,
   );
+}
+
+/** @param {List} view */
+function silentFilter(view) {
+  const onchange = (event) => view.change({ silent: event.target.checked ? 'true' : '' });
+  const box = make('input', { type: 'checkbox', checked: Boolean(view.wanted.silent), onchange });
+  return make('label.check', box, t('devices.only_silent'));
 }
 
 function exportButton(view) {
@@ -195,8 +205,9 @@ class List {
   }
 
   conditions() {
-    const { search, presence, registryId, where } = this.wanted;
-    return { search, presence, registryId, where };
+    const { search, presence, registryId, where, silent } = this.wanted;
+    if (!silent) return { search, presence, registryId, where };
+    return { search, presence, registryId, where: where ? `(${where}) && silent` : 'silent' };
   }
 
   all(progress) {
@@ -204,10 +215,10 @@ class List {
   }
 
   change(part) {
-    // Nobody should delete what a search has hidden.
-    if (Object.entries(this.conditions()).some(([key, value]) => key in part && part[key] !== value))
-      this.selection?.clear();
+    const before = JSON.stringify(this.conditions());
     Object.assign(this.wanted, part, { page: part.page ?? 1, after: part.after ?? '' });
+    // Nobody should delete what a search has hidden.
+    if (JSON.stringify(this.conditions()) !== before) this.selection?.clear();
     const { page, ...rest } = this.wanted;
     note('devices', { ...rest, page: page > 1 ? page : '' });
     return this.refresh();
@@ -330,9 +341,10 @@ const deviceTable = (found, view) =>
       {
         ...view.sortable('PRESENCE'),
         kind: 'plain.whole',
-        cell: ({ online, since, presenceUnknown }) => [
+        cell: ({ online, since, presenceUnknown, silent, lastReportTime }) => [
           t(presenceUnknown ? 'unknown' : online ? 'online' : since ? 'offline' : 'never'),
           since && make('span.soft', ' · ', howLong(since)),
+          silent && make('div', silentLabel({ silent, lastReportTime })),
         ],
       },
       {

@@ -35,6 +35,13 @@ export async function overview({ signal }) {
   const warnings = make('div');
   const watchingWarnings = watchWarnings(warnings, signal);
   let before;
+  // Without a global role, only a search can count the silent devices. A search is too expensive to repeat.
+  let silentInFolders = 0;
+  if (!maySeeCluster() && !staleSince) {
+    get('/rookery/v1/devices', { where: 'silent', pageSize: 1 }, signal)
+      .then(({ total }) => (silentInFolders = total))
+      .catch(() => {});
+  }
   const look = async () => {
     const [now, outputTroubles, warningCount] = await Promise.all([state(signal), watching, watchingWarnings]);
     if (before?.status && now.status) {
@@ -45,7 +52,8 @@ export async function overview({ signal }) {
     keepingFocus(() => {
       say(heading, summary(now, found.length + warningCount()));
       say(lead, now.fleet.staleSince ? t('overview.unknown') : presence(now.fleet.devices));
-      fill(figures, devicesFigure(now.fleet), now.status && [messagesFigure(), nodesFigure(now.status)]);
+      const fleet = { silentDevices: silentInFolders, ...now.fleet };
+      fill(figures, devicesFigure(fleet), now.status && [messagesFigure(), nodesFigure(now.status)]);
       fill(attention, list(t('overview.attention'), found.map(trouble)));
     });
   };
@@ -99,7 +107,7 @@ function presence({ online, total }) {
 const figure = (title, value, unit, ...more) =>
   make('div.card.figure', make('h2', title), make('p.value', value, ' ', make('span', unit)), more);
 
-function devicesFigure({ devices: { online, total, lastOnline }, staleSince: since }) {
+function devicesFigure({ devices: { online, total, lastOnline }, silentDevices, staleSince: since }) {
   if (since) {
     const last = lastOnline !== undefined && t('overview.last_known', { online: lastOnline, time: clock(since) });
     const all = t('overview.of', { total: number(total) });
@@ -112,6 +120,8 @@ function devicesFigure({ devices: { online, total, lastOnline }, staleSince: sin
     t('overview.of', { total: number(total) }),
     make('progress', { max: Math.max(total, 1), value: online, 'aria-label': t('overview.devices') }),
     total > online && make('a', { href: offline }, t('overview.show_offline', { n: total - online })),
+    silentDevices > 0 &&
+      make('a', { href: link('devices', { silent: 'true' }) }, t('overview.show_silent', { n: silentDevices })),
   );
 }
 
