@@ -169,6 +169,7 @@ impl DemoFleet {
              export ROOKERY_DATA_DIR={data_dir} ROOKERY_ENDPOINT={api} ROOKERY_FOLDER_ID={FOLDER}\n\
              \n  # the management API\n  \
              {rookery} device find --where 'state.temperature > 22' {node}\n  \
+             {rookery} device find --where silent {node}\n  \
              {rookery} device list {node}\n"
         )
     }

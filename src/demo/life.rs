@@ -13,10 +13,10 @@ use rookery_engine::verify::generate;
 use serde_json::json;
 use tokio::time::{sleep, timeout_at};
 
-use super::DemoError;
 use super::device::{AwakeDevice, DeviceMemory};
 use super::fleet::{DemoFleet, self_signed};
 use super::story::{Incoming, acknowledge, certificate, login, now, open, publish, subscribe};
+use super::{DemoError, silence};
 
 /// Each sensor's name, area, measured quantity and mean value.
 const SENSORS: [(&str, &str, &str, f64); 8] = [
@@ -74,7 +74,9 @@ pub async fn run(
         tokio::join!(join_all(sensors), waking, archive(client, mqtts, fleet));
         Ok(())
     };
-    tokio::try_join!(others, offline(client, &mut api, fleet, mqtts)).map(drop)
+    let boiler = add(&mut api, fleet, mqtts, silence::DEVICE, silence::AREA).await?;
+    let falling_silent = Box::pin(silence::run(client, fleet, &boiler));
+    tokio::try_join!(others, falling_silent, offline(client, &mut api, fleet, mqtts)).map(drop)
 }
 
 /// Creates a device with a password, and returns its connection settings.

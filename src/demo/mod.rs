@@ -7,11 +7,13 @@
 //! Reading order: [`fleet`] creates the first devices, and [`story`] exchanges their messages. An output forwards one
 //! message to the [`webhook`]. [`sleeper`] delivers a config and a command to a sleeping device, [`rollout`]
 //! updates firmware in waves, and [`life`] runs a larger fleet. The last three use the firmware in [`device`].
+//! [`silence`] adds a device to that fleet which stops publishing.
 
 mod device;
 mod fleet;
 mod life;
 mod rollout;
+mod silence;
 mod sleeper;
 mod story;
 mod webhook;

@@ -93,6 +93,11 @@ fn printed_lines_work_in_another_terminal() {
     }
     assert!(pasted(&format!("env {variables} rookery registry list")).contains("greenhouse"));
 
+    let announcement = demo.output.wait_for(|line| line.starts_with("boiler-1 stays connected"));
+    assert!(announcement.is_some(), "the demo says:\n{}", demo.output.tail(40));
+    let boiler = pasted(&format!("env {variables} rookery device find boiler-1"));
+    assert!(boiler.contains("SILENT AFTER") && boiler.contains(" 10s "), "{boiler}");
+
     let update: Vec<_> =
         lines.iter().filter(|it| it.contains(" rollout ") && it.contains("--data-dir")).collect();
     assert_eq!(update.len(), 2, "start a rollout, and wait until it is done");
