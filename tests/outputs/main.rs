@@ -112,7 +112,7 @@ cases!(bridge in bridge {
 });
 
 cases!(recipes in recipes {
-    webhook_when_offline,
+    webhook_when_silent,
     edge_to_centre,
     tasmota_rollout,
 });

@@ -45,16 +45,19 @@ def log_in(stage, node, login):
     return Client(stage, node.ports["mqtt"], login, password=row["password"])
 
 
-def webhook_when_offline(stage):
+def webhook_when_silent(stage):
     receiver, node = Receiver(stage), Node(stage).up()
-    own = {"https://hooks.example.com/iot": receiver.url}
+    # A mark takes too long to wait for, so a disconnect takes the same path through the output.
+    own = {"https://hooks.example.com/iot": receiver.url, "+/resumed": "+/disconnected", "wait: 1m": "wait: 1s"}
     fleet, commands, shown = blocks("webhooks.md", own)
     stage.file("fleet.yaml", fleet)
     shell(node, commands)
     log_in(stage, node, "pump-1").paho.disconnect()
     [request] = receiver.until_accepted(1)
-    same((list(request.json()), request.json()["device"]), (list(json.loads(shown)), "pump-1"))
-    assert all(request.json().values()), request
+    [record], [example] = request.json(), json.loads(shown)
+    same((list(record), record["device"]), (list(example), "pump-1"))
+    assert all(record[key] for key in ("at", "id", "type")), request
+    same(node.json("device", "why", "pump-1")["silent_after_s"], 7200)
     assert is_signed(request, (stage.folder / "hook.key").read_text().strip())
 
 
