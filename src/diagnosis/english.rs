@@ -444,8 +444,9 @@ fn refused_provisioning(refusal: Refusal) -> Option<(&'static str, &'static str)
         ),
         Refusal::NameTaken => (
             "the device named in the certificate has or had another credential",
-            "Issue a certificate with a later start date than the device's previous one. Add this certificate \
-             only if you know who holds it.",
+            "If you know who holds this certificate, register it with `rookery device certificate add`. A renewal \
+             is automatic only if it starts after the current certificate, and that certificate was provisioned or \
+             its CA has renew_registered.",
         ),
         Refusal::Blocked => (
             "the device named in the certificate was deleted",

@@ -256,6 +256,14 @@ cases!(onboarding {
     restart_and_restore,
 });
 
+cases!(registered_certificates {
+    advice_without_the_option,
+    renewal,
+    what_is_not_a_renewal,
+    option_in_fleet_files,
+    option_before_format_7,
+});
+
 cases!(factories {
     name_fields_and_patterns,
     invalid_and_changed_rules,

@@ -479,6 +479,8 @@ pub struct Authority {
     pub name_from: ::prost::alloc::string::String,
     #[prost(string, tag = "121")]
     pub name_pattern: ::prost::alloc::string::String,
+    #[prost(bool, tag = "122")]
+    pub renew_registered: bool,
 }
 impl ::prost::Name for Authority {
     const NAME: &'static str = "Authority";
@@ -519,6 +521,10 @@ pub struct AddAuthorityRequest {
     /// A regular expression that must match the whole field. Its capture group, if it has one, is the device name.
     #[prost(string, tag = "121")]
     pub name_pattern: ::prost::alloc::string::String,
+    /// Whether a newer certificate from this CA also renews a certificate that was registered manually or imported. This
+    /// CA must have signed both, and both must yield the device's name. Needs data format 7.
+    #[prost(bool, tag = "122")]
+    pub renew_registered: bool,
 }
 impl ::prost::Name for AddAuthorityRequest {
     const NAME: &'static str = "AddAuthorityRequest";

@@ -1074,6 +1074,9 @@ pub mod authority_list {
         pub name_from: ::prost::alloc::string::String,
         #[prost(string, tag = "121")]
         pub name_pattern: ::prost::alloc::string::String,
+        /// If absent, a stored CA with the same key keeps its setting.
+        #[prost(bool, optional, tag = "122")]
+        pub renew_registered: ::core::option::Option<bool>,
     }
     impl ::prost::Name for Entry {
         const NAME: &'static str = "Entry";

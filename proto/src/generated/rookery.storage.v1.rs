@@ -1282,6 +1282,9 @@ pub struct Authority {
     pub name_from: ::prost::alloc::string::String,
     #[prost(string, tag = "121")]
     pub name_pattern: ::prost::alloc::string::String,
+    /// From format 7 on. In a put, absent keeps the stored setting and false turns it off. A stored CA never has false.
+    #[prost(bool, optional, tag = "122")]
+    pub renew_registered: ::core::option::Option<bool>,
 }
 impl ::prost::Name for Authority {
     const NAME: &'static str = "Authority";
@@ -1337,6 +1340,9 @@ pub struct Applicant {
     /// The SHA-256 of the device's current certificate, if that has the same public key. From format 6 on.
     #[prost(bytes = "bytes", tag = "270")]
     pub same_key_as: ::prost::bytes::Bytes,
+    /// The certificate to renew, if it was not provisioned. From format 7 on.
+    #[prost(message, optional, tag = "271")]
+    pub registered: ::core::option::Option<RegisteredCertificate>,
 }
 impl ::prost::Name for Applicant {
     const NAME: &'static str = "Applicant";
@@ -1346,6 +1352,28 @@ impl ::prost::Name for Applicant {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.storage.v1.Applicant".into()
+    }
+}
+/// A device's registered certificate that has the same CA and name as an applicant's certificate.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RegisteredCertificate {
+    /// The SHA-256 of the certificate.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub digest: ::prost::bytes::Bytes,
+    /// As in `Applicant`.
+    #[prost(int64, tag = "2")]
+    pub not_before_s: i64,
+    #[prost(message, repeated, tag = "3")]
+    pub identifiers: ::prost::alloc::vec::Vec<Pair>,
+}
+impl ::prost::Name for RegisteredCertificate {
+    const NAME: &'static str = "RegisteredCertificate";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.RegisteredCertificate".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.RegisteredCertificate".into()
     }
 }
 /// A change to a registry's provisioning state.

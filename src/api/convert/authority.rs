@@ -51,6 +51,7 @@ pub fn authority(entry: &Entry, now: Timestamp) -> Result<Authority, FieldViolat
             "" | "listed" => false,
             _ => return Err(FieldViolation::new("admit", "must be listed or any")),
         },
+        renew_registered: entry.renew_registered,
         naming: NamingRule { field, pattern: entry.name_pattern.as_str().into() },
         labels: labels(&entry.labels)?,
         per_minute: Some(entry.per_minute).filter(|it| *it > 0).unwrap_or(PER_MINUTE_DEFAULT),
@@ -68,6 +69,7 @@ pub fn entry_to_pb(authority: &Authority) -> Entry {
         per_minute: authority.per_minute,
         name_from: authority.naming.field.unless_default().to_owned(),
         name_pattern: authority.naming.pattern.to_string(),
+        renew_registered: authority.renew_registered,
     }
 }
 
@@ -84,6 +86,7 @@ pub fn authority_to_pb(registry: &RegistryId, authority: &Authority) -> pb::Auth
         per_minute,
         name_from: authority.naming.field.as_str().to_owned(),
         name_pattern,
+        renew_registered: authority.renews_registered(),
         created_time: Some(timestamp(authority.certificate.created_at)),
         fingerprint: authority.certificate.fingerprint.to_string(),
     }

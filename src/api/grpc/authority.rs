@@ -47,6 +47,7 @@ impl AuthorityService for AuthorityApi {
             per_minute: request.per_minute,
             name_from: request.name_from,
             name_pattern: request.name_pattern,
+            renew_registered: request.renew_registered.then_some(true),
         };
         let new = authority(&entry, clock::now()).map_err(ApiError::from)?;
         let answer = authority_to_pb(&RegistryId::new(&registry_id), &new);

@@ -54,6 +54,9 @@ pub struct NewAuthority {
     /// Regular expression that must match the whole field. Its capture group, if any, is the device name
     #[arg(long, value_name = "REGEX")]
     pub name_pattern: Option<String>,
+    /// Also renew certificates that were registered manually or imported, if this CA signed them for the same name
+    #[arg(long)]
+    pub renew_registered: bool,
     /// Labels for the devices that provisioning creates
     #[arg(long, value_name = "KEY=VALUE,...", value_delimiter = ',')]
     pub labels: Vec<String>,

@@ -1,6 +1,7 @@
 //! `rookery registry authority` and `rookery registry unblock`.
 
 use prost_reflect::DynamicMessage;
+use rookery_engine::store::Feature;
 use serde_json::json;
 
 use super::CommandContext;
@@ -26,6 +27,7 @@ const COLUMNS: &[Column] = &[
     Column::new("PER MINUTE", "per_minute").place(3),
     Column::new("NAME FROM", "name_from").place(4),
     Column::new("NAME PATTERN", "name_pattern").place(5),
+    Column::new("RENEW REGISTERED", "renew_registered").place(6),
 ];
 
 impl CommandContext {
@@ -64,10 +66,14 @@ impl CommandContext {
         if arguments.name_from.is_some() || arguments.name_pattern.is_some() {
             self.require_release_0_4("--name-from and --name-pattern").await?;
         }
+        if arguments.renew_registered {
+            self.client.require_feature(Feature::REGISTERED_RENEWAL).await?;
+        }
         let request = json!({
             "name": arguments.name,
             "certificate": certificate::read(&arguments.certificate_file)?,
             "admit": arguments.admit,
+            "renew_registered": arguments.renew_registered,
             "name_from": arguments.name_from.as_deref().unwrap_or_default(),
             "name_pattern": arguments.name_pattern.as_deref().unwrap_or_default(),
             "labels": pairs::parse("--labels", &arguments.labels)?,
@@ -81,7 +87,7 @@ impl CommandContext {
             fields.retain(|(name, _)| name != "certificate");
         }
         print_object(self.format, &added)?;
-        if arguments.admit == "listed" {
+        if arguments.admit == "listed" && !arguments.renew_registered {
             remark(
                 "only devices that exist and never had a credential are onboarded; --admit any creates others",
             );

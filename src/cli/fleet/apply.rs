@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use pb::apply_response::Change;
 use pb::fleet_object::Object as Message;
+use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::read::{self, FleetFile, Object};
@@ -49,6 +50,9 @@ impl CommandContext {
         }
         if fleet.errors.count() == 0 && fleet.objects.iter().any(Object::has_applications) {
             self.client.require_applications().await?;
+        }
+        if fleet.errors.count() == 0 && fleet.objects.iter().any(Object::renews_registered) {
+            self.client.require_feature(Feature::REGISTERED_RENEWAL).await?;
         }
         if fleet.lists_issuers || fleet.lists_authenticators {
             self.require_identity_support().await?;

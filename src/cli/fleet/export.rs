@@ -341,6 +341,7 @@ fn authorities(list: pb::AuthorityList) -> Field {
             text("admit", authority.admit),
             text("name_from", authority.name_from),
             text("name_pattern", authority.name_pattern),
+            authority.renew_registered.map(|is_on| ("renew_registered".to_owned(), Value::Bool(is_on))),
             pairs("labels", Some(pb::Pairs { pairs: authority.labels })),
             per_minute.map(|number| ("per_minute".to_owned(), Value::Number(number.into()))),
             text("certificate", authority.certificate),

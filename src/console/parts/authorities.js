@@ -20,6 +20,7 @@ import { serverAuthorityButton } from './server_authority.js';
  * @property {number} perMinute
  * @property {string} nameFrom
  * @property {string} namePattern
+ * @property {boolean} renewRegistered
  * @property {import('./certificate_facts.js').Details} details
  */
 
@@ -51,7 +52,7 @@ export async function authoritiesCard(registryId, signal) {
     fill(list, authorities.map(row), !authorities.length && make('li.soft', t('authorities.none')));
   };
   /** @param {Authority} authority */
-  const row = ({ name, admit, labels: given, perMinute, nameFrom, namePattern, details }) => {
+  const row = ({ name, admit, labels: given, perMinute, nameFrom, namePattern, renewRegistered, details }) => {
     const remove = () =>
       ask({
         title: t('authority.remove_title', { name }),
@@ -63,6 +64,7 @@ export async function authoritiesCard(registryId, signal) {
       [t('authority.admit'), `${t(`admit.${admit}`)}; ${t('authority.rate', { n: perMinute })}`],
       [t('authority.name_from'), t(`name_from.${nameFrom}`)],
       [t('authority.name_pattern'), namePattern && make('code', namePattern)],
+      [t('authority.renewal'), renewRegistered && t('authority.renewal_registered')],
       [t('labels'), Object.keys(given ?? {}).length > 0 && labels(given)],
     ];
     return make(
@@ -138,10 +140,11 @@ function add(path, added) {
   const nameFields = NAME_FIELDS.map((key) => [key, t(`name_from.${key}`)]);
   /** @param {() => void} close */
   const build = (close) => {
+    const renews = make('input', { type: 'checkbox', name: 'renew_registered' });
     /** @param {Record<string, string>} values */
     const act = async ({ name, admit, certificate, name_from: nameFrom, name_pattern: namePattern }) => {
       if (!certificate.trim()) throw mistake('certificate', t('authority.missing'));
-      const settings = { name, admit, nameFrom, namePattern };
+      const settings = { name, admit, nameFrom, namePattern, renewRegistered: renews.checked };
       await change('POST', path, { ...settings, certificate: certificatesOf(certificate), labels: given.checked() });
       close();
       await added();
@@ -154,6 +157,8 @@ function add(path, added) {
       field({ label: t('authority.admit'), name: 'admit', control: choice(admits, 'listed'), hint: t('admit.hint') }),
       field({ label: t('authority.name_from'), name: 'name_from', control: choice(nameFields, 'cn') }),
       field({ label: t('authority.name_pattern'), name: 'name_pattern', hint: t('authority.name_pattern_hint') }),
+      make('label.check', renews, t('authority.renew_registered')),
+      make('p.hint', t('authority.renew_registered_hint')),
       given.node,
     );
   };

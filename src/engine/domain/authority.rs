@@ -32,6 +32,9 @@ pub struct Authority {
     pub key_digest: [u8; 32],
     /// Whether unknown devices are created. Otherwise certificates are only added to existing (listed) devices.
     pub admits_any: bool,
+    /// See [`Self::renews_registered`]. In a put, `None` keeps the stored setting and `Some(false)` turns it off. The
+    /// catalog stores only `None` and `Some(true)`.
+    pub renew_registered: Option<bool>,
     /// Where the device name is in a client certificate.
     pub naming: NamingRule,
     /// The labels of newly created devices.
@@ -48,6 +51,11 @@ impl Authority {
         if self.admits_any { "any" } else { "listed" }
     }
 
+    /// Whether the CA also renews its certificates that were registered manually or imported. From format 7 on.
+    pub fn renews_registered(&self) -> bool {
+        self.renew_registered == Some(true)
+    }
+
     /// A human-readable summary of the CA's settings. Equal summaries mean equal settings.
     pub fn summary(&self) -> String {
         let labels: String = self.labels.iter().map(|(key, value)| format!(" {key}={value}")).collect();
@@ -56,8 +64,9 @@ impl Authority {
             NamingRule { field, pattern } if pattern.is_empty() => format!(", name from {}", field.as_str()),
             NamingRule { field, pattern } => format!(", name from {} matching {pattern}", field.as_str()),
         };
+        let renewal = if self.renews_registered() { ", renews registered certificates" } else { "" };
         format!(
-            "{} admit {} at {} a minute{labels}{naming}",
+            "{} admit {} at {} a minute{labels}{naming}{renewal}",
             self.certificate.fingerprint,
             self.admit(),
             self.per_minute
@@ -95,8 +104,37 @@ pub struct Applicant {
     pub prefers_serial_numbers: bool,
     /// The device's current certificate, if that has the same public key. Always `None` before format 6.
     pub same_key_as: Option<CertificateDigest>,
+    /// The certificate to renew, if it was not provisioned. Always `None` before format 7.
+    pub registered: Option<RegisteredCertificate>,
     /// The device ID to use if a new device is created.
     pub fresh_id: DeviceId,
+}
+
+impl Applicant {
+    /// Whether the applicant is a different machine than the holder of a certificate with these identifiers.
+    ///
+    /// The replicated state machine calls this, so the result must never change.
+    pub fn is_other_machine(&self, certificate: CertificateDigest, known: &FieldValues) -> bool {
+        if self.same_key_as == Some(certificate) {
+            // A factory may give many machines one key, so serial numbers still count.
+            known.differ_in_serial_number(&self.identifiers) == Some(true)
+        } else if self.prefers_serial_numbers {
+            known.conflict_with(&self.identifiers)
+        } else {
+            known.differ_in_any_field(&self.identifiers)
+        }
+    }
+}
+
+/// A certificate that was registered manually or imported. The proposing node has verified that the [`Applicant`]'s CA
+/// signed this certificate too, and that both yield the same device name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RegisteredCertificate {
+    pub digest: CertificateDigest,
+    /// The start of the certificate's validity, in seconds since 1970.
+    pub not_before_s: i64,
+    /// The certificate fields that identify the machine.
+    pub identifiers: FieldValues,
 }
 
 /// Why a client is not provisioned.

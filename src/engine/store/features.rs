@@ -166,6 +166,8 @@ impl Feature {
     pub const SHARED_SECRETS: Self = Self::since(FORMAT_7, "issuers with shared_secret");
     /// Authenticators that decide by the status code alone.
     pub const STATUS_ONLY_AUTHENTICATORS: Self = Self::since(FORMAT_7, "authenticators with status_only");
+    /// CAs that renew certificates which were registered manually or imported.
+    pub const REGISTERED_RENEWAL: Self = Self::since(FORMAT_7, "CAs with renew_registered");
     /// Bridges that receive topics which they also send.
     pub const TWO_WAY_BRIDGES: Self = Self::since(FORMAT_7, "bridges whose receive overlaps topics");
     /// Output filters that match only the lifecycle events `silent` and `resumed`.

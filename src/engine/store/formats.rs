@@ -106,6 +106,13 @@ fn of_existing_credentials(command: &Command) -> Option<&'static str> {
         Command::ChangeIdentity(IdentityChange::PutAuthenticator(it)) if it.is_status_only => {
             Some(Feature::STATUS_ONLY_AUTHENTICATORS.name)
         }
+        Command::ChangeOnboarding(_, ProvisioningChange::Add(it)) if it.renews_registered() => {
+            Some(Feature::REGISTERED_RENEWAL.name)
+        }
+        Command::Put(put) => {
+            let PutEntity::Registry { authorities: Some(all), .. } = &put.entity else { return None };
+            all.list.iter().any(Authority::renews_registered).then_some(Feature::REGISTERED_RENEWAL.name)
+        }
         _ => None,
     }
 }

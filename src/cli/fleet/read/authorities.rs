@@ -10,18 +10,28 @@ use rookery_engine::input::{file, pem};
 use rookery_engine::verify::authority::{NoAuthority, digests};
 use rookery_engine::verify::certificate::parse_pem;
 use rookery_proto::rookery::fleet::v1 as pb;
+use rookery_proto::rookery::fleet::v1::fleet_object::Object as Message;
 use zeroize::Zeroizing;
 
-use super::FleetFile;
 use super::credentials::one_of;
 use super::sessions::value;
+use super::{FleetFile, Object};
 use crate::arguments::authority::ADMIT;
 use crate::tree::location::{FileErrors, Path};
 use crate::tree::node::{Content, Fields, Node};
 
-const AUTHORITY_KEYS: [&str; 7] =
-    ["name", "certificate", "admit", "labels", "per_minute", "name_from", "name_pattern"];
+const AUTHORITY_KEYS: [&str; 8] =
+    ["name", "certificate", "admit", "labels", "per_minute", "name_from", "name_pattern", "renew_registered"];
 const CERTIFICATE_KEYS: [&str; 2] = ["file", "pem"];
+
+impl Object {
+    /// Whether a CA has `renew_registered`, which a server before 0.7.0 would silently ignore.
+    pub fn renews_registered(&self) -> bool {
+        let Some(Message::Registry(registry)) = self.message.other() else { return false };
+        let mut authorities = registry.authorities.iter().flat_map(|list| &list.authorities);
+        authorities.any(|it| it.renew_registered == Some(true))
+    }
+}
 
 impl FleetFile {
     /// Parses a registry's CAs. `None` if the key is absent or has errors, because a partial list would delete CAs.
@@ -80,6 +90,7 @@ impl FleetFile {
         let name_pattern = value(&mut fields, "name_pattern", path, errors, |text| {
             check_pattern(text).map(|()| text.to_owned())
         });
+        let renew_registered = self.flag(&mut fields, "renew_registered", path);
         let labels = fields.take("labels").map(|node| self.labels(node, &Path::Key(path, "labels")));
         pb::authority_list::Entry {
             name: name.unwrap_or_default(),
@@ -89,6 +100,7 @@ impl FleetFile {
             per_minute: per_minute.unwrap_or_default(),
             name_from: name_from.unwrap_or_default().unless_default().to_owned(),
             name_pattern: name_pattern.unwrap_or_default(),
+            renew_registered,
         }
     }
 }

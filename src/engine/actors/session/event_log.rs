@@ -437,9 +437,9 @@ fn remedy(refusal: &LoginRefusal) -> Option<&'static str> {
         _ if refusal.why == Refusal::CertificateDates => {
             Some("check the clock of the server, or give it a new certificate")
         }
-        _ if refusal.why == Refusal::NameTaken => {
-            Some("give it a new certificate (`rookery refused` says more)")
-        }
+        _ if refusal.why == Refusal::NameTaken => Some(
+            "if you know who holds the certificate, run `rookery device certificate add` (`rookery refused` says more)",
+        ),
         Reason::Banned => Some("enable the registry or the device"),
         _ if refusal.why == Refusal::OnboardingLimit => Some("raise that limit, or let it try again"),
         Reason::BadUserNameOrPassword => Some(

@@ -7,7 +7,7 @@ use tokio::sync::Semaphore;
 
 use crate::actors::session::signer::{candidates, signer};
 use crate::clock;
-use crate::domain::authority::{Applicant, ProvisioningError};
+use crate::domain::authority::{Applicant, Authority, ProvisioningError, RegisteredCertificate};
 use crate::domain::catalog::admission::NotAdmitted;
 use crate::domain::catalog::{Catalog, Command, Owner, ProvisioningChange, Rejection};
 use crate::domain::connection_event::Refusal;
@@ -18,7 +18,7 @@ use crate::input::pem;
 use crate::observe::audit_log::{AuditLog, AuditRecord};
 use crate::store::Feature;
 use crate::store::{CatalogHandle, StoreError, fresh_id};
-use crate::verify::authority::{CertificateFacts, SignatureFault};
+use crate::verify::authority::{CertificateFacts, SignatureFault, check_signature};
 use crate::verify::certificate;
 
 /// The maximum number of concurrent signature checks. Other clients wait, at most until their CONNECT times out.
@@ -231,6 +231,13 @@ fn checked(
         let refusal = ProvisioningRefusal::of_rejection(&ProvisioningError::OtherMachine.into());
         return Err(ProvisioningRefusal { device, ..refusal });
     }
+    let registered = latest_registered(catalog, registry, authority, &name);
+    let current = current.or_else(|| registered.clone());
+    let registered = registered.map(|it| RegisteredCertificate {
+        digest: it.digest,
+        not_before_s: it.facts.not_before_s,
+        identifiers: authority.naming.machine_identifiers(&it.facts.fields, &name),
+    });
     let applicant = Applicant {
         key_digest: authority.key_digest,
         certificate: Certificate {
@@ -245,20 +252,48 @@ fn checked(
         identifiers,
         prefers_serial_numbers: false,
         same_key_as: current.filter(|it| it.has_key_of(facts)).map(|it| it.digest),
+        registered,
         fresh_id: DeviceId::new(fresh_id()),
     };
     Ok((registry.clone(), applicant))
 }
 
-/// The certificate with which a device name was last provisioned.
+/// The latest certificate that a CA has signed for `name`, among those of the device with that name. `None` unless the
+/// CA renews registered certificates and the name has not been provisioned.
+fn latest_registered(
+    catalog: &Catalog,
+    registry: &RegistryId,
+    authority: &Authority,
+    name: &str,
+) -> Option<CurrentCertificate> {
+    let is_provisioned = catalog.name_record(registry, name).is_some_and(|it| it.provisioned.is_some());
+    if is_provisioned || !authority.renews_registered() {
+        return None;
+    }
+    let device = catalog.device_by_name(registry, name)?;
+    let held = catalog.certificates_of(&Owner::Device(device.id.clone())).ok()?;
+    let signed = held.iter().filter_map(|certificate| {
+        let der = pem::certificates(&certificate.certificate_data).ok()?.ders.into_iter().next()?;
+        let facts = CertificateFacts::of_der(&der)?;
+        authority.naming.device_name(&facts.fields).ok().filter(|own| own.as_str() == name)?;
+        // Any certificate can claim any issuer, so only the signature shows that the CA is the same.
+        check_signature(&authority.certificate.certificate_data, &der).ok()?;
+        Some(CurrentCertificate { digest: certificate.digest, facts, has_recorded_identifiers: true })
+    });
+    signed.max_by_key(|it| it.facts.not_before_s)
+}
+
+/// The certificate that a renewal would replace.
+#[derive(Clone)]
 struct CurrentCertificate {
     digest: CertificateDigest,
     facts: CertificateFacts,
-    /// Whether the catalog has the machine's identifiers, which it lacks for a machine provisioned before format 4.
+    /// Whether the state machine gets the machine's identifiers. False for a machine provisioned before format 4.
     has_recorded_identifiers: bool,
 }
 
 impl CurrentCertificate {
+    /// The certificate with which a device name was last provisioned.
     fn of(catalog: &Catalog, registry: &RegistryId, name: &str) -> Option<Self> {
         let provisioned = catalog.name_record(registry, name)?.provisioned.as_ref()?;
         let held = catalog.certificates_of(&Owner::Device(provisioned.device.clone())).ok()?;

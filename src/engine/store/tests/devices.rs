@@ -74,6 +74,7 @@ fn provisioning() -> Vec<Command> {
         subject_digest: [1; 32],
         key_digest: [2; 32],
         admits_any: true,
+        renew_registered: None,
         naming: NamingRule::default(),
         labels: sample::labels(),
         per_minute: 9,
@@ -87,6 +88,7 @@ fn provisioning() -> Vec<Command> {
         identifiers: FieldValues::default(),
         prefers_serial_numbers: false,
         same_key_as: None,
+        registered: None,
         fresh_id: DeviceId::new("d9"),
     };
     vec![

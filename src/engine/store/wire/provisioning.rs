@@ -9,7 +9,7 @@ use super::resource::{
     publisher_from_wire, publisher_to_wire, time,
 };
 use super::{WireError, external, required};
-use crate::domain::authority::{Applicant, Authority};
+use crate::domain::authority::{Applicant, Authority, RegisteredCertificate};
 use crate::domain::catalog::{
     Command, NameRecord, Provisioned, ProvisioningChange, ProvisioningItem, Record,
 };
@@ -46,6 +46,7 @@ fn authority_to_wire(authority: &Authority) -> pb::Authority {
         rested_at: authority.rested_at.nanoseconds,
         name_from: authority.naming.field.unless_default().to_owned(),
         name_pattern: authority.naming.pattern.to_string(),
+        renew_registered: authority.renew_registered,
     }
 }
 
@@ -59,10 +60,27 @@ fn authority_from_wire(authority: pb::Authority) -> Result<Authority, WireError>
         labels: labels_from_wire(authority.labels),
         per_minute: authority.per_minute,
         rested_at: time(authority.rested_at),
+        renew_registered: authority.renew_registered,
         naming: NamingRule {
             field: field_from_wire(&authority.name_from)?,
             pattern: authority.name_pattern.into(),
         },
+    })
+}
+
+fn registered_to_wire(registered: &RegisteredCertificate) -> pb::RegisteredCertificate {
+    pb::RegisteredCertificate {
+        digest: Bytes::copy_from_slice(&registered.digest),
+        not_before_s: registered.not_before_s,
+        identifiers: identifiers_to_wire(&registered.identifiers),
+    }
+}
+
+fn registered_from_wire(wire: pb::RegisteredCertificate) -> Result<RegisteredCertificate, WireError> {
+    Ok(RegisteredCertificate {
+        digest: digest(&wire.digest, "digest of the registered certificate")?,
+        not_before_s: wire.not_before_s,
+        identifiers: identifiers_from_wire(wire.identifiers)?,
     })
 }
 
@@ -93,6 +111,7 @@ pub(super) fn provisioning_change_to_wire(
             fresh_id: applicant.fresh_id.to_string(),
             identifiers: identifiers_to_wire(&applicant.identifiers),
             same_key_as: applicant.same_key_as.map(|it| Bytes::copy_from_slice(&it)).unwrap_or_default(),
+            registered: applicant.registered.as_ref().map(registered_to_wire),
             prefers_serial_numbers: applicant.prefers_serial_numbers,
         }),
     };
@@ -118,6 +137,7 @@ pub(super) fn provisioning_change_from_wire(wire: pb::OnboardingChange) -> Resul
                 true => None,
                 false => Some(digest(&applicant.same_key_as, "digest of the renewed certificate")?),
             },
+            registered: applicant.registered.map(registered_from_wire).transpose()?,
             prefers_serial_numbers: applicant.prefers_serial_numbers,
         })),
     };

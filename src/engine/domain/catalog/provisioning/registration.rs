@@ -5,7 +5,7 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use super::provisioning_table::{NameRecord, Provisioned, ProvisioningChange};
-use crate::domain::authority::{Applicant, ProvisioningError, identity};
+use crate::domain::authority::{Applicant, Authority, ProvisioningError, identity};
 use crate::domain::catalog::command::CreateDevice;
 use crate::domain::catalog::entity::{Device, Owner, RegistryStatus, Resource, TopicAliases};
 use crate::domain::catalog::event::Event;
@@ -99,7 +99,7 @@ impl Catalog {
         if self.existing_registry(registry)?.status == RegistryStatus::Disabled {
             return Err(NotAdmitted::RegistryDisabled.into());
         }
-        let device = self.device_of_applicant(registry, applicant)?;
+        let device = self.device_of_applicant(registry, &all[authority], applicant)?;
         match device {
             Some(device) if device.is_disabled => return Err(NotAdmitted::DeviceDisabled.into()),
             Some(_) => {}
@@ -112,7 +112,8 @@ impl Catalog {
         let id = device.map_or(&applicant.fresh_id, |device| &device.id);
         let (before, held) = (self.provisioned(id), self.certificates_of(&Owner::Device(id.clone())));
         let held = held.unwrap_or_default();
-        let replaced = held.iter().find(|held| before.is_some_and(|it| it.certificate == held.digest));
+        let renewed = before.map(|it| it.certificate).or(applicant.registered.as_ref().map(|it| it.digest));
+        let replaced = held.iter().find(|held| renewed == Some(held.digest));
         let (kept, max) =
             (held.len() - usize::from(replaced.is_some()), self.limits.certificates_per_entity_max);
         check_count(kept, Some(max), Limit::CertificatesPerEntity)?;
@@ -135,6 +136,7 @@ impl Catalog {
     fn device_of_applicant(
         &self,
         registry: &RegistryId,
+        authority: &Authority,
         applicant: &Applicant,
     ) -> Result<Option<&Arc<Device>>, ProvisioningError> {
         let known = self.provisioning.get(registry).ok_or(ProvisioningError::NoAuthority)?;
@@ -149,16 +151,7 @@ impl Catalog {
         }
         let begins = Some(applicant.not_before_s);
         if let Some(provisioned) = &record.provisioned {
-            let (known, presented) = (&provisioned.identifiers, &applicant.identifiers);
-            let is_other_machine = if applicant.same_key_as == Some(provisioned.certificate) {
-                // A factory may give many machines one key, so serial numbers still count.
-                known.differ_in_serial_number(presented) == Some(true)
-            } else if applicant.prefers_serial_numbers {
-                known.conflict_with(presented)
-            } else {
-                known.differ_in_any_field(presented)
-            };
-            if is_other_machine {
+            if applicant.is_other_machine(provisioned.certificate, &provisioned.identifiers) {
                 return Err(ProvisioningError::OtherMachine);
             }
             let is_renewal = begins > record.not_before_s;
@@ -171,14 +164,49 @@ impl Catalog {
         if listed.is_some_and(|it| it.device_type.is_application()) {
             return Err(ProvisioningError::NameTaken);
         }
-        if listed.is_some_and(|it| known.stripped.contains(&it.id) || self.has_or_had_credential(&it.id)) {
-            return Err(ProvisioningError::NameTaken);
+        if let Some(device) = listed
+            && (known.stripped.contains(&device.id) || self.has_or_had_credential(&device.id))
+        {
+            self.check_registered_renewal(&device.id, authority, applicant)?;
         }
         let mut records = holders().filter_map(|holder| holder.names.get(&applicant.name));
         if records.any(|record| begins < record.not_before_s) {
             Err(ProvisioningError::Removed)
         } else {
             Ok(listed)
+        }
+    }
+
+    /// Checks that an applicant renews a certificate that was registered manually or imported.
+    fn check_registered_renewal(
+        &self,
+        device: &DeviceId,
+        authority: &Authority,
+        applicant: &Applicant,
+    ) -> Result<(), ProvisioningError> {
+        let owner = Owner::Device(device.clone());
+        // The option or the certificate may have been removed since the proposal. A device that was provisioned under
+        // another name renews under that name only, because a device has at most one name record.
+        let registered = applicant.registered.as_ref().filter(|it| {
+            authority.renews_registered()
+                && self.index.certificates.get(&it.digest) == Some(&owner)
+                && self.provisioned(device).is_none()
+        });
+        let registered = registered.ok_or(ProvisioningError::NameTaken)?;
+        // Only the operation history knows of a deletion from before the registry had a CA.
+        let is_deletion = |metadata: &OperationMetadata| {
+            matches!(metadata, OperationMetadata::DeleteCertificate { fingerprint, .. }
+                if *fingerprint == applicant.certificate.fingerprint)
+        };
+        let operations = self.operations_of(&owner, &PageRequest::first(usize::MAX)).items;
+        if operations.iter().any(|operation| is_deletion(&operation.metadata)) {
+            Err(ProvisioningError::Removed)
+        } else if applicant.is_other_machine(registered.digest, &registered.identifiers) {
+            Err(ProvisioningError::OtherMachine)
+        } else if applicant.not_before_s <= registered.not_before_s {
+            Err(ProvisioningError::NameTaken)
+        } else {
+            Ok(())
         }
     }
 

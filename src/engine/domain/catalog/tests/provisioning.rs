@@ -2,9 +2,9 @@
 
 use super::persistent::at;
 use super::{Fixture, add_certificate, certificate};
-use crate::domain::authority::{Applicant, Authority, ProvisioningError};
+use crate::domain::authority::{Applicant, Authority, ProvisioningError, RegisteredCertificate};
 use crate::domain::catalog::{
-    AttributesPatch, Catalog, Change, Command, ProvisioningChange, Rejection, UpdateDevice,
+    AttributesPatch, Catalog, Change, Command, Owner, ProvisioningChange, Rejection, UpdateDevice,
 };
 use crate::domain::credential::Certificate;
 use crate::domain::device_naming::{FieldValues, NameField, NamingRule};
@@ -30,6 +30,7 @@ pub(super) fn add_authority(registry: &str) -> Command {
         subject_digest: [1; 32],
         key_digest: [2; 32],
         admits_any: true,
+        renew_registered: None,
         naming: NamingRule::default(),
         labels: Labels::default(),
         per_minute: 3,
@@ -48,6 +49,7 @@ pub(super) fn admit(registry: &str, name: &str, number: u8) -> Command {
         identifiers: FieldValues::default(),
         prefers_serial_numbers: false,
         same_key_as: None,
+        registered: None,
         fresh_id: DeviceId::new(name),
     };
     Command::ChangeOnboarding(RegistryId::new(registry), ProvisioningChange::Admit(Box::new(applicant)))
@@ -188,4 +190,81 @@ fn a_registry_cannot_keep_out_the_certificates_of_an_authority_that_it_never_had
     fixture.done(super::create_registry("other", ""));
     fixture.apply(add_authority("other")).expect("another key");
     assert_eq!(refusal(&mut fixture, admit("other", "pump", 5)), None);
+}
+
+fn add_renewing_authority() -> Command {
+    let mut command = add_authority("r");
+    if let Command::ChangeOnboarding(_, ProvisioningChange::Add(authority)) = &mut command {
+        authority.renew_registered = Some(true);
+    }
+    command
+}
+
+/// A fleet in which `d1` is named `pump`, and has the registered certificate 5.
+fn migrated_fleet() -> Fixture {
+    let mut fixture = Fixture::new();
+    fixture.done(Change::UpdateDevice(UpdateDevice {
+        id: DeviceId::new("d1"),
+        attributes: AttributesPatch { name: Some("pump".into()), ..AttributesPatch::default() },
+        topic_aliases: None,
+        disabled: None,
+    }));
+    fixture.done(add_certificate("d1", 5));
+    fixture
+}
+
+/// Certificate `number` asks to renew the registered certificate `registered`.
+fn renew(registered: u8, number: u8) -> Command {
+    let mut command = admit("r", "pump", number);
+    if let Command::ChangeOnboarding(_, ProvisioningChange::Admit(applicant)) = &mut command {
+        applicant.registered = Some(RegisteredCertificate {
+            digest: stored(registered).digest,
+            not_before_s: registered.into(),
+            identifiers: FieldValues::default(),
+        });
+    }
+    command
+}
+
+#[test]
+fn a_registered_certificate_is_renewed_only_by_a_newer_one() {
+    let mut fixture = migrated_fleet();
+    fixture.apply(add_renewing_authority()).expect("a first authority");
+    let taken = Some(ProvisioningError::NameTaken);
+    let commands = [admit("r", "pump", 7), renew(5, 4), renew(5, 7), admit("r", "pump", 5)];
+    assert_eq!(commands.map(|it| refusal(&mut fixture, it)), [taken, taken, None, taken]);
+    assert!(fixture.catalog.by_certificate(&stored(5).digest).is_none());
+    let provisioned = fixture.catalog.provisioned(&DeviceId::new("d1")).expect("renewed");
+    assert_eq!((provisioned.certificate, provisioned.is_created), (stored(7).digest, false));
+}
+
+#[test]
+fn a_registered_renewal_needs_the_option_and_the_certificate_when_it_is_applied() {
+    let mut fixture = migrated_fleet();
+    fixture.apply(add_authority("r")).expect("a first authority");
+    assert_eq!(refusal(&mut fixture, renew(5, 7)), Some(ProvisioningError::NameTaken));
+
+    let mut fixture = migrated_fleet();
+    fixture.apply(add_renewing_authority()).expect("a first authority");
+    fixture.done(add_certificate("d2", 6));
+    assert_eq!(refusal(&mut fixture, renew(6, 7)), Some(ProvisioningError::NameTaken), "another device's");
+    fixture.done(delete_certificate(5));
+    assert_eq!(refusal(&mut fixture, renew(5, 7)), Some(ProvisioningError::NameTaken));
+}
+
+fn delete_certificate(number: u8) -> Change {
+    Change::DeleteCertificate {
+        owner: Owner::Device(DeviceId::new("d1")),
+        fingerprint: stored(number).fingerprint,
+    }
+}
+
+#[test]
+fn a_certificate_that_was_deleted_before_the_ca_was_added_is_not_a_renewal() {
+    let mut fixture = migrated_fleet();
+    fixture.done(add_certificate("d1", 7));
+    fixture.done(delete_certificate(7));
+    fixture.apply(add_renewing_authority()).expect("a first authority");
+    assert_eq!(refusal(&mut fixture, renew(5, 7)), Some(ProvisioningError::Removed));
+    assert_eq!(refusal(&mut fixture, renew(5, 8)), None);
 }

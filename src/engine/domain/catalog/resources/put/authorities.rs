@@ -16,13 +16,16 @@ impl Catalog {
         found: &mut Vec<Difference>,
     ) -> Result<Option<Vec<Authority>>, Rejection> {
         let before = self.authorities_of(registry);
-        let planned = |new: &Authority| match before
-            .iter()
-            .find(|it| it.name == new.name && it.summary() == new.summary())
-        {
-            Some(same) => Ok(same.clone()),
-            None if wanted.may_add => Ok(new.clone()),
-            None => Err(Rejection::AuthorityDenied { name: new.name.clone() }),
+        let planned = |new: &Authority| {
+            // An older CLI neither exports nor sends the setting, and must not turn it off.
+            let was_on = || before.iter().any(|it| it.key_digest == new.key_digest && it.renews_registered());
+            let renew_registered = new.renew_registered.unwrap_or_else(was_on).then_some(true);
+            let new = Authority { renew_registered, ..new.clone() };
+            match before.iter().find(|it| it.name == new.name && it.summary() == new.summary()) {
+                Some(same) => Ok(same.clone()),
+                None if wanted.may_add => Ok(new),
+                None => Err(Rejection::AuthorityDenied { name: new.name }),
+            }
         };
         let after = wanted.list.iter().map(planned).collect::<Result<Vec<_>, _>>()?;
         self.check_authorities(registry, &after)?;
