@@ -16,8 +16,8 @@ use super::validate::FieldViolation;
 /// Maximum certificates per create request. The catalog's per-entity limit is usually lower (U-D8).
 pub const CERTIFICATES_PER_REQUEST_MAX: usize = 100;
 
-/// Parses PEM text, whose first certificate is the identity (U-A4, U-P10). Text with only certificates is kept
-/// unchanged. Any other content is stripped, so that no private key is stored.
+/// Parses PEM text, whose leaf certificate is the identity (U-A4, U-P10). Text with only certificates is kept
+/// unchanged if the leaf comes first. Any other content is stripped, so that no private key is stored.
 ///
 /// # Errors
 /// A violation of `field` if the text is empty, too long or holds no certificate.

@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 
 use rookery_engine::input::{file, key, pem};
+use rookery_engine::verify::certificate::{is_authority, parse_pem};
 
 use super::error::CliError;
 use super::output::note;
@@ -33,4 +34,22 @@ pub fn read(path: &Path) -> Result<String, CliError> {
         note(&format!("{name} holds more than certificates; only the certificates are sent"));
     }
     Ok(found.text.into_owned())
+}
+
+/// As [`read`], for a client's certificate. Moves the leaf of a chain to the front, because an older server registers
+/// the first certificate.
+///
+/// # Errors
+/// As [`read`]. Other problems are left to the server.
+pub fn read_client(path: &Path) -> Result<String, CliError> {
+    let text = read(path)?;
+    let Ok((parsed, sorted)) = parse_pem(&text) else { return Ok(text) };
+    let has_leaf = || pem::certificates(&text).is_ok_and(|all| all.ders.iter().any(|der| !is_authority(der)));
+    if sorted == text && is_authority(&parsed.der) && has_leaf() {
+        note(
+            "warning: the first certificate is a CA that issued no other certificate in the file, so that CA is \
+             registered; put the client's certificate first",
+        );
+    }
+    Ok(sorted.into_owned())
 }

@@ -262,6 +262,8 @@ cases!(registered_certificates {
     what_is_not_a_renewal,
     option_in_fleet_files,
     option_before_format_7,
+    chain_in_any_order,
+    chain_without_one_leaf,
 });
 
 cases!(factories {

@@ -17,6 +17,7 @@ use rookery_engine::domain::rule::{Rule, check_rules};
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::domain::topic_settings::TopicSettings;
 use rookery_engine::store::fresh_id;
+use rookery_engine::verify::certificate::parse_pinned;
 use rookery_engine::verify::hash;
 use rookery_proto::rookery::fleet::v1 as pb;
 use smol_str::SmolStr;
@@ -408,7 +409,13 @@ pub fn certificate_to_pb(certificate: &Certificate) -> pb::Certificate {
             certificate: Some(Sha256(certificate.digest.to_vec().into())),
             fingerprint: certificate.fingerprint.to_string(),
         },
-        text => pb::Certificate { certificate: Some(Pem(text.to_owned())), fingerprint: String::new() },
+        text => {
+            // Older releases registered the CA of a chain that starts with it. An export must keep that identity.
+            let is_chain = text.matches("-----BEGIN ").count() > 1;
+            let pinned = is_chain.then(|| parse_pinned(text, Some(&certificate.fingerprint)).ok()).flatten();
+            let text = pinned.map_or_else(|| text.to_owned(), |(_, text)| text.into_owned());
+            pb::Certificate { certificate: Some(Pem(text)), fingerprint: String::new() }
+        }
     }
 }
 

@@ -197,7 +197,7 @@ impl CommandContext {
         }
         let mut certificates = Vec::new();
         for path in &credentials.certificate_files {
-            certificates.push(json!({ "certificate_data": certificate::read(path)? }));
+            certificates.push(json!({ "certificate_data": certificate::read_client(path)? }));
         }
         let password = secret::obtain(&credentials.password)?;
         if let Some(password) = &password {

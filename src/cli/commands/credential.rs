@@ -38,7 +38,7 @@ impl CommandContext {
                     (id.to_owned(), generated.pem.clone(), Some(generated))
                 } else {
                     let file = certificate_file.as_ref().expect("clap requires one of the two flags");
-                    let text = certificate::read(file)?;
+                    let text = certificate::read_client(file)?;
                     (kind.id_of(&mut self.client, &owner.reference()).await?, text, None)
                 };
                 let request = json!({ kind.id_field: id, "certificate_data": text });

@@ -87,7 +87,7 @@ pub fn public_key(text: &str) -> Option<Vec<u8>> {
 /// The certificates found in a PEM text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Certificates<'a> {
-    /// The certificates as DER. Never empty. The first one identifies the client (U-A4).
+    /// The certificates as DER. Never empty. In a stored text, the first one identifies the client (U-A4).
     pub ders: Vec<Vec<u8>>,
     /// Whether every CERTIFICATE section contains a well-formed certificate.
     pub is_complete: bool,

@@ -117,12 +117,20 @@ pub fn check_signature(authority: &str, der: &[u8]) -> Result<(), SignatureFault
     let ders = pem::certificates(authority).map(|found| found.ders).unwrap_or_default();
     let (_, authority) = ders.first().and_then(|der| outline(der)).ok_or(SignatureFault::Invalid)?;
     let (_, certificate) = outline(der).ok_or(SignatureFault::Invalid)?;
+    verify_signature(&authority, &certificate)
+}
+
+/// As [`check_signature`], for parsed certificates.
+pub(super) fn verify_signature(
+    authority: &X509Certificate<'_>,
+    certificate: &X509Certificate<'_>,
+) -> Result<(), SignatureFault> {
     certificate.verify_signature(Some(authority.public_key())).map_err(|error| {
         // The library reports an ECDSA signature under another type of key as unsupported too.
-        let is_ecdsa = matches!(algorithm(&certificate), Some(SignatureAlgorithm::ECDSA));
+        let is_ecdsa = matches!(algorithm(certificate), Some(SignatureAlgorithm::ECDSA));
         let fits_key = !is_ecdsa || authority.public_key().algorithm.algorithm == OID_KEY_TYPE_EC_PUBLIC_KEY;
         let is_unsupported =
-            matches!(error, X509Error::SignatureUnsupportedAlgorithm) || has_unusual_salt(&certificate);
+            matches!(error, X509Error::SignatureUnsupportedAlgorithm) || has_unusual_salt(certificate);
         if fits_key && is_unsupported { SignatureFault::Unsupported } else { SignatureFault::Invalid }
     })
 }

@@ -8,7 +8,9 @@ use thiserror::Error;
 use x509_parser::nom::Parser as _;
 use x509_parser::prelude::{X509Certificate, X509CertificateParser};
 
+use super::chain::{ChainError, leaf_position};
 use super::public_key::{self, KeyKind, UnusableKey};
+use crate::domain::credential::Fingerprint;
 use crate::input::pem::{self, PemError};
 
 /// Longest PEM text read, in bytes; a chain of several certificates fits.
@@ -27,6 +29,9 @@ pub enum CertificateError {
     /// The text contains no readable certificate (U-A4).
     #[error("certificate text {0}")]
     Pem(#[from] PemError),
+    /// The text starts with a CA, and does not lead to one leaf certificate.
+    #[error("certificate text {0}")]
+    Chain(#[from] ChainError),
     /// The certificate is larger than [`DER_BYTES_MAX`].
     #[error("certificate must have at most {DER_BYTES_MAX} bytes of DER (got {0})")]
     TooLarge(usize),
@@ -53,16 +58,38 @@ pub struct ParsedCertificate {
     pub key: Result<KeyKind, UnusableKey>,
 }
 
-/// Parses the first certificate in a PEM text, which must have a supported key. Also returns the text with everything
-/// but certificates removed (U-A4).
+/// Parses the client's certificate in a PEM text: the first certificate, or the leaf of a chain that starts with a CA.
+/// It must have a supported key. Also returns the text with everything but certificates removed, and with the client's
+/// certificate first, where readers of stored texts expect it (U-A4).
 pub fn parse_pem(text: &str) -> Result<(ParsedCertificate, Cow<'_, str>), CertificateError> {
+    parse_pinned(text, None)
+}
+
+/// As [`parse_pem`], but a first certificate with this fingerprint is the client's even if it has issued another one.
+/// The returned text then has only that certificate, so that it has the same meaning without the fingerprint.
+pub fn parse_pinned<'a>(
+    text: &'a str,
+    fingerprint: Option<&Fingerprint>,
+) -> Result<(ParsedCertificate, Cow<'a, str>), CertificateError> {
     if text.len() > PEM_BYTES_MAX {
         return Err(CertificateError::TextTooLong(text.len()));
     }
-    let found = pem::certificates(text)?;
-    let certificate = parse_der(&found.ders[0])?;
+    let pem::Certificates { mut ders, text, .. } = pem::certificates(text)?;
+    let is_pinned = fingerprint.is_some_and(|wanted| {
+        let sha1: [u8; 20] = Sha1::digest(&ders[0]).into();
+        *wanted == Fingerprint::from_sha1(&sha1)
+    });
+    let text = match leaf_position(&ders) {
+        Ok(0) => text,
+        _ if is_pinned => Cow::Owned(pem::encode(pem::CERTIFICATE, &ders[0])),
+        leaf => {
+            ders[..=leaf?].rotate_right(1);
+            Cow::Owned(ders.iter().map(|der| pem::encode(pem::CERTIFICATE, der)).collect::<String>())
+        }
+    };
+    let certificate = parse_der(&ders[0])?;
     certificate.key.clone()?;
-    Ok((certificate, found.text))
+    Ok((certificate, text))
 }
 
 /// Reads a certificate in DER form.

@@ -2,7 +2,8 @@
 //!
 //! Reading order:
 //! * Certificates: [`certificate`] parses PEM and computes fingerprints, [`public_key`] checks key types, and `curve`
-//!   decompresses points. [`authority`] verifies CA signatures, and `x509_names` decodes names.
+//!   decompresses points. [`authority`] verifies CA signatures, [`chain`] finds a chain's leaf, and `x509_names`
+//!   decodes names.
 //! * Passwords: [`hash`] creates hashes, and [`stored`] parses them. [`password`] combines the bounded thread [`pool`]
 //!   with the [`cache`] of verified passwords. [`throttle`] slows down guessing, and [`generate`] creates passwords.
 //! * Tokens: [`jwt`] verifies tokens with the keys of [`jwks`] or a [`shared_secret`], and [`service_key`] handles
@@ -14,6 +15,7 @@
 pub mod authority;
 pub mod cache;
 pub mod certificate;
+pub mod chain;
 mod curve;
 pub mod generate;
 pub mod hash;

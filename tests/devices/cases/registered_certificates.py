@@ -1,11 +1,14 @@
 """Certificates that were registered manually or imported: renewal by their CA, and chains in any order."""
 
+import itertools
+
 from certificates import authority
 from cryptography import x509
 from cryptography.x509.oid import NameOID
 from fleet_calls import AUTHORITIES, HOLD_FORMAT, Fleet
 from nodes import Node
-from rest import FAILED_PRECONDITION, YANDEX
+from plant import REGISTRY
+from rest import FAILED_PRECONDITION, INVALID_ARGUMENT, YANDEX
 from stage import same
 
 from cases.onboarding import check_refused, factory
@@ -107,3 +110,36 @@ def option_before_format_7(stage):
     assert "format 7" in fleet.node.run("apply", "-f", fleet.fleet(), code=1)
     fleet.change(authorities=[body | {"renew_registered": False}])
     same(renews(fleet), False)
+
+
+def chain_in_any_order(stage):
+    """A chain that started with its CA registered the CA, and the device could not connect."""
+    fleet, root = Fleet(stage), authority(stage)
+    line = root.issue("Line 1", is_ca=True)
+    for number, order in enumerate(itertools.permutations(range(3))):
+        leaf = line.issue(f"api-{number}")
+        text = "".join([leaf, line, root][it].pem for it in order)
+        device = fleet.create(leaf.name, certificates=[{"certificateData": text}])
+        same(fleet.fingerprints(device), [leaf.fingerprint])
+    leaves = [line.issue(name) for name in ("by-cli", "by-file", "by-import")]
+    by_cli, by_file, by_import = (stage.file(f"{it.name}.pem", root.pem + line.pem + it.pem) for it in leaves)
+    fleet.node.run("device", "create", "by-cli", "--registry-name", "plant", "--certificate-file", by_cli)
+    fleet.change(devices=[{"name": "by-file", "certificates": [{"file": str(by_file)}]}])
+    table = stage.file("devices.csv", f"name,certificate_file\nby-import,{by_import.name}\n")
+    fleet.node.run("import", "csv", table, "--registry-name", "imported", "--out", "imported")
+    fleet.node.run("apply", "-f", "imported/fleet.yaml")
+    for leaf in leaves:
+        fleet.connect(leaf)
+
+
+def chain_without_one_leaf(stage):
+    fleet, ca = Fleet(stage), authority(stage)
+    text = ca.pem + ca.issue("one").pem + ca.issue("other").pem
+    body = {"registryId": REGISTRY, "name": "both", "certificates": [{"certificateData": text}]}
+    assert "one leaf certificate (got 2)" in fleet.api.refused(INVALID_ARGUMENT, "POST", f"{YANDEX}/devices", body)
+    # A self-signed certificate with CA:TRUE remains a client's certificate, whatever unrelated certificate follows.
+    own = authority(stage, "own")
+    file = stage.file("own.pem", own.pem + ca.issue("unrelated").pem)
+    said = fleet.node.run("device", "create", "own", "--registry-name", "plant", "--certificate-file", file)
+    assert "the first certificate is a CA" in said, said
+    fleet.connect(own)

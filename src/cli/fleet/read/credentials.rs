@@ -6,7 +6,7 @@ use pb::certificate::Certificate;
 use rookery_engine::domain::credential::{Fingerprint, check_password};
 use rookery_engine::domain::id;
 use rookery_engine::input::{file, pem};
-use rookery_engine::verify::certificate::parse_pem;
+use rookery_engine::verify::certificate::parse_pinned;
 use rookery_engine::verify::{generate, hash};
 use rookery_proto::rookery::fleet::v1 as pb;
 use zeroize::Zeroizing;
@@ -126,7 +126,7 @@ fn certificate(
     let found = pem::certificates(&text)
         .map_err(|error| errors.add(location, &path, format!("{source}{error}")))
         .ok()?;
-    let (parsed, text) = parse_pem(&found.text)
+    let (parsed, text) = parse_pinned(&found.text, fingerprint.as_ref().map(|(_, given)| given))
         .map_err(|error| errors.add(location, &path, format!("{source}{error}")))
         .ok()?;
     let real = Fingerprint::from_sha1(&parsed.sha1);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use rookery_engine::domain::credential::Fingerprint;
-use rookery_engine::verify::certificate::{CertificateError, parse_pem};
+use rookery_engine::verify::certificate::{CertificateError, parse_pinned};
 
 use super::objects::{YandexCertificate, YandexExport};
 use super::{ImportedSpaces, id_in};
@@ -81,7 +81,8 @@ fn read(
         remarks.unusable.push(format!("{}, {}: {text}", code(owner), code(&found.location.to_string())));
         return None;
     }
-    let (parsed, text) = match parse_pem(&found.pem) {
+    let given = Fingerprint::parse(&found.fingerprint).ok();
+    let (parsed, text) = match parse_pinned(&found.pem, given.as_ref()) {
         Ok(read) => read,
         Err(error @ (CertificateError::Key(_) | CertificateError::TooLarge(_))) => {
             remarks.unusable.push(format!("{}, {}: {error}", code(owner), code(&found.location.to_string())));
@@ -93,8 +94,7 @@ fn read(
         }
     };
     let computed = Fingerprint::from_sha1(&parsed.sha1);
-    let is_other = !found.fingerprint.is_empty()
-        && Fingerprint::parse(&found.fingerprint).ok().as_ref() != Some(&computed);
+    let is_other = !found.fingerprint.is_empty() && given.as_ref() != Some(&computed);
     if is_other {
         let fingerprints = format!("{} instead of {}", code(&found.fingerprint), code(computed.as_str()));
         remarks.differing.push(format!("{}: {fingerprints}", code(owner)));
