@@ -216,6 +216,7 @@ cases!(search {
     long_numbers,
     pages_and_orders,
     viewers_do_not_see_twins,
+    imported_labels,
 });
 
 cases!(silence {

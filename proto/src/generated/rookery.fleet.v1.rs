@@ -2250,6 +2250,7 @@ pub struct ListDeviceSummariesRequest {
     pub registry_id: ::prost::alloc::string::String,
     /// Case-insensitive search terms, separated by spaces or commas. `key=value` matches a whole label, and `key=` any
     /// value of that key. Any other term must match part of the name, the ID or a label.
+    /// A value that an import had to change, as in `site=Malmö` or `site="Riga Nord"`, matches in its original spelling.
     #[prost(string, tag = "2")]
     pub search: ::prost::alloc::string::String,
     /// If unspecified, lists both online and offline devices.

@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rookery_engine::domain::labels::{LABEL_CHARACTERS_MAX, Labels};
+use rookery_engine::domain::imported_label::{distinct, plain, replacement};
 
-use super::names::digest;
 use super::report::{ImportReport, code};
 use crate::source::{RIGHTS_LABEL, SOURCE_LABEL};
 
@@ -35,28 +34,16 @@ pub fn keys<'a>(texts: impl IntoIterator<Item = &'a str>) -> BTreeMap<&'a str, S
 /// Converts text to a valid label value. The mapping is one-to-one and stable across imports, because topic rules
 /// select devices by label.
 pub fn value(key: &str, text: &str, changed: &mut Changed) -> String {
-    if Labels::parse([(key, text)]).is_ok() {
-        return text.to_owned();
-    }
-    let value = distinct(&plain(text), text);
+    let Some(value) = replacement(text) else { return text.to_owned() };
     changed.insert((key.to_owned(), text.to_owned()), value.clone());
     value
-}
-
-/// Joins a readable prefix and a hash of the full text.
-fn distinct(readable: &str, text: &str) -> String {
-    /// Enough hex digits to make a collision among a million values unlikely.
-    const DIGITS: usize = 16;
-    let readable = readable.trim_matches(['-', '_']);
-    let beginning = &readable[..readable.len().min(LABEL_CHARACTERS_MAX - 1 - DIGITS)];
-    format!("{}-{}", if beginning.is_empty() { "x" } else { beginning }, digest(text, DIGITS))
 }
 
 /// Adds the rewritten values to the report.
 pub fn report(changed: &Changed, report: &mut ImportReport) {
     report.missing(
         "Label values that had to change",
-        "Rules that name a label must use the second form.",
+        "Rules and expressions that name a label must use the second form. A text search accepts both.",
         changed
             .iter()
             .map(|((key, text), value)| format!("{}: {} is {}", code(key), code(text), code(value)))
@@ -64,17 +51,10 @@ pub fn report(changed: &Changed, report: &mut ImportReport) {
     );
 }
 
-fn plain(text: &str) -> String {
-    let is_allowed = |character: char| character.is_ascii_alphanumeric() || "-_".contains(character);
-    let plain = text
-        .trim()
-        .chars()
-        .map(|character| if is_allowed(character) { character.to_ascii_lowercase() } else { '-' });
-    plain.take(LABEL_CHARACTERS_MAX).collect()
-}
-
 #[cfg(test)]
 mod tests {
+    use rookery_engine::domain::labels::Labels;
+
     use super::*;
 
     #[test]

@@ -159,3 +159,14 @@ def viewers_do_not_see_twins(stage):
     for expression in ("state.interval > 1", "has(config.a)", "online || in_sync", 'part("firmware").in_sync'):
         for field in ("where", "countBy"):
             viewer.refused(PERMISSION_DENIED, "GET", "devices", **{field: expression})
+
+
+def imported_labels(stage):
+    """`site=Malmö` did not find the devices that were imported with that value."""
+    fleet = Fleet(stage)
+    table = stage.file("devices.csv", "name,label.site\nfridge-1,Malmö\nfridge-2,Malmø\nfridge-3,Riga Nord\n")
+    fleet.node.run("import", "csv", table, "--registry-name", "shops", "--out", "shops")
+    fleet.node.run("apply", "-f", "shops/fleet.yaml")
+    for text in ("site=Malmö", "Malmö", "site=malm-b2878c30134a04eb"):
+        same(fleet.names(search=text), ["fridge-1"])
+    same(fleet.names(search='fridge site="Riga Nord"'), ["fridge-3"])

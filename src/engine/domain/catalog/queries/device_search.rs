@@ -16,6 +16,7 @@ use crate::domain::catalog::entity::Device;
 use crate::domain::catalog::state::Catalog;
 
 use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::imported_label::replacement;
 use crate::domain::principal::Principal;
 
 use crate::domain::device_type::DeviceType;
@@ -28,6 +29,7 @@ pub struct DeviceSearch {
     pub registry: Option<RegistryId>,
     /// Case-insensitive search terms, separated by spaces or commas. `key=value` matches a whole label, `key=` a whole
     /// key and `=value` a whole value. Any other term must occur in the device's name, its ID or one of its labels.
+    /// A value may be in double quotes, and matches the label that an import makes of exactly that text.
     pub text: SmolStr,
     pub device_type: Option<DeviceType>,
     /// Selects only online or only offline devices.
@@ -89,15 +91,28 @@ const SEPARATOR: char = '\n';
 
 /// Converts search terms to the substrings that a device's text must contain.
 fn patterns(text: &str) -> Vec<String> {
-    let text = text.to_ascii_lowercase().replace(" = ", "=");
+    let text = text.replace(" = ", "=");
     let pattern = |term: &str| match term.split_once('=') {
-        None | Some(("", "")) => term.to_owned(),
-        Some(("", _)) => format!("{term}{SEPARATOR}"),
+        None => stored_form(term),
+        Some(("", "")) => term.to_owned(),
+        Some(("", value)) => format!("={}{SEPARATOR}", stored_form(value)),
         // Labels follow the ID, so the separator before a key belongs to the same device.
         Some((_, "")) => format!("{SEPARATOR}{term}"),
-        Some(_) => format!("{SEPARATOR}{term}{SEPARATOR}"),
+        Some((key, value)) => format!("{SEPARATOR}{key}={}{SEPARATOR}", stored_form(value)),
     };
-    text.split([' ', '\t', ',']).filter(|term| !term.is_empty()).map(pattern).collect()
+    let mut is_quoted = false;
+    let terms = text.split(|character: char| {
+        is_quoted ^= character == '"';
+        !is_quoted && matches!(character, ' ' | '\t' | ',')
+    });
+    terms.filter(|term| !term.is_empty()).map(|term| pattern(term).to_ascii_lowercase()).collect()
+}
+
+/// Removes the quotes around a value. A value that no label can have stands for the label that an import makes of it.
+fn stored_form(value: &str) -> String {
+    let unquoted = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    let value = unquoted.filter(|it| !it.is_empty()).unwrap_or(value);
+    replacement(value).unwrap_or_else(|| value.to_owned())
 }
 
 /// The search index: all devices, sorted by name and then ID.
@@ -265,5 +280,19 @@ impl Catalog {
     /// The later of the device's last activity and its last disconnect.
     pub fn offline_since(&self, device: &Device) -> Option<Timestamp> {
         self.monitoring(&device.id)?.offline_since()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `site=Malmö` did not find the devices that were imported with that value.
+    #[test]
+    fn a_value_matches_its_imported_label() {
+        let expected = ["\nsite=malm-b2878c30134a04eb\n", "malm-b2878c30134a04eb", "=riga\n", "pump"];
+        assert_eq!(patterns("Site=Malmö, Malmö =\"Riga\" Pump"), expected);
+        let riga_nord = replacement("Riga, Nord").unwrap();
+        assert_eq!(patterns("site=\"Riga, Nord\" a"), [format!("\nsite={riga_nord}\n"), "a".to_owned()]);
     }
 }
