@@ -217,6 +217,7 @@ cases!(search {
     pages_and_orders,
     viewers_do_not_see_twins,
     imported_labels,
+    deep_nesting,
 });
 
 cases!(silence {

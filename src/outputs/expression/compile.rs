@@ -91,6 +91,10 @@ pub(super) fn parse(source: &str) -> Result<(IdedExpr, SourceInfo), ExpressionEr
     let parser = scalars::LIBRARY.parser().max_recursion_depth(DEPTH_MAX);
     parser.parse_with_source_info(source).map_err(|found| {
         let Some(error) = found.errors.first() else { return at_start("is not an expression".to_owned()) };
+        // The parser has no error kinds, and reports this limit with the debug form of an internal error.
+        if found.errors.iter().any(|it| it.msg.contains("Recursion limit of")) {
+            return at_start(format!("must be nested at most {DEPTH_MAX} deep"));
+        }
         // The rest of the message lists the tokens of the grammar.
         let rule =
             error.msg.split(" expecting {").next().unwrap_or_default().replace("'<EOF>'", "at the end");

@@ -170,3 +170,9 @@ def imported_labels(stage):
     for text in ("site=Malmö", "Malmö", "site=malm-b2878c30134a04eb"):
         same(fleet.names(search=text), ["fridge-1"])
     same(fleet.names(search='fridge site="Riga Nord"'), ["fridge-3"])
+
+
+def deep_nesting(stage):
+    """The error was the parser's `OtherError(ParseError { … })`."""
+    message = Fleet(stage).node.attempt("device", "find", "--where", "(" * 100 + "online" + ")" * 100).stderr
+    assert "nested at most 48 deep" in message and "ParseError" not in message, message

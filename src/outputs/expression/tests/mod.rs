@@ -232,3 +232,13 @@ fn unknown_or_unbounded_constructs_are_rejected_with_their_position() {
         assert!(compile(source).is_err(), "{source}");
     }
 }
+
+/// The error was the parser's `OtherError(ParseError { … })`.
+#[test]
+fn deep_nesting_is_reported_with_its_limit() {
+    let nested = |open: &str, close: &str| format!("{}1{}", open.repeat(100), close.repeat(100));
+    for source in [nested("(", ")"), nested("[", "]"), ["1"; 100].join("+")] {
+        let error = compile(&source).unwrap_err().to_string();
+        assert!(error.ends_with("must be nested at most 48 deep"), "{error}");
+    }
+}
