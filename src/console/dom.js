@@ -20,6 +20,12 @@ export function fill(node, ...children) {
   return node;
 }
 
+/**
+ * Shows the parts between backticks as code.
+ * @param {string} text
+ */
+export const withCode = (text) => text.split('`').map((part, index) => (index % 2 ? make('code', part) : part));
+
 function present(children) {
   return children
     .flat(Infinity)

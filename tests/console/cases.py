@@ -251,6 +251,10 @@ def refused_client():
             browser.sign_in(PLAN["token"])
             browser.open("refused")
             browser.says("esp-7712")
+            browser.write("Filter by name, address or reason", "esp-7712 no-such-word")
+            browser.says("No rejected connection matches the filter")
+            browser.write("Filter by name, address or reason", "ESP-7712")
+            browser.says("esp-7712")
             browser.press("Register as a device")
             assert browser.named("input", "Name").get_attribute("value") == "esp-7712"
             assert "BEGIN CERTIFICATE" in browser.named("textarea", "Certificate").get_attribute("value")

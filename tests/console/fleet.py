@@ -408,9 +408,11 @@ def certificate_rules_and_warnings():
         submit(browser, "Add")
         browser.says("must be a regular expression")
         browser.write("Pattern", "(.+) ATECC")
+        browser.named("input", "Also renew registered certificates", lambda box: box.click())
         submit(browser, "Add")
         closed(browser)
         browser.says("(.+) ATECC")
+        browser.says("Provisioned and registered certificates")
 
         subscribe()
         browser.open("refused")
@@ -424,6 +426,17 @@ def certificate_rules_and_warnings():
         looks_right(browser)
         browser.press("device 0123EE")
         browser.heading("0123EE")
+
+        # A deleted device may be stolen, and its main button was Unblock.
+        browser.open("refused")
+        [device] = call("GET", f"/iot-devices/v1/devices?registryId={registry}")["devices"]
+        call("DELETE", f"/iot-devices/v1/devices/{device['id']}")
+        subscribe()
+        browser.driver.refresh()
+        classes = []
+        browser.named("button", "Unblock", lambda button: classes.append(button.get_attribute("class")))
+        assert classes[-1] == "button", classes
+        browser.says("run rookery registry unblock with its name")
 
 
 def folders_and_usernames():

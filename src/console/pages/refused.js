@@ -2,7 +2,7 @@
 
 import { change, get } from '../api.js';
 import { mayEdit } from '../caller.js';
-import { fill, make } from '../dom.js';
+import { fill, make, withCode } from '../dom.js';
 import { when } from '../format.js';
 import { language, t } from '../i18n.js';
 import { KINDS, pageOfAny } from '../kinds.js';
@@ -16,18 +16,52 @@ import { empty } from '../parts/table.js';
 const EVERY_S = 10;
 const SHOWN = 200;
 
+/** The fields of a client that the filter searches. */
+const SEARCHED = 'code problem login clientId address fingerprint commonName deviceName entityId node'.split(' ');
+
 export async function refused({ signal }) {
   const place = make('div.stack');
-  const read = () => get('/rookery/v1/refusedClients', { limit: SHOWN, language }, signal);
-  await live(EVERY_S, signal, read, ({ clients, silentNodes }) =>
+  let latest = { clients: [], silentNodes: [] };
+  const label = t('refused.filter');
+  const filter = make('input', {
+    type: 'search',
+    placeholder: label,
+    'aria-label': label,
+    'aria-keyshortcuts': '/',
+    autocomplete: 'off',
+    spellcheck: 'false',
+    oninput: () => draw(),
+  });
+  const draw = () => {
+    const { clients, silentNodes } = latest;
+    const found = clients.filter((each) => matches(each, filter.value));
+    const nothing = clients.length ? [t('refused.none_found'), ''] : [t('refused.none'), t('refused.none_text')];
     fill(
       place,
       silentNodes.length > 0 &&
         make('p.warning', t('silent_nodes', { nodes: silentNodes.join(', '), n: silentNodes.length })),
-      clients.length ? make('ul.refusals', clients.map(client)) : empty(t('refused.none'), t('refused.none_text')),
-    ),
-  );
-  return make('section', make('h1', t('nav.refused')), make('p.lead', t('refused.lead')), place);
+      found.length ? make('ul.refusals', found.map(client)) : empty(nothing[0], nothing[1]),
+      clients.length >= SHOWN && make('p.hint', t('refused.newest', { n: SHOWN })),
+    );
+  };
+  const read = () => get('/rookery/v1/refusedClients', { limit: SHOWN, language }, signal);
+  await live(EVERY_S, signal, read, (answer) => {
+    latest = answer;
+    draw();
+  });
+  const lead = make('p.lead', t('refused.lead'));
+  return make('section', make('h1', t('nav.refused')), lead, make('div.bar', filter), place);
+}
+
+/**
+ * Whether every word of the filter occurs in one of the client's fields, ignoring case.
+ * @param {Record<string, string>} each
+ * @param {string} filter
+ */
+function matches(each, filter) {
+  const text = SEARCHED.map((key) => each[key] ?? '').join(' ');
+  const words = filter.toLowerCase().split(/\s+/);
+  return words.every((word) => text.toLowerCase().includes(word));
 }
 
 function client(each) {
@@ -49,8 +83,8 @@ function client(each) {
     'li.card',
     make(
       'div',
-      make('p.strong.sentence-case', problem),
-      remedy && make('p', remedy),
+      make('p.strong.sentence-case', withCode(problem)),
+      remedy && make('p', withCode(remedy)),
       make('p.soft', t('refused.attempts', { n: attempts }), ' · ', when(at)),
       make(
         'dl.inline',
@@ -82,12 +116,17 @@ const REMEDIES = {
   }),
 };
 
+/** An operator has revoked these clients, which may be stolen, so the page does not suggest admitting them. */
+const REVOKED = ['refused-blocked', 'refused-credential-removed'];
+
 /** What helps most: a known login needs another password, anybody else has to become a device. */
 function action({ entityId, certificate, fingerprint, login, clientId, code, commonName, deviceName, registryId }) {
+  const isRevoked = REVOKED.includes(code);
+  const button = isRevoked ? 'button.button' : 'button.button.primary';
   const byAuthority = registryId && deviceName && REMEDIES[code]?.(registryId, deviceName);
   if (byAuthority) {
-    const onclick = () => ask({ ...byAuthority, danger: false });
-    return make('button.button.primary', { onclick, 'data-key': fingerprint }, byAuthority.action);
+    const onclick = () => ask({ ...byAuthority, danger: isRevoked });
+    return make(button, { onclick, 'data-key': fingerprint }, byAuthority.action);
   }
   if (entityId) {
     const open = async () => {
@@ -100,5 +139,5 @@ function action({ entityId, certificate, fingerprint, login, clientId, code, com
   if (!certificate && !login) return null;
   const name = [login, clientId, commonName].find((text) => /^[\w-]{1,50}$/.test(text)) ?? '';
   const adopt = () => newDevice({ certificate, name, username: name === login ? login : '' });
-  return make('button.button.primary', { onclick: adopt, 'data-key': fingerprint || login }, t('refused.adopt'));
+  return make(button, { onclick: adopt, 'data-key': fingerprint || login }, t('refused.adopt'));
 }

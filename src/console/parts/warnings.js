@@ -1,7 +1,7 @@
 // Warnings about clients and quotas: who is affected, and what to do.
 
 import { get, staleSince } from '../api.js';
-import { fill, make } from '../dom.js';
+import { fill, make, withCode } from '../dom.js';
 import { language, t } from '../i18n.js';
 import { pageOf } from '../kinds.js';
 import { keepingFocus, pause, poll } from './poll.js';
@@ -60,9 +60,3 @@ function affected({ subject, detail, node, entityKind, entityId }) {
   const who = entityId ? make('a', { href: pageOf(entityKind, entityId) }, subject) : subject || node;
   return make('p', { lang: 'en' }, who && [who, ': '], detail, subject && node && make('span.soft', ` · ${node}`));
 }
-
-/**
- * Shows the parts between backticks as code.
- * @param {string} text
- */
-const withCode = (text) => text.split('`').map((part, index) => (index % 2 ? make('code', part) : part));
