@@ -734,6 +734,9 @@ pub struct Operation {
     /// Fingerprint, id of the password or id of the export; empty for the other kinds.
     #[prost(string, tag = "6")]
     pub part: ::prost::alloc::string::String,
+    /// Set if the operation deleted an entity or removed credentials. From format 7 on.
+    #[prost(message, optional, tag = "50")]
+    pub removal: ::core::option::Option<OperationRemoval>,
     #[prost(oneof = "operation::Response", tags = "7, 8, 9, 10, 11, 12, 13")]
     pub response: ::core::option::Option<operation::Response>,
 }
@@ -883,6 +886,57 @@ impl ::prost::Name for Operation {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.storage.v1.Operation".into()
+    }
+}
+/// The entity that an operation deleted or removed credentials from, as it was before the operation.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OperationRemoval {
+    #[prost(string, tag = "1")]
+    pub folder_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// Empty unless the entity is a device.
+    #[prost(string, tag = "3")]
+    pub registry_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub registry_name: ::prost::alloc::string::String,
+    /// The SHA-256 digests of the removed certificates.
+    #[prost(bytes = "bytes", repeated, tag = "5")]
+    pub certificates: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    #[prost(message, repeated, tag = "6")]
+    pub passwords: ::prost::alloc::vec::Vec<operation_removal::RemovedPassword>,
+}
+/// Nested message and enum types in `OperationRemoval`.
+pub mod operation_removal {
+    /// A removed password. Contains no secret.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct RemovedPassword {
+        #[prost(string, tag = "1")]
+        pub id: ::prost::alloc::string::String,
+        /// The SHA-256 of the hash in PHC string format.
+        #[prost(bytes = "bytes", tag = "2")]
+        pub hash_digest: ::prost::bytes::Bytes,
+    }
+    impl ::prost::Name for RemovedPassword {
+        const NAME: &'static str = "RemovedPassword";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.OperationRemoval.RemovedPassword".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.OperationRemoval.RemovedPassword"
+                .into()
+        }
+    }
+}
+impl ::prost::Name for OperationRemoval {
+    const NAME: &'static str = "OperationRemoval";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.OperationRemoval".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.OperationRemoval".into()
     }
 }
 /// A session's ID, which encodes the location of its connection.

@@ -116,8 +116,8 @@ fn delete_password(owner: &Owner, password_id: String) -> Any {
 
 fn response(operation: &Operation) -> Any {
     let owner = operation.metadata.listed_under();
-    match &operation.response {
-        OperationResponse::Empty => any(&()),
+    match operation.response.public() {
+        OperationResponse::Empty | OperationResponse::Removal(_) => any(&()),
         OperationResponse::Registry(registry) => any(&super::registry::registry(registry)),
         OperationResponse::Device(device) => any(&super::device::device(device)),
         OperationResponse::Broker(broker) => any(&super::broker::broker(broker)),

@@ -175,6 +175,8 @@ impl Feature {
     /// Search variables that a leader of release 0.6.0 cannot compile, so that the rollout would stall.
     pub const REPORT_VARIABLES: Self =
         Self::since(FORMAT_7, "rollouts that use last_report_s, silent or disabled");
+    /// Operations that record the name and the credentials of what they delete.
+    pub const REMOVAL_RECORDS: Self = Self::since(FORMAT_7, "the checks of --no-revive");
     /// Keeping a paused bulk command unsent.
     pub const PAUSED_BULK_COMMANDS: Self = Self::since(FORMAT_7, "paused bulk commands");
     /// Devices of type `user` or `service`, and the identity sources that admit them.

@@ -90,7 +90,9 @@ impl Catalog {
             let id = operation_id.as_str().into();
             return Err(Rejection::IdTaken { resource: Resource::Operation, id });
         }
+        let removal = self.removal_by_change(&change);
         let (metadata, response) = self.change(at, change, events)?;
+        let response = response.with_removal(removal);
         let operation = self.record_operation(at, operation_id, subject, idempotency_key, metadata, response);
         Ok(Outcome::Operation(operation))
     }

@@ -30,6 +30,7 @@ use super::resources::credential_table::CredentialTable;
 use super::resources::label_index::LabelIndex;
 use super::resources::login_index::LoginIndex;
 use super::resources::operation::{IdempotencyKey, IdempotencyRecord};
+use super::resources::removal_index::RemovalIndex;
 use super::rollouts::rollout_table::RolloutTable;
 use super::session_state::persistent_table::PersistentSessions;
 use super::session_state::shared_subscription_table::SharedSubscriptionTable;
@@ -137,6 +138,7 @@ pub(super) struct Indices {
     pub(super) export_of_registry: OrdMap<RegistryId, ExportId>,
     pub(super) operations_by_entity: RecordIndex<OperationsByEntity>,
     pub(super) operations_by_time: RecordIndex<OperationsByAge>,
+    pub(super) removals: RemovalIndex,
     pub(super) idempotency_by_time: OrdSet<(Timestamp, SmolStr, IdempotencyKey)>,
     pub(super) tokens_by_time: Listing,
     pub(super) tokens_by_hash: OrdMap<TokenHash, TokenId>,

@@ -10,10 +10,10 @@ use super::resource::{
     registry_to_wire, time,
 };
 use super::{WireError, required};
-use crate::domain::catalog::operation::AddedPassword;
+use crate::domain::catalog::operation::{AddedPassword, Removal, RemovedPassword};
 use crate::domain::catalog::{Operation, OperationMetadata, OperationResponse, Owner};
 use crate::domain::credential::Fingerprint;
-use crate::domain::id::{BrokerId, DeviceId, ExportId, OperationId, PasswordId, RegistryId};
+use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, OperationId, PasswordId, RegistryId};
 use pb::operation::{Kind, Response};
 
 pub(super) fn operation_to_wire(operation: &Operation) -> pb::Operation {
@@ -26,6 +26,7 @@ pub(super) fn operation_to_wire(operation: &Operation) -> pb::Operation {
         entity: Some(owner_to_wire(&operation.metadata.listed_under())),
         part: part.to_owned(),
         response: Some(response_to_wire(&operation.response)),
+        removal: operation.response.removal().map(removal_to_wire),
     }
 }
 
@@ -33,13 +34,51 @@ pub(super) fn operation_from_wire(operation: pb::Operation) -> Result<Operation,
     let kind = operation.kind();
     let entity = owner_from_wire(operation.entity)?;
     let response = required(operation.response, "operation response")?;
-    let response = response_from_wire(response, &operation.part)?;
+    let removal = operation.removal.map(removal_from_wire).transpose()?;
+    let response = response_from_wire(response, &operation.part)?.with_removal(removal);
     Ok(Operation {
         id: OperationId::new(operation.id),
         created_at: time(operation.created_at),
         created_by: operation.created_by.into(),
         metadata: metadata_from_wire(kind, operation.kind, entity, &operation.part)?,
         response,
+    })
+}
+
+fn removal_to_wire(removal: &Removal) -> pb::OperationRemoval {
+    let registry = removal.registry.as_ref();
+    let password = |it: &RemovedPassword| pb::operation_removal::RemovedPassword {
+        id: it.id.to_string(),
+        hash_digest: it.hash_digest.to_vec().into(),
+    };
+    pb::OperationRemoval {
+        folder_id: removal.folder_id.to_string(),
+        name: removal.name.to_string(),
+        registry_id: registry.map(|(id, _)| id.to_string()).unwrap_or_default(),
+        registry_name: registry.map(|(_, name)| name.to_string()).unwrap_or_default(),
+        certificates: removal.certificates.iter().map(|digest| digest.to_vec().into()).collect(),
+        passwords: removal.passwords.iter().map(password).collect(),
+    }
+}
+
+fn removal_from_wire(removal: pb::OperationRemoval) -> Result<Removal, WireError> {
+    let digest = |bytes: &[u8]| {
+        <[u8; 32]>::try_from(bytes)
+            .map_err(|_| WireError::Malformed { field: "digest of a removed credential" })
+    };
+    let passwords = removal.passwords.iter().map(|it| {
+        digest(&it.hash_digest)
+            .map(|hash_digest| RemovedPassword { id: PasswordId::new(&it.id), hash_digest })
+    });
+    let is_device = !removal.registry_id.is_empty();
+    Ok(Removal {
+        folder_id: FolderId::new(removal.folder_id),
+        name: removal.name.into(),
+        registry: is_device
+            .then(|| (RegistryId::new(&removal.registry_id), removal.registry_name.as_str().into())),
+        certificates: removal.certificates.iter().map(|it| digest(&it[..])).collect::<Result<_, _>>()?,
+        passwords: passwords.collect::<Result<_, _>>()?,
+        response: OperationResponse::Empty,
     })
 }
 
@@ -137,6 +176,7 @@ fn response_to_wire(response: &OperationResponse) -> Response {
             Response::Password(pb::operation::AddedPassword { created_at: password.created_at.nanoseconds })
         }
         OperationResponse::Export(export) => Response::Export(export_to_wire(export)),
+        OperationResponse::Removal(removal) => response_to_wire(&removal.response),
     }
 }
 
@@ -155,4 +195,31 @@ fn response_from_wire(response: Response, part: &str) -> Result<OperationRespons
         })),
         Response::Export(export) => OperationResponse::Export(Arc::new(export_from_wire(export))),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_removal_survives_encoding() {
+        for registry in [None, Some((RegistryId::new("r"), "plant".into()))] {
+            let removal = Removal {
+                folder_id: FolderId::new("f"),
+                name: "pump".into(),
+                registry,
+                certificates: vec![[1; 32]],
+                passwords: vec![RemovedPassword { id: PasswordId::new("p"), hash_digest: [2; 32] }],
+                response: OperationResponse::Empty,
+            };
+            let operation = Operation {
+                id: OperationId::new("o"),
+                created_at: time(1),
+                created_by: "tester".into(),
+                metadata: OperationMetadata::DeleteDevice { id: DeviceId::new("d") },
+                response: OperationResponse::Empty.with_removal(Some(removal)),
+            };
+            assert_eq!(operation_from_wire(operation_to_wire(&operation)).expect("it decodes"), operation);
+        }
+    }
 }

@@ -114,6 +114,7 @@ impl Loader {
                     catalog.operations = loaded.operations;
                     catalog.index.operations_by_entity = loaded.index.operations_by_entity;
                     catalog.index.operations_by_time = loaded.index.operations_by_time;
+                    catalog.index.removals = loaded.index.removals;
                 }
                 Section::Messages => {
                     catalog.messages = loaded.messages;

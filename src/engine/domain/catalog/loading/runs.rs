@@ -127,6 +127,7 @@ impl Catalog {
         sort::<OperationsByAge>(&mut run);
         for (_, operation) in &run {
             self.index.operations_by_time.insert(operation);
+            self.index.removals.insert(operation);
         }
         // Snapshots are in the order of the IDs.
         run.sort_unstable_by_key(|(position, _)| *position);

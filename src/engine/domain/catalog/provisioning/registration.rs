@@ -4,14 +4,15 @@ use std::sync::Arc;
 
 use smol_str::SmolStr;
 
-use super::provisioning_table::{NameRecord, Provisioned, ProvisioningChange};
+use super::provisioning_table::{NameRecord, Provisioned, Provisioning, ProvisioningChange};
 use crate::domain::authority::{Applicant, Authority, ProvisioningError, identity};
 use crate::domain::catalog::command::CreateDevice;
 use crate::domain::catalog::entity::{Device, Owner, RegistryStatus, Resource, TopicAliases};
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::queries::page::PageRequest;
 use crate::domain::catalog::rejection::{Limit, NotAdmitted, Rejection};
-use crate::domain::catalog::resources::new_credentials::NewCredentials;
+use crate::domain::catalog::resources::credentials::new_certificate;
+use crate::domain::catalog::resources::new_credentials::{NewCertificate, NewCredentials};
 use crate::domain::catalog::resources::operation::OperationMetadata;
 use crate::domain::catalog::resources::registries::check_count;
 use crate::domain::catalog::state::{Catalog, not_found};
@@ -52,6 +53,25 @@ impl Catalog {
     /// The registry's record for a device name from a certificate.
     pub fn name_record(&self, registry: &RegistryId, name: &str) -> Option<&NameRecord> {
         self.provisioning.get(registry)?.names.get(name)
+    }
+
+    /// Whether a certificate was revoked in this registry, or in another one that has or had one of its CAs.
+    pub(in crate::domain::catalog) fn is_revoked_in(
+        &self,
+        registry: &RegistryId,
+        certificate: &NewCertificate,
+    ) -> bool {
+        let Some(known) = self.provisioning.get(registry).filter(|it| !it.keys.is_empty()) else {
+            return false;
+        };
+        let marks =
+            [certificate.digest, identity(&new_certificate(Timestamp::default(), certificate.clone()))];
+        let is_retired = |holder: &Provisioning| marks.iter().any(|mark| holder.retired.contains(mark));
+        if known.authorities.is_empty() {
+            // The records may be those of a deleted registry with the same ID, in another folder.
+            return is_retired(known) && self.last_deleted_at(registry.as_str()).is_none();
+        }
+        known.authorities.iter().any(|it| self.provisioning.of_key(it.key_digest).any(is_retired))
     }
 
     pub(in crate::domain::catalog) fn change_provisioning(

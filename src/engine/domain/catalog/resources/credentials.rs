@@ -236,7 +236,7 @@ impl Catalog {
     }
 }
 
-pub(super) fn new_certificate(at: Timestamp, input: NewCertificate) -> Certificate {
+pub(in crate::domain::catalog) fn new_certificate(at: Timestamp, input: NewCertificate) -> Certificate {
     Certificate {
         digest: input.digest,
         fingerprint: input.fingerprint,

@@ -71,12 +71,14 @@ impl Catalog {
     pub(in crate::domain::catalog) fn insert_operation(&mut self, operation: &Arc<Operation>) {
         self.index.operations_by_entity.insert(operation);
         self.index.operations_by_time.insert(operation);
+        self.index.removals.insert(operation);
         self.operations.insert(operation);
     }
 
     fn remove_operation(&mut self, operation: &Operation) {
         self.index.operations_by_entity.remove_record(operation);
         self.index.operations_by_time.remove_record(operation);
+        self.index.removals.remove(operation);
         self.operations.remove_record(operation);
     }
 

@@ -5,6 +5,8 @@
 //! [`login_index`]; [`put`] for fleet files ([`put_command`], [`put_result`]); [`parts`] for commands that exceed one
 //! log entry. [`operation`] and [`history`] record API changes. [`applications`] and the [`label_index`] serve rules
 //! for users and services. Registries and brokers have [`space_settings`], which the [`setting_table`] lists.
+//! Operations describe their [`removals`], and the [`removal_index`] finds the
+//! [`revivals`] of a fleet file.
 
 pub(super) mod aliases;
 pub(super) mod applications;
@@ -24,6 +26,9 @@ pub(super) mod put;
 pub(super) mod put_command;
 pub(super) mod put_result;
 pub(super) mod registries;
+pub(super) mod removal_index;
+pub(super) mod removals;
+pub(super) mod revivals;
 pub(super) mod rules;
 pub(super) mod setting_table;
 pub(super) mod space_settings;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use crate::domain::catalog::entity::{Broker, Device, Export, Owner, Registry, Resource};
-use crate::domain::credential::{Certificate, Fingerprint};
-use crate::domain::id::{BrokerId, DeviceId, ExportId, OperationId, PasswordId, RegistryId};
+use crate::domain::credential::{Certificate, CertificateDigest, Fingerprint};
+use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, OperationId, PasswordId, RegistryId};
 use crate::domain::timestamp::Timestamp;
 
 /// A finished change.
@@ -124,6 +124,58 @@ pub enum OperationResponse {
     Password(Box<AddedPassword>),
     /// An added export.
     Export(Arc<Export>),
+    /// Another response, with a description of what the operation removed. This is not a field of [`Operation`], so
+    /// that other operations need no memory for it. From format 7 on.
+    Removal(Box<Removal>),
+}
+
+impl OperationResponse {
+    /// The response that the API returns, which is never [`Self::Removal`].
+    pub fn public(&self) -> &Self {
+        self.removal().map_or(self, |removal| &removal.response)
+    }
+
+    pub fn removal(&self) -> Option<&Removal> {
+        if let Self::Removal(removal) = self { Some(removal.as_ref()) } else { None }
+    }
+
+    /// Attaches what the operation removed, if anything.
+    #[must_use]
+    pub fn with_removal(self, removal: Option<Removal>) -> Self {
+        match removal {
+            Some(removal) => Self::Removal(Box::new(Removal { response: self, ..removal })),
+            None => self,
+        }
+    }
+}
+
+/// The entity that an operation deleted or removed credentials from, as it was before the operation.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Removal {
+    pub folder_id: FolderId,
+    pub name: SmolStr,
+    /// The ID and name of a device's registry.
+    pub registry: Option<(RegistryId, SmolStr)>,
+    /// The removed certificates.
+    pub certificates: Vec<CertificateDigest>,
+    pub passwords: Vec<RemovedPassword>,
+    /// See [`OperationResponse::public`].
+    pub response: OperationResponse,
+}
+
+impl Removal {
+    /// Whether a fleet file pruned the credentials, as a part of an update.
+    pub fn is_by_prune(&self) -> bool {
+        !matches!(self.response, OperationResponse::Empty)
+    }
+}
+
+/// A removed password, without anything secret.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct RemovedPassword {
+    pub id: PasswordId,
+    /// The SHA-256 of the hash in PHC string format. Without the salt, it is of no use for guessing the password.
+    pub hash_digest: [u8; 32],
 }
 
 /// An added password, without anything secret.

@@ -19,6 +19,7 @@ mod persistent;
 mod provisioning;
 mod put;
 mod retained;
+mod revivals;
 mod rollouts;
 mod rules;
 mod sessions;

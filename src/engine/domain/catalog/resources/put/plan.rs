@@ -141,6 +141,7 @@ impl Catalog {
             return Err(Rejection::IdTaken { resource: Resource::Operation, id });
         }
         let owner = entity.owner();
+        let removal = self.removal_by_put(&owner, &result);
         let (metadata, response) = match entity {
             Entity::Registry(before, registry) => self.replace_registry(before.as_deref(), registry, events),
             Entity::Device(before, device) => {
@@ -156,6 +157,7 @@ impl Catalog {
         if let (Some(authorities), Owner::Registry(id)) = (authorities, &owner) {
             self.provisioning.replace(id, authorities);
         }
+        let response = response.with_removal(removal);
         self.record_operation(put.at, put.operation_id, put.subject, None, metadata, response);
         Ok(result)
     }

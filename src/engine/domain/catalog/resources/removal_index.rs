@@ -1,0 +1,94 @@
+//! Finds the operations that removed a registry, device, broker or credential. The index is derived from the operation
+//! history, and has entries only for operations with a [`Removal`].
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use sha2::{Digest as _, Sha256};
+
+use super::operation::{Operation, Removal};
+use crate::domain::credential::CertificateDigest;
+use crate::domain::id::FolderId;
+use crate::domain::timestamp::Timestamp;
+
+/// A truncated SHA-256 of a search key, which needs much less memory than the key's strings. Every search key includes
+/// the folder, so a search never finds an operation of another folder.
+pub(super) type RemovalKey = [u8; 16];
+
+/// Sorted by search key, then newest first. The digest of the operation's ID makes each entry unique.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(in crate::domain::catalog) struct RemovalIndex(OrdMap<IndexEntry, Arc<Operation>>);
+
+type IndexEntry = (RemovalKey, Reverse<Timestamp>, RemovalKey);
+
+impl RemovalIndex {
+    pub(in crate::domain::catalog) fn insert(&mut self, operation: &Arc<Operation>) {
+        for entry in entries(operation) {
+            self.0.insert(entry, Arc::clone(operation));
+        }
+    }
+
+    pub(super) fn remove(&mut self, operation: &Operation) {
+        for entry in entries(operation) {
+            self.0.remove(&entry);
+        }
+    }
+
+    pub(in crate::domain::catalog) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The operations with this key, newest first.
+    pub(super) fn find(&self, key: RemovalKey) -> impl Iterator<Item = (&Operation, &Removal)> {
+        let first: IndexEntry = (key, Reverse(Timestamp::from_nanoseconds(u64::MAX)), [0; 16]);
+        let found = self.0.range(first..).take_while(move |(entry, _)| entry.0 == key);
+        found.filter_map(|(_, operation)| Some((operation.as_ref(), operation.response.removal()?)))
+    }
+}
+
+fn entries(operation: &Operation) -> Vec<IndexEntry> {
+    let Some(removal) = operation.response.removal() else { return Vec::new() };
+    let registry = removal.registry.as_ref().map(|(id, name)| (id.as_str(), name.as_str()));
+    let mut keys = owner_keys(&removal.folder_id, operation.metadata.entity_id(), &removal.name, registry);
+    keys.extend(removal.certificates.iter().map(|digest| certificate_key(&removal.folder_id, digest)));
+    let id = key_of(&[operation.id.as_str().as_bytes()]);
+    keys.into_iter().map(|key| (key, Reverse(operation.created_at), id)).collect()
+}
+
+/// One key for each way in which a fleet file can identify an entity. `registry` is the ID and name of a device's
+/// registry. A registry that is deleted and created again keeps only its name, and a renamed one only its ID.
+pub(super) fn owner_keys(
+    folder: &FolderId,
+    id: &str,
+    name: &str,
+    registry: Option<(&str, &str)>,
+) -> Vec<RemovalKey> {
+    let key = |kind: &str, scope: &str, value: &str| {
+        key_of(&[kind, folder.as_str(), scope, value].map(str::as_bytes))
+    };
+    let mut keys = vec![key("id", "", id)];
+    match registry {
+        _ if name.is_empty() => {}
+        None => keys.push(key("name", "", name)),
+        Some((registry_id, registry_name)) => {
+            keys.push(key("registry ID", registry_id, name));
+            keys.extend((!registry_name.is_empty()).then(|| key("registry name", registry_name, name)));
+        }
+    }
+    keys
+}
+
+pub(super) fn certificate_key(folder: &FolderId, digest: &CertificateDigest) -> RemovalKey {
+    key_of(&["certificate".as_bytes(), folder.as_str().as_bytes(), digest.as_slice()])
+}
+
+fn key_of(parts: &[&[u8]]) -> RemovalKey {
+    let mut hasher = Sha256::new();
+    for part in parts {
+        hasher.update((part.len() as u64).to_be_bytes());
+        hasher.update(part);
+    }
+    let digest: [u8; 32] = hasher.finalize().into();
+    *digest.first_chunk().expect("a digest has 32 bytes")
+}
