@@ -14,6 +14,7 @@
 //!   nodes.
 //! * [`partitions`], [`problems`], [`warnings`] and [`usage`] compute health and resource usage.
 //! * [`names`] resolves names in topics, and [`offset`] paginates lists whose order changes.
+//! * [`revivals`] describes the deleted devices and credentials that a file brings back.
 //! * [`sso`] implements single sign-on, and [`device_csv`] validates the files of the console's import.
 //!
 //! Invariants: this module handles neither sockets nor TLS; `net` passes it byte streams. API types stop here, and
@@ -44,6 +45,7 @@ pub mod publish;
 mod queue_reports;
 pub mod request_id;
 mod rest;
+mod revivals;
 pub mod server;
 pub mod sso;
 mod tracing;

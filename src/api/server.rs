@@ -264,7 +264,7 @@ fn services(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Resu
         .with(limited!(AuthorityServiceServer, AuthorityApi::new(backend.clone())))
         .with(limited!(CredentialServiceServer, CredentialApi::new(backend.clone())))
         .with(
-            ImportServiceServer::new(ImportApi::default())
+            ImportServiceServer::new(ImportApi::new(backend.catalog.clone()))
                 .max_decoding_message_size(device_csv::REQUEST_BYTES_MAX),
         )
         .with(limited!(FleetServiceServer, FleetApi::new(backend.clone())));

@@ -22,11 +22,11 @@ CONTRAST = pathlib.Path(__file__).with_name("contrast.js").read_text(encoding="u
 SERIAL = "12345678901234567891"
 
 
-def call(verb, path, body=None):
+def call(verb, path, body=None, token=None):
     """The API without the page, to prepare and to look."""
     data = None if body is None else json.dumps(body).encode()
     request = urllib.request.Request(
-        PLAN["url"] + path, data, {"authorization": f"Bearer {PLAN['token']}"}, method=verb
+        PLAN["url"] + path, data, {"authorization": f"Bearer {token or PLAN['token']}"}, method=verb
     )
     with urllib.request.urlopen(request, context=ssl.create_default_context(cafile=PLAN["ca"])) as answer:
         return json.load(answer)
@@ -471,6 +471,29 @@ def folders_and_usernames():
         looks_right(browser)
 
 
+def import_of_a_deleted_device():
+    registry = call("POST", "/iot-devices/v1/registries", {"folderId": "default", "name": "plant"})["response"]
+    devices = "/iot-devices/v1/devices"
+    call("POST", devices, {"registryId": registry["id"], "name": "pump"})
+    stolen = call("POST", devices, {"registryId": registry["id"], "name": "stolen"})["response"]
+    table = "name\nnew\nstolen\n"
+    with console(width=1366) as (browser, folder):
+        # Earlier formats do not record the name of a deleted device.
+        browser.wait(lambda: call("GET", "/rookery/v1/caller")["dataFormat"] >= 7, "format 7")
+        call("DELETE", f"{devices}/{stolen['id']}")
+        browser.open("devices")
+        has_row(browser, "pump")
+        browser.press("Import")
+        (folder / "stock.csv").write_text(table)
+        browser.named("input", "CSV file").send_keys(str(folder / "stock.csv"))
+        browser.says('"stolen" was deleted at')
+    # An editor of another folder learns nothing about the registry.
+    grants = [{"folderId": "other", "role": "EDITOR"}]
+    token = call("POST", "/rookery/v1/tokens", {"name": "other", "grants": grants})["secret"]
+    body = {"content": base64.b64encode(table.encode()).decode(), "registryId": registry["id"]}
+    assert not call("POST", "/rookery/v1/devices:parseCsv", body, token).get("warnings")
+
+
 def csv_limits():
     def parse(text):
         return call("POST", "/rookery/v1/devices:parseCsv", {"content": base64.b64encode(text.encode()).decode()})
@@ -493,6 +516,7 @@ def csv_limits():
 CASES = (
     folders_and_usernames,
     csv_limits,
+    import_of_a_deleted_device,
     life_of_a_device,
     many_devices,
     charts_and_trees,

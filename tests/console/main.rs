@@ -123,6 +123,11 @@ fn an_import_rejects_oversized_and_invalid_files() {
 }
 
 #[test]
+fn an_import_warns_of_a_deleted_device() {
+    run_of("fleet.py", "import_of_a_deleted_device", &Node::start(binary()));
+}
+
+#[test]
 fn charts_and_trees_by_keyboard_in_russian() {
     run_of("fleet.py", "charts_and_trees", &Node::start(binary()));
 }

@@ -11,6 +11,7 @@ mod presence;
 mod prune;
 mod recipes;
 mod refused;
+mod revivals;
 mod sessions;
 mod shared_usernames;
 mod silent_after;

@@ -1435,6 +1435,10 @@ pub struct ParseCsvRequest {
     /// The encoding to use if the file is neither UTF-8 nor UTF-16, such as `windows-1252`.
     #[prost(string, tag = "2")]
     pub encoding: ::prost::alloc::string::String,
+    /// The registry that the devices are for. If the caller is an editor of it, the response warns of rows that bring back
+    /// a deleted device or certificate, and omits the certificates that provisioning has recorded as revoked.
+    #[prost(string, tag = "50")]
+    pub registry_id: ::prost::alloc::string::String,
 }
 impl ::prost::Name for ParseCsvRequest {
     const NAME: &'static str = "ParseCsvRequest";
@@ -1455,7 +1459,7 @@ pub struct ParseCsvResponse {
     /// Sorted by line.
     #[prost(message, repeated, tag = "2")]
     pub errors: ::prost::alloc::vec::Vec<CsvMessage>,
-    /// Skipped or suspicious lines.
+    /// Lines that bring back something deleted, followed by skipped or suspicious lines.
     #[prost(message, repeated, tag = "3")]
     pub warnings: ::prost::alloc::vec::Vec<CsvMessage>,
     /// The names of unused columns. An unnamed column with values appears as its position, such as `#3`.

@@ -865,6 +865,9 @@ pub struct ApplyRequest {
     /// The ID to assign if the object has none and is created, for example the ID that a dry run returned.
     #[prost(string, tag = "3")]
     pub new_id: ::prost::alloc::string::String,
+    /// The IDs of the object's passwords whose values are newly generated, and so cannot be a deleted password.
+    #[prost(string, repeated, tag = "50")]
+    pub generated_passwords: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for ApplyRequest {
     const NAME: &'static str = "ApplyRequest";
@@ -894,6 +897,15 @@ pub struct ApplyOptions {
     /// The default folder for registries and brokers.
     #[prost(string, tag = "4")]
     pub folder_id: ::prost::alloc::string::String,
+    /// Rejects each object that would bring back a deleted device or credential, with the `field` `no_revive`. Except in a
+    /// dry run, the server first reads and checks all objects, up to 32 MiB. If it rejects one, it changes nothing and
+    /// fails the call with FAILED_PRECONDITION.
+    #[prost(bool, tag = "50")]
+    pub no_revive: bool,
+    /// With `no_revive`: a dry run of the same objects has just passed, so the server applies each object as it arrives,
+    /// without a limit on their total size. It still rejects an object that was deleted after the dry run.
+    #[prost(bool, tag = "51")]
+    pub passed_dry_run: bool,
     /// With `prune`, also removes the issuers that are not among the objects.
     #[prost(bool, tag = "150")]
     pub lists_all_issuers: bool,
@@ -1312,7 +1324,8 @@ pub struct ApplyResponse {
     /// With `error`: the ID of the registry, device or broker that the object conflicts with, if any.
     #[prost(string, tag = "40")]
     pub conflicting_id: ::prost::alloc::string::String,
-    /// Topic filters of an output that were accepted, but match no existing device.
+    /// Topic filters of an output that were accepted, but match no existing device. For a registry, device or broker, the
+    /// texts of the first `revivals` of the call, because older clients print this field.
     #[prost(string, repeated, tag = "41")]
     pub topic_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Expressions of an output that were accepted although a part of them can never work: the reason for each setting.
@@ -1324,6 +1337,9 @@ pub struct ApplyResponse {
     /// Effects on permissions that the author of the file may not intend.
     #[prost(string, repeated, tag = "250")]
     pub permission_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The deleted devices and credentials that the object brings back, and the revoked certificates that were skipped.
+    #[prost(message, repeated, tag = "50")]
+    pub revivals: ::prost::alloc::vec::Vec<Revival>,
 }
 /// Nested message and enum types in `ApplyResponse`.
 pub mod apply_response {
@@ -1382,6 +1398,36 @@ impl ::prost::Name for ApplyResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.fleet.v1.ApplyResponse".into()
+    }
+}
+/// A device or credential that an object lists, although it was deleted from the same folder.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Revival {
+    /// `device`, `certificate` or `password`. The credentials of a deleted device are not listed separately, unless they
+    /// are skipped.
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    /// The fingerprint of the certificate, or the ID of the password.
+    #[prost(string, tag = "2")]
+    pub credential: ::prost::alloc::string::String,
+    /// Absent if `is_skipped` is true.
+    #[prost(message, optional, tag = "3")]
+    pub deleted_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// Whether the certificate was not added, because provisioning has recorded it as revoked.
+    #[prost(bool, tag = "4")]
+    pub is_skipped: bool,
+    /// The warning, in English.
+    #[prost(string, tag = "5")]
+    pub text: ::prost::alloc::string::String,
+}
+impl ::prost::Name for Revival {
+    const NAME: &'static str = "Revival";
+    const PACKAGE: &'static str = "rookery.fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.fleet.v1.Revival".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.fleet.v1.Revival".into()
     }
 }
 /// Which objects to export.

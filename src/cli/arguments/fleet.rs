@@ -34,6 +34,9 @@ pub struct ApplyArguments {
     /// Change nothing if --prune would delete more than this many devices, outputs and credentials
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub deletions_max: u32,
+    /// Change nothing if the file would bring back a deleted device or credential [default: only warn]
+    #[arg(long)]
+    pub no_revive: bool,
     /// CSV file to append generated passwords to (`generate: true`); readable only by its owner
     #[arg(long, value_name = "PATH")]
     pub secrets_out: Option<PathBuf>,

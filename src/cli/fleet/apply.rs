@@ -60,6 +60,9 @@ impl CommandContext {
                 self.client.require_feature(feature).await?;
             }
         }
+        if fleet.errors.count() == 0 && arguments.no_revive {
+            self.client.require_feature(Feature::REMOVAL_RECORDS).await?;
+        }
         let replaced = imported::compare(&mut self.client, &mut fleet, arguments.prune).await?;
         let objects = Arc::new(std::mem::take(&mut fleet.objects));
         let folder_id = match self.client.folder_id().await {
@@ -72,6 +75,8 @@ impl CommandContext {
             prune: arguments.prune,
             deletions_max: arguments.deletions_max,
             folder_id,
+            no_revive: arguments.no_revive,
+            passed_dry_run: false,
             lists_all_issuers: fleet.lists_issuers,
             lists_all_authenticators: fleet.lists_authenticators,
         };
@@ -97,10 +102,12 @@ impl CommandContext {
         }
         let supplement = prepare(arguments, &objects, &planned, &passwords)?;
         let order = changed(&objects, &planned, arguments.prune);
+        let revivals = std::mem::take(&mut planned.revivals);
         drop(planned);
-        let options = pb::ApplyOptions { dry_run: false, ..options };
+        let options = pb::ApplyOptions { dry_run: false, passed_dry_run: true, ..options };
         let made = results::call(&mut self.client, &mut fleet, &objects, order, options, supplement);
         let mut made = made.await?;
+        made.revivals = revivals;
         secrets::note_unused(&mut fleet, &objects, &passwords, &made);
         if made.ended.is_none() && fleet.errors.count() == 0 {
             replaced.remove(&mut self.client).await?;

@@ -4,7 +4,7 @@
 //! only the server can detect. The real run sends the changed objects, with the hashes of new passwords ([`secrets`]).
 //! [`results`] collects the results and [`report`] prints them. Registries written by `rookery import` first pass
 //! through [`imported`] and [`imported_topics`]. [`export`] writes fleet files, and [`preview`] tests an output without
-//! applying its file.
+//! applying its file. [`revivals`] warns about deleted devices and credentials that a file brings back.
 
 mod apply;
 mod export;
@@ -14,4 +14,5 @@ mod preview;
 mod read;
 mod report;
 mod results;
+mod revivals;
 mod secrets;

@@ -9,7 +9,8 @@ use pb::fleet_object::Object as Message;
 use rookery_engine::domain::plain_text::one_line;
 use rookery_proto::rookery::fleet::v1 as pb;
 
-use super::read::{FleetFile, Object, Path};
+use super::read::{FleetFile, Object, PasswordLocation, Path};
+use super::revivals::{self, ObjectRevival};
 use crate::client::Client;
 use crate::error::CliError;
 use crate::output::note;
@@ -38,6 +39,8 @@ pub(super) struct ApplyResults {
     pub(super) unchanged: usize,
     /// Whether the cluster can store fast hashes of generated passwords.
     pub(super) accepts_fast_hashes: bool,
+    /// The deleted devices and credentials that the dry run found in the file, in file order.
+    pub(super) revivals: Vec<ObjectRevival>,
     /// Why the server ended the call early.
     pub(super) ended: Option<CliError>,
 }
@@ -94,7 +97,17 @@ pub(super) async fn call(
             progress.show(what, done, count);
         }
         if let Some(object) = object.filter(|_| is_dry_run) {
-            warn_of_topics(fleet, &objects[object], &answer.topic_warnings);
+            // For older clients, the server repeats revivals as topic warnings.
+            if answer.revivals.is_empty() {
+                warn_of_topics(fleet, &objects[object], &answer.topic_warnings);
+            }
+            for revival in answer.revivals.iter().cloned() {
+                answers.revivals.push(ObjectRevival {
+                    object,
+                    title: objects[object].title.clone(),
+                    revival,
+                });
+            }
             warn_of_expressions(fleet, &objects[object], &answer);
             warn_of_superseded(fleet, &objects[object], &answer.superseded_certificates);
             warn_of_permissions(fleet, &objects[object], &answer.permission_warnings);
@@ -126,6 +139,8 @@ pub(super) async fn call(
     answers
         .changes
         .sort_by_cached_key(|answer| (answer.object.is_none(), answer.object, answer.name.clone()));
+    answers.revivals.sort_by_key(|it| it.object);
+    revivals::warn(&answers.revivals, objects, &fleet.errors);
     note_refusals(fleet, objects, &answers, refusals);
     Ok(answers)
 }
@@ -144,7 +159,9 @@ fn request(objects: &[Object], index: usize, supplement: &Supplement) -> pb::App
         }
     }
     let new_id = supplement.new_ids.get(&index).cloned().unwrap_or_default();
-    pb::ApplyRequest { object: Some(object), new_id, ..pb::ApplyRequest::default() }
+    let generated = objects[index].passwords.iter().filter(|it| it.source == PasswordLocation::Generate);
+    let generated_passwords = generated.map(|it| it.id.clone()).collect();
+    pb::ApplyRequest { object: Some(object), new_id, generated_passwords, ..pb::ApplyRequest::default() }
 }
 
 fn warn_of_topics(fleet: &FleetFile, output: &Object, warnings: &[String]) {

@@ -57,13 +57,14 @@ function withoutPrivateKeys(content) {
  * Has the server parse the file. Conflicts with existing devices are reported later, when each device is created.
  * @param {File} file
  * @param {string} encoding
+ * @param {string} registryId the registry whose deleted devices and certificates the server warns of
  * @returns {Promise<Plan>}
  */
-async function planOfFile(file, encoding) {
+async function planOfFile(file, encoding, registryId) {
   if (file.size > BYTES_MAX) return refusal(t('import.too_large', { size: bytes(BYTES_MAX) }));
   try {
     const content = btoa(withoutPrivateKeys(atob(encoded(new Uint8Array(await file.arrayBuffer())))));
-    return await change('POST', '/rookery/v1/devices:parseCsv', { content, encoding });
+    return await change('POST', '/rookery/v1/devices:parseCsv', { content, encoding, registryId });
   } catch (error) {
     return refusal(error.message);
   }
@@ -107,7 +108,7 @@ export function importDevices(registries, registryId, refresh) {
   /** @type {Promise<Plan> | undefined} */
   let planned;
   const look = async () => {
-    const mine = (planned = picker.files[0] && planOfFile(picker.files[0], encoding.value));
+    const mine = (planned = picker.files[0] && planOfFile(picker.files[0], encoding.value, registry.value));
     const plan = await mine;
     if (mine === planned) fill(preview, plan && previewOf(plan));
   };
@@ -122,6 +123,7 @@ export function importDevices(registries, registryId, refresh) {
   const registry = choice(
     registries.map((each) => [each.id, nameOf(each)]),
     registryId || registries[0].id,
+    { onchange: look },
   );
   const generates = make('input', { type: 'checkbox', checked: true });
   const act = async () => {

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures::future::ready;
+use futures::channel::oneshot;
+use futures::future::{Shared, ready};
+use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use parking_lot::Mutex;
 use rookery_engine::clock;
@@ -18,6 +20,7 @@ use rookery_engine::domain::catalog::{
     Rejection,
 };
 use rookery_engine::domain::id::{FolderId, OperationId, RegistryId};
+use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::store::Feature;
 use rookery_engine::store::{CatalogHandle, StoreError, fresh_id};
 use rookery_identity::settings::plan::WantedIdentity;
@@ -26,13 +29,14 @@ use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_proto::rookery::fleet::v1::fleet_object::Object;
 use smol_str::SmolStr;
 use tokio::sync::mpsc;
-use tonic::{Code, Status, Streaming};
+use tonic::{Code, Status};
 
 use super::author::Author;
 use super::conflict;
 use super::failure::{aborts_call, field_of, may_succeed_on_retry, rejection_of};
 use super::identities::FileIdentities;
 use super::outputs::{FileOutputs, ListedOutput};
+use super::screening::{Screening, repeated_warnings};
 use super::superseded;
 use super::target::PutTarget;
 use super::warnings;
@@ -57,30 +61,23 @@ const ROUNDS_MAX: usize = 8;
 const OVERLOADS_MAX: usize = 100;
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(100);
 
-type Answers = mpsc::Sender<Result<pb::ApplyResponse, Status>>;
+pub(super) type Answers = mpsc::Sender<Result<pb::ApplyResponse, Status>>;
 
-/// Applies each object and sends its result, until the request stream ends or the client disconnects.
+/// An object that was applied, with what it brought back.
+type AppliedPut = (Command, PutResult, Vec<pb::Revival>);
+
+/// The messages of a call after its options.
+pub(super) type ApplyRequests = BoxStream<'static, Result<pb::ApplyRequest, Status>>;
+
+/// Applies each object and sends its result.
 pub(super) async fn run(
     backend: Backend,
     author: Author,
-    mut requests: Streaming<pb::ApplyRequest>,
+    options: pb::ApplyOptions,
+    requests: ApplyRequests,
     answers: Answers,
-) {
-    let applied = async {
-        let first = requests.message().await?;
-        let missing = || Status::invalid_argument("options: must come first");
-        let options = first.and_then(|first| first.options).ok_or_else(missing)?;
-        backend.catalog.until_fleet_format().await.map_err(|format| {
-            let text =
-                "fleet files need format 2, which is enabled automatically once all nodes are upgraded";
-            Status::failed_precondition(format!("the cluster still writes format {format}: {text}"))
-        })?;
-        Apply::new(backend, author, options, answers.clone()).run(requests).await
-    };
-    if let Err(status) = applied.await {
-        // The client may have disconnected.
-        let _gone = answers.send(Err(status)).await;
-    }
+) -> Result<(), Status> {
+    Apply::new(backend, author, options, answers).run(requests).await
 }
 
 /// The state that all attempts of one call share.
@@ -93,14 +90,17 @@ struct ApplyContext {
     /// The number of credentials removed so far, which counts toward `deletions_max`.
     removals: Arc<AtomicUsize>,
     deletions_max: usize,
+    no_revive: bool,
+    started_at: Timestamp,
 }
 
 /// The result of trying to apply one object.
 struct PutAttempt {
     number: u64,
-    outcome: Result<(Command, PutResult), (Option<Command>, ApiError)>,
+    outcome: Result<AppliedPut, (Option<Command>, ApiError)>,
     /// Fingerprints of the certificates that were left out.
     superseded_certificates: Vec<String>,
+    generated_passwords: Vec<String>,
 }
 
 /// An object from the request stream, either already attempted or deferred.
@@ -117,7 +117,8 @@ struct Apply {
     shared: ApplyContext,
     options: pb::ApplyOptions,
     answers: Answers,
-    postponed: Vec<(u64, Command, ApiError)>,
+    /// Each with its position, its generated passwords and its last error.
+    postponed: Vec<(u64, Command, Vec<String>, ApiError)>,
     outputs: FileOutputs,
     identities: FileIdentities,
     registries: HashSet<SmolStr>,
@@ -125,26 +126,44 @@ struct Apply {
     created: u64,
     updated: u64,
     refused: u64,
+    revivals: usize,
 }
 
 impl ApplyContext {
-    async fn attempt(self, number: u64, mut command: Result<Command, FieldViolation>) -> PutAttempt {
+    async fn attempt(
+        self,
+        number: u64,
+        mut command: Result<Command, FieldViolation>,
+        generated_passwords: Vec<String>,
+    ) -> PutAttempt {
         let removed = command.as_mut().map(|it| self.machine.read(|catalog| superseded::remove(it, catalog)));
         let superseded_certificates = removed.unwrap_or_default();
         let outcome = match command {
-            Ok(command) => match self.put(&command).await {
-                Ok(result) => Ok((command, result)),
-                Err(error) => Err((Some(command), error)),
-            },
+            Ok(mut command) => {
+                let (started_at, generated) = (self.started_at, generated_passwords.as_slice());
+                let screening =
+                    self.machine.read(|it| Screening::of(&mut command, it, started_at, generated));
+                match self.put(&command, &screening).await {
+                    Ok(result) => Ok((command, result, screening.revivals)),
+                    Err(error) => {
+                        screening.undo(&mut command);
+                        Err((Some(command), error))
+                    }
+                }
+            }
             Err(violation) => Err((None, violation.into())),
         };
-        PutAttempt { number, outcome, superseded_certificates }
+        PutAttempt { number, outcome, superseded_certificates, generated_passwords }
     }
 
-    async fn put(&self, command: &Command) -> Result<PutResult, ApiError> {
+    async fn put(&self, command: &Command, screening: &Screening) -> Result<PutResult, ApiError> {
         if let Command::Put(put) = command {
             self.machine.read(|catalog| self.author.check(&put.entity, catalog))?;
             self.machine.read(|catalog| self.author.check_folder(put, catalog))?;
+        }
+        // This follows the permission checks, because the error reveals the history of a folder.
+        if let Some(violation) = screening.violation().filter(|_| self.no_revive) {
+            return Err(violation.into());
         }
         self.catalog.until_writable(command).await?;
         self.check_removals(command)?;
@@ -207,7 +226,15 @@ impl Apply {
         Self {
             identities: FileIdentities::new(identities, machine.clone(), author.clone()),
             outputs: FileOutputs::new(outputs, machine.clone(), author.clone()),
-            shared: ApplyContext { machine, catalog, author, removals: Arc::default(), deletions_max },
+            shared: ApplyContext {
+                machine,
+                catalog,
+                author,
+                removals: Arc::default(),
+                deletions_max,
+                no_revive: options.no_revive,
+                started_at: clock::now(),
+            },
             options,
             answers,
             postponed: Vec::new(),
@@ -216,10 +243,11 @@ impl Apply {
             created: 0,
             updated: 0,
             refused: 0,
+            revivals: 0,
         }
     }
 
-    async fn run(mut self, requests: Streaming<pb::ApplyRequest>) -> Result<(), Status> {
+    async fn run(mut self, requests: ApplyRequests) -> Result<(), Status> {
         let context = Context {
             folder_id: FolderId::new(&self.options.folder_id),
             registry: None,
@@ -246,13 +274,10 @@ impl Apply {
         Ok(())
     }
 
-    async fn take_objects(
-        &mut self,
-        requests: Streaming<pb::ApplyRequest>,
-        mut context: Context,
-    ) -> Result<(), Status> {
+    async fn take_objects(&mut self, requests: ApplyRequests, mut context: Context) -> Result<(), Status> {
         let (shared, subject) = (self.shared.clone(), self.shared.author.subject());
         let (mut number, mut last_space) = (0, None);
+        let mut last_registry: Option<Shared<oneshot::Receiver<()>>> = None;
         let objects = requests.map(move |request| {
             let mut request = match request {
                 Ok(request) => request,
@@ -275,12 +300,27 @@ impl Apply {
                 }
                 _ => {}
             }
+            let generated_passwords = std::mem::take(&mut request.generated_passwords);
             let command = read(&mut context, request).map(|parts| Command::Put(put(parts, &subject)));
-            shared
-                .clone()
-                .attempt(number, command)
-                .map(|it| Ok(ReadObject::Tried(Box::new(it))))
-                .right_future()
+            // A device waits for its registry, which determines the deletions and revocations that apply to it.
+            let (sender, registry) = match &command {
+                Ok(Command::Put(Put { entity: PutEntity::Registry { .. }, .. })) => {
+                    let (sender, receiver) = oneshot::channel::<()>();
+                    last_registry = Some(receiver.shared());
+                    (Some(sender), None)
+                }
+                _ => (None, last_registry.clone()),
+            };
+            let (shared, position) = (shared.clone(), number);
+            let attempt = async move {
+                if let Some(registry) = registry {
+                    let _closed = registry.await;
+                }
+                let attempt = Box::pin(shared.attempt(position, command, generated_passwords)).await;
+                drop(sender);
+                Ok::<_, Status>(ReadObject::Tried(Box::new(attempt)))
+            };
+            attempt.right_future()
         });
         let mut objects = std::pin::pin!(objects.buffer_unordered(IN_FLIGHT_MAX));
         while let Some(object) = objects.next().await {
@@ -340,8 +380,9 @@ impl Apply {
             let count = postponed.len();
             let shared = self.shared.clone();
             let attempts = postponed.into_iter().rev();
-            let attempts =
-                attempts.map(move |(number, command, _)| shared.clone().attempt(number, Ok(command)));
+            let attempts = attempts.map(move |(number, command, generated, _)| {
+                shared.clone().attempt(number, Ok(command), generated)
+            });
             let mut attempts = stream::iter(attempts).buffer_unordered(IN_FLIGHT_MAX);
             while let Some(attempt) = attempts.next().await {
                 self.take(attempt).await?;
@@ -350,17 +391,18 @@ impl Apply {
                 break;
             }
         }
-        for (number, _, error) in std::mem::take(&mut self.postponed) {
+        for (number, _, _, error) in std::mem::take(&mut self.postponed) {
             self.refuse(number, error).await?;
         }
         Ok(())
     }
 
     async fn take(&mut self, attempt: PutAttempt) -> Result<(), Status> {
-        let PutAttempt { number, outcome, superseded_certificates } = attempt;
+        let PutAttempt { number, outcome, superseded_certificates, generated_passwords } = attempt;
         match outcome {
-            Ok((command, result)) => {
+            Ok((command, result, revivals)) => {
                 self.remember(number, &command, &result);
+                let topic_warnings = repeated_warnings(&revivals, &mut self.revivals);
                 let answer = pb::ApplyResponse {
                     number,
                     change: change_of(result.change).into(),
@@ -374,12 +416,14 @@ impl Apply {
                         .machine
                         .read(|it| warnings::of_put(it, &command, &result)),
                     superseded_certificates,
+                    topic_warnings,
+                    revivals,
                     ..pb::ApplyResponse::default()
                 };
                 self.answer(answer).await
             }
             Err((Some(command), error)) if may_succeed_on_retry(&error) => {
-                self.postponed.push((number, command, error));
+                self.postponed.push((number, command, generated_passwords, error));
                 Ok(())
             }
             // The other objects would fail in the same way.

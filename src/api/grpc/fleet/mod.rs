@@ -1,10 +1,10 @@
 //! `rookery.fleet.v1.FleetService`.
 //!
-//! Reading order: [`apply`] writes the objects of a fleet file to a [`target`], and its [`outputs`] last; [`author`]
-//! decides which of them the caller may change; [`export`] streams the whole fleet.
+//! Reading order: [`stream`] starts a call; [`apply`] writes the objects of a fleet file to a [`target`], and its
+//! [`outputs`] last; [`author`] decides which of them the caller may change; [`export`] streams the whole fleet.
 //! [`conflict`] words the rejections, and [`superseded`] leaves out certificates that were renewed.
 //! [`failure`] classifies errors. [`identities`] applies issuers and authenticators. [`warnings`] finds changes that
-//! move permissions.
+//! move permissions, and [`screening`] those that undo a deletion.
 
 mod apply;
 mod author;
@@ -13,6 +13,8 @@ mod export;
 mod failure;
 mod identities;
 mod outputs;
+mod screening;
+mod stream;
 mod superseded;
 mod target;
 mod warnings;
@@ -68,7 +70,7 @@ impl FleetService for FleetApi {
         let (answers, answered) = mpsc::channel(ANSWERS_MAX);
         // The API's timeout runs until the response starts, so return the stream immediately and work in a separate
         // task.
-        tokio::spawn(apply::run(self.backend.clone(), author, request.into_inner(), answers).boxed());
+        tokio::spawn(stream::run(self.backend.clone(), author, request.into_inner(), answers).boxed());
         Ok(Response::new(Box::pin(ReceiverStream::new(answered))))
     }
 

@@ -1,0 +1,77 @@
+//! Keeps a fleet file from undoing a deletion or a revocation without a warning.
+
+use rookery_engine::domain::catalog::{Catalog, Command, NewCertificate};
+use rookery_engine::domain::timestamp::Timestamp;
+use rookery_proto::rookery::fleet::v1 as pb;
+
+use crate::api::revivals::describe;
+use crate::api::validate::FieldViolation;
+
+/// The field of the error for an object that `no_revive` rejects.
+pub(super) const NO_REVIVE: &str = "no_revive";
+
+/// Maximum number of revivals that one call repeats for older clients, which print every warning.
+const REPEATED_MAX: usize = 10;
+
+/// The result of checking one object against deletions and revocations.
+#[derive(Default)]
+pub(super) struct Screening {
+    pub revivals: Vec<pb::Revival>,
+    /// The revoked certificates that were removed from the command.
+    skipped: Vec<NewCertificate>,
+}
+
+impl Screening {
+    /// Removes the revoked certificates from a command, and finds what the rest brings back. See
+    /// [`Catalog::revivals`] for the arguments.
+    pub fn of(command: &mut Command, catalog: &Catalog, started_at: Timestamp, generated: &[String]) -> Self {
+        let Command::Put(put) = command else { return Self::default() };
+        let found = catalog.revivals(put, started_at, generated);
+        put.credentials.certificates.retain(|it| !found.revoked.contains(it));
+        Self { revivals: describe(put, &found), skipped: found.revoked }
+    }
+
+    /// Puts the revoked certificates back into a command that failed, so that a retry reports them too.
+    pub fn undo(self, command: &mut Command) {
+        if let Command::Put(put) = command {
+            put.credentials.certificates.extend(self.skipped);
+        }
+    }
+
+    /// The error for a caller who set `no_revive`, if the object brings anything back.
+    pub fn violation(&self) -> Option<FieldViolation> {
+        let revived = self.revivals.iter().filter(|it| !it.is_skipped);
+        let texts: Vec<&str> = revived.map(|it| it.text.as_str()).collect();
+        (!texts.is_empty()).then(|| FieldViolation::new(NO_REVIVE, texts.join("; ")))
+    }
+}
+
+/// The warnings for clients that do not know `ApplyResponse.revivals`. `seen` counts the revivals of the call.
+pub(super) fn repeated_warnings(revivals: &[pb::Revival], seen: &mut usize) -> Vec<String> {
+    const MORE: &str = "the file lists more deleted or revoked devices and credentials: use release 0.7 or later \
+                        of the CLI to see all of them";
+    let mut warnings = Vec::new();
+    for revival in revivals {
+        *seen += 1;
+        if *seen <= REPEATED_MAX {
+            warnings.push(revival.text.clone());
+        } else if *seen == REPEATED_MAX + 1 {
+            warnings.push(MORE.to_owned());
+        }
+    }
+    warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn older_clients_get_the_first_warnings_and_one_line_for_the_rest() {
+        let (revival, mut seen) = ([pb::Revival { text: "back".to_owned(), ..pb::Revival::default() }], 0);
+        let warnings: Vec<String> = (0..100).flat_map(|_| repeated_warnings(&revival, &mut seen)).collect();
+        assert_eq!(warnings.len(), REPEATED_MAX + 1);
+        assert_eq!(warnings[REPEATED_MAX - 1], "back");
+        assert!(warnings[REPEATED_MAX].contains("lists more"), "{warnings:?}");
+    }
+}

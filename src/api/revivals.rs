@@ -1,0 +1,52 @@
+//! Describes the deleted devices and credentials that a fleet file or a CSV file brings back.
+
+use rookery_engine::domain::catalog::{Put, PutEntity, Revivals, Revived};
+use rookery_engine::domain::timestamp::Timestamp;
+use rookery_proto::rookery::fleet::v1 as pb;
+
+use super::convert::timestamp;
+
+/// One entry for each finding about `put`. The texts contain only what the caller sent, and the time of the deletion.
+pub fn describe(put: &Put, found: &Revivals) -> Vec<pb::Revival> {
+    if found.revived.is_empty() && found.revoked.is_empty() {
+        return Vec::new();
+    }
+    let kind = match put.entity {
+        PutEntity::Registry { .. } => "registry",
+        PutEntity::Device { .. } => "device",
+        PutEntity::Broker { .. } => "broker",
+    };
+    let name = put.attributes.name.as_deref().filter(|name| !name.is_empty());
+    let owner = format!("{kind} {:?}", name.or(put.attributes.id.as_deref()).unwrap_or_default());
+    let revived = found.revived.iter().map(|(what, at)| {
+        let (kind, credential, advice) = match what {
+            Revived::Device => ("device", "", ""),
+            Revived::Certificate(fingerprint) => ("certificate", fingerprint.as_str(), ""),
+            Revived::Password(id) => ("password", id.as_str(), ", or give a new password a new name"),
+        };
+        let subject = if credential.is_empty() { owner.clone() } else { format!("{kind} {credential} of {owner}") };
+        let time = Timestamp::default().plus_seconds(at.seconds()).rfc3339();
+        pb::Revival {
+            kind: kind.to_owned(),
+            credential: credential.to_owned(),
+            deleted_at: Some(timestamp(*at)),
+            is_skipped: false,
+            text: format!(
+                "{subject} was deleted at {time}, and the file brings it back: to keep it out, remove it from the \
+                 file{advice}"
+            ),
+        }
+    });
+    let revoked = found.revoked.iter().map(|certificate| pb::Revival {
+        kind: "certificate".to_owned(),
+        credential: certificate.fingerprint.to_string(),
+        deleted_at: None,
+        is_skipped: true,
+        text: format!(
+            "skipping certificate {} of {owner}, because it was revoked: remove it from the file, or restore it \
+             with `rookery device certificate add`",
+            certificate.fingerprint
+        ),
+    });
+    revived.chain(revoked).collect()
+}

@@ -1,0 +1,151 @@
+//! Fleet files that still list a device or credential after its deletion.
+
+use rookery_harness::api::Api;
+use rookery_harness::certificates;
+use rookery_harness::runtime::run;
+use rookery_proto::rookery::fleet::v1 as pb;
+use rookery_proto::rookery::fleet::v1::fleet_object::Object;
+use rookery_proto::rookery::fleet::v1::fleet_service_client::FleetServiceClient;
+use serde_json::json;
+use tonic::Code;
+
+use crate::{PASSWORD, Site, devices};
+
+/// A node with this fleet. `--no-revive` waits for the data format that records the names of deleted devices.
+fn site_with(fleet: &str) -> Site {
+    let site = Site::new();
+    site.write("secret", PASSWORD);
+    site.write("fleet.yaml", fleet);
+    site.must("apply -f fleet.yaml --no-revive --secrets-out new.csv");
+    site
+}
+
+/// `apply` let a stolen device back in, and printed only "2 created".
+#[test]
+fn a_deleted_device_is_named_and_no_revive_changes_nothing() {
+    let site = site_with("registries: [{name: shop, devices: [{name: stolen}]}]\n");
+    site.must("device delete stolen --yes");
+    site.write("fleet.yaml", "registries: [{name: shop, devices: [{name: new}, {name: stolen}]}]\n");
+    let warning = "device \"stolen\" was deleted at 2";
+    let (code, _, stderr) = site.run(&["apply", "-f", "fleet.yaml", "--dry-run"]);
+    assert!(code == 3 && stderr.contains(warning) && stderr.contains("--no-revive"), "{stderr}");
+    let stderr = site.fails("apply -f fleet.yaml --no-revive");
+    assert!(stderr.contains(warning) && stderr.contains("nothing was changed"), "{stderr}");
+    assert!(!site.export().contains("name: new"));
+
+    let (code, stdout, stderr) = site.run(&["apply", "-f", "fleet.yaml"]);
+    assert_eq!((code, stdout.as_str()), (0, "2 created; 1 is up to date\n"));
+    assert_eq!(stderr.matches(warning).count(), 1, "{stderr}");
+    assert_eq!(site.must("apply -f fleet.yaml --no-revive"), "nothing changes: 3 are up to date\n");
+}
+
+#[test]
+fn a_deleted_password_is_named_unless_it_is_generated_or_was_rotated() {
+    let fleet = |name: &str| {
+        let passwords = format!("{{{name}: {{file: secret}}, spare: {{generate: true}}}}");
+        format!("registries: [{{name: shop, devices: [{{id: pump, passwords: {passwords}}}]}}]\n")
+    };
+    let site = site_with(&fleet("blue"));
+    site.must("device password delete --password-id spare --device-id pump");
+    for name in ["green", "blue"] {
+        site.write("fleet.yaml", &fleet(name));
+        let output = site.must("apply -f fleet.yaml --prune --no-revive --secrets-out new.csv");
+        assert!(!output.contains("was deleted"), "{output}");
+    }
+    site.must("device password delete --password-id blue --device-id pump");
+    let output = site.must("apply -f fleet.yaml");
+    assert!(output.contains("warning: password blue of device \"pump\" was deleted at"), "{output}");
+}
+
+#[test]
+fn a_fleet_that_is_deleted_and_applied_again_gets_one_summary() {
+    let site = site_with("registries: [{name: shop}]\n");
+    site.write("devices.jsonl", &devices(30));
+    site.write("all.yaml", "registries: [{name: shop, devices_from: [devices.jsonl]}]\n");
+    site.apply("all.yaml");
+    site.must("apply -f fleet.yaml --prune");
+    site.must("registry delete shop --yes");
+    let plan = site.json(&["apply", "-f", "all.yaml", "--dry-run"]);
+    assert_eq!(plan["revivals"].as_array().map(Vec::len), Some(30), "{plan}");
+    assert_eq!(plan["revivals"][29]["resource"], json!("device shop/pump-29"));
+    let (code, stdout, stderr) = site.run(&["apply", "-f", "all.yaml"]);
+    assert_eq!(
+        (code, stdout.as_str(), stderr.matches("warning").count()),
+        (0, "31 created\n", 1),
+        "{stderr}"
+    );
+    assert!(stderr.contains("brings back 30 devices and credentials"), "{stderr}");
+
+    site.write("other.yaml", "registries: [{name: shop, folder: other, devices_from: [devices.jsonl]}]\n");
+    assert!(!site.must("apply -f other.yaml").contains("warning"), "another folder has its own history");
+}
+
+#[test]
+fn a_revoked_certificate_stays_revoked_until_it_is_added_explicitly() {
+    let (site, certificate) = (Site::new(), certificates::p256());
+    certificates::issue_for_server(&site.folder);
+    site.write("pump.pem", &certificate.pem);
+    site.write(
+        "fleet.yaml",
+        "registries:
+  - name: shop
+    authorities: [{name: factory, certificate: {file: ca.pem}}]
+    devices: [{id: pump, certificates: [{file: pump.pem}]}]
+",
+    );
+    site.must("apply -f fleet.yaml --no-revive");
+    let fingerprint = certificate.fingerprint();
+    site.must(&format!("device certificate delete --fingerprint {fingerprint} --device-id pump"));
+    let output = site.must("apply -f fleet.yaml --no-revive");
+    assert!(output.contains(&format!("warning: skipping certificate {fingerprint}")), "{output}");
+
+    // The device comes back, but its certificate does not, even in a new registry with the same CA.
+    site.must("device delete --id pump --yes");
+    site.must("registry delete shop --yes");
+    assert!(site.must("apply -f fleet.yaml").contains("skipping certificate"));
+    assert_eq!(site.json(&["device", "certificate", "list", "--device-id", "pump"]), json!([]));
+
+    site.must("device certificate add --certificate-file pump.pem --device-id pump");
+    assert_eq!(site.must("apply -f fleet.yaml"), "nothing changes: 2 are up to date\n");
+}
+
+#[test]
+fn no_revive_in_the_api_checks_the_last_request_before_it_applies_the_first() {
+    let site = site_with("registries: [{id: shop, devices: [{name: stolen}]}]\n");
+    site.must("device delete stolen --yes");
+    let apply = |no_revive: bool, names: Vec<String>| {
+        let options = pb::ApplyOptions { no_revive, folder_id: "default".to_owned(), ..Default::default() };
+        let mut requests = vec![pb::ApplyRequest { options: Some(options), ..Default::default() }];
+        requests.extend(names.into_iter().map(|name| {
+            let device = pb::Device { registry_id: "shop".to_owned(), name, ..Default::default() };
+            let object = pb::FleetObject { object: Some(Object::Device(device)) };
+            pb::ApplyRequest { object: Some(object), ..Default::default() }
+        }));
+        run(async {
+            let (channel, bearer) = Api::connect(&site.node).parts();
+            let mut client = FleetServiceClient::with_interceptor(channel, bearer);
+            let mut stream =
+                client.apply(tokio_stream::iter(requests)).await.expect("it starts").into_inner();
+            let mut responses = Vec::new();
+            loop {
+                match stream.message().await {
+                    Ok(Some(response)) => responses.push(response),
+                    Ok(None) => break (responses, Code::Ok),
+                    Err(status) => break (responses, status.code()),
+                }
+            }
+        })
+    };
+    // More objects than the server applies concurrently.
+    let names = (0..300).map(|number| format!("pump-{number}")).chain(["stolen".to_owned()]);
+    let (responses, code) = apply(true, names.collect());
+    assert_eq!((code, responses.len()), (Code::FailedPrecondition, 1), "{responses:?}");
+    assert_eq!((responses[0].number, responses[0].field.as_str()), (301, "no_revive"));
+    assert!(!site.export().contains("pump-"));
+
+    assert_eq!(apply(true, vec!["pump-0".to_owned()]).1, Code::Ok);
+    assert!(site.export().contains("pump-0"));
+    let (responses, _) = apply(false, vec!["stolen".to_owned()]);
+    // The CLI of release 0.6.0 prints `topic_warnings`.
+    assert_eq!(responses[0].topic_warnings, [responses[0].revivals[0].text.clone()]);
+}
