@@ -75,6 +75,11 @@ impl VariableSource<'_> {
             "config" => self.document("config", twin().config.as_deref()),
             "state" => self.document("state", twin().state.as_deref()),
             "in_sync" => Datum::Bool(twin().is_in_sync()),
+            "certificate_expiring" => Datum::Bool(catalog.has_expiring_certificate(device, *now)),
+            "certificate_expires_in_s" => match catalog.certificate_expiry(device) {
+                Some(expiry) => Datum::Int(expiry.remaining_s(*now)),
+                None => return Err(NoValue::MissingKey(name.into())),
+            },
             _ if !name.starts_with(PART_PREFIX) => {
                 return Err(NoValue::failed(format_args!("unknown variable {name}")));
             }

@@ -105,6 +105,23 @@ tests:
         exp_samples:
           - {labels: '{alertname="RookeryIdentitySourceFailing", source="down"}', value: 1}
 
+  - name: expiring device certificates fire one alert, and only where expiry is enforced
+    interval: 1m
+    input_series:
+      - {series: 'rookery_registry_certificates_expiring{registry="enforces", instance="a"}', values: 3+0x10}
+      - {series: 'rookery_registry_certificates_expiring{registry="enforces", instance="b"}', values: 3+0x10}
+      - {series: 'rookery_registry_certificates_expiring{registry="accepts", instance="a"}', values: 3+0x10}
+      - {series: 'rookery_registry_certificates_expiring{registry="renewed", instance="a"}', values: 0+0x10}
+      - {series: 'rookery_registry_rejects_expired_certificates{registry="enforces", instance="a"}', values: 1+0x10}
+      - {series: 'rookery_registry_rejects_expired_certificates{registry="enforces", instance="b"}', values: 1+0x10}
+      - {series: 'rookery_registry_rejects_expired_certificates{registry="accepts", instance="a"}', values: 0+0x10}
+      - {series: 'rookery_registry_rejects_expired_certificates{registry="renewed", instance="a"}', values: 1+0x10}
+    promql_expr_test:
+      - expr: count by (alertname, registry) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="RookeryDeviceCertificatesExpire", registry="enforces"}', value: 1}
+
   - name: output alerts have the name that the CLI accepts, even if the affected node is gone
     interval: 1m
     input_series:

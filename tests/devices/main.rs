@@ -288,6 +288,8 @@ cases!(status {
     rejected_subscriptions_across_nodes_and_folders,
 });
 
+cases!(expiry { announced_before_the_lockout });
+
 cases!(credentials {
     details_and_last_use,
     which_end_soon,

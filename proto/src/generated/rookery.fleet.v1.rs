@@ -2311,7 +2311,7 @@ pub struct ListDeviceSummariesRequest {
     #[prost(enumeration = "list_device_summaries_request::Order", tag = "6")]
     pub order: i32,
     /// A CEL filter. It can read `device.id`, `device.name`, `device.type`, `device.labels`, `online`, `offline_s`,
-    /// `last_report_s`, `silent` and `disabled`.
+    /// `last_report_s`, `silent`, `disabled`, `certificate_expiring` and `certificate_expires_in_s`.
     /// Readers can also read `config`, `state` and `in_sync`, and the same three fields of `part("NAME")`, and
     /// `rollout("NAME")`.
     #[prost(string, tag = "7")]
@@ -2972,7 +2972,8 @@ impl ::prost::Name for ListWarningsResponse {
 pub struct Warning {
     /// `session_stalled`, `messages_dropped`, `mailbox_full`, `subscription_rejected`, `quota_nearly_full`,
     /// `session_limit`, `limit_reached`, `anonymous_rejected`, `memory_pressure`, `rollout_paused`, `devices_silent`,
-    /// `silence_unchecked`, `issuer_unreachable` or `authenticator_unreachable`. Later releases may add kinds.
+    /// `silence_unchecked`, `certificates_expiring`, `issuer_unreachable` or `authenticator_unreachable`. Later releases
+    /// may add kinds.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     /// A short description of the problem.

@@ -19,6 +19,7 @@ pub(super) const KINDS: &[&WarningKind] = &[
     &WarningKind::ANONYMOUS_REJECTED,
     &WarningKind::MEMORY_PRESSURE,
     &WarningKind::LIMIT_REACHED,
+    &WarningKind::CERTIFICATES_EXPIRING,
     &WarningKind::QUOTA_NEARLY_FULL,
     &WarningKind::ROLLOUT_PAUSED,
     &WarningKind::DEVICES_SILENT,
@@ -41,6 +42,19 @@ impl WarningKind {
         russian: [
             "Издатель токенов недоступен",
             "Проверьте URL издателя и сеть. Токены, подписанные новыми ключами, отклоняются.",
+        ],
+    };
+
+    /// A registry rejects expired certificates, and some of its devices have an expiring one.
+    pub const CERTIFICATES_EXPIRING: Self = Self {
+        code: "certificates_expiring",
+        english: [
+            "Expiring device certificates",
+            "List the devices with `rookery device find --where certificate_expiring`. Renew their certificates, or disable retired devices.",
+        ],
+        russian: [
+            "Истекающие сертификаты устройств",
+            "Найдите устройства командой `rookery device find --where certificate_expiring`. Обновите их сертификаты или отключите списанные устройства.",
         ],
     };
 

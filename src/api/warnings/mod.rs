@@ -5,7 +5,9 @@
 //! [`clients`] finds the clients that miss messages or reach a limit.
 //! [`silence`] finds the registries with many silent devices.
 //! [`usage`] checks shared resources and memory, and [`rollouts`] finds the rollouts that have paused themselves.
+//! [`certificates`] finds the registries whose devices are about to be locked out.
 
+pub mod certificates;
 pub mod clients;
 pub mod kind;
 pub mod rollouts;

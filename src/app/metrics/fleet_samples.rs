@@ -7,7 +7,7 @@ use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::observe::metrics::{Family, FamilySource, Sample, SampleValue, Source};
 
-use super::{name_samples, rollout_samples};
+use super::{certificate_samples, name_samples, rollout_samples};
 use crate::app::history::{HistoryRecorder, SpaceBacklogs};
 use crate::app::monitor::usage;
 use crate::app::parts::ListenerParts;
@@ -104,7 +104,8 @@ fn families(environment: &Environment, backlogs: &SpaceBacklogs) -> Vec<Family> 
     for broker in catalog.all_brokers().take(SPACES_MAX.saturating_sub(catalog.counts().0)) {
         add(&mut of_brokers, "broker", SpaceId::Broker(broker.id.clone()));
     }
-    of_registries.into_iter().chain(of_brokers).chain(name_samples::families(&catalog, SPACES_MAX)).collect()
+    let of_registries = of_registries.into_iter().chain(certificate_samples::families(&catalog, SPACES_MAX));
+    of_registries.chain(of_brokers).chain(name_samples::families(&catalog, SPACES_MAX)).collect()
 }
 
 fn values(

@@ -181,7 +181,7 @@ pub fn identity(certificate: &Certificate) -> CertificateDigest {
 }
 
 /// The lengths of the header and of the content of the DER element that `bytes` begin with.
-fn element(bytes: &[u8]) -> Option<(usize, usize)> {
+pub(super) fn element(bytes: &[u8]) -> Option<(usize, usize)> {
     let first = usize::from(*bytes.get(1)?);
     let Some(count) = first.checked_sub(0x80) else { return Some((2, first)) };
     let mut digits = bytes.get(2..2 + count)?.iter();

@@ -275,6 +275,15 @@ groups:
         annotations:
           summary: "the certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           action: "Renew the secret or the files; the nodes reload them without a restart."
+      - alert: RookeryDeviceCertificatesExpire
+        expr: >-
+          max without (instance, pod) (rookery_registry_certificates_expiring) > 0
+          and max without (instance, pod) (rookery_registry_rejects_expired_certificates) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the certificates of {{ $value }} devices of registry {{ $labels.registry }} expire soon or have expired"
+          action: "rookery device find --where certificate_expiring lists the devices. Renew their certificates, or disable retired devices."
       - alert: RookeryCertificateStale
         expr: rookery_tls_certificate_stale == 1
         for: 5m

@@ -10,7 +10,7 @@ use crate::api::operators::{ClusterAnswers, ask_all};
 use crate::api::queue_reports::QueueReports;
 use crate::api::usage::ask_nodes;
 use crate::api::warnings::set::WarningSet;
-use crate::api::warnings::{clients, rollouts, silence, usage};
+use crate::api::warnings::{certificates, clients, rollouts, silence, usage};
 use crate::diagnosis::language::Language;
 
 /// The default number of cases listed for each kind.
@@ -39,6 +39,7 @@ pub async fn list(
     let unchecked_for = backend.catalog.silence_unchecked_for();
     run_blocking(move || {
         let mut warnings = WarningSet::new(&catalog, &query);
+        certificates::add_expiring(&mut warnings, &catalog);
         clients::add_mailboxes(&mut warnings, &catalog);
         rollouts::add_halted(&mut warnings, &catalog);
         silence::add_silent(&mut warnings, &catalog);

@@ -27,6 +27,7 @@ use super::queries::record_index::RecordIndex;
 use super::queues::spool_table::Spool;
 use super::rejection::Rejection;
 use super::resources::credential_table::CredentialTable;
+use super::resources::expiry_index::ExpiryIndex;
 use super::resources::label_index::LabelIndex;
 use super::resources::login_index::LoginIndex;
 use super::resources::operation::{IdempotencyKey, IdempotencyRecord};
@@ -124,6 +125,7 @@ impl NameScope {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Indices {
     pub(super) certificates: OrdMap<CertificateDigest, Owner>,
+    pub(super) expiries: ExpiryIndex,
     pub(super) names: OrdMap<(NameScope, SmolStr), SmolStr>,
     /// Per registry: alias to device. No alias is a prefix of another in the same registry.
     pub(super) aliases: OrdMap<RegistryId, OrdMap<SmolStr, DeviceId>>,

@@ -70,7 +70,7 @@ impl Catalog {
         let held = self.credentials.get(owner).ok_or_else(missing)?;
         let found =
             held.certificates.iter().position(|held| held.fingerprint == *fingerprint).ok_or_else(missing)?;
-        let removed = self.credentials.change(owner, |held| held.certificates.remove(found));
+        let removed = self.change_certificates(owner, |held| held.certificates.remove(found));
         self.index.certificates.remove(&removed.digest);
         let credential = CredentialReference::Certificate(removed.digest);
         self.end_sessions_of_credential(owner, &credential, events);
@@ -84,14 +84,11 @@ impl Catalog {
         digest: &CertificateDigest,
         at: Timestamp,
     ) {
-        self.change_certificate(digest, |used| used.last_used_at = used.last_used_at.max(Some(at)));
-    }
-
-    fn change_certificate(&mut self, digest: &CertificateDigest, change: impl FnOnce(&mut Certificate)) {
         let Some(owner) = self.index.certificates.get(digest) else { return };
         self.credentials.change(owner, |held| {
             if let Some(certificate) = held.certificates.iter_mut().find(|it| it.digest == *digest) {
-                change(Arc::make_mut(certificate));
+                let used = Arc::make_mut(certificate);
+                used.last_used_at = used.last_used_at.max(Some(at));
             }
         });
     }
@@ -153,9 +150,11 @@ impl Catalog {
         for (location, text) in input.texts {
             match location {
                 CertificateLocation::Credential { digest, created_at } => {
-                    self.change_certificate(&digest, |held| {
-                        if held.created_at == created_at {
-                            held.certificate_data = text;
+                    let Some(owner) = self.index.certificates.get(&digest).cloned() else { continue };
+                    self.change_certificates(&owner, |held| {
+                        let found = held.certificates.iter_mut().find(|it| it.digest == digest);
+                        if let Some(certificate) = found.filter(|it| it.created_at == created_at) {
+                            *certificate = with_text(certificate, text);
                         }
                     });
                 }
@@ -211,7 +210,7 @@ impl Catalog {
         certificate: Arc<Certificate>,
     ) {
         self.index.certificates.insert(certificate.digest, owner.clone());
-        self.credentials.change(owner, |held| held.certificates.push(certificate));
+        self.change_certificates(owner, |held| held.certificates.push(certificate));
     }
 
     pub(in crate::domain::catalog) fn insert_password(&mut self, owner: &Owner, password: Password) {
@@ -220,7 +219,7 @@ impl Catalog {
 
     /// Removes all credentials of an entity that is being deleted.
     pub(super) fn remove_credentials(&mut self, owner: &Owner) {
-        let held = self.credentials.change(owner, std::mem::take);
+        let held = self.change_certificates(owner, std::mem::take);
         for certificate in &held.certificates {
             self.index.certificates.remove(&certificate.digest);
         }

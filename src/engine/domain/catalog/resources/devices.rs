@@ -66,6 +66,7 @@ impl Catalog {
         self.index.devices_by_registry.insert(device);
         let before = self.devices.insert(device.id.clone(), Arc::clone(device));
         self.index.labels.replace(before.as_deref(), Some(device));
+        self.recount_expiry(before.as_deref(), device);
     }
 
     /// Undoes [`Self::insert_device`].
@@ -75,6 +76,7 @@ impl Catalog {
         self.index.devices_by_name.remove_record(device);
         self.index.devices_by_registry.remove_record(device);
         self.uncount_device(device);
+        self.uncount_expiry(device);
         self.index.labels.replace(Some(device), None);
         self.devices.remove(&device.id);
     }

@@ -5,8 +5,8 @@
 //! [`login_index`]; [`put`] for fleet files ([`put_command`], [`put_result`]); [`parts`] for commands that exceed one
 //! log entry. [`operation`] and [`history`] record API changes. [`applications`] and the [`label_index`] serve rules
 //! for users and services. Registries and brokers have [`space_settings`], which the [`setting_table`] lists.
-//! Operations describe their [`removals`], and the [`removal_index`] finds the
-//! [`revivals`] of a fleet file.
+//! Operations describe their [`removals`], and the [`removal_index`] finds the [`revivals`] of a fleet file.
+//! [`expiries`] and the [`expiry_index`] count expiring device certificates.
 
 pub(super) mod aliases;
 pub(super) mod applications;
@@ -16,6 +16,8 @@ pub(super) mod credential_table;
 pub(super) mod credentials;
 pub(super) mod devices;
 pub(super) mod entries;
+pub(super) mod expiries;
+pub(super) mod expiry_index;
 pub(super) mod history;
 pub(super) mod label_index;
 pub(super) mod login_index;

@@ -6,6 +6,7 @@ mod copied_labels;
 mod determinism;
 mod device_search;
 mod entries;
+mod expiring_certificates;
 mod fleet_size;
 pub(crate) mod history;
 mod logins;

@@ -1,0 +1,90 @@
+//! When a client certificate expires, and when its expiry deserves an operator's attention.
+//!
+//! A certificate is *expiring* during a warning period before and after its expiry. The period depends on the
+//! certificate's lifetime, so that a fleet that renews short-lived certificates on time raises no alarm.
+
+use std::ops::RangeInclusive;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use x509_parser::prelude::{FromDer as _, Validity};
+
+use super::authority::element;
+use super::timestamp::Timestamp;
+
+const HOUR_S: u32 = 3600;
+const DAY_S: u32 = 24 * HOUR_S;
+
+/// The warning periods, longest first.
+pub(super) const WARNING_PERIODS_S: [u32; 6] =
+    [30 * DAY_S, 7 * DAY_S, 3 * DAY_S, 12 * HOUR_S, 2 * HOUR_S, 300];
+
+/// A certificate's lifetime is at least this many warning periods. Automatic renewal usually happens by 90%.
+const PERIODS_PER_LIFETIME: i64 = 10;
+
+/// Times are rounded to this many slots per warning period, which bounds the work of counting a fleet.
+const SLOTS_PER_PERIOD: u32 = 30;
+
+/// The tag of a certificate's version field, which version 1 certificates omit.
+const VERSION_TAG: u8 = 0xa0;
+
+/// A warning period in seconds, and a time in slots of that period since 1970.
+pub(super) type ExpirySlot = (u32, i64);
+
+/// The expiry of one certificate. A later expiry is greater.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CertificateExpiry {
+    /// The certificate's `notAfter`, in seconds since 1970.
+    pub not_after_s: i64,
+    lifetime_s: i64,
+}
+
+impl CertificateExpiry {
+    /// Reads the first certificate of a stored PEM text. `None` if there is none, as after an import by digest.
+    pub fn of_pem(text: &str) -> Option<Self> {
+        let (_, rest) = text.split_once("CERTIFICATE-----")?;
+        let is_digit = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/');
+        let mut digits: Vec<u8> = rest.split('-').next()?.bytes().filter(is_digit).collect();
+        // The last bytes belong to the signature, so the padding does not matter.
+        digits.truncate(digits.len() / 4 * 4);
+        let der = STANDARD.decode(digits).ok()?;
+        let signed = der.get(element(&der)?.0..)?;
+        let mut fields = signed.get(element(signed)?.0..)?;
+        // Skip the version, the serial number, the signature algorithm and the issuer.
+        let skipped = if fields.first() == Some(&VERSION_TAG) { 4 } else { 3 };
+        for _ in 0..skipped {
+            let (header, length) = element(fields)?;
+            fields = fields.get(header.checked_add(length)?..)?;
+        }
+        let (_, validity) = Validity::from_der(fields).ok()?;
+        let not_after_s = validity.not_after.timestamp();
+        Some(Self { not_after_s, lifetime_s: not_after_s - validity.not_before.timestamp() })
+    }
+
+    /// Seconds until the expiry; negative afterwards.
+    pub fn remaining_s(self, now: Timestamp) -> i64 {
+        self.not_after_s - now.seconds().cast_signed()
+    }
+
+    /// Whether the expiry is at most one warning period before or after `now`.
+    pub fn is_expiring(self, now: Timestamp) -> bool {
+        self.slot().is_some_and(|slot| expiring_slots(slot.0, now).contains(&slot))
+    }
+
+    /// `None` if the lifetime is too short for any warning period.
+    pub(super) fn slot(self) -> Option<ExpirySlot> {
+        let fits = |period_s: &u32| i64::from(*period_s) * PERIODS_PER_LIFETIME <= self.lifetime_s;
+        let period_s = WARNING_PERIODS_S.into_iter().find(fits)?;
+        Some((period_s, slot_number(period_s, self.not_after_s)))
+    }
+}
+
+/// The slots of the certificates with this warning period that are expiring at `now`.
+pub(super) fn expiring_slots(period_s: u32, now: Timestamp) -> RangeInclusive<ExpirySlot> {
+    let (current, reach) = (slot_number(period_s, now.seconds().cast_signed()), i64::from(SLOTS_PER_PERIOD));
+    (period_s, current - reach)..=(period_s, current + reach)
+}
+
+fn slot_number(period_s: u32, time_s: i64) -> i64 {
+    time_s.div_euclid(i64::from(period_s / SLOTS_PER_PERIOD))
+}
