@@ -42,7 +42,10 @@ async fn round(store: &Store, previous: Option<Round>) -> Option<Round> {
     let since_previous = previous.filter(|(known, _)| *known == term).map(|(_, at)| begun.duration_since(at));
     let since_previous_ms =
         since_previous.filter(|gap| *gap <= ROUND_GAP_MAX).and_then(|gap| gap.as_millis().try_into().ok());
-    catalog.propose(Command::ChangeSilence(SilenceChange::Listened { term, since_previous_ms })).await.ok()?;
+    catalog
+        .propose(Command::ChangeSilence(SilenceChange::Listened { term, since_previous_ms }))
+        .await
+        .ok()?;
     Some((term, begun))
 }
 

@@ -197,7 +197,8 @@ impl LifecycleEvent {
 
     /// The JSON payload. `now` is used if the event has no timestamp.
     pub fn payload(&self, now: Timestamp) -> Bytes {
-        let text = |at: Timestamp| Timestamp::from_nanoseconds(at.nanoseconds / 1_000_000 * 1_000_000).rfc3339();
+        let text =
+            |at: Timestamp| Timestamp::from_nanoseconds(at.nanoseconds / 1_000_000 * 1_000_000).rfc3339();
         let payload = Payload {
             r#type: self.kind.as_str(),
             device_id: self.device.as_str(),

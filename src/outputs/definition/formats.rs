@@ -5,8 +5,8 @@ use rookery_engine::domain::lifecycle::LifecycleKind;
 use rookery_engine::domain::output::Intake;
 use rookery_engine::store::Feature;
 
-use super::{Definition, lifecycle_kinds};
 use super::target::TargetKeys;
+use super::{Definition, lifecycle_kinds};
 
 impl TargetKeys {
     pub fn needs_format_5(&self) -> bool {

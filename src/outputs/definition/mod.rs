@@ -299,7 +299,8 @@ pub const SOME_REGISTRY: &str = "REGISTRY";
 
 /// The kinds of lifecycle events that a filter can match.
 fn lifecycle_kinds(filter: &str) -> impl Iterator<Item = LifecycleKind> {
-    let matches = move |kind: &LifecycleKind| intersect(filter, &format!("{LIFECYCLE}/+/{}", kind.as_str())).is_some();
+    let matches =
+        move |kind: &LifecycleKind| intersect(filter, &format!("{LIFECYCLE}/+/{}", kind.as_str())).is_some();
     LifecycleKind::ALL.into_iter().filter(matches)
 }
 

@@ -42,7 +42,8 @@ const MESSAGE_VARIABLES: &[&str] = &[
 ];
 const FORMAT_4_VARIABLES: &[&str] = &["client_id", "content_type", "retained", "payload", "index"];
 const DEVICE_VARIABLES: &[&str] = &["device", "online", "offline_s", "config", "state", "in_sync"];
-const FORMAT_7_DEVICE_VARIABLES: &[&str] = &["last_report_s", "silent", "disabled", "certificate_expiring", "certificate_expires_in_s"];
+const FORMAT_7_DEVICE_VARIABLES: &[&str] =
+    &["last_report_s", "silent", "disabled", "certificate_expiring", "certificate_expires_in_s"];
 const DEVICE_KEYS: &[&str] = &["id", "name", "labels"];
 /// Outputs lack `type`, because a record that contains the whole `device` must not change.
 const SEARCHED_DEVICE_KEYS: &[&str] = &["id", "name", "type", "labels"];

@@ -19,8 +19,8 @@ use super::resources::new_credentials::{NewCertificate, NewCredentials, NewPassw
 use super::resources::operation::IdempotencyKey;
 use super::resources::put_command::Put;
 use super::resources::space_settings::SpaceSettingsPatch;
-use crate::domain::connection_event::End;
 use super::silence::silence_change::SilenceChange;
+use crate::domain::connection_event::End;
 use crate::domain::credential::{CertificateDigest, CredentialReference, Fingerprint};
 use crate::domain::device_type::DeviceType;
 use crate::domain::fairness::QuotaChanges;

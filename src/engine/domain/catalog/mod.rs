@@ -94,9 +94,9 @@ pub use resources::operation::{
 };
 pub use resources::put_command::{Put, PutAttributes, PutCredentials, PutEntity, RegistryReference};
 pub use resources::put_result::{Difference, PutChange, PutResult};
+pub use resources::revivals::{Revivals, Revived};
 pub use resources::setting_table::SpaceSetting;
 pub use resources::space_settings::{QueueLimitsPatch, SpaceSettings, SpaceSettingsPatch};
-pub use resources::revivals::{Revivals, Revived};
 pub use session_state::persistent_table::ExpiryCap;
 pub use session_state::shared_subscription_table::SharedSubscription;
 pub use session_state::shared_subscriptions::SHARED_SUBSCRIPTION_MEMBERS_MAX;

@@ -91,7 +91,12 @@ impl ActivityTable {
         self.0.get(id_key(device.as_str())).map(|activity| (activity.record(), activity.heard))
     }
 
-    pub(in crate::domain::catalog) fn insert(&mut self, device: DeviceId, record: &MonitoringRecord, heard: Reading) {
+    pub(in crate::domain::catalog) fn insert(
+        &mut self,
+        device: DeviceId,
+        record: &MonitoringRecord,
+        heard: Reading,
+    ) {
         self.0.insert(&Arc::new(DeviceActivity::new(device, record, heard)));
     }
 
@@ -104,7 +109,9 @@ impl ActivityTable {
     }
 
     /// All records, by device ID.
-    pub(in crate::domain::catalog) fn iter(&self) -> impl Iterator<Item = (&DeviceId, MonitoringRecord, Reading)> {
+    pub(in crate::domain::catalog) fn iter(
+        &self,
+    ) -> impl Iterator<Item = (&DeviceId, MonitoringRecord, Reading)> {
         self.0.iter().map(|activity| (&activity.device, activity.record(), activity.heard))
     }
 }

@@ -47,13 +47,18 @@ impl Catalog {
     /// with a threshold, so call this on a view.
     pub fn devices_to_review(&self) -> Vec<DeviceId> {
         let marked = self.silence.marks().filter_map(|(id, _)| self.devices.get(id));
-        let watched = self.silence.watching.keys().flat_map(|id| self.index.devices_by_registry.of(id.as_str()));
+        let watched =
+            self.silence.watching.keys().flat_map(|id| self.index.devices_by_registry.of(id.as_str()));
         let unmarked = watched.filter(|device| self.silence.mark(&device.registry_id, &device.id).is_none());
         let due = marked.chain(unmarked).filter(|device| self.silence_step(device).is_some());
         due.map(|device| device.id.clone()).collect()
     }
 
-    pub(in crate::domain::catalog) fn change_silence(&mut self, change: SilenceChange, events: &mut Vec<Event>) {
+    pub(in crate::domain::catalog) fn change_silence(
+        &mut self,
+        change: SilenceChange,
+        events: &mut Vec<Event>,
+    ) {
         match change {
             SilenceChange::Listened { term, since_previous_ms } => self.add_round(term, since_previous_ms),
             SilenceChange::Review { at, devices } => {
@@ -73,8 +78,9 @@ impl Catalog {
 
     fn silence_step(&self, device: &Device) -> Option<SilenceStep> {
         let is_active = |id| self.registries.get(id).is_some_and(|it| it.status == RegistryStatus::Active);
-        let threshold_s =
-            self.silence_threshold_s(device).filter(|_| !device.is_disabled && is_active(&device.registry_id));
+        let threshold_s = self
+            .silence_threshold_s(device)
+            .filter(|_| !device.is_disabled && is_active(&device.registry_id));
         if let Some(has_reported) = self.silence.mark(&device.registry_id, &device.id) {
             return (has_reported || threshold_s.is_none()).then_some(SilenceStep::Unmark { has_reported });
         }
@@ -88,7 +94,9 @@ impl Catalog {
         let Some(device) = self.devices.get(id).map(Arc::clone) else { return };
         let Some(step) = self.silence_step(&device) else { return };
         let registry = &device.registry_id;
-        if self.spool.bytes > STEP_SPOOL_BYTES_MAX && self.queues_lifecycle(&SpaceId::Registry(registry.clone())) {
+        if self.spool.bytes > STEP_SPOOL_BYTES_MAX
+            && self.queues_lifecycle(&SpaceId::Registry(registry.clone()))
+        {
             return;
         }
         let last_report = self.monitoring.get(id).and_then(|record| record.last_pub_activity_time);

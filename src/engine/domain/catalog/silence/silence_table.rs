@@ -19,8 +19,14 @@ pub(in crate::domain::catalog) struct SilenceTable {
 pub enum SilenceItem {
     Clock(ListeningClock),
     /// When the timers of a registry's devices were restarted.
-    Restart { registry: RegistryId, at: Reading },
-    Mark { device: DeviceId, has_reported: bool },
+    Restart {
+        registry: RegistryId,
+        at: Reading,
+    },
+    Mark {
+        device: DeviceId,
+        has_reported: bool,
+    },
 }
 
 impl SilenceTable {
@@ -57,8 +63,11 @@ impl SilenceTable {
     pub(in crate::domain::catalog) fn items(&self) -> impl Iterator<Item = SilenceItem> {
         let clock = (self.clock != ListeningClock::default()).then_some(SilenceItem::Clock(self.clock));
         let restarts = self.watching.iter().filter(|(_, at)| **at > 0);
-        let restarts = restarts.map(|(registry, at)| SilenceItem::Restart { registry: registry.clone(), at: *at });
-        let marks = self.marks().map(|(device, has_reported)| SilenceItem::Mark { device: device.clone(), has_reported });
+        let restarts =
+            restarts.map(|(registry, at)| SilenceItem::Restart { registry: registry.clone(), at: *at });
+        let marks = self
+            .marks()
+            .map(|(device, has_reported)| SilenceItem::Mark { device: device.clone(), has_reported });
         clock.into_iter().chain(restarts).chain(marks)
     }
 

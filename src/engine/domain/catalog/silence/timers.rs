@@ -32,7 +32,11 @@ impl Catalog {
     }
 
     /// Restarts the timers of a registry's devices if the registry has another setting, or has been enabled.
-    pub(in crate::domain::catalog) fn update_registry_timers(&mut self, before: Option<&Registry>, after: &Registry) {
+    pub(in crate::domain::catalog) fn update_registry_timers(
+        &mut self,
+        before: Option<&Registry>,
+        after: &Registry,
+    ) {
         let table = &mut self.silence;
         if after.silent_after().is_off() {
             table.watching.remove(&after.id);
@@ -62,7 +66,10 @@ impl Catalog {
     }
 
     /// Restores an item from a snapshot.
-    pub(in crate::domain::catalog) fn insert_silence_item(&mut self, item: SilenceItem) -> Result<(), Rejection> {
+    pub(in crate::domain::catalog) fn insert_silence_item(
+        &mut self,
+        item: SilenceItem,
+    ) -> Result<(), Rejection> {
         match item {
             SilenceItem::Clock(clock) => self.silence.clock = clock,
             SilenceItem::Restart { registry, at } => {

@@ -33,7 +33,8 @@ impl Plant {
     fn new(setting: &str) -> Self {
         let mut fixture = fixture();
         fixture.catalog.enter_format_7();
-        let mut plant = Self { fixture, elapsed_s: 0, step_s: 0, has_previous_round: false, seen: Vec::new() };
+        let mut plant =
+            Self { fixture, elapsed_s: 0, step_s: 0, has_previous_round: false, seen: Vec::new() };
         plant.set(setting);
         plant.note("d1", Access::Publish);
         plant
@@ -48,8 +49,10 @@ impl Plant {
     }
 
     fn set(&mut self, setting: &str) {
-        let sessions =
-            SpaceSettingsPatch { silent_after: Some(setting.parse().unwrap()), ..SpaceSettingsPatch::default() };
+        let sessions = SpaceSettingsPatch {
+            silent_after: Some(setting.parse().unwrap()),
+            ..SpaceSettingsPatch::default()
+        };
         let attributes = AttributesPatch { sessions, ..AttributesPatch::default() };
         let id = RegistryId::new("r");
         self.fixture.done(Change::UpdateRegistry(UpdateRegistry { id, attributes, log_options: None }));
@@ -59,7 +62,12 @@ impl Plant {
         let labels = role.map(|role| Labels::parse([("role", role)]).unwrap());
         let attributes = AttributesPatch { labels, ..AttributesPatch::default() };
         let id = DeviceId::new("d1");
-        self.fixture.done(Change::UpdateDevice(UpdateDevice { id, attributes, topic_aliases: None, disabled }));
+        self.fixture.done(Change::UpdateDevice(UpdateDevice {
+            id,
+            attributes,
+            topic_aliases: None,
+            disabled,
+        }));
     }
 
     fn note(&mut self, device: &str, access: Access) {
@@ -118,7 +126,9 @@ fn only_publishes_are_reports() {
     let mut plant = Plant::new("1h");
     for minute in (10..=100).step_by(10) {
         plant.until(minute);
-        for access in [Access::Ping, Access::Disconnect, Access::Connect([10, 0, 0, 1].into()), Access::Subscribe] {
+        for access in
+            [Access::Ping, Access::Disconnect, Access::Connect([10, 0, 0, 1].into()), Access::Subscribe]
+        {
             plant.note("d1", access);
         }
     }
@@ -239,7 +249,9 @@ fn stale_proposals_change_nothing() {
 #[test]
 fn applications_are_not_watched_and_a_deleted_device_is_not_counted() {
     let mut plant = Plant::new("1h");
-    plant.fixture.done(Change::CreateDevice(CreateDevice { device_type: DeviceType::User, ..device("du", "r") }));
+    plant
+        .fixture
+        .done(Change::CreateDevice(CreateDevice { device_type: DeviceType::User, ..device("du", "r") }));
     plant.note("du", Access::Publish);
     plant.until(70).fixture.done(Change::DeleteDevice { id: DeviceId::new("d1") });
     assert_eq!(plant.catalog().silent_devices(&RegistryId::new("r")), 0);
