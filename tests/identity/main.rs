@@ -69,6 +69,7 @@ cases!(session_claims {
     live_and_retained_messages,
     queues_and_last_wills,
     shared_subscriptions,
+    reassigned_messages,
     other_credentials,
     before_format_5,
 });

@@ -122,6 +122,22 @@ def shared_subscriptions(stage: Stage) -> None:
         assert oslo.subscribe("users/user/unused")
 
 
+def reassigned_messages(stage: Stage) -> None:
+    """A member that joined later got the unacknowledged messages of a member with other claims."""
+    app = App(stage)
+    riga, oslo = (app.connect(site) for site in SITES)
+    riga.paho.manual_ack_set(True)
+    assert riga.subscribe("$share/tabs/#")
+    app.broadcast()
+    assert app.backend.publish("users/user/inbox", b"common")
+    for payload in (b"riga", b"common"):
+        riga.until_received(payload)
+    assert oslo.subscribe("$share/tabs/#")
+    disconnect(riga)
+    oslo.until_received(b"common")
+    same(set(app.drain(oslo)[0]), {"common"})
+
+
 def other_credentials(stage: Stage) -> None:
     app, service = App(stage), Service(stage)
     fleet, local = app.fleet, app.fleet.connect(PASSWORD, "local-id")

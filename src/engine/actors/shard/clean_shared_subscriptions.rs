@@ -17,6 +17,7 @@ use crate::actors::message::route::SharedSubscriptionTarget;
 use crate::actors::message::{AssignedMessage, OutgoingMessage};
 use crate::actors::space::shared_subscriptions::{ConnectedMember, LiveSharedSubscription};
 use crate::domain::queue::QueueId;
+use crate::domain::queue::ledger::DropReason;
 use crate::domain::window::WindowMessage as _;
 use crate::mqtt::client_side::{ServerPacket, decode_server_packet};
 use crate::mqtt::frame::{FrameLimits, next_frame};
@@ -182,6 +183,14 @@ impl CleanSharedSubscriptions<'_> {
         self.shard.groups.context.as_ref()?.groups.get(id)
     }
 
+    /// Rechecks the topic rules, because a member with other claims may have joined since the message was routed.
+    fn may_reassign(&self, group: &LiveSharedSubscription, name: &str) -> bool {
+        group.principal.device().is_none()
+            || self.shard.groups.context.as_ref().is_some_and(|context| {
+                context.catalog.read(|catalog| catalog.may_reassign(&group.principal, &group.labels, name))
+            })
+    }
+
     /// Sends a packet to a member after the one at `from`.
     #[cold]
     fn pass_on(&mut self, from: Option<LocalSlot>, frame: &AcknowledgedFrame) {
@@ -200,6 +209,9 @@ impl CleanSharedSubscriptions<'_> {
         else {
             return self.shard.handle().counters.group_messages_dropped.add(1);
         };
+        if !self.may_reassign(&group, packet.topic) {
+            return self.shard.count_unsent(DropReason::Forbidden, false);
+        }
         // A packet for MQTT 3.1.1 does not contain the expiry.
         let mut expiry = Vec::new();
         let mut properties = packet.properties;

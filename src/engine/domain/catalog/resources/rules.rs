@@ -17,7 +17,7 @@ use crate::domain::names::Names as _;
 use crate::domain::pattern::ClientIdValue;
 use crate::domain::permission::{Action, custom_rights, decide};
 use crate::domain::principal::{Principal, SpaceId};
-use crate::domain::resolve::TopicOptions;
+use crate::domain::resolve::{self, TopicOptions};
 use crate::domain::rights::Rules;
 use crate::domain::rule::built_in_prefix;
 use crate::domain::rule_selection::{self, RuleSelection};
@@ -117,6 +117,15 @@ impl Catalog {
         }
         let SpaceId::Registry(registry) = reader.space() else { return false };
         CanonicalTopic::parse(topic, &registry).is_ok_and(|it| decide(reader, &it, Action::Subscribe, &names))
+    }
+
+    /// Whether a shared subscription with these labels may get a message that it received earlier as the topic `name`.
+    /// A device can receive its built-in topics under other names, and no rule affects them.
+    pub fn may_reassign(&self, reader: &Principal, labels: &LabelSource, name: &str) -> bool {
+        let is_built_in =
+            name.starts_with('$') || resolve::canonical(reader, name, self).is_ok_and(|it| !it.is_custom());
+        is_built_in && !self.type_of(reader).is_application()
+            || self.may_read(reader, labels, ClientIdValue::Missing, name)
     }
 
     /// Whether a session exists, and the current rules let it read a topic that the index has matched for it.

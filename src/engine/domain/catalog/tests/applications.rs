@@ -9,6 +9,7 @@ use crate::domain::catalog::{
 use crate::domain::device_type::DeviceType;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::index::{Matches, SubscriptionIndex};
+use crate::domain::label_source::LabelSource;
 use crate::domain::labels::Labels;
 use crate::domain::names::Names as _;
 use crate::domain::resolve::TopicOptions;
@@ -50,13 +51,24 @@ fn homes(others: u32) -> Fixture {
     add_user(&mut fixture, "dora");
     fixture.done(add_password("dora", "p"));
     fixture.open(id(1, 0), "dora", "phone");
-    let rules = vec![Rule {
-        devices: [("type".into(), "user".into())].into(),
-        subscribe: vec!["$devices/[owner={id}]/state/#".into()],
-        ..Rule::default()
-    }];
-    fixture.done(Change::SetRules(SetRules { registry_id: RegistryId::new("r"), rules, revision: 0 }));
+    set_rules(&mut fixture, vec![rule("user", &[], &["$devices/[owner={id}]/state/#"])]);
     fixture
+}
+
+/// A rule for every device or application of one type.
+fn rule(device_type: &str, publish: &[&str], subscribe: &[&str]) -> Rule {
+    Rule {
+        devices: [("type".into(), device_type.into())].into(),
+        publish: publish.iter().map(|it| (*it).into()).collect(),
+        subscribe: subscribe.iter().map(|it| (*it).into()).collect(),
+        ..Rule::default()
+    }
+}
+
+fn set_rules(fixture: &mut Fixture, rules: Vec<Rule>) {
+    let registry_id = RegistryId::new("r");
+    let revision = fixture.catalog.rules(&registry_id).map_or(0, |known| known.revision);
+    fixture.done(Change::SetRules(SetRules { registry_id, rules, revision }));
 }
 
 fn finish_index(fixture: &mut Fixture) {
@@ -113,4 +125,28 @@ fn a_route_a_subscribe_and_a_sale_do_not_visit_other_owners() {
         (of_subscribe, of_sale, of_route)
     });
     assert_eq!(work[0], work[1]);
+}
+
+/// A shared subscription passed an unacknowledged message on to a new member whose claims did not allow it.
+#[test]
+fn only_messages_that_all_members_may_read_are_reassigned() {
+    let mut fixture = homes(0);
+    fixture
+        .done(Change::CreateDevice(CreateDevice { device_type: DeviceType::Service, ..device("dash", "r") }));
+    let of_service = rule("service", &[], &["$devices/[owner={label.owner}]/events"]);
+    set_rules(&mut fixture, vec![of_service, rule("device", &[], &["homes/{label.owner}"])]);
+    for (reader, name, needs_claim) in [
+        ("dash", "$devices/pump/events", true),
+        ("d1", "homes/dora", true),
+        ("d1", "$me/device/commands", false),
+        ("d1", "devices/d1/commands", false),
+        ("d1", "my/alias/commands", false),
+    ] {
+        let reader = fixture.catalog.principal(reader).unwrap();
+        let allowed = ["dora", "erin"].map(|owner| {
+            let labels = LabelSource::of_claims([("owner".into(), Some(owner.into()))].into());
+            fixture.catalog.may_reassign(&reader, &labels, name)
+        });
+        assert_eq!(allowed, [true, !needs_claim], "{name}");
+    }
 }
