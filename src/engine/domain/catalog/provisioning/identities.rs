@@ -1,5 +1,6 @@
 //! Issuers and authenticators: lookups, and the rules that involve other resources.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use smol_str::SmolStr;
@@ -11,6 +12,7 @@ use crate::domain::catalog::rejection::{Limit, Rejection};
 use crate::domain::catalog::resources::registries::check_count;
 use crate::domain::catalog::state::{Catalog, not_found};
 use crate::domain::identity::{AUTHENTICATORS_MAX, HttpAuthenticator, ISSUERS_MAX, Issuer, IssuerDiscovery};
+use crate::domain::names::Names as _;
 use crate::domain::principal::SpaceId;
 
 impl Catalog {
@@ -89,6 +91,7 @@ impl Catalog {
                 let current = before.as_ref().map(|it| it.revision);
                 check_revision(Resource::Issuer, &issuer.name, current, issuer.revision)?;
                 self.insert_issuer(Arc::clone(&issuer))?;
+                self.bindings_changed(before.iter().chain([&issuer]), events);
                 if let Some(before) = before {
                     self.issuer_replaced(&before, Some(&issuer), events);
                 }
@@ -96,6 +99,7 @@ impl Catalog {
             IdentityChange::DeleteIssuer(name) => {
                 let before = Arc::clone(self.require_issuer(&name)?);
                 self.identities.issuers.remove(&name);
+                self.bindings_changed(std::iter::once(&before), events);
                 self.issuer_replaced(&before, None, events);
             }
             IdentityChange::StoreDiscovery(discovery) => return self.insert_discovery(discovery),
@@ -116,6 +120,20 @@ impl Catalog {
         }
         self.end_unbound_sessions(events);
         Ok(())
+    }
+
+    /// Emits [`Event::RightsChanged`] for the issuers' registries that have label conditions. Bindings decide which
+    /// labels may be copies from format 4, and cached routes depend on that.
+    fn bindings_changed<'a>(&self, issuers: impl Iterator<Item = &'a Arc<Issuer>>, events: &mut Vec<Event>) {
+        let mut registries = BTreeSet::new();
+        for binding in issuers.flat_map(|issuer| &issuer.mqtt) {
+            if let SpaceId::Registry(registry) = binding.identity.space()
+                && self.all_rules_of(&registry).is_some_and(|rules| !rules.condition_keys().is_empty())
+            {
+                registries.insert(registry);
+            }
+        }
+        events.extend(registries.into_iter().map(|registry| Event::RightsChanged { registry, device: None }));
     }
 
     /// Removes what depended on the previous settings of an issuer. `after` is `None` if the issuer was deleted.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::{Fixture, put};
 use crate::domain::catalog::{
-    AttributesPatch, Catalog, Change, Command, IdentityChange, Outcome, ProvisioningChange, PutChange,
-    PutEntity, UpdateDevice,
+    AttributesPatch, Catalog, Change, Command, Event, IdentityChange, Outcome, ProvisioningChange, PutChange,
+    PutEntity, SetRules, UpdateDevice,
 };
 use crate::domain::device_type::DeviceType;
 use crate::domain::external_credential::ExternalCredential;
@@ -19,6 +19,7 @@ use crate::domain::identity::{
 use crate::domain::label_source::LabelSource;
 use crate::domain::labels::Labels;
 use crate::domain::names::Names as _;
+use crate::domain::rule::Rule;
 use crate::domain::timestamp::Timestamp;
 
 /// The ID of the device `meter`.
@@ -213,4 +214,25 @@ fn stored_messages_see_the_same_condition_labels_as_live_messages() {
     *device_type = Some(DeviceType::User);
     fixture.apply(Command::Put(user)).unwrap();
     assert_eq!(condition_labels(&fixture.catalog.for_stored_messages()), [None, Some("gold")]);
+}
+
+/// Deleting an issuer changed which labels meet conditions, but cached routes kept delivering to the former readers.
+#[test]
+fn a_change_of_an_issuer_invalidates_the_routes_of_label_conditions() {
+    let registry = RegistryId::new("r");
+    let changed = Event::RightsChanged { registry: registry.clone(), device: None };
+    for (pattern, expected) in [("$devices/[tier=gold]/state", 2), ("$devices/+/state", 0)] {
+        let mut fixture = upgraded_with_issuer();
+        let devices = [("type".into(), "user".into())].into();
+        let rules = vec![Rule { devices, subscribe: vec![pattern.into()], ..Rule::default() }];
+        fixture.done(Change::SetRules(SetRules { registry_id: registry.clone(), rules, revision: 0 }));
+        fixture.events.clear();
+        let issuer = Issuer { revision: 2, ..Issuer::clone(fixture.catalog.issuer("company").unwrap()) };
+        for change in
+            [IdentityChange::PutIssuer(Arc::new(issuer)), IdentityChange::DeleteIssuer("company".into())]
+        {
+            fixture.apply(Command::ChangeIdentity(change)).unwrap();
+        }
+        assert_eq!(fixture.events.iter().filter(|it| **it == changed).count(), expected, "{pattern}");
+    }
 }
