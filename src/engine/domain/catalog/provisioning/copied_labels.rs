@@ -2,6 +2,10 @@
 //!
 //! A copy grants nothing to the device's other connections (`domain::label_source`). From format 6 on, a label stops
 //! being a copy when an operator removes or changes it, or writes it while no issuer or authenticator supplies its key.
+//!
+//! Format 4 did not list its copies, so they are recognized by the keys that are bound now. A copy whose key is no
+//! longer bound looks like an operator's label. Distrusting all labels of such a record would lock out healthy fleets,
+//! because a device of format 5 without claims has the same record. The upgrade notes advise a new key instead.
 
 use smol_str::SmolStr;
 

@@ -236,3 +236,20 @@ fn a_change_of_an_issuer_invalidates_the_routes_of_label_conditions() {
         assert_eq!(fixture.events.iter().filter(|it| **it == changed).count(), expected, "{pattern}");
     }
 }
+
+#[test]
+fn a_copy_from_format_4_stays_a_copy_without_its_binding_once_the_device_has_reconnected() {
+    let mut fixture = upgraded_with_issuer();
+    let issuer = Issuer::clone(fixture.catalog.issuer("company").unwrap());
+    let device = ClaimedDevice::new("meter", std::iter::once(("site", Some("riga")))).unwrap();
+    let labels = LabelSource::of_claims(device.labels.clone());
+    let credential = ExternalCredential { labels, ..binding_credential(&issuer, &issuer.mqtt[0]) };
+    let applicant =
+        ExternalApplicant { credential, device, fresh_id: DeviceId::new(METER), at: fixture.now() };
+    let change = ProvisioningChange::AdmitExternal(Box::new(applicant));
+    fixture.apply(Command::ChangeOnboarding(RegistryId::new("r"), change)).unwrap();
+
+    let unbound = Issuer { revision: 2, mqtt: Vec::new(), ..issuer };
+    fixture.apply(Command::ChangeIdentity(IdentityChange::PutIssuer(Arc::new(unbound)))).unwrap();
+    assert_eq!(condition_labels(&fixture.catalog), [None, Some("gold")]);
+}
