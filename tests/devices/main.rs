@@ -72,6 +72,7 @@ cases!(applications {
     events_about_devices_reach_their_owner,
     permissions_apply_before_the_limit_of_stored_messages,
     limits_of_users_and_services,
+    what_an_application_publishes,
     last_wills_and_retained_messages_with_client_ids,
     nobody_takes_the_place_of_a_service,
     invalid_rules_and_warnings,

@@ -441,19 +441,8 @@ impl Observer {
         // A will may go to any topic.
         let hides_will = catalog.last_will_index() > self.effects.effective();
         let is_kept = |session: &Session| {
-            let retains = catalog.keeps_retained(&session.principal.space());
-            // An application may read whatever its filters would give the backend.
-            let is_application = session.device_type.is_application();
-            let reader =
-                if is_application { session.principal.space().owner() } else { session.principal.clone() };
-            let mut interests = session.subscriptions.iter();
-            !interests.any(|(filter, _)| {
-                let filter = split_shared(filter).map_or(filter, |(_, filter)| filter);
-                hides_will
-                    || retains && !filter.starts_with('$')
-                    || resolve::granted(&reader, filter, self.topics)
-                        .is_some_and(|interest| interest.covers_permanent())
-            })
+            session.subscriptions.is_empty()
+                || !(hides_will || reads_through_log(catalog, session, self.topics))
         };
         let own = catalog
             .all_sessions()
@@ -468,6 +457,49 @@ impl Observer {
         for shard in self.shards.iter() {
             let guard = self.effects.hold(first);
             shard.control(Control::Keep { kept: Arc::clone(&kept), guard: Arc::new(guard) });
+        }
+    }
+}
+
+/// Whether a session subscribes to topics whose messages are delivered through the Raft log.
+fn reads_through_log(catalog: &Catalog, session: &Session, topics: TopicOptions) -> bool {
+    let retains = catalog.keeps_retained(&session.principal.space());
+    // An application may read whatever its filters would give the backend.
+    let is_application = session.device_type.is_application();
+    let reader = if is_application { session.principal.space().owner() } else { session.principal.clone() };
+    session.subscriptions.iter().any(|(filter, _)| {
+        let filter = split_shared(filter).map_or(filter, |(_, filter)| filter);
+        retains && !filter.starts_with('$')
+            || resolve::granted(&reader, filter, topics).is_some_and(|interest| interest.covers_permanent())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::device_type::DeviceType;
+    use crate::domain::sleeping_fleet::SleepingFleet;
+    use crate::domain::subscription::Subscriptions;
+
+    #[test]
+    fn a_snapshot_closes_an_application_that_reads_states_or_lifecycle_events() {
+        let fleet = SleepingFleet::new(1, QoS::AtMostOnce);
+        let device = fleet.catalog.session(fleet.sessions[0]).unwrap();
+        for (filter, is_closed) in [
+            ("$devices/+/state", true),
+            ("$share/workers/$devices/pump/state", true),
+            ("$lifecycle/+/+", true),
+            ("$devices/+/events", false),
+        ] {
+            let subscriptions =
+                Subscriptions::new([(filter, SubscriptionOptions::from(QoS::AtMostOnce))]).unwrap();
+            let session =
+                Session { device_type: DeviceType::Service, subscriptions, ..Session::clone(device) };
+            assert_eq!(
+                reads_through_log(&fleet.catalog, &session, TopicOptions::default()),
+                is_closed,
+                "{filter}"
+            );
         }
     }
 }

@@ -95,7 +95,7 @@ impl SleepingFleet {
         self.catalog.apply(self.catalog.applied_index() + 1, command, &mut Vec::new()).unwrap();
     }
 
-    fn mutation(&self, change: Change) -> Command {
+    pub(crate) fn mutation(&self, change: Change) -> Command {
         Command::Mutate(Mutation {
             at: at(0),
             operation_id: OperationId::new(format!("op{}", self.catalog.applied_index())),

@@ -7,11 +7,13 @@ from certificates import Certificate
 from clients import PASSWORD
 from fleet_calls import HOLD_FORMAT, Fleet, with_quotas
 from nodes import Node, cluster
-from plant import REGISTRY
+from plant import OUTPUTS, REGISTRY
+from receiver import Receiver
 from rest import (
     FAILED_PRECONDITION,
     INVALID_ARGUMENT,
     PERMISSION_DENIED,
+    RESOURCE_EXHAUSTED,
     YANDEX,
     encoded,
 )
@@ -192,6 +194,23 @@ def limits_of_users_and_services(stage):
     workers = [homes.open("grafana", f"worker-{it}", is_kept=True) for it in range(3)]
     same([it.connack for it in workers], [0] * 3)
     same([it.subscribe("$share/g/$devices/+/events")[0] for it in (phones[0], workers[0])], [False, True])
+
+
+def what_an_application_publishes(stage):
+    rules = [OWNERS, {"devices": USER, "publish": ["notes"]}]
+    homes = Homes(stage, with_quotas(stage, commands_per_device_max=1), rules=rules, mailbox="1h")
+    homes.apply(out=Receiver(stage, lambda _: 400).output(topics=["notes"]))
+    alice = homes.open("alice")
+    for topic in ("$devices/d1/commands/app", "$devices/d1/config/app", "notes"):
+        assert alice.publish(topic, "{}"), topic
+    # The command and the config belong to the device: they use its quota, and stay after a sale.
+    homes.sell("d1", "bob")
+    homes.api.refused(RESOURCE_EXHAUSTED, "POST", "devices/d1/commands", {"payload": encoded(b"x")})
+    same([(it["payload"], it["done"]) for it in homes.commands()], [(b"{}", False)])
+    same([it["topic"] for it in homes.api.get("messages", spaceId=REGISTRY)["messages"]], ["$devices/d1/config/app"])
+    homes.until_status(dead=1)
+    (letter,) = homes.api.get(f"{OUTPUTS}/out/deadLetters")["deadLetters"]
+    same(letter["message"]["publisherId"], "alice")
 
 
 def last_wills_and_retained_messages_with_client_ids(stage):

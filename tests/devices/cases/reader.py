@@ -306,6 +306,15 @@ def only_its_folder(stage):
     where = f'has(config.note) && config.note == "{PAYLOAD}"'
     same(sorted(it["id"] for it in mixed.get("devices", where=where)["devices"]), ["d1", "d4"])
     same(site.caller(grants=[{"folderId": "elsewhere", "role": "READER"}]).get("devices", where=where)["devices"], [])
+    # A role in one folder must not extend a weaker role in another.
+    viewer = site.caller(
+        grants=[{"folderId": "default", "role": "VIEWER"}, {"folderId": "elsewhere", "role": "READER"}],
+    )
+    viewer.refused(PERMISSION_DENIED, "GET", "devices", where=where)
+    viewer.refused(PERMISSION_DENIED, "GET", "messages:trace", entityId="d1")
+    outsider = site.caller(grants=[{"folderId": "elsewhere", "role": "READER"}])
+    health = "last_report_s >= 0 || silent || disabled || certificate_expiring"
+    same([len(it.get("devices", where=health)["devices"]) for it in (viewer, outsider)], [4, 0])
 
 
 def live_views_consume_nothing(stage):

@@ -137,6 +137,9 @@ def chain_without_one_leaf(stage):
     text = ca.pem + ca.issue("one").pem + ca.issue("other").pem
     body = {"registryId": REGISTRY, "name": "both", "certificates": [{"certificateData": text}]}
     assert "one leaf certificate (got 2)" in fleet.api.refused(INVALID_ARGUMENT, "POST", f"{YANDEX}/devices", body)
+    # The choice of a leaf must not decide which CA a registry trusts.
+    chain = {"name": "factory", "certificate": ca.pem + ca.issue("Line 1", is_ca=True).pem}
+    assert "one certificate" in fleet.api.refused(INVALID_ARGUMENT, "POST", AUTHORITIES, chain)
     # A self-signed certificate with CA:TRUE remains a client's certificate, whatever unrelated certificate follows.
     own = authority(stage, "own")
     file = stage.file("own.pem", own.pem + ca.issue("unrelated").pem)

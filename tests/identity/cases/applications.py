@@ -58,6 +58,16 @@ def only_labels_of_the_operator_meet_a_condition(stage):
     oslo.until_received(b"local")
     same([riga.received, oslo.received], [[b"listed"], [b"local"]])
 
+    # Stored messages follow each connection's own claims too.
+    assert fleet.connect(PASSWORD, "local-id").publish("$me/device/state", b"state of oslo")
+    assert fleet.connect(provider.token("listed", AUDIENCE)).publish("$me/device/state", b"state of riga")
+    for home, session in (("riga", None), ("oslo", "phone")):
+        app = fleet.connect(provider.token("alice", "app", home=home), session=session)
+        fleet.connect(provider.token("alice", "app", home="elsewhere"))
+        assert app.subscribe("$devices/+/state")
+        app.until_received(f"state of {home}".encode())
+        same(app.received, [f"state of {home}".encode()])
+
     fleet.registry["rules"] = [BY_HOME | {"subscribe": ["$devices/[home=oslo]/#"]}]
     fleet.apply(registries=[fleet.registry])
     topic = f"$devices/{fleet.devices()['claimant']['id']}/events"

@@ -66,6 +66,25 @@ pub fn of_stored<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::domain::catalog::{Change, SetRules};
+    use crate::domain::id::RegistryId;
+    use crate::domain::rule::Rule;
+    use crate::domain::sleeping_fleet::{SleepingFleet, space};
+    use crate::mqtt::qos::QoS;
+
+    #[test]
+    fn a_config_is_not_attributed_to_the_registry_if_an_application_may_have_sent_it() {
+        let (mut fleet, space, registry_id) =
+            (SleepingFleet::new(1, QoS::AtMostOnce), space(), RegistryId::new("r"));
+        let [config, state] = ["$devices/d0/config", "$devices/d0/state"]
+            .map(|it| CanonicalTopic::parse(it, &registry_id).unwrap());
+        assert_eq!(sole_publisher(&fleet.catalog, &space, &config), Some("r"));
+        let devices = [("type".into(), "user".into())].into();
+        let rules = vec![Rule { devices, publish: vec!["$devices/+/config".into()], ..Rule::default() }];
+        fleet.apply(fleet.mutation(Change::SetRules(SetRules { registry_id, rules, revision: 0 })));
+        assert_eq!(sole_publisher(&fleet.catalog, &space, &config), None);
+        assert_eq!(sole_publisher(&fleet.catalog, &space, &state), Some("d0"));
+    }
 
     #[test]
     fn clients_can_neither_send_nor_receive_the_author() {

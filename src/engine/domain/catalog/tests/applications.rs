@@ -1,10 +1,12 @@
-//! Label conditions: what they find, and that their cost does not grow with the number of owners.
+//! Applications and label conditions: what they allow, and that their cost does not grow with the number of owners.
 
-use super::sessions::{fixture, id};
+use super::persistent::keeping;
+use super::sessions::{fixture, id, open};
+use super::wills::will;
 use super::{Fixture, add_password, device};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::{
-    AttributesPatch, Catalog, Change, Command, CreateDevice, SetRules, UpdateDevice,
+    AttributesPatch, Catalog, Change, Command, CreateDevice, OpenSession, SetRules, UpdateDevice,
 };
 use crate::domain::device_type::DeviceType;
 use crate::domain::id::{DeviceId, RegistryId};
@@ -12,10 +14,12 @@ use crate::domain::index::{Matches, SubscriptionIndex};
 use crate::domain::label_source::LabelSource;
 use crate::domain::labels::Labels;
 use crate::domain::names::Names as _;
+use crate::domain::pattern::ClientIdValue;
 use crate::domain::resolve::TopicOptions;
 use crate::domain::rule::Rule;
 use crate::domain::rule_selection::select_filter;
 use crate::domain::visits;
+use crate::mqtt::qos::QoS;
 
 const STATES: &str = "$devices/+/state";
 
@@ -69,6 +73,17 @@ fn set_rules(fixture: &mut Fixture, rules: Vec<Rule>) {
     let registry_id = RegistryId::new("r");
     let revision = fixture.catalog.rules(&registry_id).map_or(0, |known| known.revision);
     fixture.done(Change::SetRules(SetRules { registry_id, rules, revision }));
+}
+
+/// The check that a queued message must pass when it is sent.
+fn may_read(fixture: &Fixture, reader: &str, topic: &str) -> bool {
+    let reader = fixture.catalog.principal(reader).unwrap();
+    fixture.catalog.may_read(&reader, &LabelSource::Operator, ClientIdValue::Missing, topic)
+}
+
+/// Continues with the catalog that a node loads from a snapshot.
+fn reload(fixture: &mut Fixture) {
+    fixture.catalog = Catalog::from_records(fixture.catalog.stamp(), fixture.catalog.records()).unwrap();
 }
 
 fn finish_index(fixture: &mut Fixture) {
@@ -149,4 +164,94 @@ fn only_messages_that_all_members_may_read_are_reassigned() {
         });
         assert_eq!(allowed, [true, !needs_claim], "{name}");
     }
+}
+
+#[test]
+fn the_will_of_a_former_owner_is_refused_after_its_node_fails() {
+    for (owner, fate) in [("dora", "published"), ("erin", "refused")] {
+        let mut fixture = homes(0);
+        set_rules(&mut fixture, vec![rule("user", &["$devices/[owner={id}]/commands/app"], &[])]);
+        let opening = open(&fixture, id(2, 0), "dora", "tablet");
+        fixture.admit(OpenSession { will: will("$devices/pump/commands/app", 0), ..opening });
+        sell(&mut fixture, "pump", owner);
+        reload(&mut fixture);
+        fixture.register(2, None);
+        fixture.tick(5);
+        assert_eq!(fixture.fates(), [fate]);
+    }
+}
+
+#[test]
+fn a_service_shares_no_session_with_the_backend_and_keeps_its_type_in_a_snapshot() {
+    let mut fixture = keeping();
+    fixture
+        .done(Change::CreateDevice(CreateDevice { device_type: DeviceType::Service, ..device("dash", "r") }));
+    fixture.done(add_password("dash", "p"));
+    let sessions = [(1, "r"), (2, "dash")].map(|(node, username)| {
+        let session = fixture.resume(id(node, 0), username, "worker", 0);
+        fixture
+            .change(id(node, 0), &[("$share/workers/$devices/+/events", QoS::AtLeastOnce)], &[], 9)
+            .unwrap();
+        session
+    });
+    reload(&mut fixture);
+    let types = sessions.map(|it| fixture.catalog.session(it).unwrap().device_type);
+    assert_eq!(types, [DeviceType::Device, DeviceType::Service]);
+    assert_eq!(fixture.catalog.shared_subscription_count(), 2);
+    for group in fixture.catalog.shared_subscriptions() {
+        assert_eq!(group.members.len(), 1);
+        assert_eq!(group.session.device_type, fixture.catalog.type_of(&group.session.principal));
+    }
+}
+
+#[test]
+fn queued_messages_of_a_deleted_device_reach_only_readers_without_a_condition() {
+    let mut fixture = homes(0);
+    set_rules(&mut fixture, vec![rule("user", &[], &["$devices/[owner={id}]/state", "$devices/+/events"])]);
+    let topics = ["$devices/pump/state", "$devices/pump/events"];
+    assert_eq!(topics.map(|it| may_read(&fixture, "dora", it)), [true, true]);
+    fixture.done(Change::DeleteDevice { id: DeviceId::new("pump") });
+    assert_eq!(topics.map(|it| may_read(&fixture, "dora", it)), [false, true]);
+}
+
+#[test]
+fn a_reused_name_inherits_devices_only_through_a_condition_on_the_name() {
+    let mut fixture = fixture();
+    add_lamp(&mut fixture, "by-name", "erin");
+    add_lamp(&mut fixture, "by-id", "first");
+    let patterns = ["$devices/[owner={name}]/state", "$devices/[owner={id}]/state"];
+    set_rules(&mut fixture, vec![rule("user", &[], &patterns)]);
+    for (user, expected) in [("first", [true, true]), ("second", [true, false])] {
+        let erin = CreateDevice { device_type: DeviceType::User, name: "erin".into(), ..device(user, "r") };
+        fixture.done(Change::CreateDevice(erin));
+        let topics = ["$devices/by-name/state", "$devices/by-id/state"];
+        assert_eq!(topics.map(|it| may_read(&fixture, user, it)), expected, "{user}");
+        fixture.done(Change::DeleteDevice { id: DeviceId::new(user) });
+    }
+}
+
+#[test]
+fn hiding_command_replies_takes_two_exceptions() {
+    let mut fixture = homes(0);
+    let patterns = [
+        "$devices/[owner={id}]/events/#",
+        "$lifecycle/[owner={id}]/+",
+        "{except}$devices/+/events/replies/#",
+        "{except}$lifecycle/+/command",
+    ];
+    let topics = ["$devices/pump/events", "$devices/pump/events/replies/7", "$lifecycle/pump/command"];
+    for (count, expected) in [(2, [true, true, true]), (3, [true, false, true]), (4, [true, false, false])] {
+        set_rules(&mut fixture, vec![rule("user", &[], &patterns[..count])]);
+        assert_eq!(topics.map(|it| may_read(&fixture, "dora", it)), expected, "{count}");
+    }
+}
+
+#[test]
+fn permissions_apply_before_the_limit_of_monitoring_messages() {
+    let mut fixture = homes(3);
+    set_rules(&mut fixture, vec![rule("user", &[], &["$monitoring/[owner={id}]/json"])]);
+    let session = fixture.catalog.session(id(1, 0)).unwrap();
+    let found =
+        fixture.catalog.monitored_by_application(session, "$monitoring/+/json", TopicOptions::default(), 2);
+    assert_eq!(found, [DeviceId::new("pump"), DeviceId::new("pump-1")]);
 }

@@ -30,7 +30,7 @@ impl Fixture {
     }
 
     /// The outcomes of wills since the last call.
-    fn fates(&mut self) -> Vec<&'static str> {
+    pub(super) fn fates(&mut self) -> Vec<&'static str> {
         let fates = self.events.drain(..).filter_map(|event| match event {
             Event::WillEnded { fate: WillFate::Withdrawn, .. } => Some("withdrawn"),
             Event::WillEnded { fate: WillFate::Refused, .. } => Some("refused"),
