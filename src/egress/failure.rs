@@ -36,7 +36,7 @@ pub struct SendFailure {
     pub step: &'static str,
     /// Rookery's description, visible to all viewers.
     pub problem: String,
-    /// The target's response, visible only to editors.
+    /// The target's response, visible to editors, and to readers in dead letters.
     pub answer: String,
     /// The delay that the target requested before the next attempt.
     pub retry_after: Option<Duration>,

@@ -106,7 +106,7 @@ impl<'a> Scan<'a> {
         self.reads("online") || self.reads("offline_s") || self.reads("last_report_s")
     }
 
-    /// Reading twins or rollouts requires the editor role for every searched registry. Silently skipping the other
+    /// Reading twins or rollouts requires the reader role for every searched registry. Silently skipping the other
     /// registries would produce partial counts that look complete.
     pub fn check(&self, token: &ApiToken, registry_id: &str) -> Result<(), ApiError> {
         if !TWIN_VARIABLES.into_iter().any(|it| self.reads(it))
