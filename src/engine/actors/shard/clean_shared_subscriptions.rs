@@ -17,7 +17,6 @@ use crate::actors::message::route::SharedSubscriptionTarget;
 use crate::actors::message::{AssignedMessage, OutgoingMessage};
 use crate::actors::space::shared_subscriptions::{ConnectedMember, LiveSharedSubscription};
 use crate::domain::queue::QueueId;
-use crate::domain::queue::ledger::DropReason;
 use crate::domain::window::WindowMessage as _;
 use crate::mqtt::client_side::{ServerPacket, decode_server_packet};
 use crate::mqtt::frame::{FrameLimits, next_frame};
@@ -210,7 +209,7 @@ impl CleanSharedSubscriptions<'_> {
             return self.shard.handle().counters.group_messages_dropped.add(1);
         };
         if !self.may_reassign(&group, packet.topic) {
-            return self.shard.count_unsent(DropReason::Forbidden, false);
+            return self.shard.handle().counters.group_messages_dropped.add(1);
         }
         // A packet for MQTT 3.1.1 does not contain the expiry.
         let mut expiry = Vec::new();

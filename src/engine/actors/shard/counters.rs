@@ -121,7 +121,7 @@ counters! {
     gauge group_members_slow,
     /// Messages of groups that went to another member, because the first was busy or gone.
     counter group_messages_passed_on,
-    /// QoS 1 messages dropped by in-memory shared subscriptions without members.
+    /// QoS 1 messages dropped by in-memory shared subscriptions without a member that may receive them.
     counter group_messages_dropped,
     /// Messages without a subscriber.
     counter messages_unmatched,
