@@ -12,7 +12,7 @@ use rookery_harness::paths::{binary, repository};
 use rookery_harness::{janitor, script};
 
 /// Pages that follow each other on one cluster. Those that show the output of an untouched cluster come first.
-const TROUBLE: [&str; 4] = ["README", "monitoring", "troubleshooting", "recover"];
+const TROUBLE: [&str; 3] = ["monitoring", "troubleshooting", "recover"];
 
 /// The pages of a second cluster. Certificates are last: a node that is added later would lack their files.
 const MAINTENANCE: [&str; 4] = ["scale", "backup", "upgrade", "certificates"];
@@ -38,7 +38,7 @@ fn packages() -> &'static [PathBuf; 2] {
     })
 }
 
-fn execute(pages: [&str; 4]) {
+fn execute<const N: usize>(pages: [&str; N]) {
     let [package, newer] = packages();
     let directory = janitor::new_directory("operations-");
     let arguments = [[package.as_path(), newer, &directory].as_slice(), &pages.map(Path::new)].concat();
