@@ -109,6 +109,35 @@ fn a_revoked_certificate_stays_revoked_until_it_is_added_explicitly() {
     assert_eq!(site.must("apply -f fleet.yaml"), "nothing changes: 2 are up to date\n");
 }
 
+/// A script that recreated such a fleet ended with exit code 0, and no device could connect.
+#[test]
+fn a_recreated_fleet_with_a_ca_gets_its_certificates_back() {
+    let site = Site::new();
+    certificates::issue_for_server(&site.folder);
+    site.write("pump.pem", &certificates::p256().pem);
+    site.write(
+        "fleet.yaml",
+        "registries:
+  - name: shop
+    authorities: [{name: factory, certificate: {file: ca.pem}}]
+    devices: [{id: pump, certificates: [{file: pump.pem}]}]
+",
+    );
+    let held =
+        || site.json(&["device", "certificate", "list", "--device-id", "pump"]).as_array().map(Vec::len);
+    site.must("apply -f fleet.yaml");
+    site.must("device delete --id pump --yes");
+    site.must("registry delete shop --yes");
+    assert!(site.must("apply -f fleet.yaml").contains("brings it back"));
+    assert_eq!(held(), Some(1));
+
+    site.must("device delete --id pump --yes");
+    assert!(site.must("apply -f fleet.yaml").contains("skipping certificate"));
+    assert_eq!(held(), Some(0));
+    site.must("apply -f fleet.yaml --restore-revoked");
+    assert_eq!(held(), Some(1));
+}
+
 #[test]
 fn no_revive_in_the_api_checks_the_last_request_before_it_applies_the_first() {
     let site = site_with("registries: [{id: shop, devices: [{name: stolen}]}]\n");

@@ -906,6 +906,9 @@ pub struct ApplyOptions {
     /// without a limit on their total size. It still rejects an object that was deleted after the dry run.
     #[prost(bool, tag = "51")]
     pub passed_dry_run: bool,
+    /// Adds the certificates that provisioning has recorded as revoked, instead of skipping them.
+    #[prost(bool, tag = "52")]
+    pub restore_revoked: bool,
     /// With `prune`, also removes the issuers that are not among the objects.
     #[prost(bool, tag = "150")]
     pub lists_all_issuers: bool,

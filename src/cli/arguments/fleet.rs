@@ -37,6 +37,9 @@ pub struct ApplyArguments {
     /// Change nothing if the file would bring back a deleted device or credential [default: only warn]
     #[arg(long)]
     pub no_revive: bool,
+    /// Also add the listed certificates that were revoked in a registry with a CA [default: skip them]
+    #[arg(long, conflicts_with = "no_revive")]
+    pub restore_revoked: bool,
     /// CSV file to append generated passwords to (`generate: true`); readable only by its owner
     #[arg(long, value_name = "PATH")]
     pub secrets_out: Option<PathBuf>,

@@ -77,6 +77,7 @@ impl CommandContext {
             folder_id,
             no_revive: arguments.no_revive,
             passed_dry_run: false,
+            restore_revoked: arguments.restore_revoked,
             lists_all_issuers: fleet.lists_issuers,
             lists_all_authenticators: fleet.lists_authenticators,
         };

@@ -73,7 +73,7 @@ fn summary(found: &[&ObjectRevival]) -> String {
         ),
         None => format!(
             "skipping {count} certificates, because they were revoked ({titles}, …): remove them from the file, or \
-             restore them with `rookery device certificate add`"
+             restore them with --restore-revoked"
         ),
     };
     format!("warning: {text}; --dry-run --format json lists all of them")

@@ -249,6 +249,8 @@ impl CatalogHandle {
             true => self.read(|catalog| catalog.with_whole_fields(change))?,
             false => change,
         };
+        // A retry changes nothing, but must wait like the first attempt.
+        let may_change_permissions = matches!(change, Change::SetRules(_) | Change::UpdateDevice(_));
         let mutation = Mutation {
             at: clock::now(),
             operation_id: OperationId::new(fresh_id()),
@@ -256,23 +258,22 @@ impl CatalogHandle {
             idempotency_key: context.idempotency_key,
             change,
         };
-        let (begun, index) = (clock::monotonic(), self.read(Catalog::applied_index));
+        let begun = clock::monotonic();
         let outcome = self.propose_user_change(&Command::Mutate(mutation)).await?;
         let Outcome::Operation(operation) = outcome else { return Err(unexpected(&outcome)) };
-        self.until_permissions_in_effect(index, begun.elapsed()).await;
+        if may_change_permissions {
+            self.until_permissions_in_effect(begun.elapsed()).await;
+        }
         Ok(operation)
     }
 
-    /// If an entry after `index` has changed what topic rules grant, waits until every serving node enforces that. A
-    /// node that does not respond is evicted. The change is committed anyway, so the wait ends without an error, well
-    /// before the caller's timeout. `spent` is the part of that timeout that is used up.
-    pub async fn until_permissions_in_effect(&self, index: u64, spent: Duration) {
-        let changed_at = self.waits().permissions_changed_at.load(Ordering::Acquire);
-        if changed_at > index {
-            let (done, in_effect) = tokio::sync::oneshot::channel::<()>();
-            self.barrier.wait(changed_at, move || drop(done));
-            let _is_late = tokio::time::timeout(self.permission_wait.saturating_sub(spent), in_effect).await;
-        }
+    /// Waits until every serving node enforces the latest change of what topic rules grant. A node that does not
+    /// respond is evicted. The change is committed anyway, so the wait ends without an error, well before the caller's
+    /// timeout. `spent` is the part of that timeout that is used up.
+    pub async fn until_permissions_in_effect(&self, spent: Duration) {
+        let (done, in_effect) = tokio::sync::oneshot::channel::<()>();
+        self.barrier.wait(self.waits().permissions_changed_at.load(Ordering::Acquire), move || drop(done));
+        let _is_late = tokio::time::timeout(self.permission_wait.saturating_sub(spent), in_effect).await;
     }
 
     /// Creates an API token, or registers the key of a service account.

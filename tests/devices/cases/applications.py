@@ -2,11 +2,12 @@
 
 import json
 import os
+from concurrent.futures import ThreadPoolExecutor, wait
 
 from certificates import Certificate
 from clients import PASSWORD
 from fleet_calls import HOLD_FORMAT, Fleet, with_quotas
-from nodes import Node, cluster
+from nodes import Node, cluster, until_whole
 from plant import OUTPUTS, REGISTRY
 from receiver import Receiver
 from rest import (
@@ -135,7 +136,6 @@ def a_sale_on_three_nodes(stage):
 
     homes.sell("d1", "bob")
     homes.sell("d2", "alice")
-    # The events show that the apps' node has applied both sales, which it may do after the API has responded.
     for owner, device in (("bob", "d1"), ("alice", "d2")):
         while not apps[owner].received:
             apps[owner].step()
@@ -147,6 +147,14 @@ def a_sale_on_three_nodes(stage):
     same(texts(homes.open("alice", "tablet", nodes[2], is_kept=True, resumes=True).take_through("end")), ["end"])
     apps["bob"].subscribe("$devices/+/state")
     same(apps["bob"].take_through("on"), [("$devices/d1/state", "on")])
+
+    # The API responded while a lagging node still delivered to the former owner.
+    leader = until_whole(nodes)["leader"]
+    with ThreadPoolExecutor() as threads:
+        with next(it for it in nodes[1:] if it.name != leader).paused():
+            sale = threads.submit(homes.sell, "d1", "alice")
+            assert not wait([sale], timeout=1).done
+        sale.result()
 
 
 def events_about_devices_reach_their_owner(stage):

@@ -20,7 +20,6 @@ use rookery_engine::domain::catalog::{
     Rejection,
 };
 use rookery_engine::domain::id::{FolderId, OperationId, RegistryId};
-use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::store::Feature;
 use rookery_engine::store::{CatalogHandle, StoreError, fresh_id};
 use rookery_identity::settings::plan::WantedIdentity;
@@ -36,7 +35,7 @@ use super::conflict;
 use super::failure::{aborts_call, field_of, may_succeed_on_retry, rejection_of};
 use super::identities::FileIdentities;
 use super::outputs::{FileOutputs, ListedOutput};
-use super::screening::{Screening, repeated_warnings};
+use super::screening::{RevivalPolicy, Screening, repeated_warnings};
 use super::superseded;
 use super::target::PutTarget;
 use super::warnings;
@@ -90,8 +89,7 @@ struct ApplyContext {
     /// The number of credentials removed so far, which counts toward `deletions_max`.
     removals: Arc<AtomicUsize>,
     deletions_max: usize,
-    no_revive: bool,
-    started_at: Timestamp,
+    policy: RevivalPolicy,
 }
 
 /// The result of trying to apply one object.
@@ -140,9 +138,9 @@ impl ApplyContext {
         let superseded_certificates = removed.unwrap_or_default();
         let outcome = match command {
             Ok(mut command) => {
-                let (started_at, generated) = (self.started_at, generated_passwords.as_slice());
-                let screening =
-                    self.machine.read(|it| Screening::of(&mut command, it, started_at, generated));
+                let screening = self
+                    .machine
+                    .read(|it| Screening::of(&mut command, it, self.policy, &generated_passwords));
                 match self.put(&command, &screening).await {
                     Ok(result) => Ok((command, result, screening.revivals)),
                     Err(error) => {
@@ -162,7 +160,7 @@ impl ApplyContext {
             self.machine.read(|catalog| self.author.check_folder(put, catalog))?;
         }
         // This follows the permission checks, because the error reveals the history of a folder.
-        if let Some(violation) = screening.violation().filter(|_| self.no_revive) {
+        if let Some(violation) = screening.violation().filter(|_| self.policy.no_revive) {
             return Err(violation.into());
         }
         self.catalog.until_writable(command).await?;
@@ -232,8 +230,7 @@ impl Apply {
                 author,
                 removals: Arc::default(),
                 deletions_max,
-                no_revive: options.no_revive,
-                started_at: clock::now(),
+                policy: RevivalPolicy::new(&options, clock::now()),
             },
             options,
             answers,
@@ -256,7 +253,6 @@ impl Apply {
             is_administrator: self.shared.author.token.allows(ApiAction::Administer),
             new_id: String::new(),
         };
-        let index = self.shared.catalog.read(Catalog::applied_index);
         self.take_objects(requests, context).await?;
         self.repeat_postponed().await?;
         self.put_outputs().await?;
@@ -267,7 +263,7 @@ impl Apply {
         };
         if !self.options.dry_run {
             let Self { shared, created, updated, refused, .. } = self;
-            shared.catalog.until_permissions_in_effect(index, std::time::Duration::ZERO).await;
+            shared.catalog.until_permissions_in_effect(Duration::ZERO).await;
             let subject = shared.author.subject();
             tracing::info!(%subject, created, updated, deleted, refused, "Apply fleet file");
         }

@@ -13,6 +13,21 @@ pub(super) const NO_REVIVE: &str = "no_revive";
 /// Maximum number of revivals that one call repeats for older clients, which print every warning.
 const REPEATED_MAX: usize = 10;
 
+/// How one call treats deletions and revocations.
+#[derive(Clone, Copy)]
+pub(super) struct RevivalPolicy {
+    pub no_revive: bool,
+    restores_revoked: bool,
+    started_at: Timestamp,
+}
+
+impl RevivalPolicy {
+    pub fn new(options: &pb::ApplyOptions, started_at: Timestamp) -> Self {
+        let restores_revoked = options.restore_revoked && !options.no_revive;
+        Self { no_revive: options.no_revive, restores_revoked, started_at }
+    }
+}
+
 /// The result of checking one object against deletions and revocations.
 #[derive(Default)]
 pub(super) struct Screening {
@@ -24,9 +39,12 @@ pub(super) struct Screening {
 impl Screening {
     /// Removes the revoked certificates from a command, and finds what the rest brings back. See
     /// [`Catalog::revivals`] for the arguments.
-    pub fn of(command: &mut Command, catalog: &Catalog, started_at: Timestamp, generated: &[String]) -> Self {
+    pub fn of(command: &mut Command, catalog: &Catalog, policy: RevivalPolicy, generated: &[String]) -> Self {
         let Command::Put(put) = command else { return Self::default() };
-        let found = catalog.revivals(put, started_at, generated);
+        let mut found = catalog.revivals(put, policy.started_at, generated);
+        if policy.restores_revoked {
+            found.revoked.clear();
+        }
         put.credentials.certificates.retain(|it| !found.revoked.contains(it));
         Self { revivals: describe(put, &found), skipped: found.revoked }
     }

@@ -1,8 +1,6 @@
 //! Finds the deleted devices and credentials that a [`Put`] would bring back. These are queries for the API: the state
 //! machine applies a put regardless of them.
 
-use smol_str::SmolStr;
-
 use super::new_credentials::{NewCertificate, NewPassword};
 use super::operation::{Operation, OperationMetadata, OperationResponse, Removal};
 use super::put_command::{Put, PutEntity, RegistryReference};
@@ -62,7 +60,9 @@ impl Catalog {
             if last.is_some_and(|(it, removal)| removal.is_by_prune() && it.created_at >= started_at) {
                 continue;
             }
-            if subject.registry.is_some_and(|registry| self.is_revoked_in(&registry.id, certificate)) {
+            if subject.registry.is_some_and(|registry| self.is_revoked_in(&registry.id, certificate))
+                && !last.is_some_and(|(operation, removal)| self.is_teardown(operation, removal))
+            {
                 found.revoked.push(certificate.clone());
                 continue;
             }
@@ -93,6 +93,15 @@ impl Catalog {
             found.revived.extend(at.map(|at| (Revived::Password(password.id.clone()), at)));
         }
         found
+    }
+
+    /// Whether an operation deleted a device whose registry was deleted afterwards. Scripts do this to recreate a
+    /// fleet, and would lock out all its devices if their certificates stayed revoked.
+    fn is_teardown(&self, operation: &Operation, removal: &Removal) -> bool {
+        let registry_deleted_at =
+            removal.registry.as_ref().and_then(|(id, _)| self.last_deleted_at(id.as_str()));
+        matches!(operation.metadata, OperationMetadata::DeleteDevice { .. })
+            && registry_deleted_at >= Some(operation.created_at)
     }
 
     /// Returns `None` if the registry of a device is missing, or the ID is taken. The put will then be rejected.
