@@ -13,7 +13,7 @@ use crate::domain::catalog::queries::page::PageRequest;
 use crate::domain::catalog::rejection::{Limit, NotAdmitted, Rejection};
 use crate::domain::catalog::resources::credentials::new_certificate;
 use crate::domain::catalog::resources::new_credentials::{NewCertificate, NewCredentials};
-use crate::domain::catalog::resources::operation::OperationMetadata;
+use crate::domain::catalog::resources::operation::{Operation, OperationMetadata};
 use crate::domain::catalog::resources::registries::check_count;
 use crate::domain::catalog::state::{Catalog, not_found};
 use crate::domain::credential::Certificate;
@@ -219,7 +219,13 @@ impl Catalog {
                 if *fingerprint == applicant.certificate.fingerprint)
         };
         let operations = self.operations_of(&owner, &PageRequest::first(usize::MAX)).items;
-        if operations.iter().any(|operation| is_deletion(&operation.metadata)) {
+        let is_pruned = |operation: &Operation| {
+            operation
+                .response
+                .removal()
+                .is_some_and(|it| it.certificates.contains(&applicant.certificate.digest))
+        };
+        if operations.iter().any(|operation| is_deletion(&operation.metadata) || is_pruned(operation)) {
             Err(ProvisioningError::Removed)
         } else if applicant.is_other_machine(registered.digest, &registered.identifiers) {
             Err(ProvisioningError::OtherMachine)
@@ -254,6 +260,8 @@ impl Catalog {
     ) -> Result<(), Rejection> {
         let Some(admission) = self.plan_admission(registry, &applicant)? else { return Ok(()) };
         let Admission { provisioned, is_new, replaced, authority, rested_at } = admission;
+        // A fleet file still lists the registered certificate, and must not bring it back with a deleted device.
+        let retired = replaced.as_deref().filter(|_| applicant.registered.is_some()).map(identity);
         let Applicant { certificate, not_before_s, name, .. } = applicant;
         if is_new {
             let device = CreateDevice {
@@ -275,6 +283,7 @@ impl Catalog {
         self.insert_certificate(&owner, Arc::new(certificate));
         let known = self.provisioning.get_mut(registry).expect("the registry has an authority");
         known.authorities[authority].rested_at = rested_at;
+        known.retired.extend(retired);
         let record = NameRecord {
             not_before_s: Some(not_before_s),
             provisioned: Some(provisioned),

@@ -1,7 +1,8 @@
 //! Tests that provisioning cannot readmit devices and certificates that an operator has removed.
 
 use super::persistent::at;
-use super::{Fixture, add_certificate, certificate};
+use super::revivals::{make, pruning, with_id};
+use super::{Fixture, add_certificate, certificate, put};
 use crate::domain::authority::{Applicant, Authority, ProvisioningError, RegisteredCertificate};
 use crate::domain::catalog::{
     AttributesPatch, Catalog, Change, Command, Owner, ProvisioningChange, Rejection, UpdateDevice,
@@ -267,4 +268,28 @@ fn a_certificate_that_was_deleted_before_the_ca_was_added_is_not_a_renewal() {
     fixture.apply(add_renewing_authority()).expect("a first authority");
     assert_eq!(refusal(&mut fixture, renew(5, 7)), Some(ProvisioningError::Removed));
     assert_eq!(refusal(&mut fixture, renew(5, 8)), None);
+}
+
+#[test]
+fn a_certificate_that_was_pruned_before_the_ca_was_added_is_not_a_renewal() {
+    let mut fixture = migrated_fleet();
+    fixture.catalog.enter_format_7();
+    fixture.done(add_certificate("d1", 7));
+    let mut listed = with_id("d1", put::device("pump"));
+    listed.credentials.certificates = vec![certificate(5)];
+    make(&mut fixture, pruning(listed));
+    fixture.apply(add_renewing_authority()).expect("a first authority");
+    assert_eq!(refusal(&mut fixture, renew(5, 7)), Some(ProvisioningError::Removed));
+}
+
+/// Deleting the device revoked only its newest certificate, while the fleet file still listed the first one.
+#[test]
+fn a_fleet_file_cannot_bring_back_a_registered_certificate_that_was_renewed() {
+    let mut fixture = migrated_fleet();
+    fixture.apply(add_renewing_authority()).expect("a first authority");
+    assert_eq!(refusal(&mut fixture, renew(5, 7)), None);
+    fixture.done(Change::DeleteDevice { id: DeviceId::new("d1") });
+    let mut listed = put::device("pump");
+    listed.credentials.certificates = vec![certificate(5)];
+    assert_eq!(fixture.catalog.revivals(&listed, fixture.now(), &[]).revoked, [certificate(5)]);
 }

@@ -22,7 +22,7 @@ fn pump(name: &str, number: u8) -> Put {
     put
 }
 
-fn with_id(id: &str, mut put: Put) -> Put {
+pub(super) fn with_id(id: &str, mut put: Put) -> Put {
     put.attributes.id = Some(id.into());
     put
 }
@@ -34,7 +34,7 @@ fn in_registry(id: &str, mut put: Put) -> Put {
     put
 }
 
-fn pruning(mut put: Put) -> Put {
+pub(super) fn pruning(mut put: Put) -> Put {
     put.credentials.is_all = true;
     put
 }
@@ -55,7 +55,7 @@ fn both_credentials() -> [Revived; 2] {
     [Revived::Certificate(certificate(1).fingerprint), Revived::Password(PasswordId::new("p"))]
 }
 
-fn make(fixture: &mut Fixture, put: Put) {
+pub(super) fn make(fixture: &mut Fixture, put: Put) {
     let operation_id = OperationId::new(format!("put{}", fixture.step));
     let put = Put { at: fixture.now(), operation_id, ..put };
     fixture.apply(Command::Put(put)).expect("the put is allowed");
