@@ -4,11 +4,9 @@
 //! fault. So a node needs no memory for failed batches, and cannot deliver stale reports when it returns after hours.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
-use parking_lot::Mutex;
 use rookery_thresholds::Threshold;
-use tokio::sync::watch;
 
 use super::catalog::CatalogHandle;
 use crate::domain::catalog::{Command, LastSeen};
@@ -38,14 +36,16 @@ impl CatalogHandle {
         }
     }
 
-    /// Waits for the batches that [`Self::last_seen`] has proposed. Returns whether all batches since the previous call
-    /// were stored. After a failure, this keeps returning false until this node can store a batch again.
+    /// Waits for the batches that [`Self::last_seen`] has proposed. Returns whether no report can have been lost since the
+    /// previous call. After a failed batch, this keeps returning false until this node can store a batch again.
     pub async fn is_activity_stored(&self) -> bool {
         let writes = &self.waits().activity;
         let pending = std::mem::take(&mut *writes.pending.lock());
         pending.closed().await;
         if !writes.has_failed.load(Ordering::Acquire) {
-            return true;
+            // A node that is low on memory rejects connections, and their devices cannot report.
+            let refusals = self.memory().refusals();
+            return writes.memory_refusals.swap(refusals, Ordering::Relaxed) == refusals;
         }
         if self.propose(Command::LastSeen(Vec::new())).await.is_ok() {
             writes.has_failed.store(false, Ordering::Release);

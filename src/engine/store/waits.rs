@@ -51,6 +51,8 @@ pub(super) struct ActivityWrites {
     /// Each pending batch holds a receiver.
     pub(super) pending: Mutex<watch::Sender<()>>,
     pub(super) has_failed: AtomicBool,
+    /// How many changes the memory guard had rejected at the last flush.
+    pub(super) memory_refusals: AtomicU64,
 }
 
 impl Waits {

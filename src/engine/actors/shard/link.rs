@@ -224,9 +224,10 @@ impl Link {
             || self.large_packet.get() == LargePacket::Waiting
     }
 
-    /// Whether the connection is paused at a PUBLISH.
+    /// Whether the connection is paused at a PUBLISH, or at a packet that is too large to be anything else.
     pub fn is_paused_at_publish(&self) -> bool {
         self.paused.get().is_some_and(PauseReason::is_at_publish)
+            || self.large_packet.get() == LargePacket::Waiting
     }
 
     /// Whether a close has been requested.

@@ -50,7 +50,9 @@ impl Catalog {
         let watched =
             self.silence.watching.keys().flat_map(|id| self.index.devices_by_registry.of(id.as_str()));
         let unmarked = watched.filter(|device| self.silence.mark(&device.registry_id, &device.id).is_none());
-        let due = marked.chain(unmarked).filter(|device| self.silence_step(device).is_some());
+        let due = marked.chain(unmarked).filter(|device| {
+            self.silence_step(device).is_some() && !self.waits_for_spool(&device.registry_id)
+        });
         due.map(|device| device.id.clone()).collect()
     }
 
@@ -90,13 +92,15 @@ impl Catalog {
         self.silence.clock.is_overdue(start, threshold_s).then_some(SilenceStep::Mark { threshold_s })
     }
 
+    fn waits_for_spool(&self, registry: &RegistryId) -> bool {
+        self.spool.bytes > STEP_SPOOL_BYTES_MAX && self.queues_lifecycle(&SpaceId::Registry(registry.clone()))
+    }
+
     fn review(&mut self, id: &DeviceId, at: Timestamp, events: &mut Vec<Event>) {
         let Some(device) = self.devices.get(id).map(Arc::clone) else { return };
         let Some(step) = self.silence_step(&device) else { return };
         let registry = &device.registry_id;
-        if self.spool.bytes > STEP_SPOOL_BYTES_MAX
-            && self.queues_lifecycle(&SpaceId::Registry(registry.clone()))
-        {
+        if self.waits_for_spool(registry) {
             return;
         }
         let last_report = self.monitoring.get(id).and_then(|record| record.last_pub_activity_time);
