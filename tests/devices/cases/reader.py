@@ -350,7 +350,7 @@ def command_line(stage):
         assert PAYLOAD in node.run("twin", "get", "pump-1", token=token)
         same([it["id"] for it in node.json("command", "list", "pump-1", token=token)], [command["id"]])
         node.run("device", "why", "pump-1", token=token)
-        assert "pump-1" in node.run("device", "list", "--where", "has(config.note)", token=token)
+        assert "pump-1" in node.run("device", "find", "--where", "has(config.note)", token=token)
         assert "needs the role editor" in node.run("device", "disable", "pump-1", token=token, code=1)
         assert "--without-passwords" in node.run("export", token=token, code=1)
         same(node.run("export", "--without-passwords", token=token), node.run("export", "--without-passwords"))

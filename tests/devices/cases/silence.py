@@ -6,6 +6,7 @@ whose event shows that the case has waited long enough.
 
 import datetime
 import os
+import re
 import shutil
 import signal
 import time
@@ -253,7 +254,7 @@ def a_node_that_cannot_flush_stops_the_clock(stage):
     ballast_bytes = shutil.disk_usage(crowded.data).free - int(crowded.metric("disk_reserve_bytes") * 0.9)
     with ballast.open("wb") as file:
         os.posix_fallocate(file.fileno(), 0, ballast_bytes)
-    until(lambda: "disk_full" in fleet.node.attempt("status", "--format", "json").stdout, "the disk is full")
+    until(lambda: re.search(r"disk_full\S* 1$", crowded.metrics(), re.MULTILINE), "the disk is full")
     fleet.report_once("d2")
     until(is_unchecked, "the warning silence_unchecked")
     assert "silence_unchecked" in fleet.node.attempt("status", "--format", "json").stdout
