@@ -233,7 +233,10 @@ fn a_registered_certificate_is_renewed_only_by_a_newer_one() {
     fixture.apply(add_renewing_authority()).expect("a first authority");
     let taken = Some(ProvisioningError::NameTaken);
     let commands = [admit("r", "pump", 7), renew(5, 4), renew(5, 7), admit("r", "pump", 5)];
-    assert_eq!(commands.map(|it| refusal(&mut fixture, it)), [taken, taken, None, taken]);
+    assert_eq!(
+        commands.map(|it| refusal(&mut fixture, it)),
+        [taken, taken, None, Some(ProvisioningError::Removed)]
+    );
     assert!(fixture.catalog.by_certificate(&stored(5).digest).is_none());
     let provisioned = fixture.catalog.provisioned(&DeviceId::new("d1")).expect("renewed");
     assert_eq!((provisioned.certificate, provisioned.is_created), (stored(7).digest, false));
