@@ -2,12 +2,11 @@
 
 use sha2::{Digest as _, Sha256};
 use x509_parser::nom::Parser as _;
-use x509_parser::oid_registry::OID_KEY_TYPE_EC_PUBLIC_KEY;
-use x509_parser::prelude::{X509Certificate, X509CertificateParser, X509Error, X509Version};
-use x509_parser::signature_algorithm::SignatureAlgorithm;
+use x509_parser::prelude::{X509CertificateParser, X509Version};
 
 use super::certificate::outline;
 use super::public_key::{self, KeyKind};
+use super::signature::{SignatureFault, verify_signature};
 use super::x509_names;
 use crate::domain::device_naming::{FieldValues, NameField};
 use crate::input::pem;
@@ -100,15 +99,6 @@ pub fn digests(text: &str) -> Result<([u8; 32], [u8; 32]), NoAuthority> {
     Ok((Sha256::digest(certificate.subject().as_raw()).into(), Sha256::digest(&key.bytes).into()))
 }
 
-/// Why a CA's signature on a certificate is not accepted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SignatureFault {
-    /// The CA did not make the signature.
-    Invalid,
-    /// The signature may be valid, but its algorithm cannot be verified.
-    Unsupported,
-}
-
 /// Checks that the key of the CA in a PEM text has signed a certificate.
 ///
 /// # Errors
@@ -118,31 +108,6 @@ pub fn check_signature(authority: &str, der: &[u8]) -> Result<(), SignatureFault
     let (_, authority) = ders.first().and_then(|der| outline(der)).ok_or(SignatureFault::Invalid)?;
     let (_, certificate) = outline(der).ok_or(SignatureFault::Invalid)?;
     verify_signature(&authority, &certificate)
-}
-
-/// As [`check_signature`], for parsed certificates.
-pub(super) fn verify_signature(
-    authority: &X509Certificate<'_>,
-    certificate: &X509Certificate<'_>,
-) -> Result<(), SignatureFault> {
-    certificate.verify_signature(Some(authority.public_key())).map_err(|error| {
-        // The library reports an ECDSA signature under another type of key as unsupported too.
-        let is_ecdsa = matches!(algorithm(certificate), Some(SignatureAlgorithm::ECDSA));
-        let fits_key = !is_ecdsa || authority.public_key().algorithm.algorithm == OID_KEY_TYPE_EC_PUBLIC_KEY;
-        let is_unsupported =
-            matches!(error, X509Error::SignatureUnsupportedAlgorithm) || has_unusual_salt(certificate);
-        if fits_key && is_unsupported { SignatureFault::Unsupported } else { SignatureFault::Invalid }
-    })
-}
-
-fn algorithm<'a>(certificate: &'a X509Certificate<'_>) -> Option<SignatureAlgorithm<'a>> {
-    SignatureAlgorithm::try_from(&certificate.signature_algorithm).ok()
-}
-
-/// RSA-PSS can be verified only if the salt is as long as the hash. Older OpenSSL versions use a longer salt.
-fn has_unusual_salt(certificate: &X509Certificate<'_>) -> bool {
-    let Some(SignatureAlgorithm::RSASSA_PSS(parameters)) = algorithm(certificate) else { return false };
-    ![32, 48, 64].contains(&parameters.salt_length())
 }
 
 #[cfg(test)]

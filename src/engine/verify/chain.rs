@@ -3,7 +3,7 @@
 use x509_parser::nom::Parser as _;
 use x509_parser::prelude::{X509Certificate, X509CertificateParser, X509Version};
 
-use super::authority::{SignatureFault, verify_signature};
+use super::signature::{SignatureFault, verify_signature};
 use super::x509_names::normalized_digest;
 
 /// The most certificates in a chain that starts with a CA. Bounds the number of signature checks.

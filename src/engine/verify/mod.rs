@@ -2,8 +2,8 @@
 //!
 //! Reading order:
 //! * Certificates: [`certificate`] parses PEM and computes fingerprints, [`public_key`] checks key types, and `curve`
-//!   decompresses points. [`authority`] verifies CA signatures, [`chain`] finds a chain's leaf, and `x509_names`
-//!   decodes names.
+//!   decompresses points. [`authority`] checks CAs and each [`signature`] of theirs, [`chain`] finds a chain's leaf,
+//!   and `x509_names` decodes names.
 //! * Passwords: [`hash`] creates hashes, and [`stored`] parses them. [`password`] combines the bounded thread [`pool`]
 //!   with the [`cache`] of verified passwords. [`throttle`] slows down guessing, and [`generate`] creates passwords.
 //! * Tokens: [`jwt`] verifies tokens with the keys of [`jwks`] or a [`shared_secret`], and [`service_key`] handles
@@ -26,6 +26,7 @@ pub mod pool;
 pub mod public_key;
 pub mod service_key;
 pub mod shared_secret;
+pub mod signature;
 pub mod stored;
 pub mod throttle;
 mod x509_names;

@@ -18,8 +18,9 @@ use crate::input::pem;
 use crate::observe::audit_log::{AuditLog, AuditRecord};
 use crate::store::Feature;
 use crate::store::{CatalogHandle, StoreError, fresh_id};
-use crate::verify::authority::{CertificateFacts, SignatureFault, check_signature};
+use crate::verify::authority::{CertificateFacts, check_signature};
 use crate::verify::certificate;
+use crate::verify::signature::SignatureFault;
 
 /// The maximum number of concurrent signature checks. Other clients wait, at most until their CONNECT times out.
 const VERIFYING_MAX: usize = 2;

@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 use crate::domain::authority::Authority;
 use crate::domain::catalog::Catalog;
 use crate::domain::id::RegistryId;
-use crate::verify::authority::{CertificateFacts, SignatureFault, check_signature};
+use crate::verify::authority::{CertificateFacts, check_signature};
+use crate::verify::signature::SignatureFault;
 
 /// The cache of subjects is emptied when it reaches this size.
 const SUBJECTS_MAX: usize = 100_000;
