@@ -77,7 +77,7 @@ impl RunningNode {
         }
         let clean = timeout_at(deadline, all_closed(&self.environment)).await.is_ok();
         // The last messages and wills of the clients must reach the other nodes before this one reports that it has
-        // stopped, and the devices' last activity must reach the log. An unreachable node does not hold up the shutdown.
+        // stopped, and the devices' last activity must reach the log. An unreachable node does not delay the shutdown.
         let activity = self.environment.space_actors.flush_activity(&self.environment.catalog);
         let _ = tokio::time::timeout(SENT_MAX, futures::future::join(all_sent(&self.store), activity)).await;
         self.outputs.stop().await;

@@ -161,7 +161,7 @@ fn quoted(text: &str) -> String {
 mod tests {
     use proptest::collection::btree_map;
     use proptest::option;
-    use proptest::prelude::*;
+    use proptest::prelude::{prop_assert_eq, proptest};
 
     use super::*;
 

@@ -36,8 +36,8 @@ impl CatalogHandle {
         }
     }
 
-    /// Waits for the batches that [`Self::last_seen`] has proposed. Returns whether no report can have been lost since the
-    /// previous call. After a failed batch, this keeps returning false until this node can store a batch again.
+    /// Waits for the batches that [`Self::last_seen`] has proposed. Returns whether no report can have been lost since
+    /// the previous call. After a failed batch, this keeps returning false until this node can store a batch again.
     pub async fn is_activity_stored(&self) -> bool {
         let writes = &self.waits().activity;
         let pending = std::mem::take(&mut *writes.pending.lock());
