@@ -14,13 +14,17 @@ CHANGES = {
 registry = call("POST", "/iot-devices/v1/registries", {"folderId": "default", "name": "plant"})["response"]["id"]
 pump = call("POST", "/iot-devices/v1/devices", {"registryId": registry, "name": "pump"})["response"]["id"]
 call("PATCH", f"/rookery/v1/devices/{pump}/twin", {"config": {"mode": "economy"}})
+state = {"topic": f"$devices/{pump}/state", "data": base64.b64encode(b"running").decode()}
+call("POST", f"/iot-devices/v1/devices/{pump}/publish", state)
 call("POST", f"/rookery/v1/devices/{pump}/commands", {"payload": base64.b64encode(b"open-valve").decode()})
 call("POST", f"/rookery/v1/registries/{registry}/rollouts", {"name": "v2", "spec": {"config": {"version": "second"}}})
 secret = call("POST", "/rookery/v1/tokens", {"name": "support", "role": "READER"})["secret"]
 
 
-def check_no_changes(browser):
-    offered = CHANGES.intersection(rows(browser, "main button"))
+def check_no_changes(browser, page):
+    # A live view's button pauses only its display.
+    changes = CHANGES - {"Pause"} if page.startswith("messages") else CHANGES
+    offered = changes.intersection(rows(browser, "main button"))
     assert not offered, offered
 
 
@@ -33,7 +37,7 @@ with Browser(PLAN["url"]) as browser:
         f"devices/{pump}": ["economy", "open-valve"],
         "rollouts": ["second"],
         f"rollouts/{registry}/v2": ["second"],
-        f"messages?space={registry}": ["economy"],
+        f"messages?space={registry}": ["running"],
         f"registries/{registry}": ["plant"],
     }
     for page, texts in pages.items():
@@ -43,5 +47,5 @@ with Browser(PLAN["url"]) as browser:
         browser.open(page)
         for text in texts:
             browser.says(text)
-        check_no_changes(browser)
+        check_no_changes(browser, page)
     assert not (logged := browser.complaints()), logged
