@@ -38,7 +38,7 @@ impl Description {
         short(&Sha256::digest(&self.0))
     }
 
-    fn line(&mut self, kind: &str, details: impl Display) {
+    pub(super) fn line(&mut self, kind: &str, details: impl Display) {
         writeln!(self.0, "{kind} {details}").unwrap();
     }
 
@@ -181,11 +181,11 @@ impl Description {
     }
 }
 
-fn variant(value: &impl Debug) -> String {
+pub(super) fn variant(value: &impl Debug) -> String {
     format!("{value:?}").chars().take_while(char::is_ascii_alphanumeric).collect()
 }
 
-fn list(items: impl IntoIterator<Item = impl Display>) -> String {
+pub(super) fn list(items: impl IntoIterator<Item = impl Display>) -> String {
     format!("[{}]", items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(" "))
 }
 
@@ -201,7 +201,7 @@ fn record(record: Record) -> String {
     short(&hash_of([record].into_iter()))
 }
 
-fn session(session: &Arc<Session>) -> String {
+pub(super) fn session(session: &Arc<Session>) -> String {
     format!("{} {}", session.id, record(Record::Session(Arc::clone(session))))
 }
 

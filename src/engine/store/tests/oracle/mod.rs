@@ -2,10 +2,13 @@
 //!
 //! Nodes of two releases apply the same log during a rolling upgrade, so any difference makes their catalogs diverge.
 //! If this test fails, put the new behaviour behind a data format. **Never replace a stored log or its digests.**
-//! To add a log, add it to [`LOGS`], and run this test once with `ADD_LOGS=1`.
+//! To add a log, add it to [`LOGS`], and run `ADD_LOGS=1 ./tests/run --package engine oracle::every_log_is_stored`.
 //!
-//! [`stored_log`] reads and writes the files, and [`description`] defines what a digest covers.
+//! [`stored_log`] reads and writes the files. [`description`] defines what a digest covers, and [`derived`] what it
+//! also covers from format 7 on. [`coverage`] checks a new log of format 7 before it is stored.
 
+mod coverage;
+mod derived;
 mod description;
 mod stored_log;
 
@@ -17,19 +20,20 @@ use rookery_cluster::{NodeChange, Replica as _};
 use super::sample;
 use crate::domain::catalog::tests::history::{EntryContent, HistoryPlan, generate_history};
 use crate::domain::catalog::{Catalog, Event};
+use crate::store::features::FORMAT_7;
 use crate::store::hashing::state_hash;
 use crate::store::replica::{ApplyObserver, CatalogReplica};
 use crate::store::{FORMATS, wire};
 use description::Description;
 use stored_log::{LoggedChange, LoggedEntry};
 
-const COMMANDS_PER_LOG: usize = 2_000;
+const COMMANDS_PER_LOG: usize = 3_000;
 
 /// The distance between the entries whose digests also cover the whole state.
 const CHECKPOINT_ENTRIES: usize = 50;
 
 /// The name of each log, its formats before and after the middle, and whether it has a mass disconnect.
-const LOGS: [(&str, [u32; 2], bool); 10] = [
+const LOGS: [(&str, [u32; 2], bool); 13] = [
     ("format-3", [3, 3], false),
     ("format-3-to-4", [3, 4], false),
     ("format-4", [4, 4], false),
@@ -40,6 +44,9 @@ const LOGS: [(&str, [u32; 2], bool); 10] = [
     ("format-6-b", [6, 6], false),
     ("format-6-crowd-a", [6, 6], true),
     ("format-6-crowd-b", [6, 6], true),
+    ("format-6-to-7", [6, 7], false),
+    ("format-7", [7, 7], false),
+    ("format-7-crowd", [7, 7], true),
 ];
 
 /// The log of `sample::history`, which has every command of format 1.
@@ -67,10 +74,17 @@ fn stored_logs_replay_unchanged_across_snapshots() {
 
 #[test]
 fn stored_logs_replay_unchanged() {
+    replay_all(|| |_: &mut Replay, _| ());
+}
+
+#[test]
+fn every_log_is_stored() {
     if std::env::var_os("ADD_LOGS").is_some() {
         add_missing_logs();
     }
-    replay_all(|| |_: &mut Replay, _| ());
+    for (name, ..) in LOGS {
+        assert!(stored_log::exists(name), "the log {name} is missing: run this test with ADD_LOGS=1");
+    }
 }
 
 /// Replays every log. `new_action` makes what to do at each checkpoint of one log.
@@ -93,11 +107,15 @@ fn is_checkpoint(number: usize, log: &[LoggedEntry]) -> bool {
 }
 
 fn add_missing_logs() {
+    let _normal = rookery_thresholds::select_on_this_thread(false);
     let sample = (1..).zip(sample::history()).map(|(index, command)| {
         LoggedEntry::new(1, index, LoggedChange::Commands(vec![wire::encode_command(&command, 1)]))
     });
     add_if_missing(SAMPLE_LOG, sample.collect());
     for (seed, (name, formats, has_crowd)) in (1..).zip(LOGS) {
+        if stored_log::exists(name) {
+            continue;
+        }
         let history = generate_history(HistoryPlan { seed, formats, has_crowd }, COMMANDS_PER_LOG);
         let encoded = history.into_iter().map(|entry| {
             let change = match entry.content {
@@ -116,11 +134,14 @@ fn add_if_missing(name: &str, mut log: Vec<LoggedEntry>) {
     if stored_log::exists(name) {
         return;
     }
-    let mut replay = Replay::new();
+    let (mut replay, mut text) = (Replay::new(), String::new());
     for position in 0..log.len() {
         let description = replay.apply(&log[position], is_checkpoint(position + 1, &log));
-        println!("{description}");
         log[position].digest = description.digest();
+        text.push_str(&description.to_string());
+    }
+    if replay.format >= FORMAT_7 {
+        coverage::check(name, &log, &text);
     }
     stored_log::write(name, &log);
 }
@@ -153,7 +174,12 @@ impl Replay {
         match entry.change {
             LoggedChange::Commands(ref commands) => {
                 self.format = wire::decode_command(commands[0].clone(), FORMATS.newest()).unwrap().1;
-                self.replica.apply(entry.index, commands).iter().for_each(|it| description.result(it));
+                for result in self.replica.apply(entry.index, commands) {
+                    description.result(&result);
+                    if self.format >= FORMAT_7 {
+                        description.rejection_cause(&result);
+                    }
+                }
             }
             LoggedChange::Node(node_id, Some(epoch)) => {
                 self.replica.node_changed(entry.index, NodeChange::Registered { node_id, epoch });
@@ -162,11 +188,18 @@ impl Replay {
                 self.replica.node_changed(entry.index, NodeChange::Evicted { node_id, epoch: 0 });
             }
         }
-        self.events.0.lock().drain(..).for_each(|event| description.event(&event));
+        let events = std::mem::take(&mut *self.events.0.lock());
+        events.iter().for_each(|event| description.event(event));
         self.replica.read(|catalog| {
             description.weight(catalog);
             if is_checkpoint {
                 description.state(catalog);
+            }
+            if self.format >= FORMAT_7 {
+                description.affected_devices(catalog, &events);
+                if is_checkpoint {
+                    description.derived_state(catalog);
+                }
             }
         });
         description

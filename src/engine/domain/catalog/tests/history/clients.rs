@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::Generator;
+use super::{APPLICATIONS, Generator};
 use crate::domain::catalog::tests::wills::will;
 use crate::domain::catalog::{
     ChangeSubscriptions, CloseSession, Command, LastSeen, MailboxChange, MailboxStep, OpenSession,
@@ -37,7 +37,7 @@ impl Generator {
                 self.open(node, &username, client_id)
             }
             16..24 => self.any_connection().map(|session| self.close(&session)),
-            24..36 => self.subscribe(),
+            24..36 => self.any_connection().filter(|it| !it.is_view()).map(|it| self.subscribe(&it)),
             36..46 => self.store_message(),
             46..52 => Some(self.last_seen()),
             52..62 => self.mailbox_change(),
@@ -70,6 +70,9 @@ impl Generator {
     }
 
     fn any_username(&mut self) -> String {
+        if self.format >= 7 && self.one_in(8) {
+            return self.pick(&APPLICATIONS).to_owned();
+        }
         if self.one_in(4) { self.pick(&["r1", "r2", "b1"]).to_owned() } else { self.any_device() }
     }
 
@@ -79,6 +82,18 @@ impl Generator {
     }
 
     fn open(&mut self, node: u32, username: &str, client_id: &str) -> Option<Command> {
+        let mut open = self.any_open(node, username, client_id)?;
+        if self.format >= 7
+            && self.one_in(3)
+            && let Some(credential) = self.other_credential(&open)
+        {
+            (open.credential, open.notes_use) = (credential, self.one_in(2));
+        }
+        Some(Command::OpenSession(open))
+    }
+
+    /// A connect with the password `p` and random parameters.
+    pub(super) fn any_open(&mut self, node: u32, username: &str, client_id: &str) -> Option<OpenSession> {
         let (principal, serial) = (self.catalog.principal(username)?, self.next_serial());
         let is_crowd = client_id.len() > 1;
         let request = (!is_crowd && !self.one_in(3)).then(|| SessionRequest {
@@ -94,7 +109,7 @@ impl Generator {
             _ => format!("site/riga/{}", self.below(if is_crowd { 100 } else { 5 })),
         };
         let will = will(&topic, self.pick(&[0, 0, 10])).filter(|_| !self.one_in(3));
-        Some(Command::OpenSession(OpenSession {
+        Some(OpenSession {
             id: SessionId { node, shard: self.below(2) as u16, index: serial, generation: 0 },
             epoch: self.catalog.epoch_of_node(node)?,
             principal,
@@ -106,7 +121,7 @@ impl Generator {
             request,
             will: will.map(|will| Will { retain: self.one_in(2), ..will }),
             notes_use: false,
-        }))
+        })
     }
 
     fn close(&mut self, session: &Session) -> Command {
@@ -120,9 +135,8 @@ impl Generator {
         })
     }
 
-    fn subscribe(&mut self) -> Option<Command> {
-        let session = self.any_connection()?;
-        let filters = match session.principal.device() {
+    pub(super) fn subscribe(&mut self, session: &Session) -> Command {
+        let filters = match session.principal.device().filter(|_| !session.device_type.is_application()) {
             Some(id) => {
                 [format!("$devices/{id}/commands/#"), format!("$devices/{id}/config"), "site/#".into()]
             }
@@ -130,14 +144,14 @@ impl Generator {
         };
         let qos = self.pick(&[QoS::AtMostOnce, QoS::AtLeastOnce, QoS::AtLeastOnce]);
         let added: Vec<_> = filters[..=self.below(3)].iter().map(|it| (it.into(), qos.into())).collect();
-        Some(Command::ChangeSubscriptions(ChangeSubscriptions {
+        Command::ChangeSubscriptions(ChangeSubscriptions {
             id: session.id,
             epoch: session.epoch,
             wants_stored: vec![self.one_in(2); added.len()],
             added,
             removed: self.one_in(4).then(|| self.pick(&filters).into()).into_iter().collect(),
             subscriptions_max: 3,
-        }))
+        })
     }
 
     fn store_message(&mut self) -> Option<Command> {

@@ -2,10 +2,21 @@
 //!
 //! The generator applies its own commands, so that most commands refer to something that exists. [`resources`]
 //! generates the changes of operators, [`clients`] those of clients and leaders, and [`rollouts`] those of rollouts.
+//!
+//! From format 7 on, [`scenarios`] adds scripted sequences and more random commands. They come from [`applications`],
+//! [`certificates`], [`identities`], [`reconnects`] and [`silence`].
 
+mod applications;
+mod certificates;
 mod clients;
+mod identities;
+mod reconnects;
 mod resources;
 mod rollouts;
+mod scenarios;
+mod silence;
+
+pub(crate) use certificates::revival_probes;
 
 use crate::domain::catalog::{Catalog, Command, LogPosition};
 use crate::domain::timestamp::Timestamp;
@@ -13,6 +24,13 @@ use crate::domain::timestamp::Timestamp;
 /// Enough devices for the trees to split.
 const DEVICES: usize = 200;
 const REGISTRIES: [&str; 2] = ["r1", "r2"];
+
+/// The users and services that random commands refer to.
+const USERS: [&str; 3] = ["u0", "u1", "u2"];
+const APPLICATIONS: [&str; 5] = ["u0", "u1", "u2", "v0", "v1"];
+
+/// The time at which every log begins.
+pub(crate) const START: Timestamp = Timestamp::from_nanoseconds(0).plus_seconds(1_800_000_000);
 
 /// One entry of a generated log.
 pub(crate) struct HistoryEntry {
@@ -46,13 +64,20 @@ pub(crate) fn generate_history(plan: HistoryPlan, commands: usize) -> Vec<Histor
         random: plan.seed,
         term: 1,
         format: plan.formats[0],
-        now: Timestamp::default().plus_seconds(1_800_000_000),
+        now: START,
         commands: 0,
         serial: 0,
+        scenario_devices: 0,
     };
     generator.set_up();
+    if plan.formats[0] >= 7 {
+        generator.begin_format_7();
+    }
     generator.mix_until(commands / 2);
     generator.format = plan.formats[1];
+    if plan.formats[0] < 7 && plan.formats[1] >= 7 {
+        generator.begin_format_7();
+    }
     if plan.has_crowd {
         let before = generator.commands;
         generator.crowd();
@@ -71,6 +96,15 @@ fn device_id(number: usize) -> String {
     ["pump", "pump-1", "pump.1"].get(number).map_or_else(|| format!("d{number}"), |id| (*id).to_owned())
 }
 
+fn device_name(id: &str) -> String {
+    format!("name-{}", id.replace('.', "_"))
+}
+
+/// The ID of a device that a scenario creates for itself.
+fn scenario_device_id(number: usize) -> String {
+    format!("s{number}")
+}
+
 struct Generator {
     catalog: Catalog,
     entries: Vec<HistoryEntry>,
@@ -80,6 +114,8 @@ struct Generator {
     now: Timestamp,
     commands: usize,
     serial: u32,
+    /// How many devices the scenarios have created.
+    scenario_devices: usize,
 }
 
 impl Generator {
@@ -93,6 +129,10 @@ impl Generator {
                 self.change_node(node, !is_evicted);
                 continue;
             }
+            if self.format >= 7 && self.one_in(40) {
+                self.any_scenario();
+                continue;
+            }
             let size = 1 + self.below(4);
             let commands = (0..size).filter_map(|_| self.any_command()).collect();
             self.append(commands);
@@ -100,6 +140,9 @@ impl Generator {
     }
 
     fn any_command(&mut self) -> Option<Command> {
+        if self.format >= 7 && self.one_in(3) {
+            return self.format_7_command();
+        }
         match self.below(100) {
             0..14 => Some(self.resource_change()),
             14..28 => self.rollout_change().filter(|_| self.format >= 5),

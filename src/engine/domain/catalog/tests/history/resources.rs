@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{DEVICES, Generator, REGISTRIES, device_id};
+use super::{DEVICES, Generator, REGISTRIES, USERS, device_id, device_name};
 use crate::domain::catalog::tests::provisioning::{add_authority, admit};
 use crate::domain::catalog::tests::{
     add_password, aliases, certificate, create_broker, create_registry, device, outputs, password, put,
@@ -91,14 +91,18 @@ impl Generator {
         }
     }
 
-    fn any_labels(&mut self) -> Labels {
-        Labels::parse([("site", self.pick(&["riga", "oslo"]))]).expect("valid")
+    pub(super) fn any_labels(&mut self) -> Labels {
+        let mut labels = vec![("site", self.pick(&["riga", "oslo"]))];
+        if self.format >= 7 {
+            labels.push(("owner", self.pick(&USERS)));
+        }
+        Labels::parse(labels).expect("valid")
     }
 
     fn create_device(&mut self, id: &str) -> Change {
         let registry = if self.one_in(4) { "r2" } else { "r1" };
         Change::CreateDevice(CreateDevice {
-            name: format!("name-{}", id.replace('.', "_")).into(),
+            name: device_name(id).into(),
             labels: self.any_labels(),
             credentials: NewCredentials {
                 certificates: Vec::new(),
@@ -131,11 +135,14 @@ impl Generator {
         })
     }
 
-    fn set_rules(&mut self, registry: &str) -> Change {
+    pub(super) fn set_rules(&mut self, registry: &str) -> Change {
         let registry_id = RegistryId::new(registry);
-        let revision = self.catalog.rules.get(&registry_id).map_or(0, |rules| rules.revision);
+        let revision = self.catalog.rules(&registry_id).map_or(0, |rules| rules.revision);
         let patterns = vec![self.pick(&["site/#", "site/{label.site}/#"]).into()];
-        let rules = vec![Rule { publish: patterns.clone(), subscribe: patterns, ..Rule::default() }];
+        let mut rules = vec![Rule { publish: patterns.clone(), subscribe: patterns, ..Rule::default() }];
+        if self.format >= 7 {
+            rules.extend(self.rules_with_types());
+        }
         Change::SetRules(SetRules { registry_id, rules, revision })
     }
 
@@ -154,7 +161,7 @@ impl Generator {
                 passwords: vec![password("p")],
                 is_all: self.one_in(2),
             },
-            ..put::device(&format!("name-{}", id.replace('.', "_")))
+            ..put::device(&device_name(id))
         };
         put.attributes.id = Some(id.into());
         put.attributes.labels = Some(self.any_labels());

@@ -25,10 +25,7 @@ impl Generator {
                 0 => RolloutAction::Pause,
                 1..4 => RolloutAction::Resume { accept_failures: !self.one_in(3) },
                 4 => RolloutAction::Cancel,
-                _ => RolloutAction::Steps {
-                    id: rollout.id,
-                    steps: (0..5).map(|_| self.step(&rollout)).collect(),
-                },
+                _ => RolloutAction::Steps { id: rollout.id, steps: self.steps(&rollout) },
             };
             (rollout.name.clone(), action)
         };
@@ -50,6 +47,24 @@ impl Generator {
             pending: PendingCount { devices: 12, ..PendingCount::default() },
             ..Rollout::new(id.into(), registry.clone(), format!("rollout-{id}").into(), spec, self.now)
         }
+    }
+
+    fn steps(&mut self, rollout: &Rollout) -> Vec<RolloutStep> {
+        let mut steps: Vec<_> = (0..5).map(|_| self.step(rollout)).collect();
+        if self.format < 7 {
+            return steps;
+        }
+        if let Some(RolloutStep::Start(device, _)) = steps.first().cloned() {
+            steps.push(RolloutStep::Baseline { device, steady_s: self.pick(&[0, 30]) });
+        }
+        let device = DeviceId::new(self.any_device());
+        if self.one_in(2) {
+            steps.push(RolloutStep::Release(device));
+        } else if self.one_in(2) {
+            let (by, is_whole) = (self.pick(&["newer", "newest"]).into(), self.one_in(2));
+            steps.push(RolloutStep::Start(device, DeviceStart::Overridden { by, is_whole }));
+        }
+        steps
     }
 
     fn step(&mut self, rollout: &Rollout) -> RolloutStep {
