@@ -12,18 +12,18 @@ use imbl::{OrdMap, OrdSet};
 
 use crate::domain::address::LIFECYCLE;
 use crate::domain::credential::CredentialReference;
-use crate::domain::id::{RegistryId, TokenId};
+use crate::domain::id::{DeviceId, RegistryId, TokenId};
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::session::{Session, SessionId};
 use crate::domain::subscription::Subscriptions;
 use crate::domain::visits;
 
-/// All sessions of the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(in crate::domain::catalog) struct Sessions {
+/// All sessions of one kind in the cluster. Each has a `State`, which one search finds along with the session.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::domain::catalog) struct Sessions<State = ()> {
     /// The current epoch of each serving node. The node's sessions from other epochs are ending.
     epochs: OrdMap<u32, u64>,
-    table: OrdMap<SessionId, Arc<Session>>,
+    table: OrdMap<SessionId, (Arc<Session>, State)>,
     /// By hash of the space, then of the entity, then of the client ID.
     by_owner: OrdSet<(u32, u32, u32, SessionId)>,
     /// Live views, by the API token that opened them. There are only a few.
@@ -43,7 +43,34 @@ const COMPARED_SESSIONS: usize = 8;
 const FIRST: SessionId = SessionId::first_of(0);
 const LAST: SessionId = SessionId::last_of(u32::MAX);
 
+impl<State> Default for Sessions<State> {
+    fn default() -> Self {
+        Self {
+            epochs: OrdMap::new(),
+            table: OrdMap::new(),
+            by_owner: OrdSet::new(),
+            by_token: OrdSet::new(),
+            counts_by_space: OrdMap::new(),
+            counts_by_node: OrdMap::new(),
+            lifecycle_readers: OrdMap::new(),
+            online: OrdMap::new(),
+            applications_online: 0,
+        }
+    }
+}
+
 impl Sessions {
+    /// Adds a session, whose ID must be unused.
+    pub(in crate::domain::catalog) fn insert(&mut self, session: Arc<Session>) {
+        self.insert_entry(session, ());
+    }
+
+    pub(in crate::domain::catalog) fn remove(&mut self, id: SessionId) -> Option<Arc<Session>> {
+        self.remove_entry(id).map(|(session, ())| session)
+    }
+}
+
+impl<State: Clone> Sessions<State> {
     pub(in crate::domain::catalog) fn epoch(&self, node: u32) -> Option<u64> {
         self.epochs.get(&node).copied()
     }
@@ -61,6 +88,10 @@ impl Sessions {
     }
 
     pub(in crate::domain::catalog) fn get(&self, id: SessionId) -> Option<&Arc<Session>> {
+        self.entry(id).map(|(session, _)| session)
+    }
+
+    pub(in crate::domain::catalog) fn entry(&self, id: SessionId) -> Option<&(Arc<Session>, State)> {
         visits::note();
         self.table.get(&id)
     }
@@ -71,6 +102,11 @@ impl Sessions {
 
     /// All sessions in order.
     pub(in crate::domain::catalog) fn iter(&self) -> impl Iterator<Item = &Arc<Session>> {
+        self.entries().map(|(session, _)| session)
+    }
+
+    /// All sessions in order, with their states.
+    pub(in crate::domain::catalog) fn entries(&self) -> impl Iterator<Item = &(Arc<Session>, State)> {
         self.table.values().inspect(|_| visits::note())
     }
 
@@ -80,7 +116,7 @@ impl Sessions {
         first: SessionId,
         last: SessionId,
     ) -> impl Iterator<Item = &Arc<Session>> {
-        self.table.range(first..=last).map(|(_, session)| session).inspect(|_| visits::note())
+        self.table.range(first..=last).map(|(_, (session, _))| session).inspect(|_| visits::note())
     }
 
     /// An equal list of a session near `id`, or else `list` itself. Devices with the same firmware often have the same
@@ -90,7 +126,8 @@ impl Sessions {
         id: SessionId,
         list: Subscriptions,
     ) -> Subscriptions {
-        let mut near = self.table.range(..=id).rev().take(COMPARED_SESSIONS).map(|(_, it)| &it.subscriptions);
+        let mut near =
+            self.table.range(..=id).rev().take(COMPARED_SESSIONS).map(|(_, (it, _))| &it.subscriptions);
         near.find(|known| **known == list).cloned().unwrap_or(list)
     }
 
@@ -119,7 +156,7 @@ impl Sessions {
         same_hash.map(|(.., id)| *id).filter(move |id| {
             self.table
                 .get(id)
-                .is_some_and(|session| session.client_id == client_id && session.principal == *principal)
+                .is_some_and(|(session, _)| session.client_id == client_id && session.principal == *principal)
         })
     }
 
@@ -156,6 +193,19 @@ impl Sessions {
         let hash = hash(space);
         let same_hash = self.by_owner.range((hash, 0, 0, FIRST)..=(hash, u32::MAX, u32::MAX, LAST));
         self.sorted(same_hash.map(|(.., id)| *id), |found| found.space() == *space)
+    }
+
+    /// The sessions of one device, or else of the registry and all its devices, sorted by ID.
+    pub(in crate::domain::catalog) fn of_registry(
+        &self,
+        registry: &RegistryId,
+        device: Option<&DeviceId>,
+    ) -> Vec<SessionId> {
+        let registry = registry.clone();
+        match device {
+            Some(device) => self.of_entity(&Principal::Device { device: device.clone(), registry }),
+            None => self.of_space(&SpaceId::Registry(registry)),
+        }
     }
 
     /// The sessions of principals that pass `check`, in order.
@@ -229,36 +279,52 @@ impl Sessions {
         let (space, entity, ..) = owner_key(session);
         let same_hash = self.by_owner.range((space, entity, 0, FIRST)..=(space, entity, u32::MAX, LAST));
         let mut others = same_hash.filter_map(|(.., id)| self.table.get(id));
-        others.all(|other| other.principal != session.principal || other.is_view()).then(|| registry.clone())
+        others
+            .all(|(other, _)| other.principal != session.principal || other.is_view())
+            .then(|| registry.clone())
     }
 
     /// Adds a session, whose ID must be unused.
-    pub(in crate::domain::catalog) fn insert(&mut self, session: Arc<Session>) {
+    pub(in crate::domain::catalog) fn insert_entry(&mut self, session: Arc<Session>, state: State) {
+        self.add_to_counts(&session);
+        self.by_owner.insert(owner_key(&session));
+        self.table.insert(session.id, (session, state));
+    }
+
+    /// Adds a session to the counts and to the index by token. The session must not be in the table yet.
+    fn add_to_counts(&mut self, session: &Session) {
         let id = session.id;
-        match self.registry_if_alone(&session) {
+        match self.registry_if_alone(session) {
             Some(_) if session.device_type.is_application() => self.applications_online += 1,
             Some(registry) => *self.online.entry(registry).or_insert(0) += 1,
             None => {}
         }
-        self.by_owner.insert(owner_key(&session));
         if let CredentialReference::Token(token) = &session.credential {
             self.by_token.insert((token.clone(), id));
         }
         *self.counts_by_space.entry(session.principal.space()).or_insert(0) += 1;
         *self.counts_by_node.entry(id.node).or_insert(0) += 1;
-        self.count_reader(None, Some(&session));
-        self.table.insert(id, session);
+        self.count_reader(None, Some(session));
     }
 
     /// Replaces a session with a new version that has the same identity, client ID and API token.
     pub(in crate::domain::catalog) fn update(&mut self, session: Arc<Session>) {
-        let before = self.table.get(&session.id).cloned();
-        self.count_reader(before.as_deref(), Some(&session));
-        self.table.insert(session.id, session);
+        if let Some((known, _)) = self.table.get_mut(&session.id) {
+            let before = std::mem::replace(known, Arc::clone(&session));
+            self.count_reader(Some(&before), Some(&session));
+        }
     }
 
-    pub(in crate::domain::catalog) fn remove(&mut self, id: SessionId) -> Option<Arc<Session>> {
-        let session = self.table.remove(&id)?;
+    /// Replaces and returns the state of a session, if the session exists.
+    pub(in crate::domain::catalog) fn replace_state(&mut self, id: SessionId, state: State) -> Option<State> {
+        self.table.get_mut(&id).map(|(_, known)| std::mem::replace(known, state))
+    }
+
+    pub(in crate::domain::catalog) fn remove_entry(
+        &mut self,
+        id: SessionId,
+    ) -> Option<(Arc<Session>, State)> {
+        let (session, state) = self.table.remove(&id)?;
         self.by_owner.remove(&owner_key(&session));
         match self.registry_if_alone(&session) {
             Some(_) if session.device_type.is_application() => self.applications_online -= 1,
@@ -271,7 +337,7 @@ impl Sessions {
         count_down(&mut self.counts_by_space, session.principal.space());
         count_down(&mut self.counts_by_node, id.node);
         self.count_reader(Some(&session), None);
-        Some(session)
+        Some((session, state))
     }
 }
 

@@ -241,8 +241,10 @@ impl Catalog {
         if !added.is_empty() || !removed.is_empty() {
             let subscriptions =
                 Subscriptions::new(list.iter().flatten().copied()).expect("filters with U+0000 were refused");
-            let table = if is_persistent { &self.persistent.sessions } else { &self.sessions };
-            let subscriptions = table.deduplicated(before.id, subscriptions);
+            let subscriptions = match is_persistent {
+                true => self.persistent.sessions.deduplicated(before.id, subscriptions),
+                false => self.sessions.deduplicated(before.id, subscriptions),
+            };
             let session = Arc::new(Session { subscriptions, ..Session::clone(&before) });
             if is_persistent {
                 self.restamp(session.id, list.iter().map(Option::is_some));

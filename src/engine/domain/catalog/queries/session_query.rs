@@ -106,9 +106,9 @@ impl Catalog {
         self.select_sessions(&self.persistent.sessions, filter, page)
     }
 
-    fn select_sessions(
+    fn select_sessions<State: Clone>(
         &self,
-        table: &Sessions,
+        table: &Sessions<State>,
         filter: &SessionFilter,
         page: &PageRequest,
     ) -> Page<Arc<Session>> {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use super::operation::{OperationMetadata, OperationResponse};
 use super::registries::Changed;
 use crate::domain::address::CanonicalTopic;
-use crate::domain::catalog::clients::session_table::Sessions;
 use crate::domain::catalog::command::SetRules;
 use crate::domain::catalog::entity::{Device, RegistryRules};
 use crate::domain::catalog::event::Event;
@@ -143,17 +142,12 @@ impl Catalog {
         registry: &RegistryId,
         device: Option<&DeviceId>,
     ) -> impl Iterator<Item = &Arc<Session>> {
-        let of = |table: &Sessions| match device {
-            Some(device) => {
-                let (device, registry) = (device.clone(), registry.clone());
-                table.of_entity(&Principal::Device { device, registry })
-            }
-            None => table.of_space(&SpaceId::Registry(registry.clone())),
-        };
-        let ids = of(&self.sessions)
+        let ids = self
+            .sessions
+            .of_registry(registry, device)
             .into_iter()
-            .chain(of(&self.persistent.sessions))
-            .chain(of(&self.groups.sessions));
+            .chain(self.persistent.sessions.of_registry(registry, device))
+            .chain(self.groups.sessions.of_registry(registry, device));
         let sessions = ids.filter_map(|id| self.session(id));
         sessions.filter(|session| session.principal.device().is_some())
     }

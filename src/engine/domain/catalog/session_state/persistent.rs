@@ -53,8 +53,7 @@ impl Catalog {
         &self,
         session: SessionId,
     ) -> impl Iterator<Item = (&str, SubscriptionOptions, Stamp)> {
-        let found = self.persistent.sessions.get(session).zip(self.persistent.state(session));
-        let found = found.map(|(it, state)| (it, &*state.subscribed));
+        let found = self.persistent.sessions.entry(session).map(|(it, state)| (it, &*state.subscribed));
         let found = found.or_else(|| {
             self.shared_subscription(session).map(|it| (&it.session, it.queued_since.as_slice()))
         });
@@ -183,7 +182,7 @@ impl Catalog {
         expiry_s: u32,
         events: &mut Vec<Event>,
     ) {
-        let known = self.persistent.sessions.get(id).cloned().zip(self.persistence(id).cloned());
+        let known = self.persistent.sessions.entry(id).cloned();
         let mut session = Session { id, epoch: 0, ..connection.clone() };
         let mut subscribed = Box::default();
         if let Some((before, state)) = &known {
@@ -195,7 +194,10 @@ impl Catalog {
             Some((before, _)) => session.credential = before.credential.clone(),
             None => self.share_password_id(&mut session),
         }
-        let (session, attached) = (Arc::new(session), self.next_stamp());
+        // Most devices wake with the same address and credential as before.
+        let unchanged = known.as_ref().map(|(before, _)| before).filter(|before| ***before == session);
+        let (session, attached) =
+            (unchanged.cloned().unwrap_or_else(|| Arc::new(session)), self.next_stamp());
         let state = Persistence {
             expiry_s,
             connection: Some(connection.id),
@@ -204,9 +206,13 @@ impl Catalog {
             postponed_from: None,
             subscribed,
         };
-        match known {
-            Some(_) => self.persistent.replace(Arc::clone(&session), state),
-            None => self.persistent.insert(Arc::clone(&session), Arc::new(state)),
+        if known.is_none() {
+            self.persistent.insert(Arc::clone(&session), Arc::new(state));
+        } else {
+            self.persistent.replace_state(&session, state);
+            if unchanged.is_none() {
+                self.persistent.sessions.update(Arc::clone(&session));
+            }
         }
         // The index records whether each subscriber supports properties, so a new MQTT version requires reindexing.
         // So do different claims, which change the permissions.

@@ -26,9 +26,7 @@ pub struct ExpiryCap {
 /// All persistent sessions of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(in crate::domain::catalog) struct PersistentSessions {
-    /// The identity and subscriptions of each session.
-    pub(in crate::domain::catalog) sessions: Sessions,
-    states: OrdMap<SessionId, Arc<Persistence>>,
+    pub(in crate::domain::catalog) sessions: Sessions<Arc<Persistence>>,
     by_connection: OrdMap<SessionId, SessionId>,
     /// Offline sessions, by expiry time. A session without a disconnect time is due at once, so that a tick sets one.
     due: OrdSet<(Timestamp, SessionId)>,
@@ -45,8 +43,7 @@ pub(in crate::domain::catalog) struct PersistentSessions {
 
 impl PersistentSessions {
     pub(in crate::domain::catalog) fn state(&self, id: SessionId) -> Option<&Arc<Persistence>> {
-        visits::note();
-        self.states.get(&id)
+        self.sessions.entry(id).map(|(_, state)| state)
     }
 
     /// The sessions that have a connection, in the order of their connections.
@@ -62,7 +59,7 @@ impl PersistentSessions {
     pub(in crate::domain::catalog) fn iter(
         &self,
     ) -> impl Iterator<Item = (&Arc<Session>, &Arc<Persistence>)> {
-        self.sessions.iter().zip(self.states.values())
+        self.sessions.entries().map(|(session, state)| (session, state))
     }
 
     pub(in crate::domain::catalog) fn of_connection(&self, connection: SessionId) -> Option<SessionId> {
@@ -118,18 +115,16 @@ impl PersistentSessions {
             *self.counts.entry(session.principal.id().into()).or_insert(0) += 1;
         }
         self.index(&session, &state);
-        self.states.insert(session.id, state);
-        self.sessions.insert(session);
+        self.sessions.insert_entry(session, state);
     }
 
-    /// Replaces a session that keeps its identity, client ID and subscriptions.
-    pub(in crate::domain::catalog) fn replace(&mut self, session: Arc<Session>, state: Persistence) {
+    /// Replaces the state of an existing session.
+    pub(in crate::domain::catalog) fn replace_state(&mut self, session: &Session, state: Persistence) {
         let state = Arc::new(state);
-        if let Some(before) = self.states.insert(session.id, Arc::clone(&state)) {
-            self.unindex(&session, &before);
+        if let Some(before) = self.sessions.replace_state(session.id, Arc::clone(&state)) {
+            self.unindex(session, &before);
+            self.index(session, &state);
         }
-        self.index(&session, &state);
-        self.sessions.update(session);
     }
 
     /// Changes the state of a session, if it exists.
@@ -138,15 +133,12 @@ impl PersistentSessions {
         id: SessionId,
         change: impl FnOnce(&mut Persistence),
     ) {
-        let (Some(session), Some(before)) = (self.sessions.get(id).cloned(), self.state(id).cloned()) else {
-            return;
-        };
-        let mut after = Persistence::clone(&before);
+        let Some((session, before)) = self.sessions.entry(id) else { return };
+        let mut after = Persistence::clone(before);
         change(&mut after);
-        if after != *before {
-            self.unindex(&session, &before);
-            self.index(&session, &after);
-            self.states.insert(id, Arc::new(after));
+        if after != **before {
+            let session = Arc::clone(session);
+            self.replace_state(&session, after);
         }
     }
 
@@ -154,7 +146,7 @@ impl PersistentSessions {
         &mut self,
         id: SessionId,
     ) -> Option<(Arc<Session>, Arc<Persistence>)> {
-        let (session, state) = (self.sessions.remove(id)?, self.states.remove(&id)?);
+        let (session, state) = self.sessions.remove_entry(id)?;
         if session.has_backend_limits() {
             count_down(&mut self.counts, session.principal.id().into());
         }
