@@ -8,7 +8,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use smol_str::SmolStr;
 
-use super::clients::activity_table::ActivityTable;
+use super::clients::activity::ActivityTable;
 use super::clients::message_table::Messages;
 use super::clients::session_table::Sessions;
 use super::command::CommandPart;
@@ -26,8 +26,8 @@ use super::queries::orders::{
 use super::queries::record_index::RecordIndex;
 use super::queues::spool_table::Spool;
 use super::rejection::Rejection;
-use super::resources::credential_table::CredentialTable;
 use super::resources::expiry_index::ExpiryIndex;
+use super::resources::held_credentials::CredentialTable;
 use super::resources::label_index::LabelIndex;
 use super::resources::login_index::LoginIndex;
 use super::resources::operation::{IdempotencyKey, IdempotencyRecord};

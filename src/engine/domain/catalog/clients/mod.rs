@@ -1,10 +1,10 @@
 //! Connected clients, and the messages that they store.
 //!
-//! Reading order: [`admission`]; [`sessions`] in their [`session_table`]; [`monitoring`] and the [`activity_table`];
+//! Reading order: [`admission`]; [`sessions`] in their [`session_table`]; [`monitoring`] and the packed [`activity`];
 //! stored [`messages`] in their [`message_table`], with [`retained`], [`entry_reads`] and [`backfill`] for new
 //! subscribers.
 
-pub(super) mod activity_table;
+pub(super) mod activity;
 pub mod admission;
 pub(super) mod backfill;
 pub(super) mod entry_reads;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::credential_table::Credentials;
+use super::held_credentials::Credentials;
 use crate::domain::catalog::entity::{Device, Owner, Registry, RegistryStatus};
 use crate::domain::catalog::state::Catalog;
 use crate::domain::certificate_expiry::CertificateExpiry;

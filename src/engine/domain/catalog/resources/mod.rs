@@ -1,7 +1,7 @@
 //! Resources that the API manages, and the changes to them.
 //!
 //! Reading order: [`registries`], [`devices`] and [`brokers`], with their [`attributes`], [`entries`], [`aliases`] and
-//! [`rules`]; [`credentials`] in their [`credential_table`], added as [`new_credentials`]; API [`tokens`] with their
+//! [`rules`]; [`credentials`] in their [`held_credentials`], added as [`new_credentials`]; API [`tokens`] with their
 //! [`login_index`]; [`put`] for fleet files ([`put_command`], [`put_result`]); [`parts`] for commands that exceed one
 //! log entry. [`operation`] and [`history`] record API changes. [`applications`] and the [`label_index`] serve rules
 //! for users and services. Registries and brokers have [`space_settings`], which the [`setting_table`] lists.
@@ -12,12 +12,12 @@ pub(super) mod aliases;
 pub(super) mod applications;
 pub(super) mod attributes;
 pub(super) mod brokers;
-pub(super) mod credential_table;
 pub(super) mod credentials;
 pub(super) mod devices;
 pub(super) mod entries;
 pub(super) mod expiries;
 pub(super) mod expiry_index;
+pub(super) mod held_credentials;
 pub(super) mod history;
 pub(super) mod label_index;
 pub(super) mod login_index;
