@@ -70,7 +70,7 @@ pub fn fleet() -> Catalog {
             Password { id: PasswordId::new("p"), hash: "".into(), created_at: Timestamp::default() };
         [
             Record::Registry(Arc::new(registry)),
-            Record::Password { owner, password: Arc::new(password) },
+            Record::Password { owner, password },
             Record::Device(Arc::new(device)),
             Record::Broker(Arc::new(broker)),
             Record::Operation(Arc::new(operation)),

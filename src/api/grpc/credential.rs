@@ -68,8 +68,7 @@ fn selected<'a>(
         (request.space_id.is_empty() || owner.space().as_str() == request.space_id)
             && catalog.folder_of(owner).is_some_and(|folder| reader.allows_in(folder, ApiAction::Read))
     };
-    let of_entity =
-        |(owner, _): &(&Owner, _)| request.entity_id.is_empty() || owner.id() == request.entity_id;
+    let of_entity = |(owner, _): &(Owner, _)| request.entity_id.is_empty() || owner.id() == request.entity_id;
     let mut found = Vec::new();
     for (owner, certificate) in catalog.all_certificates().filter(of_entity) {
         let Some(owner) = catalog.principal(owner.id()).filter(is_selected) else { continue };

@@ -65,7 +65,7 @@ pub enum Record {
     },
     Password {
         owner: Owner,
-        password: Arc<Password>,
+        password: Password,
     },
     /// A data stream export.
     Export(Arc<Export>),
@@ -86,7 +86,7 @@ pub enum Record {
     /// When a device was last seen.
     Monitoring {
         device: DeviceId,
-        monitoring: Arc<MonitoringRecord>,
+        monitoring: MonitoringRecord,
         /// When the device's silence timer started.
         heard: Reading,
     },
@@ -191,12 +191,11 @@ impl Catalog {
     pub fn records(&self) -> impl Iterator<Item = Record> {
         let certificates = self
             .all_certificates()
-            .map(|(owner, it)| Record::Certificate { owner: owner.clone(), certificate: Arc::clone(it) });
-        let passwords = self.credentials.iter().flat_map(|(owner, held)| {
-            held.passwords.iter().map(|password| Record::Password {
-                owner: owner.clone(),
-                password: Arc::new(password.clone()),
-            })
+            .map(|(owner, it)| Record::Certificate { owner, certificate: Arc::clone(it) });
+        let passwords = self.all_credentials().flat_map(|(owner, held)| {
+            held.passwords
+                .iter()
+                .map(move |it| Record::Password { owner: owner.clone(), password: it.clone() })
         });
         let rules = self.rules.iter();
         let rules = rules
@@ -205,10 +204,10 @@ impl Catalog {
             .messages
             .iter()
             .map(|(space, message)| Record::Message { space: space.clone(), message: Arc::clone(message) });
-        let monitoring = self.monitoring.iter().map(|(device, monitoring, heard)| Record::Monitoring {
+        let monitoring = self.devices.activities().map(|(device, activity)| Record::Monitoring {
             device: device.clone(),
-            monitoring: Arc::new(monitoring),
-            heard,
+            monitoring: activity.record(),
+            heard: activity.heard,
         });
         std::iter::once(Record::Limits(self.limits.clone()))
             .chain(self.has_format_4.then_some(Record::Format4))
@@ -251,8 +250,8 @@ impl Catalog {
         let (messages, message_bytes) = self.stored_message_totals();
         let (pending, finished) = (&self.mailboxes.open, &self.mailboxes.done);
         let tables = [
-            self.registries.len() + self.devices.len() + self.brokers.len() + self.credentials.len(),
-            self.operations.len() + self.idempotency.len() + self.tokens.len() + self.monitoring.len(),
+            self.registries.len() + self.devices.weight() + self.brokers.len() + self.space_credentials.len(),
+            self.operations.len() + self.idempotency.len() + self.tokens.len(),
             self.sessions.count() + self.persistent.sessions.count(),
             self.wills.table.len() + self.spool.entries.len(),
         ];

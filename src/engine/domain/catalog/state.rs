@@ -8,13 +8,12 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use smol_str::SmolStr;
 
-use super::clients::activity::ActivityTable;
 use super::clients::message_table::Messages;
 use super::clients::session_table::Sessions;
 use super::command::CommandPart;
 use super::device_commands::mailbox_table::Mailboxes;
 use super::endings::ending_table::EndingTable;
-use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, Resource};
+use super::entity::{Broker, Export, Owner, Registry, RegistryRules, Resource};
 use super::fairness::usage_table::UsageTable;
 use super::outgoing::output_table::OutputTable;
 use super::provisioning::identity_table::IdentityTable;
@@ -26,8 +25,9 @@ use super::queries::orders::{
 use super::queries::record_index::RecordIndex;
 use super::queues::spool_table::Spool;
 use super::rejection::Rejection;
+use super::resources::device_table::DeviceTable;
 use super::resources::expiry_index::ExpiryIndex;
-use super::resources::held_credentials::CredentialTable;
+use super::resources::held_credentials::Credentials;
 use super::resources::label_index::LabelIndex;
 use super::resources::login_index::LoginIndex;
 use super::resources::operation::{IdempotencyKey, IdempotencyRecord};
@@ -57,16 +57,16 @@ pub struct Catalog {
     pub(super) limits: CatalogLimits,
     pub(super) usage: UsageTable,
     pub(super) registries: OrdMap<RegistryId, Arc<Registry>>,
-    pub(super) devices: OrdMap<DeviceId, Arc<Device>>,
+    pub(super) devices: DeviceTable,
     pub(super) brokers: OrdMap<BrokerId, Arc<Broker>>,
-    pub(super) credentials: CredentialTable,
+    /// The credentials of the registries and brokers that have any.
+    pub(super) space_credentials: OrdMap<Owner, Credentials>,
     pub(super) exports: OrdMap<ExportId, Arc<Export>>,
     pub(super) rules: OrdMap<RegistryId, Arc<RegistryRules>>,
     pub(super) operations: RecordIndex<OperationsById>,
     pub(super) idempotency: OrdMap<(SmolStr, IdempotencyKey), Arc<IdempotencyRecord>>,
     pub(super) tokens: OrdMap<TokenId, Arc<ApiToken>>,
     pub(super) messages: Messages,
-    pub(super) monitoring: ActivityTable,
     pub(super) silence: SilenceTable,
     /// The sessions of open connections.
     pub(super) sessions: Sessions,
@@ -347,7 +347,7 @@ impl Catalog {
     pub(super) fn check_exists(&self, owner: &Owner) -> Result<(), Rejection> {
         let exists = match owner {
             Owner::Registry(id) => self.registries.contains_key(id),
-            Owner::Device(id) => self.devices.contains_key(id),
+            Owner::Device(id) => self.devices.get(id).is_some(),
             Owner::Broker(id) => self.brokers.contains_key(id),
         };
         if exists { Ok(()) } else { Err(not_found(owner.resource(), owner.id())) }

@@ -348,7 +348,7 @@ fn record_from_wire(item: Item) -> Result<Record, WireError> {
         },
         Item::Password(owned) => Record::Password {
             owner: owner_from_wire(owned.owner)?,
-            password: Arc::new(password_from_wire(required(owned.password, "password")?)),
+            password: password_from_wire(required(owned.password, "password")?),
         },
         Item::Export(export) => Record::Export(Arc::new(export_from_wire(export))),
         Item::Rules(stored) => Record::Rules {
@@ -367,7 +367,7 @@ fn record_from_wire(item: Item) -> Result<Record, WireError> {
         },
         Item::Monitoring(seen) => Record::Monitoring {
             device: DeviceId::new(seen.device_id),
-            monitoring: Arc::new(monitoring_from_wire(seen.monitoring)?),
+            monitoring: monitoring_from_wire(seen.monitoring)?,
             heard: seen.heard,
         },
         Item::Silence(item) => Record::Silence(silence_item_from_wire(item)?),

@@ -95,7 +95,7 @@ impl Catalog {
             self.replace_aliases(registry_id, id, &TopicAliases::new(), topic_aliases);
         }
         self.count_device(device);
-        self.devices.insert(id.clone(), Arc::clone(device));
+        self.devices.add(device);
         Ok(())
     }
 

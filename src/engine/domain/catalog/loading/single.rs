@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use crate::domain::catalog::clients::activity::Activity;
 use crate::domain::catalog::entity::{Export, Owner, Resource};
 use crate::domain::catalog::record::Record;
 use crate::domain::catalog::rejection::Rejection;
-use crate::domain::catalog::state::{Catalog, NameScope};
-use crate::domain::credential::Certificate;
+use crate::domain::catalog::state::{Catalog, NameScope, not_found};
+use crate::domain::credential::{Certificate, Password};
 use crate::domain::running_time::PauseChange;
 use crate::domain::token::ApiToken;
 
@@ -35,16 +36,7 @@ impl Catalog {
             Record::Certificate { owner, certificate } => {
                 self.insert_checked_certificate(&owner, certificate)?
             }
-            Record::Password { owner, password } => {
-                self.check_exists(&owner)?;
-                self.credentials.change(&owner, |held| {
-                    let is_new = held.passwords.iter().all(|held| held.id != password.id);
-                    check_new(is_new, Resource::Password, password.id.as_str())?;
-                    held.passwords.reserve_exact(1);
-                    held.passwords.push(Arc::unwrap_or_clone(password));
-                    Ok::<(), Rejection>(())
-                })?;
-            }
+            Record::Password { owner, password } => self.insert_checked_password(&owner, password)?,
             Record::Export(export) => self.insert_checked_export(&export)?,
             Record::Rules { registry, rules } => {
                 self.existing_registry(&registry)?;
@@ -59,7 +51,7 @@ impl Catalog {
             Record::Token(token) => self.insert_checked_token(&token)?,
             Record::Monitoring { device, monitoring, heard } => {
                 self.require_device(device.as_str())?;
-                self.monitoring.insert(device, &monitoring, heard);
+                self.devices.change(&device, |it| it.activity = Some(Activity::new(&monitoring, heard)));
             }
             Record::Silence(item) => self.insert_silence_item(item)?,
             Record::Epoch { node, epoch } => self.insert_epoch(node, epoch)?,
@@ -112,6 +104,16 @@ impl Catalog {
         }
         self.insert_certificate(owner, certificate);
         Ok(())
+    }
+
+    fn insert_checked_password(&mut self, owner: &Owner, password: Password) -> Result<(), Rejection> {
+        let result = self.change_credentials(owner, |held| {
+            let is_new = held.passwords.iter().all(|held| held.id != password.id);
+            check_new(is_new, Resource::Password, password.id.as_str())?;
+            held.add_password(password);
+            Ok(())
+        });
+        result.unwrap_or_else(|| Err(not_found(owner.resource(), owner.id())))
     }
 
     fn insert_checked_token(&mut self, token: &Arc<ApiToken>) -> Result<(), Rejection> {

@@ -201,8 +201,8 @@ impl Catalog {
         own: ExternalOwner,
         adopts: bool,
     ) -> Result<(Option<ExternalOwner>, bool), ProvisioningError> {
-        let has_credentials =
-            self.credentials.contains(&Owner::Device(device.clone())) || self.provisioned(device).is_some();
+        let has_credentials = self.credentials_of(&Owner::Device(device.clone())).is_some()
+            || self.provisioned(device).is_some();
         let exists = |source: &IdentitySource| match source {
             IdentitySource::Issuer(url) => self.issuer_by_url(url).is_some(),
             IdentitySource::Authenticator(name) => self.authenticator(name).is_some(),

@@ -246,7 +246,7 @@ impl Catalog {
             )
         };
         let operations = || self.operations_of(&owner, &PageRequest::first(usize::MAX)).items;
-        self.credentials.contains(&owner)
+        self.credentials_of(&owner).is_some()
             || self.external_owner(device).is_some()
             || self.monitoring(device).is_some_and(|seen| seen.last_auth_time.is_some())
             || operations().iter().any(|operation| is_removal(&operation.metadata))
@@ -311,7 +311,7 @@ impl Catalog {
     /// can still use them.
     pub(in crate::domain::catalog) fn retire_certificates(&mut self, device: &Device) {
         let Some(known) = self.provisioning.get_mut(&device.registry_id) else { return };
-        let held = self.credentials.get(&Owner::Device(device.id.clone()));
+        let held = self.devices.record(device.id.as_str()).map(|record| &record.credentials);
         known.retired.extend(held.into_iter().flat_map(|held| &held.certificates).map(|it| identity(it)));
     }
 

@@ -8,10 +8,11 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use imbl::OrdMap;
 use smol_str::SmolStr;
 
+use super::orders::DevicesByAge;
 use super::page::PageError;
+use super::record_index::RecordIndex;
 use crate::domain::catalog::entity::Device;
 use crate::domain::catalog::state::Catalog;
 
@@ -118,8 +119,8 @@ fn stored_form(value: &str) -> String {
 /// The search index: all devices, sorted by name and then ID.
 #[derive(Debug)]
 pub struct DeviceDirectory {
-    /// The device table that the index was built from.
-    devices: OrdMap<DeviceId, Arc<Device>>,
+    /// The devices that the index was built from. Unlike the catalog's table, these do not change when a device wakes.
+    devices: RecordIndex<DevicesByAge>,
     entries: Vec<DirectoryEntry>,
     /// The names, IDs and labels of all devices, in lower case.
     text: String,
@@ -139,7 +140,7 @@ struct DirectoryEntry {
 impl DeviceDirectory {
     /// Builds the index. Takes tens of milliseconds for tens of thousands of devices.
     pub fn new(catalog: &Catalog) -> Self {
-        let mut sorted: Vec<&Arc<Device>> = catalog.devices.values().collect();
+        let mut sorted: Vec<&Arc<Device>> = catalog.index.devices_by_registry.iter().collect();
         sorted.sort_unstable_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
         let (mut text, mut registries) = (String::new(), HashMap::new());
         let entry = |device: &Arc<Device>| {
@@ -155,12 +156,12 @@ impl DeviceDirectory {
         let positions = positions.collect();
         // The text is ASCII, so changing its case preserves the offsets.
         text.make_ascii_lowercase();
-        Self { devices: catalog.devices.clone(), entries, text, positions, registries }
+        Self { devices: catalog.index.devices_by_registry.clone(), entries, text, positions, registries }
     }
 
     /// Whether the index is up to date with the catalog's devices.
     pub fn is_of(&self, catalog: &Catalog) -> bool {
-        self.devices.ptr_eq(&catalog.devices)
+        self.devices.ptr_eq(&catalog.index.devices_by_registry)
     }
 
     /// Runs a search. `catalog` supplies the online status and the folders.

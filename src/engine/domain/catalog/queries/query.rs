@@ -14,6 +14,7 @@ use super::record_index::{RecordIndex, RecordOrder, id_key};
 use crate::domain::catalog::entity::{Broker, Device, Export, Owner, Registry, RegistryStatus, Resource};
 use crate::domain::catalog::rejection::Rejection;
 use crate::domain::catalog::resources::aliases::AliasMatch;
+use crate::domain::catalog::resources::device_table::DeviceRecord;
 use crate::domain::catalog::resources::operation::Operation;
 use crate::domain::catalog::state::{Catalog, NameScope, not_found};
 use crate::domain::credential::{Certificate, CertificateDigest, Fingerprint, Password};
@@ -122,7 +123,7 @@ impl Catalog {
 
     /// When a device was last seen; `None` if never.
     pub fn monitoring(&self, device: &DeviceId) -> Option<MonitoringRecord> {
-        self.monitoring.get(device)
+        self.devices.activity(device).map(|activity| activity.record())
     }
 
     /// Every registry, sorted by ID.
@@ -255,7 +256,7 @@ impl Catalog {
     /// [`Rejection::NotFound`] if there is no such entity.
     pub fn certificates_of(&self, owner: &Owner) -> Result<&[Arc<Certificate>], Rejection> {
         self.check_exists(owner)?;
-        Ok(self.credentials.get(owner).map(|held| held.certificates.as_slice()).unwrap_or_default())
+        Ok(self.credentials_of(owner).map(|held| &*held.certificates).unwrap_or_default())
     }
 
     /// The passwords of an entity, in the order in which they were added.
@@ -264,7 +265,7 @@ impl Catalog {
     /// [`Rejection::NotFound`] if there is no such entity.
     pub fn passwords_of(&self, owner: &Owner) -> Result<&[Password], Rejection> {
         self.check_exists(owner)?;
-        Ok(self.credentials.get(owner).map(|held| held.passwords.as_slice()).unwrap_or_default())
+        Ok(self.credentials_of(owner).map(|held| &*held.passwords).unwrap_or_default())
     }
 
     /// The data stream export of a registry, if it has one.
@@ -281,16 +282,21 @@ impl Catalog {
     pub fn by_certificate(&self, digest: &CertificateDigest) -> Option<CertificateMatch> {
         let owner = self.index.certificates.get(digest)?;
         let principal = self.principal(owner.id())?;
-        let certificates = &self.credentials.get(owner)?.certificates;
+        let certificates = &self.credentials_of(owner)?.certificates;
         let certificate = certificates.iter().find(|certificate| certificate.digest == *digest)?;
         Some(CertificateMatch { principal, fingerprint: certificate.fingerprint.clone() })
     }
 
     /// Looks up an entity and its passwords by username (U-A7).
     pub fn login(&self, id: &str) -> Option<Login<'_>> {
+        if let Some(DeviceRecord { device, credentials, .. }) = self.devices.record(id) {
+            let principal =
+                Principal::Device { device: device.id.clone(), registry: device.registry_id.clone() };
+            return Some(Login { principal, passwords: &credentials.passwords });
+        }
         let principal = self.principal(id)?;
-        let held = self.credentials.get(&owner_of(&principal));
-        let passwords = held.map(|held| held.passwords.as_slice()).unwrap_or_default();
+        let held = self.credentials_of(&owner_of(&principal));
+        let passwords = held.map(|held| &*held.passwords).unwrap_or_default();
         Some(Login { principal, passwords })
     }
 

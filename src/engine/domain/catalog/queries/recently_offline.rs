@@ -35,7 +35,7 @@ impl Catalog {
         if search.is_online != Some(false) || !search.text.is_empty() || total < self.devices.len() / 2 {
             return None;
         }
-        let times = self.monitoring.iter().filter_map(|(id, record, _)| Some((record.offline_since()?, id)));
+        let times = self.devices.activities().filter_map(|(id, it)| Some((it.record().offline_since()?, id)));
         let mut times: BinaryHeap<_> = times.collect();
         let mut found: Vec<(Reverse<Timestamp>, &Arc<Device>)> = Vec::new();
         while let Some((at, id)) = times.pop() {

@@ -50,6 +50,11 @@ impl<O: RecordOrder> RecordIndex<O> {
         self.0.get(&key as &dyn HasKey).map(|entry| &entry.0)
     }
 
+    /// Whether one index is a clone of the other, and neither has changed since.
+    pub(in crate::domain::catalog) fn ptr_eq(&self, other: &Self) -> bool {
+        self.0.ptr_eq(&other.0)
+    }
+
     pub(in crate::domain::catalog) fn len(&self) -> usize {
         self.0.len()
     }

@@ -25,8 +25,8 @@ impl Catalog {
         input: NewCertificate,
     ) -> Changed {
         self.check_exists(&owner)?;
-        let held = self.credentials.get(&owner);
-        let certificates = held.map(|held| held.certificates.as_slice()).unwrap_or_default();
+        let held = self.credentials_of(&owner);
+        let certificates = held.map(|held| &*held.certificates).unwrap_or_default();
         check_count(
             certificates.len(),
             Some(self.limits.certificates_per_entity_max),
@@ -67,10 +67,11 @@ impl Catalog {
     ) -> Result<Arc<Certificate>, Rejection> {
         self.check_exists(owner)?;
         let missing = || not_found(Resource::Certificate, fingerprint.as_str());
-        let held = self.credentials.get(owner).ok_or_else(missing)?;
+        let held = self.credentials_of(owner).ok_or_else(missing)?;
         let found =
             held.certificates.iter().position(|held| held.fingerprint == *fingerprint).ok_or_else(missing)?;
-        let removed = self.change_certificates(owner, |held| held.certificates.remove(found));
+        let removed =
+            self.change_certificates(owner, |held| held.remove_certificate(found)).ok_or_else(missing)?;
         self.index.certificates.remove(&removed.digest);
         let credential = CredentialReference::Certificate(removed.digest);
         self.end_sessions_of_credential(owner, &credential, events);
@@ -84,8 +85,8 @@ impl Catalog {
         digest: &CertificateDigest,
         at: Timestamp,
     ) {
-        let Some(owner) = self.index.certificates.get(digest) else { return };
-        self.credentials.change(owner, |held| {
+        let Some(owner) = self.index.certificates.get(digest).cloned() else { return };
+        self.change_credentials(&owner, |held| {
             if let Some(certificate) = held.certificates.iter_mut().find(|it| it.digest == *digest) {
                 let used = Arc::make_mut(certificate);
                 used.last_used_at = used.last_used_at.max(Some(at));
@@ -99,11 +100,9 @@ impl Catalog {
     }
 
     /// All certificates with their owners.
-    pub fn all_certificates(&self) -> impl Iterator<Item = (&Owner, &Arc<Certificate>)> {
-        let all = self
-            .credentials
-            .iter()
-            .flat_map(|(owner, held)| held.certificates.iter().map(move |it| (owner, it)));
+    pub fn all_certificates(&self) -> impl Iterator<Item = (Owner, &Arc<Certificate>)> {
+        let all = self.all_credentials();
+        let all = all.flat_map(|(owner, held)| held.certificates.iter().map(move |it| (owner.clone(), it)));
         // Ending at the last certificate skips a fleet that has only passwords.
         all.take(self.certificate_count())
     }
@@ -115,8 +114,8 @@ impl Catalog {
         input: NewPassword,
     ) -> Changed {
         self.check_exists(&owner)?;
-        let held = self.credentials.get(&owner);
-        let passwords = held.map(|held| held.passwords.as_slice()).unwrap_or_default();
+        let held = self.credentials_of(&owner);
+        let passwords = held.map(|held| &*held.passwords).unwrap_or_default();
         check_count(passwords.len(), Some(self.limits.passwords_per_entity_max), Limit::PasswordsPerEntity)?;
         if passwords.iter().any(|held| held.id == input.id) {
             let id = SmolStr::new(input.id.as_str());
@@ -136,9 +135,9 @@ impl Catalog {
     ) -> Changed {
         self.check_exists(&owner)?;
         let missing = || not_found(Resource::Password, id.as_str());
-        let held = self.credentials.get(&owner).ok_or_else(missing)?;
+        let held = self.credentials_of(&owner).ok_or_else(missing)?;
         let found = held.passwords.iter().position(|held| held.id == id).ok_or_else(missing)?;
-        self.credentials.change(&owner, |held| held.passwords.remove(found));
+        self.change_credentials(&owner, |held| held.remove_password(found));
         self.note_removal(&owner, None);
         let credential = CredentialReference::Password(id.clone());
         self.end_sessions_of_credential(&owner, &credential, events);
@@ -210,16 +209,16 @@ impl Catalog {
         certificate: Arc<Certificate>,
     ) {
         self.index.certificates.insert(certificate.digest, owner.clone());
-        self.change_certificates(owner, |held| held.certificates.push(certificate));
+        self.change_certificates(owner, |held| held.add_certificate(certificate));
     }
 
     pub(in crate::domain::catalog) fn insert_password(&mut self, owner: &Owner, password: Password) {
-        self.credentials.change(owner, |held| held.passwords.push(password));
+        self.change_credentials(owner, |held| held.add_password(password));
     }
 
     /// Removes all credentials of an entity that is being deleted.
     pub(super) fn remove_credentials(&mut self, owner: &Owner) {
-        let held = self.change_certificates(owner, std::mem::take);
+        let held = self.change_certificates(owner, std::mem::take).unwrap_or_default();
         for certificate in &held.certificates {
             self.index.certificates.remove(&certificate.digest);
         }

@@ -50,27 +50,28 @@ impl Catalog {
         Ok((OperationMetadata::CreateDevice { id }, OperationResponse::Device(device)))
     }
 
-    /// Inserts a new device into the table and its indices. The registry must exist.
+    /// Inserts a device into the table and its indices. The registry must exist. An earlier version of the device must
+    /// have gone through [`Self::unindex_device`], and passes on its credentials and activity.
     pub(in crate::domain::catalog) fn insert_device(&mut self, device: &Arc<Device>) {
         let registry_id = &device.registry_id;
         self.replace_aliases(registry_id, &device.id, &TopicAliases::new(), &device.topic_aliases);
         self.count_device(device);
-        self.store_device(device);
+        self.store_device(None, device);
     }
 
     /// Stores a device, or a new version of a device whose old name was removed from the index.
-    fn store_device(&mut self, device: &Arc<Device>) {
+    fn store_device(&mut self, before: Option<&Device>, device: &Arc<Device>) {
         if !device.name.is_empty() {
             self.index.devices_by_name.insert(device);
         }
         self.index.devices_by_registry.insert(device);
-        let before = self.devices.insert(device.id.clone(), Arc::clone(device));
-        self.index.labels.replace(before.as_deref(), Some(device));
-        self.recount_expiry(before.as_deref(), device);
+        self.devices.store(device);
+        self.index.labels.replace(before, Some(device));
+        self.recount_expiry(before, device);
     }
 
-    /// Undoes [`Self::insert_device`].
-    pub(super) fn take_out_device(&mut self, device: &Device) {
+    /// Removes a device from all indices and counts, but not from the table.
+    pub(super) fn unindex_device(&mut self, device: &Device) {
         let registry_id = &device.registry_id;
         self.replace_aliases(registry_id, &device.id, &device.topic_aliases, &TopicAliases::new());
         self.index.devices_by_name.remove_record(device);
@@ -78,7 +79,6 @@ impl Catalog {
         self.uncount_device(device);
         self.uncount_expiry(device);
         self.index.labels.replace(Some(device), None);
-        self.devices.remove(&device.id);
     }
 
     /// As [`Self::update_device`]. The labels that the update writes stop being copies of claims.
@@ -138,7 +138,7 @@ impl Catalog {
         self.traits_changed(&before, &device, events);
         self.update_device_timer(&before, &device);
         let device = Arc::new(device);
-        self.store_device(&device);
+        self.store_device(Some(&before), &device);
         if device != before {
             self.note_lifecycle(
                 (&device.registry_id, &device.id),
@@ -185,12 +185,12 @@ impl Catalog {
         self.remove_credentials(&Owner::Device(id.clone()));
         let space = SpaceId::Registry(registry_id.clone());
         self.change_messages(&space, |messages| messages.remove_device(&registry_id, &id));
-        self.monitoring.remove(&id);
         self.silence.remove_mark(&registry_id, &id);
         let principal = Principal::Device { device: id.clone(), registry: registry_id.clone() };
         self.end_sessions_of(&principal, events);
         self.note_lifecycle((&registry_id, &id), LifecycleKind::Deleted, None, None, events);
-        self.take_out_device(&device);
+        self.unindex_device(&device);
+        self.devices.remove(&id);
         events.push(Event::EntityDeleted { principal });
         events.push(Event::NamesChanged { registry: registry_id });
         Ok((OperationMetadata::DeleteDevice { id }, OperationResponse::Empty))

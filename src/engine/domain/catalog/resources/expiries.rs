@@ -12,7 +12,7 @@ use crate::domain::visits;
 impl Catalog {
     /// The expiry of the device's certificate that expires last, among those whose expiry is known.
     pub fn certificate_expiry(&self, device: &Device) -> Option<CertificateExpiry> {
-        let held = self.credentials.get(&Owner::Device(device.id.clone()))?;
+        let held = &self.devices.record(device.id.as_str())?.credentials;
         let certificates = held.certificates.iter().inspect(|_| visits::note());
         certificates.filter_map(|it| CertificateExpiry::of_pem(&it.certificate_data)).max()
     }
@@ -33,17 +33,17 @@ impl Catalog {
         self.index.expiries.next_expiry_s(registry, now)
     }
 
-    /// Changes an owner's certificates, and updates the index.
+    /// Changes an owner's certificates, and updates the index. `None` if the owner does not exist.
     pub(super) fn change_certificates<T>(
         &mut self,
         owner: &Owner,
         change: impl FnOnce(&mut Credentials) -> T,
-    ) -> T {
+    ) -> Option<T> {
         let Some(device) = self.devices.get(owner.id()).map(Arc::clone) else {
-            return self.credentials.change(owner, change);
+            return self.change_credentials(owner, change);
         };
         self.uncount_expiry(&device);
-        let result = self.credentials.change(owner, change);
+        let result = self.change_credentials(owner, change);
         self.count_expiry(&device);
         result
     }

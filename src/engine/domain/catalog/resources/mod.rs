@@ -1,10 +1,11 @@
 //! Resources that the API manages, and the changes to them.
 //!
-//! Reading order: [`registries`], [`devices`] and [`brokers`], with their [`attributes`], [`entries`], [`aliases`] and
-//! [`rules`]; [`credentials`] in their [`held_credentials`], added as [`new_credentials`]; API [`tokens`] with their
-//! [`login_index`]; [`put`] for fleet files ([`put_command`], [`put_result`]); [`parts`] for commands that exceed one
-//! log entry. [`operation`] and [`history`] record API changes. [`applications`] and the [`label_index`] serve rules
-//! for users and services. Registries and brokers have [`space_settings`], which the [`setting_table`] lists.
+//! Reading order: [`registries`], [`devices`] in their [`device_table`] and [`brokers`], with their [`attributes`],
+//! [`entries`], [`aliases`] and [`rules`]; [`credentials`], added as [`new_credentials`], kept as [`held_credentials`]
+//! and found by [`credential_lookup`]; API [`tokens`] with their [`login_index`]; [`put`] for fleet files
+//! ([`put_command`], [`put_result`]); [`parts`] for commands that exceed one log entry. [`operation`] and [`history`]
+//! record API changes. [`applications`] and the [`label_index`] serve rules for users and services. Registries and
+//! brokers have [`space_settings`], which the [`setting_table`] lists.
 //! Operations describe their [`removals`], and the [`removal_index`] finds the [`revivals`] of a fleet file.
 //! [`expiries`] and the [`expiry_index`] count expiring device certificates.
 
@@ -12,7 +13,9 @@ pub(super) mod aliases;
 pub(super) mod applications;
 pub(super) mod attributes;
 pub(super) mod brokers;
+pub(super) mod credential_lookup;
 pub(super) mod credentials;
+pub(super) mod device_table;
 pub(super) mod devices;
 pub(super) mod entries;
 pub(super) mod expiries;

@@ -230,7 +230,7 @@ impl Catalog {
     /// Makes a session refer to the catalog's copy of its password's ID. Imported IDs are too long to be stored inline.
     fn share_password_id(&self, session: &mut Session) {
         if let CredentialReference::Password(id) = &mut session.credential
-            && let Some(held) = self.credentials.get(&owner_of(&session.principal))
+            && let Some(held) = self.credentials_of(&owner_of(&session.principal))
             && let Some(password) = held.passwords.iter().find(|password| password.id == *id)
         {
             id.clone_from(&password.id);

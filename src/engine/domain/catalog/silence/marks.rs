@@ -88,7 +88,8 @@ impl Catalog {
         }
         let threshold_s = threshold_s?;
         // A device that has never connected has no timer.
-        let start = self.monitoring.heard(&device.id)?.max(*self.silence.watching.get(&device.registry_id)?);
+        let start =
+            self.devices.activity(&device.id)?.heard.max(*self.silence.watching.get(&device.registry_id)?);
         self.silence.clock.is_overdue(start, threshold_s).then_some(SilenceStep::Mark { threshold_s })
     }
 
@@ -103,7 +104,7 @@ impl Catalog {
         if self.waits_for_spool(registry) {
             return;
         }
-        let last_report = self.monitoring.get(id).and_then(|record| record.last_pub_activity_time);
+        let last_report = self.monitoring(id).and_then(|record| record.last_pub_activity_time);
         let mut details = SilenceDetails { last_report, threshold_s: None, has_reported: None };
         let kind = match step {
             SilenceStep::Mark { threshold_s } => {

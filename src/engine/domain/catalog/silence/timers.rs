@@ -59,9 +59,13 @@ impl Catalog {
         let is_enabled = before.is_disabled && !after.is_disabled;
         if self.silence.watching.contains_key(&after.registry_id)
             && (is_enabled || self.silence_threshold_s(before) != self.silence_threshold_s(after))
-            && let Some(record) = self.monitoring.get(&after.id)
         {
-            self.monitoring.insert(after.id.clone(), &record, self.silence.clock.now());
+            let now = self.silence.clock.now();
+            self.devices.change(&after.id, |record| {
+                if let Some(activity) = &mut record.activity {
+                    activity.heard = now;
+                }
+            });
         }
     }
 

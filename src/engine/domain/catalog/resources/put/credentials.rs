@@ -37,7 +37,7 @@ impl Catalog {
         found: &mut Vec<Difference>,
     ) -> Result<CredentialsPlan, Rejection> {
         let nothing = Credentials::default();
-        let held = self.credentials.get(owner).unwrap_or(&nothing);
+        let held = self.credentials_of(owner).unwrap_or(&nothing);
         let mut plan = CredentialsPlan::default();
         if wanted.is_all {
             // Keep a provisioned certificate, because fleet files do not list those.

@@ -393,7 +393,7 @@ impl Catalog {
         events: &mut Vec<Event>,
     ) -> (OperationMetadata, OperationResponse) {
         match before {
-            Some(before) => self.take_out_device(before),
+            Some(before) => self.unindex_device(before),
             None => self.forget_predecessor(&device),
         }
         self.insert_device(&device);

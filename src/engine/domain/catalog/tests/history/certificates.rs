@@ -47,7 +47,7 @@ impl Generator {
             0..3 => Change::AddCertificate { owner: Owner::Device(DeviceId::new(id)), certificate },
             3..6 => {
                 let all = self.catalog.all_certificates();
-                let all: Vec<_> = all.map(|(owner, it)| (owner.clone(), it.fingerprint.clone())).collect();
+                let all: Vec<_> = all.map(|(owner, it)| (owner, it.fingerprint.clone())).collect();
                 let (owner, fingerprint) = self.pick_if_any(&all)?;
                 Change::DeleteCertificate { owner, fingerprint }
             }
