@@ -205,6 +205,7 @@ impl Space {
             let is_new = fresh.insert(&interest, session, granted);
             monitoring += usize::from(is_new && interest.is_monitoring());
         }
+        fresh.compact();
         self.reindexing.cancel();
         let mut index = self.index.write();
         let old = std::mem::replace(&mut *index, fresh);

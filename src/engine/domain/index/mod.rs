@@ -113,6 +113,11 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         is_new
     }
 
+    /// Rebuilds the map of devices with full nodes. Inserting devices in ascending order leaves them half empty.
+    pub fn compact(&mut self) {
+        self.devices = std::mem::take(&mut self.devices).into_iter().collect();
+    }
+
     /// Removes a subscription. Returns whether there was one.
     pub fn remove(&mut self, interest: &Interest, subscriber: K) -> bool {
         let own = Subscriber { key: subscriber, form: interest.form };

@@ -9,6 +9,7 @@ use smol_str::SmolStr;
 
 use crate::domain::address::DEVICES;
 use crate::domain::catalog::entity::StoredMessage;
+use crate::domain::catalog::queries::insertion_order::leaf_filling;
 use crate::domain::catalog::rejection::{Limit, Rejection};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::principal::SpaceId;
@@ -147,6 +148,30 @@ impl Messages {
         }
     }
 
+    /// Like [`Self::insert`] for each message. Faster if these are all messages of the space in the order of their
+    /// topics, as in a snapshot.
+    pub(in crate::domain::catalog) fn load(&mut self, space: &SpaceId, messages: &[&Arc<StoredMessage>]) {
+        if self.by_space.contains_key(space) || !messages.is_sorted_by(|a, b| a.topic < b.topic) {
+            return messages.iter().for_each(|message| self.insert(space, Arc::clone(message)));
+        }
+        let topics = leaf_filling(messages).map(|it| (Arc::clone(&it.topic), Arc::clone(it)));
+        self.by_space.insert(space.clone(), topics.collect());
+        for group in
+            messages.chunk_by(|a, b| entity_prefix(&a.topic).is_some_and(|it| b.topic.starts_with(it)))
+        {
+            for message in group {
+                self.bytes += message.counted_bytes();
+                self.expiring
+                    .extend(message.expires_at().map(|at| (at, space.clone(), Arc::clone(&message.topic))));
+            }
+            if !group[0].topic.starts_with('$') {
+                self.count(space, group[0]);
+            } else if group.len() > UNCOUNTED_TOPICS_MAX {
+                self.counts.extend(Holder::of(group[0]).map(|holder| (holder, group.len() as u64)));
+            }
+        }
+    }
+
     pub(in crate::domain::catalog) fn remove(&mut self, space: &SpaceId, topic: &str) {
         let Some(topics) = self.by_space.get_mut(space) else { return };
         let Some(old) = topics.remove(topic) else { return };
@@ -177,9 +202,7 @@ impl Messages {
 
     /// The topics of the entity that a permanent topic belongs to, up to one more than [`UNCOUNTED_TOPICS_MAX`].
     fn uncounted_topics(&self, space: &SpaceId, topic: &str) -> u64 {
-        let end_of_id = topic.match_indices('/').nth(1).filter(|_| topic.starts_with('$'));
-        let (Some(topics), Some((end, _))) = (self.by_space.get(space), end_of_id) else { return 0 };
-        let prefix = &topic[..=end];
+        let (Some(topics), Some(prefix)) = (self.by_space.get(space), entity_prefix(topic)) else { return 0 };
         let later = topics.range::<_, str>((Bound::Included(prefix), Bound::Unbounded));
         later.take_while(|(topic, _)| topic.starts_with(prefix)).take(UNCOUNTED_TOPICS_MAX + 1).count() as u64
     }
@@ -237,6 +260,12 @@ impl Messages {
         }
         self.counts.remove(&Holder::Entity(space.as_str().into()));
     }
+}
+
+/// The first two levels of a permanent topic, with the slash after them.
+fn entity_prefix(topic: &str) -> Option<&str> {
+    let (end, _) = topic.match_indices('/').nth(1).filter(|_| topic.starts_with('$'))?;
+    Some(&topic[..=end])
 }
 
 impl StoredMessage {

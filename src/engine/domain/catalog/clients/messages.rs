@@ -207,15 +207,13 @@ impl Catalog {
         }
     }
 
-    /// Restores a message from a snapshot. Retained messages are kept even if the registry no longer has topic rules.
-    pub(in crate::domain::catalog) fn insert_message(
-        &mut self,
+    /// Checks a message from a snapshot. Retained messages are kept even if the registry no longer has topic rules.
+    pub(in crate::domain::catalog) fn check_restored_message(
+        &self,
         space: &SpaceId,
-        message: Arc<StoredMessage>,
+        message: &StoredMessage,
     ) -> Result<(), Rejection> {
-        self.storable_topic(space, &message.topic, message.publishing_device())?;
-        self.change_messages(space, |messages| messages.insert(space, message));
-        Ok(())
+        self.storable_topic(space, &message.topic, message.publishing_device()).map(drop)
     }
 
     /// Parses the topic, and checks that it can be stored and that its space, device and publisher exist.

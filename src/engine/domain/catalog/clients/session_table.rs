@@ -11,6 +11,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 use crate::domain::address::LIFECYCLE;
+use crate::domain::catalog::queries::insertion_order::leaf_filling;
 use crate::domain::credential::CredentialReference;
 use crate::domain::id::{DeviceId, RegistryId, TokenId};
 use crate::domain::principal::{Principal, SpaceId};
@@ -291,6 +292,35 @@ impl<State: Clone> Sessions<State> {
         self.table.insert(session.id, (session, state));
     }
 
+    /// Adds persistent sessions from a snapshot, which lists them in the order of their IDs.
+    ///
+    /// # Errors
+    /// A session that has the same ID as another, or the same identity and client ID. The table is then inconsistent.
+    pub(in crate::domain::catalog) fn load(
+        &mut self,
+        entries: &mut [(Arc<Session>, State)],
+    ) -> Result<(), Arc<Session>> {
+        share_equal_subscriptions(entries);
+        let was_empty = self.table.is_empty();
+        let mut keys = Vec::with_capacity(entries.len());
+        for entry @ (session, _) in leaf_filling(entries) {
+            self.add_to_counts(session);
+            keys.push(owner_key(session));
+            if self.table.insert(session.id, entry.clone()).is_some() {
+                return Err(Arc::clone(session));
+            }
+        }
+        keys.sort_unstable();
+        self.by_owner.extend(leaf_filling(&keys).copied());
+        // Among the new sessions, only those with equal hashes can belong to the same client.
+        let same_hashes = keys.chunk_by(|a, b| (a.0, a.1, a.2) == (b.0, b.1, b.2));
+        let suspects = same_hashes.filter(|keys| keys.len() > 1 || !was_empty).flatten();
+        let duplicate = suspects
+            .filter_map(|(.., id)| self.get(*id))
+            .find(|it| self.with_client_id(&it.principal, &it.client_id).nth(1).is_some());
+        duplicate.map_or(Ok(()), |session| Err(Arc::clone(session)))
+    }
+
     /// Adds a session to the counts and to the index by token. The session must not be in the table yet.
     fn add_to_counts(&mut self, session: &Session) {
         let id = session.id;
@@ -346,6 +376,18 @@ pub(in crate::domain::catalog) fn count_down<Key: Ord + Clone>(counts: &mut OrdM
         Some(count) if count > 1 => counts.insert(key, count - 1),
         _ => counts.remove(&key),
     };
+}
+
+/// Does for a whole list what [`Sessions::deduplicated`] does for one session.
+fn share_equal_subscriptions<State>(entries: &mut [(Arc<Session>, State)]) {
+    for position in 1..entries.len() {
+        let (earlier, rest) = entries.split_at_mut(position);
+        let (session, _) = &mut rest[0];
+        let mut near = earlier.iter().rev().take(COMPARED_SESSIONS).map(|(it, _)| &it.subscriptions);
+        if let Some(known) = near.find(|known| **known == session.subscriptions) {
+            Arc::make_mut(session).subscriptions = known.clone();
+        }
+    }
 }
 
 fn owner_key(session: &Session) -> (u32, u32, u32, SessionId) {

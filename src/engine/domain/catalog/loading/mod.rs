@@ -11,8 +11,9 @@ mod single;
 use std::iter::Peekable;
 
 pub use self::runs::ImportError;
-use self::runs::{device, message, operation, persistent_session, take_run};
+use self::runs::{ActivityRun, activity, device, message, operation, persistent_session, take_run};
 use super::record::Record;
+use super::resources::device_table::DeviceTable;
 use super::state::Catalog;
 use crate::domain::stamp::Stamp;
 
@@ -47,10 +48,16 @@ impl Catalog {
         records: &mut dyn Iterator<Item = Record>,
         start: fn(LoadJob) -> LoadJob,
     ) -> Result<Self, ImportError> {
-        let mut loader = Loader { catalog: Self { stamp, ..Self::new() }, start, jobs: Vec::new() };
+        let mut loader = Loader {
+            catalog: Self { stamp, ..Self::new() },
+            start,
+            jobs: Vec::new(),
+            activities: Vec::new(),
+        };
         let mut records = (0..).zip(records).peekable();
         while loader.load_next(&mut records)? {}
         loader.join()?;
+        loader.activities.into_iter().try_for_each(|run| loader.catalog.load_activities(run))?;
         let index = &mut loader.catalog.index;
         index.labels.advance(&index.devices_by_registry, usize::MAX);
         Ok(loader.catalog)
@@ -62,6 +69,8 @@ struct Loader {
     start: fn(LoadJob) -> LoadJob,
     /// At most one for each section.
     jobs: Vec<(Section, LoadJob)>,
+    /// These are loaded last. While the jobs share the device table, a change would copy every record.
+    activities: Vec<ActivityRun>,
 }
 
 impl Loader {
@@ -76,7 +85,9 @@ impl Loader {
         } else if let Some(run) = take_run(records, operation) {
             self.begin(Section::Operations, |catalog| catalog.load_operations(run))?;
         } else if let Some(run) = take_run(records, message) {
-            self.begin(Section::Messages, |catalog| catalog.load_messages(run))?;
+            self.begin(Section::Messages, move |catalog| catalog.load_messages(&run))?;
+        } else if let Some(run) = take_run(records, activity) {
+            self.activities.push(run);
         } else if let Some(run) = take_run(records, persistent_session) {
             self.catalog.load_persistent(run)?;
         } else {
@@ -96,6 +107,10 @@ impl Loader {
             self.join()?;
         }
         let mut clone = self.catalog.clone();
+        if section == Section::DeviceIndices {
+            // Credentials are added to the table meanwhile.
+            clone.devices = DeviceTable::default();
+        }
         self.jobs.push((section, (self.start)(Box::new(move || load(&mut clone).map(|()| clone)))));
         Ok(())
     }

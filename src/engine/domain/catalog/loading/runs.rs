@@ -1,7 +1,8 @@
 //! Checks and inserts a *run*: consecutive records of a kind that every device has.
 //!
 //! Searching a large tree in random order is dominated by cache misses. So a run is sorted into the order of each tree
-//! that it is joined with or inserted into, and consecutive records then touch the same nodes.
+//! that it is joined with or inserted into, and consecutive records then touch the same nodes. The inserts
+//! follow [`leaf_filling`], so that the trees take less memory.
 
 use std::iter::Peekable;
 use std::sync::Arc;
@@ -9,7 +10,9 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use super::single::check_new;
+use crate::domain::catalog::clients::activity::Activity;
 use crate::domain::catalog::entity::{Device, Resource, StoredMessage, TopicAliases};
+use crate::domain::catalog::queries::insertion_order::leaf_filling;
 use crate::domain::catalog::queries::orders::{
     DevicesByAge, DevicesByName, OperationsByAge, OperationsByEntity,
 };
@@ -17,7 +20,8 @@ use crate::domain::catalog::queries::record_index::RecordOrder;
 use crate::domain::catalog::record::Record;
 use crate::domain::catalog::rejection::Rejection;
 use crate::domain::catalog::resources::operation::{Operation, OperationResponse};
-use crate::domain::catalog::state::Catalog;
+use crate::domain::catalog::state::{Catalog, not_found};
+use crate::domain::id::DeviceId;
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::once::Seen;
 use crate::domain::session::{Persistence, Session};
@@ -43,6 +47,8 @@ impl ImportError {
 
 /// Records with their positions.
 type Run<T> = Vec<(u64, T)>;
+
+pub(super) type ActivityRun = Run<(DeviceId, Activity)>;
 
 type PersistentRecord = (Arc<Session>, Arc<Persistence>, Option<Arc<Seen>>);
 
@@ -74,6 +80,11 @@ pub(super) fn message(record: &Record) -> Option<(SpaceId, Arc<StoredMessage>)> 
     Some((space.clone(), Arc::clone(message)))
 }
 
+pub(super) fn activity(record: &Record) -> Option<(DeviceId, Activity)> {
+    let Record::Monitoring { device, monitoring, heard } = record else { return None };
+    Some((device.clone(), Activity::new(monitoring, *heard)))
+}
+
 pub(super) fn persistent_session(record: &Record) -> Option<PersistentRecord> {
     let Record::PersistentSession { session, state, seen } = record else { return None };
     Some((Arc::clone(session), Arc::clone(state), seen.clone()))
@@ -82,38 +93,39 @@ pub(super) fn persistent_session(record: &Record) -> Option<PersistentRecord> {
 impl Catalog {
     /// Adds devices to their table, which later records need. [`Self::index_devices`] must follow.
     pub(super) fn load_devices(&mut self, run: &Run<Arc<Device>>) -> Result<(), ImportError> {
-        run.iter()
-            .try_for_each(|(position, device)| self.load_device(device).map_err(ImportError::at(*position)))
+        insert_all(run, |a, b| a.id == b.id, |device| self.load_device(device))
     }
 
     fn load_device(&mut self, device: &Arc<Device>) -> Result<(), Rejection> {
         let Device { id, registry_id, topic_aliases, .. } = &**device;
-        self.check_id_is_free(id.as_str())?;
         self.existing_registry(registry_id)?;
         if !topic_aliases.is_empty() {
             self.check_alias_conflicts(registry_id, id, topic_aliases)?;
             self.replace_aliases(registry_id, id, &TopicAliases::new(), topic_aliases);
         }
         self.count_device(device);
-        self.devices.add(device);
-        Ok(())
+        check_new(!self.registries.contains_key(id.as_str()), Resource::Registry, id.as_str())?;
+        check_new(!self.brokers.contains_key(id.as_str()), Resource::Broker, id.as_str())?;
+        check_new(self.devices.add(device), Resource::Device, id.as_str())
     }
 
     pub(super) fn index_devices(&mut self, mut run: Run<Arc<Device>>) -> Result<(), ImportError> {
         sort::<DevicesByName>(&mut run);
-        for (position, device) in run.iter().filter(|(_, device)| !device.name.is_empty()) {
-            if let Some(holder) = self.index.devices_by_name.insert(device) {
-                let (name, id) = (device.name.clone(), holder.id.as_str().into());
-                return Err(ImportError::at(*position)(Rejection::NameTaken {
-                    resource: Resource::Device,
-                    name,
-                    id,
-                }));
-            }
-        }
+        let has_same_name = |a: &Arc<Device>, b: &Arc<Device>| DevicesByName::key(a) == DevicesByName::key(b);
+        insert_all(&run, has_same_name, |device| self.index_name(device))?;
         sort::<DevicesByAge>(&mut run);
-        for (_, device) in &run {
+        for (_, device) in leaf_filling(&run) {
             self.index.devices_by_registry.insert(device);
+        }
+        Ok(())
+    }
+
+    fn index_name(&mut self, device: &Arc<Device>) -> Result<(), Rejection> {
+        if !device.name.is_empty()
+            && let Some(holder) = self.index.devices_by_name.insert(device)
+        {
+            let (name, id) = (device.name.clone(), holder.id.as_str().into());
+            return Err(Rejection::NameTaken { resource: Resource::Device, name, id });
         }
         Ok(())
     }
@@ -122,19 +134,28 @@ impl Catalog {
         sort::<OperationsByEntity>(&mut run);
         for (_, operation) in &mut run {
             self.share_device(Arc::make_mut(operation));
+        }
+        for (_, operation) in leaf_filling(&run) {
             self.index.operations_by_entity.insert(operation);
         }
         sort::<OperationsByAge>(&mut run);
-        for (_, operation) in &run {
+        for (_, operation) in leaf_filling(&run) {
             self.index.operations_by_time.insert(operation);
             self.index.removals.insert(operation);
         }
         // Snapshots are in the order of the IDs.
         run.sort_unstable_by_key(|(position, _)| *position);
-        run.iter().try_for_each(|(position, operation)| {
-            let is_new = self.operations.insert(operation).is_none();
-            check_new(is_new, Resource::Operation, operation.id.as_str()).map_err(ImportError::at(*position))
-        })
+        insert_all(
+            &run,
+            |a, b| a.id == b.id,
+            |operation| {
+                check_new(
+                    self.operations.insert(operation).is_none(),
+                    Resource::Operation,
+                    operation.id.as_str(),
+                )
+            },
+        )
     }
 
     /// Makes an operation share its device with the table, as it did before the snapshot.
@@ -149,24 +170,59 @@ impl Catalog {
     /// Messages arrive in the order of their topics, which is nearly that of their devices.
     pub(super) fn load_messages(
         &mut self,
-        run: Run<(SpaceId, Arc<StoredMessage>)>,
+        run: &Run<(SpaceId, Arc<StoredMessage>)>,
     ) -> Result<(), ImportError> {
-        run.into_iter().try_for_each(|(position, (space, message))| {
-            self.insert_message(&space, message).map_err(ImportError::at(position))
+        for (position, (space, message)) in run {
+            self.check_restored_message(space, message).map_err(ImportError::at(*position))?;
+        }
+        for of_space in run.chunk_by(|(_, (a, _)), (_, (b, _))| a == b) {
+            let (_, (space, _)) = &of_space[0];
+            let list: Vec<_> = of_space.iter().map(|(_, (_, message))| message).collect();
+            self.change_messages(space, |messages| messages.load(space, &list));
+        }
+        Ok(())
+    }
+
+    pub(super) fn load_activities(&mut self, run: ActivityRun) -> Result<(), ImportError> {
+        run.into_iter().try_for_each(|(position, (id, activity))| {
+            let changed = self.devices.change(&id, |record| record.activity = Some(activity));
+            changed.ok_or_else(|| ImportError::at(position)(not_found(Resource::Device, id.as_str())))
         })
     }
 
     pub(super) fn load_persistent(&mut self, mut run: Run<PersistentRecord>) -> Result<(), ImportError> {
-        let mut by_owner: Vec<_> =
-            run.iter_mut().map(|(position, (session, ..))| (*position, session)).collect();
-        by_owner.sort_by_cached_key(|(_, session)| SmolStr::new(session.principal.id()));
-        for (position, session) in by_owner {
-            self.link_to_owner(Arc::make_mut(session)).map_err(ImportError::at(position))?;
+        let mut by_owner: Vec<_> = run.iter_mut().collect();
+        by_owner.sort_by_cached_key(|(_, (session, ..))| SmolStr::new(session.principal.id()));
+        for (position, (session, state, seen)) in by_owner {
+            self.link_persistent(Arc::make_mut(session), state).map_err(ImportError::at(*position))?;
+            self.seen.extend(seen.take().map(|seen| (session.id, seen)));
         }
-        run.into_iter().try_for_each(|(position, (session, state, seen))| {
-            self.insert_persistent(session, state, seen).map_err(ImportError::at(position))
+        let (positions, entries): (Vec<_>, Vec<_>) = run
+            .into_iter()
+            .map(|(position, (session, state, _))| ((session.id, position), (session, state)))
+            .unzip();
+        self.persistent.load(entries).map_err(|duplicate| {
+            let last =
+                positions.iter().rfind(|(id, _)| *id == duplicate.id).map_or(0, |(_, position)| *position);
+            let id = duplicate.id.to_string().into();
+            ImportError::at(last)(Rejection::IdTaken { resource: Resource::Session, id })
         })
     }
+}
+
+/// Inserts a sorted run. An error names the last record that `is_same` as the rejected one, because of two equal
+/// records the later is the wrong one.
+fn insert_all<T>(
+    run: &Run<T>,
+    is_same: impl Fn(&T, &T) -> bool,
+    mut insert: impl FnMut(&T) -> Result<(), Rejection>,
+) -> Result<(), ImportError> {
+    leaf_filling(run).try_for_each(|(position, record)| {
+        insert(record).map_err(|rule| {
+            let same = run.iter().filter(|(_, other)| is_same(record, other));
+            ImportError::at(same.map(|(at, _)| *at).fold(*position, u64::max))(rule)
+        })
+    })
 }
 
 /// Sorts by copies of the keys, which lie next to each other in memory.

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::domain::catalog::clients::activity::Activity;
 use crate::domain::catalog::entity::{Export, Owner, Resource};
 use crate::domain::catalog::record::Record;
 use crate::domain::catalog::rejection::Rejection;
@@ -49,10 +48,6 @@ impl Catalog {
                 self.insert_key(record);
             }
             Record::Token(token) => self.insert_checked_token(&token)?,
-            Record::Monitoring { device, monitoring, heard } => {
-                self.require_device(device.as_str())?;
-                self.devices.change(&device, |it| it.activity = Some(Activity::new(&monitoring, heard)));
-            }
             Record::Silence(item) => self.insert_silence_item(item)?,
             Record::Epoch { node, epoch } => self.insert_epoch(node, epoch)?,
             Record::Sweep(sweep) => Arc::make_mut(&mut self.endings.sweeps).push(*sweep),
@@ -86,6 +81,7 @@ impl Catalog {
             Record::Device(_)
             | Record::Operation(_)
             | Record::Message { .. }
+            | Record::Monitoring { .. }
             | Record::PersistentSession { .. } => {
                 unreachable!("these records are loaded in runs")
             }

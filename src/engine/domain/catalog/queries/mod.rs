@@ -2,8 +2,10 @@
 //!
 //! Reading order: [`query`]; [`listing`] and [`record_index`] in [`orders`], by [`page`]; [`device_search`],
 //! [`recently_offline`], [`session_query`] and [`stored_query`]. `reference` resolves text that may be an ID or a name.
+//! [`insertion_order`] makes the trees of a loaded catalog compact.
 
 pub(super) mod device_search;
+pub(super) mod insertion_order;
 pub(super) mod listing;
 pub(super) mod orders;
 pub mod page;

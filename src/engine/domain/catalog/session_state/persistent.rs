@@ -15,11 +15,10 @@ use crate::domain::catalog::event::Event;
 use crate::domain::catalog::queries::query::owner_of;
 use crate::domain::catalog::rejection::Rejection;
 use crate::domain::catalog::state::{Catalog, not_found};
-use crate::domain::credential::CredentialReference;
+use crate::domain::credential::{CredentialReference, Password};
 use crate::domain::placement::{home, running_partition};
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueueAddress;
-use crate::domain::queue::once::Seen;
 use crate::domain::session::{CloseCause, Persistence, Session, SessionId};
 use crate::domain::stamp::Stamp;
 use crate::domain::subscription::SubscriptionOptions;
@@ -192,7 +191,10 @@ impl Catalog {
         }
         match known.as_ref().filter(|(before, _)| before.credential == session.credential) {
             Some((before, _)) => session.credential = before.credential.clone(),
-            None => self.share_password_id(&mut session),
+            None => {
+                let passwords = self.login(session.principal.id()).map(|login| login.passwords);
+                share_password_id(&mut session, passwords.unwrap_or_default());
+            }
         }
         // Most devices wake with the same address and credential as before.
         let unchanged = known.as_ref().map(|(before, _)| before).filter(|before| ***before == session);
@@ -225,16 +227,6 @@ impl Catalog {
             events.push(Event::SubscriptionsChanged { session, added: all.clone(), removed: all });
         }
         self.attachment_changed(session, events);
-    }
-
-    /// Makes a session refer to the catalog's copy of its password's ID. Imported IDs are too long to be stored inline.
-    fn share_password_id(&self, session: &mut Session) {
-        if let CredentialReference::Password(id) = &mut session.credential
-            && let Some(held) = self.credentials_of(&owner_of(&session.principal))
-            && let Some(password) = held.passwords.iter().find(|password| password.id == *id)
-        {
-            id.clone_from(&password.id);
-        }
     }
 
     /// Marks a persistent session as offline, or ends it if its expiry is 0. `at` is the disconnect time, if known.
@@ -279,38 +271,33 @@ impl Catalog {
         Ok(())
     }
 
-    /// Checks the owner of a persistent session from a snapshot. Its credential need not exist, because removing a
-    /// credential ends only the connection.
-    pub(in crate::domain::catalog) fn link_to_owner(&self, session: &mut Session) -> Result<(), Rejection> {
-        let principal = &session.principal;
-        if self.principal(principal.id()).as_ref() != Some(principal) && self.sweep_cause(session).is_none() {
-            return Err(not_found(owner_of(principal).resource(), principal.id()));
-        }
-        self.share_password_id(session);
-        Ok(())
-    }
-
-    /// Restores a persistent session from a snapshot, after [`Self::link_to_owner`].
-    pub(in crate::domain::catalog) fn insert_persistent(
-        &mut self,
-        mut session: Arc<Session>,
-        state: Arc<Persistence>,
-        seen: Option<Arc<Seen>>,
+    /// Checks that the owner, partition and connection of a persistent session from a snapshot exist. Its credential
+    /// need not exist, because removing a credential ends only the connection.
+    pub(in crate::domain::catalog) fn link_persistent(
+        &self,
+        session: &mut Session,
+        state: &Persistence,
     ) -> Result<(), Rejection> {
         let (id, principal) = (session.id, &session.principal);
-        let is_free =
-            |it: SessionId| self.sessions.get(it).is_some() && self.persistent_session_of(it).is_none();
-        let is_new = QueueAddress::of(id).is_some_and(|address| address.partition < self.partition_count())
-            && self.persistence(id).is_none()
-            && self.persistent.of_client(principal, &session.client_id).is_none()
-            && state.connection.is_none_or(is_free);
-        if !is_new {
+        let login = self.login(principal.id()).filter(|login| login.principal == *principal);
+        if login.is_none() && self.sweep_cause(session).is_none() {
+            return Err(not_found(owner_of(principal).resource(), principal.id()));
+        }
+        let is_valid = QueueAddress::of(id).is_some_and(|address| address.partition < self.partition_count())
+            && state.connection.is_none_or(|connection| self.sessions.get(connection).is_some());
+        if !is_valid {
             return Err(Rejection::IdTaken { resource: Resource::Session, id: id.to_string().into() });
         }
-        self.seen.extend(seen.map(|seen| (id, seen)));
-        let own = Arc::make_mut(&mut session);
-        own.subscriptions = self.persistent.sessions.deduplicated(id, std::mem::take(&mut own.subscriptions));
-        self.persistent.insert(session, state);
+        share_password_id(session, login.map(|login| login.passwords).unwrap_or_default());
         Ok(())
+    }
+}
+
+/// Makes a session refer to the catalog's copy of its password's ID. Imported IDs are too long to be stored inline.
+fn share_password_id(session: &mut Session, passwords: &[Password]) {
+    if let CredentialReference::Password(id) = &mut session.credential
+        && let Some(password) = passwords.iter().find(|password| password.id == *id)
+    {
+        id.clone_from(&password.id);
     }
 }

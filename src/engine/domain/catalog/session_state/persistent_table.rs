@@ -6,6 +6,7 @@ use imbl::{OrdMap, OrdSet};
 use smol_str::SmolStr;
 
 use crate::domain::catalog::clients::session_table::{Sessions, count_down};
+use crate::domain::catalog::queries::insertion_order::leaf_filling;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::running_time::{RunningInstant, RunningTime};
 use crate::domain::session::{Persistence, Session, SessionId};
@@ -111,11 +112,35 @@ impl PersistentSessions {
 
     /// Adds a session, whose ID must be unused.
     pub(in crate::domain::catalog) fn insert(&mut self, session: Arc<Session>, state: Arc<Persistence>) {
+        self.add_to_counts(&session);
+        self.index(&session, &state);
+        self.sessions.insert_entry(session, state);
+    }
+
+    /// Adds sessions from a snapshot, which lists them in the order of their IDs.
+    ///
+    /// # Errors
+    /// A session that has the same ID, client or connection as another. The table is then inconsistent.
+    pub(in crate::domain::catalog) fn load(
+        &mut self,
+        mut entries: Vec<(Arc<Session>, Arc<Persistence>)>,
+    ) -> Result<(), Arc<Session>> {
+        self.sessions.load(&mut entries)?;
+        entries.sort_by_cached_key(|(session, state)| (state.expires_at(), session.id));
+        for (session, state) in leaf_filling(&entries) {
+            if state.connection.is_some_and(|connection| self.by_connection.contains_key(&connection)) {
+                return Err(Arc::clone(session));
+            }
+            self.add_to_counts(session);
+            self.index(session, state);
+        }
+        Ok(())
+    }
+
+    fn add_to_counts(&mut self, session: &Session) {
         if session.has_backend_limits() {
             *self.counts.entry(session.principal.id().into()).or_insert(0) += 1;
         }
-        self.index(&session, &state);
-        self.sessions.insert_entry(session, state);
     }
 
     /// Replaces the state of an existing session.
