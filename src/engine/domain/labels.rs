@@ -100,6 +100,20 @@ impl Labels {
         Self::of_map(pairs.into_iter().collect())
     }
 
+    /// Like [`Self::from_checked`], but faster. `None` unless the pairs are as [`Self::iter`] yields them.
+    pub fn from_sorted(pairs: &[(&str, &str)]) -> Option<Self> {
+        let parts = || pairs.iter().flat_map(|(key, value)| [*key, *value]);
+        if !pairs.is_sorted_by(|a, b| a.0 < b.0) || parts().any(|part| part.contains(END)) {
+            return None;
+        }
+        let mut packed = String::with_capacity(parts().map(|part| part.len() + 1).sum());
+        for part in parts() {
+            packed.push_str(part);
+            packed.push(END);
+        }
+        Some(Self(packed.into()))
+    }
+
     fn of_map(labels: BTreeMap<SmolStr, SmolStr>) -> Self {
         let mut packed = String::new();
         // Validation rejects such pairs, but no missed check may let a value add labels, which grant permissions.

@@ -8,7 +8,8 @@
 //! [`put`], [`session`], [`persistent`], [`partitions`], [`outputs`], [`identity`], [`external`], [`mailbox`],
 //! [`provisioning`], [`rollouts`], [`silence`] and [`quotas`]. [`operation`] encodes the API's record of a change, and
 //! [`snapshot`] the whole catalog with its [`endings`]. [`queue`], [`queue_request`] and [`exchanges`] encode the data
-//! of partitions. [`loading`] runs the threads that turn decoded records into a catalog.
+//! of partitions. [`loading`] runs the threads that turn decoded records into a catalog. [`per_device`] decodes
+//! the most frequent snapshot items faster, from their [`fields`].
 
 mod change;
 mod command;
@@ -16,12 +17,14 @@ mod device_type;
 mod endings;
 mod exchanges;
 mod external;
+mod fields;
 mod identity;
 mod loading;
 mod mailbox;
 mod operation;
 mod outputs;
 mod partitions;
+mod per_device;
 mod persistent;
 mod provisioning;
 mod put;
@@ -34,6 +37,9 @@ mod rules;
 mod session;
 mod silence;
 mod snapshot;
+
+#[cfg(test)]
+mod decoder_tests;
 
 pub use command::{decode_command, encode_command};
 pub use snapshot::{SnapshotError, read_snapshot, read_snapshot_sharing, write_snapshot};

@@ -107,7 +107,7 @@ fn kind_to_wire(metadata: &OperationMetadata) -> (Kind, &str) {
     }
 }
 
-fn metadata_from_wire(
+pub(super) fn metadata_from_wire(
     kind: Kind,
     number: i32,
     entity: Owner,

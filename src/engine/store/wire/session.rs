@@ -41,7 +41,7 @@ fn subscription_to_wire(filter: &str, options: SubscriptionOptions, format: u32)
     }
 }
 
-fn options_from_wire(subscription: &pb::Subscription) -> Result<SubscriptionOptions, WireError> {
+pub(super) fn options_from_wire(subscription: &pb::Subscription) -> Result<SubscriptionOptions, WireError> {
     let unknown = WireError::UnknownValue { field: "flags", value: subscription.flags.into() };
     let flags = u8::try_from(subscription.flags).map_err(|_| unknown.clone())?;
     let identifier = (subscription.identifier != 0).then_some(subscription.identifier);
@@ -56,7 +56,7 @@ fn version_to_wire(version: Version) -> u32 {
     }
 }
 
-fn version_from_wire(level: u32) -> Result<Version, WireError> {
+pub(super) fn version_from_wire(level: u32) -> Result<Version, WireError> {
     match level {
         0 => Ok(Version::V3_1_1),
         3 => Ok(Version::V3_1),
@@ -109,7 +109,7 @@ fn address_to_wire(address: IpAddr) -> Bytes {
     }
 }
 
-fn address_from_wire(bytes: &[u8]) -> Result<Option<IpAddr>, WireError> {
+pub(super) fn address_from_wire(bytes: &[u8]) -> Result<Option<IpAddr>, WireError> {
     if bytes.is_empty() {
         return Ok(None);
     }

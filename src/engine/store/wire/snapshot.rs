@@ -23,6 +23,7 @@ use super::partitions::{
     loss_from_wire, loss_to_wire, partitions_from_wire, partitions_to_wire, spooled_from_wire,
     spooled_to_wire, storage_from_wire, storage_to_wire,
 };
+use super::per_device::PerDeviceDecoder;
 use super::persistent::{
     expiry_cap_from_wire, expiry_cap_to_wire, pause_from_wire, pause_to_wire, pending_will_from_wire,
     pending_will_to_wire, persistent_from_wire, persistent_to_wire, shared_subscription_from_wire,
@@ -186,12 +187,14 @@ struct Items<'a> {
     source: std::io::BufReader<&'a mut dyn Read>,
     /// The number of items read so far.
     position: u64,
+    per_device: PerDeviceDecoder,
 }
 
 impl<'a> Items<'a> {
     /// Reads the header. Also returns the snapshot's position and format.
     fn open(source: &'a mut dyn Read, newest: u32) -> Result<(Self, Stamp, u32), SnapshotError> {
-        let mut items = Items { source: std::io::BufReader::with_capacity(64 * 1024, source), position: 0 };
+        let source = std::io::BufReader::with_capacity(64 * 1024, source);
+        let mut items = Items { source, position: 0, per_device: PerDeviceDecoder::default() };
         match items.next_item()? {
             Item::Header(header) if is_known(header.version, newest) => {
                 let stamp = Stamp { term: header.term, index: header.applied_index, serial: header.serial };
@@ -206,6 +209,11 @@ impl<'a> Items<'a> {
 
     /// The next record, or `None` after a valid end.
     fn next_record(&mut self) -> Result<Option<Record>, SnapshotError> {
+        if let Some((record, bytes)) = self.per_device.decode(self.source.buffer()) {
+            self.source.consume(bytes);
+            self.position += 1;
+            return Ok(Some(record));
+        }
         match self.next_item()? {
             Item::End(end) => {
                 let found = self.position - 2;
@@ -331,7 +339,7 @@ fn record_to_wire(record: &Record) -> Item {
     }
 }
 
-fn record_from_wire(item: Item) -> Result<Record, WireError> {
+pub(super) fn record_from_wire(item: Item) -> Result<Record, WireError> {
     Ok(match item {
         Item::Header(_) | Item::End(_) => return Err(WireError::Malformed { field: "item" }),
         Item::HasFormat4(_) => Record::Format4,
