@@ -18,6 +18,8 @@ pub(crate) const FORMAT_OF_LEASES: u32 = 2;
 pub(crate) const FORMAT_OF_SEGMENT_LOG: u32 = 5;
 /// From this format on, nodes accept a second stream of partition frames, with copies of election messages.
 pub(crate) const FORMAT_OF_ELECTION_COPIES: u32 = 7;
+/// From this format on, snapshot files have an XXH3 checksum instead of SHA-256.
+pub(crate) const FORMAT_OF_XXH3_SNAPSHOTS: u32 = 7;
 
 /// A release of the program, as other nodes see it.
 #[derive(Debug, Clone, PartialEq, Eq)]

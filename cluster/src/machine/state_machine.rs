@@ -464,7 +464,7 @@ impl Machine {
         #[cfg(test)]
         snapshots.steps.reach(SnapshotStep::Handed);
         let kept = snapshots.adopt(meta.clone(), file).map_err(|error| error.to_string())?;
-        let verified = snapshots.verify(&kept.snapshot.path)?;
+        let verified = snapshots.verify_for_install(&kept.snapshot.path)?;
         #[cfg(test)]
         snapshots.steps.reach(SnapshotStep::Checked);
         self.restore(&verified, Some(generation)).map_err(|error| error.to_string())?;

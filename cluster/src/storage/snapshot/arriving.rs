@@ -54,6 +54,7 @@ impl Arriving {
             return Err(KeepError::Another);
         }
         let snapshot = self.snapshots.adopt(meta, &SnapshotFile { path: self.path.clone() })?;
+        self.snapshots.note_arrival(snapshot.snapshot.path.clone(), verified);
         #[cfg(test)]
         self.snapshots.steps.reach(super::steps::SnapshotStep::Kept);
         Ok(snapshot)

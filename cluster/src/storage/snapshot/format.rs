@@ -3,12 +3,15 @@
 //! | Bytes | Content |
 //! |---|---|
 //! | 8 | magic `RKSNAP\r\n`: a copy in text mode is noticed |
-//! | 4 | format number, little-endian |
+//! | 4 | file format, little-endian: 1 or 2 |
 //! | 4 | length of the header, little-endian |
 //! | … | header, a protobuf record |
 //! | … | body: the replica's bytes |
 //! | 8 | length of the body, little-endian: known only once it is written |
-//! | 32 | SHA-256 of everything before |
+//! | 32 | checksum of everything before |
+//!
+//! The file formats differ only in the checksum. Format 1 has SHA-256. Format 2 has XXH3-128, little-endian and padded
+//! with zeros, which is about ten times as fast on processors without SHA extensions.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
@@ -17,16 +20,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use prost::Message;
 use ring::digest::{Context, SHA256};
+use xxhash_rust::xxh3::Xxh3;
 
 use crate::entries::record::SnapshotHeader;
+use crate::interface::formats::FORMAT_OF_XXH3_SNAPSHOTS;
 use crate::interface::replica::SnapshotView;
 use crate::storage::disk::{DiskGuard, Importance};
 use crate::storage::files::read_array;
 use crate::storage::paced_writer::PacedWriter;
 
 const MAGIC: &[u8; 8] = b"RKSNAP\r\n";
-/// The format this version writes; also the newest it reads.
-const FORMAT: u32 = 1;
+const SHA256_FORMAT: u32 = 1;
+/// The newest file format.
+const XXH3_FORMAT: u32 = 2;
+const CHECKSUM_BYTES: usize = 32;
 const PREFIX_BYTES: u64 = 16;
 const TRAILER_BYTES: u64 = 40;
 /// Large enough to list tens of thousands of nodes. Limits the allocation that a damaged length can cause.
@@ -42,7 +49,7 @@ pub(crate) enum FormatError {
     Read(#[from] io::Error),
     #[error("it must begin with the snapshot mark")]
     Magic,
-    #[error("its format is {0}, newest known format is {FORMAT}")]
+    #[error("its format is {0}, newest known format is {XXH3_FORMAT}")]
     UnknownFormat(u32),
     #[error("its header must be at most {HEADER_BYTES_MAX} bytes long (says {0})")]
     HeaderLength(u32),
@@ -76,9 +83,11 @@ impl Verified {
         if found < PREFIX_BYTES + TRAILER_BYTES {
             return Err(FormatError::Length { expected: PREFIX_BYTES + TRAILER_BYTES, found });
         }
-        let mut source =
-            Hashing { inner: BufReader::with_capacity(COPY_BYTES, file), sha: Context::new(&SHA256) };
-        let header_bytes = read_prefix(&mut source)?;
+        let mut file = BufReader::with_capacity(COPY_BYTES, file);
+        let prefix = read_array::<{ PREFIX_BYTES as usize }>(&mut file)?;
+        let (checksum, header_bytes) = parse_prefix(&prefix)?;
+        let mut source = Hashing { inner: file, checksum };
+        source.checksum.update(&prefix);
         let mut header = vec![0; header_bytes as usize];
         source.read_exact(&mut header)?;
         let body_offset = PREFIX_BYTES + u64::from(header_bytes);
@@ -87,8 +96,7 @@ impl Verified {
             .ok_or(FormatError::Length { expected: body_offset + TRAILER_BYTES, found })?;
         io::copy(&mut (&mut source).take(body_bytes), &mut io::sink())?;
         let stated = u64::from_le_bytes(read_array(&mut source)?);
-        let digest = source.sha.clone().finish();
-        if read_array::<32>(&mut source)?[..] != *digest.as_ref() {
+        if read_array::<CHECKSUM_BYTES>(&mut source.inner)? != source.checksum.finish() {
             return Err(FormatError::Checksum);
         }
         if stated != body_bytes {
@@ -106,19 +114,22 @@ impl Verified {
     }
 }
 
-fn read_prefix(source: &mut impl Read) -> Result<u32, FormatError> {
+/// Returns a new checksum of the file's format, and the length of the header.
+fn parse_prefix(mut prefix: &[u8]) -> Result<(Checksum, u32), FormatError> {
+    let source = &mut prefix;
     if &read_array::<8>(source)? != MAGIC {
         return Err(FormatError::Magic);
     }
-    let format = u32::from_le_bytes(read_array(source)?);
-    if format != FORMAT {
-        return Err(FormatError::UnknownFormat(format));
-    }
+    let checksum = match u32::from_le_bytes(read_array(source)?) {
+        SHA256_FORMAT => Checksum::sha256(),
+        XXH3_FORMAT => Checksum::xxh3(),
+        unknown => return Err(FormatError::UnknownFormat(unknown)),
+    };
     let header_bytes = u32::from_le_bytes(read_array(source)?);
     if header_bytes > HEADER_BYTES_MAX {
         return Err(FormatError::HeaderLength(header_bytes));
     }
-    Ok(header_bytes)
+    Ok((checksum, header_bytes))
 }
 
 /// The conditions that abort writing a snapshot.
@@ -143,35 +154,70 @@ pub(crate) fn write(
     limits: WriteLimits<'_>,
 ) -> io::Result<()> {
     let file = BufWriter::with_capacity(COPY_BYTES, PacedWriter::new(File::create(path)?));
-    let mut sink =
-        Hashing { inner: Limited { inner: file, limits, unchecked: 0 }, sha: Context::new(&SHA256) };
+    // The header has the data format at the snapshot's log index. Every release that supports it can read the file.
+    let (format, checksum) = match &header.nodes {
+        Some(nodes) if nodes.format >= FORMAT_OF_XXH3_SNAPSHOTS => (XXH3_FORMAT, Checksum::xxh3()),
+        _ => (SHA256_FORMAT, Checksum::sha256()),
+    };
+    let mut sink = Hashing { inner: Limited { inner: file, limits, unchecked: 0 }, checksum };
     let header = header.encode_to_vec();
     let header_bytes = u32::try_from(header.len()).map_err(io::Error::other)?;
     sink.write_all(MAGIC)?;
-    sink.write_all(&FORMAT.to_le_bytes())?;
+    sink.write_all(&format.to_le_bytes())?;
     sink.write_all(&header_bytes.to_le_bytes())?;
     sink.write_all(&header)?;
     let mut body = Counting { inner: &mut sink, bytes: 0 };
     view.write(&mut body)?;
     let body_bytes = body.bytes;
     sink.write_all(&body_bytes.to_le_bytes())?;
-    let digest = sink.sha.clone().finish();
-    sink.inner.write_all(digest.as_ref())?;
+    sink.inner.write_all(&sink.checksum.finish())?;
     let file = sink.inner.inner.into_inner().map_err(io::IntoInnerError::into_error)?;
     file.into_inner().sync_all()
+}
+
+/// The running checksum of a file.
+enum Checksum {
+    /// From `ring`, which has the fastest SHA-256 on processors without SHA extensions.
+    Sha256(Box<Context>),
+    Xxh3(Box<Xxh3>),
+}
+
+impl Checksum {
+    fn sha256() -> Checksum {
+        Checksum::Sha256(Box::new(Context::new(&SHA256)))
+    }
+
+    fn xxh3() -> Checksum {
+        Checksum::Xxh3(Box::default())
+    }
+
+    fn update(&mut self, bytes: &[u8]) {
+        match self {
+            Checksum::Sha256(context) => context.update(bytes),
+            Checksum::Xxh3(hasher) => hasher.update(bytes),
+        }
+    }
+
+    fn finish(self) -> [u8; CHECKSUM_BYTES] {
+        let mut bytes = [0; CHECKSUM_BYTES];
+        match self {
+            Checksum::Sha256(context) => bytes.copy_from_slice((*context).finish().as_ref()),
+            Checksum::Xxh3(hasher) => bytes[..16].copy_from_slice(&hasher.digest128().to_le_bytes()),
+        }
+        bytes
+    }
 }
 
 /// A reader or writer that hashes its bytes.
 struct Hashing<T> {
     inner: T,
-    /// From `ring`, whose SHA-256 is also fast on processors without SHA extensions.
-    sha: Context,
+    checksum: Checksum,
 }
 
 impl<T: Read> Read for Hashing<T> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.inner.read(buffer)?;
-        self.sha.update(&buffer[..count]);
+        self.checksum.update(&buffer[..count]);
         Ok(count)
     }
 }
@@ -179,7 +225,7 @@ impl<T: Read> Read for Hashing<T> {
 impl<T: Write> Write for Hashing<T> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let count = self.inner.write(bytes)?;
-        self.sha.update(&bytes[..count]);
+        self.checksum.update(&bytes[..count]);
         Ok(count)
     }
 
@@ -240,6 +286,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::entries::record::NodesRecord;
     use crate::interface::disk_space::StatvfsProbe;
 
     struct Text(&'static str);
@@ -250,11 +297,12 @@ mod tests {
         }
     }
 
-    fn written(text: &'static str) -> (tempfile::TempDir, std::path::PathBuf) {
+    fn written(text: &'static str, data_format: u32) -> (tempfile::TempDir, std::path::PathBuf) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("one.snap");
         let guard = DiskGuard::new(Arc::new(StatvfsProbe), dir.path(), Some(0)).unwrap();
-        let header = SnapshotHeader { cluster_id: "c".to_owned(), ..SnapshotHeader::default() };
+        let nodes = Some(NodesRecord { format: data_format, ..NodesRecord::default() });
+        let header = SnapshotHeader { cluster_id: "c".to_owned(), nodes, ..SnapshotHeader::default() };
         let limits = WriteLimits { guard: &guard, stop: &AtomicBool::new(false) };
         write(&path, &header, &Text(text), limits).unwrap();
         (dir, path)
@@ -262,7 +310,7 @@ mod tests {
 
     #[test]
     fn what_was_written_is_read() {
-        let (_dir, path) = written("the state");
+        let (_dir, path) = written("the state", 7);
         let verified = Verified::open(&path).unwrap();
         assert_eq!(verified.header.cluster_id, "c");
         for _twice in 0..2 {
@@ -274,13 +322,33 @@ mod tests {
 
     #[test]
     fn an_empty_body_is_valid() {
-        let (_dir, path) = written("");
+        let (_dir, path) = written("", 7);
         assert!(Verified::open(&path).is_ok());
     }
 
     #[test]
+    fn the_checksum_is_sha256_until_the_cluster_writes_format_7() {
+        let sha256: fn(&[u8]) -> Vec<u8> = |content| ring::digest::digest(&SHA256, content).as_ref().to_vec();
+        let xxh3: fn(&[u8]) -> Vec<u8> =
+            |content| [xxhash_rust::xxh3::xxh3_128(content).to_le_bytes(), [0; 16]].concat();
+        for (data_format, file_format, expected) in [(0, 1, sha256), (6, 1, sha256), (7, 2, xxh3)] {
+            let (_dir, path) = written("state", data_format);
+            let file = std::fs::read(&path).unwrap();
+            let (content, checksum) = file.split_at(file.len() - CHECKSUM_BYTES);
+            assert_eq!(content[8..12], u32::to_le_bytes(file_format));
+            assert_eq!(checksum, expected(content));
+            assert!(Verified::open(&path).is_ok(), "data format {data_format}");
+        }
+    }
+
+    #[test]
     fn every_flipped_bit_and_every_cut_is_noticed() {
-        let (_dir, path) = written("state");
+        check_damage_is_noticed(6);
+        check_damage_is_noticed(7);
+    }
+
+    fn check_damage_is_noticed(data_format: u32) {
+        let (_dir, path) = written("state", data_format);
         let whole = std::fs::read(&path).unwrap();
         for position in 0..whole.len() {
             let mut damaged = whole.clone();
@@ -298,11 +366,11 @@ mod tests {
 
     #[test]
     fn a_newer_format_is_named() {
-        let (_dir, path) = written("state");
+        let (_dir, path) = written("state", 7);
         let mut bytes = std::fs::read(&path).unwrap();
-        bytes[8] = 2;
+        bytes[8] = 3;
         std::fs::write(&path, &bytes).unwrap();
         let error = Verified::open(&path).unwrap_err();
-        assert_eq!(error.to_string(), "its format is 2, newest known format is 1");
+        assert_eq!(error.to_string(), "its format is 3, newest known format is 2");
     }
 }

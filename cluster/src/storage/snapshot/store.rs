@@ -43,6 +43,8 @@ pub(crate) struct SnapshotStore {
 struct State {
     current: Option<(SnapshotMeta, SnapshotFile)>,
     last_serial: u64,
+    /// The snapshot that was verified on arrival and awaits installation. The next snapshot releases it.
+    arrived: Option<(PathBuf, Verified)>,
 }
 
 /// The outcome of the attempts to build a snapshot.
@@ -105,7 +107,7 @@ impl SnapshotStore {
             cluster_id: cluster_id.to_owned(),
             node_id,
             guard,
-            state: Mutex::new(State { current: None, last_serial }),
+            state: Mutex::new(State { last_serial, ..State::default() }),
             attempts: watch::channel(Attempts::default()).0,
             closing: AtomicBool::new(false),
             closed: RwLock::new(false),
@@ -216,6 +218,7 @@ impl SnapshotStore {
         sync_parent(&path)?;
         let file = SnapshotFile { path };
         let mut state = self.state.lock();
+        state.arrived = None;
         if state.current.as_ref().is_none_or(|(current, _)| current.last_log_id <= meta.last_log_id) {
             state.current = Some((meta.clone(), file.clone()));
             self.guard.snapshot_bytes.store(bytes, Ordering::Relaxed);
@@ -268,6 +271,17 @@ impl SnapshotStore {
             return Err(format!("it must belong to cluster {} (belongs to {found})", self.cluster_id));
         }
         Ok(verified)
+    }
+
+    /// Remembers that the snapshot at `path` has just been verified.
+    pub(super) fn note_arrival(&self, path: PathBuf, verified: Verified) {
+        self.state.lock().arrived = Some((path, verified));
+    }
+
+    /// As [`Self::verify`], but does not hash a snapshot again that has just arrived.
+    pub(crate) fn verify_for_install(&self, path: &Path) -> Result<Verified, String> {
+        let arrived = self.state.lock().arrived.take_if(|(arrived, _)| arrived.as_path() == path);
+        arrived.map_or_else(|| self.verify(path), |(_, verified)| Ok(verified))
     }
 
     fn next_name(&self, index: u64) -> Name {
@@ -400,6 +414,14 @@ mod tests {
         let kept = arrive(&bytes).keep(Some(log_id(7)), &id).unwrap();
         assert_eq!((files(&store), store.current_index()), (1, Some(7)));
         store.adopt(kept.meta, &kept.snapshot).unwrap();
+        let path = &kept.snapshot.path;
+        std::fs::write(path, &bytes[1..]).unwrap();
+        assert!(
+            store.verify_for_install(path).is_ok(),
+            "the first installation does not hash the file again"
+        );
+        assert!(store.verify_for_install(path).is_err() && store.verify(path).is_err());
+        std::fs::write(path, &bytes).unwrap();
         assert_eq!(files(&store), 1, "it is there already");
         let (older, older_id) = sent(5);
         arrive(&older).keep(Some(log_id(5)), &older_id).unwrap();
