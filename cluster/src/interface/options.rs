@@ -48,7 +48,8 @@ pub struct NodeOptions {
     pub reserve_bytes: Option<u64>,
     /// A snapshot is made after this many log entries, or later if the newest snapshot is large. Default 50,000.
     pub snapshot_entries: u64,
-    /// A snapshot is made after this many bytes of log, or later if the newest snapshot is large. Default 64 MiB.
+    /// A snapshot is made after this many bytes of log. If the newest snapshot is large, the next one depends on its
+    /// size instead, but needs at least an eighth of this value or `snapshot_entries`. Default 64 MiB.
     pub snapshot_log_bytes: u64,
     /// Entries kept in the log although a snapshot covers them, so that a peer that lags needs no snapshot. More are
     /// kept behind a large snapshot, unless this is 0. Default 256.

@@ -45,7 +45,7 @@ pub(crate) struct Machine {
     state: Mutex<State>,
     /// The index after the last entry applied, for readers that must not wait for the lock.
     applied_next: AtomicU64,
-    /// Bytes of commands applied by this process.
+    /// Bytes of commands applied by this process, including the replay at startup.
     applied_bytes: AtomicU64,
     /// The value of `applied_bytes` at the newest snapshot.
     snapshot_bytes: AtomicU64,
@@ -179,6 +179,7 @@ impl Machine {
             self.replica.make_room_for_snapshot();
         }
         self.replica.restore(&mut LoggedProgress::new(snapshot.body()?))?;
+        self.snapshot_bytes.store(self.applied_bytes.load(Ordering::Relaxed), Ordering::Relaxed);
         state.last_applied = header.last_log_id.map(LogId::from);
         let applied_next = state.last_applied.map_or(0, |id| id.index + 1);
         self.applied_next.store(applied_next, Ordering::Release);
@@ -467,9 +468,7 @@ impl Machine {
         let verified = snapshots.verify_for_install(&kept.snapshot.path)?;
         #[cfg(test)]
         snapshots.steps.reach(SnapshotStep::Checked);
-        self.restore(&verified, Some(generation)).map_err(|error| error.to_string())?;
-        self.snapshot_bytes.store(self.applied_bytes.load(Ordering::Relaxed), Ordering::Relaxed);
-        Ok(())
+        self.restore(&verified, Some(generation)).map_err(|error| error.to_string())
     }
 
     /// Installs the newest snapshot if it is ahead of what is applied: the last Raft core may have ended between

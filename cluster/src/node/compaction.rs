@@ -1,8 +1,9 @@
 //! Decides when the catalog takes a snapshot, and how much of the log stays behind that snapshot.
 //!
 //! Both follow from one *log budget*: the size of the newest snapshot, as far as the disk has room. A snapshot is due
-//! once the log has grown by the budget, so snapshots write no more than the log does, however large the catalog is.
-//! As much log stays behind a snapshot, so a returning peer needs a snapshot only if that is cheaper than the log.
+//! once the log has grown by the budget, so snapshots write in proportion to the log, however large the catalog is. A
+//! large, busy catalog takes an *early snapshot* before that, which limits the replay after a crash. At least the
+//! budget stays behind a snapshot, so a returning peer needs a snapshot only if that is cheaper than the log.
 
 use std::time::Duration;
 
@@ -11,8 +12,20 @@ use tokio::time::Instant;
 
 use crate::interface::options::NodeOptions;
 
-/// What a log entry counts besides its commands. Replaying an entry costs far more than its size suggests.
+/// What a log entry counts in the budget besides its commands. Storing and sending an entry costs far more than its
+/// size suggests.
 const ENTRY_OVERHEAD_BYTES: u64 = 512;
+
+/// What a log entry counts in the *replay size* besides its commands. The commands take most of a replay's time, so the
+/// many small entries of a quiet node do not cause early snapshots.
+const ENTRY_REPLAY_BYTES: u64 = 64;
+
+/// An early snapshot is due when the replay size reaches this share of the newest snapshot, in percent. That is less
+/// than 0.6 wakes per device, with 650 bytes per device and at least 300 per wake.
+const EARLY_PERCENT: u64 = 27;
+
+/// A catalog takes no early snapshots if they would be due before [`NodeOptions::snapshot_log_bytes`] divided by this.
+const EARLY_DIVISOR: u64 = 8;
 
 /// The log budget is at most this share of the file system, in percent.
 const BUDGET_PERCENT_MAX: u64 = 5;
@@ -67,13 +80,39 @@ impl LogMeasurements {
         }
     }
 
+    fn entries_since_snapshot(&self) -> u64 {
+        self.applied_position.saturating_sub(self.snapshot_position)
+    }
+
+    /// A measure of the time that a restart would spend on replaying the log.
+    fn replay_bytes(&self) -> u64 {
+        self.entries_since_snapshot() * ENTRY_REPLAY_BYTES + self.bytes_since_snapshot
+    }
+
+    /// The replay size at which an early snapshot is due. `None` for a small catalog.
+    fn early_bytes(&self, options: &NodeOptions) -> Option<u64> {
+        let bytes = self.snapshot_file_bytes * EARLY_PERCENT / 100;
+        (bytes > options.snapshot_log_bytes / EARLY_DIVISOR).then_some(bytes)
+    }
+
     /// Whether the log after the newest snapshot has grown enough for the next one.
     pub(super) fn is_snapshot_due(&self, options: &NodeOptions) -> bool {
-        let entries = self.applied_position.saturating_sub(self.snapshot_position);
+        let entries = self.entries_since_snapshot();
         let due_percent = 100 - self.voter_rank % STAGGERED_VOTERS_MAX * STAGGER_PERCENT;
+        if self.early_bytes(options).is_some_and(|bytes| self.replay_bytes() >= bytes * due_percent / 100) {
+            return true;
+        }
         let due_bytes = self.budget_bytes() * due_percent / 100;
         (entries >= options.snapshot_entries || self.bytes_since_snapshot >= options.snapshot_log_bytes)
             && entries * ENTRY_OVERHEAD_BYTES + self.bytes_since_snapshot >= due_bytes
+    }
+
+    /// The entries that a node with peers keeps behind its snapshot. The log holds two budgets when the next snapshot
+    /// is due, so early snapshots do not shorten it.
+    fn entries_for_peers(&self, options: &NodeOptions, mean_command_bytes: u64) -> u64 {
+        let budget = self.budget_bytes() / (ENTRY_OVERHEAD_BYTES + mean_command_bytes);
+        let early = self.early_bytes(options).map(|bytes| bytes / (ENTRY_REPLAY_BYTES + mean_command_bytes));
+        budget + early.map_or(0, |entries| budget.saturating_sub(entries))
     }
 }
 
@@ -95,11 +134,11 @@ impl PurgeSchedule {
         Self { at_snapshot, mean_command_bytes: 0, requested_position: 0, not_before: now }
     }
 
-    /// The index up to which the log should be purged now, if any. `kept_entries` is [`NodeOptions::kept_entries`].
+    /// The index up to which the log should be purged now, if any.
     pub(super) fn next_purge(
         &mut self,
         log: &LogMeasurements,
-        kept_entries: u64,
+        options: &NodeOptions,
         now: Instant,
     ) -> Option<u64> {
         if log.snapshot_position != self.at_snapshot.snapshot_position {
@@ -108,9 +147,9 @@ impl PurgeSchedule {
             self.mean_command_bytes = bytes.checked_div(entries).unwrap_or(self.mean_command_bytes);
             self.at_snapshot = *log;
         }
-        let kept_entries = match log.has_peers && kept_entries > 0 {
-            true => kept_entries.max(log.budget_bytes() / (ENTRY_OVERHEAD_BYTES + self.mean_command_bytes)),
-            false => kept_entries,
+        let kept_entries = match log.has_peers && options.kept_entries > 0 {
+            true => options.kept_entries.max(log.entries_for_peers(options, self.mean_command_bytes)),
+            false => options.kept_entries,
         };
         let target = log.snapshot_position.saturating_sub(kept_entries).min(log.purgeable_position);
         let is_purging = self.requested_position > log.purged_position;
@@ -151,14 +190,14 @@ mod tests {
 
     /// Takes a snapshot at position 3,000,000, purges until nothing is due, and returns the number of entries kept.
     fn kept(change: impl Fn(&mut LogMeasurements)) -> u64 {
-        let mut now = Instant::now();
+        let (options, mut now) = (NodeOptions::new("unused"), Instant::now());
         let mut schedule = PurgeSchedule::new(&large_catalog(2_000_000, 0), now);
         let mut log = large_catalog(3_000_000, 0);
         change(&mut log);
-        while let Some(index) = schedule.next_purge(&log, 256, now) {
+        while let Some(index) = schedule.next_purge(&log, &options, now) {
             assert!(index < log.purged_position + PURGE_STEP_ENTRIES.get(), "a purge blocks the Raft core");
             now += PURGE_PAUSE;
-            assert_eq!(schedule.next_purge(&log, 256, now), None, "one purge at a time");
+            assert_eq!(schedule.next_purge(&log, &options, now), None, "one purge at a time");
             log.purged_position = index + 1;
         }
         log.snapshot_position - log.purged_position
@@ -169,11 +208,41 @@ mod tests {
         // A catalog of any size was rewritten every 50,000 entries, so writes grew with the square of the fleet.
         let options = NodeOptions::new("unused");
         let is_due = |log: LogMeasurements| log.is_snapshot_due(&options);
-        assert!(!is_due(large_catalog(7, 1_000_000)) && is_due(large_catalog(7, 1 << 20)));
+        assert!(!is_due(large_catalog(7, 500_000)) && is_due(large_catalog(7, 510_000)));
         let small = |entries| LogMeasurements { snapshot_file_bytes: MIB, ..large_catalog(7, entries) };
         assert!(!is_due(small(49_999)) && is_due(small(50_000)));
         let crowded = |entries| LogMeasurements { free_bytes: 9 * GIB, ..large_catalog(7, entries) };
         assert!(!is_due(crowded(49_999)) && is_due(crowded(50_000)));
+    }
+
+    /// The log of a fleet after `wakes`, at `entries_percent` log entries per 100 wakes.
+    fn fleet(devices: u64, wakes: u64, entries_percent: u64) -> LogMeasurements {
+        LogMeasurements {
+            bytes_since_snapshot: wakes * 300,
+            snapshot_file_bytes: devices * 650,
+            ..large_catalog(7, wakes * entries_percent / 100)
+        }
+    }
+
+    fn wakes_until_due(options: &NodeOptions, devices: u64, entries_percent: u64) -> u64 {
+        let is_due = |wakes: &u64| fleet(devices, *wakes, entries_percent).is_snapshot_due(options);
+        (0..10_000_000).step_by(100).find(is_due).unwrap()
+    }
+
+    #[test]
+    fn only_a_large_busy_catalog_takes_early_snapshots() {
+        // A busy node replayed up to 1.9 wakes per device after a crash.
+        let usual = NodeOptions::new("unused");
+        let never_early = NodeOptions { snapshot_log_bytes: u64::MAX, ..NodeOptions::new("unused") };
+        for devices in [100_000, 200_000, 1_000_000] {
+            assert!(wakes_until_due(&usual, devices, 2) <= devices * 6 / 10, "{devices} busy devices");
+            let quiet = |options| wakes_until_due(options, devices, 300);
+            assert!(quiet(&usual) >= quiet(&never_early) * 95 / 100, "{devices} quiet devices");
+        }
+        for devices in [0, 100, 40_000] {
+            assert_eq!(wakes_until_due(&usual, devices, 2), 223_700, "64 MiB");
+            assert_eq!(wakes_until_due(&usual, devices, 300), 16_700, "50,000 entries");
+        }
     }
 
     #[test]
@@ -183,13 +252,17 @@ mod tests {
             let log = |entries| LogMeasurements { voter_rank, ..large_catalog(7, entries) };
             (0..2_000_000).step_by(10_000).find(|entries| log(*entries).is_snapshot_due(&options))
         };
-        assert_eq!([0, 1, 2].map(first_due), [1_050_000, 980_000, 910_000].map(Some));
+        assert_eq!([0, 1, 2].map(first_due), [510_000, 470_000, 440_000].map(Some));
     }
 
     #[test]
     fn the_kept_log_follows_the_snapshot_size_and_the_disk() {
         // Only 256 entries were kept, so every restart that overlapped a snapshot needed the whole catalog.
-        assert_eq!(kept(|_| {}), 1 << 20);
+        assert_eq!(
+            kept(|_| {}),
+            (2 << 20) - 503_316,
+            "two budgets, less the entries until the early snapshot"
+        );
         assert_eq!(kept(|log| log.snapshot_file_bytes = 1000), 256);
         assert_eq!(kept(|log| log.has_peers = false), 256);
         assert_eq!(kept(|log| log.free_bytes = 9 * GIB), 256);

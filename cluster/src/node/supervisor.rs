@@ -230,7 +230,7 @@ async fn watch_generation(
         }
         permit_conversion(shared, generation);
         let (log, now) = (measure_log(shared, generation), Instant::now());
-        if let Some(index) = purges.next_purge(&log, shared.options.kept_entries, now) {
+        if let Some(index) = purges.next_purge(&log, &shared.options, now) {
             trigger_purge(generation, index).await;
         }
         if log.is_snapshot_due(&shared.options) && now >= snapshot_not_before && shared.guard.check().is_ok()

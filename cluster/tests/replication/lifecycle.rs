@@ -128,6 +128,22 @@ async fn snapshots_are_made_by_entries_and_by_bytes_and_two_are_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn replayed_bytes_count_towards_the_next_snapshot() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, _) = start(options(dir.path())).await;
+    node.propose(command(1, 20_000)).await.unwrap();
+    node.shutdown().await;
+    assert!(snapshots(dir.path()).is_empty());
+
+    let mut limited = options(dir.path());
+    limited.snapshot_log_bytes = 10_000;
+    let (node, _) = start(limited).await;
+    until(&node, |status| status.snapshot_index.is_some()).await;
+    node.shutdown().await;
+    assert!(!snapshots(dir.path()).is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_second_process_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let (node, _) = start(options(dir.path())).await;
