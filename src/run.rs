@@ -140,7 +140,7 @@ async fn serve(config: &Config, release: &Release, is_log_only: bool) -> anyhow:
         () = signals.wait() => {}
         (never, _) = join(hang_ups.renew(&node), recording) => match never {},
     }
-    signals.exit_on_next_signal();
+    signals.exit_on_next_signal(&node);
     tracing::info!(grace_s = config.node.grace_period.as_secs(), "stopping");
     if !node.stop(config.node.grace_period).await {
         tracing::warn!("some connections did not end within the grace period");

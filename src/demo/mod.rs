@@ -88,7 +88,7 @@ pub async fn run(arguments: &DemoArguments) -> Result<(), DemoError> {
         result = perform(arguments, &config, &node) => result,
         () = signals.wait() => Ok(()),
     };
-    signals.exit_on_next_signal();
+    signals.exit_on_next_signal(&node);
     Box::pin(node.stop(config.node.grace_period)).await;
     result
 }

@@ -23,6 +23,7 @@ mod resources;
 mod rotation;
 mod rules;
 mod shapes;
+mod shutdowns;
 mod sick_nodes;
 mod starts;
 mod strangers;

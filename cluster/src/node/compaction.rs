@@ -27,6 +27,13 @@ const EARLY_PERCENT: u64 = 27;
 /// A catalog takes no early snapshots if they would be due before [`NodeOptions::snapshot_log_bytes`] divided by this.
 const EARLY_DIVISOR: u64 = 8;
 
+/// A shutdown takes no snapshot below this replay size, which is about three seconds of replay.
+const SHUTDOWN_REPLAY_BYTES_MIN: Threshold<u64> = Threshold::new(16 * 1024 * 1024, 64 * 1024);
+
+/// A shutdown takes no snapshot if the newest one exceeds this multiple of the replay size. Replaying a byte takes
+/// about ten times as long as writing a byte of a snapshot.
+const SHUTDOWN_SNAPSHOT_RATIO_MAX: u64 = 6;
+
 /// The log budget is at most this share of the file system, in percent.
 const BUDGET_PERCENT_MAX: u64 = 5;
 
@@ -105,6 +112,15 @@ impl LogMeasurements {
         let due_bytes = self.budget_bytes() * due_percent / 100;
         (entries >= options.snapshot_entries || self.bytes_since_snapshot >= options.snapshot_log_bytes)
             && entries * ENTRY_OVERHEAD_BYTES + self.bytes_since_snapshot >= due_bytes
+    }
+
+    /// Whether replaying the log would take clearly longer than writing a snapshot, and the disk has ample room for the
+    /// snapshot above `reserve_bytes`.
+    pub(super) fn is_shutdown_snapshot_due(&self, reserve_bytes: u64) -> bool {
+        let expected_bytes_max = self.snapshot_file_bytes + self.bytes_since_snapshot;
+        self.replay_bytes() >= SHUTDOWN_REPLAY_BYTES_MIN.get()
+            && self.replay_bytes() >= self.snapshot_file_bytes / SHUTDOWN_SNAPSHOT_RATIO_MAX
+            && self.free_bytes.saturating_sub(reserve_bytes) >= 2 * expected_bytes_max
     }
 
     /// The entries that a node with peers keeps behind its snapshot. The log holds two budgets when the next snapshot
@@ -243,6 +259,19 @@ mod tests {
             assert_eq!(wakes_until_due(&usual, devices, 2), 223_700, "64 MiB");
             assert_eq!(wakes_until_due(&usual, devices, 300), 16_700, "50,000 entries");
         }
+    }
+
+    #[test]
+    fn a_shutdown_takes_a_snapshot_only_instead_of_a_long_replay() {
+        let is_due = |log: LogMeasurements| log.is_shutdown_snapshot_due(64 * MIB);
+        assert!(!is_due(fleet(200_000, 0, 2)), "an idle node");
+        assert!(!is_due(fleet(100, 16_700, 300)), "a small gateway, just before its next snapshot");
+        assert!(!is_due(fleet(200_000, 60_000, 2)) && is_due(fleet(200_000, 80_000, 2)));
+        assert!(is_due(fleet(0, 60_000, 2)), "no snapshot yet");
+        assert!(
+            !is_due(LogMeasurements { free_bytes: 200 * MIB, ..fleet(200_000, 80_000, 2) }),
+            "a full disk"
+        );
     }
 
     #[test]

@@ -2,13 +2,15 @@
 //!
 //! [`starting`] opens the data directory and sets up the node's identity. The [`supervisor`] then runs one
 //! [`generation`] (a Raft core with its log) at a time, with background [`tasks`] such as the format [`upgrade`].
-//! [`compaction`] schedules snapshots and purges, and [`raft_service`] handles RPCs from other nodes. [`shared`] holds
-//! the common state, and [`view`] publishes the status to the application.
+//! [`compaction`] schedules snapshots and purges, [`shutdown_snapshot`] shortens the next start, and [`raft_service`]
+//! handles RPCs from other nodes. [`shared`] holds the common state, and [`view`] publishes the status to the
+//! application.
 
 mod compaction;
 mod generation;
 mod raft_service;
 mod shared;
+mod shutdown_snapshot;
 mod starting;
 mod supervisor;
 mod tasks;

@@ -20,6 +20,7 @@ use crate::link::Links;
 use crate::liveness::LivenessControl;
 use crate::machine::state_machine::Machine;
 use crate::membership;
+use crate::node::shutdown_snapshot::AwaitedSnapshot;
 use crate::node::view::NodeView;
 use crate::partitions::{PartitionInbox, Partitions};
 use crate::proposer::commands::Commands;
@@ -52,6 +53,8 @@ pub(crate) struct SharedNode {
     pub(crate) partition_inbox: Mutex<Option<PartitionInbox>>,
     pub(crate) commands: Commands<AnyResponse>,
     pub(crate) machine: Arc<Machine>,
+    /// Set when a graceful shutdown begins a snapshot.
+    pub(crate) awaited_snapshot: Mutex<Option<AwaitedSnapshot>>,
     pub(crate) reader: StateReader,
     /// Serves ReadIndex requests while this node is the leader.
     pub(crate) read_index: ReadIndex,

@@ -111,6 +111,7 @@ fn assemble(
     SharedNode {
         partitions,
         partition_inbox: Some(inbox).into(),
+        awaited_snapshot: None.into(),
         peer_settings,
         membership,
         service,

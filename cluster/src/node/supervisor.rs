@@ -13,7 +13,7 @@ use crate::interface::status::NodeState;
 use crate::node::compaction::{LogMeasurements, PurgeSchedule};
 use crate::node::generation::Generation;
 use crate::node::shared::{ProcessResources, SharedNode};
-use crate::node::starting;
+use crate::node::{shutdown_snapshot, starting};
 use crate::pki::{self, PeerCredentials};
 use crate::proposer::queue::Gate;
 
@@ -84,13 +84,9 @@ pub(crate) async fn run(
         driver.abort();
     }
     shared.links.close();
-    if let Some(local_member) = shared.local_member.get() {
-        // Stopping the Raft core does not stop a snapshot write, which must end before the data directory is unlocked.
-        let snapshots = Arc::clone(&local_member.snapshots);
-        if let Err(error) = tokio::task::spawn_blocking(move || snapshots.close()).await {
-            tracing::error!(%error, "writing of snapshots did not stop cleanly");
-        }
-    }
+    drop(resources.server.take());
+    // Stopping the Raft core does not stop a snapshot write, which must end before the data directory is unlocked.
+    shutdown_snapshot::finish(&shared).await;
     drop(resources);
 }
 

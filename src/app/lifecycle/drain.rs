@@ -17,6 +17,7 @@ use rookery_engine::domain::principal::Principal;
 use rookery_engine::domain::session::{Session, SessionId};
 use rookery_engine::store::{ClusterMember, MemberRole, Store};
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
 
@@ -83,8 +84,8 @@ impl Drain {
     }
 
     /// Drains before shutdown, if another node can take the clients. Returns when all clients have disconnected, or
-    /// when this node loses its lease.
-    pub async fn finish(&self) {
+    /// when this node loses its lease. Drops `handover` as soon as no transfer of leadership is under way.
+    pub async fn finish(&self, handover: oneshot::Sender<()>) {
         let own_node = u64::from(own_node(&self.environment));
         let serves = |member: &ClusterMember| member.node_id != own_node && member.epoch.is_some();
         if !self.store.members().borrow().iter().any(serves) || !self.environment.lease.is_valid() {
@@ -97,6 +98,7 @@ impl Drain {
         self.environment.gate.set_draining(true);
         // Stopping a leader costs an election, but the node does not wait long for a successor.
         let _ = timeout(LEADERSHIP_MAX, give_up_leadership(&self.store)).await;
+        drop(handover);
         tokio::select! {
             () = end_sessions(&self.environment, self.rate) => {}
             () = until_empty_or_fenced(&self.environment) => {}

@@ -1,4 +1,5 @@
-//! Graceful shutdown. Closes the MQTT listeners, the clients, the API and the storage, in that order.
+//! Graceful shutdown. Closes the MQTT listeners, the clients, the API and the storage, in that order. If the
+//! log is long, a snapshot is written meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,8 @@ use rookery_engine::actors::shard::Control;
 use rookery_engine::clock;
 use rookery_engine::store::Store;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::time::timeout_at;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
 
 use crate::app::RunningNode;
 use crate::logging;
@@ -26,6 +28,14 @@ const POLL: Duration = Duration::from_millis(20);
 
 /// How long shutdown waits for other nodes to take the messages in flight to them.
 const SENT_MAX: Duration = Duration::from_secs(2);
+
+/// The longest that a shutdown is extended for a snapshot. Kubernetes allows 30 s by default, and the chart leaves that
+/// much after its drain.
+const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(25);
+
+/// How long the exit after a second signal waits for the removal of an unfinished snapshot. The next start removes the
+/// file otherwise.
+const ABANDON_MAX: Duration = Duration::from_millis(500);
 
 /// SIGTERM and SIGINT. Registered before anything is bound, so that no signal is missed.
 pub struct Signals {
@@ -51,10 +61,14 @@ impl Signals {
     }
 
     /// Makes the next signal terminate the process immediately.
-    pub fn exit_on_next_signal(mut self) {
+    pub fn exit_on_next_signal(mut self, node: &RunningNode) {
+        let store = Arc::downgrade(&node.store);
         actix_rt::spawn(async move {
             self.wait().await;
             tracing::warn!(target: LOG_TARGET, "received a second stop signal; exiting immediately");
+            if let Some(store) = store.upgrade() {
+                let _ = tokio::time::timeout(ABANDON_MAX, store.abandon_snapshots()).await;
+            }
             logging::finish();
             std::process::exit(EXIT_INTERRUPTED);
         });
@@ -64,14 +78,23 @@ impl Signals {
 impl RunningNode {
     /// Stops the node. In a cluster it is drained first. Returns whether every client was disconnected within `grace`.
     pub async fn stop(mut self, grace: Duration) -> bool {
-        let deadline = (clock::monotonic() + grace).into();
+        let start = Instant::from(clock::monotonic());
+        let deadline = start + grace;
         self.environment.gate.stop();
         self.listeners.close_mqtt();
         // Take a last sample while clients are still connected. A panic only leaves a short gap in the charts.
         let history = Arc::clone(&self.history);
         let _ =
             timeout_at(deadline, tokio::task::spawn_blocking(move || history.sample(Duration::ZERO))).await;
-        let _ = timeout_at(deadline, self.drain.finish()).await;
+        // The snapshot runs alongside the drain, but does not compete with the transfer of leadership.
+        let (handover, handed_over) = oneshot::channel();
+        let store = Arc::clone(&self.store);
+        let begin_snapshot = async move {
+            let _ = handed_over.await;
+            store.begin_shutdown_snapshot(start + snapshot_wait(grace)).await;
+        };
+        let snapshot_begun = self.service.spawn(begin_snapshot.boxed());
+        let _ = timeout_at(deadline, self.drain.finish(handover)).await;
         for shard in self.environment.shards.iter() {
             shard.control(Control::CloseAll(CloseReason::ShuttingDown));
         }
@@ -84,6 +107,7 @@ impl RunningNode {
         self.store.queues().hand_over().await;
         tracing::info!(target: LOG_TARGET, clean, "MQTT clients are disconnected");
         self.listeners.close_others().await;
+        let _ = snapshot_begun.await;
         let store = self.store;
         // The storage lives on its own runtime; a task that cannot be joined has already ended.
         let _ = self.service.spawn(async move { store.shutdown().await }.boxed()).await;
@@ -106,6 +130,12 @@ impl RunningNode {
     }
 }
 
+/// How long after the stop signal a shutdown may still wait for its snapshot. The default grace period equals Docker's
+/// stop timeout, so a part of it is left for the exit.
+fn snapshot_wait(grace: Duration) -> Duration {
+    (grace / 5 * 4).min(SNAPSHOT_WAIT_MAX)
+}
+
 async fn all_sent(store: &Store) {
     loop {
         // Shards pass their buffers to the links only at the end of an event loop turn.
@@ -120,5 +150,16 @@ async fn all_closed(environment: &Environment) {
     let open = || environment.shards.iter().map(|shard| shard.counters.connections_open.get()).sum::<u64>();
     while open() > 0 {
         tokio::time::sleep(POLL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_for_a_snapshot_ends_before_the_grace_period() {
+        let wait_ms = |grace_s| snapshot_wait(Duration::from_secs(grace_s)).as_millis();
+        assert_eq!([0, 1, 10, 60, u64::MAX].map(wait_ms), [0, 800, 8000, 25_000, 25_000]);
     }
 }

@@ -265,6 +265,17 @@ impl Store {
         self.node.snapshot_within(min_index, wait).await
     }
 
+    /// Begins a snapshot if the next start would otherwise replay a long log. [`Self::shutdown`] waits for the
+    /// snapshot, but not beyond `deadline`.
+    pub async fn begin_shutdown_snapshot(&self, deadline: tokio::time::Instant) {
+        self.node.begin_shutdown_snapshot(deadline).await;
+    }
+
+    /// Aborts a running snapshot and removes its file, before the process exits without [`Self::shutdown`].
+    pub async fn abandon_snapshots(&self) {
+        self.node.abandon_snapshots().await;
+    }
+
     /// Rejects new changes, commits the pending ones, and releases the data directory.
     pub async fn shutdown(&self) {
         self.node.shutdown().await;

@@ -16,7 +16,7 @@
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use prost::Message;
 use ring::digest::{Context, SHA256};
@@ -132,13 +132,15 @@ fn parse_prefix(mut prefix: &[u8]) -> Result<(Checksum, u32), FormatError> {
     Ok((checksum, header_bytes))
 }
 
-/// The conditions that abort writing a snapshot.
+/// The conditions that abort writing a snapshot, and the progress of the write.
 #[derive(Clone, Copy)]
 pub(crate) struct WriteLimits<'a> {
     /// Keeps the reserve of disk space.
     pub(crate) guard: &'a DiskGuard,
     /// Set to cancel the write.
     pub(crate) stop: &'a AtomicBool,
+    /// Grows by the bytes that are written.
+    pub(crate) written_bytes: &'a AtomicU64,
 }
 
 /// The write was cancelled.
@@ -146,14 +148,14 @@ pub(crate) struct WriteLimits<'a> {
 #[error("the node is shutting down")]
 pub(crate) struct Stopped;
 
-/// Writes a snapshot to `path` and fsyncs it. Fails if it would use the disk reserve, or is cancelled.
+/// Writes a snapshot to an empty file and fsyncs it. Fails if it would use the disk reserve, or is cancelled.
 pub(crate) fn write(
-    path: &Path,
+    file: File,
     header: &SnapshotHeader,
     view: &dyn SnapshotView,
     limits: WriteLimits<'_>,
 ) -> io::Result<()> {
-    let file = BufWriter::with_capacity(COPY_BYTES, PacedWriter::new(File::create(path)?));
+    let file = BufWriter::with_capacity(COPY_BYTES, PacedWriter::new(file));
     // The header has the data format at the snapshot's log index. Every release that supports it can read the file.
     let (format, checksum) = match &header.nodes {
         Some(nodes) if nodes.format >= FORMAT_OF_XXH3_SNAPSHOTS => (XXH3_FORMAT, Checksum::xxh3()),
@@ -273,6 +275,7 @@ impl<T: Write> Write for Limited<'_, T> {
         }
         let count = self.inner.write(bytes)?;
         self.unchecked += count as u64;
+        self.limits.written_bytes.fetch_add(count as u64, Ordering::Relaxed);
         Ok(count)
     }
 
@@ -303,8 +306,9 @@ mod tests {
         let guard = DiskGuard::new(Arc::new(StatvfsProbe), dir.path(), Some(0)).unwrap();
         let nodes = Some(NodesRecord { format: data_format, ..NodesRecord::default() });
         let header = SnapshotHeader { cluster_id: "c".to_owned(), nodes, ..SnapshotHeader::default() };
-        let limits = WriteLimits { guard: &guard, stop: &AtomicBool::new(false) };
-        write(&path, &header, &Text(text), limits).unwrap();
+        let limits =
+            WriteLimits { guard: &guard, stop: &AtomicBool::new(false), written_bytes: &AtomicU64::new(0) };
+        write(File::create(&path).unwrap(), &header, &Text(text), limits).unwrap();
         (dir, path)
     }
 

@@ -3,11 +3,12 @@
 //! `<data_dir>/snapshots/<index>-<serial>.snap`, 20 and 10 digits: the last log index covered and a number that grows
 //! with each file. The greatest pair is the newest. The two newest are kept.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
@@ -31,9 +32,13 @@ pub(crate) struct SnapshotStore {
     guard: Arc<DiskGuard>,
     state: Mutex<State>,
     attempts: watch::Sender<Attempts>,
+    /// The temporary files of the snapshots that are being built.
+    building: watch::Sender<BTreeSet<PathBuf>>,
+    /// The progress of the snapshot that was begun last.
+    written_bytes: AtomicU64,
     /// Asks the writers to stop.
     closing: AtomicBool,
-    /// Writers hold the read lock. True once the store is closed.
+    /// A change of the directory holds the read lock. True once the store is closed.
     closed: RwLock<bool>,
     #[cfg(test)]
     pub(crate) steps: super::steps::Steps,
@@ -109,6 +114,8 @@ impl SnapshotStore {
             guard,
             state: Mutex::new(State { last_serial, ..State::default() }),
             attempts: watch::channel(Attempts::default()).0,
+            building: watch::channel(BTreeSet::new()).0,
+            written_bytes: AtomicU64::new(0),
             closing: AtomicBool::new(false),
             closed: RwLock::new(false),
             #[cfg(test)]
@@ -151,6 +158,17 @@ impl SnapshotStore {
         self.attempts.subscribe()
     }
 
+    /// The bytes written so far, if a snapshot is being built.
+    pub(crate) fn progress_bytes(&self) -> Option<u64> {
+        (!self.building.borrow().is_empty()).then(|| self.written_bytes.load(Ordering::Relaxed))
+    }
+
+    /// Waits until a snapshot is being built.
+    pub(crate) async fn until_building(&self) {
+        // The sender lives in `self`, so this cannot fail.
+        let _ = self.building.subscribe().wait_for(|files| !files.is_empty()).await;
+    }
+
     /// Writes a snapshot and makes it the newest. Fills in the header's cluster ID and snapshot ID. Blocks on disk.
     pub(crate) fn build(
         &self,
@@ -184,17 +202,29 @@ impl SnapshotStore {
     }
 
     fn write(&self, name: Name, header: &SnapshotHeader, view: &dyn SnapshotView) -> io::Result<Snapshot> {
-        let _open = self.writing()?;
+        let meta = meta(header).map_err(io::Error::other)?;
         let temporary = self.path(name).with_extension("tmp");
-        let limits = format::WriteLimits { guard: &self.guard, stop: &self.closing };
-        let written = format::write(&temporary, header, view, limits)
-            .and_then(|()| meta(header).map_err(io::Error::other))
-            .and_then(|meta| self.publish(&temporary, name, meta));
-        if written.is_err() {
+        let open = self.writing()?;
+        let file = File::create(&temporary)?;
+        self.written_bytes.store(0, Ordering::Relaxed);
+        self.building.send_if_modified(|files| files.insert(temporary.clone()));
+        // The lock is not held while the content is written, so that `close` does not wait for a slow disk.
+        drop(open);
+        let limits = format::WriteLimits {
+            guard: &self.guard,
+            stop: &self.closing,
+            written_bytes: &self.written_bytes,
+        };
+        let written = format::write(file, header, view, limits);
+        // If the store was closed meanwhile, `close` has removed the file.
+        let _open = self.writing()?;
+        let published = written.and_then(|()| self.publish(&temporary, name, meta));
+        if published.is_err() {
             // Free the partial file's space now. If this fails, the next start removes the file.
             let _absent = std::fs::remove_file(&temporary);
         }
-        written
+        self.building.send_if_modified(|files| files.remove(&temporary));
+        published
     }
 
     /// Lets the caller change the directory while it holds the returned guard. An error when the store is closed.
@@ -203,11 +233,16 @@ impl SnapshotStore {
         if *closed { Err(io::Error::other(format::Stopped)) } else { Ok(closed) }
     }
 
-    /// Aborts running writes and waits for them. The store never touches the directory afterwards, so another process
-    /// may use it. Blocks on disk.
+    /// Aborts the snapshots that are being built and removes their files, without waiting for their writes. The store
+    /// never touches the directory afterwards, so another process may use it. Blocks on disk.
     pub(crate) fn close(&self) {
         self.closing.store(true, Ordering::Release);
-        *self.closed.write() = true;
+        let mut closed = self.closed.write();
+        *closed = true;
+        for temporary in self.building.send_replace(BTreeSet::new()) {
+            // If this fails, the next start removes the file.
+            let _absent = std::fs::remove_file(temporary);
+        }
     }
 
     /// Gives a complete and synced file its final name and removes the snapshots that are no longer kept.
@@ -381,6 +416,36 @@ mod tests {
         });
 
         assert!(matches!(build(begun), Err(NodeSnapshotError::Write { .. })));
+    }
+
+    /// A view that blocks like a hanging disk, until the test has met it twice at the barrier.
+    struct Hanging(std::sync::Barrier);
+
+    impl SnapshotView for Hanging {
+        fn write(&self, _sink: &mut dyn io::Write) -> io::Result<()> {
+            self.0.wait();
+            self.0.wait();
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn closing_does_not_wait_for_a_hanging_write() {
+        let dir = tempfile::tempdir().unwrap();
+        let guard = Arc::new(DiskGuard::new(Arc::new(StatvfsProbe), dir.path(), Some(0)).unwrap());
+        let store = SnapshotStore::for_cluster(dir.path(), "c", 1, guard).unwrap();
+        let view = Hanging(std::sync::Barrier::new(2));
+        std::thread::scope(|scope| {
+            let builder = scope.spawn(|| store.build(SnapshotHeader::default(), &view).is_ok());
+            view.0.wait();
+            let before = (files(&store), store.progress_bytes().is_some());
+            store.close();
+            let after = (files(&store), store.progress_bytes().is_some());
+            view.0.wait();
+            assert_eq!((before, after), ((1, true), (0, false)));
+            assert!(!builder.join().unwrap());
+        });
+        assert_eq!(files(&store), 0);
     }
 
     #[test]

@@ -1,0 +1,134 @@
+//! The snapshot that a graceful shutdown takes, so that the next start does not replay a long log.
+//!
+//! The snapshot begins while the application drains its clients. Its write needs no Raft core, so the node shuts down
+//! as usual, and waits for the snapshot only just before it unlocks the data directory.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+use crate::interface::replica::Replica;
+use crate::node::ClusterNode;
+use crate::node::compaction::LogMeasurements;
+use crate::node::shared::SharedNode;
+use crate::storage::snapshot::store::{Attempts, SnapshotStore};
+
+/// How long the Raft core may take to begin the snapshot.
+const BEGIN_MAX: Duration = Duration::from_secs(2);
+
+/// How often a waiting node checks whether the snapshot can still finish in time.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A snapshot that the shutdown waits for.
+pub(crate) struct AwaitedSnapshot {
+    deadline: Instant,
+    /// Changes when the snapshot is complete or has failed.
+    attempts: watch::Receiver<Attempts>,
+}
+
+impl<R: Replica> ClusterNode<R> {
+    /// Begins a snapshot if the next start would otherwise replay a long log, and returns once it is being written.
+    /// [`Self::shutdown`] then waits for the snapshot, but not beyond `deadline`. A snapshot that is already being
+    /// written serves the same purpose.
+    pub async fn begin_shutdown_snapshot(&self, deadline: Instant) {
+        let shared = &self.shared;
+        let Some(local_member) = shared.local_member.get() else { return };
+        let snapshots = &local_member.snapshots;
+        let awaited = AwaitedSnapshot { deadline, attempts: snapshots.attempts() };
+        let position = |index: Option<u64>| index.map_or(0, |index| index + 1);
+        let log = LogMeasurements {
+            applied_position: position(shared.machine.applied_index()),
+            snapshot_position: position(snapshots.current_index()),
+            bytes_since_snapshot: shared.machine.bytes_since_snapshot(),
+            snapshot_file_bytes: snapshots.current_bytes(),
+            free_bytes: shared.guard.free_bytes(),
+            ..LogMeasurements::default()
+        };
+        let now = Instant::now();
+        if now >= deadline || !log.is_shutdown_snapshot_due(shared.guard.reserve_bytes()) {
+            return;
+        }
+        tracing::info!(log_bytes = log.bytes_since_snapshot, "writing a snapshot to shorten the next start");
+        *shared.awaited_snapshot.lock() = Some(awaited);
+        tokio::select! {
+            // A failure costs only a longer replay.
+            _ = self.snapshot_covering(Some(log.snapshot_position)) => {}
+            () = snapshots.until_building() => {}
+            () = tokio::time::sleep_until(deadline.min(now + BEGIN_MAX)) => {}
+        }
+    }
+
+    /// Aborts a running snapshot and removes its file. The node takes no further snapshots, so this is only for a
+    /// process that exits without [`Self::shutdown`].
+    pub async fn abandon_snapshots(&self) {
+        close_snapshots(&self.shared).await;
+    }
+}
+
+/// Waits for the shutdown's snapshot, if any, and ends all writing of snapshots.
+pub(super) async fn finish(shared: &SharedNode) {
+    let awaited = shared.awaited_snapshot.lock().take();
+    if let Some(awaited) = awaited
+        && !awaited.ends_in_time(&shared.local_member().snapshots).await
+    {
+        tracing::info!("abandoning the snapshot because it is too slow; the next start will replay the log");
+    }
+    close_snapshots(shared).await;
+}
+
+async fn close_snapshots(shared: &SharedNode) {
+    let Some(local_member) = shared.local_member.get() else { return };
+    let snapshots = Arc::clone(&local_member.snapshots);
+    if let Err(error) = tokio::task::spawn_blocking(move || snapshots.close()).await {
+        tracing::error!(%error, "writing of snapshots did not stop cleanly");
+    }
+}
+
+impl AwaitedSnapshot {
+    /// Waits while the snapshot is being written. Returns `false` as soon as it cannot end before the deadline.
+    async fn ends_in_time(mut self, snapshots: &SnapshotStore) -> bool {
+        let Some(initial_bytes) = snapshots.progress_bytes() else { return true };
+        let start = Instant::now();
+        loop {
+            let next_check = self.deadline.min(Instant::now() + PROGRESS_INTERVAL);
+            if timeout_at(next_check, self.attempts.changed()).await.is_ok() {
+                return true;
+            }
+            let Some(bytes) = snapshots.progress_bytes() else { return true };
+            let now = Instant::now();
+            // The previous snapshot is the best estimate of the size.
+            let remaining = (snapshots.current_bytes().saturating_sub(bytes), self.deadline - now);
+            if !can_finish((bytes.saturating_sub(initial_bytes), now - start), remaining) {
+                return false;
+            }
+        }
+    }
+}
+
+/// Whether the remaining bytes fit into the remaining time, at one and a half times the rate so far.
+fn can_finish(
+    (written_bytes, elapsed): (u64, Duration),
+    (remaining_bytes, remaining): (u64, Duration),
+) -> bool {
+    !remaining.is_zero()
+        && 2 * u128::from(remaining_bytes) * elapsed.as_millis()
+            <= 3 * u128::from(written_bytes) * remaining.as_millis()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shutdown_waits_only_for_a_snapshot_that_can_finish() {
+        let seconds = Duration::from_secs;
+        assert!(can_finish((100, seconds(2)), (300, seconds(6))));
+        assert!(can_finish((100, seconds(2)), (400, seconds(6))), "the write may speed up");
+        assert!(!can_finish((100, seconds(2)), (550, seconds(6))));
+        assert!(!can_finish((0, seconds(2)), (1, seconds(6))), "a hanging disk");
+        assert!(can_finish((0, seconds(2)), (0, seconds(6))), "the last fsync, or an unknown size");
+        assert!(!can_finish((100, seconds(2)), (0, seconds(0))), "the deadline");
+    }
+}
