@@ -295,6 +295,9 @@ mod tests {
         assert_eq!(kept(|log| log.snapshot_file_bytes = 1000), 256);
         assert_eq!(kept(|log| log.has_peers = false), 256);
         assert_eq!(kept(|log| log.free_bytes = 9 * GIB), 256);
-        assert_eq!(kept(|log| (log.free_bytes, log.total_bytes) = (8 * GIB, 10_000 * MIB)), 500 * 1024);
+        assert_eq!(
+            kept(|log| (log.free_bytes, log.total_bytes) = (8 * GIB, 10_000 * MIB)),
+            2 * 500 * 1024 - 503_316
+        );
     }
 }

@@ -30,6 +30,7 @@ use rookery_background::task;
 use rookery_proto::rookery::cluster::v1::change_request::Change;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use crate::interface::barrier::Barrier;
@@ -53,8 +54,10 @@ use crate::reader::StateReader;
 use crate::storage::files::io_error;
 use crate::transport::ask;
 use crate::transport::server::PeerServer;
+use compaction::LogMeasurements;
 use generation::Generation;
 use shared::{ProcessResources, SharedNode};
+use shutdown_snapshot::AwaitedSnapshot;
 use starting::{Prepared, serve_peers};
 use supervisor::SupervisorRequest;
 
@@ -63,6 +66,8 @@ const REQUESTS_MAX: usize = 16;
 /// The retry interval for snapshot requests, which openraft ignores while it considers the previous snapshot
 /// unfinished.
 const SNAPSHOT_REPEAT: Duration = Duration::from_millis(100);
+/// How long the Raft core may take to begin the snapshot of a shutdown.
+const SNAPSHOT_BEGIN_MAX: Duration = Duration::from_secs(2);
 
 /// A running node. Dropping it ends the node without waiting; [`ClusterNode::shutdown`] waits.
 ///
@@ -375,6 +380,45 @@ impl<R: Replica> ClusterNode<R> {
                 },
                 () = tokio::time::sleep(SNAPSHOT_REPEAT) => {}
             }
+        }
+    }
+
+    /// Begins a snapshot if the next start would otherwise replay a long log, and returns once it is being written.
+    /// [`Self::shutdown`] then waits for the snapshot, but not beyond `deadline`. A snapshot that is already being
+    /// written serves the same purpose.
+    pub async fn begin_shutdown_snapshot(&self, deadline: Instant) {
+        let shared = &self.shared;
+        let Some(local_member) = shared.local_member.get() else { return };
+        let snapshots = &local_member.snapshots;
+        let awaited = AwaitedSnapshot::new(snapshots, deadline);
+        let position = |index: Option<u64>| index.map_or(0, |index| index + 1);
+        let log = LogMeasurements {
+            applied_position: position(shared.machine.applied_index()),
+            snapshot_position: position(snapshots.current_index()),
+            bytes_since_snapshot: shared.machine.bytes_since_snapshot(),
+            snapshot_file_bytes: snapshots.current_bytes(),
+            free_bytes: shared.guard.free_bytes(),
+            ..LogMeasurements::default()
+        };
+        let now = Instant::now();
+        if now >= deadline || !log.is_shutdown_snapshot_due(shared.guard.reserve_bytes()) {
+            return;
+        }
+        tracing::info!(log_bytes = log.bytes_since_snapshot, "writing a snapshot to shorten the next start");
+        *shared.awaited_snapshot.lock() = Some(awaited);
+        tokio::select! {
+            // A failure costs only a longer replay.
+            _ = self.snapshot_covering(Some(log.snapshot_position)) => {}
+            () = snapshots.until_building() => {}
+            () = tokio::time::sleep_until(deadline.min(now + SNAPSHOT_BEGIN_MAX)) => {}
+        }
+    }
+
+    /// Aborts a running snapshot and removes its file. The node takes no further snapshots, so this is only for a
+    /// process that exits without [`Self::shutdown`].
+    pub async fn abandon_snapshots(&self) {
+        if let Some(local_member) = self.shared.local_member.get() {
+            shutdown_snapshot::close_after(None, Arc::clone(&local_member.snapshots)).await;
         }
     }
 

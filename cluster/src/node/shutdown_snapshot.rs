@@ -9,14 +9,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use crate::interface::replica::Replica;
-use crate::node::ClusterNode;
-use crate::node::compaction::LogMeasurements;
-use crate::node::shared::SharedNode;
 use crate::storage::snapshot::store::{Attempts, SnapshotStore};
-
-/// How long the Raft core may take to begin the snapshot.
-const BEGIN_MAX: Duration = Duration::from_secs(2);
 
 /// How often a waiting node checks whether the snapshot can still finish in time.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -28,65 +21,24 @@ pub(crate) struct AwaitedSnapshot {
     attempts: watch::Receiver<Attempts>,
 }
 
-impl<R: Replica> ClusterNode<R> {
-    /// Begins a snapshot if the next start would otherwise replay a long log, and returns once it is being written.
-    /// [`Self::shutdown`] then waits for the snapshot, but not beyond `deadline`. A snapshot that is already being
-    /// written serves the same purpose.
-    pub async fn begin_shutdown_snapshot(&self, deadline: Instant) {
-        let shared = &self.shared;
-        let Some(local_member) = shared.local_member.get() else { return };
-        let snapshots = &local_member.snapshots;
-        let awaited = AwaitedSnapshot { deadline, attempts: snapshots.attempts() };
-        let position = |index: Option<u64>| index.map_or(0, |index| index + 1);
-        let log = LogMeasurements {
-            applied_position: position(shared.machine.applied_index()),
-            snapshot_position: position(snapshots.current_index()),
-            bytes_since_snapshot: shared.machine.bytes_since_snapshot(),
-            snapshot_file_bytes: snapshots.current_bytes(),
-            free_bytes: shared.guard.free_bytes(),
-            ..LogMeasurements::default()
-        };
-        let now = Instant::now();
-        if now >= deadline || !log.is_shutdown_snapshot_due(shared.guard.reserve_bytes()) {
-            return;
-        }
-        tracing::info!(log_bytes = log.bytes_since_snapshot, "writing a snapshot to shorten the next start");
-        *shared.awaited_snapshot.lock() = Some(awaited);
-        tokio::select! {
-            // A failure costs only a longer replay.
-            _ = self.snapshot_covering(Some(log.snapshot_position)) => {}
-            () = snapshots.until_building() => {}
-            () = tokio::time::sleep_until(deadline.min(now + BEGIN_MAX)) => {}
-        }
-    }
-
-    /// Aborts a running snapshot and removes its file. The node takes no further snapshots, so this is only for a
-    /// process that exits without [`Self::shutdown`].
-    pub async fn abandon_snapshots(&self) {
-        close_snapshots(&self.shared).await;
-    }
-}
-
-/// Waits for the shutdown's snapshot, if any, and ends all writing of snapshots.
-pub(super) async fn finish(shared: &SharedNode) {
-    let awaited = shared.awaited_snapshot.lock().take();
+/// Waits for the awaited snapshot, if any, and then closes the store.
+pub(super) async fn close_after(awaited: Option<AwaitedSnapshot>, snapshots: Arc<SnapshotStore>) {
     if let Some(awaited) = awaited
-        && !awaited.ends_in_time(&shared.local_member().snapshots).await
+        && !awaited.ends_in_time(&snapshots).await
     {
         tracing::info!("abandoning the snapshot because it is too slow; the next start will replay the log");
     }
-    close_snapshots(shared).await;
-}
-
-async fn close_snapshots(shared: &SharedNode) {
-    let Some(local_member) = shared.local_member.get() else { return };
-    let snapshots = Arc::clone(&local_member.snapshots);
     if let Err(error) = tokio::task::spawn_blocking(move || snapshots.close()).await {
         tracing::error!(%error, "writing of snapshots did not stop cleanly");
     }
 }
 
 impl AwaitedSnapshot {
+    /// Awaits the next snapshot that `snapshots` finishes.
+    pub(super) fn new(snapshots: &SnapshotStore, deadline: Instant) -> Self {
+        Self { deadline, attempts: snapshots.attempts() }
+    }
+
     /// Waits while the snapshot is being written. Returns `false` as soon as it cannot end before the deadline.
     async fn ends_in_time(mut self, snapshots: &SnapshotStore) -> bool {
         let Some(initial_bytes) = snapshots.progress_bytes() else { return true };

@@ -85,8 +85,11 @@ pub(crate) async fn run(
     }
     shared.links.close();
     drop(resources.server.take());
-    // Stopping the Raft core does not stop a snapshot write, which must end before the data directory is unlocked.
-    shutdown_snapshot::finish(&shared).await;
+    if let Some(local_member) = shared.local_member.get() {
+        // Stopping the Raft core does not stop a snapshot write, which must end before the data directory is unlocked.
+        let awaited = shared.awaited_snapshot.lock().take();
+        shutdown_snapshot::close_after(awaited, Arc::clone(&local_member.snapshots)).await;
+    }
     drop(resources);
 }
 
