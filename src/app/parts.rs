@@ -22,7 +22,7 @@ use crate::api::sso::counters::LoginCounters;
 pub struct ListenerParts<'a> {
     /// The message path.
     pub environment: &'a Arc<Environment>,
-    pub store: &'a Store,
+    pub store: &'a Arc<Store>,
     /// Verifies passwords.
     pub verifier: &'a Arc<PasswordVerifier>,
     /// The backend of the admin API.

@@ -120,10 +120,21 @@ impl<R: Replica> ClusterNode<R> {
         Proposer::new(Arc::clone(&self.shared.commands.queue), self.shared.machine.format())
     }
 
-    /// Watches the node's status, which may briefly lag behind a completed command.
+    /// Watches the node's status. Its log indexes may be 100 ms old; see [`Self::current_status`].
     #[must_use]
     pub fn status(&self) -> watch::Receiver<NodeStatus> {
         self.shared.view.status.subscribe()
+    }
+
+    /// The status with Raft's latest log indexes, which may briefly lag behind a completed command.
+    #[must_use]
+    pub fn current_status(&self) -> NodeStatus {
+        let mut status = self.shared.view.status.borrow().clone();
+        let raft = self.shared.raft.borrow().clone();
+        if let Some(raft) = raft {
+            view::renew_indexes(&mut status, &raft.metrics().borrow());
+        }
+        status
     }
 
     /// This node's permission to serve clients.

@@ -110,6 +110,12 @@ impl SharedNode {
         self.view.show_core(metrics, self.elections.leader_contact.is_recent(), self.local_member());
     }
 
+    /// Whether this process has caught up and has a route to a leader, so that no proposal waits for Raft's metrics.
+    pub(crate) fn is_steady(&self) -> bool {
+        self.local_member().origin().incarnation != 0
+            && !matches!(&*self.commands.routes.borrow(), LeaderRoute::None)
+    }
+
     /// Updates the list of members and the route to the leader.
     fn publish_reach(&self, raft: &Raft, number: u64, metrics: &Metrics) {
         self.view.show_members(metrics, self.machine.nodes(), &self.channels);

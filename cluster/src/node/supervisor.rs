@@ -19,6 +19,9 @@ use crate::proposer::queue::Gate;
 
 /// Free space is measured and the status updated this often.
 const TICK: Duration = Duration::from_secs(1);
+/// While entries are committed, Raft's metrics are read this often instead of several times for each entry. A change of
+/// the role, term, leader or members is still read at once.
+const METRICS_INTERVAL: Duration = Duration::from_millis(100);
 /// The retry delay after a failed snapshot.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(10);
 /// The timeout for committing queued commands at shutdown.
@@ -206,6 +209,9 @@ async fn watch_generation(
     requests: &mut mpsc::Receiver<SupervisorRequest>,
 ) -> GenerationEnd {
     let mut metrics = generation.metrics();
+    let mut server_metrics = generation.raft.server_metrics();
+    // The applied entry at the previous read of the metrics, and whether `server_metrics` has changed since.
+    let (mut last_applied, mut has_server_changed) = (None, false);
     let mut nodes = shared.machine.watch_nodes();
     let mut log_failure = generation.log.failure();
     let mut contradiction = shared.elections.history.watch_contradiction();
@@ -216,14 +222,17 @@ async fn watch_generation(
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        {
+        let has_applied = {
             let seen = metrics.borrow_and_update();
             if let Err(fatal) = &seen.running_state {
                 let reason = log_failure.borrow().clone();
                 return GenerationEnd::Failed(reason.unwrap_or_else(|| fatal.to_string()));
             }
             shared.publish(&generation.raft, generation.number, &seen);
-        }
+            std::mem::replace(&mut last_applied, seen.last_applied) != seen.last_applied
+        };
+        // Raft sends `server_metrics` first, so `metrics` may not have shown their change yet.
+        let is_polling = !std::mem::take(&mut has_server_changed) && has_applied && shared.is_steady();
         if let Err(error) = note_vote(shared, generation).and_then(|()| shared.assign_incarnation()) {
             return GenerationEnd::Failed(error.to_string());
         }
@@ -237,9 +246,11 @@ async fn watch_generation(
             trigger_snapshot(generation).await;
         }
         tokio::select! {
-            changed = metrics.changed() => if changed.is_err() {
+            changed = metrics.changed(), if !is_polling => if changed.is_err() {
                 return GenerationEnd::Failed("the Raft core ended".to_owned());
             },
+            () = sleep(METRICS_INTERVAL), if is_polling => {}
+            _ = server_metrics.changed(), if is_polling => { has_server_changed = true; }
             _ = nodes.changed() => {}
             _ = verified.changed() => {}
             // The sender lives in `shared`.

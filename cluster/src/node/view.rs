@@ -140,6 +140,11 @@ fn renew(status: &mut NodeStatus, metrics: &Metrics, is_full: bool) {
     status.role = membership.get_node(&metrics.id).map(|_| role(membership, metrics.id));
     status.leader_id = metrics.current_leader;
     status.term = metrics.current_term;
+    renew_indexes(status, metrics);
+}
+
+/// Updates the fields of a status that change with every entry.
+pub(crate) fn renew_indexes(status: &mut NodeStatus, metrics: &Metrics) {
     status.log_index = metrics.last_log_index;
     status.applied_index = metrics.last_applied.map(|id| id.index);
     status.replicated.clear();

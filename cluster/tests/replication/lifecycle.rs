@@ -95,6 +95,19 @@ async fn a_restart_continues_from_the_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_published_status_catches_up_with_the_last_entry() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, _) = start(options(dir.path())).await;
+    let before = node.current_status().log_index.unwrap();
+    for number in 0..20 {
+        node.propose(command(number, 100)).await.unwrap();
+    }
+    let published = until(&node, |status| status.applied_index >= Some(before + 20)).await;
+    assert!(node.current_status().applied_index >= published.applied_index);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn snapshots_are_made_by_entries_and_by_bytes_and_two_are_kept() {
     for by_bytes in [false, true] {
         let dir = tempfile::tempdir().unwrap();

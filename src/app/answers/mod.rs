@@ -334,7 +334,7 @@ impl NodeAnswers {
     async fn details(&self) -> NodeDetails {
         let latest = self.environment.catalog.state_hash().await;
         let state_hash = latest.map(|it| StateHash { hash: hex::encode(&it.hash), index: it.index });
-        let status = self.store.status().borrow().clone();
+        let status = self.store.current_status();
         let lease = self.store.lease();
         let serving = lease.is_valid();
         let draining = self.environment.gate.is_draining();

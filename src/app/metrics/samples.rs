@@ -36,12 +36,12 @@ pub fn operations(
     let (shards, all_shards) = (parts.environment.shards.clone(), parts.environment.shards.clone());
     let forwarding = Arc::clone(&parts.environment.forwarding);
     let ready = health::readiness(parts, &certificate);
-    let status = parts.store.status();
+    let store = Arc::clone(parts.store);
     let verifier = Arc::clone(parts.verifier);
     let sync_times = Arc::clone(parts.store.sync_times());
     let monitor = Arc::clone(parts.monitor);
     let storage = move || {
-        let mut samples = storage_samples(&status.borrow());
+        let mut samples = storage_samples(&store.current_status());
         samples.push(Sample::histogram(
             "log_sync_seconds",
             "Syncs of the replicated log; keep p99 below 25 ms",

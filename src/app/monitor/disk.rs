@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 /// Log filters name this target, so it does not follow the module path.
 const LOG_TARGET: &str = "rookery::app::disk";
 
-/// Limits the check rate: the status changes with every commit, but the free space rarely does.
+/// Limits the check rate: the status changes ten times a second under load, but the free space rarely does.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The queues' disk space is checked at least this often, because it is not part of the status.

@@ -245,6 +245,11 @@ impl Store {
         self.node.status()
     }
 
+    /// The status with the latest log indexes, which [`Self::status`] updates only periodically.
+    pub fn current_status(&self) -> NodeStatus {
+        self.node.current_status()
+    }
+
     /// Makes a snapshot of everything applied so far and returns the last log index that it covers.
     ///
     /// # Errors
