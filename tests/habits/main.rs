@@ -1,11 +1,13 @@
 //! Clients that were developed against a broker that answers at once, on nodes whose disks and networks take time.
 //!
 //! The [`differential`] test compares Rookery with Mosquitto on generated scripts. [`impatient`] and [`waking`] have
-//! single cases. All use a [`connection`] that sends and reads exactly what the test says.
+//! single cases. All use a [`connection`] that sends and reads exactly what the test says. [`quiet_closes`] checks
+//! which disconnects wait for the next log entry.
 
 mod connection;
 mod differential;
 mod impatient;
+mod quiet_closes;
 mod waking;
 
 use rookery_harness::{

@@ -20,6 +20,9 @@ const WAITING_MAX: Threshold<u32> = Threshold::new(128, 6);
 /// How soon a command must be proposed. A more urgent command takes all earlier ones along, so their order is kept.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
+    /// Nobody waits for the command. A quiet node parks it until its next catalog entry, for 250 ms at most. On a busy
+    /// node, and in a partition, this is the same as [`Self::Background`].
+    Piggyback,
     /// Bookkeeping, which may wait but does not make the node count as busy.
     #[default]
     Background,
@@ -86,7 +89,8 @@ impl CommitSchedule {
         if may_wait { CommitDecision::Scheduled } else { CommitDecision::Now }
     }
 
-    fn is_busy(&mut self, now: Instant) -> bool {
+    /// Whether deferrable commands arrive often enough to share commits.
+    pub(crate) fn is_busy(&mut self, now: Instant) -> bool {
         let elapsed = now.saturating_duration_since(*self.window_start.get_or_insert(now));
         if elapsed >= RATE_WINDOW {
             self.was_busy = self.deferrable_in_window >= BUSY_COMMANDS.get() && elapsed < 2 * RATE_WINDOW;

@@ -369,6 +369,8 @@ async fn until_shutdown(requests: &mut mpsc::Receiver<SupervisorRequest>) {
 
 /// Commits the queued commands and closes the generation.
 async fn end(shared: &SharedNode, resources: &mut ProcessResources, mut generation: Generation) {
+    // Parked commands should reach the log before this node reports that it has stopped.
+    shared.commands.queue.unpark();
     generation.end_tasks().await;
     shared.commands.queue.set_gate(Gate::Closing);
     if let Some(driver) = &mut resources.driver {

@@ -4,7 +4,7 @@
 //! room, although deferrable commands may first wait for a group commit. It sends each batch over a [`leader_link`],
 //! whose remote end is [`intake`], to the leader's [`merger`].
 //! [`pending`] holds the callers until their commands are applied locally. One caller's commands are applied in
-//! submission order.
+//! submission order, except for [`Proposer::try_submit_before_parked`].
 //!
 //! A batch stays in the window until it is applied locally. A leader change and a broken stream are therefore handled
 //! alike, by resending the window to the current leader. The replicated deduplication table ensures that no command is
@@ -111,6 +111,22 @@ impl<R: Replica> Proposer<R> {
         on_done: impl FnOnce(Result<R::Response, ProposeError>) + Send + 'static,
     ) {
         self.queue.submit(command, Importance::Essential, urgency, waiter(on_done));
+    }
+
+    /// Like [`Self::try_submit_essential`] with [`Urgency::Background`], but the command overtakes the parked
+    /// [`Urgency::Piggyback`] commands, and leaves them parked.
+    pub fn try_submit_before_parked(
+        &self,
+        command: Bytes,
+        on_done: impl FnOnce(Result<R::Response, ProposeError>) + Send + 'static,
+    ) {
+        self.queue.submit_before_parked(command, waiter(on_done));
+    }
+
+    /// Whether an [`Urgency::Piggyback`] command is waiting for the next entry.
+    #[must_use]
+    pub fn has_parked_commands(&self) -> bool {
+        self.queue.has_parked()
     }
 }
 

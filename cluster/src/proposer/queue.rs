@@ -1,4 +1,7 @@
 //! The bounded queue of commands that have not been proposed yet.
+//!
+//! On a quiet node, a [piggyback](Urgency::Piggyback) command is *parked*: it waits for the next command, and so needs
+//! no log entry of its own.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rookery_thresholds::Threshold;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -14,6 +18,11 @@ use crate::interface::error::{CommandOutcome, ProposeError, UnavailableReason};
 use crate::interface::group_commit::{CommitDecision, CommitSchedule, Urgency};
 use crate::interface::options::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, COMMAND_BYTES_LIMIT, NodeOptions};
 use crate::storage::disk::{BelowReserve, DiskGuard, Importance};
+
+/// The longest that a command stays parked.
+const PARKED_TIME_MAX: Duration = Duration::from_millis(250);
+/// One more command than this releases all parked commands.
+const PARKED_COMMANDS_MAX: Threshold = Threshold::new(64, 2);
 
 /// Whether the queue accepts commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,6 +46,9 @@ pub(crate) struct CommandQueue<T> {
 
 struct State<T> {
     waiting: VecDeque<Queued<T>>,
+    /// The parked commands, oldest first. They will follow the waiting ones.
+    parked: Vec<Queued<T>>,
+    /// The size of the waiting and the parked commands.
     bytes: usize,
     schedule: CommitSchedule,
     /// How many of the waiting commands, counted from the newest, the schedule has not released yet.
@@ -46,6 +58,34 @@ struct State<T> {
     is_leaderless: bool,
     /// Sequence of the next command taken; the first is 1.
     next_sequence: u64,
+}
+
+impl<T> State<T> {
+    /// Adds a waiting command. Returns whether the driver must be woken.
+    fn push(&mut self, queued: Queued<T>, urgency: Urgency) -> bool {
+        self.waiting.push_back(queued);
+        self.deferred += 1;
+        self.schedule.add(urgency)
+    }
+
+    /// Moves the parked commands to the waiting ones. Returns whether the driver must be woken.
+    fn unpark(&mut self) -> bool {
+        let mut must_wake = false;
+        for queued in std::mem::take(&mut self.parked) {
+            must_wake |= self.push(queued, Urgency::Background);
+        }
+        must_wake
+    }
+
+    fn parked_until(&self) -> Option<Instant> {
+        self.parked.first().map(|queued| queued.since + PARKED_TIME_MAX)
+    }
+
+    fn unpark_if_due(&mut self, now: Instant) {
+        if self.parked_until().is_some_and(|due| due <= now) {
+            self.unpark();
+        }
+    }
 }
 
 struct Queued<T> {
@@ -69,6 +109,7 @@ impl<T> CommandQueue<T> {
         CommandQueue {
             state: Mutex::new(State {
                 waiting: VecDeque::new(),
+                parked: Vec::new(),
                 bytes: 0,
                 schedule: CommitSchedule::default(),
                 deferred: 0,
@@ -85,21 +126,60 @@ impl<T> CommandQueue<T> {
         }
     }
 
-    /// Queues a command, or fails its waiter immediately.
+    /// Queues a command behind all earlier ones, or fails its waiter immediately.
     pub(crate) fn submit(&self, command: Bytes, importance: Importance, urgency: Urgency, waiter: Waiter<T>) {
+        self.enqueue(command, importance, waiter, |state, queued| {
+            let may_park = urgency == Urgency::Piggyback
+                && !self.commit_interval.is_zero()
+                && state.waiting.is_empty()
+                && state.parked.len() < PARKED_COMMANDS_MAX.get()
+                && !state.schedule.is_busy(queued.since);
+            if may_park {
+                state.parked.push(queued);
+                return state.parked.len() == 1;
+            }
+            let has_unparked = state.unpark();
+            state.push(queued, urgency) || has_unparked
+        });
+    }
+
+    /// Queues an essential background command ahead of the parked ones, which stay parked.
+    pub(crate) fn submit_before_parked(&self, command: Bytes, waiter: Waiter<T>) {
+        self.enqueue(command, Importance::Essential, waiter, |state, queued| {
+            state.push(queued, Urgency::Background)
+        });
+    }
+
+    /// `place` stores an admitted command, and returns whether the driver must be woken.
+    fn enqueue(
+        &self,
+        command: Bytes,
+        importance: Importance,
+        waiter: Waiter<T>,
+        place: impl FnOnce(&mut State<T>, Queued<T>) -> bool,
+    ) {
         let mut state = self.state.lock();
         if let Err(error) = self.admit(&state, command.len(), importance) {
             drop(state);
             return waiter.answer(Err(error));
         }
         state.bytes += command.len();
-        state.waiting.push_back(Queued { command, waiter, since: Instant::now() });
-        state.deferred += 1;
-        let must_wake = state.schedule.add(urgency) || state.bytes >= BATCH_BYTES_MAX.get();
+        let queued = Queued { command, waiter, since: Instant::now() };
+        let must_wake = place(&mut state, queued) || state.bytes >= BATCH_BYTES_MAX.get();
         drop(state);
         if must_wake {
             self.wake.notify_one();
         }
+    }
+
+    pub(crate) fn has_parked(&self) -> bool {
+        !self.state.lock().parked.is_empty()
+    }
+
+    /// Releases the parked commands, so that they are proposed without further delay.
+    pub(crate) fn unpark(&self) {
+        self.state.lock().unpark();
+        self.wake.notify_one();
     }
 
     fn admit(&self, state: &State<T>, bytes: usize, importance: Importance) -> Result<(), ProposeError> {
@@ -119,9 +199,10 @@ impl<T> CommandQueue<T> {
         if bytes > self.command_bytes_max {
             return Err(ProposeError::CommandTooLarge { bytes, max: self.command_bytes_max });
         }
-        if state.waiting.len() >= self.commands_max || state.bytes + bytes > self.bytes_max {
+        let queued_commands = state.waiting.len() + state.parked.len();
+        if queued_commands >= self.commands_max || state.bytes + bytes > self.bytes_max {
             return Err(ProposeError::Overloaded {
-                queued_commands: state.waiting.len(),
+                queued_commands,
                 queued_bytes: state.bytes,
                 commands_max: self.commands_max,
                 bytes_max: self.bytes_max,
@@ -139,16 +220,17 @@ impl<T> CommandQueue<T> {
         }
     }
 
-    /// Opens or closes the queue for new commands. Queued commands are kept.
+    /// Opens or closes the queue for new commands. Queued commands are kept, and parked ones are released.
     pub(crate) fn set_gate(&self, gate: Gate) {
         self.state.lock().gate = gate;
-        self.wake.notify_one();
+        self.unpark();
     }
 
     /// Fails all queued commands.
     pub(crate) fn fail_all(&self, error: &ProposeError) {
         let waiting = {
             let mut state = self.state.lock();
+            state.unpark();
             state.bytes = 0;
             std::mem::take(&mut state.waiting)
         };
@@ -172,6 +254,7 @@ impl<T> CommandQueue<T> {
     pub(crate) fn expire(&self, before: Instant, error: &ProposeError) {
         let expired: Vec<_> = {
             let mut state = self.state.lock();
+            state.unpark_if_due(Instant::now());
             let count = state.waiting.iter().take_while(|queued| queued.since < before).count();
             let expired: Vec<_> = state.waiting.drain(..count).collect();
             state.bytes -= expired.iter().map(|queued| queued.command.len()).sum::<usize>();
@@ -185,7 +268,7 @@ impl<T> CommandQueue<T> {
     /// Whether the queue is closing and empty.
     pub(crate) fn is_drained(&self) -> bool {
         let state = self.state.lock();
-        state.gate == Gate::Closing && state.waiting.is_empty()
+        state.gate == Gate::Closing && state.waiting.is_empty() && state.parked.is_empty()
     }
 
     /// Whether the node is shutting down.
@@ -207,14 +290,17 @@ impl<T> CommandQueue<T> {
     /// Decides whether the waiting commands are proposed now.
     pub(crate) fn decide(&self, time_of_day_ms: impl FnOnce() -> u64) -> CommitDecision {
         let mut state = self.state.lock();
+        let now = Instant::now();
+        state.unpark_if_due(now);
         // Released commands are left over if they did not fit into one entry.
         let may_defer = state.waiting.len() <= state.deferred && state.bytes < BATCH_BYTES_MAX.get();
         let interval = if may_defer { self.commit_interval } else { Duration::ZERO };
-        let decision = state.schedule.decide(interval, Instant::now(), time_of_day_ms);
-        if !matches!(decision, CommitDecision::WaitUntil(_)) {
-            state.deferred = 0;
+        let decision = state.schedule.decide(interval, now, time_of_day_ms);
+        if matches!(decision, CommitDecision::WaitUntil(_)) {
+            return decision;
         }
-        decision
+        state.deferred = 0;
+        state.parked_until().filter(|_| state.waiting.is_empty()).map_or(decision, CommitDecision::WaitUntil)
     }
 
     /// Dequeues the commands that fit into one log entry, and at least one unless the queue is empty.
@@ -278,6 +364,73 @@ mod tests {
         defer();
         assert!(!matches!(queue.decide(|| 0), CommitDecision::WaitUntil(_)));
         assert_eq!(queue.take().unwrap().commands.len(), 22);
+    }
+
+    fn submit_named(queue: &CommandQueue<()>, name: &'static str, urgency: Urgency) {
+        queue.submit(Bytes::from(name), Importance::Ordinary, urgency, Waiter::new(drop));
+    }
+
+    /// The commands that the driver would propose now.
+    fn next_entry(queue: &CommandQueue<()>) -> Vec<Bytes> {
+        match queue.decide(|| 0) {
+            CommitDecision::WaitUntil(_) => Vec::new(),
+            _ => queue.take().map(|batch| batch.commands).unwrap_or_default(),
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_parked_command_goes_first_in_the_next_entry() {
+        for urgency in [Urgency::Background, Urgency::Deferrable, Urgency::Immediate] {
+            let queue = queue(|_| {});
+            submit_named(&queue, "close", Urgency::Piggyback);
+            assert!(next_entry(&queue).is_empty());
+            submit_named(&queue, "open", urgency);
+            assert_eq!(next_entry(&queue), ["close", "open"]);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn later_commands_do_not_extend_the_wait_of_a_parked_command() {
+        let (queue, due) = (queue(|_| {}), Instant::now() + PARKED_TIME_MAX);
+        submit_named(&queue, "first", Urgency::Piggyback);
+        tokio::time::advance(PARKED_TIME_MAX / 2).await;
+        submit_named(&queue, "second", Urgency::Piggyback);
+        queue.submit_before_parked(Bytes::from("report"), Waiter::new(drop));
+        assert_eq!(next_entry(&queue), ["report"]);
+        assert_eq!(queue.decide(|| 0), CommitDecision::WaitUntil(due));
+        tokio::time::advance(PARKED_TIME_MAX / 2).await;
+        assert_eq!(next_entry(&queue), ["first", "second"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_shutdown_commits_parked_commands_and_a_failure_answers_them() {
+        let (queue, seen) = (queue(|_| {}), Seen::default());
+        let errors = Arc::clone(&seen);
+        let waiter = Waiter::new(move |result: Result<(), _>| errors.lock().extend(result.err()));
+        queue.submit(Bytes::new(), Importance::Ordinary, Urgency::Piggyback, waiter);
+        queue.fail_all(&NO_LEADER);
+        assert_eq!(*seen.lock(), [NO_LEADER]);
+
+        submit_named(&queue, "close", Urgency::Piggyback);
+        queue.set_gate(Gate::Closing);
+        assert!(!queue.is_drained());
+        assert_eq!(next_entry(&queue), ["close"]);
+        assert!(queue.is_drained());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn nothing_is_parked_on_a_busy_node_without_group_commit_or_above_the_limit() {
+        let (busy, full) = (queue(|_| {}), queue(|_| {}));
+        let never_waiting = queue(|options| options.commit_interval = Duration::ZERO);
+        (0..20).for_each(|_| submit_named(&busy, "message", Urgency::Deferrable));
+        submit_named(&busy, "request", Urgency::Immediate);
+        assert_eq!(next_entry(&busy).len(), 21);
+        (0..PARKED_COMMANDS_MAX.get()).for_each(|_| submit_named(&full, "close", Urgency::Piggyback));
+        assert!(full.has_parked());
+        for queue in [busy, never_waiting, full] {
+            submit_named(&queue, "close", Urgency::Piggyback);
+            assert!(!queue.has_parked());
+        }
     }
 
     #[test]

@@ -67,8 +67,8 @@ impl QueueDirectory for NodeDirectory {
         self.catalog.may_expire()
     }
 
-    fn report_taken(&self, reports: Vec<(u16, Stamp)>) {
-        self.catalog.spool_taken_async(reports, drop);
+    fn report_taken(&self, reports: Vec<(u16, Stamp)>, is_urgent: bool) {
+        self.catalog.spool_taken_async(reports, is_urgent, drop);
     }
 
     fn report_settled(&self, reports: Vec<(u16, Stamp)>) {

@@ -10,8 +10,8 @@ use super::catalog::{CatalogHandle, unexpected};
 use super::error::StoreError;
 use super::queues::destinations::{self, SubscriberIndex};
 use crate::domain::catalog::{
-    Catalog, ChangeSubscriptions, CloseSession, Command, LogPosition, OpenSession, Outcome, Page,
-    PageRequest, SessionFilter, WillKey,
+    Catalog, ChangeSubscriptions, CloseSession, Command, LogPosition, MailboxChange, OpenSession, Outcome,
+    Page, PageRequest, SessionFilter, WillKey,
 };
 use crate::domain::label_source::LabelSource;
 use crate::domain::pattern::ClientIdValue;
@@ -132,6 +132,14 @@ impl CatalogHandle {
         self.submit_essential(&Command::CloseSession(session), urgency, |result| on_done(result.map(|_| ())));
     }
 
+    /// Proposes a command's new status ahead of the parked closes, without waiting. Does nothing if no close is parked,
+    /// because the report would come too late.
+    pub fn report_before_parked_closes(&self, change: MailboxChange) {
+        if self.proposer().has_parked_commands() {
+            self.proposer().try_submit_before_parked(self.encode(&Command::ChangeMailbox(change)), drop);
+        }
+    }
+
     /// Ends a persistent session, with its queue and its connection.
     ///
     /// # Errors
@@ -140,15 +148,17 @@ impl CatalogHandle {
         self.propose_user_change(&Command::DeleteSession { id }).await.map(drop)
     }
 
-    /// Reports how far partitions have consumed the spool. See [`Self::set_permanent_async`] for `on_done`.
+    /// Reports how far partitions have consumed the spool. A report that is not urgent shares the entry of any parked
+    /// closes. See [`Self::set_permanent_async`] for `on_done`.
     pub fn spool_taken_async(
         &self,
         reports: Vec<(u16, Stamp)>,
+        is_urgent: bool,
         on_done: impl FnOnce(Result<(), StoreError>) + Send + 'static,
     ) {
-        self.submit_essential(&Command::SpoolTaken(reports), Urgency::Background, |result| {
-            on_done(result.map(drop))
-        });
+        let may_wait = !is_urgent && self.proposer().has_parked_commands();
+        let urgency = if may_wait { Urgency::Piggyback } else { Urgency::Background };
+        self.submit_essential(&Command::SpoolTaken(reports), urgency, |result| on_done(result.map(drop)));
     }
 
     /// Reports that partitions have reached these placement versions. A report is ignored if the placement has changed

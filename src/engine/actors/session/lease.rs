@@ -16,6 +16,7 @@ use rookery_thresholds::Threshold;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use crate::actors::session::quiet_close;
 use crate::actors::session::takeovers::Takeovers;
 use crate::actors::space::table::Spaces;
 use crate::clock;
@@ -58,6 +59,8 @@ pub struct SessionLease {
     pub epoch: u64,
     stage: AtomicU8,
     is_wake: AtomicBool,
+    /// See [`quiet_close::has_slept`].
+    has_slept: AtomicBool,
     has_taken_over: AtomicBool,
 }
 
@@ -81,6 +84,7 @@ impl SessionLease {
             epoch,
             stage: AtomicU8::new(ASKED),
             is_wake: AtomicBool::new(false),
+            has_slept: AtomicBool::new(false),
             has_taken_over: AtomicBool::new(false),
         })
     }
@@ -139,11 +143,14 @@ impl SessionLeases {
     ) {
         let (this, session_lease) = (Arc::clone(self), Arc::clone(session_lease));
         let takes_over = command.principal.device().is_some() && !command.client_id.is_empty();
-        let is_wake = command
-            .principal
-            .device()
-            .is_some_and(|it| self.catalog.read(|catalog| catalog.is_waking(it, command.at)));
-        session_lease.is_wake.store(is_wake, Ordering::Relaxed);
+        if let Some(device) = command.principal.device() {
+            self.catalog.read(|catalog| {
+                let is_wake = catalog.is_waking(device, command.at);
+                let has_slept = is_wake && quiet_close::has_slept(catalog, &command);
+                session_lease.is_wake.store(is_wake, Ordering::Relaxed);
+                session_lease.has_slept.store(has_slept, Ordering::Relaxed);
+            });
+        }
         self.catalog.open_session_async(command, session_lease.urgency(), move |result| match result {
             Ok(opened) => {
                 if session_lease
@@ -266,8 +273,19 @@ impl SessionLeases {
     /// Closes the session of a connection that has ended.
     pub fn leave(self: &Arc<Self>, session_lease: &SessionLease, details: DisconnectDetails) {
         // A session that is still being opened is closed by `open`.
-        if session_lease.stage.swap(OVER, Ordering::AcqRel) == OPEN {
-            self.close(session_lease.id, session_lease.epoch, details);
+        if session_lease.stage.swap(OVER, Ordering::AcqRel) != OPEN {
+            return;
+        }
+        let (id, epoch) = (session_lease.id, session_lease.epoch);
+        let may_wait = session_lease.has_slept.load(Ordering::Relaxed)
+            && details.reason == Some(End::Disconnected)
+            // A takeover or a crash would discard the new expiry.
+            && details.expiry_s.is_none()
+            && self.catalog.read(|catalog| quiet_close::may_wait(catalog, id, epoch));
+        if may_wait {
+            self.propose_close(id, epoch, details, Urgency::Piggyback);
+        } else {
+            self.close(id, epoch, details);
         }
     }
 
@@ -295,12 +313,22 @@ impl SessionLeases {
     }
 
     fn close(self: &Arc<Self>, id: SessionId, epoch: u64, details: DisconnectDetails) {
+        // Without a last will, nobody waits: a client that returns first takes its session over.
+        let urgency = if details.publishes_will { Urgency::Immediate } else { Urgency::Background };
+        self.propose_close(id, epoch, details, urgency);
+    }
+
+    fn propose_close(
+        self: &Arc<Self>,
+        id: SessionId,
+        epoch: u64,
+        details: DisconnectDetails,
+        urgency: Urgency,
+    ) {
         self.closing.lock().insert(id, Closing { epoch, details, is_refused: false });
         let this = Arc::clone(self);
         let DisconnectDetails { publishes_will, expiry_s, reason } = details;
         let command = CloseSession { id, epoch, at: clock::now(), publishes_will, expiry_s, reason };
-        // Without a last will, nobody waits: a client that returns first takes its session over.
-        let urgency = if publishes_will { Urgency::Immediate } else { Urgency::Background };
         self.catalog.close_session_async(command, urgency, move |result| {
             let mut closing = this.closing.lock();
             match result {

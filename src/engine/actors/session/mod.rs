@@ -3,7 +3,7 @@
 //! - [`authenticator`] identifies a client, and [`gate`] decides whether the node admits clients at all.
 //! - [`anonymous`] holds the credentials of clients that present none.
 //! - [`lease`] opens and closes sessions through the Raft log. [`takeovers`] limits the takeover rate, and a [`reply`]
-//!   returns the result to the connection.
+//!   returns the result to the connection. [`quiet_close`] decides which closes may wait for the next entry.
 //! - [`fence`] disconnects the clients of a node that has lost its cluster.
 //! - [`event_log`] writes the connection log, and [`repeats`] rate-limits repeated errors in it.
 //! - [`displaced_queues`] remembers what a session that is deleted at a quota had queued.
@@ -21,6 +21,7 @@ pub mod fence;
 pub mod gate;
 pub mod lease;
 pub mod provisioner;
+mod quiet_close;
 pub mod quota_disconnects;
 mod repeats;
 pub mod reply;

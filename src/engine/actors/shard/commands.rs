@@ -27,12 +27,13 @@ fn target_of(handover: &Handover) -> LocalSlot {
 }
 
 impl ShardState {
-    /// Accepts a command that the catalog has assigned to a connection. If the connection has closed, the entry that
-    /// ends its session takes the command back.
+    /// Accepts a command that the catalog has assigned to a connection.
     pub(super) fn take_command(&mut self, handover: Arc<Handover>) {
         let target = target_of(&handover);
         let link = self.get(target).and_then(|outbox| outbox.link.clone());
-        let Some(link) = link.filter(|link| link.epoch.get() == handover.epoch) else { return };
+        let Some(link) = link.filter(|link| link.epoch.get() == handover.epoch) else {
+            return self.skip_command_of_closed_connection(&handover);
+        };
         if handover.is_for_view {
             self.write_command(&handover);
             return;
@@ -43,6 +44,24 @@ impl ShardState {
         waiting.push_back(handover);
         link.backlog.set(BacklogState::Due);
         link.wake();
+    }
+
+    /// The entry that ends a session takes its commands back, but counts them as sent. If that close is still parked,
+    /// reports first that this command was never written, so that the device's next connection gets it.
+    fn skip_command_of_closed_connection(&self, handover: &Handover) {
+        // A connection of an earlier epoch may have written the command before the node restarted.
+        let is_current = self.lease.as_ref().is_some_and(|lease| lease.epoch() == Some(handover.epoch));
+        if let Some(context) = &self.groups.context
+            && is_current
+            && !handover.is_for_view
+        {
+            context.catalog.report_before_parked_closes(MailboxChange {
+                device: handover.device.clone(),
+                id: handover.command.id,
+                at: clock::now(),
+                step: MailboxStep::Skipped(handover.carrier.connection),
+            });
+        }
     }
 
     /// Sends a connection's waiting commands while the client has room for them.

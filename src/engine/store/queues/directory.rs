@@ -44,8 +44,8 @@ pub trait QueueDirectory: Send + 'static {
     }
 
     /// Proposes to record how far partitions have consumed the spool. The caller retries until the catalog has the
-    /// report.
-    fn report_taken(&self, reports: Vec<(u16, Stamp)>);
+    /// report. `is_urgent` says that a client may be waiting for it.
+    fn report_taken(&self, reports: Vec<(u16, Stamp)>, is_urgent: bool);
 
     /// Proposes to record that partitions have reached these placement versions. The caller retries as well.
     fn report_settled(&self, reports: Vec<(u16, Stamp)>);

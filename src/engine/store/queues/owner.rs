@@ -186,7 +186,7 @@ impl QueueOwner {
             leader.reported = taken;
             reports.push((partition, taken));
         }
-        self.directory.report_taken(reports);
+        self.directory.report_taken(reports, is_urgent);
         false
     }
 

@@ -68,6 +68,13 @@ impl Catalog {
         );
     }
 
+    /// Whether any subscriber or output may receive a registry's events.
+    pub fn has_lifecycle_readers(&self, space: &SpaceId) -> bool {
+        self.sessions.reads_lifecycle(space)
+            || self.groups.sessions.reads_lifecycle(space)
+            || self.queues_lifecycle(space)
+    }
+
     /// Whether a registry's events go through the spool.
     pub(in crate::domain::catalog) fn queues_lifecycle(&self, space: &SpaceId) -> bool {
         self.persistent.sessions.reads_lifecycle(space)

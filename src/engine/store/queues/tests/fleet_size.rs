@@ -75,7 +75,7 @@ impl QueueDirectory for FleetNode {
         at(0)
     }
 
-    fn report_taken(&self, _: Vec<(u16, Stamp)>) {}
+    fn report_taken(&self, _: Vec<(u16, Stamp)>, _: bool) {}
 
     fn report_settled(&self, _: Vec<(u16, Stamp)>) {}
 }

@@ -50,7 +50,7 @@ impl QueueDirectory for UnusedNode {
         unreachable!()
     }
 
-    fn report_taken(&self, _: Vec<(u16, Stamp)>) {}
+    fn report_taken(&self, _: Vec<(u16, Stamp)>, _: bool) {}
 
     fn report_settled(&self, _: Vec<(u16, Stamp)>) {}
 }

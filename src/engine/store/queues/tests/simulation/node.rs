@@ -194,7 +194,7 @@ impl QueueDirectory for Seam {
         (self.origin.elapsed().as_secs() >= 10).then_some(1)
     }
 
-    fn report_taken(&self, reports: Vec<(u16, Stamp)>) {
+    fn report_taken(&self, reports: Vec<(u16, Stamp)>, _: bool) {
         self.port.lock().commands.push(Command::SpoolTaken(reports));
     }
 
