@@ -52,7 +52,7 @@ async fn round(store: &Store, previous: Option<Round>) -> Option<Round> {
 fn led_term(store: &Store) -> Option<u64> {
     let status = store.status();
     let status = status.borrow();
-    (status.leader_id == Some(status.node_id) && store.lease().is_valid()).then_some(status.term)
+    (status.is_leader() && store.lease().is_valid()).then_some(status.term)
 }
 
 async fn flush(store: &Store, node: u32) -> bool {

@@ -100,3 +100,11 @@ pub struct NodeStatus {
     /// [`NodeState::Joining`].
     pub failure: Option<String>,
 }
+
+impl NodeStatus {
+    /// Whether this node considers itself the Raft leader. It may still lack a valid [`crate::Lease`].
+    #[must_use]
+    pub fn is_leader(&self) -> bool {
+        self.leader_id == Some(self.node_id)
+    }
+}

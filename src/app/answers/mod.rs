@@ -341,7 +341,7 @@ impl NodeAnswers {
         let state = match status.role {
             _ if draining => "draining",
             _ if !serving => "fenced",
-            _ if status.leader_id == Some(status.node_id) => "leader",
+            _ if status.is_leader() => "leader",
             Some(MemberRole::Learner) => "learner",
             _ => "follower",
         };

@@ -152,7 +152,7 @@ fn sessions_left(environment: &Environment) -> u64 {
 /// A drained node should not lead, since it may be stopped next. If no other node can lead, it stays the leader.
 async fn give_up_leadership(store: &Store) {
     let status = store.status().borrow().clone();
-    if status.leader_id != Some(status.node_id) {
+    if !status.is_leader() {
         return;
     }
     let members = store.members().borrow().as_ref().clone();

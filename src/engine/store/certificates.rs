@@ -50,10 +50,7 @@ pub(super) fn start_cleaning(
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !catalog.read(Catalog::certificates_are_clean) {
             ticks.tick().await;
-            let leads = {
-                let status = status.borrow();
-                status.leader_id == Some(status.node_id)
-            };
+            let leads = status.borrow().is_leader();
             if leads
                 && catalog.supports(Feature::CERTIFICATE_CLEANING)
                 && let Err(error) = clean(&catalog).await

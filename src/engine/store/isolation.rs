@@ -102,7 +102,7 @@ impl<Index: SubscriberIndex + Send + Sync + 'static> SpoolSweeper<Index> {
         loop {
             tokio::time::sleep(SWEEP_INTERVAL).await;
             let stopped = stopped_partitions(&self.catalog, &self.queues);
-            if stopped == 0 || !self.leads_catalog() {
+            if stopped == 0 || !self.status.borrow().is_leader() {
                 continue;
             }
             if rescanned_at.elapsed() >= RESCAN_INTERVAL {
@@ -113,11 +113,6 @@ impl<Index: SubscriberIndex + Send + Sync + 'static> SpoolSweeper<Index> {
                 tracing::debug!(target: LOG_TARGET, %error, "discarding spool items failed; will retry");
             }
         }
-    }
-
-    fn leads_catalog(&self) -> bool {
-        let status = self.status.borrow();
-        status.leader_id == Some(status.node_id)
     }
 
     /// Examines the items after `cursor` that all running partitions have consumed, and advances the cursor.

@@ -132,10 +132,7 @@ impl LeaderDuties {
 
     /// Proposes a command if this node leads, and pauses. Returns whether it was applied.
     async fn propose(&self, command: &Command) -> bool {
-        let leads = {
-            let status = self.status.borrow();
-            status.leader_id == Some(status.node_id)
-        };
+        let leads = self.status.borrow().is_leader();
         let begun = clock::monotonic();
         let mut is_applied = false;
         if leads && self.lease.is_valid() {

@@ -82,8 +82,7 @@ impl SilenceReview {
     }
 
     fn leads(&self) -> bool {
-        let status = self.status.borrow();
-        status.leader_id == Some(status.node_id) && self.lease.is_valid()
+        self.status.borrow().is_leader() && self.lease.is_valid()
     }
 
     async fn watch_clock(&self) {

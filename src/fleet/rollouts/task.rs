@@ -62,8 +62,7 @@ impl RolloutTask {
     /// This node and the Raft term, if this node leads and serves.
     fn term(&self) -> Option<(u32, u64)> {
         let status = self.status.borrow();
-        (status.leader_id == Some(status.node_id) && self.lease.is_valid())
-            .then_some((status.node_id as u32, status.term))
+        (status.is_leader() && self.lease.is_valid()).then_some((status.node_id as u32, status.term))
     }
 
     /// Makes rounds of decisions, until the term ends or no rollout is left.
