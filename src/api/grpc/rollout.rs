@@ -162,8 +162,8 @@ impl RolloutService for RolloutApi {
                 Response::new(convert::rollout(&applied))
             }
             Prepared::New(new, format) => {
-                if Feature::REPORT_VARIABLES.is_in(format) {
-                    let supported = self.backend.catalog.until_supported(Feature::REPORT_VARIABLES);
+                if Feature::SEARCH_VARIABLES.is_in(format) {
+                    let supported = self.backend.catalog.until_supported(Feature::SEARCH_VARIABLES);
                     supported.await.map_err(ApiError::from)?;
                 }
                 let NewRollout { rollout, overrides, overtakes } = *new;

@@ -173,9 +173,9 @@ impl Feature {
     /// Output filters that match only the lifecycle events `silent` and `resumed`.
     pub const SILENCE_OUTPUTS: Self = Self::since(FORMAT_7, "outputs of silent or resumed events");
     /// Search variables that a leader of release 0.6.0 cannot compile, so that the rollout would stall.
-    pub const REPORT_VARIABLES: Self = Self::since(
+    pub const SEARCH_VARIABLES: Self = Self::since(
         FORMAT_7,
-        "rollouts that use last_report_s, silent, disabled or the expiry of certificates",
+        "rollouts that use device.type, last_report_s, silent, disabled or the expiry of certificates",
     );
     /// Operations that record the name and the credentials of what they delete.
     pub const REMOVAL_RECORDS: Self = Self::since(FORMAT_7, "the checks of --no-revive");

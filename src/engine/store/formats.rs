@@ -18,7 +18,6 @@ use crate::domain::names::Names as _;
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::WEEK_S;
 use crate::domain::refused_publish::RefusedPublish;
-use crate::domain::rollout::change::RolloutAction;
 use crate::domain::rule::Rule;
 use crate::domain::token::Role;
 use crate::verify::hash;
@@ -138,11 +137,6 @@ fn of_permissions(command: &Command) -> Option<&'static str> {
             issuer.admits_applications().then_some(Feature::APPLICATIONS.name)
         }
         Command::ChangeIdentity(IdentityChange::PutAuthenticator(it)) => of_type(it.admission.device_type),
-        Command::ChangeRollout(change) => {
-            let RolloutAction::Create(rollout) = &change.action else { return None };
-            let expressions = [&rollout.spec.selector, &rollout.spec.done_when, &rollout.spec.failed_when];
-            expressions.iter().any(|it| reads_device_type(it)).then_some("rollouts that use device.type")
-        }
         _ => None,
     }
 }
@@ -157,12 +151,6 @@ fn of_reader_role(command: &Command) -> Option<&'static str> {
         _ => false,
     };
     has_reader.then_some(Feature::READER_ROLE.name)
-}
-
-/// Whether an expression contains `device.type`, which an older release cannot compile.
-fn reads_device_type(expression: &str) -> bool {
-    let mut paths = expression.split(|it: char| !(it.is_alphanumeric() || it == '_' || it == '.'));
-    paths.any(|path| path.split('.').take(2).eq(["device", "type"]))
 }
 
 /// The feature of a registry or broker setting that needs exactly `format`. An older node would ignore the setting.

@@ -235,6 +235,9 @@ impl Compiler {
         if is_device && !keys.contains(&field.as_str()) {
             return Err(self.error(node, format_args!("device has no {field}; it has {}", keys.join(", "))));
         }
+        if is_device && field == "type" {
+            self.format = self.format.max(7);
+        }
         let operand = match &select.operand.expr {
             // In `type.a`, the name is a variable that does not exist. Stored outputs must still compile.
             Expr::Ident(name) if !select.test && TYPES.contains(&name.as_str()) => {

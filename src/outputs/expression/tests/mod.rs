@@ -38,11 +38,13 @@ fn check_examples(format: u32, examples: &[(&str, Json)]) {
 }
 
 #[test]
-fn the_variables_about_reports_need_format_7_but_equal_keys_and_strings_do_not() {
+fn newer_search_variables_need_format_7_but_equal_keys_and_strings_do_not() {
     let format_of =
         |source: &str| with_deep_stack(|| Expression::compile(source, Vocabulary::Device)).unwrap().format;
     assert_eq!(["silent", "!disabled", "online && last_report_s > 60"].map(format_of), [7; 3]);
     assert_eq!(["state.silent", "state.mode == 'disabled'"].map(format_of), [3; 2]);
+    assert_eq!(["device.type == 'user'", "device . type == 'user'"].map(format_of), [7; 2]);
+    assert_eq!(["state.device.type == 'x'", "device.name == 'device.type'"].map(format_of), [3; 2]);
     assert!(compile("silent").is_err(), "outputs have no such variable");
 }
 
