@@ -1,4 +1,4 @@
-//! Warnings about clients that miss messages, or that a limit turns away.
+//! Warnings about clients that miss messages, or that are rejected because of a limit.
 
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Catalog, PageRequest, SessionFilter};
@@ -108,7 +108,7 @@ pub fn add_incidents(warnings: &mut WarningSet<'_>, catalog: &Catalog, incidents
     }
 }
 
-/// Adds the clients that this node has recently turned away because of its own settings.
+/// Adds the clients that this node has recently rejected because of its own settings.
 pub fn add_refused(warnings: &mut WarningSet<'_>, catalog: &Catalog) {
     let now = clock::monotonic();
     let age_s = |client: &RefusedClient| now.saturating_duration_since(client.last_at).as_secs();

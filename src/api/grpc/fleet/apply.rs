@@ -62,7 +62,7 @@ const OVERLOAD_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) type Answers = mpsc::Sender<Result<pb::ApplyResponse, Status>>;
 
-/// An object that was applied, with what it brought back.
+/// An applied object: its command, its result, and the deleted devices and credentials that it lists.
 type AppliedPut = (Command, PutResult, Vec<pb::Revival>);
 
 /// The messages of a call after its options.

@@ -67,8 +67,8 @@ impl Spaces {
         self.last_end.load(Ordering::Acquire)
     }
 
-    /// Records a Raft entry that has published a client's last will; `None` stands for any client. For the observer
-    /// only.
+    /// Records a Raft entry that has published a last will, under the will's client and under its topic. `None` stands
+    /// for any will. For the observer only.
     pub fn note_will(&self, will: Option<&PendingWill>, index: u64) {
         let note = |bucket: &AtomicU64| bucket.store(index, Ordering::Release);
         match will {

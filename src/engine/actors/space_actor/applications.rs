@@ -34,8 +34,8 @@ pub(super) fn selects_stored(session: &Session, interest: &Interest, options: To
 }
 
 impl SpaceActor {
-    /// Whether to postpone a SUBSCRIBE. Right after a rule has brought a new condition key to a large registry, reading
-    /// stored messages would scan the fleet on a connection thread.
+    /// Whether to postpone a SUBSCRIBE. Until a large registry has indexed the label key of a new rule, reading stored
+    /// messages would scan the fleet on a connection thread.
     pub(super) fn awaits_label_index(&self, request: &Subscribe) -> bool {
         let SpaceId::Registry(registry) = &self.space.id else { return false };
         let awaits = |catalog: &Catalog| {

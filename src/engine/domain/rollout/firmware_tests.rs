@@ -1,7 +1,7 @@
 //! Crosses kinds of firmware with connection habits, on a driven clock and with the default `watch` and `timeout`.
 //!
-//! Any open connection used to count as success, so boot loops and hangs reached every device. The rules also
-//! mixed a device's connections, so random client IDs failed healthy sleepers, and a second connection hid a boot loop.
+//! An open connection alone must not count as success, or boot loops and hangs would reach every device. Random client
+//! IDs must not fail a healthy sleeping device, and a second connection must not hide a boot loop.
 
 use super::decision::{ConditionValue, DeviceObservation, decide};
 use super::health::BlamelessEnd;

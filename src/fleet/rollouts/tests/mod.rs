@@ -1,6 +1,6 @@
 //! A seeded model test of rollouts and bulk changes, on the real catalog and the leader's real decisions.
 //!
-//! Each rule used to be tested alone, and the faults lay between the rules. Here an [`operator`] and the [`devices`]
+//! The test looks for bugs in the interaction of rules that are correct alone. An [`operator`] and the [`devices`]
 //! act at random on a [`cluster`] with a driven clock, small quotas and changing leaders. The [`checker`] compares what
 //! the devices are sent with a loop over unlimited mailboxes. [`cost`] tests that bulk commands do not delay rollouts.
 //! [`overrides`] tests a newer patch for a device that has already started.
