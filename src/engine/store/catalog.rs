@@ -250,7 +250,11 @@ impl CatalogHandle {
             false => change,
         };
         // A retry changes nothing, but must wait like the first attempt.
-        let may_change_permissions = matches!(change, Change::SetRules(_) | Change::UpdateDevice(_));
+        let may_change_permissions = match &change {
+            Change::SetRules(_) | Change::UpdateDevice(_) => true,
+            Change::UpdateRegistry(input) => input.attributes.sessions.private_monitoring == Some(true),
+            _ => false,
+        };
         let mutation = Mutation {
             at: clock::now(),
             operation_id: OperationId::new(fresh_id()),
@@ -267,9 +271,10 @@ impl CatalogHandle {
         Ok(operation)
     }
 
-    /// Waits until every serving node enforces the latest change of what topic rules grant. A node that does not
-    /// respond is evicted. The change is committed anyway, so the wait ends without an error, well before the caller's
-    /// timeout. `spent` is the part of that timeout that is used up.
+    /// Waits until every serving node enforces the latest change of permissions: topic rules, the labels that they
+    /// use, or turning on `private_monitoring`. A node that does not respond is evicted. The change is committed
+    /// anyway, so the wait ends without an error, well before the caller's timeout. `spent` is the part of that timeout
+    /// that is used up.
     pub async fn until_permissions_in_effect(&self, spent: Duration) {
         let (done, in_effect) = tokio::sync::oneshot::channel::<()>();
         self.barrier.wait(self.waits().permissions_changed_at.load(Ordering::Acquire), move || drop(done));

@@ -38,7 +38,7 @@ pub(super) struct Waits {
     /// Signals that a rollout may have changed.
     pub(super) rollouts: watch::Sender<()>,
     pub(super) rollout_inbox: RolloutInbox,
-    /// The index of the latest entry that changed what topic rules grant.
+    /// The index of the latest entry that may have changed permissions.
     pub(super) permissions_changed_at: AtomicU64,
     pub(super) activity: Arc<ActivityWrites>,
     /// When this node last saw the listening clock advance.
@@ -70,8 +70,12 @@ impl Waits {
                 }
                 Event::PlacementChanged => self.placement.send_replace(()),
                 Event::OutputChanged { .. } => self.outputs.send_replace(()),
-                Event::RightsChanged { .. } => {
-                    self.permissions_changed_at.store(catalog.applied_index(), Ordering::Release)
+                Event::RightsChanged { .. } => self.note_permission_change(catalog),
+                // The event does not say which setting has changed.
+                Event::SessionSettingsChanged { space }
+                    if catalog.topic_settings_of(space).private_monitoring =>
+                {
+                    self.note_permission_change(catalog)
                 }
                 Event::RolloutChanged => self.rollouts.send_replace(()),
                 _ => {}
@@ -101,6 +105,10 @@ impl Waits {
             let end = catalog.first_unconsumed(partition).map_or(next_partition, |stamp| (partition, stamp));
             self.spool.take((start, 0)..(end, 0), &(), over);
         }
+    }
+
+    fn note_permission_change(&self, catalog: &Catalog) {
+        self.permissions_changed_at.store(catalog.applied_index(), Ordering::Release);
     }
 
     fn note_due(&self, catalog: &Catalog) {

@@ -148,13 +148,17 @@ def a_sale_on_three_nodes(stage):
     apps["bob"].subscribe("$devices/+/state")
     same(apps["bob"].take_through("on"), [("$devices/d1/state", "on")])
 
-    # The API responded while a lagging node still delivered to the former owner.
-    leader = until_whole(nodes)["leader"]
-    with ThreadPoolExecutor() as threads:
-        with next(it for it in nodes[1:] if it.name != leader).paused():
-            sale = threads.submit(homes.sell, "d1", "alice")
-            assert not wait([sale], timeout=1).done
-        sale.result()
+    # The API must not respond while a lagging node still enforces the old permissions.
+    for change in (
+        lambda: homes.sell("d1", "alice"),
+        lambda: homes.node.run("registry", "update", "plant", "--private-monitoring"),
+    ):
+        leader = until_whole(nodes)["leader"]
+        with ThreadPoolExecutor() as threads:
+            with next(it for it in nodes[1:] if it.name != leader).paused():
+                call = threads.submit(change)
+                assert not wait([call], timeout=1).done
+            call.result()
 
 
 def events_about_devices_reach_their_owner(stage):
