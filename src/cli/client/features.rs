@@ -17,16 +17,8 @@ const FORMAT_POLLS_MAX: usize = 20;
 const FORMAT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Client {
-    /// Whether registries can have `private_monitoring` and `strict_topics`. Waits briefly for a cluster that has just
-    /// started or been upgraded, because its leader switches to the newest format only after checking the members.
-    ///
-    /// # Errors
-    /// [`CliError`] if the server cannot be asked.
-    pub async fn supports_topic_settings(&mut self) -> Result<bool, CliError> {
-        self.supports(Feature::TOPIC_SETTINGS).await
-    }
-
-    /// Whether the cluster has a feature of release 0.6 or later. Waits like [`Self::supports_topic_settings`].
+    /// Whether the cluster has a feature of release 0.6 or later. Waits briefly for a cluster that has just started
+    /// or been upgraded, because its leader switches to the newest format only after checking the members.
     ///
     /// # Errors
     /// [`CliError`] if the server cannot be asked.
@@ -51,22 +43,8 @@ impl Client {
         Ok(Some(caller.data_format).filter(|format| *format > 0))
     }
 
-    /// Fails unless the cluster has users and services. An older server would ignore the type, and create a device with
-    /// a device's permissions.
-    ///
-    /// # Errors
-    /// [`CliError`], which tells the user to upgrade.
-    pub async fn require_applications(&mut self) -> Result<(), CliError> {
-        let Feature { name, format } = Feature::APPLICATIONS;
-        match self.supports(Feature::APPLICATIONS).await? {
-            true => Ok(()),
-            false => Err(CliError::NotDone(format!(
-                "{name} need data format {format}: upgrade all nodes to release 0.7 or later first"
-            ))),
-        }
-    }
-
-    /// Fails unless the cluster writes the format of `feature`, which must be 6 or later.
+    /// Fails unless the cluster writes the format of `feature`, which must be 6 or later. The error assumes that
+    /// release 0.N introduced format N.
     ///
     /// # Errors
     /// [`CliError`], which tells the user to upgrade.

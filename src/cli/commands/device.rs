@@ -1,5 +1,6 @@
 //! `rookery device`.
 
+use rookery_engine::store::Feature;
 use serde_json::{Map, json};
 
 use super::CommandContext;
@@ -92,7 +93,8 @@ impl CommandContext {
         let aliases = pairs::parse(FLAG, &arguments.topic_aliases)?;
         let registry_id = REGISTRY.id_of(&mut self.client, &arguments.registry.reference()).await?;
         if arguments.device_type.is_application() {
-            self.client.require_applications().await?;
+            // An older server would ignore the type, and grant a device's permissions.
+            self.client.require_feature(Feature::APPLICATIONS).await?;
             self.client.new_device_type = arguments.device_type;
         }
         let mut request = Map::new();

@@ -166,7 +166,7 @@ impl CommandContext {
         let registry = REGISTRY.id_of(&mut self.client, &devices.owner.reference()).await?;
         let mut settings = json!({ "registry": registry, "admit": devices.admit });
         if devices.connects_as != "device" {
-            self.client.require_applications().await?;
+            self.client.require_feature(Feature::APPLICATIONS).await?;
             settings["as"] = json!(devices.connects_as);
         }
         Ok(settings)

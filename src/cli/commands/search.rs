@@ -4,6 +4,7 @@ use prost_reflect::DynamicMessage;
 use rookery_engine::domain::amount::{self, TIME_UNITS};
 use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::plain_text;
+use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1 as pb;
 use serde_json::{Value as Json, json};
 
@@ -50,11 +51,11 @@ impl CommandContext {
             self.refuse_older_server("--where and --count-by").await?;
         }
         if arguments.device_type.is_some_and(DeviceType::is_application) {
-            self.client.require_applications().await?;
+            self.client.require_feature(Feature::APPLICATIONS).await?;
         }
         let request = json!({
-        "type": arguments.device_type.map_or("", DeviceType::as_str),
-        "search": arguments.text.as_deref().unwrap_or_default(),
+            "type": arguments.device_type.map_or("", DeviceType::as_str),
+            "search": arguments.text.as_deref().unwrap_or_default(),
             "presence": presence,
             "registry_id": registry_id,
             "where": arguments.condition.as_deref().unwrap_or_default(),

@@ -38,21 +38,8 @@ impl CommandContext {
                 }
             }
         }
-        if fleet.errors.count() == 0 && fleet.objects.iter().any(Object::has_certificate_rules) {
-            self.require_release_0_4("name_from, name_pattern and reject_expired_certificates").await?;
-        }
-        if fleet.errors.count() == 0 && fleet.objects.iter().any(Object::needs_newer_server) {
-            self.refuse_older_server("mailbox, authorities, and disabled of a device").await?;
-        }
-        let newest = fleet.objects.iter().filter_map(Object::settings_feature).max_by_key(|it| it.format);
-        if let Some(feature) = newest.filter(|_| fleet.errors.count() == 0) {
-            self.client.require_feature(feature).await?;
-        }
-        if fleet.errors.count() == 0 && fleet.objects.iter().any(Object::has_applications) {
-            self.client.require_applications().await?;
-        }
-        if fleet.errors.count() == 0 && fleet.objects.iter().any(Object::renews_registered) {
-            self.client.require_feature(Feature::REGISTERED_RENEWAL).await?;
+        if fleet.errors.count() == 0 {
+            self.require_features_of(&fleet.objects).await?;
         }
         if fleet.lists_issuers || fleet.lists_authenticators {
             self.require_identity_support().await?;
@@ -172,6 +159,25 @@ impl CommandContext {
         report::errors(self.format, &ApplyResults::default(), &fleet.errors)?;
         let noun = if count == 1 { "error" } else { "errors" };
         Err(CliError::NotDone(format!("{count} {noun}; nothing was changed")))
+    }
+
+    /// Fails if the cluster is too old for a key of the objects, because an older server would silently ignore the key.
+    async fn require_features_of(&mut self, objects: &[Object]) -> Result<(), CliError> {
+        if objects.iter().any(Object::has_certificate_rules) {
+            self.require_release_0_4("name_from, name_pattern and reject_expired_certificates").await?;
+        }
+        if objects.iter().any(Object::needs_newer_server) {
+            self.refuse_older_server("mailbox, authorities, and disabled of a device").await?;
+        }
+        let features = [
+            objects.iter().filter_map(Object::settings_feature).max_by_key(|it| it.format),
+            objects.iter().any(Object::has_applications).then_some(Feature::APPLICATIONS),
+            objects.iter().any(Object::renews_registered).then_some(Feature::REGISTERED_RENEWAL),
+        ];
+        for feature in features.into_iter().flatten() {
+            self.client.require_feature(feature).await?;
+        }
+        Ok(())
     }
 }
 

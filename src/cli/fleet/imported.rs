@@ -74,7 +74,7 @@ pub(super) async fn compare(
         };
         let Some((registry, devices)) = folders[&folder].iter().find(|(held, _)| is_meant(held)) else {
             let (object, chosen) = (&mut fleet.objects[position], source.new_registry);
-            if chosen == TopicSettings::default() || client.supports_topic_settings().await? {
+            if chosen == TopicSettings::default() || client.supports(Feature::TOPIC_SETTINGS).await? {
                 imported_topics::assume(object, chosen);
             } else {
                 note("warning: private_monitoring and strict_topics need release 0.6 or later on all nodes");
