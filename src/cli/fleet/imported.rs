@@ -58,10 +58,10 @@ pub(super) async fn compare(
     let mut folders: HashMap<String, Vec<(pb::Registry, Vec<pb::Device>)>> = HashMap::new();
     let mut spared = Vec::new();
     for (position, source) in std::mem::take(&mut fleet.sources) {
-        if imported_topics::has_new_syntax(&fleet.objects[position])
+        if imported_topics::has_format_7_syntax(&fleet.objects[position])
             && !client.supports(Feature::RULE_SYNTAX).await?
         {
-            imported_topics::omit_new_syntax(&mut fleet.objects[position]);
+            imported_topics::omit_format_7_syntax(&mut fleet.objects[position]);
         }
         let Some(Message::Registry(wanted)) = fleet.objects[position].message.other() else { continue };
         let folder =

@@ -30,7 +30,7 @@ pub(super) fn keep(object: &mut Object, chosen: TopicSettings, held: &pb::Regist
 }
 
 /// Whether an imported registry has exceptions or `{client_id}`.
-pub(super) fn has_new_syntax(object: &Object) -> bool {
+pub(super) fn has_format_7_syntax(object: &Object) -> bool {
     let Some(Message::Registry(registry)) = object.message.other() else { return false };
     let rules = registry.rules.iter().flat_map(|list| &list.rules);
     let mut entries = rules.flat_map(|rule| rule.publish.iter().chain(&rule.subscribe));
@@ -38,17 +38,18 @@ pub(super) fn has_new_syntax(object: &Object) -> bool {
 }
 
 /// Narrows the imported rules to what a cluster before format 7 can store, and prints a warning.
-pub(super) fn omit_new_syntax(object: &mut Object) {
+pub(super) fn omit_format_7_syntax(object: &mut Object) {
     let Some(pb::Registry { rules: Some(pb::RuleList { rules }), .. }) = registry_of(object) else { return };
-    let omitted = without_new_syntax(rules);
+    let omitted = without_format_7_syntax(rules);
     note(&format!(
         "warning: omitting {omitted} imported patterns that have exceptions or {{client_id}}, which need release 0.7 or \
          later on all nodes; apply the file again after the upgrade"
     ));
 }
 
-/// A pattern is never kept without the exceptions of its list. Returns the number of omitted patterns.
-fn without_new_syntax(rules: &mut Vec<pb::Rule>) -> usize {
+/// Removes patterns with `{client_id}`, and whole lists with exceptions, whose patterns alone would grant too much.
+/// Returns the number of removed patterns.
+fn without_format_7_syntax(rules: &mut Vec<pb::Rule>) -> usize {
     let mut omitted = 0;
     for list in rules.iter_mut().flat_map(|rule| [&mut rule.publish, &mut rule.subscribe]) {
         let patterns = list.iter().filter(|entry| exception(entry).is_none()).count();

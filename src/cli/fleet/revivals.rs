@@ -34,7 +34,7 @@ impl ObjectRevival {
         Value::Object(fields)
     }
 
-    /// In whole seconds.
+    /// The time of the deletion, rounded down to whole seconds.
     fn deleted_at(&self) -> Option<Timestamp> {
         let seconds = u64::try_from(self.revival.deleted_at.as_ref()?.seconds).ok()?;
         Some(Timestamp::default().plus_seconds(seconds))

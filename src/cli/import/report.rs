@@ -59,12 +59,7 @@ impl ImportReport {
         self.add(Emphasis::Heading, heading, advice, entries);
     }
 
-    /// Like [`Self::missing`], for items that make access wider than in the source. The terminal shows them too.
-    pub fn widened(&mut self, heading: &str, advice: &str, entries: Vec<String>) {
-        self.add(Emphasis::Warning, heading, advice, entries);
-    }
-
-    /// Like [`Self::missing`], for items that lock clients out. The terminal shows them too.
+    /// Like [`Self::missing`], for items that widen access or lock clients out. The terminal shows them too.
     pub fn warning(&mut self, heading: &str, advice: &str, entries: Vec<String>) {
         self.add(Emphasis::Warning, heading, advice, entries);
     }
@@ -210,7 +205,7 @@ mod tests {
     #[test]
     fn the_terminal_shows_wider_access_and_commands_in_full() {
         let mut report = ImportReport::new("a test");
-        report.widened(
+        report.warning(
             "Lost restrictions",
             "Check them.",
             (0..22).map(|number| number.to_string()).collect(),

@@ -47,7 +47,7 @@ impl<'a> Attachments<'a> {
             false => "Their Allow statements are ignored, and their Deny statements apply to every device.",
         };
         // Applying a policy to every certificate may grant more than AWS did.
-        let add = if is_only { ImportReport::widened } else { ImportReport::missing };
+        let add = if is_only { ImportReport::warning } else { ImportReport::missing };
         add(
             report,
             "Policies with unknown targets",

@@ -91,7 +91,7 @@ pub fn import(arguments: &AwsArguments) -> Result<(ImportedFleet, ImportReport),
         "an expired certificate still connects, unless you add `reject_expired_certificates: true` to the registry in \
          `fleet.yaml`",
     ];
-    report.widened(
+    report.warning(
         "Restrictions that were not imported",
         "Topic rules cannot express these restrictions of AWS.",
         restrictions.map(str::to_owned).to_vec(),
@@ -241,7 +241,7 @@ impl<'a> ThingLogins<'a> {
             "These certificates and their policies were skipped because of `iot:Connect`.",
             locked_out,
         );
-        report.widened(
+        report.warning(
             "Certificates with an unclear connect permission",
             "These certificates can authenticate, but no rule grants them topics. `iot:Connect` has an \
              unsupported condition, or is in a policy that may not be attached to them.",
@@ -258,7 +258,7 @@ impl<'a> ThingLogins<'a> {
              certificate for the other.",
             shared,
         );
-        report.widened(
+        report.warning(
             "Certificates whose status is not in the export",
             "They can log in, even if they were revoked. Add the output of `aws iot list-certificates`, and import again.",
             undescribed,

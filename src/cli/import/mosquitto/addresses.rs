@@ -20,12 +20,12 @@ const HAS_OTHER_USERS: &str = "a certificate whose common name is a user of the 
 /// A listener, and the contents of its own files.
 pub(super) type ListenerUsers<'a> = (&'a Listener, &'a MosquittoUsers);
 
-/// The listener whose clients with certificates get commands.
+/// The listener for whose client certificates the report prints commands.
 pub(super) struct CertificateListener<'a> {
     pub(super) listener: &'a Listener,
     pub(super) users: &'a MosquittoUsers,
     pub(super) username: CertificateUsername,
-    /// Why no command may trust the CA, if so.
+    /// The reason why the report must not suggest trusting the CA, if there is one.
     pub(super) obstacle: Option<&'static str>,
 }
 

@@ -62,7 +62,7 @@ impl MosquittoConfiguration {
                 options::ADDRESS
             ));
         }
-        report.widened(
+        report.warning(
             "Restrictions that were not imported",
             "Rookery allows more than Mosquitto did, unless you act on each item.",
             wider,
@@ -255,7 +255,7 @@ impl ConfigurationReader<'_> {
         true
     }
 
-    /// Notes an option that has no place in a fleet file.
+    /// Records an option that a fleet file cannot express, and its effect on the listeners and the payload limit.
     fn skip(&mut self, option: &str, value: &str, location: &FileLine) {
         match option {
             "listener" => {
@@ -332,7 +332,7 @@ impl ConfigurationReader<'_> {
     /// The files that apply to a listener, from options and from plugins.
     fn files_of(&mut self, own: &SecurityScope, location: &FileLine) -> SecurityFiles {
         let mut files = self.global.files.clone();
-        let (mut is_clear, mut follows_file_plugin) = (files.add(&own.files), false);
+        let (mut is_unambiguous, mut follows_file_plugin) = (files.add(&own.files), false);
         for plugin in self.global.plugins.iter().chain(&own.plugins).map(|index| &self.plugins[*index]) {
             let Some(kind) = plugin.kind else { continue };
             if let Some(option) =
@@ -347,9 +347,9 @@ impl ConfigurationReader<'_> {
                 self.errors.add(&plugin.location, rule);
             }
             follows_file_plugin |= kind.replaces_option();
-            is_clear &= files.add(&kind.files(plugin.file.clone()));
+            is_unambiguous &= files.add(&kind.files(plugin.file.clone()));
         }
-        if !is_clear {
+        if !is_unambiguous {
             self.errors.add(location, format!("a listener has two files of the same kind: {BY_HAND}"));
         }
         files

@@ -71,7 +71,7 @@ impl ListenerOptions {
     }
 }
 
-/// How a listener came to exist.
+/// The part of the configuration that makes Mosquitto open a listener.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ListenerOrigin {
     /// A `listener`, `port` or `bind_address` line.

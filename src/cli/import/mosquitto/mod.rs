@@ -55,7 +55,7 @@ struct MosquittoUsers {
     hashes: BTreeMap<String, Vec<Zeroizing<String>>>,
     access_list: Option<AccessList>,
     plugin: Option<DynamicSecurity>,
-    /// As in [`MosquittoLogin`].
+    /// Whether Mosquitto replaces the client ID with the username (`use_username_as_clientid`).
     is_client_id_username: bool,
 }
 
@@ -249,7 +249,7 @@ impl MosquittoUsers {
 
     fn report(&self, report: &mut ImportReport) {
         if self.access_list.is_none() && self.plugin.is_none() {
-            report.widened(
+            report.warning(
                 "Missing ACL",
                 "If Mosquitto had an `acl_file`, add it to the import. Otherwise this is the same as before.",
                 vec!["no ACL was found, so every device may use all topics".to_owned()],
@@ -261,7 +261,7 @@ impl MosquittoUsers {
             self.clients().filter(|(_, client)| client.is_disabled).map(|(name, _)| code(name)).collect(),
         );
         let active = self.clients().filter(|(_, client)| !client.is_disabled);
-        report.widened(
+        report.warning(
             "Users that were bound to a client ID",
             "Here their password is accepted with any client ID. User and `clientid`:",
             active.filter_map(|(name, client)| Some(codes([name, client.client_id.as_deref()?]))).collect(),

@@ -37,7 +37,7 @@ pub(super) struct CertificateClients {
     pub(super) rights: SourceRights,
     pub(super) has_denials: bool,
     pub(super) accepts_expired: bool,
-    /// Why no command may trust the CA, if so.
+    /// The reason why the report must not suggest trusting the CA, if there is one.
     pub(super) obstacle: Option<&'static str>,
 }
 

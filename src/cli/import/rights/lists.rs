@@ -8,7 +8,7 @@ use rookery_engine::domain::rule::{PATTERNS_PER_RULE_MAX, Rule, check_rules};
 use super::topics::SourceFilter;
 use crate::import::STANDARD_TOPICS;
 
-const BRACKETS: &str = "braces are reserved for device placeholders in a rule";
+const BRACES: &str = "braces are reserved for device placeholders in a rule";
 
 const NO_PATTERN: &str = "no rule can have this pattern";
 
@@ -39,7 +39,7 @@ impl ImportedPattern {
     ) -> Result<Self, &'static str> {
         let has_braces = |filter: &SourceFilter| filter.text.contains(['{', '}']);
         if has_braces(filter) {
-            return Err(BRACKETS);
+            return Err(BRACES);
         }
         if !is_valid(&filter.template) {
             return Err(NO_PATTERN);

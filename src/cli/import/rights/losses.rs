@@ -14,6 +14,7 @@ const NAMED_MAX: usize = 20;
 
 const OF_THE_SERVER: &str = "topics that begin with `$` are reserved, and devices have only their built-in permissions there; `$SYS`, \
      `$CONTROL` and `$aws` do not exist";
+
 /// The pattern template, the text in the source, the reason, and whether the action is publish.
 type LossKey = (String, String, &'static str, bool);
 

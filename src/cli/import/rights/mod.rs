@@ -93,7 +93,7 @@ pub fn grant(registry: &mut ImportedRegistry, rights: Vec<SourceRights>, report:
 fn report_client_ids(patterns: &[RulePatterns], report: &mut ImportReport) {
     let all = patterns.iter().flatten().map(|it| it.pattern.as_str());
     let by_client_id: BTreeSet<&str> = all.filter(|it| it.contains(CLIENT_ID_PLACEHOLDER)).collect();
-    report.widened(
+    report.warning(
         "Topics that depend on the client ID",
         "As in the source, a client can choose any client ID. Here, a client with another username can also use the \
          same ID without disconnecting its holder. Prefer `{id}` if the client ID equals the username.",

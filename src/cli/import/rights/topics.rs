@@ -61,6 +61,7 @@ pub trait DeniedTopics {
 pub struct TopicSet {
     /// Filters of which every topic is allowed.
     pub sure: Vec<SourceFilter>,
+    /// Filters that are allowed apart from their exceptions.
     pub partial: Vec<PartialFilter>,
     /// Further topics that may be allowed.
     pub lost: Vec<LostTopics>,

@@ -234,7 +234,7 @@ impl RowReader<'_> {
             others.collect(),
         );
         let skipped = table.columns.iter().filter(|column| column.fields.is_empty());
-        report.widened(
+        report.warning(
             "Columns that may restrict access",
             "These columns were not imported, so every row becomes a device that can connect. Remove the rows that \
              must not, or run `rookery device disable` for them.",

@@ -226,7 +226,7 @@ fn report_rest(export: &YandexExport, foreign: Vec<String>, report: &mut ImportR
          Registry, name and stream of each:",
         export.streams.iter().map(|parts| codes(parts.iter().map(String::as_str))).collect(),
     );
-    report.widened(
+    report.warning(
         "Objects that were not active",
         "They were imported and can connect. Remove them from the fleet file, or disable them. ID and status:",
         export.inactive.iter().map(|parts| codes(parts.iter().map(String::as_str))).collect(),
