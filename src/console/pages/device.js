@@ -2,7 +2,7 @@
 
 import { get, staleSince } from '../api.js';
 import { mayEndSessions, mayEdit, mayReadMessages } from '../caller.js';
-import { fill, make } from '../dom.js';
+import { fill, make, withCode } from '../dom.js';
 import { exact, when } from '../format.js';
 import { language, t } from '../i18n.js';
 import { nameOf, pageOf, pathOf } from '../kinds.js';
@@ -116,7 +116,7 @@ async function statusOf(device, turn, unlogged, signal) {
         silentLabel(status),
       ),
       make('h2.sentence', status.sentence),
-      status.advice && make('p.advice', status.advice),
+      status.advice && make('p.advice', withCode(status.advice)),
       status.missingRule && missingRule(status),
       deviceRollouts(status),
       status.silentNodes.length > 0 && make('ul.log', silent(status.silentNodes)),
