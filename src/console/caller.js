@@ -12,7 +12,11 @@ export let caller = null;
 /** Where devices connect. */
 export let mqttsPort = 8883;
 
-const rolesOf = ({ role, grants }) => [role, ...grants.map((grant) => grant.role)];
+/** The global role, and the role in one folder. Without `folderId`, the roles in all folders. */
+function rolesOf({ role, grants }, folderId) {
+  const applicable = grants.filter((grant) => !folderId || grant.folderId === folderId);
+  return [role, ...applicable.map((grant) => grant.role)];
+}
 
 /** Takes a token if the server knows it and it may read. */
 export async function signIn(secret) {
@@ -24,13 +28,29 @@ export async function signIn(secret) {
   useToken(secret);
 }
 
-/** Whether the role is given everywhere, or in some folder. */
-const has = (role) => rolesOf(caller).some((given) => ORDER.indexOf(given) >= ORDER.indexOf(role));
+let page;
+
+/**
+ * Declares that the current page shows a resource of one folder. Until the user leaves the page, roles in other folders
+ * enable no controls. On a page that declares no folder, a role in any folder counts.
+ * @param {string | undefined} folderId
+ * @param {AbortSignal} signal the page's signal
+ */
+export function setPageFolder(folderId, signal) {
+  // A late response for the previous page must not replace the folder of the current one.
+  if (!signal.aborted) page = { folderId, signal };
+}
+
+const pageFolder = () => (page?.signal.aborted ? undefined : page?.folderId);
+
+const has = (role, folderId) => rolesOf(caller, folderId).some((given) => ORDER.indexOf(given) >= ORDER.indexOf(role));
 
 /** Payloads: messages, twins, commands, rollouts and traces. */
-export const mayReadMessages = () => has('READER');
-export const mayEdit = () => has('EDITOR');
-export const mayEndSessions = () => has('ADMIN');
+export const mayReadMessages = () => has('READER', pageFolder());
+/** For the menu, which does not depend on the current page. */
+export const mayReadMessagesInAnyFolder = () => has('READER');
+export const mayEdit = () => has('EDITOR', pageFolder());
+export const mayEndSessions = () => has('ADMIN', pageFolder());
 /** What belongs to no folder is only for roles that hold everywhere: nodes, and clients that nobody knows. */
 export const maySeeCluster = () => ORDER.includes(caller.role);
 export const mayAdminister = () => caller.role === 'ADMIN';

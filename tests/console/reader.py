@@ -28,24 +28,48 @@ def check_no_changes(browser, page):
     assert not offered, offered
 
 
-with Browser(PLAN["url"]) as browser:
-    browser.sign_in(secret)
+def visit(browser, page, *texts):
+    # Otherwise the previous page could pass for this one.
+    browser.open("nothing")
+    browser.heading("Page not found")
+    browser.open(page)
+    for text in texts:
+        browser.says(text)
+
+
+def check_reader(browser):
     menu = {each.text for each in browser.visible("nav a")}
     assert {"Rollouts", "Live messages", "Stored messages", "Trace"} <= menu and "API tokens" not in menu, menu
     pages = {
-        "devices": ["pump"],
         f"devices/{pump}": ["economy", "open-valve"],
-        "rollouts": ["second"],
         f"rollouts/{registry}/v2": ["second"],
         f"messages?space={registry}": ["running"],
         f"registries/{registry}": ["plant"],
     }
     for page, texts in pages.items():
-        # Otherwise the previous page could pass for this one.
-        browser.open("nothing")
-        browser.heading("Page not found")
-        browser.open(page)
-        for text in texts:
-            browser.says(text)
+        visit(browser, page, *texts)
+        check_no_changes(browser, page)
+
+
+with Browser(PLAN["url"]) as browser:
+    browser.sign_in(secret)
+    check_reader(browser)
+    for page, text in (("devices", "pump"), ("rollouts", "second")):
+        visit(browser, page, text)
         check_no_changes(browser, page)
     assert not (logged := browser.complaints()), logged
+
+# A reader of this folder saw the editor's buttons here if the token was an editor in another folder.
+own = call("POST", "/iot-devices/v1/registries", {"folderId": "north", "name": "boilers"})["response"]["id"]
+grants = [{"folderId": "default", "role": "READER"}, {"folderId": "north", "role": "EDITOR"}]
+secret = call("POST", "/rookery/v1/tokens", {"name": "mixed", "grants": grants})["secret"]
+with Browser(PLAN["url"]) as browser:
+    browser.sign_in(secret)
+    check_reader(browser)
+    for page, button in (
+        ("devices", "New device"),
+        (f"registries/{own}", "Edit"),
+        (f"messages?space={own}", "Publish"),
+    ):
+        visit(browser, page)
+        assert button in rows(browser, "main button"), page

@@ -1,7 +1,7 @@
 // One device. First of all: why it is online or offline, as the server says it.
 
 import { get, staleSince } from '../api.js';
-import { mayEndSessions, mayEdit, mayReadMessages } from '../caller.js';
+import { mayEndSessions, mayEdit, mayReadMessages, setPageFolder } from '../caller.js';
 import { fill, make, withCode } from '../dom.js';
 import { exact, when } from '../format.js';
 import { language, t } from '../i18n.js';
@@ -41,12 +41,14 @@ export async function devicePage({ id, signal }) {
     get(pathOfRights(id), {}, signal).catch(() => ({ deviceType: 'device' })),
   ]);
   const device = { ...stored, type: granted.deviceType };
+  const { registryId } = device;
+  const registry = await get(pathOf('registry', registryId), {}, signal).catch(() => ({ id: registryId }));
+  setPageFolder(registry.folderId, signal);
   const contentCards = mayReadMessages() && !typeLabel(device.type) ? [lastValues, twinCard, commandsCard] : [];
   const turn = accessSwitch(device);
   const unlogged = make('ul.log', { 'aria-label': t('device.evidence') });
-  const [status, registry, access, log, allowed, sessions, waiting, ...contents] = await Promise.all([
+  const [status, access, log, allowed, sessions, waiting, ...contents] = await Promise.all([
     section(statusOf(device, turn, unlogged, signal)),
-    get(pathOf('registry', device.registryId), {}, signal).catch(() => ({ id: device.registryId })),
     section(credentials('device', device, signal)),
     section(connectionLog(id, signal, unlogged)),
     section(rights(device, signal)),

@@ -1,7 +1,7 @@
 // Live messages of a registry or broker, by topic filter.
 
 import { get } from '../api.js';
-import { mayEdit } from '../caller.js';
+import { mayEdit, setPageFolder } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
 import { nameOf, pathOf, spaces } from '../kinds.js';
@@ -45,9 +45,11 @@ export async function messages({ query, signal }) {
   const head = (...more) => make('div.head', make('h1', t('nav.messages')), more);
   if (!all.size) return make('section', head(), empty(t('messages.no_space'), t('messages.no_space_text')));
   const first = all.has(query.get('space')) ? query.get('space') : all.keys().next().value;
-  const list = make('div');
+  const [list, actions] = [make('div'), make('div.actions')];
   let watching = new AbortController();
   const watch = async ({ space, filter, publisher = '', client }) => {
+    setPageFolder(all.get(space).folderId, signal);
+    fill(actions, mayEdit() && make('button.button', { onclick: send }, t('publish')));
     const publisherId = (await findEntity(publisher, 'publisher', signal, space))?.id;
     watching.abort();
     watching = new AbortController();
@@ -86,11 +88,5 @@ export async function messages({ query, signal }) {
   );
   controls.classList.add('four');
   await watch(Object.fromEntries(new FormData(controls))).catch((error) => fill(list, failure(error)));
-  return make(
-    'section',
-    head(mayEdit() && make('button.button', { onclick: send }, t('publish'))),
-    make('p.lead', t('messages.lead')),
-    controls,
-    list,
-  );
+  return make('section', head(actions), make('p.lead', t('messages.lead')), controls, list);
 }

@@ -1,7 +1,7 @@
 // One rollout: its progress by wave, its devices, and the buttons that pause, resume and cancel it.
 
 import { change, exchange, get } from '../api.js';
-import { mayEdit } from '../caller.js';
+import { mayEdit, setPageFolder } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { exact, number, when } from '../format.js';
 import { knows, t } from '../i18n.js';
@@ -235,6 +235,7 @@ const summary = (rollout) => [
 export async function rolloutPage({ id, name, signal }) {
   const path = rolloutPath(id, name);
   const registry = await get(pathOf('registry', id), {}, signal);
+  setPageFolder(registry.folderId, signal);
   const heading = make('h1', name);
   const [actions, status, trouble] = [make('div.actions'), make('div.stack'), make('div')];
   const [waves, settings, recovery] = [make('section.card'), make('div'), make('div')];

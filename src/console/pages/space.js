@@ -1,7 +1,7 @@
 // One registry or broker: the back end's login, topic rules, log, and the switch that turns it off.
 
 import { change, get, staleSince } from '../api.js';
-import { mayEdit, mayReadMessages } from '../caller.js';
+import { mayEdit, mayReadMessages, setPageFolder } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { exact } from '../format.js';
 import { t } from '../i18n.js';
@@ -28,6 +28,7 @@ const COUNTS_EVERY_S = 10;
 
 export async function spacePage(kind, { id, signal }) {
   const entity = await get(pathOf(kind, id), {}, signal);
+  setPageFolder(entity.folderId, signal);
   const isRegistry = kind === 'registry';
   const sections = await Promise.all([
     section(credentials(kind, entity, signal)),

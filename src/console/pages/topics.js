@@ -1,7 +1,7 @@
 // The stored messages of a registry or broker, as a tree that is read as it is opened.
 
 import { change, get } from '../api.js';
-import { mayEdit } from '../caller.js';
+import { mayEdit, setPageFolder } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { when } from '../format.js';
 import { t } from '../i18n.js';
@@ -33,6 +33,7 @@ export async function topics({ query, signal }) {
     const root = below.trim().replace(/\/#?$|^#$/, '');
     if (/[+#]/.test(root)) throw mistake('below', t('topics.no_wildcards'));
     note('topics', { space, below: root });
+    setPageFolder(all.find(({ id }) => id === space).folderId, signal);
     const tree = new StoredTree(space, signal);
     fill(place, tree.node);
     await tree.begin(await withDeviceId(root, space, signal));

@@ -1,7 +1,7 @@
 // What stands around every page: the way to the others, who is signed in, language and theme.
 
 import { events, get, keptToken, staleSince, useToken } from '../api.js';
-import { caller, mayAdminister, mayReadMessages, maySeeCluster } from '../caller.js';
+import { caller, mayAdminister, mayReadMessagesInAnyFolder, maySeeCluster } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { exact } from '../format.js';
 import { LANGUAGES, choose, language, t } from '../i18n.js';
@@ -34,18 +34,18 @@ function pages() {
     '': [['', 'overview', true]],
     fleet: [
       ['devices', 'devices', true],
-      ['rollouts', 'rollouts', mayReadMessages()],
+      ['rollouts', 'rollouts', mayReadMessagesInAnyFolder()],
       ['registries', 'registries', true],
       ['brokers', 'brokers', true],
     ],
     data: [
-      ['messages', 'messages', mayReadMessages()],
-      ['topics', 'topics', mayReadMessages()],
+      ['messages', 'messages', mayReadMessagesInAnyFolder()],
+      ['topics', 'topics', mayReadMessagesInAnyFolder()],
       ['outputs', 'outputs', true],
     ],
     clients: [
       ['sessions', 'sessions', true],
-      ['trace', 'trace', mayReadMessages()],
+      ['trace', 'trace', mayReadMessagesInAnyFolder()],
       ['groups', 'groups', true],
       ['refused', 'refused', maySeeCluster()],
     ],
