@@ -6,13 +6,24 @@ import itertools
 import json
 import os
 import random
+import signal
 import time
 
 from clients import PASSWORD
 from nodes import Node
 from permission_model import Generator, Identity, allowed, matches
 from rest import YANDEX, Api
-from stage import HOST, PATIENCE_S, Server, installed, listens, same, succeed, until
+from stage import (
+    CASE_S,
+    HOST,
+    PATIENCE_S,
+    Server,
+    installed,
+    listens,
+    same,
+    succeed,
+    until,
+)
 from stepped_client import SteppedClient
 
 REGISTRY = "homes"
@@ -248,6 +259,8 @@ def compare(stage, parity, settings):
     world = World(stage, settings)
     chosen = [seed for seed in seeds("0..8") if seed % 2 == parity]
     for seed in chosen:
+        # The time limit applies to each seed, because a long run has hundreds.
+        signal.alarm(CASE_S)
         try:
             world.run(seed)
         except BaseException:
