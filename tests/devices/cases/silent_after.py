@@ -19,31 +19,15 @@ def stored(fleet):
 def through_the_api(stage):
     fleet = Fleet(stage)
     same(stored(fleet), "never")
-    same(
-        fleet.api.call("PATCH", SETTINGS, {"silentAfter": "role=meter:26h,120m"})[
-            "silentAfter"
-        ],
-        THRESHOLDS,
-    )
+    same(fleet.api.call("PATCH", SETTINGS, {"silentAfter": "role=meter:26h,120m"})["silentAfter"], THRESHOLDS)
     same(fleet.api.call("PATCH", SETTINGS, {"mailboxS": 60})["silentAfter"], THRESHOLDS)
-    for text, cause in (
-        ("", "empty entries"),
-        ("366d", "10s to 365d"),
-        ("1h,2h", "at most one entry"),
-    ):
-        assert cause in fleet.api.refused(
-            INVALID_ARGUMENT, "PATCH", SETTINGS, {"silentAfter": text}
-        )
+    for text, cause in (("", "empty entries"), ("366d", "10s to 365d"), ("1h,2h", "at most one entry")):
+        assert cause in fleet.api.refused(INVALID_ARGUMENT, "PATCH", SETTINGS, {"silentAfter": text})
     same(stored(fleet), THRESHOLDS)
-    same(
-        fleet.api.call("PATCH", SETTINGS, {"silentAfter": "never"})["silentAfter"],
-        "never",
-    )
+    same(fleet.api.call("PATCH", SETTINGS, {"silentAfter": "never"})["silentAfter"], "never")
 
     fleet.node.run("broker", "create", "hub", "--id", "hub")
-    message = fleet.api.refused(
-        INVALID_ARGUMENT, "PATCH", "spaces/hub/settings", {"silentAfter": "2h"}
-    )
+    message = fleet.api.refused(INVALID_ARGUMENT, "PATCH", "spaces/hub/settings", {"silentAfter": "2h"})
     assert "only to registries" in message, message
     assert "silentAfter" not in fleet.api.get("spaces/hub/settings")
 
@@ -63,12 +47,8 @@ def before_format_7(stage):
     node = fleet.node
     fleet.change(silent_after="never")
     node.run("registry", "update", "plant", "--silent-after", "never")
-    assert "format 7" in fleet.api.refused(
-        FAILED_PRECONDITION, "PATCH", SETTINGS, {"silentAfter": "2h"}
-    )
-    assert "format 7" in node.run(
-        "registry", "create", "new", "--silent-after", "2h", code=1
-    )
+    assert "format 7" in fleet.api.refused(FAILED_PRECONDITION, "PATCH", SETTINGS, {"silentAfter": "2h"})
+    assert "format 7" in node.run("registry", "create", "new", "--silent-after", "2h", code=1)
     same([it["name"] for it in node.json("registry", "list")], ["plant"])
     fleet.registry["silent_after"] = THRESHOLDS
     assert "format 7" in node.run("apply", "-f", fleet.fleet(), code=1)
@@ -76,9 +56,7 @@ def before_format_7(stage):
 
     del node.environment[HOLD_FORMAT]
     fleet.restart()
-    until(
-        lambda: fleet.api.get("cluster")["format"] >= 7, "the cluster writes format 7"
-    )
+    until(lambda: fleet.api.get("cluster")["format"] >= 7, "the cluster writes format 7")
     fleet.change()
     same(stored(fleet), THRESHOLDS)
 
@@ -88,24 +66,10 @@ def the_previous_cli_keeps_the_setting(stage):
     fleet.change(silent_after=THRESHOLDS)
 
     def previous(*arguments):
-        return succeed(
-            os.environ["ROOKERY_TEST_PREVIOUS_RELEASE"],
-            *arguments,
-            env=fleet.node.variables(),
-        )
+        return succeed(os.environ["ROOKERY_TEST_PREVIOUS_RELEASE"], *arguments, env=fleet.node.variables())
 
     exported = stage.file("exported.yaml", previous("export"))
-    previous(
-        "registry",
-        "update",
-        "plant",
-        "--description",
-        "changed",
-        "--session-expiry",
-        "1h",
-        "--mailbox",
-        "1h",
-    )
+    previous("registry", "update", "plant", "--description", "changed", "--session-expiry", "1h", "--mailbox", "1h")
     same((fleet.api.get(SETTINGS)["mailboxS"], stored(fleet)), (3600, THRESHOLDS))
     previous("apply", "-f", exported, "--prune")
     same(stored(fleet), THRESHOLDS)
