@@ -2,12 +2,14 @@
 
 import base64
 import json
+import os
+import re
 
 from nodes import Node
 from peers import connected
 from plant import REGISTRY, Plant
 from rest import YANDEX, Api, encoded
-from stage import until
+from stage import succeed, until
 
 HOLD_FORMAT = "ROOKERY_CLUSTER__HOLD_FORMAT"
 COMMANDS = "$devices/d1/commands"
@@ -40,6 +42,16 @@ class Fleet(Plant):
     def restart(self):
         self.node.stop()
         self.node.up()
+
+    def switch_format(self, at_least):
+        """Restarts the node without `hold_format`, and waits until the cluster writes this format or a newer one."""
+        del self.node.environment[HOLD_FORMAT]
+        self.restart()
+        until(lambda: self.api.get("cluster")["format"] >= at_least, f"the cluster writes format {at_least}")
+
+    def previous_cli(self, *arguments):
+        """Runs a command with the CLI of the previous release, and returns its output."""
+        return succeed(os.environ["ROOKERY_TEST_PREVIOUS_RELEASE"], *arguments, env=self.node.variables())
 
     def restore(self):
         """Goes on with a new node, made of a backup."""
@@ -102,6 +114,15 @@ class Fleet(Plant):
 
     def names(self, **query):
         return sorted(it["name"] for it in self.search(**query).get("devices", []))
+
+    def summary(self, device):
+        (found,) = self.search(where=f'device.id == "{device}"')["devices"]
+        return found
+
+    def gauge(self, name):
+        """The registry's value of the metric `rookery_registry_NAME`."""
+        series = re.escape(f'rookery_registry_{name}{{registry="{REGISTRY}"}}')
+        return float(re.search(rf"^{series} (\S+)$", self.node.metrics(), re.MULTILINE)[1])
 
     def until_online(self, *names):
         until(lambda: self.names(where="online") == list(names), f"just {names} are online")

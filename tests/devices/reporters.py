@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import re
 import threading
 import time
 
@@ -131,10 +130,6 @@ class WatchedFleet(Fleet):
         client.send(raw_mqtt.packet(raw_mqtt.DISCONNECT))
         until(lambda: self.summary(device).get("lastReportTime"), f"the report of {device} is stored")
 
-    def summary(self, device):
-        (found,) = self.search(where=f'device.id == "{device}"')["devices"]
-        return found
-
     def silent(self):
         return sorted(it["id"] for it in self.search(where="silent").get("devices", []))
 
@@ -144,10 +139,6 @@ class WatchedFleet(Fleet):
             assert time.monotonic() < deadline, f"{devices} are not silent after {SILENT_WAIT_S} s, only {found}"
             time.sleep(1)
         same(found, list(devices))
-
-    def silent_gauge(self):
-        pattern = rf'^rookery_registry_devices_silent{{registry="{REGISTRY}"}} (\S+)$'
-        return float(re.search(pattern, self.node.metrics(), re.MULTILINE)[1])
 
     def complete_history(self, listener):
         """Updates each device, and waits for those events, which follow its earlier ones. Call it once per listener."""

@@ -20,6 +20,22 @@ fn site_with(fleet: &str) -> Site {
     site
 }
 
+/// An empty node, and a `fleet.yaml` with a CA and the device `pump`, which has this certificate.
+fn site_with_unapplied_ca(certificate_pem: &str) -> Site {
+    let site = Site::new();
+    certificates::issue_for_server(&site.folder);
+    site.write("pump.pem", certificate_pem);
+    site.write(
+        "fleet.yaml",
+        "registries:
+  - name: shop
+    authorities: [{name: factory, certificate: {file: ca.pem}}]
+    devices: [{id: pump, certificates: [{file: pump.pem}]}]
+",
+    );
+    site
+}
+
 /// `apply` let a stolen device back in, and printed only "2 created".
 #[test]
 fn a_deleted_device_is_named_and_no_revive_changes_nothing() {
@@ -82,17 +98,8 @@ fn a_fleet_that_is_deleted_and_applied_again_gets_one_summary() {
 
 #[test]
 fn a_revoked_certificate_stays_revoked_until_it_is_added_explicitly() {
-    let (site, certificate) = (Site::new(), certificates::p256());
-    certificates::issue_for_server(&site.folder);
-    site.write("pump.pem", &certificate.pem);
-    site.write(
-        "fleet.yaml",
-        "registries:
-  - name: shop
-    authorities: [{name: factory, certificate: {file: ca.pem}}]
-    devices: [{id: pump, certificates: [{file: pump.pem}]}]
-",
-    );
+    let certificate = certificates::p256();
+    let site = site_with_unapplied_ca(&certificate.pem);
     site.must("apply -f fleet.yaml --no-revive");
     let fingerprint = certificate.fingerprint();
     site.must(&format!("device certificate delete --fingerprint {fingerprint} --device-id pump"));
@@ -112,17 +119,7 @@ fn a_revoked_certificate_stays_revoked_until_it_is_added_explicitly() {
 /// A script that recreated such a fleet ended with exit code 0, and no device could connect.
 #[test]
 fn a_recreated_fleet_with_a_ca_gets_its_certificates_back() {
-    let site = Site::new();
-    certificates::issue_for_server(&site.folder);
-    site.write("pump.pem", &certificates::p256().pem);
-    site.write(
-        "fleet.yaml",
-        "registries:
-  - name: shop
-    authorities: [{name: factory, certificate: {file: ca.pem}}]
-    devices: [{id: pump, certificates: [{file: pump.pem}]}]
-",
-    );
+    let site = site_with_unapplied_ca(&certificates::p256().pem);
     let held =
         || site.json(&["device", "certificate", "list", "--device-id", "pump"]).as_array().map(Vec::len);
     site.must("apply -f fleet.yaml");

@@ -1,7 +1,6 @@
 """Users and services, label conditions, exceptions and client IDs. `random_permissions` compares the rules at large."""
 
 import json
-import os
 from concurrent.futures import ThreadPoolExecutor, wait
 
 from certificates import Certificate
@@ -351,9 +350,7 @@ def before_format_7(stage):
         return ann.subscribe("news") + ann.publish_all([(it, "x") for it in ("a/a", "a/b", "c/esp")])
 
     same(answers(), [True, False, False, False])
-    del node.environment[HOLD_FORMAT]
-    fleet.restart()
-    until(lambda: fleet.api.get("cluster")["format"] >= 7, "the cluster writes format 7")
+    fleet.switch_format(7)
     node.run("apply", "-f", "old/fleet.yaml")
     same(answers(), [True, True, False, True])
 
@@ -361,14 +358,10 @@ def before_format_7(stage):
 def the_previous_cli_keeps_restrictions(stage):
     homes = Homes(stage, rules=[OWNERS, READER, {"publish": ["dt/{client_id}/#", "{except}dt/+/secret"]}])
     before = homes.api.get(RULES)["rules"]
-
-    def previous(*arguments):
-        return succeed(os.environ["ROOKERY_TEST_PREVIOUS_RELEASE"], *arguments, env=homes.node.variables())
-
-    previous("registry", "rule", "add", "plant", "--publish", "more/#")
+    homes.previous_cli("registry", "rule", "add", "plant", "--publish", "more/#")
     same(homes.api.get(RULES)["rules"][:3], before)
-    previous("registry", "rule", "remove", "4", "--registry-name", "plant")
+    homes.previous_cli("registry", "rule", "remove", "4", "--registry-name", "plant")
     same(homes.api.get(RULES)["rules"], before)
-    homes.node.run("apply", "-f", stage.file("exported.yaml", previous("export")))
+    homes.node.run("apply", "-f", stage.file("exported.yaml", homes.previous_cli("export")))
     same(homes.api.get(RULES)["rules"], before)
     same(homes.names(where='device.type != "device"'), ["alice", "bob", "grafana"])

@@ -189,8 +189,7 @@ def commands_that_format_6_has_deferred(stage):
     fleet = Pumps(stage, 1, [Node(stage, settings=settings).up()])
     names = [fleet.bulk(*SEND, step)[0]["name"] for step in "abc"]
     assert "cancel it instead" in fleet.node.run("rollout", "pause", names[0], *IN_PLANT, code=1)
-    del fleet.node.environment[HOLD_FORMAT]
-    fleet.restart()
+    fleet.switch_format(7)
     until(lambda: fleet.api.get("usage")["history"]["rolloutRecords"] == 3, "the deferred device is recorded")
     fleet.until_rollout(names[2], "running", pending=1)
     fleet.listener("p0000").until_got(b"a", b"b", b"c")
@@ -201,7 +200,5 @@ def during_an_upgrade(stage):
     fleet = Fleet(stage, Node(stage, settings={HOLD_FORMAT: "5"}).up())
     assert "until all nodes are upgraded" in fleet.node.run(*SEND, "old", *IN_PLANT, "--where", "true")
     fleet.listener("d1").until_got(b"old")
-    del fleet.node.environment[HOLD_FORMAT]
-    fleet.restart()
-    until(lambda: fleet.api.get("cluster")["format"] >= 6, "the cluster writes format 6")
+    fleet.switch_format(6)
     fleet.listener("d2").until_got(b"old")

@@ -1,7 +1,5 @@
 """Expiring device certificates in the metrics, the search and `rookery status`."""
 
-import re
-
 from certificates import Certificate, day
 from fleet_calls import Fleet
 from plant import REGISTRY
@@ -10,15 +8,10 @@ from stage import same
 from cases.status import until_affected
 
 
-def gauge(fleet, name):
-    series = re.escape(f'rookery_registry_{name}{{registry="{REGISTRY}"}}')
-    return int(re.search(rf"^{series} (\d+)$", fleet.node.metrics(), re.MULTILINE)[1])
-
-
 def announced_before_the_lockout(stage):
     """Certificates expired and locked devices out, while `status --strict` passed and no metric changed."""
     fleet = Fleet(stage)
-    same(gauge(fleet, "certificate_expiry_timestamp_seconds"), 0)
+    same(fleet.gauge("certificate_expiry_timestamp_seconds"), 0)
     certificates = {
         "soon": [Certificate(stage, "soon", begins=-360, ends=5, version=1)],
         "lapsed": [Certificate(stage, "lapsed", begins=-360, ends=-2)],
@@ -34,19 +27,19 @@ def announced_before_the_lockout(stage):
     same(fleet.names(where="certificate_expires_in_s < 0"), ["abandoned", "lapsed"])
     month = fleet.search(where="certificate_expires_in_s > 0 && certificate_expires_in_s < 30 * 86400")
     same((sorted(it["name"] for it in month["devices"]), month.get("error", "")), (["short-lived", "soon"], ""))
-    same((gauge(fleet, "certificates_expiring"), gauge(fleet, "rejects_expired_certificates")), (2, 0))
-    assert abs(gauge(fleet, "certificate_expiry_timestamp_seconds") - day(3).timestamp()) < 86400
+    same((fleet.gauge("certificates_expiring"), fleet.gauge("rejects_expired_certificates")), (2, 0))
+    assert abs(fleet.gauge("certificate_expiry_timestamp_seconds") - day(3).timestamp()) < 86400
     until_affected(fleet, "certificates_expiring")
 
     fleet.change(reject_expired_certificates=True)
     fleet.restart()
     assert "2 devices" in until_affected(fleet, "certificates_expiring", REGISTRY)[0]["detail"]
     assert "Expiring device certificates" in fleet.node.run("status", "--strict", code=1)
-    same((gauge(fleet, "certificates_expiring"), gauge(fleet, "rejects_expired_certificates")), (2, 1))
+    same((fleet.gauge("certificates_expiring"), fleet.gauge("rejects_expired_certificates")), (2, 1))
 
     devices["lapsed"]["disabled"] = True
     fleet.change()
     assert "1 device " in until_affected(fleet, "certificates_expiring", REGISTRY)[0]["detail"]
     fleet.node.run("device", "certificate", "add", "soon", "--certificate-file", Certificate(stage, "soon").file)
     until_affected(fleet, "certificates_expiring")
-    same(gauge(fleet, "certificates_expiring"), 0)
+    same(fleet.gauge("certificates_expiring"), 0)

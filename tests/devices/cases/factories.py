@@ -13,7 +13,7 @@ from nodes import Node
 from peers import VERSIONS
 from plant import REGISTRY
 from rest import FAILED_PRECONDITION, INVALID_ARGUMENT, YANDEX
-from stage import same, until
+from stage import same
 
 from cases.onboarding import check_refused, factory
 
@@ -117,9 +117,7 @@ def a_new_host_name_is_a_renewal(stage):
     moved = issue("1", "hall-2", -5)
     # A node of the previous release would reject the entry.
     check_refused(fleet, moved, "refused-other-machine")
-    del fleet.node.environment[HOLD_FORMAT]
-    fleet.restart()
-    until(lambda: fleet.api.get("cluster")["format"] >= 5, "the format switches")
+    fleet.switch_format(5)
     fleet.connect(moved)
     check_refused(fleet, issue("2", "hall-2", -1), "refused-other-machine")
     fleet.restart()
@@ -139,9 +137,7 @@ def the_same_key_is_a_renewal(stage):
     moved = issue("south", -5, first.key)
     # A node of the previous release would reject the entry.
     check_refused(fleet, moved, "refused-other-machine")
-    del fleet.node.environment[HOLD_FORMAT]
-    fleet.restart()
-    until(lambda: fleet.api.get("cluster")["format"] >= 6, "the format switches")
+    fleet.switch_format(6)
     check_refused(fleet, issue("south", -5), "refused-other-machine")
     fleet.connect(moved)
     fleet.restart()
@@ -156,9 +152,7 @@ def before_and_after_format_4(stage):
     calls = [("POST", AUTHORITIES, second), ("PATCH", SETTINGS, {"rejectExpiredCertificates": True})]
     for call in calls:
         assert "format 4" in fleet.api.refused(FAILED_PRECONDITION, *call)
-    del fleet.node.environment[HOLD_FORMAT]
-    fleet.restart()
-    until(lambda: fleet.api.get("cluster")["format"] >= 4, "the format switches")
+    fleet.switch_format(4)
     for call in calls:
         fleet.api.call(*call)
     check_refused(fleet, machine(ca, "2", -5), "refused-other-machine")

@@ -4,15 +4,9 @@ import json
 
 from fleet_calls import HOLD_FORMAT, Fleet
 from nodes import Node
-from plant import REGISTRY
 from stage import same, until
 
 IN_PLANT = ("--registry-name", "plant")
-
-
-def summary(fleet, device):
-    [found] = fleet.search(where=f'device.id == "{device}"')["devices"]
-    return found
 
 
 def a_quiet_device_is_found_without_a_threshold(stage):
@@ -30,9 +24,9 @@ def a_quiet_device_is_found_without_a_threshold(stage):
     # A publish through the API is not a report.
     fleet.report({"interval": 30}, "d2")
     pump.publish(b"4.5", topic="$devices/d1/events")
-    reported = until(lambda: summary(fleet, "d1").get("lastReportTime"), "the report is recorded")
+    reported = until(lambda: fleet.summary("d1").get("lastReportTime"), "the report is recorded")
     assert last_report_s("d1") + 2 <= last_report_s("d2")
-    assert not summary(fleet, "d2").get("lastReportTime")
+    assert not fleet.summary("d2").get("lastReportTime")
 
     status = viewer.get("devices/d1/status")
     same((status["lastReportTime"], status["silent"], status.get("silentAfterS")), (reported, False, None))
@@ -47,7 +41,7 @@ def thresholds_and_disabled_devices(stage):
     fleet.registry["devices"][2]["labels"] = {"role": "button"}
     fleet.change(silent_after="2h, role=meter:26h, role=button:never")
     fleet.node.run("device", "disable", "d4")
-    same([summary(fleet, it).get("silentAfterS") for it in ("d1", "d2", "d3")], [7200, 93600, None])
+    same([fleet.summary(it).get("silentAfterS") for it in ("d1", "d2", "d3")], [7200, 93600, None])
     same(fleet.api.get("devices/d2/status")["silentAfterS"], 93600)
     table = fleet.node.run("device", "list", *IN_PLANT, "--status")
     assert all(it in table for it in ("SILENT AFTER", "LAST REPORT", " 2h ", " 26h ")), table
@@ -55,7 +49,7 @@ def thresholds_and_disabled_devices(stage):
     viewer = fleet.caller(role="VIEWER")
     same([it["id"] for it in viewer.get("devices", where="disabled || silent")["devices"]], ["d4"])
     same(fleet.node.json("status", "--strict")["silent_devices"], 0)
-    assert f'rookery_registry_devices_silent{{registry="{REGISTRY}"}} 0' in fleet.node.metrics()
+    same(fleet.gauge("devices_silent"), 0)
 
 
 def bulk_changes_need_format_7(stage):
@@ -72,9 +66,7 @@ def bulk_changes_need_format_7(stage):
     patch('device.id == "d2" && device.name != "silent"')
     until(lambda: fleet.twin("d2")["configVersion"], "the patch of d2")
 
-    del fleet.node.environment[HOLD_FORMAT]
-    fleet.restart()
-    until(lambda: fleet.api.get("cluster")["format"] >= 7, "the cluster writes format 7")
+    fleet.switch_format(7)
     patch(where)
     until(lambda: fleet.twin("d1")["configVersion"], "the patch of d1")
     same(fleet.twin("d3")["configVersion"], 0)

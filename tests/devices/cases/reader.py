@@ -360,7 +360,7 @@ def command_line(stage):
 
 def before_format_7(stage):
     fleet = Fleet(stage, Node(stage, settings={HOLD_FORMAT: "6"}).up())
-    node, provider = fleet.node, Receiver(stage, lambda _: 404)
+    provider = Receiver(stage, lambda _: 404)
     tokens = [{"role": "READER"}, {"role": "VIEWER", "grants": [{"folderId": "default", "role": "READER"}]}]
     issuers = [
         {"url": provider.url, "sso": {"clientId": "console", "roles": [{"require": {"groups": "staff"}} | mapping]}}
@@ -371,9 +371,7 @@ def before_format_7(stage):
         error = fleet.api.refused(FAILED_PRECONDITION, *call)
         assert "reader" in error and "format 7" in error, error
 
-    del node.environment[HOLD_FORMAT]
-    fleet.restart()
-    until(lambda: fleet.api.get("cluster")["format"] >= 7, "the cluster writes format 7")
+    fleet.switch_format(7)
     for call in calls:
         fleet.api.call(*call)
     reader = fleet.caller(role="READER")

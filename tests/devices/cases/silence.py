@@ -59,7 +59,7 @@ def check_status_of_two_silent_devices(fleet, last_report_time):
     # A few dead devices are counted, but are no reason for a warning.
     status = fleet.node.run("status", "--strict")
     assert any("silent" in line.lower() and "2" in line for line in status.splitlines()), status
-    same(fleet.silent_gauge(), 2)
+    same(fleet.gauge("devices_silent"), 2)
 
 
 def a_device_that_only_pings_is_silent_until_it_reports(stage):
@@ -99,7 +99,7 @@ def a_device_that_only_pings_is_silent_until_it_reports(stage):
     fleet.set_threshold("never")
     unwatched = until_event(live, "d2", "resumed")
     same((unwatched["reported"], "last_report_time" in unwatched), (False, False))
-    same((fleet.silent(), fleet.silent_gauge()), ([], 0))
+    same((fleet.silent(), fleet.gauge("devices_silent")), ([], 0))
     expected = {"d1": ["silent", "resumed"], "d2": ["silent", "resumed"]}
     same(fleet.complete_history(live), expected)
     archive = resume_archive()
@@ -193,7 +193,7 @@ def a_mark_survives_a_restart_and_a_backup(stage):
     last_report_time = fleet.summary("d1")["lastReportTime"]
 
     def check_mark():
-        same((fleet.silent(), fleet.silent_gauge()), (["d1"], 1))
+        same((fleet.silent(), fleet.gauge("devices_silent")), (["d1"], 1))
         same(fleet.summary("d1")["lastReportTime"], last_report_time)
 
     # The first restart replays the log, and the second one loads a snapshot.
@@ -211,7 +211,7 @@ def a_mark_survives_a_restart_and_a_backup(stage):
     check_mark()
     Reporter([fleet.node], "d1")
     same(until_event(live, "d1", "resumed")["reported"], True)
-    same((fleet.complete_history(live), fleet.silent_gauge()), ({"d1": ["resumed"]}, 0))
+    same((fleet.complete_history(live), fleet.gauge("devices_silent")), ({"d1": ["resumed"]}, 0))
 
 
 def a_rolling_restart_marks_only_the_dead_device(stage):

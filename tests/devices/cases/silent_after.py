@@ -1,12 +1,10 @@
 """The registry setting `silent_after` in the API, in storage and during an upgrade."""
 
-import os
-
 from fleet_calls import HOLD_FORMAT, Fleet
 from nodes import Node
 from plant import REGISTRY
 from rest import FAILED_PRECONDITION, INVALID_ARGUMENT
-from stage import same, succeed, until
+from stage import same
 
 SETTINGS = f"spaces/{REGISTRY}/settings"
 THRESHOLDS = "2h, role=meter:26h"
@@ -54,9 +52,7 @@ def before_format_7(stage):
     assert "format 7" in node.run("apply", "-f", fleet.fleet(), code=1)
     same(stored(fleet), "never")
 
-    del node.environment[HOLD_FORMAT]
-    fleet.restart()
-    until(lambda: fleet.api.get("cluster")["format"] >= 7, "the cluster writes format 7")
+    fleet.switch_format(7)
     fleet.change()
     same(stored(fleet), THRESHOLDS)
 
@@ -64,17 +60,14 @@ def before_format_7(stage):
 def the_previous_cli_keeps_the_setting(stage):
     fleet = Fleet(stage)
     fleet.change(silent_after=THRESHOLDS)
-
-    def previous(*arguments):
-        return succeed(os.environ["ROOKERY_TEST_PREVIOUS_RELEASE"], *arguments, env=fleet.node.variables())
-
-    exported = stage.file("exported.yaml", previous("export"))
-    previous("registry", "update", "plant", "--description", "changed", "--session-expiry", "1h", "--mailbox", "1h")
+    exported = stage.file("exported.yaml", fleet.previous_cli("export"))
+    changes = ("--description", "changed", "--session-expiry", "1h", "--mailbox", "1h")
+    fleet.previous_cli("registry", "update", "plant", *changes)
     same((fleet.api.get(SETTINGS)["mailboxS"], stored(fleet)), (3600, THRESHOLDS))
-    previous("apply", "-f", exported, "--prune")
+    fleet.previous_cli("apply", "-f", exported, "--prune")
     same(stored(fleet), THRESHOLDS)
     # This file changes the registry, so the server stores it again.
     del fleet.registry["silent_after"]
     fleet.registry["mailbox"] = "2h"
-    previous("apply", "-f", fleet.fleet(), "--prune")
+    fleet.previous_cli("apply", "-f", fleet.fleet(), "--prune")
     same((fleet.api.get(SETTINGS)["mailboxS"], stored(fleet)), (7200, THRESHOLDS))

@@ -38,16 +38,21 @@ def arrive_at(browser, url):
     until(lambda: browser.driver.current_url.startswith(url), lambda: f"{url}, not {browser.driver.current_url}")
 
 
-def sign_in(browser, company, subject):
-    browser.driver.execute_cdp_cmd("Network.clearBrowserCookies", {})
-    browser.press("Sign in with company")
-    arrive_at(browser, company.provider.url)
+def pass_provider_pages(browser, subject):
+    """Fills in the provider's login page, and confirms its consent page."""
     page = browser.driver.current_url
     browser.write("Enter any login", subject)
     browser.write("and password", "any")
     browser.press("Sign-in")
     until(lambda: browser.driver.current_url != page, "the consent page")
     browser.press("Continue")
+
+
+def sign_in(browser, company, subject):
+    browser.driver.execute_cdp_cmd("Network.clearBrowserCookies", {})
+    browser.press("Sign in with company")
+    arrive_at(browser, company.provider.url)
+    pass_provider_pages(browser, subject)
     arrive_at(browser, browser.url)
 
 

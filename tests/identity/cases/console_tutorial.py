@@ -6,9 +6,9 @@ import re
 import runpy
 import sys
 
-from cases.console_login import Browser, arrive_at
+from cases.console_login import Browser, arrive_at, pass_provider_pages
 from nodes import Node
-from stage import HOST, same, until
+from stage import HOST, same
 
 TESTS = pathlib.Path(__file__).resolve().parents[2]
 sys.path.append(str(TESTS / "outputs"))
@@ -22,12 +22,7 @@ def signed_in(stage, url, name):
     browser.driver.execute_cdp_cmd("Network.setBlockedURLs", {"urls": ["*fonts.googleapis.com*"]})
     browser.driver.get(f"{url}/app")
     arrive_at(browser, f"{url}/interaction")
-    page = browser.driver.current_url
-    browser.write("Enter any login", name)
-    browser.write("and password", "any")
-    browser.press("Sign-in")
-    until(lambda: browser.driver.current_url != page, "the consent page")
-    browser.press("Continue")
+    pass_provider_pages(browser, name)
     arrive_at(browser, f"{url}/app")
     return browser
 
