@@ -4,6 +4,7 @@ import select
 import socket
 import struct
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 import raw_mqtt
@@ -77,6 +78,8 @@ class Wakes:
     expected: int = 0
     # Part of each state, so that a search can count the states of one series.
     series: int = 0
+    # Once this is true, no further wake starts, and `count` becomes the number that have started.
+    is_over: Callable[[], bool] | None = None
     durations: list[float] = field(default_factory=list)
 
     def run(self) -> None:
@@ -86,6 +89,8 @@ class Wakes:
         with select.epoll() as poller:
             while awake or started < self.count:
                 now = time.monotonic()
+                if self.is_over and self.is_over():
+                    self.count = started
                 due = min(self.count, int((now - began) * self.rate) + 1) if self.rate else self.count
                 while started < due and len(awake) < self.window:
                     wake = self.begin((self.first + started) * STRIDE % self.devices)

@@ -24,8 +24,10 @@ class Bystander(threading.Thread):
         self.kind, self.port = kind, port
         self.client: Client | None = None
         self.longest_s, self.has_failed, self.ending = 0.0, False, threading.Event()
+        self.has_succeeded = False
         with contextlib.suppress(OSError):
             self.exchange()
+            self.has_succeeded = True
         self.start()
 
     def exchange(self) -> None:
@@ -67,7 +69,9 @@ class Row:
     count: int = 0
     notes: list[str] = field(default_factory=list)
     peak_bytes: int = 0
-    # The longest wait of each kind of bystander, once the work has ended.
+    # The duration, the CPU time, and the longest wait of each kind of bystander, once the work has ended.
+    seconds: float = 0
+    cpu_s: float = 0
     waits_s: dict[str, float] = field(default_factory=dict)
 
 
@@ -98,10 +102,12 @@ def measured(cluster: Cluster, title: str, has_bystanders: bool = True) -> Itera
             bystander.ending.set()
     seconds, cpu_s = time.monotonic() - began, sum(node.cpu_s() for node in cluster.nodes) - cpu_before
     waits = "/".join(bystander.result() for bystander in bystanders)
+    row.seconds, row.cpu_s = seconds, cpu_s
     row.waits_s = {bystander.kind: bystander.longest_s for bystander in bystanders}
     if row.count:
         row.notes.insert(0, f"{row.count} x {cpu_s / row.count * 1e6:.0f} us")
     if cluster.cli_bytes > 100 * MIB:
         row.notes.append(f"CLI {cluster.cli_bytes // MIB} MiB")
     memory, notes = sample_memory() // MIB, "; ".join(row.notes)
-    print(COLUMNS.format(title, f"{seconds:.1f}", f"{cpu_s:.2f}", memory, row.peak_bytes // MIB, waits, notes), flush=True)
+    line = COLUMNS.format(title, f"{seconds:.1f}", f"{cpu_s:.2f}", memory, row.peak_bytes // MIB, waits, notes)
+    print(cluster.label + line, flush=True)

@@ -3,10 +3,11 @@
 import contextlib
 import json
 import os
+import signal
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -30,17 +31,40 @@ class Node:
         self.server = nodes.Node(stage, name, ports={"peer": peer_port}, arguments=flags, settings=settings)
         self.ports: dict[str, int] = self.server.ports
         self.earlier_cpu_s = 0.0
-        self.start()
 
     def start(self) -> None:
         self.server.start()
 
     def runs(self) -> bool:
-        return self.server.process.poll() is None
+        """Does not reap the process, so that `shut_down` can still read its CPU clock."""
+        process = self.server.process
+        with contextlib.suppress(ChildProcessError):
+            return process.returncode is None and not os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT | os.WNOHANG)
+        return False
 
     def kill(self) -> None:
         self.earlier_cpu_s = self.cpu_s()
         self.server.stop()
+
+    def shut_down(self) -> None:
+        """Sends SIGTERM, and waits for a successful exit."""
+        process = self.server.process
+        process.send_signal(signal.SIGTERM)
+        wait_for(lambda: not self.runs(), 600, "the node has shut down")
+        self.earlier_cpu_s += self.server.cpu_s()
+        if code := process.wait():
+            raise ChildProcessError(f"{self.server.name} has shut down with exit code {code}")
+
+    @contextlib.contextmanager
+    def paused(self) -> Iterator[None]:
+        """Enters once every thread has stopped."""
+        with self.server.paused():
+            os.waitid(os.P_PID, self.server.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+            yield
+
+    def snapshot_files(self) -> set[str]:
+        """Includes the temporary file of a snapshot that is being written."""
+        return set(os.listdir(self.server.data / "raft/snapshots"))
 
     def cpu_s(self) -> float:
         """CPU seconds over all starts."""
@@ -72,7 +96,9 @@ class Node:
 
 
 class Cluster:
-    def __init__(self, stage: Stage, memory: str) -> None:
+    def __init__(self, stage: Stage, memory: str, label: str = "") -> None:
+        # Starts each row, to tell the clusters of one run apart.
+        self.label = label
         self.stage, self.folder = stage, Path(stage.folder)
         stage.environment = {name: value for name, value in stage.environment.items() if not name.startswith("OTEL_")}
         self.nodes: list[Node] = []
@@ -83,13 +109,17 @@ class Cluster:
         # Maps a node's peer port to the port that other nodes connect to.
         self.relay: Callable[[int], int] = lambda port: port
 
-    def add_node(self, votes: bool = True) -> None:
+    def add_node(self, votes: bool = True, restore: Callable[[Path], None] | None = None) -> None:
+        """`restore` fills the data directory before the first start."""
         peer_port = self.stage.port()
         flags = [f"--config={self.config}", f"--advertise-peer={HOST}:{self.relay(peer_port)}"]
         if self.nodes:
             first = self.nodes[0].server
             flags += [f"--join={HOST}:{first.ports['peer']}", f"--join-secret-file={first.data}/join.secret"]
         self.nodes.append(Node(self.stage, f"n{len(self.nodes) + 1}", flags, peer_port, votes))
+        if restore:
+            restore(self.nodes[-1].server.data)
+        self.nodes[-1].start()
         wait_for(self.nodes[-1].is_ready, 900, "the node is ready")
 
     def grow(self, voters: int, edges: int = 0) -> None:

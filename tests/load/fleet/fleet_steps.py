@@ -7,15 +7,23 @@ import random
 import re
 import statistics
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
 
 from fleet_clients import PASSWORD, Client, Wakes, device_id
+from fleet_data import SavedData
 from fleet_meter import MIB, Row, measured
 from fleet_nodes import Cluster, Node, wait_for
 from raw_mqtt import PUBACK, publish
 
 CONFIG = b'{"interval":900,"tariff":"night-1","limits":{"amperes":63}}'
 PACED_RATE, PACED_SECONDS = 500, 20
+QUIET_RATE, QUIET_SECONDS = 20, 30
+# A device that has slept for over 30 s takes part in the group commit.
+ASLEEP_S = 35
+CYCLE_WAKES = "wakes between two snapshots"
 SAMPLE_DEVICES = 50_000
 LIVE_DELAY_MAX_S = 0.1
 CRASHES = 3
@@ -33,9 +41,20 @@ def cheap_hash() -> str:
 
 
 class Fleet:
-    def __init__(self, cluster: Cluster, devices: int) -> None:
-        self.cluster, self.devices = cluster, devices
+    def __init__(self, cluster: Cluster, devices: int, rounds: int = 1, saved: Path | None = None) -> None:
+        self.cluster, self.devices, self.rounds = cluster, devices, rounds
+        # The directory for copies of the first node's data, and the copy from directly after the fleet was built.
+        self.saved = saved or cluster.folder
+        self.built = SavedData(self.saved / "snapshot")
+        self.empty_bytes = 0
         self.woken = 0
+        # The value of `woken`, and the time, at the end of each series of wakes.
+        self.series_ends: list[tuple[int, float]] = []
+        # The values of each figure of the summary, one for each round.
+        self.figures: dict[str, list[float]] = {}
+
+    def record(self, figure: str, value: float) -> None:
+        self.figures.setdefault(figure, []).append(value)
 
     def found(self, settings: dict[str, object]) -> None:
         """Starts the first node, and creates the bystanders' namespace and a registry with these settings."""
@@ -57,39 +76,73 @@ class Fleet:
             cluster.cli("apply", "-f", "imported")
             row.count = self.devices
 
-    def build(self, nodes: int) -> None:
+    def build(self) -> Iterator[None]:
+        """Builds the fleet on one node and takes a snapshot, or starts that node on the data of an earlier run."""
         cluster = self.cluster
+        if details := self.built.details():
+            if details["devices"] != self.devices:
+                raise ValueError(f"{self.built.path} has {details['devices']} devices (--devices is {self.devices})")
+            self.empty_bytes = details["empty_bytes"]
+            with measured(cluster, "start on the kept fleet", has_bystanders=False):
+                cluster.add_node(restore=self.built.restore)
+                cluster.settle()
+            return
         self.found({"mailbox": "24h"})
-        empty_bytes = cluster.nodes[0].memory_bytes()
+        node = cluster.nodes[0]
+        self.empty_bytes = node.memory_bytes()
         self.import_devices()
         with measured(cluster, "a config for each") as row:
             self.publish_to_each(row, "config", CONFIG)
         with measured(cluster, "first wake of each, subscribing") as row:
             self.wake(row, self.devices, subscribes=True, expected=1)
+        yield
         with measured(cluster, "asleep", has_bystanders=False) as row:
-            time.sleep(35)
-            row.notes.append(f"{(cluster.nodes[0].memory_bytes() - empty_bytes) / self.devices:.0f} bytes per device")
+            self.let_sleep(self.devices)
+            row.notes.append(f"{(node.memory_bytes() - self.empty_bytes) / self.devices:.0f} bytes per device")
+        with measured(cluster, "a snapshot", has_bystanders=False):
+            self.snapshot()
+        cluster.settle()
+        self.built.save(node, {"devices": self.devices, "empty_bytes": self.empty_bytes})
+        wait_for(node.is_ready, 60, "the node is ready after its pause")
+
+    def join(self, nodes: int) -> None:
+        cluster = self.cluster
         while len(cluster.nodes) < nodes:
             with measured(cluster, f"node {len(cluster.nodes) + 1} joins"):
                 cluster.add_node()
         cluster.cli("cluster", "wait", "--timeout", "900", *["--allow-no-redundancy"] * (nodes < 3))
         cluster.settle()
 
-    def wake(self, row: Row, count: int, rate: int = 0, subscribes: bool = False, expected: int = 0, series: int = 0) -> None:
-        """Wakes the devices that have slept longest."""
+    def wake(self, row: Row, count: int, rate: int = 0, **options: Any) -> None:
+        """Wakes the devices that have slept longest. The options are those of `Wakes`."""
         ports = [node.ports["mqtt"] for node in self.cluster.running()]
-        wakes = Wakes(ports, self.devices, self.woken, count, rate, subscribes=subscribes, expected=expected, series=series)
+        wakes = Wakes(ports, self.devices, self.woken, count, rate, **options)
         wakes.run()
-        self.woken += count
-        row.count = count
+        self.woken += wakes.count
+        self.series_ends.append((self.woken, time.monotonic()))
+        row.count = wakes.count
         row.notes.append(f"median {statistics.median(wakes.durations) * 1000:.0f} ms, max {max(wakes.durations) * 1000:.0f}")
 
-    def paced(self, title: str, rate: int = PACED_RATE, subscribes: bool = False, expected: int = 0) -> None:
-        first = self.cluster.nodes[0]
-        with measured(self.cluster, title, has_bystanders=False) as row:
-            before = first.metric("raft_applied_index")
-            self.wake(row, min(rate * PACED_SECONDS, self.devices // 4), rate, subscribes, expected)
-            row.notes.append(f"{first.metric('raft_applied_index') - before:.0f} log entries")
+    def let_sleep(self, count: int) -> None:
+        """Waits until each of the next `count` devices has slept for `ASLEEP_S`."""
+        previous_wakes = self.woken + count - self.devices
+        if previous_wakes > 0:
+            ended = next(ended for woken, ended in self.series_ends if woken >= previous_wakes)
+            time.sleep(max(0, ended + ASLEEP_S - time.monotonic()))
+
+    def paced(self, title: str, rate: int = PACED_RATE, seconds: int = PACED_SECONDS, **options: Any) -> Row:
+        cluster, first, count = self.cluster, self.cluster.nodes[0], min(rate * seconds, self.devices // 4)
+        self.let_sleep(count)
+        before, snapshots = first.metric("raft_applied_index"), [node.snapshot_files() for node in cluster.nodes]
+        with measured(cluster, title, has_bystanders=False) as row:
+            self.wake(row, count, rate, **options)
+            entries = (first.metric("raft_applied_index") - before) / count
+            row.notes.append(f"{entries:.2f} log entries per wake")
+            if snapshots != [node.snapshot_files() for node in cluster.nodes]:
+                row.notes.append("SNAPSHOT")
+        self.record(f"{title}, CPU us per wake", row.cpu_s / count * 1e6)
+        self.record(f"{title}, log entries per wake", entries)
+        return row
 
     def publish_to_each(self, row: Row, topic: str, payload: bytes) -> None:
         """A backend publishes once to each device, 500 at a time."""
@@ -128,10 +181,48 @@ class Fleet:
         wait_for(lambda: first.metric("raft_snapshot_index") >= index, 600, "the snapshot is written")
 
 
-def wakes(fleet: Fleet) -> None:
+def wakes(fleet: Fleet) -> Iterator[None]:
+    cluster, first = fleet.cluster, fleet.cluster.nodes[0]
+    for _ in range(fleet.rounds):
+        cluster.settle()
+        fleet.paced("20 wakes a second", QUIET_RATE, QUIET_SECONDS)
+        yield
+        paced = fleet.paced("500 wakes a second")
+        cluster.settle()
+        with measured(cluster, "a snapshot of one node", has_bystanders=False) as row:
+            before = first.cpu_s()
+            fleet.snapshot()
+            snapshot_s = first.cpu_s() - before
+            row.notes.append(f"this node {snapshot_s:.2f} CPU s")
+        fleet.record("a snapshot of one node, CPU s", snapshot_s)
+        if cycle := fleet.figures.get(CYCLE_WAKES):
+            wake_s = paced.cpu_s / paced.count + len(cluster.nodes) * snapshot_s / cycle[-1]
+            fleet.record("500 wakes a second with snapshots, CPU us per wake", wake_s * 1e6)
+        yield
+        snapshot_under_load(fleet)
+        yield
+
+
+def snapshot_under_load(fleet: Fleet) -> None:
+    """The bystanders' node writes a snapshot while 500 devices wake each second."""
+
+    def snapshot() -> None:
+        # The load runs for a second before and after, which includes the purge of the log.
+        time.sleep(1)
+        fleet.snapshot()
+        time.sleep(1)
+
+    fleet.cluster.settle()
+    with measured(fleet.cluster, "500 a second, during a snapshot") as row, ThreadPoolExecutor(1) as pool:
+        writing = pool.submit(snapshot)
+        fleet.wake(row, PACED_RATE * 900, PACED_RATE, is_over=writing.done)
+        writing.result()
+    for kind, wait_s in row.waits_s.items():
+        fleet.record(f"longest wait during a snapshot, {kind}, ms", wait_s * 1000)
+
+
+def rates(fleet: Fleet) -> None:
     fleet.idle("idle")
-    fleet.paced("20 wakes a second", rate=20)
-    fleet.paced("500 wakes a second")
     fleet.paced("500 a second, subscribing", subscribes=True, expected=1)
     with measured(fleet.cluster, "wakes, 500 at a time") as row:
         fleet.wake(row, fleet.devices // 10)
@@ -286,6 +377,6 @@ def delete(fleet: Fleet) -> None:
     fleet.idle("idle, no devices")
 
 
-STEPS: dict[str, Callable[[Fleet], None]] = {
-    step.__name__: step for step in (crash, wakes, status, rollout, bulk, waiting, restart, verify, files, delete)
-}
+# A step that yields lets the other binary take its turn there.
+Step = Callable[[Fleet], Iterator[None] | None]
+CLUSTER_STEPS: tuple[Step, ...] = (crash, wakes, rates, status, rollout, bulk, waiting, restart, verify, files, delete)
