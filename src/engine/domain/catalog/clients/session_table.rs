@@ -338,10 +338,10 @@ impl<State: Clone> Sessions<State> {
     }
 
     /// Replaces a session with a new version that has the same identity, client ID and API token.
-    pub(in crate::domain::catalog) fn update(&mut self, session: Arc<Session>) {
+    pub(in crate::domain::catalog) fn update(&mut self, session: &Arc<Session>) {
         if let Some((known, _)) = self.table.get_mut(&session.id) {
-            let before = std::mem::replace(known, Arc::clone(&session));
-            self.count_reader(Some(&before), Some(&session));
+            let before = std::mem::replace(known, Arc::clone(session));
+            self.count_reader(Some(&before), Some(session));
         }
     }
 

@@ -248,9 +248,9 @@ impl Catalog {
             let session = Arc::new(Session { subscriptions, ..Session::clone(&before) });
             if is_persistent {
                 self.restamp(session.id, list.iter().map(Option::is_some));
-                self.persistent.sessions.update(Arc::clone(&session));
+                self.persistent.sessions.update(&session);
             } else {
-                self.sessions.update(Arc::clone(&session));
+                self.sessions.update(&session);
             }
             for (filter, _) in removed.iter().filter(|(it, _)| split_shared(it).is_some()) {
                 if session.subscriptions.get(filter).is_none() {

@@ -213,7 +213,7 @@ impl Catalog {
         } else {
             self.persistent.replace_state(&session, state);
             if unchanged.is_none() {
-                self.persistent.sessions.update(Arc::clone(&session));
+                self.persistent.sessions.update(&session);
             }
         }
         // The index records whether each subscriber supports properties, so a new MQTT version requires reindexing.
