@@ -37,7 +37,8 @@ class Node:
 
     def runs(self) -> bool:
         """Does not reap the process, so that `shut_down` can still read its CPU clock."""
-        process = self.server.process
+        if (process := self.server.process) is None:
+            return False
         with contextlib.suppress(ChildProcessError):
             return process.returncode is None and not os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT | os.WNOHANG)
         return False
