@@ -20,8 +20,8 @@ const ENTRY_OVERHEAD_BYTES: u64 = 512;
 /// many small entries of a quiet node do not cause early snapshots.
 const ENTRY_REPLAY_BYTES: u64 = 64;
 
-/// An early snapshot is due when the replay size reaches this share of the newest snapshot, in percent. That is less
-/// than 0.6 wakes per device, with 650 bytes per device and at least 300 per wake.
+/// An early snapshot is due when the replay size reaches this share of the newest snapshot, in percent. That is about
+/// 0.64 wakes per device, with 950 bytes per device and 400 per wake.
 const EARLY_PERCENT: u64 = 27;
 
 /// A catalog takes no early snapshots if they would be due before [`NodeOptions::snapshot_log_bytes`] divided by this.
@@ -234,8 +234,8 @@ mod tests {
     /// The log of a fleet after `wakes`, at `entries_percent` log entries per 100 wakes.
     fn fleet(devices: u64, wakes: u64, entries_percent: u64) -> LogMeasurements {
         LogMeasurements {
-            bytes_since_snapshot: wakes * 300,
-            snapshot_file_bytes: devices * 650,
+            bytes_since_snapshot: wakes * 400,
+            snapshot_file_bytes: devices * 950,
             ..large_catalog(7, wakes * entries_percent / 100)
         }
     }
@@ -247,16 +247,18 @@ mod tests {
 
     #[test]
     fn only_a_large_busy_catalog_takes_early_snapshots() {
-        // A busy node replayed up to 1.9 wakes per device after a crash.
+        // A busy node replayed over two wakes per device after a crash.
         let usual = NodeOptions::new("unused");
         let never_early = NodeOptions { snapshot_log_bytes: u64::MAX, ..NodeOptions::new("unused") };
         for devices in [100_000, 200_000, 1_000_000] {
-            assert!(wakes_until_due(&usual, devices, 2) <= devices * 6 / 10, "{devices} busy devices");
-            let quiet = |options| wakes_until_due(options, devices, 300);
-            assert!(quiet(&usual) >= quiet(&never_early) * 95 / 100, "{devices} quiet devices");
+            assert!(wakes_until_due(&usual, devices, 2) <= devices * 2 / 3, "{devices} busy devices");
+            // On a quiet node, a wake takes 2.4 entries if its close can wait, and otherwise 3.2.
+            let quiet = |options, entries_percent| wakes_until_due(options, devices, entries_percent);
+            assert!(quiet(&usual, 240) >= quiet(&never_early, 320) * 95 / 100, "{devices} quiet devices");
+            assert!(quiet(&usual, 320) >= quiet(&never_early, 320) * 88 / 100, "{devices} quiet devices");
         }
-        for devices in [0, 100, 40_000] {
-            assert_eq!(wakes_until_due(&usual, devices, 2), 223_700, "64 MiB");
+        for devices in [0, 100, 30_000] {
+            assert_eq!(wakes_until_due(&usual, devices, 2), 167_800, "64 MiB");
             assert_eq!(wakes_until_due(&usual, devices, 300), 16_700, "50,000 entries");
         }
     }
