@@ -25,7 +25,7 @@ use super::queries::orders::{
 use super::queries::record_index::RecordIndex;
 use super::queues::spool_table::Spool;
 use super::rejection::Rejection;
-use super::resources::device_table::DeviceTable;
+use super::resources::device_table::DeviceRecords;
 use super::resources::expiry_index::ExpiryIndex;
 use super::resources::held_credentials::Credentials;
 use super::resources::label_index::LabelIndex;
@@ -57,7 +57,7 @@ pub struct Catalog {
     pub(super) limits: CatalogLimits,
     pub(super) usage: UsageTable,
     pub(super) registries: OrdMap<RegistryId, Arc<Registry>>,
-    pub(super) devices: DeviceTable,
+    pub(super) devices: DeviceRecords,
     pub(super) brokers: OrdMap<BrokerId, Arc<Broker>>,
     /// The credentials of the registries and brokers that have any.
     pub(super) space_credentials: OrdMap<Owner, Credentials>,

@@ -8,7 +8,7 @@ use crate::domain::timestamp::Timestamp;
 
 /// A [`MonitoringRecord`] without the padding of its five optional times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::domain::catalog) struct Activity {
+pub(in crate::domain::catalog) struct PackedActivity {
     times: [Timestamp; 5],
     has_time: [bool; 5],
     address: Option<IpAddr>,
@@ -16,7 +16,7 @@ pub(in crate::domain::catalog) struct Activity {
     pub(in crate::domain::catalog) heard: Reading,
 }
 
-impl Activity {
+impl PackedActivity {
     pub(in crate::domain::catalog) fn new(record: &MonitoringRecord, heard: Reading) -> Self {
         let MonitoringRecord {
             last_auth_time,

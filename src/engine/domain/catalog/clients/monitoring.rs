@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::activity::Activity;
+use super::activity::PackedActivity;
 use crate::domain::catalog::command::LastSeen;
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::state::Catalog;
@@ -37,7 +37,7 @@ impl Catalog {
                 let mut monitoring = known.clone().unwrap_or_default();
                 monitoring.merge(&update);
                 let heard = record.activity.filter(|_| !is_report).map_or(now, |it| it.heard);
-                record.activity = Some(Activity::new(&monitoring, heard));
+                record.activity = Some(PackedActivity::new(&monitoring, heard));
                 (record.device.registry_id.clone(), known != Some(monitoring))
             });
             let Some((registry, has_new_times)) = changed else { continue };

@@ -13,7 +13,7 @@ use std::iter::Peekable;
 pub use self::runs::ImportError;
 use self::runs::{ActivityRun, activity, device, message, operation, persistent_session, take_run};
 use super::record::Record;
-use super::resources::device_table::DeviceTable;
+use super::resources::device_table::DeviceRecords;
 use super::state::Catalog;
 use crate::domain::stamp::Stamp;
 
@@ -109,7 +109,7 @@ impl Loader {
         let mut clone = self.catalog.clone();
         if section == Section::DeviceIndices {
             // Credentials are added to the table meanwhile.
-            clone.devices = DeviceTable::default();
+            clone.devices = DeviceRecords::default();
         }
         self.jobs.push((section, (self.start)(Box::new(move || load(&mut clone).map(|()| clone)))));
         Ok(())

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use super::single::check_new;
-use crate::domain::catalog::clients::activity::Activity;
+use crate::domain::catalog::clients::activity::PackedActivity;
 use crate::domain::catalog::entity::{Device, Resource, StoredMessage, TopicAliases};
 use crate::domain::catalog::queries::insertion_order::leaf_filling;
 use crate::domain::catalog::queries::orders::{
@@ -48,7 +48,7 @@ impl ImportError {
 /// Records with their positions.
 type Run<T> = Vec<(u64, T)>;
 
-pub(super) type ActivityRun = Run<(DeviceId, Activity)>;
+pub(super) type ActivityRun = Run<(DeviceId, PackedActivity)>;
 
 type PersistentRecord = (Arc<Session>, Arc<Persistence>, Option<Arc<Seen>>);
 
@@ -80,9 +80,9 @@ pub(super) fn message(record: &Record) -> Option<(SpaceId, Arc<StoredMessage>)> 
     Some((space.clone(), Arc::clone(message)))
 }
 
-pub(super) fn activity(record: &Record) -> Option<(DeviceId, Activity)> {
+pub(super) fn activity(record: &Record) -> Option<(DeviceId, PackedActivity)> {
     let Record::Monitoring { device, monitoring, heard } = record else { return None };
-    Some((device.clone(), Activity::new(monitoring, *heard)))
+    Some((device.clone(), PackedActivity::new(monitoring, *heard)))
 }
 
 pub(super) fn persistent_session(record: &Record) -> Option<PersistentRecord> {

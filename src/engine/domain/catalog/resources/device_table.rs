@@ -9,7 +9,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::held_credentials::Credentials;
-use crate::domain::catalog::clients::activity::Activity;
+use crate::domain::catalog::clients::activity::PackedActivity;
 use crate::domain::catalog::entity::Device;
 use crate::domain::id::DeviceId;
 
@@ -19,7 +19,7 @@ pub(in crate::domain::catalog) struct DeviceRecord {
     pub(in crate::domain::catalog) device: Arc<Device>,
     pub(in crate::domain::catalog) credentials: Credentials,
     /// `None` if the device was never seen.
-    pub(in crate::domain::catalog) activity: Option<Activity>,
+    pub(in crate::domain::catalog) activity: Option<PackedActivity>,
 }
 
 // With the two counters of its `Arc`, a record must stay within the allocator's size class of 128 bytes.
@@ -33,13 +33,13 @@ impl DeviceRecord {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(in crate::domain::catalog) struct DeviceTable {
+pub(in crate::domain::catalog) struct DeviceRecords {
     records: OrdMap<DeviceId, Arc<DeviceRecord>>,
     /// The sum of [`DeviceRecord::optional_parts`].
     optional_parts: usize,
 }
 
-impl DeviceTable {
+impl DeviceRecords {
     pub(in crate::domain::catalog) fn get(&self, id: &(impl Borrow<str> + ?Sized)) -> Option<&Arc<Device>> {
         self.record(id.borrow()).map(|record| &record.device)
     }
@@ -49,7 +49,7 @@ impl DeviceTable {
     }
 
     /// `None` if the device does not exist or was never seen.
-    pub(in crate::domain::catalog) fn activity(&self, id: &DeviceId) -> Option<Activity> {
+    pub(in crate::domain::catalog) fn activity(&self, id: &DeviceId) -> Option<PackedActivity> {
         self.record(id.as_str())?.activity
     }
 
@@ -73,7 +73,7 @@ impl DeviceTable {
     }
 
     /// The devices that have been seen, by ID.
-    pub(in crate::domain::catalog) fn activities(&self) -> impl Iterator<Item = (&DeviceId, Activity)> {
+    pub(in crate::domain::catalog) fn activities(&self) -> impl Iterator<Item = (&DeviceId, PackedActivity)> {
         self.records().filter_map(|(id, record)| Some((id, record.activity?)))
     }
 
