@@ -58,10 +58,14 @@ impl BulkPass {
     pub fn advance(
         &mut self,
         round: &Round<'_>,
-        rollout: &Rollout,
+        rollout: &Arc<Rollout>,
         plans: &mut PlanCache,
         steps: &mut RoundSteps,
     ) {
+        // Format 7 needs a record for each deferred device, but this pass has only counted them.
+        if self.deferred > 0 && round.view.has_format_7() {
+            *self = Self::new(round, rollout);
+        }
         self.requeue_rejected(round, rollout);
         let candidates = Candidates::new(round.view, rollout, plans);
         let Some(candidates) = candidates.filter(|_| !self.is_resting(round)) else { return };

@@ -3,7 +3,7 @@
 //! The test looks for bugs in the interaction of rules that are correct alone. An [`operator`] and the [`devices`]
 //! act at random on a [`cluster`] with a driven clock, small quotas and changing leaders. The [`checker`] compares what
 //! the devices are sent with a loop over unlimited mailboxes. [`cost`] tests that bulk commands do not delay rollouts.
-//! [`overrides`] tests a newer patch for a device that has already started.
+//! [`overrides`] tests a newer patch for a device that has already started, and [`upgrade`] the switch to format 7.
 //!
 //! `ROOKERY_ROLLOUT_RUNS` sets the number of seeds, and `ROOKERY_TEST_SEED` the first one. Even seeds use the tiny
 //! thresholds.
@@ -14,6 +14,7 @@ mod cost;
 mod devices;
 mod operator;
 mod overrides;
+mod upgrade;
 
 use std::collections::BTreeSet;
 
