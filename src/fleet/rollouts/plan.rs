@@ -56,7 +56,7 @@ impl DeviceInView<'_> {
 
     /// A missing key makes the expression false.
     fn satisfies(self, expression: &Expression) -> Result<bool, NoValue> {
-        match device_variables::evaluate(self.catalog, self.device, self.now, |it| it.evaluate(expression)) {
+        match device_variables::evaluate_for_rollout(self.catalog, self.device, self.now, expression) {
             Ok(Datum::Bool(holds)) => Ok(holds),
             Ok(_) => Err(NoValue::failed("where must be true or false")),
             Err(NoValue::MissingKey(_)) => Ok(false),
