@@ -38,7 +38,7 @@ fn rollout_time_ms(bulk_commands: usize) -> u64 {
 
 #[test]
 fn open_bulk_commands_do_not_delay_a_rollout() {
-    // Their scans used the same CPU budget, so a hundred of them made a rollout a hundred times slower.
+    // With a shared CPU budget, the scans of a hundred bulk commands would make a rollout a hundred times slower.
     let (alone, crowded) = (rollout_time_ms(0), rollout_time_ms(100));
     assert!(crowded <= 2 * alone, "{crowded} ms instead of {alone} ms");
 }
