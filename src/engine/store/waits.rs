@@ -94,6 +94,8 @@ impl Waits {
         self.placement.send_replace(());
         self.outputs.send_replace(());
         self.rollouts.send_replace(());
+        // A snapshot does not say which of its entries changed permissions.
+        self.note_permission_change(catalog);
         self.note_due(catalog);
         over
     }

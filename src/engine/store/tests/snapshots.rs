@@ -1,6 +1,7 @@
 //! Tests of the snapshot encoding.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use proptest::prelude::{any, proptest};
 use prost::Message as _;
@@ -74,6 +75,17 @@ fn installing_a_snapshot_reuses_the_memory_of_unchanged_payloads() {
         catalog.stored_message(&space, "$registries/r1/config/x").unwrap().payload.as_ptr()
     };
     assert_eq!(address(&after), address(&before));
+}
+
+/// A node that got a change of permissions in a snapshot answered a retry of that change without waiting for its peers.
+#[test]
+fn a_snapshot_counts_as_a_change_of_permissions() {
+    let replica = CatalogReplica::new(Arc::new(Recorder::default()), FORMATS);
+    let state = sample::state();
+    let awaited_index = || replica.waits.permissions_changed_at.load(Ordering::Acquire);
+    assert!(awaited_index() < state.applied_index());
+    replica.restore(&mut written(&state).as_slice()).unwrap();
+    assert_eq!(awaited_index(), state.applied_index());
 }
 
 #[test]
