@@ -51,3 +51,68 @@ fn may_hold_quota(catalog: &Catalog, session: &Session) -> bool {
         || !catalog.displacement_candidates(&session.principal, false).is_empty()
         || folder.is_none_or(|it| catalog.folder_quota(it, SharedResource::Connections).is_some())
 }
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::domain::catalog::{Command, SessionRequest};
+    use crate::domain::credential::CredentialReference;
+    use crate::domain::id::PasswordId;
+    use crate::domain::queue::QueueId;
+    use crate::domain::session::Will;
+    use crate::domain::sleeping_fleet::{NODE, PARTITIONS, SleepingFleet, at, connection};
+    use crate::mqtt::qos::QoS;
+    use crate::mqtt::version::Version;
+
+    const EPOCH: u64 = 1;
+
+    /// A fleet whose only device has resumed its session after a long sleep.
+    fn awake(will: Option<Will>) -> SleepingFleet {
+        let mut fleet = SleepingFleet::new(1, QoS::AtLeastOnce);
+        let open = OpenSession {
+            id: connection(0),
+            epoch: EPOCH,
+            principal: fleet.catalog.principal("d0").unwrap(),
+            client_id: "c".into(),
+            credential: CredentialReference::Password(PasswordId::new("p")),
+            peer: None,
+            at: at(60),
+            version: Version::default(),
+            request: Some(SessionRequest {
+                clean_start: false,
+                expiry_s: u32::MAX,
+                queue: QueueId(fleet.catalog.applied_index()),
+                partitions: PARTITIONS,
+                stopped_partitions: 0,
+                displace: None,
+            }),
+            will,
+            notes_use: false,
+        };
+        assert!(has_slept(&fleet.catalog, &open));
+        fleet.apply(Command::OpenSession(open));
+        fleet
+    }
+
+    /// A crash loses a waiting close, and the cluster then publishes the connection's will despite the DISCONNECT.
+    #[test]
+    fn a_close_waits_only_if_a_crash_would_leave_no_will() {
+        let will = |delay_s| Will {
+            topic: "$devices/d0/events".into(),
+            payload: Bytes::from_static(b"gone"),
+            properties: Bytes::new(),
+            qos: QoS::AtLeastOnce,
+            retain: false,
+            delay_s,
+        };
+        for delay_s in [None, Some(0), Some(10)] {
+            let (mut catalog, has_will) = (awake(delay_s.map(will)).catalog, delay_s.is_some());
+            assert_eq!(may_wait(&catalog, connection(0), EPOCH), !has_will, "{delay_s:?}");
+            let index = catalog.applied_index() + 1;
+            catalog.node_changed(index, NODE, None, &mut Vec::new());
+            assert_eq!(catalog.pending_will((connection(0), EPOCH)).is_some(), has_will, "{delay_s:?}");
+        }
+    }
+}
