@@ -64,7 +64,7 @@ enum Relaxation {
     View,
     /// The request may publish on behalf of a device or registry.
     Publisher,
-    /// The request may publish on behalf of an application, which needs the role for registries instead.
+    /// The request may publish as an application, which needs the role for registries. The handler checks that too.
     Application,
 }
 
@@ -170,7 +170,7 @@ impl Method {
         self.relaxation != Relaxation::Nothing
     }
 
-    /// Returns the action that this request needs. `action` is the method's default, and the upper bound.
+    /// Returns the action that this request needs. Not called if a global role allows `action`, the method's default.
     pub fn action_of(&self, action: ApiAction, request: &DynamicMessage, catalog: &Catalog) -> ApiAction {
         match self.relaxation {
             Relaxation::Nothing => action,

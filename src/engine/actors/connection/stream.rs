@@ -36,7 +36,7 @@ pub enum ReadEvent {
     Bytes { length: usize, received: usize },
     /// The connection has resumed, so its buffered packets can be handled.
     Resumed,
-    /// There may be room for retained messages that are still to be sent.
+    /// There may be room for the backlog: retained messages, held live messages, device commands or queued messages.
     Backlog,
     /// The connection must close.
     Close(CloseReason),
