@@ -43,14 +43,38 @@ export function setPageFolder(folderId, signal) {
 
 const pageFolder = () => (page?.signal.aborted ? undefined : page?.folderId);
 
+let listed;
+
+/**
+ * Declares the folders of the registries and broker namespaces whose resources the current page may show.
+ * @param {{id: string, folderId: string}[]} spaces
+ * @param {AbortSignal} signal the page's signal
+ */
+export function setPageSpaces(spaces, signal) {
+  if (!signal.aborted) listed = { folders: new Map(spaces.map(({ id, folderId }) => [id, folderId])), signal };
+}
+
+/**
+ * The folder of a registry or broker namespace that the page has declared, or else the page's folder.
+ * @param {string} [spaceId]
+ * @returns {string | undefined}
+ */
+export const folderOf = (spaceId) =>
+  (listed?.signal.aborted ? undefined : listed?.folders.get(spaceId)) ?? pageFolder();
+
 const has = (role, folderId) => rolesOf(caller, folderId).some((given) => ORDER.indexOf(given) >= ORDER.indexOf(role));
 
-/** Payloads: messages, twins, commands, rollouts and traces. */
-export const mayReadMessages = () => has('READER', pageFolder());
+/**
+ * Payloads: messages, twins, commands, rollouts and traces.
+ * @param {string} [spaceId] the registry or broker namespace of the resource, on a page that spans folders
+ */
+export const mayReadMessages = (spaceId) => has('READER', folderOf(spaceId));
 /** For the menu, which does not depend on the current page. */
 export const mayReadMessagesInAnyFolder = () => has('READER');
-export const mayEdit = () => has('EDITOR', pageFolder());
-export const mayEndSessions = () => has('ADMIN', pageFolder());
+/** @param {string} [spaceId] */
+export const mayEdit = (spaceId) => has('EDITOR', folderOf(spaceId));
+/** @param {string} [spaceId] */
+export const mayEndSessions = (spaceId) => has('ADMIN', folderOf(spaceId));
 /** What belongs to no folder is only for roles that hold everywhere: nodes, and clients that nobody knows. */
 export const maySeeCluster = () => ORDER.includes(caller.role);
 export const mayAdminister = () => caller.role === 'ADMIN';

@@ -1,7 +1,7 @@
 // Registries, devices and brokers: where the API has them, and what they have in common.
 
 import { get, getAll } from './api.js';
-import { caller } from './caller.js';
+import { caller, setPageSpaces } from './caller.js';
 import { link } from './router.js';
 
 export const KINDS = {
@@ -36,6 +36,18 @@ export async function spaces(kind, signal) {
   let all = [];
   while (pending.length) all = all.concat(...(await Promise.all(pending.splice(0, FOLDERS_AT_ONCE).map(ofFolder))));
   return all.sort((a, b) => nameOf(a).localeCompare(nameOf(b)));
+}
+
+/**
+ * Declares the folders of all registries and broker namespaces, for a page whose responses do not name folders.
+ * @param {AbortSignal} signal the page's signal
+ */
+export async function loadSpaceFolders(signal) {
+  // A global role is the same in every folder.
+  if (!caller.grants.length) return;
+  // If a request fails, a role in any folder counts, so the page hides no control that the server would allow.
+  const lists = await Promise.all(['registry', 'broker'].map((kind) => spaces(kind, signal).catch(() => [])));
+  setPageSpaces(lists.flat(), signal);
 }
 
 /** The folder in which something new is made, unless somebody says another. */

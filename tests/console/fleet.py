@@ -51,6 +51,15 @@ def has_row(browser, beginning, selector="tbody tr"):
     browser.wait(lambda: any(row.startswith(beginning) for row in rows(browser, selector)), f"row {beginning!r}")
 
 
+def visit(browser, page, *texts):
+    # Otherwise the previous page could pass for this one.
+    browser.open("nothing")
+    browser.heading("Page not found")
+    browser.open(page)
+    for text in texts:
+        browser.says(text)
+
+
 def submit(browser, action):
     browser.named("dialog button", action, lambda button: button.click())
 

@@ -188,6 +188,11 @@ fn a_reader_sees_payloads_and_no_button_that_changes_anything() {
 }
 
 #[test]
+fn controls_follow_the_role_in_the_folder_of_each_resource() {
+    run_of("folder_roles.py", "", &Node::start(binary()));
+}
+
+#[test]
 fn an_offline_device_for_each_reason() {
     let root = repository();
     script::run_python(root, &root.join("tests/console/offline.py"), &[], &json!({ "program": binary() }));

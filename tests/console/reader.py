@@ -4,7 +4,7 @@ import base64
 
 from browser import Browser
 
-from fleet import PLAN, call, rows
+from fleet import PLAN, call, rows, visit
 
 CHANGES = {
     *("Publish", "Edit", "Disable", "Delete", "Edit config", "Send a command", "Cancel command"),
@@ -26,15 +26,6 @@ def check_no_changes(browser, page):
     changes = CHANGES - {"Pause"} if page.startswith("messages") else CHANGES
     offered = changes.intersection(rows(browser, "main button"))
     assert not offered, offered
-
-
-def visit(browser, page, *texts):
-    # Otherwise the previous page could pass for this one.
-    browser.open("nothing")
-    browser.heading("Page not found")
-    browser.open(page)
-    for text in texts:
-        browser.says(text)
 
 
 def check_reader(browser):

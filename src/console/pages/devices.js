@@ -5,7 +5,7 @@ import { mayEdit, mayReadMessages } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { howLong, number } from '../format.js';
 import { t } from '../i18n.js';
-import { nameOf, pageOf, spaces } from '../kinds.js';
+import { loadSpaceFolders, nameOf, pageOf, spaces } from '../kinds.js';
 import { copyButton } from '../parts/copy.js';
 import { allMatching, exportDevices } from '../parts/device_export.js';
 import { importDevices } from '../parts/device_import.js';
@@ -45,7 +45,10 @@ export async function devices({ query, signal }) {
   const list = make('div');
   const count = make('p.soft', { role: 'status' });
   const view = new List(wanted, list, count, signal);
+  await loadSpaceFolders(signal);
   const [registries] = await Promise.all([spaces('registry', signal), view.read()]);
+  const editable = registries.filter(({ id }) => mayEdit(id));
+  const preselected = () => (mayEdit(wanted.registryId) ? wanted.registryId : '');
   poll(REFRESH_S, signal, () => view.read());
   events.addEventListener('stale', () => view.read().catch((error) => fill(list, failure(error))), { signal });
   let typing;
@@ -83,22 +86,12 @@ export async function devices({ query, signal }) {
       make(
         'div.actions',
         exportButton(view),
+        editable.length > 0 &&
+          make('button.button', { onclick: () => importDevices(editable, preselected(), view.refresh) }, t('import')),
+        editable.length > 0 &&
+          make('button.button', { onclick: () => newRollout(editable, view.conditions()) }, t('rollout.new')),
         mayEdit() &&
-          registries.length > 0 &&
-          make(
-            'button.button',
-            { onclick: () => importDevices(registries, wanted.registryId, view.refresh) },
-            t('import'),
-          ),
-        mayEdit() &&
-          registries.length > 0 &&
-          make('button.button', { onclick: () => newRollout(registries, view.conditions()) }, t('rollout.new')),
-        mayEdit() &&
-          make(
-            'button.button.primary',
-            { onclick: () => newDevice({ registryId: wanted.registryId }) },
-            t('new_device'),
-          ),
+          make('button.button.primary', { onclick: () => newDevice({ registryId: preselected() }) }, t('new_device')),
       ),
     ),
     make(

@@ -1,10 +1,11 @@
 // One group: what waits for it, and its members. Those that are slow come first, then those that are away.
 
 import { get, staleSince } from '../api.js';
-import { mayEndSessions } from '../caller.js';
+import { folderOf, mayEndSessions, setPageFolder } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { bytes, duration, number, when } from '../format.js';
 import { t } from '../i18n.js';
+import { loadSpaceFolders } from '../kinds.js';
 import { idText } from '../parts/copy.js';
 import { groupActions, membership, ownerOf, unanswered } from '../parts/groups.js';
 import { live } from '../parts/poll.js';
@@ -26,6 +27,7 @@ const STATES = { slow: 'warn', offline: 'bad', unknown: 'off', ok: 'good' };
 
 /** @param {{id: string, signal: AbortSignal}} page */
 export async function groupPage({ id, signal }) {
+  await loadSpaceFolders(signal);
   const [heading, place] = [make('h1'), make('div.stack')];
   /** @returns {Promise<{details?: Details, isStale?: boolean}>} */
   const read = async () => {
@@ -46,6 +48,7 @@ export async function groupPage({ id, signal }) {
     }
     /** @type {Refresh} */
     const refresh = async () => draw(await read());
+    setPageFolder(folderOf(details.group.spaceId), signal);
     fill(heading, details.group.name);
     fill(
       place,

@@ -3,6 +3,7 @@
 import { get, staleSince } from '../api.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
+import { loadSpaceFolders } from '../kinds.js';
 import { groupTable, unanswered } from '../parts/groups.js';
 import { failure } from '../parts/notice.js';
 import { live } from '../parts/poll.js';
@@ -37,6 +38,7 @@ export async function groups({ query, signal }) {
     });
     await live(EVERY_S, both, read, (/** @type {Found} */ found) => fill(place, rows(found, prefix !== '', watch)));
   };
+  await loadSpaceFolders(signal);
   await watch();
   let typing = 0;
   const search = make('input', {

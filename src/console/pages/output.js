@@ -1,11 +1,11 @@
 // One output: how it is doing, its keys, its dead letters, and what an editor can do about them.
 
 import { change, get, staleSince } from '../api.js';
-import { mayEdit, mayReadMessages } from '../caller.js';
+import { folderOf, mayEdit, mayReadMessages, setPageFolder } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { bytes, exact, number, when } from '../format.js';
 import { pieces, t } from '../i18n.js';
-import { pageOfAny } from '../kinds.js';
+import { loadSpaceFolders, pageOfAny } from '../kinds.js';
 import { idText } from '../parts/copy.js';
 import { deadLetters } from '../parts/dead_letters.js';
 import { ask } from '../parts/dialog.js';
@@ -27,6 +27,8 @@ const FAILED_PRECONDITION = 9;
 
 /** @param {{id: string, name: string, signal: AbortSignal}} page */
 export async function outputPage({ id, name, signal }) {
+  await loadSpaceFolders(signal);
+  setPageFolder(folderOf(id), signal);
   const path = outputPath({ spaceId: id, name });
   /** @type {Output} */
   let output = await get(path, {}, signal);

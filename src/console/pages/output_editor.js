@@ -1,7 +1,7 @@
 // Creates or edits an output. The preview and the connection test use the settings in the form, before they are saved.
 
 import { ApiError, change, get } from '../api.js';
-import { mayEdit } from '../caller.js';
+import { mayEdit, setPageSpaces } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
 import { nameOf, spaces } from '../kinds.js';
@@ -20,8 +20,9 @@ import { go } from '../router.js';
 /** @param {{id?: string, name?: string, query: URLSearchParams, signal: AbortSignal}} page */
 export async function outputEditor({ id, name, query, signal }) {
   const head = make('div.head', make('h1', name ? t('editor.edit_title', { name }) : t('editor.new')));
-  if (!mayEdit()) return make('section', head, empty(t('editor.forbidden'), ''));
   const [registries, brokers] = await Promise.all([spaces('registry', signal), spaces('broker', signal)]);
+  setPageSpaces([...registries, ...brokers], signal);
+  if (!mayEdit(id)) return make('section', head, empty(t('editor.forbidden'), ''));
   /** @param {string} spaceId */
   const everything = (spaceId) => (brokers.some((broker) => broker.id === spaceId) ? ['#'] : ['$devices/#', '#']);
   if (name) {
@@ -29,9 +30,10 @@ export async function outputEditor({ id, name, query, signal }) {
     const lead = make('p.lead', t('editor.edit_lead', { space: spaceOf(stored) }));
     return make('section', head, lead, editor(stored, { nodes: [], read: () => stored }, everything, signal));
   }
-  const all = [...registries, ...brokers];
+  const all = [...registries, ...brokers].filter((space) => mayEdit(space.id));
   if (all.length === 0) return make('section', head, empty(t('messages.no_space'), t('editor.no_space')));
-  return make('section', head, editor(undefined, identityInputs(all, query.get('space')), everything, signal));
+  const preferred = mayEdit(query.get('space')) ? query.get('space') : null;
+  return make('section', head, editor(undefined, identityInputs(all, preferred), everything, signal));
 }
 
 /**

@@ -5,7 +5,7 @@ import { mayEdit } from '../caller.js';
 import { fill, make, withCode } from '../dom.js';
 import { when } from '../format.js';
 import { language, t } from '../i18n.js';
-import { KINDS, pageOfAny } from '../kinds.js';
+import { KINDS, loadSpaceFolders, pageOfAny } from '../kinds.js';
 import { unblock } from '../parts/authorities.js';
 import { ask } from '../parts/dialog.js';
 import { newDevice } from '../parts/new_device.js';
@@ -45,6 +45,7 @@ export async function refused({ signal }) {
     );
   };
   const read = () => get('/rookery/v1/refusedClients', { limit: SHOWN, language }, signal);
+  await loadSpaceFolders(signal);
   await live(EVERY_S, signal, read, (answer) => {
     latest = answer;
     draw();
@@ -125,6 +126,7 @@ function action({ entityId, certificate, fingerprint, login, clientId, code, com
   const button = isRevoked ? 'button.button' : 'button.button.primary';
   const byAuthority = registryId && deviceName && REMEDIES[code]?.(registryId, deviceName);
   if (byAuthority) {
+    if (!mayEdit(registryId)) return null;
     const onclick = () => ask({ ...byAuthority, danger: isRevoked });
     return make(button, { onclick, 'data-key': fingerprint }, byAuthority.action);
   }

@@ -1,7 +1,7 @@
 // The list of rollouts, newest first.
 
 import { exchange } from '../api.js';
-import { mayEdit } from '../caller.js';
+import { mayEdit, setPageSpaces } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { number, when } from '../format.js';
 import { t } from '../i18n.js';
@@ -15,7 +15,7 @@ import { empty, table } from '../parts/table.js';
 import { go } from '../router.js';
 
 /** @typedef {import('../parts/rollouts.js').Rollout & {change: string}} Rollout */
-/** @typedef {{id: string, name: string}} Registry */
+/** @typedef {{id: string, name: string, folderId: string}} Registry */
 
 const EVERY_S = 5;
 // Each registry takes one request. With more registries than this, the page shows one at a time.
@@ -86,6 +86,7 @@ const columns = (names) => [
 export async function rollouts({ query, signal }) {
   /** @type {Registry[]} */
   const registries = await spaces('registry', signal);
+  setPageSpaces(registries, signal);
   const names = new Map(registries.map((registry) => [registry.id, nameOf(registry)]));
   const offersAll = registries.length <= REGISTRIES_MAX;
   const registryId = names.has(query.get('registryId')) ? query.get('registryId') : offersAll ? '' : registries[0].id;
@@ -99,13 +100,14 @@ export async function rollouts({ query, signal }) {
     'aria-label': t('registry'),
     onchange: () => go('rollouts', { registryId: filter.value }),
   });
-  const onclick = () => newRollout(registries, { registryId });
+  const editable = registries.filter(({ id }) => mayEdit(id));
+  const onclick = () => newRollout(editable, { registryId });
   return make(
     'section',
     make(
       'div.head',
       make('h1', t('nav.rollouts')),
-      mayEdit() && registries.length > 0 && make('button.button.primary', { onclick }, t('rollout.new')),
+      editable.length > 0 && make('button.button.primary', { onclick }, t('rollout.new')),
     ),
     make('p.lead', t('rollouts.lead')),
     registries.length > 1 && make('div.bar', filter),

@@ -5,7 +5,7 @@ import { mayEndSessions, mayReadMessages, maySeeCluster } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { bytes, number, when } from '../format.js';
 import { t } from '../i18n.js';
-import { pageOf } from '../kinds.js';
+import { loadSpaceFolders, pageOf } from '../kinds.js';
 import { choice, segments } from '../parts/form.js';
 import { groupTable } from '../parts/groups.js';
 import { failure } from '../parts/notice.js';
@@ -66,6 +66,7 @@ export async function sessions({ query, signal }) {
       again();
     },
   });
+  await loadSpaceFolders(signal);
   await watch();
   let typing;
   const search = make('input', {
@@ -108,6 +109,7 @@ async function found(prefix, pageToken, signal) {
 function rows({ entries, silentNodes }, prefix, ended) {
   if (!entries.length) return empty(t(prefix ? 'sessions.none_found' : 'sessions.none'));
   const isBehind = entries.some(({ queues }) => queues);
+  const end = ({ session }) => mayEndSessions(session.spaceId) && endButton(session, ended);
   const columns = [
     { title: t('sessions.client'), kind: 'main', cell: ({ session }) => clientOf(session) },
     { title: 'Client ID', cell: ({ session }) => make('code.cut', session.clientId) },
@@ -121,7 +123,7 @@ function rows({ entries, silentNodes }, prefix, ended) {
     { title: t('sessions.since'), cell: ({ session }) => when(session.connectedAt) },
     { title: t('node'), kind: 'wide', cell: ({ session }) => session.node },
     { title: t('address'), kind: 'wide', cell: ({ session }) => session.address },
-    mayEndSessions() && { title: t('action'), kind: 'act', cell: ({ session }) => endButton(session, ended) },
+    entries.some(({ session }) => mayEndSessions(session.spaceId)) && { title: t('action'), kind: 'act', cell: end },
   ].filter(Boolean);
   return [
     staleSince && make('p.warning', t('sessions.stale')),
@@ -136,16 +138,16 @@ function rows({ entries, silentNodes }, prefix, ended) {
  * @param {{order: string, clientIdPrefix: string}} request
  */
 function trafficRows({ sessions: busiest, silentNodes }, { order, clientIdPrefix }) {
-  const traceLink = ({ entityId: entity, clientId: client, entityType }) => {
+  const traceLink = ({ session: { entityId: entity, clientId: client, entityType, spaceId } }) => {
     // A device may come back with another client ID.
     const href = link('trace', { entity, client: entityType !== 'device' && client });
-    return make('a.button.small', { href }, t('nav.trace'));
+    return mayReadMessages(spaceId) && make('a.button.small', { href }, t('nav.trace'));
   };
   const connection = ({ clientId, node }) => make('p.soft', clientId && `${clientId} · `, node);
   const columns = [
     { title: t('sessions.client'), kind: 'main', cell: ({ session }) => [clientOf(session), connection(session)] },
     ...trafficColumns(order),
-    mayReadMessages() && { title: t('action'), kind: 'act', cell: ({ session }) => traceLink(session) },
+    busiest.some(({ spaceId }) => mayReadMessages(spaceId)) && { title: t('action'), kind: 'act', cell: traceLink },
   ].filter(Boolean);
   const entries = busiest.map((session) => ({ session }));
   return [

@@ -17,6 +17,7 @@ import { table } from './table.js';
  * @property {string} id
  * @property {string} name
  * @property {string} topicFilter
+ * @property {string} spaceId
  * @property {string} entityType
  * @property {string} entityId
  * @property {string} entityName
@@ -50,9 +51,9 @@ export function membership({ members, connectedMembers, slowMembers = 0 }) {
  * @param {Group} group
  * @param {Refresh} refresh
  */
-export function groupActions({ id, name, queue }, refresh) {
+export function groupActions({ id, name, spaceId, queue }, refresh) {
   const texts = { peek: t('group.peek_title', { name }), purge: t('group.purge_text', { name }) };
-  return make('div.actions', queueButtons(id, queue, texts, refresh));
+  return make('div.actions', queueButtons({ id, spaceId, queue }, texts, refresh));
 }
 
 /**
@@ -72,7 +73,7 @@ export function groupTable(groups, refresh) {
     { title: t('message.size'), kind: 'number', cell: ofQueue((queue) => bytes(queue.bytes)) },
     { title: t('queue.oldest'), kind: 'wide', cell: ofQueue((queue) => when(queue.oldestAt)) },
   ];
-  if (mayReadMessages() && groups.some(({ queue }) => queue?.messages > 0))
+  if (groups.some(({ spaceId, queue }) => mayReadMessages(spaceId) && queue?.messages > 0))
     columns.push({ title: t('action'), kind: 'act', cell: (group) => groupActions(group, refresh) });
   return table(t('nav.groups'), columns, groups);
 }

@@ -1,5 +1,6 @@
 // Creates a device: first the form, then everything that its first message needs.
 
+import { mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
 import { KINDS, nameOf, pageOf, spaces } from '../kinds.js';
@@ -22,7 +23,7 @@ export async function createDevice({ registryId, name, username, deviceType, cer
 
 /** The dialog. What is known already, such as the certificate of a refused client, is filled in. */
 export async function newDevice({ registryId, name = '', username = '', certificate = '' } = {}) {
-  const registries = await spaces('registry');
+  const registries = (await spaces('registry')).filter(({ id }) => mayEdit(id));
   const closed = new AbortController();
   const dialog = openDialog(
     t('new_device'),

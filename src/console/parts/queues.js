@@ -16,7 +16,7 @@ import { empty, facts, table } from './table.js';
 /** @typedef {{accepted?: number, delivered?: number, drops?: Record<string, number>, stalledSince?: string}} Totals */
 /** @typedef {Totals & {messages: number, bytes: number, oldestAt?: string, dropped: number}} Queue */
 /** @typedef {{sessionId: string, offlineSince?: string, expiresAt?: string, partition: number, queue?: Queue}} Kept */
-/** @typedef {{entityType: string, entityId: string, entityName: string}} Owner */
+/** @typedef {{spaceId: string, entityType: string, entityId: string, entityName: string}} Owner */
 /** @typedef {Owner & {id: string, clientId: string, subscriptions: number, persistence: Kept}} Session */
 /** @typedef {import('./groups.js').Group} Group */
 /** @typedef {{sessions: Session[], groups: Group[], hasMore: boolean, next?: string, silent: number[], isStale: boolean}} Found */
@@ -178,13 +178,13 @@ function keptRow(session, refresh) {
  * @param {Refresh} refresh
  */
 function actions(session, refresh) {
-  const { clientId: client, persistence } = session;
+  const { clientId: client, spaceId, persistence } = session;
   const texts = { peek: t('queue.peek_title', { client }), purge: t('queue.purge_text', { client }) };
   return make(
     'div.actions',
     persistence.queue && button(persistence.sessionId, t('queue.totals'), () => showTotals(persistence.queue)),
-    queueButtons(persistence.sessionId, persistence.queue, texts, refresh),
-    mayEndSessions() && deleteButton(session, refresh),
+    queueButtons({ id: persistence.sessionId, spaceId, queue: persistence.queue }, texts, refresh),
+    mayEndSessions(spaceId) && deleteButton(session, refresh),
   );
 }
 
@@ -203,18 +203,18 @@ const afterQuestion = (id, path, question, refresh) =>
 
 /**
  * The ways to look into the queue of a session or group and to empty it, as far as the role allows.
- * @param {string} id
- * @param {Queue | undefined} queue
+ * @param {{id: string, spaceId: string, queue?: Queue}} owner the session or group
  * @param {{peek: string, purge: string}} texts the title of the look, and what the question says before the purge
  * @param {Refresh} refresh
  */
-export function queueButtons(id, queue, texts, refresh) {
+export function queueButtons({ id, spaceId, queue }, texts, refresh) {
   if (!queue?.messages) return [];
   const path = `/rookery/v1/queues/${encodeURIComponent(id)}`;
   const question = { title: t('queue.purge_title'), text: texts.purge, action: t('queue.purge') };
+  const show = () => peek(path, texts.peek, queue.messages, mayEndSessions(spaceId), refresh);
   return [
-    mayReadMessages() && button(id, t('queue.peek'), () => peek(path, texts.peek, queue.messages, refresh)),
-    mayEndSessions() && afterQuestion(id, `${path}:purge`, question, refresh),
+    mayReadMessages(spaceId) && button(id, t('queue.peek'), show),
+    mayEndSessions(spaceId) && afterQuestion(id, `${path}:purge`, question, refresh),
   ];
 }
 
@@ -233,9 +233,10 @@ export function deleteButton({ clientId: client, persistence: { sessionId } }, r
  * @param {string} path
  * @param {string} title
  * @param {number} count
+ * @param {boolean} mayRemove
  * @param {Refresh} refresh
  */
-function peek(path, title, count, refresh) {
+function peek(path, title, count, mayRemove, refresh) {
   const place = make('div.stack');
   openDialog(title, () => place, { wide: true });
   /** @param {{messages: Message[], messageIds?: string[], silentPartitions: number[]}} answer */
@@ -244,7 +245,7 @@ function peek(path, title, count, refresh) {
       place,
       make(
         'ol.feed.queued',
-        messages.map((message, index) => messageRow(message, path, messageIds[index], refresh)),
+        messages.map((message, index) => messageRow(message, path, mayRemove ? messageIds[index] : undefined, refresh)),
       ),
       !messages.length && make('p.soft', t('sessions.queues.none')),
       messages.length > 0 && messages.length < count && make('p.hint', t('sessions.more', { n: messages.length })),
@@ -258,7 +259,7 @@ function peek(path, title, count, refresh) {
 /**
  * @param {Message} message
  * @param {string} path of the queue
- * @param {string | undefined} id
+ * @param {string | undefined} id absent if the message cannot be removed
  * @param {Refresh} refresh
  */
 function messageRow(message, path, id, refresh) {
@@ -277,7 +278,7 @@ function messageRow(message, path, id, refresh) {
   };
   const expand = () => {
     details.append(messageDetails(message));
-    if (!id || !mayEndSessions()) return;
+    if (!id) return;
     details.append(afterQuestion(id, `${path}/messages/${encodeURIComponent(id)}:remove`, question, removed));
   };
   details.addEventListener('toggle', expand, { once: true });

@@ -1,6 +1,7 @@
 // Devices that somebody has ticked, on whichever page of the list, and what can be done with all of them.
 
 import { change } from '../api.js';
+import { mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
 import { nameOf, pathOf } from '../kinds.js';
@@ -20,6 +21,9 @@ import { patchTwin, typedObject } from './twin.js';
  */
 
 const NAMED = 5;
+
+/** @param {Device} device */
+const isEditable = ({ registryId }) => mayEdit(registryId);
 
 /** @type {(id: string, verb: string) => Promise<unknown>} */
 export const setAccess = (id, verb) => change('POST', `/rookery/v1/devices/${encodeURIComponent(id)}:${verb}`);
@@ -99,7 +103,7 @@ export class DeviceSelection {
   offer(devices, total) {
     this.boxes.clear();
     this.total = total;
-    for (const device of devices) {
+    for (const device of devices.filter(isEditable)) {
       const box = make('input', { type: 'checkbox', 'aria-label': t('selection.one', { name: nameOf(device) }) });
       box.addEventListener('change', () => this.set([device], box.checked));
       this.boxes.set(device, box);
@@ -131,7 +135,7 @@ export class DeviceSelection {
       if (error.name !== 'AbortError') say(error.message);
       return /** @type {Device[]} */ ([]);
     });
-    this.set(round === this.round ? found : [], true);
+    this.set(round === this.round ? found.filter(isEditable) : [], true);
   }
 
   draw() {
