@@ -4,6 +4,7 @@ import base64
 import json
 import os
 import re
+import time
 
 from nodes import Node
 from peers import connected
@@ -53,12 +54,13 @@ class Fleet(Plant):
         """Runs a command with the CLI of the previous release, and returns its output."""
         return succeed(os.environ["ROOKERY_TEST_PREVIOUS_RELEASE"], *arguments, env=self.node.variables())
 
-    def restore(self):
-        """Goes on with a new node, made of a backup."""
+    def restore(self, age_s=0, settings=None):
+        """Replaces the node with a new one, from a backup of this age."""
         backup, old = self.stage.folder / "cluster.backup", self.node
         old.run("backup", "create", backup)
         old.stop()
-        self.node = Node(self.stage, "restored")
+        time.sleep(age_s)
+        self.node = Node(self.stage, "restored", settings=settings)
         old.run("backup", "restore", backup, "--to", self.node.data)
         self.api = Api(self.node.up())
 

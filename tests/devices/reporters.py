@@ -11,7 +11,7 @@ from fleet_calls import Fleet
 from nodes import Node
 from plant import REGISTRY, grouped
 from raw_client import RawClient
-from rest import YANDEX, Api
+from rest import YANDEX
 from stage import HOST, same, until
 
 EVENTS = "$me/device/events"
@@ -100,14 +100,7 @@ class WatchedFleet(Fleet):
         self.change(silent_after=silent_after, private_monitoring=True)
 
     def restore(self, age_s=0):
-        """Replaces the node with a new one, from a backup of this age."""
-        backup, old = self.stage.folder / "cluster.backup", self.node
-        old.run("backup", "create", backup)
-        old.stop()
-        time.sleep(age_s)
-        self.node = Node(self.stage, "restored", settings=SETTINGS)
-        old.run("backup", "restore", backup, "--to", self.node.data)
-        self.api = Api(self.node.up())
+        super().restore(age_s, SETTINGS)
 
     def set_threshold(self, silent_after):
         self.node.run("registry", "update", "plant", "--silent-after", silent_after)
