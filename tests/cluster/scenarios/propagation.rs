@@ -1,4 +1,4 @@
-//! SUBACK is a barrier: a message published on any node after the SUBACK is delivered.
+//! SUBACK and UNSUBACK are barriers: a message that any node accepts afterwards sees the changed subscriptions.
 
 use std::{
     hint,
@@ -66,6 +66,39 @@ fn subscribe_then_publish_on_another_node_misses_nothing() {
         let _pressure = Pressure::start();
         let missed = run(subscribe_then_publish(cluster, iterations));
         assert!(missed.is_empty(), "{} of {iterations} missed: {missed:?}", missed.len());
+    });
+}
+
+#[test]
+fn a_message_published_on_another_node_after_unsuback_is_not_delivered() {
+    on_three_nodes(|cluster| {
+        let site = run(Site::create(cluster));
+        // Followers learn of a commit later than the leader.
+        let leader = cluster.leader(0);
+        if !cluster.network().delay(Delay { fixed: Duration::from_millis(50), random: Duration::ZERO }) {
+            skip::because("only the proxy can delay links");
+        }
+        let received = run(async {
+            let mut publisher = site.connect((leader + 1) % 3, &site.broker).await;
+            let mut received = Vec::new();
+            for (is_persistent, prefix) in
+                [(false, ""), (true, ""), (false, "$share/a/"), (true, "$share/b/")]
+            {
+                let client_id = unique_client_id();
+                let [left, kept] = ["left", "kept"].map(|name| format!("{client_id}/{name}"));
+                let packet = connect(&site.broker, &client_id);
+                let packet = if is_persistent { packet.persistent(60) } else { packet };
+                let mut subscriber = Client::connected_tcp(&cluster.node(leader), &packet).await;
+                let filter = format!("{prefix}{left}");
+                assert_eq!(subscriber.subscribe(&[(&filter, 1), (&kept, 1)]).await, [1, 1]);
+                subscriber.unsubscribe(&filter).await;
+                publisher.publish(&left, b"left").await;
+                publisher.publish(&kept, b"kept").await;
+                received.push(subscriber.receive().await.text());
+            }
+            received
+        });
+        assert_eq!(received, ["kept"; 4]);
     });
 }
 

@@ -1,6 +1,6 @@
-//! Applies SUBSCRIBE and UNSUBSCRIBE through the Raft log. SUBACK waits until the change is in effect on all serving
-//! nodes. Repeating a persistent session's subscription needs no log entry, unless stored messages must be
-//! queued. Packets that arrive together form one request, and so share one command.
+//! Applies SUBSCRIBE and UNSUBSCRIBE through the Raft log. SUBACK, and the UNSUBACK of a persistent session, wait until
+//! the change is in effect on all serving nodes. Repeating a persistent session's subscription needs no log entry,
+//! unless stored messages must be queued. Packets that arrive together form one request, and so share one command.
 //!
 //! A subscription begins when its entry is applied here: under the catalog's write lock the observer puts it into the
 //! index, and keeps a snapshot of the catalog for the stored messages. A permanent message is applied, and delivered
@@ -408,8 +408,15 @@ impl SpaceActor {
             removed,
             subscriptions_max: u32::MAX,
         };
-        catalog.change_subscriptions_async(command, session_lease.urgency(), move |result| {
-            finish_unsubscribe(&result, answer, reply)
+        let (barrier, is_persistent) = (self.services.barrier.clone(), session.id != session_lease.id);
+        catalog.change_subscriptions_async(command, session_lease.urgency(), move |result| match result {
+            // A node that has not applied the entry would still queue new messages for the session (MQTT-3.10.4-2).
+            Ok(changed) if is_persistent => barrier.wait(changed.position.index, move || reply.send(answer)),
+            // This node matches the messages of a clean session again before it delivers them.
+            Ok(_) => reply.send(answer),
+            Err(StoreError::Rejected(_)) => reply.close(CloseReason::NodeGone),
+            // UNSUBACK cannot refuse (MQTT-3.10.4-4), so the session is closed, and its subscriptions with it.
+            Err(_) => reply.close(CloseReason::NotConfirmed),
         });
     }
 }
@@ -428,19 +435,6 @@ fn refuse(request: Subscribe, decisions: Vec<Result<QoS, SubscriptionFault>>) {
         at,
         span,
     });
-}
-
-fn finish_unsubscribe(
-    result: &Result<ChangedSubscriptions, StoreError>,
-    answer: Unsubscribed,
-    reply: Reply<Unsubscribed>,
-) {
-    match result {
-        Ok(_) => reply.send(answer),
-        Err(StoreError::Rejected(_)) => reply.close(CloseReason::NodeGone),
-        // UNSUBACK cannot refuse (MQTT-3.10.4-4), so the session is closed, and its subscriptions with it.
-        Err(_) => reply.close(CloseReason::NotConfirmed),
-    }
 }
 
 /// Keeps one stored message per topic name, at the highest QoS, as for live messages (U-T7).
