@@ -235,10 +235,13 @@ pub fn restore(
     let held = RefCell::new(BTreeMap::new());
     let check = |body: &mut dyn Read, queues: Option<&mut dyn BufRead>| {
         let (catalog, format) = read_catalog(body, formats)?;
-        let has_rollouts = catalog.unfinished_rollouts().next().is_some();
-        // Drop last wills, whose connections ended long ago. Keep sessions only if the backup has their queues.
+        // A restore drops last wills, whose connections ended long ago, pauses rollouts and restarts silence timers.
+        let is_changed = catalog.has_wills()
+            || catalog.unfinished_rollouts().next().is_some()
+            || catalog.listening_clock().is_some();
+        // Keep sessions only if the backup has their queues.
         let rest = match queues {
-            _ if catalog.partition_count() == 0 && !catalog.has_wills() && !has_rollouts => return Ok(None),
+            _ if catalog.partition_count() == 0 && !is_changed => return Ok(None),
             Some(queues) => check_queues(catalog.placements(), queues)
                 .map(|_| catalog.restored_with_sessions(deadline))?,
             None => catalog.without_sessions(),

@@ -13,4 +13,5 @@ mod restart;
 mod rollouts;
 mod sample;
 mod sessions;
+mod silence;
 mod snapshots;

@@ -255,7 +255,7 @@ fn messages_for_a_stopped_partition_leave_room_in_the_spool_for_others() {
     assert!(!exceeds_share(&state, &NoSubscribers, &sample::permanent("other", b"1"), 0b11));
 }
 
-async fn start(directory: &std::path::Path, formats: Formats) -> (Store, Arc<Recorder>) {
+pub(super) async fn start(directory: &std::path::Path, formats: Formats) -> (Store, Arc<Recorder>) {
     let mut options = StoreOptions::new(directory, "test");
     options.node.reserve_bytes = Some(0);
     options.node.release = Release { version: "test".to_owned(), formats };
