@@ -12,6 +12,7 @@ use std::sync::Arc;
 use imbl::OrdSet;
 
 use crate::domain::timestamp::Timestamp;
+use crate::domain::visits;
 
 /// A container, a time, and a name or ID. An order that does not need a part leaves it empty.
 pub(in crate::domain::catalog) type RecordKey<'a> = (&'a str, Timestamp, &'a str);
@@ -60,7 +61,7 @@ impl<O: RecordOrder> RecordIndex<O> {
     }
 
     pub(in crate::domain::catalog) fn iter(&self) -> impl Iterator<Item = &Arc<O::Record>> {
-        self.0.iter().map(|entry| &entry.0)
+        self.0.iter().map(|entry| &entry.0).inspect(|_| visits::note())
     }
 
     /// All records of a container.
@@ -84,7 +85,7 @@ impl<O: RecordOrder> RecordIndex<O> {
         let start = start.as_ref().map(|key| key as &dyn HasKey);
         let records = self.0.range::<_, dyn HasKey>((start, Bound::Unbounded)).map(|entry| &entry.0);
         let container = smol_str::SmolStr::new(container);
-        records.take_while(move |record| O::key(record).0 == container)
+        records.take_while(move |record| O::key(record).0 == container).inspect(|_| visits::note())
     }
 }
 

@@ -12,6 +12,7 @@ use super::held_credentials::Credentials;
 use crate::domain::catalog::clients::activity::PackedActivity;
 use crate::domain::catalog::entity::Device;
 use crate::domain::id::DeviceId;
+use crate::domain::visits;
 
 /// Changes with every wake of the device. Indices therefore refer to the [`Device`], which changes rarely.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,12 +65,12 @@ impl DeviceRecords {
 
     /// All records, by device ID.
     pub(in crate::domain::catalog) fn records(&self) -> impl Iterator<Item = (&DeviceId, &DeviceRecord)> {
-        self.records.iter().map(|(id, record)| (id, record.as_ref()))
+        self.records.iter().map(|(id, record)| (id, record.as_ref())).inspect(|_| visits::note())
     }
 
     /// All devices, by ID.
     pub(in crate::domain::catalog) fn values(&self) -> impl Iterator<Item = &Arc<Device>> {
-        self.records.values().map(|record| &record.device)
+        self.records().map(|(_, record)| &record.device)
     }
 
     /// The devices that have been seen, by ID.
