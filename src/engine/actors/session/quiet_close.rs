@@ -59,7 +59,7 @@ mod tests {
     use super::*;
     use crate::domain::catalog::{Command, SessionRequest};
     use crate::domain::credential::CredentialReference;
-    use crate::domain::id::PasswordId;
+    use crate::domain::id::{FolderId, PasswordId};
     use crate::domain::queue::QueueId;
     use crate::domain::session::Will;
     use crate::domain::sleeping_fleet::{NODE, PARTITIONS, SleepingFleet, at, connection};
@@ -113,6 +113,16 @@ mod tests {
             let index = catalog.applied_index() + 1;
             catalog.node_changed(index, NODE, None, &mut Vec::new());
             assert_eq!(catalog.pending_will((connection(0), EPOCH)).is_some(), has_will, "{delay_s:?}");
+        }
+    }
+
+    #[test]
+    fn a_close_does_not_wait_if_the_folder_has_a_connection_quota() {
+        let mut fleet = awake(None);
+        for (quota, waits) in [(Some(100), false), (None, true)] {
+            let change = [(SharedResource::Connections, quota)].into();
+            fleet.apply(Command::ChangeQuotas(FolderId::new("f"), change));
+            assert_eq!(may_wait(&fleet.catalog, connection(0), EPOCH), waits, "{quota:?}");
         }
     }
 }
