@@ -267,6 +267,8 @@ def compare(stage, parity, settings):
             print(f"seed {seed}, before and after the last change:", *world.history[-2:], sep="\n")
             raise
     print(f"{len(chosen)} seeds: {world.deliveries} deliveries and {world.publishes} accepted publishes")
+    # A single replayed seed may permit nothing.
+    assert len(chosen) < 2 or (world.deliveries and world.publishes), "the seeds have tested only denials"
 
 
 def usual_thresholds(stage):
