@@ -79,6 +79,8 @@ class Run:
         """Builds the suites and the programs that they start. Returns None if the build fails."""
         needs = needs_of(groups)
         os.environ["ROOKERY_TEST_BINARY"] = str(self.options.binary or DEBUG_SERVER)
+        if self.options.binary:
+            os.environ["ROOKERY_TEST_BINARY_IS_GIVEN"] = "1"
         os.environ["ROOKERY_TEST_OTHER_RELEASE"] = str(TARGET / "debug/other-release")
         programs = needs & {"other-release"}
         if "tracing-server" in needs or ("server" in needs and not self.options.binary):

@@ -209,7 +209,6 @@ fn event_in(body: &str) -> Value {
     record["payload"].take()
 }
 
-/// Only a server that `tests/run` has built has the tiny grace period.
 fn grace(cluster: &Cluster) -> Duration {
     let node = cluster.node(0);
     let is_tiny = node.launched_as().environment.iter().any(|(name, _)| name == "ROOKERY_TEST_THRESHOLDS");
