@@ -51,6 +51,8 @@ struct Waker {
     turn: usize,
     /// The start of the last wake that got its SUBACK.
     subscribed_at: Option<Instant>,
+    /// Whether the last CONNECT got no CONNACK. It may still have replaced an expired session with an empty one.
+    has_missed_connack: bool,
     /// The acknowledged messages that have not arrived, with the number of good wakes that they have missed.
     owed: BTreeMap<String, u32>,
     /// The messages sent since the oldest owed one. No more are sent while another could push that one out.
@@ -81,6 +83,7 @@ impl Wakers {
                 device,
                 turn: number as usize,
                 subscribed_at: None,
+                has_missed_connack: false,
                 owed: BTreeMap::new(),
                 sent: 0,
                 received: 0,
@@ -182,8 +185,14 @@ impl Waker {
 
     async fn exchange(&mut self, began: Instant) -> Option<()> {
         let connect = Connect::new("waker").login(self.device.id(), PASSWORD).clean_session(false);
+        let had_missed_connack = std::mem::replace(&mut self.has_missed_connack, true);
         let (mut wire, is_present) = self.connect(&connect).await?;
-        if !is_present && let Some(at) = self.subscribed_at.take() {
+        self.has_missed_connack = false;
+        let may_be_new =
+            had_missed_connack && self.subscribed_at.is_some_and(|at| at.elapsed() >= SESSION_EXPIRY);
+        if (!is_present || may_be_new)
+            && let Some(at) = self.subscribed_at.take()
+        {
             assert!(
                 at.elapsed() >= SESSION_EXPIRY,
                 "{} has lost its session after {:?}",
