@@ -107,8 +107,8 @@ pub async fn play(script: &Script, broker: Broker<'_>, expected: Option<&Outcome
     let backend = broker.client(2, &name("backend"), false).await;
     let mut player =
         Player { script, broker, backend, observer, outcome: Outcome::default(), last_identifier: 0 };
-    for (number, visit) in script.visits.iter().enumerate() {
-        player.visit(visit, expected.map(|it| it.visits[number].observed)).await;
+    for visit in &script.visits {
+        player.visit(visit, expected).await;
     }
     let mut archive = broker.client(0, &name("archive"), true).await;
     let mut queued = Deliveries::default();
@@ -146,7 +146,8 @@ impl Player<'_> {
         Message { retain: *retain, ..Message::new(&self.topic(topic), payload.as_bytes(), *quality) }
     }
 
-    async fn visit(&mut self, visit: &Visit, expected_observed: Option<usize>) {
+    async fn visit(&mut self, visit: &Visit, expected: Option<&Outcome>) {
+        let number = self.outcome.visits.len();
         for publication in &visit.before {
             self.publish_to_device(publication).await;
         }
@@ -158,7 +159,10 @@ impl Player<'_> {
             self.step(&mut device, visit, &Step::Subscribe(vec![(SYNC, 2)])).await;
             device.wait(visit).await;
             self.backend.try_publish_message(Message::new(&self.topic(SYNC), b"", 2)).await;
-            while !device.has_sync || !device.unreleased.is_empty() {
+            // The marker can overtake the later pages of a persistent subscription's retained messages.
+            let last = expected.filter(|_| number + 1 == self.script.visits.len());
+            let due: Vec<_> = last.iter().flat_map(|it| it.kept.difference(&self.outcome.kept)).collect();
+            while !device.has_sync || !device.unreleased.is_empty() || !device.has_received(&due) {
                 device.read(visit).await;
             }
         }
@@ -181,7 +185,7 @@ impl Player<'_> {
                 seen.messages.add(&message);
             }
         }
-        self.observe(expected_observed).await;
+        self.observe(expected.map(|it| it.visits[number].observed)).await;
         self.outcome.visits.push(Seen { observed: self.outcome.live.count(), ..seen });
     }
 
@@ -269,6 +273,14 @@ impl Device {
             received: Vec::new(),
             seen: Seen::default(),
         }
+    }
+
+    /// Whether all these topics and payloads have arrived.
+    fn has_received(&self, messages: &[&(String, String)]) -> bool {
+        let has = |(topic, text): &&(String, String)| {
+            self.received.iter().any(|it| it.topic == *topic && it.text() == *text)
+        };
+        messages.iter().all(has)
     }
 
     async fn write(&mut self) {
