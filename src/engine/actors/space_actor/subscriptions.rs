@@ -27,7 +27,6 @@ use super::messages::{FilterRequest, StoredDelivery, Subscribe, Subscribed, Unsu
 use crate::actors::address::post::post_always;
 use crate::actors::close::CloseReason;
 use crate::actors::session::lease::SessionLease;
-use crate::actors::session::reply::Reply;
 use crate::actors::space::SnapshotOfChange;
 use crate::clock;
 use crate::domain::address::CanonicalTopic;
