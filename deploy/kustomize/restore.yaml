@@ -10,7 +10,7 @@ metadata:
     app.kubernetes.io/name: rookery
     app.kubernetes.io/version: 0.7.0
   annotations:
-    rookery/checksum: b32a15022a80197d
+    rookery/checksum: 6b16e934d6043006
 spec:
   # The first attempts can fail while the old node is still terminating.
   backoffLimit: 6
