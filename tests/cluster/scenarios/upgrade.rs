@@ -31,17 +31,19 @@ pub(super) struct Release {
     pub newest: u64,
     /// The oldest format that it writes.
     pub oldest: u64,
+    /// Its error for a snapshot of the next release, if it cannot read that file format.
+    pub snapshot_error: Option<&'static str>,
 }
 
 pub(super) fn this_release() -> Release {
-    Release { program: binary().to_owned(), oldest: 1, newest: NEWEST_FORMAT }
+    Release { program: binary().to_owned(), oldest: 1, newest: NEWEST_FORMAT, snapshot_error: None }
 }
 
 /// Today's code, claiming to write other formats.
 fn simulated_release(oldest: u64, newest: u64) -> Release {
     let link = janitor::new_directory("release-").join(format!("formats-{oldest}-{newest}"));
     symlink(paths::program("ROOKERY_TEST_OTHER_RELEASE"), &link).expect("the directory is writable");
-    Release { program: link.display().to_string(), oldest, newest }
+    Release { program: link.display().to_string(), oldest, newest, snapshot_error: None }
 }
 
 pub(super) fn exchange(cluster: &Cluster, node: usize, program: &str) {
@@ -57,10 +59,12 @@ pub(super) fn formats(cluster: &Cluster) -> Vec<u64> {
 }
 
 /// Starts a node as a release that cannot take part any more, and reads why.
-fn is_refused(cluster: &Cluster, node: usize, program: &str, refusal: &str) {
+fn is_refused(cluster: &Cluster, node: usize, release: &Release, refusal: &str) {
     cluster.stop(node);
-    let process = cluster.try_as(node, program);
-    let said = process.log().wait_for(|line| line.contains(refusal));
+    let process = cluster.try_as(node, &release.program);
+    // A node opens its snapshot before it learns the cluster's format.
+    let rejects_snapshot = |line: &str| release.snapshot_error.is_some_and(|error| line.contains(error));
+    let said = process.log().wait_for(|line| line.contains(refusal) || rejects_snapshot(line));
     assert!(said.is_some(), "the node says why it cannot take part:\n{}", process.log().tail(20));
     process.kill();
 }
@@ -101,13 +105,13 @@ pub(super) fn upgrade_under_load(old: &Release, new: &Release) {
             "the cluster writes format {}, this release writes {} to {}",
             new.newest, old.oldest, old.newest
         );
-        is_refused(cluster, 1, &old.program, &refusal);
+        is_refused(cluster, 1, old, &refusal);
         cluster.restart_as(1, &new.program);
         cluster.wait_until_ready(1);
         let snapshot = cluster.command(1, &["node", "snapshot"]);
         assert!(snapshot.status.success(), "{snapshot:?}");
         exchange(cluster, 1, &new.program);
-        is_refused(cluster, 1, &old.program, &refusal);
+        is_refused(cluster, 1, old, &refusal);
         cluster.restart_as(1, &new.program);
         cluster.wait_until_ready(1);
         let states = cluster.equal_states();
