@@ -134,6 +134,12 @@ impl MemoryDisk {
         }
     }
 
+    /// Whether a real disk would have files. A damaged tree is a file, even if it has no records.
+    #[must_use]
+    pub fn has_files(&self) -> bool {
+        self.bytes() != (0, 0) || self.0.lock().is_tree_damaged
+    }
+
     /// The bytes of the log, and those of the tree.
     #[must_use]
     pub fn bytes(&self) -> (usize, usize) {

@@ -69,6 +69,16 @@ async fn two_nodes_with_damage_in_different_partitions_are_rebuilt_in_turn() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_node_without_replicas_discards_its_damaged_files() {
+    let mut world = balanced_world().await;
+    world.node(4).disk.damage_tree();
+    restart(&mut world, &[4]);
+    until(&mut world, |world| is_healthy(world) && status(world, NODES).damaged_nodes.is_empty()).await;
+    let (_, tree) = world.node(4).disk.open();
+    assert!(tree.get(&[PARTITION_KEY]).is_ok(), "{}", world.describe());
+}
+
 /// The damaged replica is needed for the quorum, and has entries that the undamaged one lacks.
 #[tokio::test(start_paused = true)]
 async fn a_damaged_replica_passes_its_log_on_and_votes() {

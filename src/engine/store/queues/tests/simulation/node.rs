@@ -125,7 +125,7 @@ impl PartitionEnvironment for Seam {
     }
 
     fn has_files(&self) -> bool {
-        self.disk.bytes() != (0, 0)
+        self.disk.has_files()
     }
 
     fn set_aside(&self) -> io::Result<()> {
