@@ -59,12 +59,10 @@ pub(super) fn formats(cluster: &Cluster) -> Vec<u64> {
 }
 
 /// Starts a node as a release that cannot take part any more, and reads why.
-fn is_refused(cluster: &Cluster, node: usize, release: &Release, refusal: &str) {
+fn is_refused(cluster: &Cluster, node: usize, program: &str, refusals: &[&str]) {
     cluster.stop(node);
-    let process = cluster.try_as(node, &release.program);
-    // A node opens its snapshot before it learns the cluster's format.
-    let rejects_snapshot = |line: &str| release.snapshot_error.is_some_and(|error| line.contains(error));
-    let said = process.log().wait_for(|line| line.contains(refusal) || rejects_snapshot(line));
+    let process = cluster.try_as(node, program);
+    let said = process.log().wait_for(|line| refusals.iter().any(|refusal| line.contains(refusal)));
     assert!(said.is_some(), "the node says why it cannot take part:\n{}", process.log().tail(20));
     process.kill();
 }
@@ -105,13 +103,15 @@ pub(super) fn upgrade_under_load(old: &Release, new: &Release) {
             "the cluster writes format {}, this release writes {} to {}",
             new.newest, old.oldest, old.newest
         );
-        is_refused(cluster, 1, old, &refusal);
+        // A node opens its snapshot first, and may have written one since the switch.
+        let snapshot_refusal = old.snapshot_error.unwrap_or(&refusal);
+        is_refused(cluster, 1, &old.program, &[&refusal, snapshot_refusal]);
         cluster.restart_as(1, &new.program);
         cluster.wait_until_ready(1);
         let snapshot = cluster.command(1, &["node", "snapshot"]);
         assert!(snapshot.status.success(), "{snapshot:?}");
         exchange(cluster, 1, &new.program);
-        is_refused(cluster, 1, old, &refusal);
+        is_refused(cluster, 1, &old.program, &[snapshot_refusal]);
         cluster.restart_as(1, &new.program);
         cluster.wait_until_ready(1);
         let states = cluster.equal_states();
