@@ -8,9 +8,9 @@ metadata:
     app.kubernetes.io/component: restore
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
   annotations:
-    rookery/checksum: 6b16e934d6043006
+    rookery/checksum: 801d62f4a14ce16b
 spec:
   # The first attempts can fail while the old node is still terminating.
   backoffLimit: 6
@@ -33,7 +33,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: restore
-          image: "rookery:0.7.0"
+          image: "rookery:0.8.0"
           imagePullPolicy: IfNotPresent
           command: [rookery]
           args: [backup, restore, "/backups", --to=/var/lib/rookery, --replace]
