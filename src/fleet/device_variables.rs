@@ -2,7 +2,7 @@
 
 use std::cell::OnceCell;
 
-use rookery_engine::domain::catalog::{Catalog, Device, StoredMessage};
+use rookery_engine::domain::catalog::{Catalog, Device, Gate, StoredMessage};
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::store::Feature;
 use rookery_outputs::budget::Budget;
@@ -40,7 +40,8 @@ pub fn evaluate_for_rollout(
     now: Timestamp,
     expression: &Expression,
 ) -> Result<Datum, NoValue> {
-    let has_type = catalog.has_format_7() || Feature::SEARCH_VARIABLES.is_in(expression.format);
+    let has_type =
+        catalog.has(Gate::DEVICE_TYPE_IN_SELECTORS) || Feature::SEARCH_VARIABLES.is_in(expression.format);
     evaluate_with(catalog, device, now, has_type, |it| it.evaluate(expression))
 }
 

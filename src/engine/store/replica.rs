@@ -8,7 +8,7 @@ use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use rookery_cluster::{Formats, NodeChange, Replica, RestoreError, SnapshotView};
 use rookery_thresholds::Threshold;
 
-use super::features::{FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, Feature};
+use super::features::Feature;
 use super::hashing::{StateHasher, is_agreed_index};
 use super::snapshot_memory::SnapshotMemory;
 use super::waits::Waits;
@@ -101,18 +101,7 @@ impl CatalogReplica {
         let mut events = Vec::new();
         let mut catalog = self.catalog.write();
         catalog.enter(self.term.load(Ordering::Relaxed), index);
-        if format >= FORMAT_4 {
-            catalog.enter_format_4();
-        }
-        if format >= FORMAT_5 {
-            catalog.enter_format_5();
-        }
-        if format >= FORMAT_6 {
-            catalog.enter_format_6();
-        }
-        if format >= FORMAT_7 {
-            catalog.enter_format_7();
-        }
+        catalog.enter_format(format);
         self.snapshot_memory.note_command(&command, &catalog);
         let result = catalog.apply(position, command, &mut events);
         if !Feature::DEFERRED_EXPIRY_CAPS.is_in(format) {

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rookery_engine::domain::catalog::Device;
+use rookery_engine::domain::catalog::{Device, Gate};
 use rookery_engine::domain::id::DeviceId;
 use rookery_engine::domain::rollout::change::RolloutStep;
 use rookery_engine::domain::rollout::progress::{PendingCount, Rollout};
@@ -63,7 +63,7 @@ impl BulkPass {
         steps: &mut RoundSteps,
     ) {
         // Format 7 needs a record for each deferred device, but this pass has only counted them.
-        if self.deferred > 0 && round.view.has_format_7() {
+        if self.deferred > 0 && round.view.has(Gate::DEFERRED_COMMANDS) {
             *self = Self::new(round, rollout);
         }
         self.requeue_rejected(round, rollout);

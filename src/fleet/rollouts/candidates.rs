@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::catalog::{Catalog, Gate};
 use rookery_engine::domain::rollout::change::DeviceStart;
 use rookery_engine::domain::rollout::progress::Rollout;
 use rookery_engine::domain::rollout::record::RolloutStatus;
@@ -104,7 +104,7 @@ impl<'a> PendingSet<'a> {
             Err(error) => Eligibility::Unknown(error),
             Ok(false) => Eligibility::NotPending,
             Ok(true) if self.overridden(seen).is_none() => Eligibility::Next,
-            Ok(true) if seen.catalog.has_format_7() => Eligibility::Overridden,
+            Ok(true) if seen.catalog.has(Gate::OVERRIDDEN_DEVICES) => Eligibility::Overridden,
             // An older format cannot record the device.
             Ok(true) => Eligibility::NotPending,
         }
@@ -144,7 +144,7 @@ impl<'a> Candidates<'a> {
 
     /// The start of a device that has taken a newer change; `None` for any other device, and before format 7.
     pub fn overridden(&self, seen: DeviceInView<'_>) -> Option<DeviceStart> {
-        self.own.overridden(seen).filter(|_| seen.catalog.has_format_7())
+        self.own.overridden(seen).filter(|_| seen.catalog.has(Gate::OVERRIDDEN_DEVICES))
     }
 
     /// Classifies a device of the rollout's registry.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rookery_engine::domain::catalog::{Catalog, Device};
+use rookery_engine::domain::catalog::{Catalog, Device, Gate};
 use rookery_engine::domain::device_command::MailboxCommand;
 use rookery_engine::domain::id::RegistryId;
 use rookery_engine::domain::rollout::progress::Rollout;
@@ -62,7 +62,7 @@ fn overtaken<'a>(
     key: &str,
 ) -> Vec<&'a Arc<Rollout>> {
     let is_overtaken = |rollout: &&Arc<Rollout>| {
-        let is_replaced = catalog.has_format_7() && rollout.has_key(key);
+        let is_replaced = catalog.has(Gate::DEFERRED_COMMANDS) && rollout.has_key(key);
         let is_ahead = rollout.spec.bulk && !rollout.state.is_paused() && !rollout.bulk.has_deferred;
         !rollout.state.is_finished()
             && rollout.template().is_some_and(|it| it.subtopic == subtopic)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use rookery_engine::domain::address::DEVICES;
-use rookery_engine::domain::catalog::{Catalog, Device};
+use rookery_engine::domain::catalog::{Catalog, Device, Gate};
 use rookery_engine::domain::device_command::{CommandId, CommandStatus};
 use rookery_engine::domain::id::DeviceId;
 use rookery_engine::domain::kind::Kind;
@@ -145,7 +145,7 @@ impl<'a> Round<'a> {
     pub fn fits_quotas(&self, rollout: &Rollout, seen: DeviceInView<'_>, earlier: usize) -> bool {
         let spec = &rollout.spec;
         match &spec.payload {
-            RolloutPayload::Command(template) if spec.bulk && !self.view.has_format_7() => {
+            RolloutPayload::Command(template) if spec.bulk && !self.view.has(Gate::DEFERRED_COMMANDS) => {
                 let command = template.command(CommandId(0), rollout.created_at, spec.timeout_s);
                 let is_listening = self.is_listening(spec, seen);
                 self.view.has_room_for_bulk_command(seen.device, &command, earlier as u64, is_listening)
@@ -207,7 +207,7 @@ impl<'a> Round<'a> {
 
     /// Whether devices that have succeeded in this rollout can still fail.
     pub fn rechecks_successes(&self, rollout: &Rollout) -> bool {
-        self.view.has_format_6() && rollout.rechecks_successes()
+        self.view.has(Gate::LATE_FAILURES) && rollout.rechecks_successes()
     }
 
     /// The step that a device with a record needs, if any.
@@ -246,7 +246,7 @@ impl<'a> Round<'a> {
             }
         };
         let to = match decide(&rollout.spec, record, &observation, self.now, self.leader.1)? {
-            RolloutStatus::Replaced if !self.view.has_format_6() => RolloutStatus::Error,
+            RolloutStatus::Replaced if !self.view.has(Gate::REPLACED_STATUS) => RolloutStatus::Error,
             to => to,
         };
         // A newer patch explains why a device does not report this patch's values, but does not excuse a boot loop.

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use rookery_engine::domain::catalog::Gate;
 use rookery_engine::domain::id::DeviceId;
 use rookery_engine::domain::rollout::change::RolloutStep;
 use rookery_engine::domain::rollout::judged::{JudgedConnections, baseline_s};
@@ -73,7 +74,7 @@ impl RolloutRun {
         signals: &[DeviceSignal],
         steps: &mut RoundSteps,
     ) {
-        if rollout.needs_pass(round.view.has_format_7()) {
+        if rollout.needs_pass(round.view.has(Gate::DEFERRED_COMMANDS)) {
             self.pass
                 .get_or_insert_with(|| BulkPass::new(round, rollout))
                 .advance(round, rollout, plans, steps);
@@ -211,7 +212,7 @@ impl RolloutRun {
         let mut judged = JudgedConnections::default();
         judged.seed(&open);
         self.connections.insert(device.clone(), judged);
-        if round.view.has_format_7() {
+        if round.view.has(Gate::LEADER_BASELINES) {
             let active_at = round.view.monitoring(&device).and_then(|it| it.last_online_time);
             let steady_s = baseline_s(rollout.spec.watch_s, &open, active_at, round.now);
             steps.starts.push(RolloutStep::Baseline { device, steady_s });
@@ -335,12 +336,12 @@ fn is_sampling(rollout: &Rollout) -> bool {
 
 /// Whether the catalog itself reacts to the devices of a bulk change, so that the leader can ignore their signals.
 fn is_run_by_catalog(round: &Round<'_>, rollout: &Rollout) -> bool {
-    rollout.spec.bulk && round.view.has_format_7()
+    rollout.spec.bulk && round.view.has(Gate::DEFERRED_COMMANDS)
 }
 
 /// Whether scans look for pending devices. A bulk change has its pass instead, unless format 6 has deferred devices.
 fn has_pending_set(round: &Round<'_>, rollout: &Rollout) -> bool {
-    !rollout.spec.bulk || rollout.bulk.has_deferred && !round.view.has_format_7()
+    !rollout.spec.bulk || rollout.bulk.has_deferred && !round.view.has(Gate::DEFERRED_COMMANDS)
 }
 
 fn ready_to_start<'a>(

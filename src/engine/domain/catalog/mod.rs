@@ -11,6 +11,7 @@
 //! Reading order:
 //! * the state machine: [`entity`] and [`state`] define the data; [`apply`] dispatches a [`command`], which yields an
 //!   [`event`] or a [`rejection`]; [`record`] defines the contents of snapshots, and [`portable`] those of backups;
+//! * [`gates`]: the rules that depend on the data format;
 //! * [`loading`]: from records back to a catalog;
 //! * [`resources`]: registries, devices, brokers, credentials, rules and API tokens;
 //! * [`clients`]: admission, connections and stored messages;
@@ -28,6 +29,7 @@ mod apply;
 pub mod command;
 pub mod entity;
 pub mod event;
+mod gates;
 mod portable;
 pub mod record;
 pub mod rejection;
@@ -67,6 +69,7 @@ pub use entity::{
     StoredMessage, StoredPublisher, TopicAliases,
 };
 pub use event::{Event, Outcome};
+pub use gates::Gate;
 pub use loading::{ImportError, LoadJob};
 pub use outgoing::output_table::OutputChange;
 pub use portable::PortableRecords;

@@ -210,10 +210,10 @@ impl Catalog {
             heard: activity.heard,
         });
         std::iter::once(Record::Limits(self.limits.clone()))
-            .chain(self.has_format_4.then_some(Record::Format4))
-            .chain(self.has_format_5.then_some(Record::Format5))
-            .chain(self.has_format_6.then_some(Record::Format6))
-            .chain(self.has_format_7.then_some(Record::Format7))
+            .chain((self.format >= 4).then_some(Record::Format4))
+            .chain((self.format >= 5).then_some(Record::Format5))
+            .chain((self.format >= 6).then_some(Record::Format6))
+            .chain((self.format >= 7).then_some(Record::Format7))
             .chain(self.folder_quotas().map(|(folder, it)| Record::Quotas(folder.clone(), it.clone())))
             .chain(self.registries.values().cloned().map(Record::Registry))
             .chain(self.devices.values().cloned().map(Record::Device))

@@ -15,6 +15,7 @@ use super::device_commands::mailbox_table::Mailboxes;
 use super::endings::ending_table::EndingTable;
 use super::entity::{Broker, Export, Owner, Registry, RegistryRules, Resource};
 use super::fairness::usage_table::UsageTable;
+use super::gates::{FIRST_GATED_FORMAT, Gate};
 use super::outgoing::output_table::OutputTable;
 use super::provisioning::identity_table::IdentityTable;
 use super::provisioning::provisioning_table::ProvisioningTable;
@@ -91,15 +92,9 @@ pub struct Catalog {
     pub(super) parts: OrdMap<(u64, u32), Arc<CommandPart>>,
     /// See [`Self::certificates_are_clean`].
     pub(super) certificates_are_clean: bool,
-    /// See [`Self::has_format_4`].
-    pub(super) has_format_4: bool,
+    /// The newest data format of any applied command, or 0 before the first format with a [`Gate`].
+    pub(super) format: u32,
     pub(super) running_time: RunningTime,
-    /// See [`Self::has_format_5`].
-    pub(super) has_format_5: bool,
-    /// See [`Self::has_format_6`].
-    pub(super) has_format_6: bool,
-    /// See [`Self::has_format_7`].
-    pub(super) has_format_7: bool,
     pub(super) index: Indices,
 }
 
@@ -175,48 +170,16 @@ impl Catalog {
         }
     }
 
-    /// Whether a command of format 4 has been applied. Until then, nodes of release 0.3.0 may apply the same log, so
-    /// every command must have the effect that it has in that release.
-    pub fn has_format_4(&self) -> bool {
-        self.has_format_4
+    /// Whether the rule is in force, because a command of its format has been applied.
+    pub fn has(&self, gate: Gate) -> bool {
+        self.format >= gate.format
     }
 
-    /// Switches to the rules of format 4 for the next command and all later ones.
-    pub fn enter_format_4(&mut self) {
-        self.has_format_4 = true;
-    }
-
-    /// Whether a command of format 5 has been applied. Until then, every command must have the effect that it has in
-    /// release 0.4.0.
-    pub fn has_format_5(&self) -> bool {
-        self.has_format_5
-    }
-
-    /// Switches to the rules of format 5 for the next command and all later ones.
-    pub fn enter_format_5(&mut self) {
-        self.has_format_5 = true;
-    }
-
-    /// Whether a command of format 6 has been applied. Until then, every command must have the effect that it has in
-    /// release 0.5.0.
-    pub fn has_format_6(&self) -> bool {
-        self.has_format_6
-    }
-
-    /// Switches to the rules of format 6 for the next command and all later ones.
-    pub fn enter_format_6(&mut self) {
-        self.has_format_6 = true;
-    }
-
-    /// Whether a command of format 7 has been applied. Until then, every command must have the effect that it has in
-    /// release 0.6.0.
-    pub fn has_format_7(&self) -> bool {
-        self.has_format_7
-    }
-
-    /// Switches to the rules of format 7 for the next command and all later ones.
-    pub fn enter_format_7(&mut self) {
-        self.has_format_7 = true;
+    /// Switches to the rules of `format` for the next command and all later ones. The catalog never switches back.
+    pub fn enter_format(&mut self, format: u32) {
+        if format >= FIRST_GATED_FORMAT {
+            self.format = self.format.max(format);
+        }
     }
 
     pub(super) fn next_stamp(&mut self) -> Stamp {
@@ -284,7 +247,7 @@ impl Catalog {
             brokers: self.brokers.clone(),
             rules: self.rules.clone(),
             messages: self.messages.clone(),
-            has_format_4: self.has_format_4,
+            format: self.format,
             index: self.index.clone(),
             ..Self::default()
         }
@@ -302,10 +265,7 @@ impl Catalog {
             storage: self.storage.clone(),
             running_time: self.running_time.clone(),
             tokens: self.tokens.clone(),
-            has_format_4: self.has_format_4,
-            has_format_5: self.has_format_5,
-            has_format_6: self.has_format_6,
-            has_format_7: self.has_format_7,
+            format: self.format,
             ..Self::default()
         };
         rest.index.tokens_by_hash = self.index.tokens_by_hash.clone();

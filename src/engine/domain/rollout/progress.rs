@@ -214,11 +214,11 @@ impl Rollout {
             && self.is_bulk_command()
     }
 
-    /// Whether the leader's pass must record more devices of a bulk change. From format 7 on, the pass of a command
-    /// continues during a pause, so that `where` is not evaluated hours later.
-    pub fn needs_pass(&self, has_format_7: bool) -> bool {
-        let is_held = has_format_7 && self.state.is_paused() && self.holds_commands();
-        (self.is_applying() || has_format_7 && self.bulk.has_deferred)
+    /// Whether the leader's pass must record more devices of a bulk change. With `Gate::DEFERRED_COMMANDS`, the pass of
+    /// a command continues during a pause, so that `where` is not evaluated hours later.
+    pub fn needs_pass(&self, defers_commands: bool) -> bool {
+        let is_held = defers_commands && self.state.is_paused() && self.holds_commands();
+        (self.is_applying() || defers_commands && self.bulk.has_deferred)
             && (self.state == RolloutState::Running || is_held)
     }
 

@@ -65,7 +65,7 @@ fn check_states(format: u32, labels: LabelSource) {
     });
 
     let mut state = sample::state();
-    state.enter_format_4();
+    state.enter_format(4);
     let commands = [put(first), admit("d8", "riga"), admit("d9", "oslo"), open.clone(), put(second)];
     for (command, index) in commands.into_iter().zip(200..) {
         assert_eq!(

@@ -111,7 +111,7 @@ fn put_issuer(catalog: &mut Catalog, name: &str, url: &str) -> Result<(), Reject
 
 fn state() -> Catalog {
     let mut catalog = sample::state();
-    catalog.enter_format_4();
+    catalog.enter_format(4);
     catalog
 }
 

@@ -103,7 +103,7 @@ fn overridden_and_deferred_devices_read_back() {
     let overridden =
         RolloutStep::Start(device(), DeviceStart::Overridden { by: "fix".into(), is_whole: false });
     let mut state = sample::state();
-    state.enter_format_7();
+    state.enter_format(7);
     let mut index = 200;
     for (rollout, steps) in [
         (

@@ -65,11 +65,9 @@ pub struct SimulatedCluster {
 impl SimulatedCluster {
     pub fn new(limits: CatalogLimits, has_format_7: bool) -> Self {
         let mut catalog = Catalog::new();
-        catalog.enter_format_4();
-        catalog.enter_format_5();
-        catalog.enter_format_6();
+        catalog.enter_format(6);
         if has_format_7 {
-            catalog.enter_format_7();
+            catalog.enter_format(7);
         }
         catalog.node_changed(1, NODE, Some(EPOCH), &mut Vec::new());
         let mut cluster = Self {

@@ -37,7 +37,7 @@ fn a_pass_that_spans_the_switch_records_its_deferred_devices_and_ends() {
     assert_eq!(deferred(&cluster), (true, 2, 0));
 
     // The leader still has the pass of the last round.
-    cluster.catalog.enter_format_7();
+    cluster.catalog.enter_format(7);
     for _ in 0..5 {
         cluster.round();
     }
@@ -50,7 +50,7 @@ fn initial_matches(has_format_7: bool, selector: &'static str) -> u64 {
     let count = move || {
         let mut cluster = cluster_of_format_6();
         if has_format_7 {
-            cluster.catalog.enter_format_7();
+            cluster.catalog.enter_format(7);
         }
         cluster.start("typed", RolloutSpec { selector: selector.to_owned(), ..bulk_command() }).unwrap();
         cluster.rollout("typed").unwrap().initial_matches

@@ -12,6 +12,7 @@ use crate::domain::catalog::command::{LogPosition, SetPermanent};
 use crate::domain::catalog::entity::StoredPublisher;
 use crate::domain::catalog::entity::{Resource, StoredMessage};
 use crate::domain::catalog::event::Event;
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::queues::spool_table::SpoolItem;
 use crate::domain::catalog::rejection::{Limit, Rejection};
 use crate::domain::catalog::state::{Catalog, not_found};
@@ -175,10 +176,15 @@ impl Catalog {
         if message.payload.is_empty() {
             self.change_messages(&space, |messages| messages.remove(&space, &message.topic));
         } else {
-            let growth = self.messages.check_room(&space, &message, &self.limits, self.has_format_4())?;
+            let growth = self.messages.check_room(
+                &space,
+                &message,
+                &self.limits,
+                self.has(Gate::STORED_LIMITS_ON_GROWTH),
+            )?;
             match self.check_share(&space, SharedResource::StoredBytes, growth) {
                 Err(Rejection::TooMany { limit: Limit::FairShare(_), .. })
-                    if self.has_format_5() && self.is_small_update(input) => {}
+                    if self.has(Gate::SMALL_UPDATES) && self.is_small_update(input) => {}
                 result => result?,
             }
             self.change_messages(&space, |messages| messages.insert(&space, message));

@@ -10,6 +10,7 @@ use crate::domain::catalog::command::{ChangeSubscriptions, LogPosition, OpenSess
 use crate::domain::catalog::endings::ending_table::SweepScope;
 use crate::domain::catalog::entity::{Owner, Resource};
 use crate::domain::catalog::event::{Event, Outcome};
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::queues::spool_table::SpoolItem;
 use crate::domain::catalog::rejection::{Limit, Rejection};
 use crate::domain::catalog::state::Catalog;
@@ -218,7 +219,10 @@ impl Catalog {
         let subscriber = connection.and_then(|connection| self.subscriber_of(connection.id));
         let before = Arc::clone(subscriber.ok_or(Rejection::SessionOver { id: input.id })?);
         let is_persistent = before.id != input.id;
-        let mut edit = Edit::new(&before.subscriptions, self.has_format_4() && before.has_backend_limits());
+        let mut edit = Edit::new(
+            &before.subscriptions,
+            self.has(Gate::BACKEND_SUBSCRIPTION_LIMITS) && before.has_backend_limits(),
+        );
         for filter in &input.removed {
             edit.remove(filter);
         }

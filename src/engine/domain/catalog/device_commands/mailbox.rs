@@ -11,6 +11,7 @@ use super::mailbox_change::{MailboxChange, MailboxStep};
 use crate::domain::address::{CanonicalTopic, TopicClass};
 use crate::domain::catalog::entity::{Device, Resource};
 use crate::domain::catalog::event::{Event, Outcome};
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::queues::spool_table::SpoolItem;
 use crate::domain::catalog::rejection::{Limit, Rejection};
 use crate::domain::catalog::resources::registries::check_count;
@@ -86,7 +87,7 @@ impl Catalog {
     ) -> Result<Outcome, Rejection> {
         match step {
             MailboxStep::Send(mut command) => {
-                if self.has_format_7() {
+                if self.has(Gate::DEFERRED_COMMANDS) {
                     Arc::make_mut(&mut command).order_index = self.stamp.index;
                 }
                 self.accept_command(&device, &command, None, events).map(Outcome::Command)
@@ -94,8 +95,8 @@ impl Catalog {
             MailboxStep::Cancel => {
                 let status = self.require_command(&device, id)?.status;
                 let cancel = |command: &mut MailboxCommand| command.finish(CommandStatus::Canceled, Some(at));
-                let may_cancel =
-                    status == CommandStatus::Waiting || status == CommandStatus::Sent && self.has_format_4();
+                let may_cancel = status == CommandStatus::Waiting
+                    || status == CommandStatus::Sent && self.has(Gate::WITHDRAWAL_OF_SENT_COMMANDS);
                 let canceled = may_cancel.then(|| self.change_command(&device, id, cancel, events)).flatten();
                 canceled.map(Outcome::Command).ok_or(Rejection::NotWaiting { id, status })
             }
@@ -233,13 +234,17 @@ impl Catalog {
     /// The number of finished commands to keep. A device that drains a full mailbox must not evict those commands'
     /// statuses.
     fn done_per_device_max(&self) -> u64 {
-        let quota = if self.has_format_4() { self.limits.commands_per_device_max } else { 0 };
+        let quota =
+            if self.has(Gate::COMMAND_HISTORY_BY_QUOTA) { self.limits.commands_per_device_max } else { 0 };
         quota.max(DONE_PER_DEVICE_MIN)
     }
 
     /// Whether a command is in flight, and must not be sent again once `new` is accepted.
     fn is_superseded(&self, older: &MailboxCommand, new: &MailboxCommand) -> bool {
-        self.has_format_4() && older.carrier.is_some() && !new.key.is_empty() && older.key == new.key
+        self.has(Gate::WITHDRAWAL_OF_SENT_COMMANDS)
+            && older.carrier.is_some()
+            && !new.key.is_empty()
+            && older.key == new.key
     }
 
     /// The device may still acknowledge the superseded commands, so they keep their status for now.

@@ -8,6 +8,7 @@ use rookery_thresholds::Threshold;
 use super::ending_table::DeferredClose;
 use crate::domain::catalog::command::{CloseSession, LogPosition};
 use crate::domain::catalog::event::Event;
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::queues::spool_table::SPOOL_BYTES_MAX;
 use crate::domain::catalog::rejection::Rejection;
 use crate::domain::catalog::state::Catalog;
@@ -54,7 +55,9 @@ impl Catalog {
             || self.endings.closes.contains_key(&session.principal.space());
         // A member of a shared subscription would keep its turns.
         let is_member = |it: &Session| it.subscriptions.iter().any(|(it, _)| split_shared(it).is_some());
-        self.has_format_6() && is_crowded && !self.subscriber_of(session.id).is_some_and(|it| is_member(it))
+        self.has(Gate::PACED_DISCONNECTS)
+            && is_crowded
+            && !self.subscriber_of(session.id).is_some_and(|it| is_member(it))
     }
 
     /// Restores a deferred close from a snapshot.

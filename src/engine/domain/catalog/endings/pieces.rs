@@ -8,6 +8,7 @@ use super::ENDED_AT_ONCE;
 use super::ending_table::{Sweep, SweepScope};
 use crate::domain::catalog::command::{LogPosition, OpenSession};
 use crate::domain::catalog::event::Event;
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::queues::spool_table::SPOOL_BYTES_MAX;
 use crate::domain::catalog::session_state::will_table::WillStage;
 use crate::domain::catalog::state::Catalog;
@@ -83,7 +84,7 @@ impl Catalog {
         position: LogPosition,
         events: &mut Vec<Event>,
     ) {
-        let Some(will) = input.will.as_ref().filter(|_| self.has_format_7()) else { return };
+        let Some(will) = input.will.as_ref().filter(|_| self.has(Gate::WILLS_BEFORE_RETURN)) else { return };
         let earlier = self.wills.on_topic(&input.principal, &will.topic).unwrap_or_default();
         // The wills of the same client ID are settled later, because resuming a session withdraws a delayed will.
         let others = earlier.iter().filter(|it| it.client_id.is_empty() || it.client_id != input.client_id);

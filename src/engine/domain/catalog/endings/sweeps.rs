@@ -7,6 +7,7 @@ use rookery_thresholds::Threshold;
 use super::ENDED_AT_ONCE;
 use super::ending_table::{Sweep, SweepScope};
 use crate::domain::catalog::event::Event;
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::credential::CredentialReference;
 use crate::domain::principal::SpaceId;
@@ -48,8 +49,9 @@ impl Catalog {
         scope: SweepScope,
         events: &mut Vec<Event>,
     ) -> bool {
-        let is_swept =
-            self.has_format_6() && self.endings.sweeps.len() < SWEEPS_MAX.get() && self.is_large(&scope);
+        let is_swept = self.has(Gate::PACED_DISCONNECTS)
+            && self.endings.sweeps.len() < SWEEPS_MAX.get()
+            && self.is_large(&scope);
         if is_swept {
             let sweep = Sweep { since: self.next_stamp(), next: scope.ids().0, scope };
             Arc::make_mut(&mut self.endings.sweeps).push(sweep);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::domain::catalog::clients::message_table::Messages;
 use crate::domain::catalog::device_commands::mailbox_table::Mailboxes;
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::device_command::{CommandId, MailboxCommand};
 use crate::domain::id::DeviceId;
@@ -72,7 +73,7 @@ impl Catalog {
     /// The finished command to delete when all commands together exceed their quota: the oldest one of the folder that
     /// keeps the most bytes of finished commands. Format 3 deletes the oldest one of the cluster.
     pub(in crate::domain::catalog) fn command_to_evict(&self) -> Option<(DeviceId, CommandId)> {
-        if !self.has_format_4() {
+        if !self.has(Gate::FAIR_SHARES) {
             return self.mailboxes.done.first().map(|(_, device, id)| (device.clone(), *id));
         }
         let (folder, _) = self.usage.finished_command_bytes.folders().max_by_key(|(_, bytes)| *bytes)?;

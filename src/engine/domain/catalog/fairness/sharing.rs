@@ -1,5 +1,6 @@
 //! Enforces folder quotas and the fairness rule for the resources that the catalog holds.
 
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::rejection::{Limit, Rejection};
 use crate::domain::catalog::state::Catalog;
 use crate::domain::fairness::{
@@ -105,7 +106,7 @@ impl Catalog {
         resource: SharedResource,
         growth: u64,
     ) -> Result<(), Rejection> {
-        if growth == 0 || !self.has_format_4() {
+        if growth == 0 || !self.has(Gate::FAIR_SHARES) {
             return Ok(());
         }
         let contended =

@@ -14,10 +14,10 @@ impl Catalog {
     pub(super) fn insert_record(&mut self, record: Record) -> Result<(), Rejection> {
         match record {
             Record::Limits(limits) => self.limits = limits,
-            Record::Format4 => self.enter_format_4(),
-            Record::Format5 => self.enter_format_5(),
-            Record::Format6 => self.enter_format_6(),
-            Record::Format7 => self.enter_format_7(),
+            Record::Format4 => self.enter_format(4),
+            Record::Format5 => self.enter_format(5),
+            Record::Format6 => self.enter_format(6),
+            Record::Format7 => self.enter_format(7),
             Record::Quotas(folder, quotas) => drop(self.usage.quotas.insert(folder, quotas)),
             Record::Registry(registry) => {
                 self.check_id_is_free(registry.id.as_str())?;

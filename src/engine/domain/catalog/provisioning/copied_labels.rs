@@ -12,6 +12,7 @@ use smol_str::SmolStr;
 use super::external_table::ExternalRecord;
 use crate::domain::catalog::entity::Device;
 use crate::domain::catalog::event::Event;
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::external_credential::IdentitySource;
 use crate::domain::id::RegistryId;
@@ -38,13 +39,14 @@ impl Catalog {
         edits: &mut LabelClaims,
     ) {
         // A claim that only repeats an operator's label must not take it away from the device's own credentials.
-        let keeps_repeated = is_adopted || self.has_format_6() && !before.may_have_unlisted_copies();
+        let keeps_repeated =
+            is_adopted || self.has(Gate::OPERATOR_LABELS) && !before.may_have_unlisted_copies();
         let mut copied = Vec::new();
         for (key, value) in edits.iter().filter_map(|(key, value)| Some((key, value.as_deref()?))) {
             let is_repeated = current.get(key) == Some(value) && before.copied_labels.get(key) != Some(value);
             if !(keeps_repeated && is_repeated) {
                 copied.push((key.clone(), value.into()));
-            } else if self.has_format_6() {
+            } else if self.has(Gate::OPERATOR_LABELS) {
                 record.label_keys.remove(key);
             }
         }
@@ -60,7 +62,7 @@ impl Catalog {
         }
         record.copied_labels = Labels::from_checked(copied);
         // The flag alone is not worth a log entry for each device of a fleet.
-        record.lists_all_copies |= self.has_format_6() && *record != *before;
+        record.lists_all_copies |= self.has(Gate::OPERATOR_LABELS) && *record != *before;
     }
 
     /// Whether any binding to the registry has this key in `labels_from`.
@@ -127,7 +129,8 @@ impl Catalog {
         after: &Labels,
         is_written: impl Fn(&str) -> bool,
     ) -> Vec<SmolStr> {
-        let Some(record) = self.external_record(&device.id).filter(|_| self.has_format_6()) else {
+        let Some(record) = self.external_record(&device.id).filter(|_| self.has(Gate::OPERATOR_LABELS))
+        else {
             return Vec::new();
         };
         let registry = &device.registry_id;
@@ -137,7 +140,7 @@ impl Catalog {
                 || record.label_keys.contains(key)
                     && self.authenticators().any(|it| it.admission.registry == *registry)
         };
-        if self.has_format_7() && self.has_unknown_copies(record) {
+        if self.has(Gate::RELEASE_OF_UNKNOWN_COPIES) && self.has_unknown_copies(record) {
             // The record cannot tell single labels apart, so the operator must write all of them at once.
             let is_operators = |key: &str| is_written(key) && !is_supplied(key);
             let are_all_written = after.iter().all(|(key, _)| is_operators(key));

@@ -7,6 +7,7 @@ use super::operation::{OperationResponse, Removal, RemovedPassword};
 use super::put_result::{Difference, PutResult};
 use crate::domain::catalog::command::Change;
 use crate::domain::catalog::entity::Owner;
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::credential::Fingerprint;
 use crate::domain::id::PasswordId;
@@ -46,7 +47,7 @@ impl Catalog {
         removes_certificate: impl Fn(&Fingerprint) -> bool,
         removes_password: impl Fn(&PasswordId) -> bool,
     ) -> Option<Removal> {
-        if !self.has_format_7() {
+        if !self.has(Gate::REMOVAL_RECORDS) {
             return None;
         }
         let principal = self.principal(owner.id())?;

@@ -8,6 +8,7 @@ use super::registries::check_count;
 use crate::domain::catalog::command::{NewToken, TokenCondition};
 use crate::domain::catalog::entity::Resource;
 use crate::domain::catalog::event::Event;
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::queries::listing::ALL;
 use crate::domain::catalog::rejection::{Limit, Rejection};
 use crate::domain::catalog::state::{Catalog, not_found};
@@ -95,7 +96,7 @@ impl Catalog {
         let (count, max) = (self.tokens.len() - self.login_count(), self.limits.tokens_max);
         let excess = (count as u64 + 1).saturating_sub(max) as usize;
         let mut expired = Vec::new();
-        if excess > 0 && self.has_format_6() {
+        if excess > 0 && self.has(Gate::EXPIRED_TOKEN_EVICTION) {
             let all = self.tokens.values().filter(|token| !token.is_login() && token.has_expired(now));
             expired.extend(all.map(|token| (token.expires_at, token.id.clone())));
             expired.sort_unstable();

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use crate::domain::catalog::entity::Device;
 use crate::domain::catalog::event::Event;
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::device_command::{CommandId, MailboxCommand};
 use crate::domain::id::{DeviceId, RegistryId};
@@ -20,7 +21,7 @@ use crate::domain::timestamp::Timestamp;
 impl Catalog {
     /// Whether a change to a mailbox can concern a rollout. False in most clusters most of the time.
     pub(super) fn tracks_rollout_commands(&self) -> bool {
-        self.has_format_7() && !self.rollouts.busy_registries.is_empty()
+        self.has(Gate::DEFERRED_COMMANDS) && !self.rollouts.busy_registries.is_empty()
     }
 
     /// The unfinished bulk commands of a registry, oldest first. None before format 7.
@@ -28,7 +29,7 @@ impl Catalog {
         &self,
         registry: &RegistryId,
     ) -> impl Iterator<Item = &Arc<Rollout>> + use<'_> {
-        let is_tracked = self.has_format_7() && self.has_unfinished_rollout(registry);
+        let is_tracked = self.has(Gate::DEFERRED_COMMANDS) && self.has_unfinished_rollout(registry);
         let all = if is_tracked { self.rollouts.of(registry) } else { &[] };
         all.iter().filter(|it| !it.state.is_finished() && it.is_bulk_command())
     }

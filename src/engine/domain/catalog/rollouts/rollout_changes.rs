@@ -8,6 +8,7 @@ use crate::domain::catalog::command::LogPosition;
 use crate::domain::catalog::device_commands::mailbox_change::{MailboxChange, MailboxStep};
 use crate::domain::catalog::entity::{Device, Resource};
 use crate::domain::catalog::event::{Event, Outcome};
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::rejection::{Limit, Rejection};
 use crate::domain::catalog::resources::registries::check_count;
 use crate::domain::catalog::state::{Catalog, not_found};
@@ -67,11 +68,11 @@ impl Catalog {
             _ => Rollout::clone(self.require_rollout(&registry, &name)?),
         };
         let (state, mut receivers) = (rollout.state, Vec::new());
-        let is_holdable = self.has_format_7() && rollout.is_bulk_command();
+        let is_holdable = self.has(Gate::HELD_BULK_COMMANDS) && rollout.is_bulk_command();
         match action {
             // An archived rollout gives up its name, and the new rollout must come last.
             RolloutAction::Create(_) => {
-                rollout.created_index = if self.has_format_7() { position.index } else { 0 };
+                rollout.created_index = if self.has(Gate::DEFERRED_COMMANDS) { position.index } else { 0 };
                 self.change_rollouts_of(&registry, |all| all.retain(|it| it.name != name))
             }
             RolloutAction::Steps { id, .. } if id != rollout.id || state.is_finished() => {
@@ -189,7 +190,7 @@ impl Catalog {
     /// Removes the records that unfinished rollouts have of a deleted device, when its ID is used again. The new device
     /// is then pending like any other.
     pub(in crate::domain::catalog) fn forget_predecessor(&mut self, device: &Device) {
-        if !self.has_format_6() || !self.has_unfinished_rollout(&device.registry_id) {
+        if !self.has(Gate::REUSED_DEVICE_IDS) || !self.has_unfinished_rollout(&device.registry_id) {
             return;
         }
         let open = self.rollouts_of(&device.registry_id).iter().filter(|it| !it.state.is_finished());

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::fairness::is_contended;
 use crate::domain::id::RegistryId;
@@ -30,7 +31,9 @@ impl Catalog {
         let (mut older_patches, mut found) = (Vec::<&Rollout>::new(), Vec::new());
         for rollout in all {
             if !rollout.state.is_finished() {
-                if self.has_format_6() && matches!(rollout.spec.payload, RolloutPayload::Patch { .. }) {
+                if self.has(Gate::ROLLOUT_ARCHIVE)
+                    && matches!(rollout.spec.payload, RolloutPayload::Patch { .. })
+                {
                     older_patches.push(rollout);
                 }
                 continue;
@@ -49,7 +52,7 @@ impl Catalog {
     }
 
     fn is_worth_archiving(&self, rollout: &Rollout) -> bool {
-        self.has_format_6() && !rollout.is_unnamed() && !rollout.records.is_archived()
+        self.has(Gate::ROLLOUT_ARCHIVE) && !rollout.is_unnamed() && !rollout.records.is_archived()
     }
 
     /// Archives a rollout, or removes it.
@@ -122,7 +125,7 @@ impl Catalog {
 
     /// The first of [`Self::expendable_records`], in the registry that has the most. `None` before format 7.
     fn bulk_change_to_discard(&self) -> Option<Arc<Rollout>> {
-        let registries = self.rollouts.registries().filter(|_| self.has_format_7());
+        let registries = self.rollouts.registries().filter(|_| self.has(Gate::EXPENDABLE_RECORDS));
         let expendable = registries.map(|registry| self.expendable_records(registry));
         let most = expendable.max_by_key(|all| all.iter().map(|(_, count)| count).sum::<u64>())?;
         most.first().map(|(rollout, _)| Arc::clone(rollout))

@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use crate::domain::catalog::command::{LogPosition, SetPermanent};
 use crate::domain::catalog::event::Event;
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::rejection::{Limit, Rejection};
 use crate::domain::catalog::state::Catalog;
 use crate::domain::device_command::{CommandId, CommandStatus};
@@ -75,7 +76,7 @@ impl Catalog {
                     rollout.bulk.applied_at = Some(at);
                     rollout.bulk.has_deferred = rollout.pending.devices > 0;
                 }
-                RolloutStep::Applied if self.has_format_7() => {
+                RolloutStep::Applied if self.has(Gate::DEFERRED_COMMANDS) => {
                     rollout.bulk.has_deferred &= rollout.pending.devices > 0;
                 }
                 RolloutStep::Baseline { device, steady_s } => {
@@ -98,7 +99,7 @@ impl Catalog {
 
     /// Whether each start gives a device a record, whether or not its mailbox has room.
     fn queues_commands(&self, rollout: &Rollout) -> bool {
-        self.has_format_7() && rollout.is_bulk_command()
+        self.has(Gate::DEFERRED_COMMANDS) && rollout.is_bulk_command()
     }
 
     fn may_start(&self, rollout: &Rollout, device: &DeviceId, start: &DeviceStart) -> bool {
@@ -167,7 +168,7 @@ impl Catalog {
     /// leader corrects this with [`RolloutStep::Baseline`].
     fn steady_s(&self, rollout: &Rollout, device: &DeviceId, at: Timestamp) -> u32 {
         let watch_s = rollout.spec.watch_s;
-        let device = self.devices.get(device).filter(|_| self.has_format_6() && watch_s > 0);
+        let device = self.devices.get(device).filter(|_| self.has(Gate::STEADY_CONNECTIONS) && watch_s > 0);
         let Some(device) = device else { return 0 };
         let active_at = self.monitoring(&device.id).and_then(|it| it.last_online_time);
         let opened_at = self.connections_of(device).map(|it| it.opened_at).min();
@@ -229,7 +230,7 @@ impl Catalog {
         events: &mut Vec<Event>,
     ) {
         let is_late_failure = (from, to) == (RolloutStatus::Succeeded, RolloutStatus::Reported)
-            && self.has_format_6()
+            && self.has(Gate::LATE_FAILURES)
             && rollout.rechecks_successes();
         let record = rollout
             .records

@@ -5,6 +5,7 @@
 
 use super::shared_subscription_table::SharedSubscription;
 use crate::domain::catalog::event::Event;
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::rejection::Limit;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::device_type::DeviceType;
@@ -72,7 +73,7 @@ impl Catalog {
     /// The offline member that makes room in a full shared subscription. A member with only shared subscriptions has no
     /// messages of its own, and goes first.
     pub(super) fn member_to_displace(&self, group: &SharedSubscription) -> Option<SessionId> {
-        let offline = group.members.iter().filter(|_| self.has_format_4()).filter_map(|id| {
+        let offline = group.members.iter().filter(|_| self.has(Gate::MEMBER_DISPLACEMENT)).filter_map(|id| {
             let state = self.persistence(*id).filter(|it| it.connection.is_none())?;
             let has_own = self.session(*id)?.subscriptions.iter().any(|(it, _)| split_shared(it).is_none());
             Some((has_own, state.left_at.is_none(), state.left_at, *id))

@@ -12,6 +12,7 @@ use crate::domain::catalog::command::{LogPosition, OpenSession, SessionRequest};
 use crate::domain::catalog::endings::ENDED_AT_ONCE;
 use crate::domain::catalog::entity::Resource;
 use crate::domain::catalog::event::Event;
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::queries::query::owner_of;
 use crate::domain::catalog::rejection::Rejection;
 use crate::domain::catalog::state::{Catalog, not_found};
@@ -85,7 +86,8 @@ impl Catalog {
         self.advance_expiry_caps();
         self.advance_label_index();
         self.end_next_piece(Some((position, now)), events);
-        let mut wills_left = if self.has_format_6() { ENDED_AT_ONCE.get() } else { TICK_ITEMS_MAX.get() };
+        let mut wills_left =
+            if self.has(Gate::PACED_DISCONNECTS) { ENDED_AT_ONCE.get() } else { TICK_ITEMS_MAX.get() };
         let mut expired = 0;
         for _ in 0..TICK_ITEMS_MAX.get() {
             // Last wills come first, because subscribers are waiting. A failed node also leaves many sessions that only
@@ -100,7 +102,7 @@ impl Catalog {
                 if self.has_expired(id, now) {
                     self.end_persistent(id, CloseCause::Closed, events);
                     expired += 1;
-                    if expired == EXPIRED_AT_ONCE.get() && self.has_format_5() {
+                    if expired == EXPIRED_AT_ONCE.get() && self.has(Gate::PACED_EXPIRY) {
                         break;
                     }
                 } else {

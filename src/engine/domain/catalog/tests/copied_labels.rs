@@ -49,7 +49,7 @@ fn authenticator() -> HttpAuthenticator {
 fn with_authenticator(has_format_6: bool) -> Fixture {
     let mut fixture = Fixture::new();
     if has_format_6 {
-        fixture.catalog.enter_format_6();
+        fixture.catalog.enter_format(6);
     }
     fixture
         .apply(Command::ChangeIdentity(IdentityChange::PutAuthenticator(Arc::new(authenticator()))))
@@ -142,7 +142,7 @@ fn a_repeated_label_is_a_copy_only_if_it_may_come_from_format_4() {
 
     let mut upgraded = with_authenticator(false);
     connect(&mut upgraded, Some("riga"), true);
-    upgraded.catalog.enter_format_6();
+    upgraded.catalog.enter_format(6);
     connect(&mut upgraded, Some("riga"), false);
     assert!(!is_granted(&upgraded));
 }
@@ -179,8 +179,7 @@ fn upgraded_with_issuer() -> Fixture {
     let change = ProvisioningChange::AdmitExternal(Box::new(applicant));
     fixture.apply(Command::ChangeOnboarding(RegistryId::new("r"), change)).unwrap();
     edit(&mut fixture, "tier", Some("gold"));
-    fixture.catalog.enter_format_6();
-    fixture.catalog.enter_format_7();
+    fixture.catalog.enter_format(7);
     fixture
 }
 

@@ -94,7 +94,7 @@ fn a_new_token_replaces_the_token_that_expired_first() {
     }
     assert_eq!(fixture.apply(create_at(50, 901)).err(), too_many, "a log of format 5 replays unchanged");
 
-    fixture.catalog.enter_format_6();
+    fixture.catalog.enter_format(6);
     assert_eq!(fixture.apply(create_at(5, 901)).err(), too_many);
     fixture.apply(create_at(50, 901)).unwrap();
     assert_eq!([10, 20, 900, 901].map(|number| exists(&fixture, number)), [false, true, true, true]);

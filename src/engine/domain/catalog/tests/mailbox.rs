@@ -139,7 +139,7 @@ fn sent_commands_are_replaced_and_canceled_from_format_4_on() {
     for (has_format_4, status) in [(false, CommandStatus::Waiting), (true, CommandStatus::Canceled)] {
         let mut fixture = fixture();
         if has_format_4 {
-            fixture.catalog.enter_format_4();
+            fixture.catalog.enter_format(4);
         }
         fixture.listen(id(1, 0), "a", QoS::AtLeastOnce);
         (1..=3).for_each(|number| fixture.take(send_with(number, "valve", 0)));
@@ -156,7 +156,7 @@ fn sent_commands_are_replaced_and_canceled_from_format_4_on() {
 #[test]
 fn only_a_command_that_was_written_uses_up_an_attempt() {
     let mut fixture = fixture();
-    fixture.catalog.enter_format_4();
+    fixture.catalog.enter_format(4);
     fixture.listen(id(1, 0), "a", QoS::AtLeastOnce);
     (1..=3).for_each(|number| fixture.take(send_with(number, "", 1)));
     fixture.take(report(1, 2, MailboxStep::Skipped(id(1, 0))));

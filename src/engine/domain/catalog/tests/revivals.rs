@@ -10,7 +10,7 @@ use crate::domain::timestamp::Timestamp;
 
 fn fixture() -> Fixture {
     let mut fixture = Fixture::new();
-    fixture.catalog.enter_format_7();
+    fixture.catalog.enter_format(7);
     fixture
 }
 

@@ -66,7 +66,7 @@ impl Fixture {
     /// Registry `r` also has the devices `e0` to `e9`, and the rollout `a`.
     fn with_rollout(spec: RolloutSpec) -> Self {
         let mut fixture = Self::new();
-        fixture.catalog.enter_format_4();
+        fixture.catalog.enter_format(4);
         for number in 0..10 {
             fixture.done(Change::CreateDevice(device(&format!("e{number}"), "r")));
         }
@@ -237,7 +237,7 @@ fn bulk_command(key: &str) -> RolloutSpec {
 impl Fixture {
     fn with_format_6(spec: RolloutSpec) -> Self {
         let mut fixture = Self::with_rollout(spec);
-        fixture.catalog.enter_format_6();
+        fixture.catalog.enter_format(6);
         fixture
     }
 
@@ -268,7 +268,7 @@ fn a_success_can_still_fail_until_the_last_wave_opens() {
     fixture.steps(["e0", "e1"].map(patch));
     fixture.steps(["e0", "e1"].map(|it| finish(it, RolloutStatus::Succeeded)));
     assert_eq!(fixture.steps([advance(), late("e0")]).state, RolloutState::PausedForApproval, "format 5");
-    fixture.catalog.enter_format_6();
+    fixture.catalog.enter_format(6);
     assert_eq!(fixture.steps([late("e0")]).state, RolloutState::PausedForFailures);
     fixture.act("a", RolloutAction::Resume { accept_failures: true }).unwrap();
     assert_eq!(fixture.steps([advance()]).state, RolloutState::PausedForApproval);

@@ -144,7 +144,7 @@ fn a_full_group_displaces_an_offline_member_from_format_4_on() {
     assert!((3..SHARED_SUBSCRIPTION_MEMBERS_MAX).all(|_| joins(&mut fixture)));
     assert!(!joins(&mut fixture));
 
-    fixture.catalog.enter_format_4();
+    fixture.catalog.enter_format(4);
     for left in [[true, false, true], [true, false, false], [false; 3]] {
         assert!(joins(&mut fixture));
         assert_eq!(former.map(|session| fixture.lasts(session)), left);

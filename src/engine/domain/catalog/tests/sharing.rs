@@ -34,7 +34,7 @@ fn format_3_teams(names: &[&str]) -> Fixture {
 
 fn teams(names: &[&str]) -> Fixture {
     let mut fixture = format_3_teams(names);
-    fixture.catalog.enter_format_4();
+    fixture.catalog.enter_format(4);
     fixture
 }
 
@@ -98,7 +98,7 @@ fn from_format_5_on_a_small_update_is_exempt_from_the_fair_share_but_not_from_qu
     let refused = |limit, max| Err(Rejection::TooMany { limit, max });
     let over_share = refused(Limit::FairShare(StoredBytes), LIMIT);
     assert_eq!(store(&mut fixture, "a1", 0, 2000), over_share);
-    fixture.catalog.enter_format_5();
+    fixture.catalog.enter_format(5);
     assert_eq!(store(&mut fixture, "a1", 0, 2000), Ok(()));
     assert_eq!(store(&mut fixture, "a1", 0, 2001), Ok(()));
     // A large step, a new topic, and a large message.

@@ -32,7 +32,7 @@ struct Plant {
 impl Plant {
     fn new(setting: &str) -> Self {
         let mut fixture = fixture();
-        fixture.catalog.enter_format_7();
+        fixture.catalog.enter_format(7);
         let mut plant =
             Self { fixture, elapsed_s: 0, step_s: 0, has_previous_round: false, seen: Vec::new() };
         plant.set(setting);

@@ -136,7 +136,7 @@ fn a_lowered_limit_blocks_only_growth_from_format_4_on() {
     fixture.apply(Command::SetLimits(limits)).expect("allowed");
     let full = Err(Rejection::TooMany { limit: Limit::PermanentBytes, max: 100 });
     assert_eq!(fixture.set_permanent("$devices/d1/state", "new"), full, "as nodes of 0.3.0 decide");
-    fixture.catalog.enter_format_4();
+    fixture.catalog.enter_format(4);
     fixture.set_permanent("$devices/d1/state", "new").expect("the same size");
     assert_eq!(fixture.set_permanent("$devices/d1/state", "larger"), full);
 }

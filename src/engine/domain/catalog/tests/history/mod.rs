@@ -156,13 +156,7 @@ impl Generator {
         }
         let index = self.next_index();
         self.catalog.enter(self.term, index);
-        let switches = [
-            Catalog::enter_format_4,
-            Catalog::enter_format_5,
-            Catalog::enter_format_6,
-            Catalog::enter_format_7,
-        ];
-        switches.iter().take(self.format as usize - 3).for_each(|switch| switch(&mut self.catalog));
+        self.catalog.enter_format(self.format);
         for (offset, command) in (0..).zip(&commands) {
             // Rejections are part of the history.
             let _ = self.catalog.apply(LogPosition { index, offset }, command.clone(), &mut Vec::new());

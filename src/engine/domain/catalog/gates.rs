@@ -1,0 +1,113 @@
+//! The table of format gates: rules that changed the effect of an existing catalog command.
+//!
+//! An old log must replay with the old rules, and during an upgrade, nodes of two releases apply the same log. So each
+//! rule stays off until the catalog has applied a command of the rule's format, and the code for the old rule stays
+//! too. Ask with `Catalog::has`. Anything that only the proposer must check is a `Feature` of the store instead.
+
+/// A rule that the catalog follows from a certain data format on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Gate {
+    /// The first format with the rule.
+    pub(super) format: u32,
+}
+
+/// Earlier formats all have the same rules, so the catalog and its snapshots do not tell them apart.
+pub(super) const FIRST_GATED_FORMAT: u32 = 4;
+
+impl Gate {
+    const fn since(format: u32) -> Self {
+        Self { format }
+    }
+}
+
+/// Format 4, release 0.4.0.
+impl Gate {
+    /// Limits of stored messages reject only growth.
+    /// Before: a lowered limit also rejected a replacement that was no larger.
+    pub const STORED_LIMITS_ON_GROWTH: Self = Self::since(4);
+    /// A backend's subscriptions have their own size limit.
+    /// Before: backends had the limit of devices.
+    pub const BACKEND_SUBSCRIPTION_LIMITS: Self = Self::since(4);
+    /// A command in flight can be canceled, or replaced by its key.
+    /// Before: only an unsent command could.
+    pub const WITHDRAWAL_OF_SENT_COMMANDS: Self = Self::since(4);
+    /// A device keeps at least as many finished commands as its mailbox holds.
+    /// Before: a fixed number.
+    pub const COMMAND_HISTORY_BY_QUOTA: Self = Self::since(4);
+    /// Fair shares and folder quotas apply, and the largest folder loses finished commands first.
+    /// Before: only cluster-wide quotas applied, and the cluster's oldest finished command was deleted.
+    pub const FAIR_SHARES: Self = Self::since(4);
+    /// A full shared subscription drops an offline member for a new one.
+    /// Before: the new member was rejected.
+    pub const MEMBER_DISPLACEMENT: Self = Self::since(4);
+}
+
+/// Format 5, release 0.5.0.
+impl Gate {
+    /// A small update of a stored message is exempt from the fair share.
+    /// Before: any growth above the share was rejected.
+    pub const SMALL_UPDATES: Self = Self::since(5);
+    /// A tick expires only a few sessions.
+    /// Before: as many as the tick's item limit allowed.
+    pub const PACED_EXPIRY: Self = Self::since(5);
+}
+
+/// Format 6, release 0.6.0.
+impl Gate {
+    /// A mass disconnect ends sessions and publishes last wills in pieces.
+    /// Before: one log entry ended all sessions.
+    pub const PACED_DISCONNECTS: Self = Self::since(6);
+    /// A label that an operator has written stays the operator's, even if a claim repeats its value.
+    /// Before: the label counted as a copy of the claim, except on an adopted device.
+    pub const OPERATOR_LABELS: Self = Self::since(6);
+    /// At the quota, a new API token replaces an expired one.
+    /// Before: the new token was rejected.
+    pub const EXPIRED_TOKEN_EVICTION: Self = Self::since(6);
+    /// A device that reuses an ID is pending in unfinished rollouts.
+    /// Before: the deleted device's records stayed.
+    pub const REUSED_DEVICE_IDS: Self = Self::since(6);
+    /// Old rollouts are archived, and keep their records while an older patch needs them.
+    /// Before: old rollouts were deleted.
+    pub const ROLLOUT_ARCHIVE: Self = Self::since(6);
+    /// A watched device must stay connected for a time that depends on its earlier connection.
+    /// Before: no such time was recorded.
+    pub const STEADY_CONNECTIONS: Self = Self::since(6);
+    /// A device that has succeeded in a rollout can still report a failure.
+    /// Before: success was final.
+    pub const LATE_FAILURES: Self = Self::since(6);
+    /// A rollout records that a device's command was replaced.
+    /// Before: the device failed with an error.
+    pub const REPLACED_STATUS: Self = Self::since(6);
+}
+
+/// Format 7, release 0.7.0.
+impl Gate {
+    /// A client's pending last will is published before its next connection opens, whatever its client ID.
+    /// Before: the will could overwrite the new connection's status.
+    pub const WILLS_BEFORE_RETURN: Self = Self::since(7);
+    /// Writing all labels makes them the operator's, where format 4 did not record which were copies of claims.
+    /// Before: only recorded copies could be taken over.
+    pub const RELEASE_OF_UNKNOWN_COPIES: Self = Self::since(7);
+    /// An operation records the name and credentials of what it deletes.
+    /// Before: only the ID.
+    pub const REMOVAL_RECORDS: Self = Self::since(7);
+    /// The catalog records each device whose mailbox has no room for a bulk command, and queues or replaces that
+    /// command in log order.
+    /// Before: the leader checked the quotas, only counted such devices, and found them again by scanning.
+    pub const DEFERRED_COMMANDS: Self = Self::since(7);
+    /// Pausing a bulk command holds its unsent copies.
+    /// Before: copies that were already in mailboxes were sent.
+    pub const HELD_BULK_COMMANDS: Self = Self::since(7);
+    /// At the quota of rollout records, bulk changes give up their records first.
+    /// Before: bulk changes were treated like other rollouts.
+    pub const EXPENDABLE_RECORDS: Self = Self::since(7);
+    /// A rollout records a device that has taken a newer change.
+    /// Before: the device was left out without a record.
+    pub const OVERRIDDEN_DEVICES: Self = Self::since(7);
+    /// The leader sets how long a watched device must stay connected, from the connections that it judges.
+    /// Before: the catalog used the device's oldest connection.
+    pub const LEADER_BASELINES: Self = Self::since(7);
+    /// Every rollout selector sees a device's type.
+    /// Before: `device["type"]` was a missing key.
+    pub const DEVICE_TYPE_IN_SELECTORS: Self = Self::since(7);
+}
