@@ -7,10 +7,10 @@ from pathlib import Path
 
 from .jobs import ROOT, Job, Result
 
-VERSION = "0.6.0"
-COMMIT = "8b28d66"
+VERSION = "0.7.0"
+COMMIT = "ce258c6"
 # The newest data format that it writes.
-FORMAT = 6
+FORMAT = 7
 BINARY = ROOT / "tests/.cache" / f"rookery-{VERSION}"
 
 

@@ -15,6 +15,8 @@ pub const FORMAT_5: u32 = 5;
 pub const FORMAT_6: u32 = 6;
 /// The format of release 0.7.0.
 pub const FORMAT_7: u32 = 7;
+/// The format of release 0.8.0.
+pub const FORMAT_8: u32 = 8;
 
 /// Something that the cluster can use only from a certain data format on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

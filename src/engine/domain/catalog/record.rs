@@ -54,6 +54,8 @@ pub enum Record {
     Format6,
     /// Commands are applied by the rules of format 7.
     Format7,
+    /// Commands are applied by the rules of format 8.
+    Format8,
     /// The quotas of a folder.
     Quotas(FolderId, FolderQuotas),
     Registry(Arc<Registry>),
@@ -214,6 +216,7 @@ impl Catalog {
             .chain((self.format >= 5).then_some(Record::Format5))
             .chain((self.format >= 6).then_some(Record::Format6))
             .chain((self.format >= 7).then_some(Record::Format7))
+            .chain((self.format >= 8).then_some(Record::Format8))
             .chain(self.folder_quotas().map(|(folder, it)| Record::Quotas(folder.clone(), it.clone())))
             .chain(self.registries.values().cloned().map(Record::Registry))
             .chain(self.devices.values().cloned().map(Record::Device))
