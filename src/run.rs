@@ -29,6 +29,9 @@ const EXIT_CONFIGURATION: u8 = 78;
 /// Runs the command line. `release` is the version and data formats that a node announces.
 pub fn main(release: &Release) -> ExitCode {
     let command_line = Cli::from_command_line();
+    if matches!(&command_line.command, CliCommand::Serve(arguments) if arguments.exit_with_demo) {
+        demo::exit_with_demo();
+    }
     match &command_line.command {
         CliCommand::Serve(arguments) => match config::load(&sources(arguments)) {
             Ok(config) => match system().block_on(serve(&config, release, arguments.log_only)) {

@@ -124,7 +124,7 @@ fn mqtt_server(arguments: &ClientArguments) -> String {
 }
 
 /// Quotes a word for a POSIX shell, if necessary.
-pub(super) fn quoted(word: &str) -> String {
+pub fn quoted(word: &str) -> String {
     let is_plain = |character: char| character.is_ascii_alphanumeric() || "-_./:,=@%+".contains(character);
     match !word.is_empty() && word.chars().all(is_plain) {
         true => word.to_owned(),

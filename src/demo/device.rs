@@ -4,7 +4,6 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use rookery_cli::arguments::ClientArguments;
 use rookery_cli::arguments::mqtt::MqttConnection;
 use rookery_cli::mqtt::connection::MqttSession;
 use rookery_engine::mqtt::client_side::encode_pingreq;
@@ -12,7 +11,8 @@ use serde_json::{Map, Value as Json};
 use tokio::time::{Instant, timeout_at};
 
 use super::DemoError;
-use super::story::{Incoming, WAIT_MAX, acknowledge, now, open, publish_packet, subscribe_packet};
+use super::site::DemoSite;
+use super::story::{Incoming, WAIT_MAX, acknowledge, now, publish_packet, subscribe_packet};
 
 const CONFIG: &str = "$me/device/config";
 const COMMANDS: &str = "$me/device/commands/";
@@ -80,11 +80,11 @@ pub struct AwakeDevice<'memory> {
 impl<'memory> AwakeDevice<'memory> {
     /// Connects, and subscribes to its config and commands.
     pub async fn wake(
-        client: &ClientArguments,
+        site: &DemoSite,
         connection: &MqttConnection,
         memory: &'memory mut DeviceMemory,
     ) -> Result<Self, DemoError> {
-        let mut device = Self { memory, session: open(client, connection).await?, inbox: VecDeque::new() };
+        let mut device = Self { memory, session: site.open(connection).await?, inbox: VecDeque::new() };
         for filter in [CONFIG, &format!("{COMMANDS}#")] {
             device.exchange(&subscribe_packet(&device.session, filter)?, "SUBACK").await?;
         }

@@ -1,21 +1,18 @@
 //! Background activity that fills the console's charts: sensors send telemetry, one device sleeps, a backend connects
 //! periodically, and several devices are offline for different reasons.
 
-use std::net::SocketAddr;
-use std::path::Path;
 use std::time::Duration;
 
 use futures::future::join_all;
-use rookery_cli::arguments::ClientArguments;
 use rookery_cli::arguments::mqtt::MqttConnection;
 use rookery_cli::client::Client;
-use rookery_engine::verify::generate;
 use serde_json::json;
 use tokio::time::{sleep, timeout_at};
 
 use super::device::{AwakeDevice, DeviceMemory};
 use super::fleet::{DemoFleet, self_signed};
-use super::story::{Incoming, acknowledge, certificate, login, now, open, publish, subscribe};
+use super::site::DemoSite;
+use super::story::{Incoming, acknowledge, certificate, login, now, publish, subscribe};
 use super::{DemoError, silence};
 
 /// Each sensor's name, area, measured quantity and mean value.
@@ -48,50 +45,62 @@ const ARCHIVE_TURNS: [Duration; 2] = [Duration::from_secs(40), Duration::from_se
 /// Reconnect delay for sensors and for the device with an unregistered certificate.
 const RETRY: Duration = Duration::from_secs(25);
 
-/// Creates the devices and runs them until the future is dropped.
-pub async fn run(
-    client: &ClientArguments,
-    mqtts: SocketAddr,
-    fleet: &DemoFleet,
-    sprinkler: DeviceMemory,
-) -> Result<(), DemoError> {
-    let mut api = Client::new(client)?;
-    let mut sensors = Vec::new();
-    for (number, (name, area, measures, value)) in (0..).zip(SENSORS) {
-        let connection = add(&mut api, fleet, mqtts, name, area).await?;
-        sensors.push(async move {
+/// Reconnect delay for sensors in a cluster, where they move to another node while theirs is down.
+const CLUSTER_RETRY: Duration = Duration::from_secs(2);
+
+/// The connection settings of the devices that keep running.
+pub struct BackgroundFleet {
+    /// In the order of [`SENSORS`].
+    sensors: Vec<MqttConnection>,
+    pub boiler: MqttConnection,
+    unregistered: MqttConnection,
+}
+
+impl BackgroundFleet {
+    /// Creates the devices.
+    pub async fn create(site: &DemoSite, fleet: &DemoFleet) -> Result<Self, DemoError> {
+        let (mut api, mut sensors) = (site.api()?, Vec::new());
+        for (name, area, ..) in SENSORS {
+            sensors.push(add(&mut api, fleet, name, area).await?);
+        }
+        let boiler = add(&mut api, fleet, silence::DEVICE, silence::AREA).await?;
+        silence::set_threshold(&mut api, fleet).await?;
+        offline(site, &mut api, fleet).await?;
+        let (unknown, key, _) = self_signed(&site.data_dir, "from-the-shelf")?;
+        Ok(Self { sensors, boiler, unregistered: certificate(&unknown, &key) })
+    }
+
+    /// Runs the devices until the future is dropped, whatever the user does to them or to the nodes.
+    pub async fn run(&self, site: &DemoSite, fleet: &DemoFleet, sprinkler: DeviceMemory) {
+        let retry = if site.is_cluster() { CLUSTER_RETRY } else { RETRY };
+        let sensors = (0..).zip(SENSORS).zip(&self.sensors);
+        let sensors = sensors.map(|((number, (.., measures, value)), connection)| async move {
             sleep(ARRIVAL * number).await;
-            // Keep reconnecting, because the user may disable or disconnect the sensor.
             let mut memory = DeviceMemory::new(INTERVAL_S, 0.0);
             loop {
-                let _ = measure(client, &connection, &mut memory, (measures, value), number).await;
-                sleep(RETRY).await;
+                let _ = measure(site, connection, &mut memory, (measures, value), number).await;
+                sleep(retry).await;
             }
         });
+        tokio::join!(
+            join_all(sensors),
+            wake_and_sleep(site, login(&fleet.sprinkler, &fleet.sprinkler_password), sprinkler),
+            archive(site, fleet),
+            silence::run(site, &self.boiler, retry),
+            retry_unregistered(site, &self.unregistered),
+        );
     }
-    let waking = wake_and_sleep(client, login(mqtts, &fleet.sprinkler, &fleet.sprinkler_password), sprinkler);
-    let others = async {
-        tokio::join!(join_all(sensors), waking, archive(client, mqtts, fleet));
-        Ok(())
-    };
-    let boiler = add(&mut api, fleet, mqtts, silence::DEVICE, silence::AREA).await?;
-    let falling_silent = Box::pin(silence::run(client, fleet, &boiler));
-    tokio::try_join!(others, falling_silent, offline(client, &mut api, fleet, mqtts)).map(drop)
 }
 
 /// Creates a device with a password, and returns its connection settings.
 async fn add(
     api: &mut Client,
     fleet: &DemoFleet,
-    mqtts: SocketAddr,
     name: &str,
     area: &str,
 ) -> Result<MqttConnection, DemoError> {
-    let password = generate::password();
-    api.sends_generated_passwords = true;
-    let labels = json!({ "area": area });
-    let id = fleet.add_device(api, json!({ "name": name, "labels": labels, "password": &*password })).await?;
-    Ok(login(mqtts, &id, &password))
+    let (id, password) = fleet.add_device(api, name, json!({ "area": area })).await?;
+    Ok(login(&id, &password))
 }
 
 /// A value that oscillates within 3% of `around`.
@@ -101,13 +110,13 @@ fn wander(around: f64, step: u32) -> f64 {
 
 /// Sends the values of the sensor with this number, for as long as it is connected.
 async fn measure(
-    client: &ClientArguments,
+    site: &DemoSite,
     connection: &MqttConnection,
     memory: &mut DeviceMemory,
     (measures, around): (&str, f64),
     number: u32,
 ) -> Result<(), DemoError> {
-    let mut sensor = AwakeDevice::wake(client, connection, memory).await?;
+    let mut sensor = AwakeDevice::wake(site, connection, memory).await?;
     let usual_temperature = if measures == "temperature" { around } else { 18.0 + f64::from(number) };
     for step in 0_u32.. {
         let (payload, began) = (format!("{{\"{measures}\": {:.1}}}", wander(around, step)), now());
@@ -122,13 +131,13 @@ async fn measure(
 }
 
 /// Runs the sprinkler's cycle: sleep, connect, report, handle messages, disconnect.
-async fn wake_and_sleep(client: &ClientArguments, connection: MqttConnection, mut memory: DeviceMemory) {
+async fn wake_and_sleep(site: &DemoSite, connection: MqttConnection, mut memory: DeviceMemory) {
     let usual_temperature = memory.temperature;
     for step in 0_u32.. {
         sleep(Duration::from_secs(memory.interval_s)).await;
         memory.temperature = wander(usual_temperature, step);
         let awake = async {
-            let mut sprinkler = AwakeDevice::wake(client, &connection, &mut memory).await?;
+            let mut sprinkler = AwakeDevice::wake(site, &connection, &mut memory).await?;
             let reading = format!("{{\"temperature\": {:.1}}}", sprinkler.memory.temperature);
             sprinkler.publish("$me/device/events/temperature", &reading).await?;
             sprinkler.report().await?;
@@ -140,15 +149,15 @@ async fn wake_and_sleep(client: &ClientArguments, connection: MqttConnection, mu
 }
 
 /// A backend with a persistent session that periodically fetches queued telemetry.
-async fn archive(client: &ClientArguments, mqtts: SocketAddr, fleet: &DemoFleet) {
+async fn archive(site: &DemoSite, fleet: &DemoFleet) {
     let connection = MqttConnection {
         client_id: Some("archive".into()),
         persistent: true,
-        ..login(mqtts, &fleet.registry, &fleet.registry_password)
+        ..login(&fleet.registry, &fleet.registry_password)
     };
     let [offline_time, connected] = ARCHIVE_TURNS;
     let fetch = async |is_first: bool| -> Result<(), DemoError> {
-        let mut session = open(client, &connection).await?;
+        let mut session = site.open(&connection).await?;
         if is_first {
             subscribe(&mut session, "$devices/+/events/#").await?;
         }
@@ -168,28 +177,25 @@ async fn archive(client: &ClientArguments, mqtts: SocketAddr, fleet: &DemoFleet)
 }
 
 /// Simulates devices that fail on purpose, so that the console has problems to diagnose.
-async fn offline(
-    client: &ClientArguments,
-    api: &mut Client,
-    fleet: &DemoFleet,
-    mqtts: SocketAddr,
-) -> Result<(), DemoError> {
-    add(api, fleet, mqtts, "weather-station", "roof").await?;
-    let mut old_password = add(api, fleet, mqtts, "pump-1", "south").await?;
+async fn offline(site: &DemoSite, api: &mut Client, fleet: &DemoFleet) -> Result<(), DemoError> {
+    add(api, fleet, "weather-station", "roof").await?;
+    let mut old_password = add(api, fleet, "pump-1", "south").await?;
     old_password.password = Some("the-password-before".into());
-    let _ = open(client, &old_password).await;
-    let camera = add(api, fleet, mqtts, "camera-1", "roof").await?;
-    if let Ok(mut session) = open(client, &camera).await {
+    let _ = site.open(&old_password).await;
+    let camera = add(api, fleet, "camera-1", "roof").await?;
+    if let Ok(mut session) = site.open(&camera).await {
         let _ = publish(&mut session, &format!("$devices/{}/events/motion", fleet.valve), b"1").await;
     }
-    let door = add(api, fleet, mqtts, "door-1", "north").await?;
+    let door = add(api, fleet, "door-1", "north").await?;
     // Dropped without DISCONNECT, as in a power cut.
-    drop(open(client, &door).await);
-    let directory = fleet.thermometer_certificate.parent().unwrap_or_else(|| Path::new("."));
-    let (unknown, key, _) = self_signed(directory, "from-the-shelf")?;
+    drop(site.open(&door).await);
+    Ok(())
+}
+
+async fn retry_unregistered(site: &DemoSite, connection: &MqttConnection) {
     loop {
         // Succeeds once the user has created a device from this certificate.
-        if let Ok(session) = open(client, &certificate(mqtts, &unknown, &key)).await {
+        if let Ok(session) = site.open(connection).await {
             let _ = session.close().await;
         }
         sleep(RETRY).await;

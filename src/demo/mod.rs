@@ -1,37 +1,37 @@
-//! `rookery demo`: a node in a temporary directory, a registry with three devices, and real TLS clients that exchange
-//! telemetry, commands and a config. More devices then start, to receive rollouts and populate the console.
+//! `rookery demo`: a node or a cluster in a temporary directory, a registry with three devices, and real TLS clients
+//! that exchange telemetry, commands and a config. More devices then start, to receive rollouts and fill the console.
 //!
 //! Everything goes through the public listeners: the API with the administrator's token, and MQTT over TLS with a
-//! certificate and with passwords. Nothing here touches the inside of the node.
+//! certificate and with passwords. Nothing here touches the inside of a node.
 //!
-//! Reading order: [`fleet`] creates the first devices, and [`story`] exchanges their messages. An output forwards one
-//! message to the [`webhook`]. [`sleeper`] delivers a config and a command to a sleeping device, [`rollout`]
-//! updates firmware in waves, and [`life`] runs a larger fleet. The last three use the firmware in [`device`].
-//! [`silence`] adds a device to that fleet which stops publishing.
+//! Reading order: [`single`] and [`cluster`] start the nodes, which clients reach through [`site`]. [`fleet`] creates
+//! the first devices, and [`tour`] runs the steps: [`story`] exchanges messages, an output forwards one to the
+//! [`webhook`], [`sleeper`] reaches a sleeping device, and [`rollout`] updates firmware in waves. Afterwards, [`hints`]
+//! has commands for the user, and [`life`] runs a larger fleet, in which the device of [`silence`] stops publishing.
+//! [`device`] is the simulated firmware.
 
+mod cluster;
 mod device;
 mod fleet;
+mod hints;
 mod life;
 mod rollout;
 mod silence;
+mod single;
+mod site;
 mod sleeper;
 mod story;
+mod tour;
 mod webhook;
 
-use std::fs;
 use std::io::Write as _;
-use std::net::SocketAddr;
-use std::path::Path;
 
-use fleet::DemoFleet;
+pub use cluster::exit_with_demo;
 use rookery_cli::arguments::server::DemoArguments;
-use rookery_cli::arguments::{ClientArguments, Format};
 use rookery_cli::error::CliError;
-use rookery_cli::next;
-use webhook::Webhook;
 
-use crate::app::{self, RunningNode};
-use crate::config::{Config, Flags, Problems, Sources, load};
+use crate::app;
+use crate::config::Problems;
 
 /// Why the demo failed.
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +49,15 @@ pub enum DemoError {
     /// The node did not start.
     #[error(transparent)]
     Start(#[from] app::NodeStartError),
+    /// A node of the cluster exited during the scripted steps.
+    #[error("{0}")]
+    NodeExited(String),
+    /// The cluster did not form or recover.
+    #[error("the cluster is not healthy after {seconds} s: {reason}")]
+    Unhealthy { seconds: u64, reason: String },
+    /// The failover lost this many messages.
+    #[error("{0} of the acknowledged messages did not reach the backend")]
+    Lost(usize),
     /// A client failed.
     #[error(transparent)]
     Client(#[from] CliError),
@@ -77,87 +86,16 @@ impl DemoError {
 /// Runs the demo until interrupted, or with `--once` until the scripted steps are complete.
 ///
 /// # Errors
-/// [`DemoError`]. The node is stopped and its directory removed in either case.
+/// [`DemoError`]. The nodes are stopped and their directory removed in either case.
 pub async fn run(arguments: &DemoArguments) -> Result<(), DemoError> {
     let mut signals = app::Signals::register().map_err(DemoError::system("signals"))?;
     let directory = tempfile::tempdir().map_err(DemoError::system("temporary directory"))?;
-    let config = configuration(arguments, &directory.path().join("data"))?;
-    say("Starting a node in a temporary directory …")?;
-    let node = Box::pin(app::start(&config, &app::release(), None)).await?;
-    let result = tokio::select! {
-        result = perform(arguments, &config, &node) => result,
-        () = signals.wait() => Ok(()),
-    };
-    signals.exit_on_next_signal(&node);
-    Box::pin(node.stop(config.node.grace_period)).await;
-    result
-}
-
-fn configuration(arguments: &DemoArguments, data_dir: &Path) -> Result<Config, Problems> {
-    let free_port = || Some("127.0.0.1:0".to_owned());
-    let flags = Flags {
-        data_dir: Some(data_dir.display().to_string()),
-        mqtts: arguments.mqtts.map(|address| address.to_string()).or_else(free_port),
-        api: arguments.api.map(|address| address.to_string()).or_else(free_port),
-        ops: free_port(),
-        peer: Some("off".to_owned()),
-        ..Flags::default()
-    };
-    load(&Sources { flags, ..Sources::default() })
-}
-
-async fn perform(arguments: &DemoArguments, config: &Config, node: &RunningNode) -> Result<(), DemoError> {
-    let address = |wanted: &str| {
-        node.listeners()
-            .iter()
-            .find(|(name, _)| *name == wanted)
-            .map(|(_, address)| next::reachable(*address))
-            .expect("it is configured")
-    };
-    let (mqtts, api) = (address("mqtts"), address("api"));
-    let client = client_arguments(config, api);
-    say(&format!("  MQTT over TLS at {mqtts}, API at {api}"))?;
-    let fleet = DemoFleet::create(&client, &config.node.data_dir).await?;
-    fleet.introduce()?;
-    let webhook = Webhook::start(&client, &fleet).await?;
-    story::demonstrate(&client, mqtts, &fleet).await?;
-    webhook.demonstrate().await?;
-    let sprinkler = Box::pin(sleeper::demonstrate(&client, mqtts, &fleet)).await?;
-    let lamps = rollout::add_lamps(&client, mqtts, &fleet).await?;
-    let remaining_steps = async {
-        let data_dir = &config.node.data_dir;
-        let update = rollout::demonstrate(&client, &fleet, data_dir).await?;
-        if arguments.once {
-            return say("Everything was delivered.");
-        }
-        say(&fleet.commands_to_paste(data_dir, mqtts, api, (&update.name, &update.file)))?;
-        let token = fs::read_to_string(data_dir.join("admin.token"));
-        if let (Some(address), Ok(token)) = (next::console(node.listeners()), token) {
-            say(&format!(
-                "Open the console (your browser will warn about the certificate):\n\n  {address}\n  token: {}\n",
-                token.trim()
-            ))?;
-        }
-        Box::pin(life::run(&client, mqtts, &fleet, sprinkler)).await?;
-        std::future::pending().await
-    };
-    tokio::select! {
-        result = Box::pin(remaining_steps) => result,
-        () = Box::pin(rollout::run_lamps(&client, &lamps)) => Ok(()),
+    if arguments.nodes == 1 {
+        return Box::pin(single::run(arguments, directory.path(), signals)).await;
     }
-}
-
-fn client_arguments(config: &Config, api: SocketAddr) -> ClientArguments {
-    ClientArguments {
-        endpoint: Some(api.to_string()),
-        token_file: None,
-        ca_file: None,
-        tls_name: None,
-        data_dir: Some(config.node.data_dir.clone()),
-        folder_id: Some(fleet::FOLDER.into()),
-        format: Format::Text,
-        retry: 3,
-        stale: false,
+    tokio::select! {
+        result = Box::pin(cluster::run(arguments, directory.path())) => result,
+        () = signals.wait() => Ok(()),
     }
 }
 

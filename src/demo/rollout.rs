@@ -2,21 +2,19 @@
 //! a good version reaches every lamp.
 
 use std::fs;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::future::join_all;
 use prost_reflect::{DynamicMessage, Value};
-use rookery_cli::arguments::ClientArguments;
 use rookery_cli::arguments::mqtt::MqttConnection;
 use rookery_cli::client::Client;
-use rookery_engine::verify::generate;
 use serde_json::{Value as Json, json};
 use tokio::time::sleep;
 
 use super::device::{AwakeDevice, BROKEN_FIRMWARE, DeviceMemory};
 use super::fleet::{DemoFleet, text_of};
+use super::site::DemoSite;
 use super::story::{WAIT_MAX, login, now};
 use super::{DemoError, expect, say};
 
@@ -35,43 +33,38 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 const WAITS_MAX: u32 = 3;
 
 /// Creates the lamps, and returns their connection settings.
-pub async fn add_lamps(
-    client: &ClientArguments,
-    mqtts: SocketAddr,
-    fleet: &DemoFleet,
-) -> Result<Vec<MqttConnection>, DemoError> {
-    let (mut api, mut lamps) = (Client::new(client)?, Vec::new());
-    api.sends_generated_passwords = true;
+pub async fn add_lamps(site: &DemoSite, fleet: &DemoFleet) -> Result<Vec<MqttConnection>, DemoError> {
+    let (mut api, mut lamps) = (site.api()?, Vec::new());
     for number in 1..=LAMPS {
-        let (name, password) = (format!("lamp-{number}"), generate::password());
-        let device = json!({ "name": name, "labels": { "role": "lamp" }, "password": &*password });
-        lamps.push(login(mqtts, &fleet.add_device(&mut api, device).await?, &password));
+        let name = format!("lamp-{number}");
+        let (id, password) = fleet.add_device(&mut api, &name, json!({ "role": "lamp" })).await?;
+        lamps.push(login(&id, &password));
     }
     Ok(lamps)
 }
 
 /// Keeps the lamps connected until the future is dropped.
-pub async fn run_lamps(client: &ClientArguments, lamps: &[MqttConnection]) {
-    join_all(lamps.iter().map(|connection| run_lamp(client, connection))).await;
+pub async fn run_lamps(site: &DemoSite, lamps: &[MqttConnection]) {
+    join_all(lamps.iter().map(|connection| run_lamp(site, connection))).await;
 }
 
-async fn run_lamp(client: &ClientArguments, connection: &MqttConnection) {
+async fn run_lamp(site: &DemoSite, connection: &MqttConnection) {
     let mut memory = DeviceMemory::new(60, 21.0);
     memory.config.insert("firmware".to_owned(), FIRST_FIRMWARE.into());
     loop {
         // The user may disable or disconnect a lamp.
-        let _ = listen(client, connection, &mut memory).await;
+        let _ = listen(site, connection, &mut memory).await;
         sleep(RETRY).await;
     }
 }
 
 /// Reports the state, and then applies configs until the connection fails.
 async fn listen(
-    client: &ClientArguments,
+    site: &DemoSite,
     connection: &MqttConnection,
     memory: &mut DeviceMemory,
 ) -> Result<(), DemoError> {
-    let mut lamp = AwakeDevice::wake(client, connection, memory).await?;
+    let mut lamp = AwakeDevice::wake(site, connection, memory).await?;
     lamp.report().await?;
     loop {
         if lamp.react(now() + REPORT_INTERVAL).await?.is_none() {
@@ -137,11 +130,11 @@ fn count(message: &DynamicMessage, status: &str) -> u64 {
 
 /// Runs and prints the step while [`run_lamps`] runs. Returns a further rollout for the user to start.
 pub async fn demonstrate(
-    client: &ClientArguments,
+    site: &DemoSite,
     fleet: &DemoFleet,
     directory: &Path,
 ) -> Result<FirmwareRollout, DemoError> {
-    let mut api = Client::new(client)?;
+    let mut api = site.api()?;
 
     say(&format!("\nA bad update: firmware {BROKEN_FIRMWARE} for {LAMPS} lamps, which fails its self-test"))?;
     let broken = FirmwareRollout::write(directory, BROKEN_FIRMWARE, "0s")?;

@@ -1,19 +1,18 @@
 //! The demo step for a battery-powered device: a command and a new interval are sent while it sleeps, and delivered
 //! when it wakes. The step then checks that the traffic appears in the node's charts.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use prost_reflect::{DynamicMessage, Value};
-use rookery_cli::arguments::ClientArguments;
 use rookery_cli::client::Client;
 use serde_json::json;
 use tokio::time::sleep;
 
 use super::device::{AwakeDevice, DeviceMemory};
 use super::fleet::{DemoFleet, text_of};
+use super::site::DemoSite;
 use super::story::{WAIT_MAX, login, now};
 use super::{DemoError, expect, say};
 
@@ -27,17 +26,13 @@ const INTERVALS_S: [u64; 2] = [60, 15];
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs and prints the step, and returns the sprinkler's final state.
-pub async fn demonstrate(
-    client: &ClientArguments,
-    mqtts: SocketAddr,
-    fleet: &DemoFleet,
-) -> Result<DeviceMemory, DemoError> {
-    let (mut api, id) = (Client::new(client)?, &fleet.sprinkler);
-    let connection = login(mqtts, id, &fleet.sprinkler_password);
+pub async fn demonstrate(site: &DemoSite, fleet: &DemoFleet) -> Result<DeviceMemory, DemoError> {
+    let (mut api, id) = (site.api()?, &fleet.sprinkler);
+    let connection = login(id, &fleet.sprinkler_password);
     let mut memory = DeviceMemory::new(INTERVALS_S[0], 19.5);
 
     say("\nA sleeping device: operator -> sprinkler, which uses a clean session")?;
-    let mut sprinkler = AwakeDevice::wake(client, &connection, &mut memory).await?;
+    let mut sprinkler = AwakeDevice::wake(site, &connection, &mut memory).await?;
     let (topic, state) = sprinkler.report().await?;
     sprinkler.fall_asleep(Duration::ZERO).await?;
     say(&format!("  sprinkler    published      {topic}  {state}, and went to sleep"))?;
@@ -51,7 +46,7 @@ pub async fn demonstrate(
     say("  operator     rookery command send sprinkler -m water --reply")?;
     show_command(&command, "waiting")?;
 
-    let mut sprinkler = AwakeDevice::wake(client, &connection, &mut memory).await?;
+    let mut sprinkler = AwakeDevice::wake(site, &connection, &mut memory).await?;
     say("  sprinkler    woke up")?;
     let deadline = now() + WAIT_MAX;
     for _ in ["config", "command"] {

@@ -1,11 +1,9 @@
 //! The demo's first steps, telemetry and a command, and the MQTT client helpers that all steps use.
 
 use std::fmt;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use rookery_cli::arguments::ClientArguments;
 use rookery_cli::arguments::mqtt::MqttConnection;
 use rookery_cli::error::CliError;
 use rookery_cli::mqtt::connection::{MqttSession, failed};
@@ -14,24 +12,22 @@ use rookery_engine::mqtt::client_side::{ServerPacket, encode_puback, encode_publ
 use rookery_engine::mqtt::packet::publish::PublishRef;
 use rookery_engine::mqtt::packet::subscribe::{SubscribeOptions, SubscribeRequest};
 use rookery_engine::mqtt::qos::{PacketIdentifier, QoS};
+use rookery_engine::mqtt::reason::Reason;
 use tokio::time::Instant;
 
 use super::fleet::DemoFleet;
+use super::site::DemoSite;
 use super::{DemoError, say};
 
 /// How long a message may take before the demo gives up.
 pub const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// Sends telemetry to the backend and a command to a device, both with QoS 1, and prints each step.
-pub async fn demonstrate(
-    client: &ClientArguments,
-    mqtts: SocketAddr,
-    fleet: &DemoFleet,
-) -> Result<(), DemoError> {
-    let mut backend = open(client, &login(mqtts, &fleet.registry, &fleet.registry_password)).await?;
-    let certificate = certificate(mqtts, &fleet.thermometer_certificate, &fleet.thermometer_key);
-    let mut thermometer = open(client, &certificate).await?;
-    let mut valve = open(client, &login(mqtts, &fleet.valve, &fleet.valve_password)).await?;
+pub async fn demonstrate(site: &DemoSite, fleet: &DemoFleet) -> Result<(), DemoError> {
+    let mut backend = site.open(&login(&fleet.registry, &fleet.registry_password)).await?;
+    let certificate = certificate(&fleet.thermometer_certificate, &fleet.thermometer_key);
+    let mut thermometer = site.open(&certificate).await?;
+    let mut valve = site.open(&login(&fleet.valve, &fleet.valve_password)).await?;
 
     say("\nTelemetry: thermometer -> backend")?;
     subscribe(&mut backend, "$devices/+/events/#").await?;
@@ -63,28 +59,22 @@ pub fn now() -> Instant {
 }
 
 /// Connection settings for a client with a password.
-pub fn login(mqtts: SocketAddr, id: &str, password: &str) -> MqttConnection {
-    MqttConnection {
-        server: mqtts.to_string(),
-        plain: false,
-        cert: None,
-        key: None,
-        username: Some(id.into()),
-        password: Some(password.into()),
-        client_id: None,
-        persistent: false,
-        session_expiry_s: None,
-        mqtt_version: None,
-    }
+pub fn login(id: &str, password: &str) -> MqttConnection {
+    MqttConnection { username: Some(id.into()), password: Some(password.into()), ..clean_session() }
 }
 
 /// Connection settings for a client with a certificate.
-pub fn certificate(mqtts: SocketAddr, certificate: &Path, key: &Path) -> MqttConnection {
+pub fn certificate(certificate: &Path, key: &Path) -> MqttConnection {
+    MqttConnection { cert: Some(certificate.into()), key: Some(key.into()), ..clean_session() }
+}
+
+/// Has no server, because [`DemoSite`] chooses one for each connection.
+fn clean_session() -> MqttConnection {
     MqttConnection {
-        server: mqtts.to_string(),
+        server: String::new(),
         plain: false,
-        cert: Some(certificate.into()),
-        key: Some(key.into()),
+        cert: None,
+        key: None,
         username: None,
         password: None,
         client_id: None,
@@ -92,11 +82,6 @@ pub fn certificate(mqtts: SocketAddr, certificate: &Path, key: &Path) -> MqttCon
         session_expiry_s: None,
         mqtt_version: None,
     }
-}
-
-/// Connects a client.
-pub async fn open(client: &ClientArguments, connection: &MqttConnection) -> Result<MqttSession, DemoError> {
-    Ok(MqttSession::open(client, connection, None).await?)
 }
 
 /// A message that a client has received.
@@ -154,14 +139,21 @@ pub async fn subscribe(session: &mut MqttSession, filter: &str) -> Result<(), De
     wait(session, "SUBACK", |packet| matches!(packet, ServerPacket::Suback(_)).then_some(())).await
 }
 
-/// Publishes with QoS 1 and waits for the PUBACK.
+/// Publishes with QoS 1 and waits for a PUBACK that accepts the message.
 pub async fn publish(session: &mut MqttSession, topic: &str, payload: &[u8]) -> Result<(), DemoError> {
     session.send(&publish_packet(session, topic, payload)?).await?;
-    wait(session, "PUBACK", |packet| matches!(packet, ServerPacket::Puback(_)).then_some(())).await
+    let reason = wait(session, "PUBACK", |packet| match packet {
+        ServerPacket::Puback(puback) => Some(puback.reason),
+        _ => None,
+    });
+    match reason.await? {
+        Reason::Success | Reason::NoMatchingSubscribers => Ok(()),
+        reason => Err(failed(format!("the server rejected a message on {topic}: {reason:?}")).into()),
+    }
 }
 
 /// Waits for a message and acknowledges it.
-async fn receive(session: &mut MqttSession, what: &'static str) -> Result<Incoming, DemoError> {
+pub async fn receive(session: &mut MqttSession, what: &'static str) -> Result<Incoming, DemoError> {
     let message = wait(session, what, |packet| Incoming::of(&packet)).await?;
     acknowledge(session, &message).await?;
     Ok(message)

@@ -9,14 +9,13 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use rookery_background::task;
-use rookery_cli::arguments::ClientArguments;
-use rookery_cli::client::Client;
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::fleet::DemoFleet;
+use super::site::DemoSite;
 use super::story::WAIT_MAX;
 use super::{DemoError, say};
 
@@ -32,7 +31,7 @@ pub struct Webhook {
 
 impl Webhook {
     /// Starts the service and creates its output.
-    pub async fn start(client: &ClientArguments, fleet: &DemoFleet) -> Result<Self, DemoError> {
+    pub async fn start(site: &DemoSite, fleet: &DemoFleet) -> Result<Self, DemoError> {
         let listener =
             TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(DemoError::system("web service"))?;
         let url = format!("http://{}/", listener.local_addr().map_err(DemoError::system("web service"))?);
@@ -42,7 +41,7 @@ impl Webhook {
             "space_id": fleet.registry, "name": "temperatures", "topics": [TOPICS],
             "fields": {"device": "device.name", "reading": "json"}, "http": {"url": url},
         });
-        Client::new(client)?.call(OUTPUTS, "Put", output).await?;
+        site.api()?.call(OUTPUTS, "Put", output).await?;
         Ok(Self { url, bodies })
     }
 

@@ -94,6 +94,7 @@ const RESERVED: &[(&str, &[&str])] = &[
             "cli",
             "cluster",
             "app",
+            "demo",
             "harness",
             "load",
             "suites",

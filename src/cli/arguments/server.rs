@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use clap::builder::BoolishValueParser;
+use clap::builder::{BoolishValueParser, PossibleValuesParser, TypedValueParser as _};
 
 use super::text::TextArguments;
 
@@ -78,18 +78,25 @@ pub struct ServeArguments {
     /// Write only the log; do not print the listeners or `ready` to standard output
     #[arg(long, env = "ROOKERY_LOG_ONLY", hide_env_values = true, value_parser = BoolishValueParser::new())]
     pub log_only: bool,
+    /// Exit as soon as standard input closes; for the nodes that `rookery demo` starts
+    #[arg(long, hide = true)]
+    pub exit_with_demo: bool,
 }
 
-/// Run a temporary node with simulated devices
-#[derive(Args, Clone, Debug, Default)]
+/// Run a temporary node or cluster with simulated devices
+#[derive(Args, Clone, Debug)]
 pub struct DemoArguments {
+    /// Number of nodes. With 3 or 5, each node is a process, and the demo kills the leader while devices publish
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    #[arg(value_parser = PossibleValuesParser::new(["1", "3", "5"]).try_map(|it| it.parse::<usize>()))]
+    pub nodes: usize,
     /// Exit once all messages have been delivered
     #[arg(long)]
     pub once: bool,
-    /// Address of the MQTT over TLS listener [default: a free port on 127.0.0.1]
+    /// Address of the first node's MQTT over TLS listener [default: a free port on 127.0.0.1]
     #[arg(long, value_name = "ADDRESS")]
     pub mqtts: Option<std::net::SocketAddr>,
-    /// Address of the API and the console [default: a free port on 127.0.0.1]
+    /// Address of the first node's API and console [default: a free port on 127.0.0.1]
     #[arg(long, value_name = "ADDRESS")]
     pub api: Option<std::net::SocketAddr>,
 }
