@@ -28,8 +28,13 @@ use sha2::{Digest as _, Sha256};
 use super::{Answer, file, is_within, unpack};
 
 /// Each release, with the Unix time an hour after its files were written.
-const RELEASES: [(&str, i64); 4] =
-    [("0.3.0", 1_798_409_546), ("0.4.0", 1_798_629_089), ("0.5.0", 1_798_734_261), ("0.6.0", 1_798_799_160)];
+const RELEASES: [(&str, i64); 5] = [
+    ("0.3.0", 1_798_409_546),
+    ("0.4.0", 1_798_629_089),
+    ("0.5.0", 1_798_734_261),
+    ("0.6.0", 1_798_799_160),
+    ("0.7.0", 1_798_876_819),
+];
 /// The addresses that are stored in the files.
 const PEERS: [&str; 3] = ["127.56.12.1:28550", "127.56.12.2:28550", "127.56.12.3:28550"];
 const WEBHOOK: &str = "127.56.12.9:28551";
