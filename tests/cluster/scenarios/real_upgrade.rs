@@ -23,12 +23,7 @@ use crate::{
 };
 
 fn previous_release() -> Release {
-    Release {
-        program: program("ROOKERY_TEST_PREVIOUS_RELEASE"),
-        oldest: 1,
-        newest: NEWEST_FORMAT - 1,
-        snapshot_error: Some("is not usable: its format is 2, newest known format is 1"),
-    }
+    Release { program: program("ROOKERY_TEST_PREVIOUS_RELEASE"), oldest: 1, newest: NEWEST_FORMAT - 1 }
 }
 
 #[test]

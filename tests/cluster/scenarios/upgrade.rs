@@ -22,7 +22,7 @@ use crate::{binary, workload::Workload};
 const SESSIONS_FORMAT: u64 = 3;
 
 /// The newest format that the server under test writes.
-pub(super) const NEWEST_FORMAT: u64 = 7;
+pub(super) const NEWEST_FORMAT: u64 = 8;
 
 /// A release, as clusters tell it from others.
 pub(super) struct Release {
@@ -31,19 +31,17 @@ pub(super) struct Release {
     pub newest: u64,
     /// The oldest format that it writes.
     pub oldest: u64,
-    /// Its error for a snapshot of the next release, if it cannot read that file format.
-    pub snapshot_error: Option<&'static str>,
 }
 
 pub(super) fn this_release() -> Release {
-    Release { program: binary().to_owned(), oldest: 1, newest: NEWEST_FORMAT, snapshot_error: None }
+    Release { program: binary().to_owned(), oldest: 1, newest: NEWEST_FORMAT }
 }
 
 /// Today's code, claiming to write other formats.
 fn simulated_release(oldest: u64, newest: u64) -> Release {
     let link = janitor::new_directory("release-").join(format!("formats-{oldest}-{newest}"));
     symlink(paths::program("ROOKERY_TEST_OTHER_RELEASE"), &link).expect("the directory is writable");
-    Release { program: link.display().to_string(), oldest, newest, snapshot_error: None }
+    Release { program: link.display().to_string(), oldest, newest }
 }
 
 pub(super) fn exchange(cluster: &Cluster, node: usize, program: &str) {
@@ -59,10 +57,10 @@ pub(super) fn formats(cluster: &Cluster) -> Vec<u64> {
 }
 
 /// Starts a node as a release that cannot take part any more, and reads why.
-fn is_refused(cluster: &Cluster, node: usize, program: &str, refusals: &[&str]) {
+fn is_refused(cluster: &Cluster, node: usize, program: &str, refusal: &str) {
     cluster.stop(node);
     let process = cluster.try_as(node, program);
-    let said = process.log().wait_for(|line| refusals.iter().any(|refusal| line.contains(refusal)));
+    let said = process.log().wait_for(|line| line.contains(refusal));
     assert!(said.is_some(), "the node says why it cannot take part:\n{}", process.log().tail(20));
     process.kill();
 }
@@ -103,15 +101,13 @@ pub(super) fn upgrade_under_load(old: &Release, new: &Release) {
             "the cluster writes format {}, this release writes {} to {}",
             new.newest, old.oldest, old.newest
         );
-        // A node opens its snapshot first, and may have written one since the switch.
-        let snapshot_refusal = old.snapshot_error.unwrap_or(&refusal);
-        is_refused(cluster, 1, &old.program, &[&refusal, snapshot_refusal]);
+        is_refused(cluster, 1, &old.program, &refusal);
         cluster.restart_as(1, &new.program);
         cluster.wait_until_ready(1);
         let snapshot = cluster.command(1, &["node", "snapshot"]);
         assert!(snapshot.status.success(), "{snapshot:?}");
         exchange(cluster, 1, &new.program);
-        is_refused(cluster, 1, &old.program, &[snapshot_refusal]);
+        is_refused(cluster, 1, &old.program, &refusal);
         cluster.restart_as(1, &new.program);
         cluster.wait_until_ready(1);
         let states = cluster.equal_states();
@@ -170,6 +166,6 @@ fn a_held_format_allows_a_downgrade() {
     let mut unknown = Node::command(Path::new(binary()), &directory);
     let output = unknown.env("ROOKERY_CLUSTER__HOLD_FORMAT", "9").output().expect("the program runs");
     let text = String::from_utf8_lossy(&output.stderr);
-    assert!(text.contains("cluster.hold_format must be 1 to 7 (is 9)"), "{text}");
+    assert!(text.contains("cluster.hold_format must be 1 to 8 (is 9)"), "{text}");
     assert!(!output.status.success());
 }

@@ -386,6 +386,6 @@ def the_previous_cli_gains_nothing(stage):
     token = fleet.api.call("POST", "tokens", {"name": "dashboard", "role": "READER"})["secret"]
     assert "dashboard" in node.run("token", "list")
     assert "pump-1" in node.run("device", "list", token=token)
-    assert "invalid value" in node.run("token", "create", "other", "--role", "reader", code=2)
+    assert "PERMISSION_DENIED" in node.run("token", "create", "other", "--role", "reader", token=token, code=1)
     for words in (["export"], ["device", "disable", "pump-1"], ["token", "list"]):
         assert "PERMISSION_DENIED" in node.run(*words, token=token, code=1)
