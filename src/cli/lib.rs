@@ -329,6 +329,11 @@ async fn perform(cli: &Cli, formats: Formats) -> Result<(), CliError> {
             backup::verify(arguments, formats, cli.client.format)
         }
         CliCommand::Backup(BackupCommand::Restore(arguments)) => backup::restore(arguments, formats),
+        CliCommand::Cluster(ClusterCommand::Wait { timeout, allow_no_redundancy }) => {
+            let limit = std::time::Duration::from_secs((*timeout).into());
+            let spent = commands::wait::wait_for_files(&cli.client, limit).await;
+            session(cli, formats)?.wait_for_cluster(limit, spent, *allow_no_redundancy).await
+        }
         CliCommand::Cluster(command) => session(cli, formats)?.cluster(command).await,
         CliCommand::Node(NodeCommand::Rejoin(confirmed)) => {
             recover::rejoin(cli.client.data_dir.as_deref(), *confirmed)

@@ -321,3 +321,13 @@ fn a_lost_partition_is_reported_until_an_operator_acknowledges_it() {
     assert_eq!(lost(), Some(0.0));
     cluster.run(0, &["cluster", "wait", "--allow-no-redundancy"]);
 }
+
+/// `cluster wait` failed at once if the node had not written its CA yet. The cluster tutorial covers the success.
+#[test]
+fn cluster_wait_names_missing_files_and_keeps_its_timeout() {
+    let directory = janitor::new_directory("unstarted-");
+    let output = bare(&["cluster", "wait", "--timeout", "1"]).env("ROOKERY_DATA_DIR", &directory).output();
+    let error = failed(&output.expect("the program starts"));
+    let files = format!("{0}/pki/ca.pem and {0}/admin.token", directory.display());
+    assert!(error.contains(&format!("waiting up to 1 s for the node to write {files}")), "{error}");
+}

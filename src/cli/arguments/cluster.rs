@@ -14,8 +14,9 @@ pub enum ClusterCommand {
     /// Wait until the cluster can lose another node; run it before you stop or replace the next one
     #[command(after_help = "\
 Only voters and replicas that run and have caught up count, and no replica may be moving. The
-command retries while the server is unreachable. It fails at once if a partition has lost all its
-data and that has not been acknowledged.")]
+command retries while the server is unreachable, and waits up to 30 s for a starting node to write
+its CA and token. It fails at once if a partition has lost all its data and that has not been
+acknowledged.")]
     Wait {
         /// Fail after this many seconds
         #[arg(long, default_value_t = 3600, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]

@@ -433,6 +433,17 @@ fn data_dir(arguments: &ClientArguments) -> Option<PathBuf> {
     arguments.data_dir.clone().or_else(known)
 }
 
+/// The CA and token files that a client needs and that do not exist, for example because the node is still starting.
+pub(crate) fn missing_files(arguments: &ClientArguments) -> Vec<PathBuf> {
+    if let Ok(client) = Client::new(arguments) {
+        return client.missing_token_file.into_iter().collect();
+    }
+    let in_data_dir = || data_dir(arguments).unwrap_or_else(|| DEFAULT_DATA_DIR.into()).join("admin.token");
+    let needed =
+        ca_file(arguments).into_iter().chain([arguments.token_file.clone().unwrap_or_else(in_data_dir)]);
+    needed.filter(|path| matches!(path.try_exists(), Ok(false))).collect()
+}
+
 /// The path of `admin.token`, if the token should come from a node's data directory but the file is missing.
 fn missing_token_file(arguments: &ClientArguments) -> Option<PathBuf> {
     let directory = arguments.data_dir.as_ref().filter(|_| arguments.token_file.is_none())?;

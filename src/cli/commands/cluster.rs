@@ -61,9 +61,6 @@ impl CommandContext {
     pub async fn cluster(&mut self, command: &ClusterCommand) -> Result<(), CliError> {
         match command {
             ClusterCommand::Status => self.cluster_status().await,
-            ClusterCommand::Wait { timeout, allow_no_redundancy } => {
-                self.wait_for_cluster(Duration::from_secs((*timeout).into()), *allow_no_redundancy).await
-            }
             ClusterCommand::Members => {
                 let answer = self.client.call(CLUSTER, "ListMembers", json!({})).await?;
                 let members = entries(&answer, "members");
@@ -85,7 +82,7 @@ impl CommandContext {
                 self.rebalance(*rate, *tolerance, *dry_run).await
             }
             ClusterCommand::Events => self.events().await,
-            ClusterCommand::Recover(_) => Ok(()),
+            ClusterCommand::Recover(_) | ClusterCommand::Wait { .. } => Ok(()),
         }
     }
 

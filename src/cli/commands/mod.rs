@@ -50,7 +50,7 @@ mod top;
 mod trace;
 mod twin;
 mod usage;
-mod wait;
+pub mod wait;
 mod warnings;
 
 use rookery_engine::store::Formats;

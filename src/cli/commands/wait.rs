@@ -2,24 +2,50 @@
 
 use std::time::Duration;
 
+use rookery_engine::clock;
 use rookery_proto::rookery::admin::v1 as pb;
 use serde_json::json;
 use tonic::Code;
 
 use super::{CLUSTER, CommandContext, health};
+use crate::arguments::ClientArguments;
+use crate::client::missing_files;
 use crate::error::CliError;
 use crate::output::value::Value;
 use crate::output::{counted, note, print_object};
 use crate::resource::typed;
 
+/// How long a starting node may take to write its CA and admin token.
+const FILES_WAIT_MAX: Duration = Duration::from_secs(30);
+const FILES_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Names the missing credential files, and waits for the node to write them. If a file stays missing, the command
+/// continues and reports that as any other command does. Returns the time that the wait took.
+pub async fn wait_for_files(arguments: &ClientArguments, limit: Duration) -> Duration {
+    let (begun, limit) = (clock::monotonic(), limit.min(FILES_WAIT_MAX));
+    let missing: Vec<_> = missing_files(arguments).iter().map(|path| path.display().to_string()).collect();
+    if missing.is_empty() {
+        return Duration::ZERO;
+    }
+    note(&format!("waiting up to {} s for the node to write {}", limit.as_secs(), missing.join(" and ")));
+    while begun.elapsed() < limit && !missing_files(arguments).is_empty() {
+        tokio::time::sleep(FILES_POLL_INTERVAL).await;
+    }
+    begun.elapsed()
+}
+
 impl CommandContext {
-    pub(super) async fn wait_for_cluster(
+    /// `spent` is the part of `limit` that [`wait_for_files`] has used.
+    pub async fn wait_for_cluster(
         &mut self,
         limit: Duration,
+        spent: Duration,
         allow_no_redundancy: bool,
     ) -> Result<(), CliError> {
         let mut reason = "the server has not answered".to_owned();
-        let waited = tokio::time::timeout(limit, self.until_safe(allow_no_redundancy, &mut reason)).await;
+        // Leave time for one response, which says why a node has no token yet.
+        let left = limit.saturating_sub(spent).max(Duration::from_secs(1));
+        let waited = tokio::time::timeout(left, self.until_safe(allow_no_redundancy, &mut reason)).await;
         let spare = waited.map_err(|_| {
             CliError::NotDone(format!("not safe to continue after {} s: {reason}", limit.as_secs()))
         })??;
