@@ -131,4 +131,4 @@ cases!(editor in editor {
     saving_changes_nothing_by_itself,
 });
 
-cases!(tutorials in tutorials { in_reading_order });
+cases!(tutorials in tutorials { in_reading_order, cluster_on_one_machine });

@@ -7,6 +7,7 @@ import resource
 import shutil
 import subprocess
 import sys
+import threading
 from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
@@ -20,6 +21,7 @@ PYTHON = TESTS / ".venv/bin/python"
 # Debian 12's Go is too old for current modules, but it can download this version, which is published as a module.
 GO_VERSION = (1, 26, 8)
 CARGO_DENY_VERSION = "0.19.0"
+GRPCURL_VERSION = "1.9.3"
 KEYCLOAK_VERSION = "26.4.0"
 KEYCLOAK_ARCHIVE = TESTS / f".cache/keycloak-quarkus-dist-{KEYCLOAK_VERSION}.tar.gz"
 
@@ -65,10 +67,13 @@ TOOLS = {
     ),
     "ext4": Tool({"e2fsprogs": "mkfs.ext4"}),
     "go": Tool({"golang-go": "go"}),
+    # Debian has no package. Go is needed only where micromamba is missing.
+    "grpcurl": Tool({"golang-go": "go"}),
     "influxdb": Tool({"influxdb": "influxd"}),
     "iptables": Tool({"iptables": "iptables"}),
     "java": Tool(JAVA),
     "javascript-linters": Tool(NODE, npm="lint"),
+    "jq": Tool({"jq": "jq"}),
     "keycloak": Tool(JAVA),
     "librdkafka": Tool(pip="outputs"),
     "mosquitto": Tool({"mosquitto": "mosquitto", "mosquitto-clients": "mosquitto_pub"}),
@@ -103,6 +108,7 @@ RECOMMENDED = {
 def set_environment() -> None:
     # Debian keeps servers and `ip` out of an ordinary user's path.
     os.environ["PATH"] += f":{Path.home() / '.cargo/bin'}:/usr/sbin:/sbin:{TESTS / '.cache/cargo-deny/bin'}"
+    os.environ["PATH"] += f":{TESTS / '.cache/grpcurl/bin'}"
     os.environ["ROOKERY_TEST_PYTHON"] = str(PYTHON)
     if os.environ.get("CI"):
         # CI compiles only once.
@@ -119,6 +125,8 @@ class Installer:
 
     def __init__(self, run: Callable[[Job], Result]) -> None:
         self._run = run
+        # Tools are installed in parallel, and several need Go.
+        self._go_lock = threading.Lock()
         # For each requested tool, the packages that are still missing.
         self._missing: dict[str, list[str]] = {}
 
@@ -162,7 +170,12 @@ class Installer:
             self._install_once(name, manifest, command, stamp=venv / f"installed-{name}.txt")
 
     def _install_other_packages(self, name: str) -> None:
-        downloads = {"cargo-deny": self._install_cargo_deny, "go": self._install_go, "keycloak": self._install_keycloak}
+        downloads = {
+            "cargo-deny": self._install_cargo_deny,
+            "go": self._install_go,
+            "grpcurl": self._install_grpcurl,
+            "keycloak": self._install_keycloak,
+        }
         if TOOLS[name].npm:
             folder = TESTS / TOOLS[name].npm
             command = ["npm", "install", "--no-package-lock", "--no-audit", "--no-fund"]
@@ -189,9 +202,18 @@ class Installer:
         home = TESTS / ".cache/cargo-deny"
         command = ["cargo", "install", "--locked", "--debug", f"--root={home}", f"cargo-deny@{CARGO_DENY_VERSION}"]
         if shutil.which("micromamba"):
-            package = ["--override-channels", "--channel=conda-forge", f"cargo-deny={CARGO_DENY_VERSION}"]
-            command = ["micromamba", "create", "--yes", f"--prefix={home}", *package]
+            command = from_conda_forge(f"cargo-deny={CARGO_DENY_VERSION}", home)
         return self._execute("cargo-deny", command).has_passed
+
+    def _install_grpcurl(self) -> bool:
+        if shutil.which("grpcurl"):
+            return True
+        home = TESTS / ".cache/grpcurl"
+        if shutil.which("micromamba"):
+            return self._execute("grpcurl", from_conda_forge(f"grpcurl={GRPCURL_VERSION}", home)).has_passed
+        package = f"github.com/fullstorydev/grpcurl/cmd/grpcurl@v{GRPCURL_VERSION}"
+        command = ["env", f"GOBIN={home / 'bin'}", "go", "install", package]
+        return self._install_go() and self._execute("grpcurl", command).has_passed
 
     def _install_keycloak(self) -> bool:
         """The test cannot download Keycloak itself, because browser tests run without network access."""
@@ -200,6 +222,10 @@ class Installer:
         return KEYCLOAK_ARCHIVE.exists() or self._execute("Keycloak", command).has_passed
 
     def _install_go(self) -> bool:
+        with self._go_lock:
+            return self._update_go()
+
+    def _update_go(self) -> bool:
         settings = subprocess.check_output(["go", "env", "GOVERSION", "GOOS", "GOARCH"], text=True, cwd="/")
         version, system, architecture = settings.splitlines()
         if tuple(map(int, re.findall(r"\d+", version)[:2])) >= GO_VERSION[:2]:
@@ -215,6 +241,10 @@ class Installer:
         os.environ["PATH"] = f"{home / 'bin'}:{os.environ['PATH']}"
         os.environ.pop("GOROOT", None)
         return True
+
+
+def from_conda_forge(package: str, home: Path) -> list[str]:
+    return ["micromamba", "create", "--yes", f"--prefix={home}", "--override-channels", "--channel=conda-forge", package]
 
 
 def missing_packages(tool: Tool) -> list[str]:

@@ -25,8 +25,8 @@ from stage import same, until
 from targets import PASSWORD, postgres
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
-# These pages need other machines, files or a browser, and have their own suites.
-TESTED_ELSEWHERE = ("operations", "migration", "tutorials/user-app.md")
+# These pages need other machines, files or a browser, and have their own tests.
+TESTED_ELSEWHERE = ("operations", "migration", "tutorials/user-app.md", "tutorials/cluster.md")
 SERVE = "target/debug/rookery serve --data-dir ./data\n"
 STEP = re.compile(
     r"Save this as `(?P<file>[^`]+)`:\n\n```\w+\n(?P<content>.*?)^```$"
@@ -157,3 +157,13 @@ def in_reading_order(stage):
     until(lambda: database.rows("SELECT at FROM readings WHERE celsius >= 22"), "a reading of the device program")
     # Payloads that are not JSON must not have become dead letters.
     until(lambda: node.attempt("status").returncode == 0, lambda: node.attempt("status").stdout)
+
+
+def cluster_on_one_machine(stage):
+    """The page derives its ports from the node's number, so the test changes the loopback address instead."""
+    binary = stage.folder / "bin/rookery"
+    binary.parent.mkdir()
+    binary.symlink_to(stage.program)
+    terminal = Terminal(stage, {"PATH": f"{binary.parent}:{os.environ['PATH']}", "HOME": str(stage.folder)})
+    high, low = divmod(stage.port(), 256)
+    follow(ROOT / "docs/tutorials/cluster.md", terminal, {"127.0.0.1": f"127.{high}.{low}.1"})
