@@ -12,20 +12,20 @@ use rookery_harness::{janitor, log::Lines, runtime::WAIT};
 use crate::binary;
 
 /// A child of this test, killed when the test ends.
-struct Running {
-    child: Child,
-    output: Lines,
+pub struct Running {
+    pub child: Child,
+    pub output: Lines,
 }
 
 impl Running {
-    fn start(command: &mut Command) -> Self {
+    pub fn start(command: &mut Command) -> Self {
         let mut child = command.stdout(Stdio::piped()).spawn().expect("the program is installed");
         janitor::guard(child.id());
         let output = Lines::collect(child.stdout.take().expect("standard output was asked for"));
         Self { child, output }
     }
 
-    fn wait(&mut self) -> ExitStatus {
+    pub fn wait(&mut self) -> ExitStatus {
         let status = self.child.wait().expect("it is our child");
         janitor::release(self.child.id());
         status
@@ -42,7 +42,7 @@ impl Drop for Running {
 }
 
 /// A shell in which a user pastes a line. Standard output is line-buffered, as on a terminal.
-fn shell(line: &str) -> Command {
+pub fn shell(line: &str) -> Command {
     let folder = Path::new(binary()).parent().expect("a file is in a folder");
     let path = env::var("PATH").expect("there is a PATH");
     let mut command = Command::new("bash");
@@ -51,7 +51,7 @@ fn shell(line: &str) -> Command {
     command
 }
 
-fn pasted(line: &str) -> String {
+pub fn pasted(line: &str) -> String {
     let output = shell(line).output().expect("bash is installed");
     let complaint = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{line}:\n{complaint}");

@@ -1,6 +1,7 @@
 //! Third-party clients over TLS, with certificates and passwords: the Mosquitto tools, Python and JavaScript libraries,
 //! and the Yandex IoT Core SDK and samples. Also tests the demo.
 
+mod cluster_demo;
 mod demo;
 mod exchange;
 mod groups;
