@@ -28,21 +28,44 @@ function lostMajority({ nodes }) {
   return t('trouble.no_majority', { n: missing, nodes: silent.sort().join(', ') });
 }
 
-/** Everything, the worst first: `{text, isBad}`. */
+/**
+ * Sorts a copy of the nodes, with n2 before n10.
+ * @template {{name: string}} T
+ * @param {T[]} nodes
+ */
+export const byName = (nodes) => [...nodes].sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }));
+
+/**
+ * Whether a node's warning only repeats that other nodes are down. The API has their names only in the message, so a
+ * message of another form stays a problem of its own.
+ * @param {{kind: string, message: string}} problem
+ * @param {string[]} down
+ */
+function isCausedBy({ kind, message }, down) {
+  const peers = message.replace('cannot reach ', '').split(', ');
+  return kind === 'peer_unreachable' && peers.every((name) => down.includes(name));
+}
+
+/** Everything, the worst first: `{text, isBad, consequences}`. */
 export function troubles(status) {
-  const { nodes, leader } = status;
+  const [nodes, leader] = [byName(status.nodes), status.leader];
   const found = [];
   const stopped = lostMajority(status);
-  if (stopped || !leader) found.push({ text: stopped || t('trouble.no_leader'), isBad: true });
+  const down = nodes.filter(({ state }) => state === 'unreachable').map(({ name }) => name);
+  // What follows from unreachable nodes is listed once, below the last of them.
+  const consequences = down.length ? [] : found;
+  if (stopped) found.push({ text: stopped, isBad: true });
+  else if (!leader) consequences.push({ text: t('trouble.no_leader'), isBad: true });
   for (const { name, state, reason } of nodes) {
-    const why = reason ? `: ${reason}` : '';
+    const text = t('trouble.node', { node: name, state: stateText(state) }) + (reason ? `: ${reason}` : '');
     if (state === 'draining' && !reason) found.push({ text: t('trouble.draining', { node: name }) });
-    else if (!isServing({ state }) || reason)
-      found.push({ text: t('trouble.node', { node: name, state: stateText(state) }) + why, isBad: true });
+    else if (name === down.at(-1)) found.push({ text, isBad: true, consequences });
+    else if (!isServing({ state }) || reason) found.push({ text, isBad: true });
   }
   for (const { name, problems = [] } of nodes) {
     // Critical problems are part of the node's reason.
-    for (const { message } of problems.filter(({ critical }) => !critical)) found.push({ text: `${name}: ${message}` });
+    for (const problem of problems.filter(({ critical }) => !critical))
+      (isCausedBy(problem, down) ? consequences : found).push({ text: `${name}: ${problem.message}` });
   }
   const losses = status.queues?.losses ?? [];
   const total = losses.filter((loss) => loss.total).length;
@@ -50,10 +73,10 @@ export function troubles(status) {
   if (losses.length > total) found.push({ text: t('trouble.data_partly_lost', { n: losses.length - total }) });
   found.push(...contradictions(nodes));
   const { leaderless, full, underReplicated } = status.queues ?? {};
-  if (leaderless) found.push({ text: t('trouble.leaderless', { n: leaderless }), isBad: true });
+  if (leaderless) consequences.push({ text: t('trouble.leaderless', { n: leaderless }), isBad: true });
   if (full) found.push({ text: t('trouble.partitions_full', { n: full }), isBad: true });
-  if (underReplicated) found.push({ text: t('trouble.under_replicated', { n: underReplicated }) });
-  if (nodes.length > 1 && spare(status) === 0) found.push({ text: t('trouble.no_spare') });
+  if (underReplicated) consequences.push({ text: t('trouble.under_replicated', { n: underReplicated }) });
+  if (nodes.length > 1 && spare(status) === 0) consequences.push({ text: t('trouble.no_spare') });
   for (const { name, certificateExpiresAt: end } of nodes) {
     if (!end || new Date(end) - Date.now() > CERTIFICATE_SOON_MS) continue;
     const isOver = new Date(end) < Date.now();

@@ -87,6 +87,7 @@ const FILES: &[(&str, &[u8])] = files! {
     "parts/certificate_facts.js"
     "parts/chart.js"
     "parts/commands.js"
+    "parts/consequences.js"
     "parts/copy.js"
     "parts/credentials.js"
     "parts/dead_letters.js"

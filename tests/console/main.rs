@@ -88,6 +88,15 @@ fn without_a_majority_nothing_is_claimed() {
 }
 
 #[test]
+fn a_dead_node_is_one_problem_and_connections_count_without_devices() {
+    let cluster = Cluster::start(binary(), Options::three(Way::of_choice()));
+    cluster.kill(1);
+    cluster.run(0, &["registry", "create", "after-the-election"]);
+    cluster.wait_until_ready(0);
+    run_of("cluster.py", "", &cluster.node(0));
+}
+
+#[test]
 fn what_waits_for_a_sleeping_device() {
     run("sleeping_device", node());
 }

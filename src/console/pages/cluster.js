@@ -4,8 +4,9 @@ import { change, get, staleSince } from '../api.js';
 import { mayAdminister } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { bytes, day, duration, number, rate, when } from '../format.js';
-import { isServing, spare, stateText, troubles } from '../health.js';
+import { byName, isServing, spare, stateText, troubles } from '../health.js';
 import { knows, t } from '../i18n.js';
+import { consequenceList } from '../parts/consequences.js';
 import { ask } from '../parts/dialog.js';
 import { failure } from '../parts/notice.js';
 import { partitionCard, partitionsOf } from '../parts/partitions.js';
@@ -40,12 +41,14 @@ export async function cluster({ signal }) {
       sentence(status),
       make(
         'ul.troubles',
-        troubles(status).map(({ text, isBad }) => make(`li.${isBad ? 'bad' : 'warn'}`, text)),
+        troubles(status).map(({ text, isBad, consequences }) =>
+          make(`li.${isBad ? 'bad' : 'warn'}`, text, consequenceList(consequences)),
+        ),
       ),
     );
     fill(
       nodes,
-      status.nodes.map((node) => card(node, status)),
+      byName(status.nodes).map((node) => card(node, status)),
     );
     queues.draw(status.queues, status.partitions);
   });

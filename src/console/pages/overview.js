@@ -4,11 +4,12 @@ import { get, staleSince } from '../api.js';
 import { mayEdit, maySeeCluster } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { clock, number, rate, when } from '../format.js';
-import { flow, isServing, troubles } from '../health.js';
+import { byName, flow, isServing, troubles } from '../health.js';
 import { language, pieces, t } from '../i18n.js';
 import { pageOf } from '../kinds.js';
 import { SOON_S } from '../parts/certificate_facts.js';
 import { sparkline } from '../parts/chart.js';
+import { consequenceList } from '../parts/consequences.js';
 import { firstSteps } from '../parts/first_steps.js';
 import { historyCharts } from '../parts/history.js';
 import { section } from '../parts/notice.js';
@@ -27,8 +28,9 @@ const SHOWN = 8;
 let history = [];
 
 export async function overview({ signal }) {
-  const { devices, brokers } = await counts(signal);
-  if (!devices.total && !brokers.total && mayEdit() && !staleSince) return firstSteps(signal, show);
+  const { devices, brokers, registries, applications } = await counts(signal);
+  const isUnused = !devices.total && !brokers.total && !registries?.online && !applications?.online;
+  if (isUnused && mayEdit() && !staleSince) return firstSteps(signal, show);
   const [heading, lead] = [make('h1'), make('p.lead')];
   const [figures, attention] = [make('div.figures'), make('div')];
   const watching = watchOutputTroubles(signal);
@@ -51,9 +53,14 @@ export async function overview({ signal }) {
     const found = [...(now.status ? troubles(now.status) : []), ...outputTroubles()];
     keepingFocus(() => {
       say(heading, summary(now, found.length + warningCount()));
-      say(lead, now.fleet.staleSince ? t('overview.unknown') : presence(now.fleet.devices));
+      const connections = now.status?.nodes.reduce((sum, node) => sum + node.connections, 0);
+      say(lead, now.fleet.staleSince ? t('overview.unknown') : presence(now.fleet.devices, connections));
       const fleet = { silentDevices: silentInFolders, ...now.fleet };
-      fill(figures, devicesFigure(fleet), now.status && [messagesFigure(), nodesFigure(now.status)]);
+      fill(
+        figures,
+        (fleet.devices.total > 0 || !now.status) && devicesFigure(fleet),
+        now.status && [connectionsFigure(connections), messagesFigure(), nodesFigure(now.status)],
+      );
       fill(attention, list(t('overview.attention'), found.map(trouble)));
     });
   };
@@ -99,8 +106,8 @@ function say(node, text) {
   if (node.textContent !== text) node.textContent = text;
 }
 
-function presence({ online, total }) {
-  if (!total) return t('devices.none');
+function presence({ online, total }, connections) {
+  if (!total) return connections ? t('overview.connected', { n: connections }) : t('devices.none');
   return online === total ? t('overview.all_online', { n: total }) : t('overview.online', { online, n: total });
 }
 
@@ -125,6 +132,11 @@ function devicesFigure({ devices: { online, total, lastOnline }, silentDevices, 
   );
 }
 
+/** @param {number} count */
+function connectionsFigure(count) {
+  return figure(t('cluster.connections'), number(count), '', make('a', { href: '#/sessions' }, t('nav.sessions')));
+}
+
 function messagesFigure() {
   const last = history.at(-1);
   return figure(
@@ -141,7 +153,9 @@ function messagesFigure() {
 }
 
 function nodesFigure({ nodes }) {
-  const dots = nodes.map((node) => make('li', make(`span.dot.${isServing(node) ? 'good' : 'bad'}`), node.name));
+  const dots = byName(nodes).map((node) =>
+    make('li', make(`span.dot.${isServing(node) ? 'good' : 'bad'}`), node.name),
+  );
   return figure(
     t('overview.nodes'),
     number(nodes.filter(isServing).length),
@@ -155,8 +169,11 @@ function nodesFigure({ nodes }) {
 const list = (title, rows, more) =>
   rows.length > 0 && make('section.card', make('h2', title), make('ul.rows', rows), more);
 
-const trouble = ({ text, isBad, href = '#/cluster' }) =>
-  make('li', make('div', make(`span.dot.${isBad ? 'bad' : 'warn'}`), make('a', { href }, text)));
+const trouble = ({ text, isBad, consequences, href = '#/cluster' }) =>
+  make(
+    'li',
+    make('div', make(`span.dot.${isBad ? 'bad' : 'warn'}`), make('a', { href }, text), consequenceList(consequences)),
+  );
 
 /** Devices that were online today and are not now, the last one first. */
 async function recentlyLost(signal) {
