@@ -15,7 +15,7 @@ LOGS = TARGET / "test-logs"
 HISTORY = LOGS / "results.json"
 
 HINTS = {
-    "default": "./tests/run --full adds the remaining suites and the linters, as CI does.",
+    "default": "./tests/run --full adds the unit tests, the remaining suites and the linters, as CI does.",
     "full": f"./tests/run --all adds these parts, which --part runs separately: {', '.join(PARTS_OF_ALL)}.",
 }
 

@@ -12,6 +12,7 @@ from .suites import is_unit_suite
 
 # All commands resolve the features of the whole workspace, so that nothing is built twice.
 WORKSPACE = ["--workspace"]
+REPORT = "--message-format=json-render-diagnostics"
 # These packages have no library, and together enable every feature that the workspace does.
 FEATURE_PACKAGES = ("other-release", "suites", "tidy", "instructions", "proto-generate")
 
@@ -39,16 +40,23 @@ def suite_name(target: dict[str, Any]) -> str:
 
 
 def build(suites: Collection[str], programs: Collection[str]) -> Job:
-    report = "--message-format=json-render-diagnostics"
+    """The test build: the server has tiny thresholds and the `otlp` feature."""
     commands = []
     if targets := [f"--test={it}" for it in suites if not is_unit_suite(it)] + [f"--bin={it}" for it in programs]:
-        commands.append(["cargo", "build", "--profile=test", *WORKSPACE, *targets, report])
+        commands.append(["cargo", "build", "--profile=test", *WORKSPACE, *targets, REPORT])
     libraries = [it.removesuffix("-lib") for it in suites if it.endswith("-lib")]
     targets = [f"--bin=rookery-{it.removesuffix('-bin')}" for it in suites if it.endswith("-bin")]
     if targets := targets + (["--lib"] if libraries else []):
         packages = [f"--package=rookery-{it}".removesuffix("-server") for it in (*libraries, *FEATURE_PACKAGES)]
-        commands.append(["cargo", "test", *packages, *targets, "--no-run", report])
+        commands.append(["cargo", "test", *packages, *targets, "--no-run", REPORT])
     return Job("build", commands, is_test=False)
+
+
+def build_plain(suites: Collection[str], programs: Collection[str]) -> Job:
+    """The server of `cargo run`, which is compiled again only if its source has changed, and black-box suites."""
+    server = [["cargo", "build", f"--bin={it}"] for it in programs]
+    targets = [f"--test={it}" for it in suites]
+    return Job("build", [*server, ["cargo", "build", "--package=rookery-suites", *targets, REPORT]], is_test=False)
 
 
 def executables(build_output: str) -> dict[str, Executable]:

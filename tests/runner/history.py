@@ -1,4 +1,4 @@
-"""The state that one run leaves for the next: the tests that have not passed, and each test's duration."""
+"""The state that one run leaves for the next: the tests that have not passed, and each test's times."""
 
 import json
 from dataclasses import asdict, dataclass, field
@@ -14,12 +14,17 @@ class History:
     # The arguments of a run that ended before its tests were known, because a check or the build failed.
     unplanned_run: list[str] | None = None
     seed: int = 1
+    # Whether the pending tests ran against the plain build rather than the test build.
+    is_plain: bool = False
     seconds: dict[str, float] = field(default_factory=dict)
+    # Tests that share a process get equal shares of its CPU time.
+    cpu_seconds: dict[str, float] = field(default_factory=dict)
 
     def record(self, result: Result) -> None:
         if result.has_passed:
             self.pending.pop(result.name, None)
             self.seconds[result.name] = round(result.seconds, 1)
+            self.cpu_seconds[result.name] = round(result.cpu_seconds, 2)
 
     def forget_others(self, suite: str, existing: set[str]) -> None:
         """Drops the suite's pending tests that have been renamed or deleted."""

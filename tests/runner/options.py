@@ -8,7 +8,7 @@ from . import budget
 from .suites import PARTS_OF_ALL, PARTS_OF_FULL
 
 DESCRIPTION = """Installs the tools that the selected tests need, then builds and runs the tests.
-By default, runs the unit tests, and tests of each main capability with real processes."""
+By default, tests each main feature against the server that `cargo build` makes. --full adds the unit tests."""
 
 EXAMPLES = f"""parts, which do not overlap:
   --full is                            {", ".join(PARTS_OF_FULL)}
@@ -60,6 +60,7 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     options.is_selection = bool(options.test or options.lib or options.filters or options.variant)
     options.tier = "all" if options.all else "full" if options.full else "default"
     options.part += ["checks"] * options.checks
+    options.is_plain = options.tier == "default" and not (options.is_selection or options.part or options.failed)
     options.exceeds_full = options.all or any(it in PARTS_OF_ALL for it in options.part)
     if options.jobs < 1:
         parser.error("--jobs must be at least 1")

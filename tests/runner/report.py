@@ -72,6 +72,9 @@ class Report:
         self.heading("summary")
         if tests := sorted((it for results in self._suites.values() for it in results), key=lambda it: -it.seconds):
             print("Slowest tests:", *(f"{it.seconds:8.1f} s  {it.name}" for it in tests[:SLOWEST_SHOWN]), sep="\n")
+            tests.sort(key=lambda it: -it.cpu_seconds)
+            title = f"Most CPU time, of {sum(it.cpu_seconds for it in tests):.0f} s in all tests:"
+            print(title, *(f"{it.cpu_seconds:8.1f} s  {it.name}" for it in tests[:SLOWEST_SHOWN]), sep="\n")
         if hint:
             print(hint)
         failed, skipped = len(self._failed), self._skipped.total()

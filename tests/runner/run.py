@@ -26,6 +26,9 @@ class Run:
     def __init__(self, options: argparse.Namespace, history: History, executor: Executor, report: Report) -> None:
         self.options, self.history, self.executor, self.report = options, history, executor, report
         self.selection = Selection(options, dict(history.pending))
+        self.is_plain = history.is_plain if options.failed else options.is_plain
+        # Only the test build can repeat the pending tests of both builds.
+        history.is_plain = self.is_plain and (history.is_plain or not history.pending)
         self.installer = Installer(executor.run)
         self.suites = suites.parse(suites.SETTINGS.read_text(), cargo.suite_names())
         if unknown := set(options.test) - self.suites.keys():
@@ -79,8 +82,8 @@ class Run:
         """Builds the suites and the programs that they start. Returns None if the build fails."""
         needs = needs_of(groups)
         os.environ["ROOKERY_TEST_BINARY"] = str(self.options.binary or DEBUG_SERVER)
-        if self.options.binary:
-            os.environ["ROOKERY_TEST_BINARY_IS_GIVEN"] = "1"
+        if self.options.binary or self.is_plain:
+            os.environ["ROOKERY_TEST_NO_TINY_THRESHOLDS"] = "1"
         os.environ["ROOKERY_TEST_OTHER_RELEASE"] = str(TARGET / "debug/other-release")
         programs = needs & {"other-release"}
         if "tracing-server" in needs or ("server" in needs and not self.options.binary):
@@ -88,7 +91,8 @@ class Run:
         with ThreadPoolExecutor(1) as background:
             if with_guard:
                 background.submit(self.job, cargo.GUARD_BUILD)
-            result = self.job(cargo.build({group.suite for group in groups}, programs))
+            build = cargo.build_plain if self.is_plain else cargo.build
+            result = self.job(build({group.suite for group in groups}, programs))
             if not result.has_passed:
                 self.executor.stop()
                 return None

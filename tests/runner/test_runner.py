@@ -9,6 +9,7 @@ import sys
 import tempfile
 import threading
 import time
+import tomllib
 import unittest
 from functools import partial
 from pathlib import Path
@@ -61,7 +62,12 @@ def run(names, *arguments, settings="", ci="", history=None, builds=True, linter
             mock.patch.dict(machine.TOOLS, cc=machine.Tool()),
             mock.patch.object(machine.shutil, "which", return_value=None),
             mock.patch.object(suites, "SETTINGS", folder / "suites.toml"),
-            mock.patch.multiple(cargo, suite_names=lambda: ["demo"], build=lambda *_: Job("build", [build], is_test=False)),
+            mock.patch.multiple(
+                cargo,
+                suite_names=lambda: ["demo"],
+                build=lambda *_: Job("test build", [build], is_test=False),
+                build_plain=lambda *_: Job("plain build", [build], is_test=False),
+            ),
             mock.patch.multiple(checks, linters=lambda: linters, compiling=list),
         ):
             stack.enter_context(context)
@@ -161,6 +167,21 @@ class Selection(unittest.TestCase):
         run("a b_fails c_fails", "--exact", "a", history=history)
         self.assertEqual(verdict("a b_fails", "--failed", history=history), (1, "0 passed, 1 failed"))
         self.assertEqual(history.pending, {"demo b_fails": "demo"})
+
+    def test_only_a_plain_run_and_its_repetition_use_the_plain_build(self):
+        history = History()
+        runs = [("", "plain"), ("--failed", "plain"), ("--test demo", "test"), ("--failed", "test")]
+        for arguments, build in [*runs, ("--full", "test"), ("--part suites", "test")]:
+            _, lines = run("a b_fails", *arguments.split(), history=history)
+            self.assertTrue(any(it.endswith(f"{build} build") for it in lines), (arguments, lines))
+        self.assertGreater(history.cpu_seconds["demo a"], 0)
+
+    def test_the_default_tier_needs_only_the_plain_build(self):
+        black_box = {it["name"] for it in tomllib.loads((ROOT / "tests/Cargo.toml").read_text())["test"]}
+        parsed = suites.parse(suites.SETTINGS.read_text(), cargo.suite_names())
+        default = [group for groups in parsed.values() for group in groups if group.tier == "default"]
+        self.assertLessEqual({it.suite for it in default}, black_box)
+        self.assertFalse({"other-release", "tracing-server"} & {tool for it in default for tool in it.needs})
 
     def test_a_stale_pattern_is_an_error(self):
         with self.assertRaisesRegex(suites.SettingsError, "no test matches renamed"):

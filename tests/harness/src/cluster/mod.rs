@@ -74,10 +74,10 @@ impl Options {
     }
 
     /// Selects the tiny thresholds, with which a few clients take the code paths of a large fleet. Has no effect with
-    /// `tests/run --binary`, because only the runner's own builds have these values.
+    /// plain `tests/run` or `--binary`, because only the test build has these values.
     #[must_use]
     pub fn with_tiny_thresholds(mut self, is_tiny: bool) -> Self {
-        let is_tiny = is_tiny && std::env::var_os("ROOKERY_TEST_BINARY_IS_GIVEN").is_none();
+        let is_tiny = is_tiny && std::env::var_os("ROOKERY_TEST_NO_TINY_THRESHOLDS").is_none();
         eprintln!("the nodes use {} thresholds", if is_tiny { "tiny" } else { "normal" });
         self.environment.extend(is_tiny.then(|| ("ROOKERY_TEST_THRESHOLDS".to_owned(), "tiny".to_owned())));
         self
