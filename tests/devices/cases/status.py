@@ -2,11 +2,12 @@
 
 import json
 
+import raw_mqtt
 from fleet_calls import Fleet, with_quotas
 from nodes import Node, cluster, until_serving
 from plant import REGISTRY
 from rest import PERMISSION_DENIED
-from stage import same, until
+from stage import HOST, PATIENCE_S, same, until
 
 
 def cases_of(api, kind, **query):
@@ -38,6 +39,22 @@ def full_mailboxes_and_exit_codes(stage):
     same((limited["total"], len(limited["cases"]), limited["advice"].isascii()), (2, 1, False))
     fleet.cancel(first)
     until_affected(fleet, "mailbox_full", "d2")
+
+
+def stray_bytes(stage):
+    """Bytes that were no CONNECT failed `status --strict`, with the advice to raise `limits.connect_bytes_max`."""
+    node = Node(stage).up()
+
+    def warnings_after(data):
+        stranger = raw_mqtt.Connection(HOST, node.ports["mqtt"], PATIENCE_S)
+        with stranger.socket:
+            stranger.send(data)
+            assert not stranger.receive()
+        return node.run("status", "--warnings")
+
+    for data in (b"\x30\x9f\xe2\x41\x07\xb8", b"\x10\x9f\xe2\x41\x07\xb8"):
+        assert "connect_bytes_max" not in warnings_after(data)
+    until(lambda: "connect_bytes_max" in warnings_after(b"\x10\x9f\xe2\x41\0\x04MQTT"), "a CONNECT is reported")
 
 
 def quotas(stage):

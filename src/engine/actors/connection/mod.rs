@@ -68,6 +68,7 @@ use crate::domain::window::Answer;
 use crate::mqtt::frame::{FIXED_HEADER_BYTES_MAX, Frame, FrameLimits, next_frame, packet_bytes_needed};
 use crate::mqtt::packet::acknowledge::Acknowledgement;
 use crate::mqtt::packet::burst::Burst;
+use crate::mqtt::packet::connect::check_start;
 use crate::mqtt::packet::control::encode_pingresp;
 use crate::mqtt::packet::{ClientPacket, decode_next_packet};
 use crate::mqtt::packet_type::PacketType;
@@ -366,6 +367,13 @@ impl ConnectionActor {
                 Some(Flow::Close(_) | Flow::Pause | Flow::Unnumbered | Flow::Pipelined) => {}
             }
         }
+        let violation = match (violation, &self.phase) {
+            // Stray bytes often announce a huge packet, but raising the limit would not help their sender.
+            (Violation::PacketTooLarge { .. }, Phase::Opened) => {
+                check_start(bytes).err().unwrap_or(violation)
+            }
+            _ => violation,
+        };
         let reason = self.violated(shard, violation);
         self.begin_close(shard, reason);
         bytes.len()

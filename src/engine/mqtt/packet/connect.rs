@@ -9,7 +9,7 @@ use std::fmt;
 use thiserror::Error;
 
 use crate::mqtt::field::FieldReader;
-use crate::mqtt::frame::{Frame, prepend_fixed_header};
+use crate::mqtt::frame::{FixedHeader, Frame, prepend_fixed_header, read_variable_integer};
 use crate::mqtt::packet_type::PacketType;
 use crate::mqtt::properties::reader::{PropertyReader, PropertyValue};
 use crate::mqtt::properties::writer::{prepend_length, put_note, put_optional};
@@ -167,6 +167,22 @@ pub fn decode_first<'a>(frame: &Frame<'a>) -> Result<ConnectRef<'a>, ConnectErro
         PacketType::Connect => decode(frame),
         packet_type => Err(Violation::FirstPacketNotConnect { packet_type }.into()),
     }
+}
+
+/// Checks whether the received part of a connection's first packet can be the start of a CONNECT.
+///
+/// # Errors
+/// The violation that shows that the bytes are something else.
+pub fn check_start(input: &[u8]) -> Result<(), Violation> {
+    const PROTOCOL_NAMES: [&[u8]; 2] = [b"\0\x04MQTT", b"\0\x06MQIsdp"];
+    let Some((first, rest)) = input.split_first() else { return Ok(()) };
+    let packet_type = FixedHeader::from_byte(*first)?.packet_type;
+    if packet_type != PacketType::Connect {
+        return Err(Violation::FirstPacketNotConnect { packet_type });
+    }
+    let body = read_variable_integer(rest)?.and_then(|(_, size)| rest.get(size..)).unwrap_or_default();
+    let has_name = PROTOCOL_NAMES.iter().any(|name| body.starts_with(name) || name.starts_with(body));
+    if has_name { Ok(()) } else { Err(Violation::ProtocolName) }
 }
 
 /// Decodes CONNECT.
