@@ -3,6 +3,7 @@
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Catalog, PageRequest, SessionFilter};
 use rookery_engine::domain::connection_event::Refusal;
+use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::queue::QueueReport;
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::domain::subscription::split_shared;
@@ -121,6 +122,10 @@ pub fn add_refused(warnings: &mut WarningSet<'_>, catalog: &Catalog) {
         let principal = catalog.principal(&client.entity);
         let affected = match &principal {
             _ if client.entity.is_empty() => Affected::Cluster,
+            // A person who opens too many browser tabs needs no operator.
+            Some(it) if why == Refusal::DeviceSessionLimit && catalog.type_of(it) == DeviceType::User => {
+                continue;
+            }
             // The entity may have been deleted, and its ID reused in another folder.
             Some(it) if catalog.folder_of(it).is_some_and(|folder| folder.as_str() == client.folder) => {
                 Affected::Entity(it)

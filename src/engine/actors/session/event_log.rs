@@ -15,6 +15,7 @@ use crate::clock;
 use crate::domain::connection_event::{
     Cause, ConnectionEvent, End, MessageFault, Refusal, SubscriptionFault,
 };
+use crate::domain::device_type::DeviceType;
 use crate::domain::log_options::LogLevel;
 use crate::domain::plain_text;
 use crate::domain::principal::Principal;
@@ -253,7 +254,10 @@ impl EventLog {
         fault: SubscriptionFault,
         filters: &[&str],
     ) {
-        if let Some(filter) = filters.first().filter(|_| !identity.is_view()) {
+        // Users are routinely denied, for example before they own a device. Only a fault of the server is an incident.
+        let is_routine = fault != SubscriptionFault::Unavailable
+            && self.catalog.read(|catalog| catalog.type_of(&identity.principal)) == DeviceType::User;
+        if let Some(filter) = filters.first().filter(|_| !identity.is_view() && !is_routine) {
             let kind = IncidentKind::SubscriptionRejected { connection, reason: fault.text() };
             self.incident(&identity.principal, kind, filter);
         }
