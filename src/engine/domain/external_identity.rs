@@ -55,7 +55,7 @@ impl ClaimedDevice {
 
 /// The subject itself if it is a valid device name, or else a derived name. A subject that looks like a derived name is
 /// derived again, so that it cannot impersonate another subject.
-fn device_name(subject: &str) -> SmolStr {
+pub(super) fn device_name(subject: &str) -> SmolStr {
     let looks_derived = subject.rsplit_once(DERIVED_SEPARATOR).is_some_and(|(_, digits)| {
         digits.len() == DERIVED_DIGITS && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
     });

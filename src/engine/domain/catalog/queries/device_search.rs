@@ -16,6 +16,7 @@ use super::record_index::RecordIndex;
 use crate::domain::catalog::entity::Device;
 use crate::domain::catalog::state::Catalog;
 
+use crate::domain::external_identity::device_name;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::imported_label::replacement;
 use crate::domain::principal::Principal;
@@ -31,6 +32,7 @@ pub struct DeviceSearch {
     /// Case-insensitive search terms, separated by spaces or commas. `key=value` matches a whole label, `key=` a whole
     /// key and `=value` a whole value. Any other term must occur in the device's name, its ID or one of its labels.
     /// A value may be in double quotes, and matches the label that an import makes of exactly that text.
+    /// The subject of an external identity matches the name that is derived from it.
     pub text: SmolStr,
     pub device_type: Option<DeviceType>,
     /// Selects only online or only offline devices.
@@ -90,30 +92,42 @@ impl DevicePosition {
 /// Terminates each name, ID and label in the search text. These values cannot contain it.
 const SEPARATOR: char = '\n';
 
-/// Converts search terms to the substrings that a device's text must contain.
-fn patterns(text: &str) -> Vec<String> {
+/// Converts each search term to substrings, one of which a device's text must contain.
+fn patterns(text: &str) -> Vec<Vec<String>> {
     let text = text.replace(" = ", "=");
-    let pattern = |term: &str| match term.split_once('=') {
-        None => stored_form(term),
-        Some(("", "")) => term.to_owned(),
-        Some(("", value)) => format!("={}{SEPARATOR}", stored_form(value)),
-        // Labels follow the ID, so the separator before a key belongs to the same device.
-        Some((_, "")) => format!("{SEPARATOR}{term}"),
-        Some((key, value)) => format!("{SEPARATOR}{key}={}{SEPARATOR}", stored_form(value)),
-    };
     let mut is_quoted = false;
     let terms = text.split(|character: char| {
         is_quoted ^= character == '"';
         !is_quoted && matches!(character, ' ' | '\t' | ',')
     });
-    terms.filter(|term| !term.is_empty()).map(|term| pattern(term).to_ascii_lowercase()).collect()
+    terms.filter(|term| !term.is_empty()).map(alternatives).collect()
 }
 
-/// Removes the quotes around a value. A value that no label can have stands for the label that an import makes of it.
-fn stored_form(value: &str) -> String {
-    let unquoted = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
-    let value = unquoted.filter(|it| !it.is_empty()).unwrap_or(value);
-    replacement(value).unwrap_or_else(|| value.to_owned())
+/// A value that cannot be stored as it is stands for the label that an import makes of it, or for the name that is
+/// derived from it as a subject. A subject can contain `=`, so the whole term may be one too.
+fn alternatives(term: &str) -> Vec<String> {
+    let as_label = |value: &str| replacement(value).unwrap_or_else(|| value.to_owned());
+    let as_name = |subject: &str| device_name(subject).to_string();
+    let mut all = vec![pattern(term, as_label), pattern(term, as_name), as_name(unquoted(term))];
+    all.iter_mut().for_each(|it| it.make_ascii_lowercase());
+    all.dedup();
+    all
+}
+
+fn pattern(term: &str, stored_form: impl Fn(&str) -> String) -> String {
+    match term.split_once('=') {
+        None => stored_form(unquoted(term)),
+        Some(("", "")) => term.to_owned(),
+        Some(("", value)) => format!("={}{SEPARATOR}", stored_form(unquoted(value))),
+        // Labels follow the ID, so the separator before a key belongs to the same device.
+        Some((_, "")) => format!("{SEPARATOR}{term}"),
+        Some((key, value)) => format!("{SEPARATOR}{key}={}{SEPARATOR}", stored_form(unquoted(value))),
+    }
+}
+
+fn unquoted(value: &str) -> &str {
+    let inner = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    inner.filter(|it| !it.is_empty()).unwrap_or(value)
 }
 
 /// The search index: all devices, sorted by name and then ID.
@@ -197,9 +211,15 @@ impl DeviceDirectory {
             None => (0..self.entries.len()).filter(fits).for_each(&mut found),
             Some((first, others)) => {
                 let has_others = |position: &usize| {
-                    others.iter().all(|part| self.text_of(*position).contains(part.as_str()))
+                    others
+                        .iter()
+                        .all(|term| term.iter().any(|part| self.text_of(*position).contains(part.as_str())))
                 };
-                self.positions_of(first).filter(fits).filter(has_others).for_each(&mut found);
+                let mut positions: Vec<usize> =
+                    first.iter().flat_map(|part| self.positions_of(part)).collect();
+                positions.sort_unstable();
+                positions.dedup();
+                positions.into_iter().filter(fits).filter(has_others).for_each(&mut found);
             }
         }
         let has_more = page.len() > search.size;
@@ -291,6 +311,7 @@ mod tests {
     /// `site=Malmö` did not find the devices that were imported with that value.
     #[test]
     fn a_value_matches_its_imported_label() {
+        let patterns = |text| patterns(text).into_iter().map(|mut term| term.remove(0)).collect::<Vec<_>>();
         let expected = ["\nsite=malm-b2878c30134a04eb\n", "malm-b2878c30134a04eb", "=riga\n", "pump"];
         assert_eq!(patterns("Site=Malmö, Malmö =\"Riga\" Pump"), expected);
         let riga_nord = replacement("Riga, Nord").unwrap();
