@@ -173,8 +173,14 @@ fn check_value(value: &Value, rules: &FieldRules, path: FieldPath<'_>, findings:
 fn check_text(text: &str, rules: &FieldRules, path: FieldPath<'_>, findings: &mut Findings) {
     check_range(rules.length.as_ref(), text.chars().count(), "characters", path, findings);
     if let Some(pattern) = findings.alphabet.unmatched_pattern(rules, text) {
-        let violation =
-            FieldViolation::new(path.to_string(), format!("must match {pattern} (got {:?})", echo(text)));
+        let hint = match Alphabet::Extended.unmatched_pattern(rules, text) {
+            None => ", unless the request has the header Extended-Names: true",
+            Some(_) => "",
+        };
+        let violation = FieldViolation::new(
+            path.to_string(),
+            format!("must match {pattern} (got {:?}){hint}", echo(text)),
+        );
         findings.violations.push(FieldViolation { is_pattern_mismatch: true, ..violation });
     }
 }

@@ -56,7 +56,12 @@ fn labels_are_checked_by_key_value_and_number() {
     };
     assert!(violations(&with("a-1_b", "")).is_empty());
     assert_eq!(violations(&with("A", "x")), [r#"labels key: must match [a-z][-_0-9a-z]* (got "A")"#]);
-    assert_eq!(violations(&with("a", "X")), [r#"labels["a"]: must match [-_0-9a-z]* (got "X")"#]);
+    assert_eq!(
+        violations(&with("a", "X")),
+        [
+            r#"labels["a"]: must match [-_0-9a-z]* (got "X"), unless the request has the header Extended-Names: true"#
+        ]
+    );
     assert_eq!(
         violations(&with("a", &"x".repeat(64))),
         [r#"labels["a"]: must have at most 63 characters (got 64)"#]

@@ -29,7 +29,11 @@ class Validation(ApiTest):
                 (create(folder_id="f", name="x" * 51), "name: must have at most 50 characters (got 51)"),
                 (create(folder_id="f", description="ы" * 257), "description: must have at most 256 characters (got 257)"),
                 (create(folder_id="f", labels={"A": ""}), 'labels key: must match [a-z][-_0-9a-z]* (got "A")'),
-                (create(folder_id="f", labels={"a": "B"}), 'labels["a"]: must match [-_0-9a-z]* (got "B")'),
+                (
+                    create(folder_id="f", labels={"a": "B"}),
+                    'labels["a"]: must match [-_0-9a-z]* (got "B")'
+                    ", unless the request has the header Extended-Names: true",
+                ),
                 (
                     create(folder_id="f", labels={f"a{n}": "" for n in range(65)}),
                     "labels: must have at most 64 entries (got 65)",
