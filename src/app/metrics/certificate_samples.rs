@@ -8,7 +8,7 @@ use rookery_engine::observe::metrics::{Family, SampleValue};
 const GAUGES: [(&str, &str); 3] = [
     (
         "rookery_registry_certificates_expiring",
-        "Enabled devices of a `registry` whose last certificate expires soon or has recently expired",
+        "Enabled devices of a `registry` whose certificate in use expires soon or has recently expired",
     ),
     (
         "rookery_registry_certificate_expiry_timestamp_seconds",

@@ -111,3 +111,14 @@ impl Gate {
     /// Before: `device["type"]` was a missing key.
     pub const DEVICE_TYPE_IN_SELECTORS: Self = Self::since(7);
 }
+
+/// Format 8, release 0.8.0.
+impl Gate {
+    /// Applications get a monitoring message when a device is created, becomes silent or resumes, and their shared
+    /// subscriptions get the same payload as their other subscriptions.
+    /// Before: these changes had no event, and shared subscriptions got the backend's payload.
+    pub const DEVICE_PRESENCE: Self = Self::since(8);
+    /// A device counts as expiring by the certificate that it last used.
+    /// Before: by its certificate that expires last.
+    pub const EXPIRY_OF_USED_CERTIFICATE: Self = Self::since(8);
+}

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use smol_str::SmolStr;
 
+use super::held_credentials::Credentials;
 use super::new_credentials::{NewCertificate, NewCredentials, NewPassword};
 use super::operation::{AddedPassword, Operation, OperationMetadata, OperationResponse};
 use super::registries::{Changed, check_count};
@@ -86,12 +87,24 @@ impl Catalog {
         at: Timestamp,
     ) {
         let Some(owner) = self.index.certificates.get(digest).cloned() else { return };
-        self.change_credentials(&owner, |held| {
+        let note_use = |held: &mut Credentials| {
             if let Some(certificate) = held.certificates.iter_mut().find(|it| it.digest == *digest) {
                 let used = Arc::make_mut(certificate);
                 used.last_used_at = used.last_used_at.max(Some(at));
             }
+        };
+        // Only a switch between certificates affects the expiry index, so other CONNECTs parse no certificate.
+        let is_switch = self.change_credentials(&owner, |held| {
+            let is_switch = held.certificates.len() > 1
+                && held.certificate_in_use().is_none_or(|it| held.certificates[it].digest != *digest);
+            if !is_switch {
+                note_use(held);
+            }
+            is_switch
         });
+        if is_switch == Some(true) {
+            self.change_certificates(&owner, note_use);
+        }
     }
 
     /// The number of certificates.

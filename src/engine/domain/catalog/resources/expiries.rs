@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use super::expiry_index::{DeviceExpiries, ExpiryBasis};
 use super::held_credentials::Credentials;
 use crate::domain::catalog::entity::{Device, Owner, Registry, RegistryStatus};
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::certificate_expiry::CertificateExpiry;
 use crate::domain::timestamp::Timestamp;
@@ -12,20 +14,41 @@ use crate::domain::visits;
 impl Catalog {
     /// The expiry of the device's certificate that expires last, among those whose expiry is known.
     pub fn certificate_expiry(&self, device: &Device) -> Option<CertificateExpiry> {
+        self.expiries_of(device).map(|it| it.latest)
+    }
+
+    /// Parses each of the device's certificates once.
+    fn expiries_of(&self, device: &Device) -> Option<DeviceExpiries> {
         let held = &self.devices.record(device.id.as_str())?.credentials;
-        let certificates = held.certificates.iter().inspect(|_| visits::note());
-        certificates.filter_map(|it| CertificateExpiry::of_pem(&it.certificate_data)).max()
+        let (used, mut latest, mut of_used) = (held.certificate_in_use(), None, None);
+        for (position, certificate) in held.certificates.iter().enumerate() {
+            visits::note();
+            let expiry = CertificateExpiry::of_pem(&certificate.certificate_data);
+            latest = expiry.max(latest);
+            if used == Some(position) {
+                of_used = expiry;
+            }
+        }
+        Some(DeviceExpiries { latest: latest?, in_use: if used.is_some() { of_used } else { latest } })
+    }
+
+    /// All nodes must agree during an upgrade, because a rollout can select devices by `certificate_expiring`.
+    fn expiry_basis(&self) -> ExpiryBasis {
+        if self.has(Gate::EXPIRY_OF_USED_CERTIFICATE) { ExpiryBasis::InUse } else { ExpiryBasis::Latest }
     }
 
     /// Whether [`Self::expiring_certificate_count`] includes this device.
     pub fn has_expiring_certificate(&self, device: &Device, now: Timestamp) -> bool {
         self.registries.get(&device.registry_id).is_some_and(|it| it.status == RegistryStatus::Active)
-            && self.indexed_expiry(device).is_some_and(|expiry| expiry.is_expiring(now))
+            && self
+                .indexed_expiry(device)
+                .and_then(|it| it.by(self.expiry_basis()))
+                .is_some_and(|expiry| expiry.is_expiring(now))
     }
 
-    /// The number of enabled devices whose last certificate [is expiring](CertificateExpiry::is_expiring).
+    /// The number of enabled devices whose certificate in use [is expiring](CertificateExpiry::is_expiring).
     pub fn expiring_certificate_count(&self, registry: &Registry, now: Timestamp) -> u64 {
-        self.index.expiries.expiring_count(registry, now)
+        self.index.expiries.expiring_count(registry, self.expiry_basis(), now)
     }
 
     /// The next time at which the last certificate of an enabled device expires, in seconds since 1970.
@@ -69,7 +92,7 @@ impl Catalog {
         }
     }
 
-    fn indexed_expiry(&self, device: &Device) -> Option<CertificateExpiry> {
-        if device.is_disabled { None } else { self.certificate_expiry(device) }
+    fn indexed_expiry(&self, device: &Device) -> Option<DeviceExpiries> {
+        if device.is_disabled { None } else { self.expiries_of(device) }
     }
 }

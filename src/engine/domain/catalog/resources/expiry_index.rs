@@ -1,7 +1,7 @@
 //! Counts each registry's devices by the expiry of their certificates, so that metrics and warnings visit no device.
 //!
-//! Only the certificate that expires last counts for a device. Disabled devices, and devices without a certificate of
-//! known expiry, have no entry. The index is derived: it is neither stored nor hashed, and no command depends on it.
+//! Disabled devices, and devices without a certificate of known expiry, have no entry. The index is derived: it is
+//! neither stored nor hashed, and no command depends on it.
 
 use imbl::OrdMap;
 
@@ -11,6 +11,38 @@ use crate::domain::id::RegistryId;
 use crate::domain::timestamp::Timestamp;
 use crate::domain::visits;
 
+/// Which of a device's certificates decides whether the device counts as expiring.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ExpiryBasis {
+    /// The certificate that expires last.
+    Latest,
+    /// The certificate that the device last connected with, or the latest if the device has used none.
+    InUse,
+}
+
+/// The expiries of one device, for each [`ExpiryBasis`].
+#[derive(Debug, Clone, Copy)]
+pub(super) struct DeviceExpiries {
+    pub(super) latest: CertificateExpiry,
+    /// `None` if the certificate in use has no known expiry.
+    pub(super) in_use: Option<CertificateExpiry>,
+}
+
+impl DeviceExpiries {
+    pub(super) fn by(self, basis: ExpiryBasis) -> Option<CertificateExpiry> {
+        match basis {
+            ExpiryBasis::Latest => Some(self.latest),
+            ExpiryBasis::InUse => self.in_use,
+        }
+    }
+
+    fn slots(self) -> impl Iterator<Item = (ExpiryBasis, ExpirySlot)> {
+        [ExpiryBasis::Latest, ExpiryBasis::InUse]
+            .into_iter()
+            .filter_map(move |basis| Some((basis, self.by(basis)?.slot()?)))
+    }
+}
+
 /// Holds no count of zero and no registry without counts, so that the index equals a rebuilt one.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(in crate::domain::catalog) struct ExpiryIndex(OrdMap<RegistryId, ExpiryCounts>);
@@ -18,34 +50,36 @@ pub(in crate::domain::catalog) struct ExpiryIndex(OrdMap<RegistryId, ExpiryCount
 /// The number of devices of one registry, by exact expiry and by rounded expiry.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct ExpiryCounts {
+    /// Counts the latest certificates.
     by_second: OrdMap<i64, u64>,
-    by_slot: OrdMap<ExpirySlot, u64>,
+    /// Indexed by [`ExpiryBasis`].
+    by_slot: [OrdMap<ExpirySlot, u64>; 2],
 }
 
 impl ExpiryIndex {
-    pub(super) fn add(&mut self, registry: &RegistryId, expiry: CertificateExpiry) {
+    pub(super) fn add(&mut self, registry: &RegistryId, expiries: DeviceExpiries) {
         let counts = self.0.entry(registry.clone()).or_default();
-        *counts.by_second.entry(expiry.not_after_s).or_default() += 1;
-        if let Some(slot) = expiry.slot() {
-            *counts.by_slot.entry(slot).or_default() += 1;
+        *counts.by_second.entry(expiries.latest.not_after_s).or_default() += 1;
+        for (basis, slot) in expiries.slots() {
+            *counts.by_slot[basis as usize].entry(slot).or_default() += 1;
         }
     }
 
-    pub(super) fn remove(&mut self, registry: &RegistryId, expiry: CertificateExpiry) {
+    pub(super) fn remove(&mut self, registry: &RegistryId, expiries: DeviceExpiries) {
         let Some(counts) = self.0.get_mut(registry) else { return };
-        decrement(&mut counts.by_second, expiry.not_after_s);
-        if let Some(slot) = expiry.slot() {
-            decrement(&mut counts.by_slot, slot);
+        decrement(&mut counts.by_second, expiries.latest.not_after_s);
+        for (basis, slot) in expiries.slots() {
+            decrement(&mut counts.by_slot[basis as usize], slot);
         }
         if counts.by_second.is_empty() {
             self.0.remove(registry);
         }
     }
 
-    pub(super) fn expiring_count(&self, registry: &Registry, now: Timestamp) -> u64 {
+    pub(super) fn expiring_count(&self, registry: &Registry, basis: ExpiryBasis, now: Timestamp) -> u64 {
         let Some(counts) = self.of(registry) else { return 0 };
         let ranges = WARNING_PERIODS_S.into_iter().map(|period_s| expiring_slots(period_s, now));
-        let slots = ranges.flat_map(|range| counts.by_slot.range(range));
+        let slots = ranges.flat_map(|range| counts.by_slot[basis as usize].range(range));
         slots.inspect(|_| visits::note()).map(|(_, count)| *count).sum()
     }
 

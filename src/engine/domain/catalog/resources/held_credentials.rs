@@ -17,6 +17,16 @@ impl Credentials {
         self.certificates.is_empty() && self.passwords.is_empty()
     }
 
+    /// The position of the certificate that was used most recently.
+    pub(super) fn certificate_in_use(&self) -> Option<usize> {
+        let uses = self
+            .certificates
+            .iter()
+            .enumerate()
+            .filter_map(|(position, it)| Some((it.last_used_at?, position)));
+        uses.max().map(|(_, position)| position)
+    }
+
     pub(in crate::domain::catalog) fn add_certificate(&mut self, certificate: Arc<Certificate>) {
         push(&mut self.certificates, certificate);
     }

@@ -116,6 +116,29 @@ fn a_device_counts_until_it_is_renewed_disabled_or_deleted() {
     assert_eq!(fixture.catalog.index.expiries, ExpiryIndex::default());
 }
 
+/// Registering a new certificate ended the warning, although the device kept using the old one.
+#[test]
+fn the_count_follows_the_certificate_in_use() {
+    let (mut fixture, now) = (Fixture::new(), after(0));
+    fixture.catalog.enter_format(8);
+    let [old, new] = [2 * DAY, YEAR].map(|remaining_s| add(&mut fixture, "d1", YEAR, remaining_s));
+    assert_eq!(count(&fixture, now), 0, "the device has used neither");
+    let uses = [(&old, true, 1), (&old, false, 1), (&new, true, 0), (&new, false, 0), (&old, true, 1)];
+    for (second, (used, is_switch, expected)) in (0..).zip(uses) {
+        let (parsed, ()) =
+            visits::during(|| fixture.catalog.note_certificate_use(&used.digest, after(second)));
+        assert_eq!((parsed > 0, count(&fixture, now)), (is_switch, expected), "CONNECT {second}");
+    }
+    let catalog = &fixture.catalog;
+    assert_eq!(catalog.certificate_expiry(catalog.device("d1").unwrap()).unwrap().remaining_s(now), YEAR);
+    assert_eq!(
+        catalog.next_certificate_expiry_s(catalog.registry("r").unwrap(), now),
+        Some(after(YEAR).seconds())
+    );
+    fixture.done(Change::DeleteCertificate { owner: owner("d1"), fingerprint: old.fingerprint });
+    assert_eq!(count(&fixture, now), 0);
+}
+
 #[test]
 fn a_device_without_a_readable_certificate_has_no_entry() {
     let mut fixture = Fixture::new();
