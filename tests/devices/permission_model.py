@@ -8,9 +8,13 @@ from collections import namedtuple
 
 Identity = namedtuple("Identity", "id type labels client_id", defaults=("",))
 EXCEPT = "{except}"
-BACKEND = {
+GRANTABLE = {
     "publish": ["$devices/+/commands/#", "$devices/+/config/#", "$registries/+/commands/#", "$registries/+/config/#"],
-    "subscribe": ["$devices/+/events/#", "$devices/+/state/#", "$registries/+/events/#", "$lifecycle/+/+"],
+    "subscribe": [
+        *(f"{family}/+/{kind}/#" for family in ("$devices", "$registries") for kind in ("events", "state", "config")),
+        "$lifecycle/+/+",
+        "$monitoring/+/json",
+    ],
 }
 
 
@@ -49,7 +53,11 @@ def split_condition(pattern):
     return ((found[2], found[3]), f"{found[1]}/+{found[4]}") if found else (None, pattern)
 
 
-def rights(rules, who, action):
+def names_config(text):
+    return bool(re.match(r"\$(devices|registries)/[^/]+/config(/|$)", text))
+
+
+def rights(rules, who, action, only_config):
     """Yields the label condition or None, the filter, and the exceptions of everything that the rules grant."""
     for rule in rules:
         if any(value(who, key) != wanted for key, wanted in ({"type": "device"} | rule.get("devices", {})).items()):
@@ -57,7 +65,8 @@ def rights(rules, who, action):
         entries = rule.get(action, [])
         exceptions = [expand(entry.removeprefix(EXCEPT), who) for entry in entries if entry.startswith(EXCEPT)]
         if None not in exceptions:
-            for pattern in filter(None, (expand(entry, who) for entry in entries if not entry.startswith(EXCEPT))):
+            patterns = [it for it in entries if not it.startswith(EXCEPT) and (names_config(it) or not only_config)]
+            for pattern in filter(None, (expand(it, who) for it in patterns)):
                 yield *split_condition(pattern), exceptions
 
 
@@ -65,16 +74,16 @@ def allowed(rules, fleet, who, action, topic):
     """Whether the rules permit the action. `fleet` maps IDs to the identities of the registry."""
     met = [None]
     if topic.startswith("$"):
-        if who.type == "device" or not any(matches(pattern, topic) for pattern in BACKEND[action]):
+        if who.type == "device" or not any(matches(pattern, topic) for pattern in GRANTABLE[action]):
             return False
         target = fleet.get(topic.split("/")[1])
         if target and target.type == "device":
             met += target.labels.items()
-        elif topic.startswith("$devices/"):
+        elif topic.startswith(("$devices/", "$monitoring/")):
             return False
     return any(
         condition in met and matches(pattern, topic) and not any(matches(it, topic) for it in exceptions)
-        for condition, pattern, exceptions in rights(rules, who, action)
+        for condition, pattern, exceptions in rights(rules, who, action, action == "subscribe" and names_config(topic))
     )
 
 
@@ -83,7 +92,7 @@ class Generator:
         self.chance, self.pick, self.registry = chance, chance.choice, registry
 
     def labels(self):
-        values = {"site": ["a", "b"], "owner": ["u1", "u1", "u2", "s1"]}
+        values = {"site": ["a", "b"], "owner": ["u1", "u1", "u2", "s1"], "kind": ["config", "state"]}
         return {key: self.pick(it) for key, it in values.items() if self.chance.random() < 0.8}
 
     def client_id(self):
@@ -94,17 +103,20 @@ class Generator:
         return "/".join(levels + ([] if levels and self.chance.random() < 0.5 else ["#"]))
 
     def built_in(self, *more):
-        family = self.pick(["$devices"] * 5 + ["$lifecycle", "$registries"])
+        family = self.pick(["$devices"] * 5 + ["$lifecycle", "$registries", "$monitoring", "$monitoring"])
         owner = self.pick(["+", self.registry] if family == "$registries" else ["+", "+", "d1", *more])
-        rests = ["#", "#", "+", "events/#", "state", "state/#", "commands/#", "config/a", "+/a"]
-        return f"{family}/{owner}/{self.pick(rests[:3] if family == '$lifecycle' else rests)}"
+        rests = ["#", "#", "+", "events/#", "state", "state/#", "commands/#", "config/a", "config/#", "+/a"]
+        rests = {"$lifecycle": rests[:3], "$monitoring": ["#", "+", "json"]}.get(family, rests)
+        return f"{family}/{owner}/{self.pick(rests)}"
 
     def pattern(self, action, is_application):
         if not is_application or self.chance.random() < 0.3:
             return self.custom("{id}", "{label.site}", "{client_id}")
+        if self.chance.random() < 0.1:
+            return "$devices/+/{label.kind}/#"
         while True:
             pattern = self.built_in("[owner={name}]", "[owner={id}]", "[site={label.site}]", "[site=a]")
-            if any(intersect(split_condition(pattern)[1], it) for it in BACKEND[action]):
+            if any(intersect(split_condition(pattern)[1], it) for it in GRANTABLE[action]):
                 return pattern
 
     def exception(self, is_application):
@@ -115,7 +127,7 @@ class Generator:
         typed = self.pick([{}, {"type": "device"}, *[{"type": "user"}, {"type": "service"}] * 2])
         rule = {"devices": typed | self.pick([{}, {}, {}, {}, {"label.site": "a"}, {"name": "u1"}])}
         is_application = typed.get("type", "device") != "device"
-        for action in BACKEND:
+        for action in GRANTABLE:
             entries = {self.pattern(action, is_application) for _ in range(self.chance.randint(1, 3))}
             entries |= {self.exception(is_application) for _ in range(self.chance.randrange(3))}
             rule[action] = self.chance.sample(sorted(entries), len(entries))

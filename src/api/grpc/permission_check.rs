@@ -128,7 +128,7 @@ impl<'a, N: Names> PermissionCheck<'a, N> {
                 let includes =
                     |wider: &str| overlap(wider, &entry.pattern).is_some_and(|both| both == entry.pattern);
                 entry.condition == right.condition
-                    && includes(&right.pattern)
+                    && right.part_of(&entry.pattern).is_some_and(|both| both == entry.pattern)
                     && !right.exceptions.iter().any(|excepted| includes(excepted))
             };
             self.meets_condition(right, filter) && entries.iter().any(yields)

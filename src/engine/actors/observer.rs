@@ -22,8 +22,7 @@ use crate::actors::address::own_node::OwnNode;
 use crate::actors::address::post::post_always;
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::close::CloseReason;
-use crate::actors::message::route::SharedSubscriptionTarget;
-use crate::actors::message::{AssignedMessage, OutgoingMessage, author};
+use crate::actors::message::{OutgoingMessage, author};
 use crate::actors::routing::{fan_out, lookup};
 use crate::actors::shard::{Control, Shards};
 use crate::actors::space::Space;
@@ -40,7 +39,7 @@ use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::interest::Interest;
 use crate::domain::lifecycle::LifecycleEvent;
 use crate::domain::placement::home_of_topic;
-use crate::domain::principal::SpaceId;
+use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::queue::QueueId;
 use crate::domain::resolve::{self, TopicOptions};
 use crate::domain::rule_selection::RuleSelection;
@@ -72,6 +71,9 @@ pub struct Observer {
 
 impl ApplyObserver for Observer {
     fn applied(&self, catalog: &Catalog, index: u64, event: &Event) {
+        if catalog.has_applications() {
+            self.note_presence(event);
+        }
         match event {
             Event::PermanentSet { space, topic, payload, properties, qos, origin, publisher, .. } => {
                 let author = match origin.and_then(|session| catalog.session(session)) {
@@ -166,6 +168,7 @@ impl ApplyObserver for Observer {
             | Event::CredentialRemoved { .. }
             | Event::RegistryDisabled { .. }
             | Event::CommandDone { .. }
+            | Event::PresenceChanged { .. }
             | Event::RolloutChanged
             | Event::DeviceLeft { .. }
             | Event::SpoolTaken => {}
@@ -216,19 +219,28 @@ impl Observer {
         let Some(space) = self.spaces.find(space) else { return };
         let is_queued = is_stored || message.qos != QoS::AtMostOnce;
         let Some(route) = &lookup::matching_here(&space, topic, is_queued, catalog) else { return };
-        fan_out::deliver_on_this_node(&self.shards, route, message);
-        // Every node picks the same member of a shared subscription, and only that member's node delivers.
         let turn = catalog.applied_index() as usize
             + usize::from(home_of_topic(topic.as_str().as_bytes(), u16::MAX));
-        for SharedSubscriptionTarget { name, group, .. } in &route.groups {
-            let member = &group.members[turn % group.members.len()];
-            if member.node_id.is_none() {
-                fan_out::deliver_to_local_member(
-                    &self.shards,
-                    &AssignedMessage { group: group.id, hops: 0, name, message },
-                    member,
-                );
+        fan_out::deliver_own_copy(&self.shards, route, message, turn);
+    }
+
+    /// Schedules a monitoring message if an event may have changed what applications see of a device.
+    fn note_presence(&self, event: &Event) {
+        let (registry, device) = match event {
+            Event::SessionOpened { session } | Event::SessionClosed { session, .. } if !session.is_view() => {
+                let Principal::Device { registry, device } = &session.principal else { return };
+                (registry, device)
             }
+            Event::PresenceChanged { registry, device }
+            | Event::RightsChanged { registry, device: Some(device) } => (registry, device),
+            _ => return,
+        };
+        // Without an actor, the space has no connections on this node.
+        if let Some(space) = self.spaces.find(&SpaceId::Registry(registry.clone()))
+            && space.is_monitored_by_applications()
+            && self.space_actors.find(&space.id).is_some()
+        {
+            space.presence.note_change(device);
         }
     }
 
@@ -464,13 +476,15 @@ impl Observer {
 /// Whether a session subscribes to topics whose messages are delivered through the Raft log.
 fn reads_through_log(catalog: &Catalog, session: &Session, topics: TopicOptions) -> bool {
     let retains = catalog.keeps_retained(&session.principal.space());
-    // An application may read whatever its filters would give the backend.
-    let is_application = session.device_type.is_application();
-    let reader = if is_application { session.principal.space().owner() } else { session.principal.clone() };
+    let is_logged = |filter: &str| match session.device_type.is_application() {
+        // An application's monitoring messages report changes of the catalog.
+        true => resolve::application_bound(&session.principal, filter, topics)
+            .is_some_and(|it| it.covers_permanent() || it.is_monitoring()),
+        false => resolve::granted(&session.principal, filter, topics).is_some_and(|it| it.covers_permanent()),
+    };
     session.subscriptions.iter().any(|(filter, _)| {
         let filter = split_shared(filter).map_or(filter, |(_, filter)| filter);
-        retains && !filter.starts_with('$')
-            || resolve::granted(&reader, filter, topics).is_some_and(|interest| interest.covers_permanent())
+        retains && !filter.starts_with('$') || is_logged(filter)
     })
 }
 
@@ -489,6 +503,8 @@ mod tests {
             ("$devices/+/state", true),
             ("$share/workers/$devices/pump/state", true),
             ("$lifecycle/+/+", true),
+            ("$devices/+/config", true),
+            ("$monitoring/#", true),
             ("$devices/+/events", false),
         ] {
             let subscriptions =

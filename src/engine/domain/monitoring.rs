@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::id::{DeviceId, RegistryId};
 use super::timestamp::Timestamp;
@@ -22,6 +22,14 @@ pub struct MonitoringRecord {
     pub last_online_time: Option<Timestamp>,
     /// Last disconnect (U-T23).
     pub last_disconnect_time: Option<Timestamp>,
+}
+
+/// The fields that a monitoring message has only for applications. Backends may parse their payload strictly.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct DevicePresence<'a> {
+    pub device_name: &'a str,
+    pub online: bool,
+    pub silent: bool,
 }
 
 /// An MQTT activity of a device. Each one triggers a monitoring message (U-T23).
@@ -81,17 +89,41 @@ impl MonitoringRecord {
     /// The payload of a monitoring message: one JSON object, UTC times in RFC 3339 with up to nine fractional digits,
     /// unset fields left out.
     pub fn to_json(&self, registry: &RegistryId, device: &DeviceId) -> String {
+        self.to_json_with(registry, device, None)
+    }
+
+    /// Reads the payload of [`Self::to_json`], as forwarded by another node.
+    pub fn from_json(json: &[u8]) -> Option<Self> {
+        let fields: ActivityFields = serde_json::from_slice(json).ok()?;
+        let time = |text: Option<String>| Timestamp::parse_rfc3339(&text?);
+        Some(Self {
+            last_auth_time: time(fields.last_auth_time),
+            last_auth_ip: fields.last_auth_ip.and_then(|address| address.parse().ok()),
+            last_pub_activity_time: time(fields.last_pub_activity_time),
+            last_sub_activity_time: time(fields.last_sub_activity_time),
+            last_online_time: time(fields.last_online_time),
+            last_disconnect_time: time(fields.last_disconnect_time),
+        })
+    }
+
+    /// As [`Self::to_json`], followed by the fields of `presence`.
+    pub fn to_json_with(
+        &self,
+        registry: &RegistryId,
+        device: &DeviceId,
+        presence: Option<DevicePresence<'_>>,
+    ) -> String {
         let time = |time: Option<Timestamp>| time.map(Timestamp::rfc3339);
-        let payload = Payload {
+        let activity = ActivityFields {
             last_auth_time: time(self.last_auth_time),
             last_auth_ip: self.last_auth_ip.map(|address| address.to_string()),
             last_pub_activity_time: time(self.last_pub_activity_time),
             last_sub_activity_time: time(self.last_sub_activity_time),
             last_online_time: time(self.last_online_time),
             last_disconnect_time: time(self.last_disconnect_time),
-            registry_id: registry.as_str(),
-            device_id: device.as_str(),
         };
+        let payload =
+            Payload { activity, registry_id: registry.as_str(), device_id: device.as_str(), presence };
         serde_json::to_string(&payload).expect("a struct of strings is always JSON")
     }
 }
@@ -99,6 +131,16 @@ impl MonitoringRecord {
 /// The fields in the order of the documented sample.
 #[derive(Serialize)]
 struct Payload<'a> {
+    #[serde(flatten)]
+    activity: ActivityFields,
+    registry_id: &'a str,
+    device_id: &'a str,
+    #[serde(flatten)]
+    presence: Option<DevicePresence<'a>>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct ActivityFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     last_auth_time: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -111,8 +153,6 @@ struct Payload<'a> {
     last_online_time: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     last_disconnect_time: Option<String>,
-    registry_id: &'a str,
-    device_id: &'a str,
 }
 
 #[cfg(test)]
@@ -139,6 +179,7 @@ mod tests {
             r#""registry_id":"areregistry","device_id":"aredevice"}"#,
         );
         assert_eq!(json, expected);
+        assert_eq!(MonitoringRecord::from_json(json.as_bytes()), Some(record));
     }
 
     #[test]

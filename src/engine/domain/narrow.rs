@@ -14,7 +14,7 @@ use super::id::{DeviceId, RegistryId};
 use super::interest::{AliasReader, Form, Interest, Pattern, Rename, Scope, Slot};
 use super::kind::Kind;
 
-use super::permission::{Side, readable_kinds};
+use super::permission::{APPLICATION_KINDS, Side, readable_kinds};
 use super::principal::Principal;
 
 use crate::mqtt::topic::{TopicFilterError, intersect, validate_topic_filter};
@@ -78,11 +78,25 @@ pub fn narrow(
     options: TopicOptions,
 ) -> Result<Interest, SubscribeRefusal> {
     validate_topic_filter(filter)?;
-    let reader = match principal {
+    let (registry, device, side) = match principal {
         Principal::Broker(_) => return custom(filter),
-        Principal::Registry(registry) => Reader { registry, device: None, options },
-        Principal::Device { device, registry } => Reader { registry, device: Some(device), options },
+        Principal::Registry(registry) => (registry, None, Side::Registry),
+        Principal::Device { device, registry } => (registry, Some(device), Side::Device),
     };
+    narrow_for(&Reader { registry, device, readable: &readable_kinds(side), options }, filter)
+}
+
+/// Narrows `filter` to the topics that rules can grant to an application of `registry`.
+pub(super) fn narrow_for_application(
+    registry: &RegistryId,
+    filter: &str,
+    options: TopicOptions,
+) -> Result<Interest, SubscribeRefusal> {
+    validate_topic_filter(filter)?;
+    narrow_for(&Reader { registry, device: None, readable: &APPLICATION_KINDS, options }, filter)
+}
+
+fn narrow_for(reader: &Reader<'_>, filter: &str) -> Result<Interest, SubscribeRefusal> {
     check_length(filter, FILTER_CHARACTERS_MAX)?;
     let (first, rest) = match filter.split_once('/') {
         Some((first, rest)) => (first, Some(rest)),
@@ -183,14 +197,11 @@ fn slot(level: &str) -> Slot<'_> {
 struct Reader<'a> {
     registry: &'a RegistryId,
     device: Option<&'a DeviceId>,
+    readable: &'a [Kind],
     options: TopicOptions,
 }
 
 impl Reader<'_> {
-    fn side(&self) -> Side {
-        if self.device.is_some() { Side::Device } else { Side::Registry }
-    }
-
     /// The readable patterns of a filter whose first level is `family`. The result may be empty.
     fn patterns(&self, family: &str, levels: Levels<'_>) -> Result<Vec<Pattern>, SubscribeRefusal> {
         let mut patterns = Vec::new();
@@ -256,8 +267,9 @@ impl Reader<'_> {
     fn kinds(&self, third: Slot<'_>) -> Vec<Kind> {
         let covers_permanent =
             matches!(third, Slot::Literal(_)) || self.options.kind_wildcard_covers_permanent;
-        readable_kinds(self.side())
-            .into_iter()
+        self.readable
+            .iter()
+            .copied()
             .filter(|kind| third.admits(kind.as_str()) && (covers_permanent || !kind.is_permanent()))
             .collect()
     }

@@ -82,11 +82,11 @@ pub fn find<'a>(
     text: &str,
     examine: impl Fn(&str, Option<LabelCondition>) -> Option<ObstacleCause>,
 ) -> Option<Obstacle<'a>> {
-    let (device, parts) = (&rights.device, action.usable_parts(text));
+    let device = &rights.device;
     let cause_of = |rule: &Rule, pattern: &str| {
         let (filter, condition) = split_condition(pattern);
         let widest = widen(&filter, Some(device));
-        let both = parts.iter().find_map(|part| overlap(part, &widest))?;
+        let both = action.usable_parts(text, pattern).iter().find_map(|part| overlap(part, &widest))?;
         if !rule.applies_to(device) {
             return missing_label(rule, device).map(ObstacleCause::NotSelected);
         }
@@ -111,6 +111,23 @@ pub fn find<'a>(
         }
     }
     found.into_iter().min_by_key(|it| matches!(it.cause, ObstacleCause::NotSelected(_)))
+}
+
+/// An exception in the device's rules that covers a topic or filter, even if no pattern of its list does.
+pub fn covering_exception<'a>(rights: &DeviceRights<'a>, action: Action, text: &str) -> Option<Obstacle<'a>> {
+    let rules = rights.rules.list().iter().enumerate();
+    rules.filter(|(_, rule)| rule.applies_to(&rights.device)).find_map(|(position, rule)| {
+        let (entries, widest) = (rule.entries(action), |entry: &str| widen(entry, Some(&rights.device)));
+        let mut exceptions = entries.iter().filter_map(|entry| exception(entry));
+        let excepted = exceptions.find(|it| overlap(&widest(it), text).is_some_and(|both| both == text))?;
+        let patterns = entries.iter().filter(|entry| exception(entry).is_none());
+        let pattern = patterns.min_by_key(|it| overlap(&widest(&split_condition(it).0), text).is_none())?;
+        let cause = match missing_values(excepted, &rights.device).next() {
+            Some(key) => ObstacleCause::MissingValue(key.into()),
+            None => ObstacleCause::Excepted(widest(excepted)),
+        };
+        Some(Obstacle { position, pattern, cause })
+    })
 }
 
 /// The first label in a rule's selector that the device lacks, if labels are all that the device lacks.

@@ -8,8 +8,9 @@ use std::fmt;
 
 use smol_str::SmolStr;
 
-use super::address::{DEVICES, LIFECYCLE, MONITORING};
+use super::address::{DEVICES, LIFECYCLE, MONITORING, REGISTRIES};
 use super::device_type::DeviceType;
+use super::kind::Kind;
 use super::labels::Labels;
 use crate::mqtt::topic::{intersect, levels};
 
@@ -179,6 +180,19 @@ pub(super) fn split_at_device(text: &str) -> Option<(&str, &str, &str)> {
 /// The device ID in a built-in topic, or in a filter that names one device.
 pub fn named_device(text: &str) -> Option<&str> {
     split_at_device(text).map(|(_, device, _)| device).filter(|device| !matches!(*device, "+" | "#"))
+}
+
+/// The kind that a built-in topic, filter or pattern spells out. A wildcard or placeholder names no kind.
+pub(super) fn named_kind(text: &str) -> Option<Kind> {
+    let mut levels = levels(text);
+    levels.next().filter(|family| [DEVICES, REGISTRIES].contains(family))?;
+    Kind::parse(levels.nth(1)?)
+}
+
+/// Whether a built-in topic, filter or pattern spells out `config`. Only such a pattern lets an application read
+/// configs, which may hold a device's secrets.
+pub(super) fn names_config(text: &str) -> bool {
+    named_kind(text) == Some(Kind::Config)
 }
 
 /// The key and the value of a level of the form `[KEY=VALUE]`.

@@ -1,5 +1,5 @@
 //! Authorization for topics: a fixed permission matrix for built-in topics, and topic rules for custom topics. An
-//! application gets the part of the backend's permissions that topic rules grant to it.
+//! application gets the part of the backend's permissions that topic rules grant to it, and can also read `config`.
 //!
 //! Publishes, subscriptions, last wills and API publishes all use [`decide`]. No other code defines permissions.
 
@@ -56,7 +56,8 @@ pub(super) fn decide_as(
     }
 }
 
-/// No rule grants more than the backend may do, so only a device writes its own events and state.
+/// Apart from reading `config`, no rule grants more than the backend may do. So only a device writes its own events
+/// and state.
 #[cold]
 fn decide_for_application(
     registry: &RegistryId,
@@ -70,7 +71,9 @@ fn decide_for_application(
     // Mailboxes find a device by its ID in the whole cluster, so the target of a publish must be in this registry. An
     // absent target is forbidden like any other, which tells the application nothing.
     let is_addressable = || target.is_none_or(|target| names.device_in_registry(registry, target));
-    decide_as(&Principal::Registry(registry.clone()), false, topic, action, names)
+    let is_grantable = topic.kind() == Some(Kind::Config)
+        || decide_as(&Principal::Registry(registry.clone()), false, topic, action, names);
+    is_grantable
         && (action == Action::Subscribe || is_addressable())
         && granted_rights(registry, application, names)
             .is_some_and(|rights| rights.list(action).any(|right| right.covers(text, meets)))
@@ -105,6 +108,9 @@ pub fn custom_rights<'a>(principal: &Principal, names: &'a impl Names) -> Rights
         },
     }
 }
+
+/// The kinds that rules can let an application read.
+pub(super) const APPLICATION_KINDS: [Kind; 3] = [Kind::Events, Kind::State, Kind::Config];
 
 /// The kinds that a side may subscribe to: first the live kind, then the permanent (stored) kind.
 pub(super) const fn readable_kinds(side: Side) -> [Kind; 2] {

@@ -10,8 +10,8 @@ use super::id::{DeviceId, RegistryId};
 use super::interest::{Form, Interest, Rename, Scope};
 use super::kind::Kind;
 use super::names::Names;
-use super::narrow::narrow;
 pub use super::narrow::{CUSTOM_TOPIC_CHARACTERS_MAX, SubscribeRefusal, TopicOptions};
+use super::narrow::{narrow, narrow_for_application};
 use super::permission::{Action, decide, decide_as};
 use super::principal::Principal;
 use super::rule_selection;
@@ -161,7 +161,7 @@ fn application_filter(
     names: &impl Names,
     options: TopicOptions,
 ) -> Result<Interest, SubscribeRefusal> {
-    narrow(&Principal::Registry(registry.clone()), filter, options)?;
+    narrow_for_application(registry, filter, options)?;
     // Applications receive no aliases, and no built-in topics without `$`.
     let is_other_name = !filter.starts_with('$')
         && !has_wildcard(filter)
@@ -185,6 +185,13 @@ fn application_filter(
 /// Never call this for an application, which would get the built-in topics of a device.
 pub fn granted(principal: &Principal, filter: &str, options: TopicOptions) -> Option<Interest> {
     narrow(principal, filter, options).ok()
+}
+
+/// The most that any rules could give an application through a filter for built-in topics. This is an upper bound,
+/// and must never be used to deliver messages.
+pub fn application_bound(principal: &Principal, filter: &str, options: TopicOptions) -> Option<Interest> {
+    let Principal::Device { registry, .. } = principal else { return None };
+    narrow_for_application(registry, filter, options).ok().filter(|_| filter.starts_with('$'))
 }
 
 /// Like [`granted`], but limited to what the registry's current topic settings let the subscription receive.

@@ -10,7 +10,7 @@ use std::ops::Bound;
 use smol_str::SmolStr;
 
 use super::pattern::{
-    DeviceAttributes, LabelCondition, exception, expand, is_built_in, literal_prefix, overlap,
+    DeviceAttributes, LabelCondition, exception, expand, is_built_in, literal_prefix, names_config, overlap,
     split_condition,
 };
 use super::rule::{Action, Rule};
@@ -132,6 +132,8 @@ pub struct Right<'a> {
     pub exceptions: Vec<SmolStr>,
     /// The position of the rule in the list, from 0.
     pub position: usize,
+    /// Whether the right excludes `config` topics, because its subscribe pattern does not name them.
+    excludes_config: bool,
 }
 
 impl Rights<'_> {
@@ -151,9 +153,19 @@ impl Right<'_> {
         self.condition.as_ref().map_or_else(|| self.pattern.to_string(), |it| it.written_into(&self.pattern))
     }
 
+    /// The part of a narrowed filter that the pattern grants, regardless of its condition and exceptions.
+    pub fn part_of(&self, filter: &str) -> Option<String> {
+        overlap(filter, &self.pattern).filter(|both| self.grants_kind_of(both))
+    }
+
+    fn grants_kind_of(&self, text: &str) -> bool {
+        !(self.excludes_config && names_config(text))
+    }
+
     /// Whether the right covers a topic. `meets` tests a condition on the topic's device.
     pub fn covers(&self, topic: &str, meets: impl FnOnce(&LabelCondition) -> bool) -> bool {
         matches(&self.pattern, topic)
+            && self.grants_kind_of(topic)
             && !self.exceptions.iter().any(|excepted| matches(excepted, topic))
             && self.condition.as_ref().is_none_or(meets)
     }
@@ -167,7 +179,7 @@ impl<'a> DeviceRights<'a> {
             Some((position, entries, self.exceptions(entries)?))
         });
         lists.flat_map(move |(position, entries, exceptions)| {
-            entries.iter().filter_map(move |entry| self.right(entry, &exceptions, position))
+            entries.iter().filter_map(move |entry| self.right(action, entry, &exceptions, position))
         })
     }
 
@@ -177,7 +189,13 @@ impl<'a> DeviceRights<'a> {
         entries.iter().filter_map(|entry| exception(entry)).map(|it| expand(it, &self.device)).collect()
     }
 
-    fn right(&self, entry: &'a str, exceptions: &[Cow<'a, str>], position: usize) -> Option<Right<'a>> {
+    fn right(
+        &self,
+        action: Action,
+        entry: &'a str,
+        exceptions: &[Cow<'a, str>],
+        position: usize,
+    ) -> Option<Right<'a>> {
         let (pattern, condition) = match is_built_in(entry).then(|| split_condition(entry)) {
             Some((pattern, Some((key, value)))) => {
                 let condition =
@@ -187,7 +205,14 @@ impl<'a> DeviceRights<'a> {
             _ => (expand(entry, &self.device)?, None),
         };
         let overlapping = exceptions.iter().filter(|excepted| overlap(excepted, &pattern).is_some());
-        Some(Right { exceptions: overlapping.map(SmolStr::new).collect(), pattern, condition, position })
+        let excludes_config = action == Action::Subscribe && !names_config(entry);
+        Some(Right {
+            exceptions: overlapping.map(SmolStr::new).collect(),
+            pattern,
+            condition,
+            position,
+            excludes_config,
+        })
     }
 
     /// Like [`Right::covers`] for all of [`Self::list`], but expands only the patterns that may match. Only for custom

@@ -14,8 +14,8 @@ use super::device_type::DeviceType;
 use super::labels::Labels;
 use super::name::{NameError, check_description};
 use super::pattern::{
-    CLIENT_ID, CLIENT_ID_PLACEHOLDER, DeviceAttributes, ID, LABEL, NAME, exception, is_built_in, overlap,
-    split_condition, widen,
+    CLIENT_ID, CLIENT_ID_PLACEHOLDER, DeviceAttributes, ID, LABEL, NAME, exception, is_built_in,
+    names_config, overlap, split_condition, widen,
 };
 use super::topic_settings::TopicSettings;
 use crate::mqtt::topic::{TopicFilterError, levels, validate_topic_filter};
@@ -69,9 +69,9 @@ impl Action {
         }
     }
 
-    /// The parts of a filter that the registry's backend can use for this action. This serves validation and
+    /// The parts of a filter that a rule's `pattern` can grant for this action. This serves validation and
     /// explanations; [`super::permission::decide`] enforces the direction.
-    pub(super) fn usable_parts(self, filter: &str) -> Vec<String> {
+    pub(super) fn usable_parts(self, filter: &str, pattern: &str) -> Vec<String> {
         let usable: &[&str] = match self {
             Self::Publish => &[
                 "#",
@@ -80,6 +80,7 @@ impl Action {
                 "$registries/+/commands/#",
                 "$registries/+/config/#",
             ],
+            Self::Subscribe if names_config(pattern) => &["$devices/+/config/#", "$registries/+/config/#"],
             Self::Subscribe => &[
                 "#",
                 "$devices/+/events/#",
@@ -149,6 +150,11 @@ impl Rule {
     pub fn needs_format_7(&self) -> bool {
         let is_new = |entry: &SmolStr| exception(entry).is_some() || entry.contains(CLIENT_ID_PLACEHOLDER);
         self.devices.contains_key(TYPE) || self.publish.iter().chain(&self.subscribe).any(is_new)
+    }
+
+    /// Whether the rule lets applications read `config` topics.
+    pub fn reads_config(&self) -> bool {
+        self.subscribe.iter().any(|entry| names_config(entry))
     }
 
     /// The label keys of the rule's conditions.
@@ -221,7 +227,9 @@ pub enum RuleError {
     #[error("applications can publish only to the commands and config topics of devices and registries")]
     NothingWritable,
     /// As `NothingWritable`.
-    #[error("applications can read only events, state, $lifecycle/DEVICE/EVENT and $monitoring/DEVICE/json")]
+    #[error(
+        "applications can read only events, state, config, $lifecycle/DEVICE/EVENT and $monitoring/DEVICE/json"
+    )]
     NothingReadable,
     /// The selector has an empty ID or name. Unnamed devices cannot be selected by name.
     #[error("{key} must not be empty")]
@@ -358,7 +366,7 @@ fn check_entry(entry: &str, rule: &Rule, action: Action, settings: TopicSettings
     }
     match action {
         _ if is_exception => condition.map_or(Ok(()), |_| Err(RuleError::ConditionInException)),
-        _ if !action.usable_parts(&widen(&filter, None)).is_empty() => Ok(()),
+        _ if !action.usable_parts(&widen(&filter, None), pattern).is_empty() => Ok(()),
         Action::Publish => Err(RuleError::NothingWritable),
         Action::Subscribe => Err(RuleError::NothingReadable),
     }

@@ -14,7 +14,7 @@ use smol_str::SmolStr;
 use super::address::{LIFECYCLE, ME};
 use super::id::{DeviceId, RegistryId};
 use super::names::Names;
-use super::narrow::{TopicOptions, narrow};
+use super::narrow::{TopicOptions, narrow_for_application};
 use super::pattern::{LabelCondition, is_built_in, named_device, overlap};
 use super::permission::{Action, granted_rights};
 use super::principal::Principal;
@@ -101,7 +101,7 @@ pub fn select<'a, G: Into<Grant>>(
     let readable: Vec<Right<'_>> = rights.list(Action::Subscribe).collect();
     let (mut plain, mut restricted, mut count) = (BTreeMap::new(), BTreeMap::new(), 0);
     let mut add = |filter: &str, granted: Grant| {
-        for (both, right) in readable.iter().filter_map(|it| Some((overlap(filter, &it.pattern)?, it))) {
+        for (both, right) in readable.iter().filter_map(|it| Some((it.part_of(filter)?, it))) {
             let all = match RuleEntry::new(&both, right) {
                 None => continue,
                 Some(RuleEntry { pattern, exceptions: None, .. }) if !is_built_in(&both) => {
@@ -114,7 +114,7 @@ pub fn select<'a, G: Into<Grant>>(
     };
     for (filter, granted) in subscriptions {
         if is_application {
-            let (parts, granted) = (backend_filters(registry, filter, options), granted.into());
+            let (parts, granted) = (grantable_filters(registry, filter, options), granted.into());
             count += usize::from(!parts.is_empty());
             parts.iter().for_each(|part| add(part, granted));
         } else if !is_built_in(filter) {
@@ -138,12 +138,12 @@ pub fn select_filter(
     select(principal, std::iter::once((filter, QoS::AtMostOnce)), names, options)
 }
 
-/// The canonical filters of what the registry's backend would receive through `filter`, under the filter's own names.
-fn backend_filters<'a>(registry: &RegistryId, filter: &'a str, options: TopicOptions) -> Vec<Cow<'a, str>> {
+/// The canonical filters of what rules can grant to an application through `filter`, under the filter's own names.
+fn grantable_filters<'a>(registry: &RegistryId, filter: &'a str, options: TopicOptions) -> Vec<Cow<'a, str>> {
     if !is_built_in(filter) {
         return vec![Cow::Borrowed(filter)];
     }
-    let interest = narrow(&Principal::Registry(registry.clone()), filter, options).ok();
+    let interest = narrow_for_application(registry, filter, options).ok();
     let interest = interest.filter(|_| !filter.starts_with(ME));
     interest.iter().flat_map(|interest| interest.canonical_filters()).map(Cow::Owned).collect()
 }
@@ -164,9 +164,9 @@ pub(super) fn admits(
         None => false,
     };
     let meets = |condition: &LabelCondition| target.is_none_or(|it| names.meets(registry, it, condition));
-    let parts = backend_filters(registry, filter, options);
+    let parts = grantable_filters(registry, filter, options);
     let grants = |right: Right<'_>| {
-        parts.iter().any(|part| overlap(part, &right.pattern).is_some())
+        parts.iter().any(|part| right.part_of(part).is_some())
             && right.condition.as_ref().is_none_or(meets)
             && (has_wildcard(filter) || right.covers(filter, |_| true))
     };

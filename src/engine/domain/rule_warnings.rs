@@ -43,7 +43,7 @@ pub fn entry_warnings(entry: &str, list: &[SmolStr], action: Action) -> Vec<&'st
 fn removes_anything(excepted: &str, list: &[SmolStr], action: Action) -> bool {
     list.iter().filter(|entry| exception(entry).is_none()).any(|pattern| {
         overlap(&widen(&split_condition(pattern).0, None), excepted)
-            .is_some_and(|both| !is_built_in(&both) || !action.usable_parts(&both).is_empty())
+            .is_some_and(|both| !is_built_in(&both) || !action.usable_parts(&both, pattern).is_empty())
     })
 }
 

@@ -1,6 +1,7 @@
 //! Points in time as plain values. The clock itself is read in `crate::clock` only.
 
 use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 /// Nanoseconds since 1970-01-01T00:00:00Z, never negative. Covers years up to 2554.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
@@ -30,6 +31,12 @@ impl Timestamp {
     pub const fn plus_seconds(self, seconds: u64) -> Self {
         let later = seconds.saturating_mul(NANOSECONDS_PER_SECOND);
         Self { nanoseconds: self.nanoseconds.saturating_add(later) }
+    }
+
+    /// `None` if the text is not an RFC 3339 time, or is out of range.
+    pub fn parse_rfc3339(text: &str) -> Option<Self> {
+        let nanoseconds = OffsetDateTime::parse(text, &Rfc3339).ok()?.unix_timestamp_nanos();
+        nanoseconds.try_into().ok().map(Self::from_nanoseconds)
     }
 
     /// RFC 3339 in UTC with 0, 3, 6 or 9 fractional digits, as protobuf's JSON mapping prints it.
@@ -63,6 +70,7 @@ mod tests {
         ];
         for (nanoseconds, text) in cases {
             assert_eq!(Timestamp::from_nanoseconds(nanoseconds).rfc3339(), text);
+            assert_eq!(Timestamp::parse_rfc3339(text), Some(Timestamp::from_nanoseconds(nanoseconds)));
         }
     }
 }

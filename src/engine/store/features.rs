@@ -192,3 +192,8 @@ impl Feature {
     /// The API role `reader`, in tokens and in the role mappings of issuers.
     pub const READER_ROLE: Self = Self::since(FORMAT_7, "tokens and logins with the role reader");
 }
+
+impl Feature {
+    /// Subscribe patterns that let applications read `config` topics.
+    pub const CONFIG_RULES: Self = Self::since(FORMAT_8, "topic rules that let applications read config");
+}

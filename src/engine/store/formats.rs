@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::catalog::CatalogHandle;
 use super::error::StoreError;
-use super::features::{FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_7, Feature};
+use super::features::{FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_7, FORMAT_8, Feature};
 use crate::clock;
 use crate::domain::authority::Authority;
 use crate::domain::catalog::{
@@ -83,6 +83,7 @@ impl CatalogHandle {
         let written = self.proposer().format();
         (written + 1..=super::FORMATS.newest()).rev().find_map(|format| {
             let name = match format {
+                FORMAT_8 => of_config_rules(command),
                 FORMAT_7 => of_existing_credentials(command)
                     .or_else(|| of_permissions(command))
                     .or_else(|| of_reader_role(command)),
@@ -139,6 +140,22 @@ fn of_permissions(command: &Command) -> Option<&'static str> {
         Command::ChangeIdentity(IdentityChange::PutAuthenticator(it)) => of_type(it.admission.device_type),
         _ => None,
     }
+}
+
+/// A node of an older release would not deliver or queue configs for applications.
+fn of_config_rules(command: &Command) -> Option<&'static str> {
+    let rules = match command {
+        Command::Mutate(mutation) => match &mutation.change {
+            Change::SetRules(input) => &input.rules[..],
+            _ => return None,
+        },
+        Command::Put(put) => match &put.entity {
+            PutEntity::Registry { rules, .. } => rules.as_deref()?,
+            _ => return None,
+        },
+        _ => return None,
+    };
+    rules.iter().any(Rule::reads_config).then_some(Feature::CONFIG_RULES.name)
 }
 
 /// A node of an older release cannot decode the role `reader`.

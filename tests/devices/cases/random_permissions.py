@@ -32,6 +32,9 @@ TYPES = {"d1": "device", "d1-1": "device", "u1": "user", "u2": "user", "s1": "se
 DEVICES = ("d1", "d1-1")
 CUSTOM = ["a", "b", "d1", "a/a", "a/b", "b/a", "a/u1", "u1/a", "!c/a", "d1/b", "b/s1/a"]
 FROM_DEVICE = ("events", "events/a", "state", "state/a")
+CONFIGS = [f"$devices/{it}/{rest}" for it in DEVICES for rest in ("config", "config/a")]
+CONFIGS.append(f"$registries/{REGISTRY}/config")
+MONITORING = [f"$monitoring/{it}/json" for it in DEVICES]
 TO_DEVICES = [
     *(f"$devices/{it}/{rest}" for it in DEVICES for rest in ("commands", "config/a")),
     *(f"$devices/{it}/commands" for it in ("u2", "foreign")),
@@ -79,7 +82,16 @@ class Reader:
         assert is_granted or not readable, f"{self} is refused {wanted}, but may read {readable}"
         assert not is_granted or readable or wanted not in self.world.topics, f"{self} is granted {wanted}"
         self.filters += [wanted] * is_granted
+        self.until_presence([it for it in readable if it in MONITORING and not prefix], is_online=True)
         return {self.world.stored[it] for it in readable if it in self.world.stored and not prefix}
+
+    def until_presence(self, topics, is_online):
+        end = time.monotonic() + PATIENCE_S
+        for topic in topics:
+            while json.loads(dict(self.client.received).get(topic, "{}")).get("online") != is_online:
+                assert time.monotonic() < end, f"{self} misses online={is_online} on {topic}"
+                self.client.poll(0.05)
+        self.world.presences += len(topics)
 
     def due(self, messages):
         wanted = (it for it in messages if any(matches(one, it[0]) for one in self.filters))
@@ -92,13 +104,16 @@ class Reader:
         except AssertionError as error:
             raise AssertionError(f"{self} misses messages") from error
         for topic, text in taken:
-            if topic.startswith("$lifecycle/"):
+            if topic.startswith("$monitoring/"):
+                assert {"online", "silent", "device_name"} <= json.loads(text).keys(), f"{self} got {text}"
+            if topic.startswith(("$lifecycle/", "$monitoring/")):
                 states = self.world.recent_states
                 assert any(allowed(*it, it[1][self.login], "subscribe", topic) for it in states), f"{self} got {topic}"
             elif not topic.startswith("end/") and not (TYPES[self.login] == "device" and text.startswith("to ")):
                 assert text in (permitted or required), f"{self} got {text}"
                 assert f" {topic} " in text, f"{self} got {text} as {topic}"
         self.world.deliveries += len(required)
+        self.world.configs += sum("/config" in it for it in required)
 
 
 class World:
@@ -117,7 +132,8 @@ class World:
         self.fleet = {it: Identity(it, kind, {}) for it, kind in TYPES.items()}
         self.backend = SteppedClient(self.port, REGISTRY)
         self.topics = CUSTOM + [f"$devices/{it}/{rest}" for it in DEVICES for rest in FROM_DEVICE]
-        self.topics.append(f"$registries/{REGISTRY}/events")
+        self.topics += [f"$registries/{REGISTRY}/events", *CONFIGS, *MONITORING]
+        self.configs, self.presences = 0, 0
         self.rules, self.history, self.stored, self.deliveries, self.publishes = [], [], {}, 0, 0
 
     def set_rules(self, rules):
@@ -173,7 +189,10 @@ class World:
             assert all(self.writers[login].publish_all(own))
             self.stored |= own[2:4]
             messages += own
-        return messages
+        configs = self.named(CONFIGS)
+        assert all(self.backend.publish_all(configs))
+        self.stored |= configs
+        return messages + configs
 
     def publish_as(self, reader):
         """Tries every topic on the reader's connection, and returns the messages that others can read."""
@@ -183,7 +202,8 @@ class World:
         expected = [it for it in messages if allowed(self.rules, self.fleet, who, "publish", it[0])]
         assert accepted == expected, f"{who} differs in {set(accepted) ^ set(expected)}; accepted: {accepted}"
         self.publishes += len(accepted)
-        return [it for it in accepted if it[0] in CUSTOM]
+        self.stored |= [it for it in accepted if it[0] in CONFIGS]
+        return [it for it in accepted if it[0] in CUSTOM + CONFIGS]
 
     def check_answers(self, reader):
         """`device rights` must agree with the reference."""
@@ -247,12 +267,18 @@ class World:
             self.check_live(readers, [it for reader in publishers for it in self.publish_as(reader)])
             self.check_answers(publishers[0])
             self.check_change(readers)
-        for reader in readers:
+        self.check_leaving(readers)
+
+    def check_leaving(self, readers):
+        """Disconnects the devices first, so that the applications see them go offline."""
+        for writer in self.writers.values():
+            writer.close()
+        for reader in sorted(readers, key=lambda it: it.login not in DEVICES):
+            reader.until_presence(reader.due(zip(MONITORING, MONITORING)), is_online=False)
+            self.check_live([reader], [])
             reader.client.close()
             if reader.mode == "kept":
                 SteppedClient(self.port, reader.login, reader.client_id).close()
-        for writer in self.writers.values():
-            writer.close()
 
 
 def compare(stage, parity, settings):
@@ -267,8 +293,10 @@ def compare(stage, parity, settings):
             print(f"seed {seed}, before and after the last change:", *world.history[-2:], sep="\n")
             raise
     print(f"{len(chosen)} seeds: {world.deliveries} deliveries and {world.publishes} accepted publishes")
+    print(f"applications got {world.configs} configs and {world.presences} expected monitoring messages")
     # A single replayed seed may permit nothing.
-    assert len(chosen) < 2 or (world.deliveries and world.publishes), "the seeds have tested only denials"
+    counts = (world.deliveries, world.publishes, world.configs, world.presences)
+    assert len(chosen) < 2 or all(counts), "the seeds have tested only denials"
 
 
 def usual_thresholds(stage):

@@ -13,7 +13,9 @@ use crate::actors::routing::{fan_out, lookup};
 use crate::actors::shard::inbox::ShardBatch;
 use crate::actors::space::Space;
 use crate::actors::space::table::Spaces;
-use crate::domain::address::CanonicalTopic;
+use crate::domain::address::{CanonicalTopic, TopicClass};
+use crate::domain::id::DeviceId;
+use crate::domain::monitoring::MonitoringRecord;
 use crate::domain::principal::SpaceId;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::topic::validate_topic_name;
@@ -86,6 +88,9 @@ impl ChunkRouter {
                     unpacked.messages += 1;
                     if let Some(position) = topics.get(usize::from(topic)).copied().flatten() {
                         let (route, batches) = (&self.routes[position], &mut unpacked.batches);
+                        if let TopicClass::Monitoring { device } = route.topic.class() {
+                            note_activity(spaces, route.space(), device, payload);
+                        }
                         let message = OutgoingMessage::new(payload, properties, qos);
                         if properties.are_sendable() {
                             fan_out::collect(route.direct(qos), &message, batches, &mut self.scratch);
@@ -149,6 +154,17 @@ impl ChunkRouter {
         self.routes.push(route);
         self.positions.entry(space.id.clone()).or_default().insert(topic.into(), position);
         Some(position)
+    }
+}
+
+/// Applications are not on the route of a monitoring message. The space's actor sends them their own payload.
+#[cold]
+#[inline(never)]
+fn note_activity(spaces: &Spaces, space: &SpaceId, device: &DeviceId, payload: &[u8]) {
+    if let Some(space) = spaces.find(space).filter(|it| it.is_monitored_by_applications())
+        && let Some(activity) = MonitoringRecord::from_json(payload)
+    {
+        space.presence.note_activity(device, &activity);
     }
 }
 

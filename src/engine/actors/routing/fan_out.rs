@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use crate::actors::address::slot::{LocalSlot, PendingSlot};
-use crate::actors::message::route::{NameTargets, PacketOptions, Route, ShardTargets};
+use crate::actors::message::route::{
+    NameTargets, PacketOptions, Route, ShardTargets, SharedSubscriptionTarget,
+};
 use crate::actors::message::{AssignedMessage, OutgoingMessage, ReceivedPacket, author};
 use crate::actors::shard::frame::{self, AcknowledgedFrame, SharedPayload};
 use crate::actors::shard::inbox::ShardBatch;
@@ -279,6 +281,22 @@ pub fn deliver_on_this_node(shards: &Shards, route: &Route, message: &OutgoingMe
     for (shard, batch) in shards.iter().zip(batches) {
         if !batch.is_empty() {
             shard.push(batch);
+        }
+    }
+}
+
+/// Delivers this node's copy of a message that every node produces. With the same `turn`, all nodes pick the same
+/// member of a shared subscription, and only that member's node delivers.
+pub fn deliver_own_copy(shards: &Shards, route: &Route, message: &OutgoingMessage<'_>, turn: usize) {
+    deliver_on_this_node(shards, route, message);
+    for SharedSubscriptionTarget { name, group, .. } in &route.groups {
+        let member = group.member_at(turn);
+        if member.node_id.is_none() {
+            deliver_to_local_member(
+                shards,
+                &AssignedMessage { group: group.id, hops: 0, name, message },
+                member,
+            );
         }
     }
 }

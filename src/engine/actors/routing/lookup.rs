@@ -215,6 +215,13 @@ pub fn matching_here(
     })
 }
 
+/// The route to the connected applications that subscribe to a monitoring topic.
+pub fn presence_route(space: &Space, topic: &CanonicalTopic, catalog: &Catalog) -> Route {
+    let epochs = space.epochs();
+    let online = without_offline(&space.presence_readers(topic, catalog), catalog);
+    to_online((space, epochs), topic, topic.as_str(), (&online, |_, _| true), u64::MAX, catalog)
+}
+
 /// As [`matching`], but omits connections that attached to a persistent session after Raft index `last_attached`.
 #[cold]
 pub fn matching_as_of(

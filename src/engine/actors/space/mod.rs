@@ -5,11 +5,13 @@
 //! - [`reindex`] updates the index after topic rules change.
 //! - [`namesakes`] tracks registry or broker sessions that share a client ID.
 //! - [`shared_subscriptions`] has the members of shared subscriptions.
+//! - [`presence`] collects the monitoring messages that are due for applications.
 //! - [`seen`] deduplicates QoS 2 messages for clean sessions.
 //! - [`connection_share`] divides the node's connection limit between spaces.
 
 pub mod connection_share;
 pub mod namesakes;
+pub mod presence;
 pub mod reindex;
 pub mod seen;
 pub mod shared_subscriptions;
@@ -30,7 +32,7 @@ use crate::actors::space::shared_subscriptions::LiveSharedSubscriptions;
 use crate::actors::space::traffic::Traffic;
 use crate::clock;
 use crate::domain::address::{CanonicalTopic, TopicClass};
-use crate::domain::catalog::Catalog;
+use crate::domain::catalog::{Catalog, Gate};
 use crate::domain::index::{Matches, SubscriptionIndex};
 use crate::domain::interest::Interest;
 use crate::domain::names::Names as _;
@@ -75,6 +77,8 @@ pub struct Space {
     pub queue_allowance: Arc<QueueAllowance>,
     /// Decides which of the registry's or broker's own sessions may publish their last will.
     pub namesakes: namesakes::Namesakes,
+    /// The monitoring messages that are due for this node's applications.
+    pub presence: presence::PresenceUpdates,
     /// The shared subscriptions of all spaces.
     pub groups: Arc<LiveSharedSubscriptions>,
     own_node: OwnNode,
@@ -94,6 +98,13 @@ pub struct Space {
     snapshots: Mutex<HashMap<SessionId, SnapshotOfChange>>,
 }
 
+/// Whether a subscriber gets monitoring messages from its own node. During an upgrade, a shared subscription may have
+/// members on older nodes, which wait for the device's node to assign messages to them.
+fn reads_presence(id: SessionId, catalog: &Catalog) -> bool {
+    catalog.session(id).is_some_and(|it| it.device_type.is_application())
+        && (!id.is_shared_subscription() || catalog.has(Gate::DEVICE_PRESENCE))
+}
+
 impl Space {
     /// A space without subscriptions, on the given node.
     pub fn new(id: SpaceId, own_node: OwnNode, groups: Arc<LiveSharedSubscriptions>) -> Self {
@@ -103,6 +114,7 @@ impl Space {
             traffic: Arc::default(),
             queue_allowance: Arc::default(),
             namesakes: namesakes::Namesakes::default(),
+            presence: presence::PresenceUpdates::default(),
             own_node,
             index: RwLock::new(SubscriptionIndex::default()),
             reindexing: Reindexing::default(),
@@ -223,7 +235,24 @@ impl Space {
     }
 
     /// The subscribers of the topic on all nodes, and the names they get it under. The caller holds the catalog's lock.
+    /// Omits the [`Self::presence_readers`], which get another payload.
     pub fn matches(&self, topic: &CanonicalTopic, catalog: &Catalog) -> Matches<SessionId> {
+        let mut found = self.all_matches(topic, catalog);
+        if matches!(topic.class(), TopicClass::Monitoring { .. }) && catalog.has_applications() {
+            found.retain(|id| !reads_presence(id, catalog));
+        }
+        found
+    }
+
+    /// The applications on all nodes that subscribe to a monitoring topic.
+    pub fn presence_readers(&self, topic: &CanonicalTopic, catalog: &Catalog) -> Matches<SessionId> {
+        let mut found = self.all_matches(topic, catalog);
+        found.retain(|id| reads_presence(id, catalog));
+        found
+    }
+
+    #[inline]
+    fn all_matches(&self, topic: &CanonicalTopic, catalog: &Catalog) -> Matches<SessionId> {
         let aliases = topic.device().map(|device| catalog.aliases_of(device)).unwrap_or_default();
         let is_reindexing = self.reindexing.is_running();
         let mut found = Matches::default();
@@ -278,7 +307,12 @@ impl Space {
 
     /// Whether a session of the cluster subscribes to monitoring topics of the space.
     pub fn is_monitored(&self) -> bool {
-        self.monitoring.load(Ordering::Relaxed) > 0 || self.is_monitored_by_rule.load(Ordering::Relaxed)
+        self.monitoring.load(Ordering::Relaxed) > 0 || self.is_monitored_by_applications()
+    }
+
+    /// Whether an application on any node subscribes to monitoring topics of the space.
+    pub fn is_monitored_by_applications(&self) -> bool {
+        self.is_monitored_by_rule.load(Ordering::Relaxed)
     }
 
     /// Called when a local session subscribes to monitoring topics. It may have missed recent updates from other nodes,

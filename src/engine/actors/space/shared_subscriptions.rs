@@ -47,6 +47,11 @@ pub struct LiveSharedSubscription {
 }
 
 impl LiveSharedSubscription {
+    /// The member that a number selects. At least one member must be connected.
+    pub fn member_at(&self, turn: usize) -> &ConnectedMember {
+        &self.members[turn % self.members.len()]
+    }
+
     fn new(group: &SharedSubscription, catalog: &Catalog, own_node: Option<u32>, turn: usize) -> Self {
         let member = |id: &SessionId| {
             let options = catalog.session(*id)?.subscriptions.get(group.filter())?;

@@ -12,8 +12,6 @@ use crate::clock;
 use crate::domain::address::{CanonicalTopic, MONITORING};
 use crate::domain::catalog::Catalog;
 use crate::domain::interest::Interest;
-use crate::domain::monitoring::MonitoringRecord;
-use crate::domain::pattern::named_device;
 use crate::domain::principal::SpaceId;
 use crate::domain::resolve::{self, TopicOptions};
 use crate::domain::session::Session;
@@ -29,8 +27,8 @@ pub(super) fn selects_stored(session: &Session, interest: &Interest, options: To
     if !session.device_type.is_application() {
         return interest.stored().is_some();
     }
-    let of_backend = resolve::granted(&session.principal.space().owner(), interest.filter(), options);
-    interest.filter().starts_with('$') && of_backend.is_some_and(|it| it.stored().is_some())
+    resolve::application_bound(&session.principal, interest.filter(), options)
+        .is_some_and(|it| it.stored().is_some())
 }
 
 impl SpaceActor {
@@ -78,19 +76,15 @@ impl SpaceActor {
         room: usize,
         found: &mut Vec<StoredDelivery>,
     ) {
-        let (SpaceId::Registry(registry), catalog) = (&self.space.id, self.services.catalog.view()) else {
-            return;
-        };
+        let catalog = self.services.catalog.view();
         if catalog.epochs().nth(1).is_some() {
             self.space.repeat_monitoring();
         }
         for device in catalog.monitored_by_application(session, filter, self.services.settings.topics, room) {
-            let record = self.record(&device);
-            // As for a backend, a subscription to one device is answered even if nothing is known of it yet.
-            if record != MonitoringRecord::default() || named_device(filter).is_some() {
+            if let Some(json) = self.presence_payload(&device) {
                 found.push(StoredDelivery {
                     name: CanonicalTopic::monitoring(&device).shared(),
-                    payload: record.to_json(registry, &device).into(),
+                    payload: json.into(),
                     properties: Bytes::new(),
                     qos: QoS::AtMostOnce,
                     retain: false,

@@ -6,18 +6,20 @@
 //!
 //! [`messages`] defines its requests and responses. `sessions` handles CONNECT, and `subscriptions` handles SUBSCRIBE
 //! and UNSUBSCRIBE, with a shortcut for a `repeated_config`. `monitoring` tracks when devices were last seen, from the
-//! reports of [`activity`]. `applications` get their first messages by their rules. `running` starts and finds the
-//! actors.
+//! reports of [`activity`]. `applications` get their first messages by their rules, and their monitoring messages from
+//! `presence`. `running` starts and finds the actors.
 
 pub mod activity;
 mod applications;
 pub mod messages;
 mod monitoring;
+mod presence;
 mod repeated_config;
 mod running;
 mod sessions;
 mod subscriptions;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +33,7 @@ use crate::actors::session::lease::SessionLeases;
 use crate::actors::shard::Control;
 use crate::actors::space::Space;
 use crate::domain::catalog::{PageRequest, SessionFilter};
+use crate::domain::id::DeviceId;
 use crate::domain::resolve::TopicOptions;
 use crate::store::{Barrier, CatalogHandle};
 use monitoring::MonitoringTable;
@@ -78,11 +81,13 @@ pub struct SpaceActor {
     space: Arc<Space>,
     services: Arc<SpaceServices>,
     monitoring: MonitoringTable,
+    /// The devices of the current tick whose message to applications is not sent yet.
+    unsent_presence: BTreeSet<DeviceId>,
 }
 
 impl SpaceActor {
     pub fn new(space: Arc<Space>, services: Arc<SpaceServices>) -> Self {
-        Self { space, services, monitoring: MonitoringTable::default() }
+        Self { space, services, monitoring: MonitoringTable::default(), unsent_presence: BTreeSet::new() }
     }
 }
 
@@ -91,7 +96,10 @@ impl Actor for SpaceActor {
 
     fn started(&mut self, context: &mut Self::Context) {
         context.set_mailbox_capacity(MAILBOX_MESSAGES_MAX);
-        context.run_interval(TICK, |actor, _| actor.flush_monitoring());
+        context.run_interval(TICK, |actor, context| {
+            actor.flush_monitoring();
+            actor.flush_presence(context);
+        });
     }
 }
 

@@ -72,7 +72,7 @@ impl SpaceActor {
         }
     }
 
-    fn registry_id(&self) -> Option<&RegistryId> {
+    pub(super) fn registry_id(&self) -> Option<&RegistryId> {
         match &self.space.id {
             SpaceId::Registry(id) => Some(id),
             SpaceId::Broker(_) => None,
@@ -102,7 +102,10 @@ impl SpaceActor {
             return;
         };
         let topic = CanonicalTopic::monitoring(device);
-        let route = self.services.dispatcher.route(&self.space, &topic);
+        let mut route = self.services.dispatcher.route(&self.space, &topic);
+        if self.space.is_monitored_by_applications() {
+            self.share_activity(device, &mut route);
+        }
         if route.is_empty() {
             return;
         }
@@ -185,6 +188,7 @@ impl Handler<DeviceDeleted> for SpaceActor {
 
     fn handle(&mut self, message: DeviceDeleted, _context: &mut Self::Context) {
         self.monitoring.forget(&message.0);
+        self.space.presence.forget(&message.0);
     }
 }
 
@@ -193,6 +197,9 @@ impl Handler<MonitoringStored> for SpaceActor {
 
     fn handle(&mut self, message: MonitoringStored, _context: &mut Self::Context) {
         self.send_message_here(&message.0);
+        if self.space.is_monitored_by_applications() {
+            self.space.presence.note_change(&message.0);
+        }
     }
 }
 

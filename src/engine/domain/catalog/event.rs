@@ -175,6 +175,8 @@ pub enum Event {
     SpoolTaken,
     /// The placement of partitions, or a node's epoch, changed. Emitted once partitions exist.
     PlacementChanged,
+    /// A device was created, became silent or resumed. Emitted only while its registry has applications.
+    PresenceChanged { registry: RegistryId, device: DeviceId },
     /// The monitoring data of a device changed.
     MonitoringChanged {
         /// The registry that holds the device.

@@ -127,7 +127,9 @@ impl Catalog {
                 sources.extend(reads_custom.then(|| CursorSource::Custom(filter.into())));
             } else if reads_custom || session.device_type.is_application() {
                 let entries = self.entries_of(session, filter, topics).into_iter();
-                sources.extend(entries.filter(|it| reads_custom || it.reads_state()).map(CursorSource::Rule));
+                sources.extend(
+                    entries.filter(|it| reads_custom || it.reads_permanent()).map(CursorSource::Rule),
+                );
             }
             for source in sources {
                 let next = self.next_of(&source, &space, &backfill.after);

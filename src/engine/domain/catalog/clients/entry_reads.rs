@@ -3,21 +3,21 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use crate::domain::address::{CanonicalTopic, DEVICES, MONITORING, REGISTRIES};
+use crate::domain::address::{CanonicalTopic, DEVICES, MONITORING};
 use crate::domain::catalog::entity::StoredMessage;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::id::{DeviceId, RegistryId};
-use crate::domain::pattern::split_at_device;
+use crate::domain::kind::Kind;
+use crate::domain::pattern::{named_kind, split_at_device};
 use crate::domain::principal::SpaceId;
 use crate::domain::resolve::TopicOptions;
 use crate::domain::rule_selection::{RuleEntry, select_filter};
 use crate::domain::session::Session;
 
 impl RuleEntry {
-    /// Whether the entry is about `state` topics, the only built-in topics with stored messages that a backend reads.
-    pub(super) fn reads_state(&self) -> bool {
-        let mut levels = self.pattern.split('/');
-        matches!((levels.next(), levels.nth(1)), (Some(DEVICES | REGISTRIES), Some("state")))
+    /// Whether the entry is about `state` or `config`, the built-in topics that have stored messages.
+    pub(super) fn reads_permanent(&self) -> bool {
+        named_kind(&self.pattern).is_some_and(Kind::is_permanent)
     }
 }
 
@@ -69,7 +69,8 @@ impl Catalog {
     ) -> Vec<&Arc<StoredMessage>> {
         let SpaceId::Registry(registry) = &session.principal.space() else { return Vec::new() };
         let mut found = Vec::new();
-        for entry in self.entries_of(session, filter, options).iter().filter(|entry| entry.reads_state()) {
+        for entry in self.entries_of(session, filter, options).iter().filter(|entry| entry.reads_permanent())
+        {
             let next = |after: &str| self.candidate_after(registry, entry, after);
             let candidates = std::iter::successors(next(""), |last| next(&last.topic));
             found.extend(candidates.filter(|it| entry.admits(&it.topic, registry, self)).take(max));

@@ -4,15 +4,26 @@ use std::net::IpAddr;
 
 use super::activity::PackedActivity;
 use crate::domain::catalog::command::LastSeen;
+use crate::domain::catalog::entity::Device;
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::id::DeviceId;
+use crate::domain::monitoring::DevicePresence;
 use crate::domain::timestamp::Timestamp;
 
 /// A device that connects after this long is waking up, rather than reconnecting in a loop.
 const SLEEP_MIN_S: u64 = 30;
 
 impl Catalog {
+    /// What a monitoring message tells applications about a device, besides its activity.
+    pub fn presence<'a>(&self, device: &'a Device) -> DevicePresence<'a> {
+        DevicePresence {
+            device_name: &device.name,
+            online: self.online_since(device).is_some(),
+            silent: self.is_silent(&device.id),
+        }
+    }
+
     /// Whether a known device connects after a long pause.
     pub fn is_waking(&self, device: &DeviceId, now: Timestamp) -> bool {
         let last_login = self.monitoring(device).and_then(|known| known.last_auth_time);

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use crate::domain::catalog::event::Event;
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::queues::spool_table::{SPOOL_BYTES_MAX, SpoolItem};
 use crate::domain::catalog::state::Catalog;
 use crate::domain::connection_event::End;
@@ -91,6 +92,12 @@ impl Catalog {
         source: Option<LifecycleSource<'_>>,
         events: &mut Vec<Event>,
     ) {
+        if matches!(kind, LifecycleKind::Created | LifecycleKind::Silent | LifecycleKind::Resumed)
+            && self.has(Gate::DEVICE_PRESENCE)
+            && self.application_count(registry) > 0
+        {
+            events.push(Event::PresenceChanged { registry: registry.clone(), device: device.clone() });
+        }
         let space = SpaceId::Registry(registry.clone());
         let is_queued = self.queues_lifecycle(&space);
         if !is_queued
