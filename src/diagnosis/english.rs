@@ -335,6 +335,7 @@ fn advice(end: End, permission: Permission) -> &'static str {
         End::StreamEnded => "Check that the client has power and that its program is running.",
         End::ConnectionLost | End::KeepAliveTimeout => "Check the client's power and network.",
         End::PublishNotAllowed => match permission {
+            Permission::Explained => "",
             Permission::Never => {
                 "Topic rules cannot grant this topic to a device. Use a built-in topic such as $me/device/events."
             }

@@ -6,8 +6,10 @@
 //! and queued commands. [`english`] and [`russian`] contain the texts, and [`words`] their shared helpers. [`external`]
 //! contains the texts about tokens and authentication services.
 //! [`handshake`] has the texts for failed TLS handshakes, [`limits`] those about limits, and [`rollouts`] those about a
-//! device's rollouts. [`reports`] says when a device last published, and whether it is silent.
+//! device's rollouts. [`reports`] says when a device last published, and whether it is silent. [`denial`] names the
+//! topic rule that withholds a topic.
 
+pub mod denial;
 mod english;
 mod external;
 mod handshake;
@@ -179,6 +181,8 @@ pub enum Permission {
     ByRule,
     /// The topic has since been allowed.
     Given,
+    /// A [`denial::TopicDenial`] supplies the advice.
+    Explained,
 }
 
 /// Another client that claims to be a device that is online.

@@ -304,6 +304,7 @@ fn advice(end: End, permission: Permission) -> &'static str {
         End::StreamEnded => "Проверьте, есть ли у него питание и работает ли его программа.",
         End::ConnectionLost | End::KeepAliveTimeout => "Проверьте питание и сеть устройства.",
         End::PublishNotAllowed => match permission {
+            Permission::Explained => "",
             Permission::Never => {
                 "Никакое правило не откроет устройству этот топик. Выберите доступный каждому, например \
                  $me/device/events."

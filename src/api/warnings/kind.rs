@@ -224,11 +224,11 @@ impl WarningKind {
         code: "subscription_rejected",
         english: [
             "Rejected subscriptions",
-            "Correct the filter, add a topic rule or raise the limit. Then make the client subscribe again.",
+            "Check the filter, the topic rules and the limit. Then make the client subscribe again.",
         ],
         russian: [
             "Отклонённые подписки",
-            "Исправьте фильтр, добавьте правило или увеличьте лимит. Затем клиент должен подписаться заново.",
+            "Проверьте фильтр, правила и лимит. Затем клиент должен подписаться заново.",
         ],
     };
 

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use super::device_type::DeviceType;
 use super::id::{DeviceId, RegistryId};
 use super::names::Names;
-use super::pattern::{CLIENT_ID_PLACEHOLDER, DeviceAttributes, exception};
+use super::obstacle::covering_exception;
+use super::pattern::{CLIENT_ID_PLACEHOLDER, DeviceAttributes, exception, is_built_in, overlap, widen};
+use super::permission::{Action, granted_rights};
 use super::principal::Principal;
 use super::resolve;
 use super::rights::Rules;
@@ -51,7 +53,10 @@ impl<N: Names> Names for WithRules<'_, N> {
 
 /// The narrowest rule that would let a device publish to `topic`. If the topic contains the device's ID, name or a
 /// label value, the rule uses placeholders and applies to all devices; otherwise it applies only to this device.
-/// Returns `None` if the publish is already allowed, or if no rule can allow it, as for a device's built-in topics.
+/// Returns `None` if the publish is already allowed, or if no rule can allow it.
+///
+/// A suggestion never overrides a restriction. There is none for an excepted topic, and none for a built-in topic,
+/// because a rule with a device's ID would outlast every change of its owner.
 pub fn missing_rule(principal: &Principal, topic: &str, names: &impl Names) -> Option<Rule> {
     let Principal::Device { device, registry } = principal else { return None };
     if resolve::publish(principal, topic, names).is_ok() {
@@ -62,7 +67,15 @@ pub fn missing_rule(principal: &Principal, topic: &str, names: &impl Names) -> O
     if exception(topic).is_some() || topic.contains(CLIENT_ID_PLACEHOLDER) {
         return None;
     }
-    let pattern = if topic.starts_with('$') { topic.to_owned() } else { generalized(topic, &attributes) };
+    let rights = granted_rights(registry, device, names);
+    if is_built_in(topic)
+        || rights.is_some_and(|it| covering_exception(&it, Action::Publish, topic).is_some())
+    {
+        return None;
+    }
+    let pattern = Some(generalized(topic, &attributes))
+        .filter(|general| !rights.is_some_and(|it| overlaps_exception(it.rules, general)))
+        .unwrap_or_else(|| topic.to_owned());
     let mut devices = match pattern == topic {
         true => BTreeMap::from([("id".into(), device.as_str().into())]),
         false => BTreeMap::new(),
@@ -77,6 +90,14 @@ pub fn missing_rule(principal: &Principal, topic: &str, names: &impl Names) -> O
     // Run the real publish check, because an alias or a built-in name may shadow the topic for all rules.
     let with_rule = WithRules { names, rules: Rules::new(vec![rule.clone()]) };
     resolve::publish(principal, topic, &with_rule).ok().map(|_| rule)
+}
+
+/// Whether a publish pattern for all devices could grant what a rule excepts for some of them.
+fn overlaps_exception(rules: &Rules, pattern: &str) -> bool {
+    let widest = widen(pattern, None);
+    let mut exceptions =
+        rules.list().iter().flat_map(|rule| &rule.publish).filter_map(|entry| exception(entry));
+    exceptions.any(|excepted| overlap(&widen(excepted, None), &widest).is_some())
 }
 
 /// Replaces each level that equals the device's ID, name or a label value with a placeholder.
@@ -109,6 +130,16 @@ mod tests {
         assert_eq!(generalized("dt/riga//pump-1/d1/temp", &device), "dt/{label.site}//{name}/{id}/temp");
         let unnamed = DeviceAttributes { name: "", ..device };
         assert_eq!(generalized("dt//pump-1", &unnamed), "dt//pump-1");
+    }
+
+    /// `device why` advised rules that overrode exceptions.
+    #[test]
+    fn no_suggestion_overrides_an_exception() {
+        let fixture = Fixture::with_rules(&["dt/{id}/#", "{except}dt/+/key", "{except}log/d2"], &[]);
+        let missing = |topic| missing_rule(&principal("d1"), topic, &fixture);
+        assert_eq!([missing("dt/d1/key"), missing("dt/d2/key")], [None, None]);
+        assert_eq!(missing("log/d1").unwrap().to_string(), "id=d1 publish log/d1");
+        assert_eq!(missing("other/d1").unwrap().to_string(), "publish other/{id}");
     }
 
     #[test]

@@ -4,11 +4,9 @@ use std::sync::Arc;
 
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Catalog, Device, Owner, PageRequest, RegistryStatus, SessionFilter};
-use rookery_engine::domain::connection_event::{End, MessageFault};
-use rookery_engine::domain::missing_rule::missing_rule;
+use rookery_engine::domain::connection_event::{End, MessageFault, SubscriptionFault};
 use rookery_engine::domain::principal::Principal;
-use rookery_engine::domain::resolve;
-use rookery_engine::domain::rule::Rule;
+use rookery_engine::domain::resolve::TopicOptions;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::domain::token::{ApiAction, ApiToken};
 use rookery_proto::rookery::fleet::v1 as pb;
@@ -16,6 +14,7 @@ use rookery_proto::rookery::node::v1 as node;
 use tokio::sync::Semaphore;
 use tonic::Status;
 
+use super::denied_topic::{self, PublishAdvice};
 use super::events::{DiagnosedIdentity, log_begins_at, reason};
 use super::scan::on_own_thread;
 use crate::api::convert;
@@ -28,7 +27,7 @@ use crate::diagnosis::message::{RefusedMessage, refused_message};
 use crate::diagnosis::reports::{rejected_since_last_report, with_last_report};
 use crate::diagnosis::rollouts::{RolloutFacts, with_rollouts};
 use crate::diagnosis::sessions::{CommandObstacle, PersistentSessionFacts, QueueFacts, WaitingCommands};
-use crate::diagnosis::{DeviceFacts, Finding, Happening, Permission, Rival, diagnose};
+use crate::diagnosis::{DeviceFacts, Finding, Happening, Rival, diagnose};
 use crate::fleet::rollouts::plan::DeviceInView;
 use crate::fleet::rollouts::standing;
 use crate::fleet::twin::StoredTwin;
@@ -103,7 +102,8 @@ async fn inquire(
     // a blocking thread.
     let catalog = backend.catalog.view();
     let (rollouts, stale_since) = (rollouts.to_vec(), backend.operators.stale_since());
-    let inquiry = DiagnosisInput { catalog, device, principal, sessions, rollouts, stale_since };
+    let topics = backend.operators.topic_options();
+    let inquiry = DiagnosisInput { catalog, device, principal, sessions, rollouts, stale_since, topics };
     let task = tokio::task::spawn_blocking(move || inquiry.answer(answers, language));
     task.await.map_err(|_| Status::internal("the status could not be determined"))
 }
@@ -138,6 +138,7 @@ struct DiagnosisInput {
     sessions: Vec<PersistentSessionFacts>,
     rollouts: Vec<RolloutFacts>,
     stale_since: Option<Timestamp>,
+    topics: TopicOptions,
 }
 
 impl DiagnosisInput {
@@ -165,20 +166,31 @@ impl DiagnosisInput {
         if silent && refused.is_none() {
             refused = rejected_since_last_report(&known, &finding);
         }
-        let rule = match (&mut finding, &mut refused) {
+        let PublishAdvice { rule, denial, .. } = match (&mut finding, &mut refused) {
             (Finding::Ended { end: End::PublishNotAllowed, subject: topic, permission, .. }, _)
             | (_, Some(RefusedMessage { fault: MessageFault::NotAllowed, topic, permission, .. })) => {
-                self.rule_for(topic, permission)
+                let advice = denied_topic::of_publish(&self.catalog, &self.principal, topic);
+                *permission = advice.permission;
+                advice
             }
-            _ => None,
+            _ => PublishAdvice::default(),
         };
         let mut words = language::say(&finding, language);
+        if let Finding::SubscriptionRefused { filter, fault: SubscriptionFault::NotAllowed, .. } = &finding
+            && let Some(denial) =
+                denied_topic::of_subscription(&self.catalog, &self.principal, filter, self.topics)
+        {
+            words.advice = denial.advice(language);
+        }
         let twin = StoredTwin::read(&self.catalog, &self.device, "", known.now);
         if let Some(error) = twin.state_error().filter(|_| twin.expects_json()) {
             words = language::with_unreadable_state(&words, &error.to_string(), language);
         }
         if let Some(refused) = &refused {
             words = language::with_message(&words, refused, language);
+        }
+        if let Some(denial) = denial {
+            words.advice = denial.advice_before(&words.advice, language);
         }
         let words = language::with_sessions(words, &self.sessions, language);
         let words = language::with_displaced_session(words, &known, language);
@@ -279,17 +291,5 @@ impl DiagnosisInput {
             CommandObstacle::Unsubscribed(first.topic(&device.id).replacen(&own, "$me/device", 1))
         };
         Some(WaitingCommands { count: 1 + waiting.count(), obstacle })
-    }
-
-    /// Suggests a rule for a denied topic. Sets `permission` to whether the topic is allowed by now, could be allowed
-    /// by a rule, or can never be allowed.
-    fn rule_for(&self, subject: &str, permission: &mut Permission) -> Option<Rule> {
-        let rule = missing_rule(&self.principal, subject, &self.catalog);
-        *permission = match &rule {
-            Some(_) => Permission::ByRule,
-            None if resolve::publish(&self.principal, subject, &self.catalog).is_ok() => Permission::Given,
-            None => Permission::Never,
-        };
-        rule
     }
 }

@@ -1,9 +1,11 @@
 //! `rookery.fleet.v1.StatusService`: device presence, connection diagnosis and warnings.
 //!
 //! [`list`] finds devices in the [`directory`], with a [`scan`] for expressions. [`device`] and [`backend`] diagnose
-//! one client from the [`events`] on all nodes. [`warnings`] reports on the whole fleet.
+//! one client from the [`events`] on all nodes, and [`denied_topic`] consults the topic rules. [`warnings`] reports on
+//! the whole fleet.
 
 mod backend;
+mod denied_topic;
 mod device;
 mod directory;
 mod events;
