@@ -82,6 +82,14 @@ cases!(applications {
     the_previous_cli_keeps_restrictions,
 });
 
+cases!(owners {
+    presence_on_three_nodes,
+    pending_settings_need_a_rule_and_format_8,
+    why_gives_the_reason_for_a_denial,
+    a_customer_raises_no_warning,
+    search_by_subject,
+});
+
 cases!(random_permissions { usual_thresholds, tiny_thresholds, imports_behave_as_mosquitto });
 
 cases!(silent_after {
@@ -284,6 +292,7 @@ cases!(factories {
 
 cases!(status {
     full_mailboxes_and_exit_codes,
+    stray_bytes,
     stalls_and_drops,
     quotas,
     rejected_subscriptions_across_nodes_and_folders,

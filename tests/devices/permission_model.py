@@ -129,6 +129,9 @@ class Generator:
         is_application = typed.get("type", "device") != "device"
         for action in GRANTABLE:
             entries = {self.pattern(action, is_application) for _ in range(self.chance.randint(1, 3))}
+            if is_application and action == "subscribe" and self.chance.random() < 0.7:
+                level = self.pick(["+", "[owner={name}]", "[site={label.site}]"])
+                entries.add(self.pick([f"$devices/{level}/config/#", f"$monitoring/{level}/json"]))
             entries |= {self.exception(is_application) for _ in range(self.chance.randrange(3))}
             rule[action] = self.chance.sample(sorted(entries), len(entries))
         return rule

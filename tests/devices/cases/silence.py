@@ -26,7 +26,10 @@ from reporters import (
 )
 from rest import moment, now
 from stage import same, until
+from stepped_client import SteppedClient
 from teams import QUOTA_EXCEEDED
+
+from cases.owners import MONITOR, until_shown
 
 # Nodes read the time of an activity from a coarse clock.
 TOLERANCE = datetime.timedelta(seconds=2)
@@ -68,7 +71,9 @@ def a_device_that_only_pings_is_silent_until_it_reports(stage):
     passwords = fleet.registry["passwords"]
     for device, keys in (("button", {"labels": {"role": "button"}}), ("grafana", {"type": "service"})):
         fleet.registry["devices"].append({"id": device, "name": device, "passwords": passwords} | keys)
-    fleet.change()
+    fleet.change(rules=[MONITOR])
+    app = SteppedClient(fleet.node.ports["mqtt"], "grafana")
+    app.subscribe("$monitoring/d2/json")
     live, resume_archive = fleet.subscriber(), fleet.offline_subscriber()
     Reporter([fleet.node], "d3")
     for login in ("button", "grafana", "d2"):
@@ -88,6 +93,7 @@ def a_device_that_only_pings_is_silent_until_it_reports(stage):
     assert moment(event["time"]) - moment(event["last_report_time"]) >= datetime.timedelta(seconds=30), event
     unreported = until_event(live, "d2", "silent")
     same((unreported["online"], "last_report_time" in unreported), (False, False))
+    until_shown(app, "d2", silent=True)
     check_status_of_two_silent_devices(fleet, event["last_report_time"])
 
     pinger.only_pings = False
@@ -97,6 +103,7 @@ def a_device_that_only_pings_is_silent_until_it_reports(stage):
     same(fleet.silent(), ["d2"])
 
     fleet.set_threshold("never")
+    until_shown(app, "d2", silent=False)
     unwatched = until_event(live, "d2", "resumed")
     same((unwatched["reported"], "last_report_time" in unwatched), (False, False))
     same((fleet.silent(), fleet.gauge("devices_silent")), ([], 0))
