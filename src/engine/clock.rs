@@ -33,8 +33,7 @@ pub fn monotonic() -> Instant {
 
 /// Nanoseconds since the machine was started, including the time that it was suspended.
 pub fn uptime_ns() -> i64 {
-    let time = clock_gettime(ClockId::Boottime);
-    Duration::try_from(time).map_or(0, nanoseconds)
+    rookery_cluster::now_ns().cast_signed()
 }
 
 /// The CPU time that the calling thread has used.

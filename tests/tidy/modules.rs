@@ -81,7 +81,7 @@ const RESERVED: &[(&str, &[&str])] = &[
     ("toml", &["config"]),
     ("rcgen", &["pki", "cli", "demo", "harness", "load", "suites", "cluster"]),
     ("rookery", &["main", "releases"]),
-    ("rookery_cluster", &["store", "api", "cluster", "instructions"]),
+    ("rookery_cluster", &["store", "api", "clock", "cluster", "instructions"]),
     ("rookery_harness", &["suites", "instructions"]),
     (
         "rookery_proto",

@@ -56,8 +56,14 @@ pub(crate) const REMOVED: &str = "this node was removed from the cluster";
 /// Nanoseconds of `CLOCK_BOOTTIME`, which is monotonic and keeps counting while the process or machine is suspended.
 /// Values from different machines are not comparable.
 #[must_use]
+#[inline]
 pub fn now_ns() -> u64 {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+    #[cfg(not(target_os = "macos"))]
+    let clock = rustix::time::ClockId::Boottime;
+    // macOS has no such clock, but its monotonic clock includes sleep.
+    #[cfg(target_os = "macos")]
+    let clock = rustix::time::ClockId::Monotonic;
+    let time = rustix::time::clock_gettime(clock);
     u64::try_from(time.tv_sec).unwrap_or(0) * 1_000_000_000 + u64::try_from(time.tv_nsec).unwrap_or(0)
 }
 
