@@ -2,7 +2,8 @@
 //!
 //! [`identity`] loads a certificate and its key. [`authority`] generates the private CA, and a server certificate for
 //! the machine's [`names`]. [`joint`] gives all nodes of a cluster the same CA. [`files`] writes files atomically, and
-//! [`validity`] checks validity periods. [`server_key`] keeps the server's key stable.
+//! [`validity`] checks validity periods. [`server_key`] keeps the server's key stable. [`presented`] copies the
+//! operator's certificate for the local CLI.
 //!
 //! | File in `<data-dir>/pki/` | Content | Mode |
 //! | --- | --- | --- |
@@ -10,12 +11,14 @@
 //! | `ca.key` | its key | 0600 |
 //! | `server.pem` | server certificate, then the CA's, which is not sent to clients | 0644 |
 //! | `server.key` | its key | 0600 |
+//! | `presented.pem` | the operator's certificate that is in use, without its chain | 0644 |
 
 pub mod authority;
 pub mod files;
 pub mod identity;
 pub mod joint;
 pub mod names;
+pub mod presented;
 pub mod server_key;
 pub mod validity;
 

@@ -19,7 +19,7 @@ use super::first_start;
 use super::secret_file::FILE_POLL_INTERVAL;
 use crate::config::Config;
 use crate::pki::server_key::{self, ServerKey};
-use crate::pki::{self, ServerIdentity, ServerNames, Validity, joint, validity};
+use crate::pki::{self, ServerIdentity, ServerNames, Validity, joint, presented, validity};
 
 /// Log filters name this target, so it does not follow the module path.
 const LOG_TARGET: &str = "rookery::app::certificates";
@@ -94,6 +94,8 @@ pub struct CertificateWatch {
     has_reported: bool,
     /// Whether the clock was plausible enough to judge validity at the last check.
     is_clock_set: bool,
+    /// Whether the copy for the local CLI could not be updated. Each check tries again.
+    is_copy_outdated: bool,
 }
 
 impl CertificateWatch {
@@ -109,7 +111,7 @@ impl CertificateWatch {
         let (config, identity) = (config.clone(), identity.clone());
         let names = first_start::server_names(&config);
         let (refused, has_reported) = (None, false);
-        let this = Self {
+        let mut this = Self {
             config,
             listeners,
             certificate_state,
@@ -119,7 +121,9 @@ impl CertificateWatch {
             refused,
             has_reported,
             is_clock_set,
+            is_copy_outdated: false,
         };
+        this.update_copy(&this.identity.clone());
         this.note_authority();
         this
     }
@@ -138,6 +142,9 @@ impl CertificateWatch {
                 }
             };
             self.poll(clock::system_time(), is_asked);
+            if self.is_copy_outdated || is_asked {
+                self.update_copy(&self.identity.clone());
+            }
             if is_asked {
                 self.note_authority();
             }
@@ -243,12 +250,34 @@ impl CertificateWatch {
     }
 
     fn install(&mut self, identity: ServerIdentity) -> Result<(), String> {
+        // The copy comes first: the CLI retries while a new copy does not match the server.
+        self.update_copy(&identity);
         for listener in &self.listeners {
-            listener.replace_keys(&first_start::server_keys(&identity)).map_err(|error| error.to_string())?;
+            if let Err(error) = listener.replace_keys(&first_start::server_keys(&identity)) {
+                self.is_copy_outdated = true;
+                return Err(error.to_string());
+            }
         }
         self.certificate_state.note(&identity);
         self.identity = identity;
         Ok(())
+    }
+
+    /// Updates the certificate that the local CLI pins. A failure blocks neither the start nor a renewal.
+    fn update_copy(&mut self, identity: &ServerIdentity) {
+        let directory = first_start::own_certificates(&self.config);
+        let updated = match self.config.security.tls {
+            Some(_) => presented::save(&directory, identity),
+            None => presented::remove(&directory),
+        };
+        if let Some(error) = updated.as_ref().err().filter(|_| !self.is_copy_outdated) {
+            tracing::warn!(
+                target: LOG_TARGET,
+                %error,
+                "cannot update the local CLI's copy of the server certificate; use --ca-file in the meantime"
+            );
+        }
+        self.is_copy_outdated = updated.is_err();
     }
 
     /// Logs why the files cannot be used: once for each content, and on every requested check.

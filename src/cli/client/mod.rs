@@ -39,6 +39,7 @@ use zeroize::Zeroizing;
 
 use self::codec::DynamicCodec;
 use self::tls::TlsConnection;
+use self::trust::{ServerTrust, TrustedFiles};
 use super::arguments::ClientArguments;
 use super::arguments::target::NameSearch;
 use super::error::{CliError, Obstacle, innermost};
@@ -50,9 +51,6 @@ const DEFAULT_ENDPOINT: &str = "127.0.0.1:8443";
 
 /// The default data directory of `serve`.
 const DEFAULT_DATA_DIR: &str = "rookery-data";
-
-/// The CA in a data directory.
-const CA_FILE: &str = "pki/ca.pem";
 
 /// The data directory of the service that the package installs.
 const SERVICE_DATA_DIR: &str = "/var/lib/rookery";
@@ -129,7 +127,7 @@ impl Client {
             endpoint,
             tls,
             address,
-            has_authority: ca_file(arguments).is_some(),
+            has_authority: TrustedFiles::find(arguments).ca_file.is_some(),
             token: MetadataValue::from_static(""),
             missing_token_file: None,
             uses_login: false,
@@ -406,19 +404,8 @@ fn endpoint(
     let origin = format!("https://{authority}").parse();
     let origin = origin.map_err(|error| argument_error(format!("must be HOST:PORT: {error}")))?;
     let ports = if address.contains("://") { tls::PORTS_OF_URL } else { tls::PORTS };
-    let tls = TlsConnection::new(ca_file(arguments).as_deref(), arguments.tls_name(), ports)?;
+    let tls = TlsConnection::new(ServerTrust::load(arguments)?, arguments.tls_name(), ports)?;
     Ok((endpoint.origin(origin), Some(tls)))
-}
-
-/// Finds the CA file: `--ca-file`, then the data directory's, then the local service's. The last applies even with
-/// `--token-file`, but not with `--endpoint`.
-pub fn ca_file(arguments: &ClientArguments) -> Option<PathBuf> {
-    let in_data_dir = || data_dir(arguments).map(|directory| directory.join(CA_FILE));
-    let of_service = || {
-        let file = Path::new(SERVICE_DATA_DIR).join(CA_FILE);
-        (arguments.endpoint.is_none() && file.is_file()).then_some(file)
-    };
-    arguments.ca_file.clone().or_else(in_data_dir).or_else(of_service)
 }
 
 /// Finds the data directory: `--data-dir`, or without `--token-file`, the default of `serve` and then the local

@@ -1,9 +1,8 @@
 //! The TLS connector for API connections.
 
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use rookery_engine::clock;
@@ -14,7 +13,7 @@ use tokio_rustls::client::TlsStream;
 use tonic::codegen::http::Uri;
 use tower::Service;
 
-use super::trust::{pinned_since, recognizing};
+use super::trust::ServerTrust;
 use crate::error::CliError;
 
 /// Ports to try if the address has none: the default of `serve`, and that of earlier releases, where a proxy may
@@ -33,20 +32,17 @@ const RENEWAL_MAX: Duration = Duration::from_secs(10);
 /// How to reach a server over TLS; clones share the configuration.
 #[derive(Clone)]
 pub struct TlsConnection {
-    connector: TlsConnector,
+    trust: Arc<ServerTrust>,
     /// The name that the certificate must have, if it is not the host.
     name: Option<ServerName<'static>>,
     /// Ports to try, in order, if the address has none.
     ports: &'static [u16],
-    /// When the trusted file was written, if it holds the server's own certificate.
-    pinned_since: Option<SystemTime>,
 }
 
 impl TlsConnection {
-    /// Reads the trusted certificates; nothing is sent.
-    pub fn new(ca_file: Option<&Path>, name: Option<&str>, ports: &'static [u16]) -> Result<Self, CliError> {
-        let mut config = recognizing(ca_file)?.with_no_client_auth();
-        config.alpn_protocols = vec![b"h2".to_vec()];
+    /// Validates the trusted certificates and the name; nothing is sent.
+    pub fn new(trust: ServerTrust, name: Option<&str>, ports: &'static [u16]) -> Result<Self, CliError> {
+        trust.builder()?;
         let name = name.map(|name| {
             ServerName::try_from(name.to_owned()).map_err(|_| CliError::Argument {
                 flag: "--tls-name",
@@ -54,14 +50,12 @@ impl TlsConnection {
                 value: name.to_owned(),
             })
         });
-        let (connector, pinned_since) =
-            (TlsConnector::from(Arc::new(config)), ca_file.and_then(pinned_since));
-        Ok(Self { connector, name: name.transpose()?, ports, pinned_since })
+        Ok(Self { trust: Arc::new(trust), name: name.transpose()?, ports })
     }
 
     /// Whether the pinned certificate is so new that the server may not have loaded it yet.
     pub fn awaits_renewal(&self) -> bool {
-        let age = self.pinned_since.and_then(|since| clock::system_time().duration_since(since).ok());
+        let age = self.trust.pinned_since().and_then(|since| clock::system_time().duration_since(since).ok());
         age.is_some_and(|age| age < RENEWAL_MAX)
     }
 
@@ -73,7 +67,7 @@ impl TlsConnection {
     + Send
     + 'static {
         tower::service_fn(move |uri: Uri| {
-            let TlsConnection { connector, name, ports, .. } = self.clone();
+            let TlsConnection { trust, name, ports } = self.clone();
             async move {
                 let host = uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']');
                 let name = match name {
@@ -85,7 +79,10 @@ impl TlsConnection {
                     None => first_open(host, ports).await?,
                 };
                 stream.set_nodelay(true)?;
-                connector.connect(name, stream).await.map(TokioIo::new)
+                let builder = trust.builder().map_err(|error| io::Error::other(error.to_string()))?;
+                let mut config = builder.with_no_client_auth();
+                config.alpn_protocols = vec![b"h2".to_vec()];
+                TlsConnector::from(Arc::new(config)).connect(name, stream).await.map(TokioIo::new)
             }
         })
     }

@@ -26,8 +26,7 @@ use zeroize::Zeroizing;
 
 use crate::arguments::ClientArguments;
 use crate::arguments::mqtt::{MqttConnection, MqttVersion};
-use crate::client::ca_file;
-use crate::client::trust::{certificates, recognizing};
+use crate::client::trust::{ServerTrust, certificates};
 use crate::error::{CliError, Obstacle, innermost};
 use crate::mqtt::refusal;
 use crate::output::note;
@@ -366,7 +365,7 @@ fn server_name(client: &ClientArguments, server: &str) -> Result<ServerName<'sta
 /// A TLS configuration that verifies the server and presents the client certificate without validating it.
 fn tls_config(client: &ClientArguments, arguments: &MqttConnection) -> Result<ClientConfig, CliError> {
     let provider = rookery_tls::provider();
-    let builder = recognizing(ca_file(client).as_deref())?;
+    let builder = ServerTrust::load(client)?.builder()?;
     let (Some(certificate), Some(key)) = (&arguments.cert, &arguments.key) else {
         return Ok(builder.with_no_client_auth());
     };
