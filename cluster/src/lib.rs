@@ -76,5 +76,6 @@ pub use node::ClusterNode;
 pub use proposer::Proposer;
 pub use reader::{ReadError, StateReader};
 pub use recovery::recover::{Recovered, unsafe_new_cluster};
+pub use storage::identity::check_unlocked;
 pub use storage::ownership::FileOwner;
 pub use storage::paced_writer::PacedWriter;

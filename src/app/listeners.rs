@@ -206,13 +206,12 @@ fn bind_mqtt(
     let proxies = Arc::new(proxies);
     let encrypted = listen.mqtts.iter().map(|address| ("mqtts", *address, Some(Arc::clone(tls))));
     let all: Vec<_> = encrypted.chain(listen.mqtt.iter().map(|address| ("mqtt", *address, None))).collect();
-    let has_v4 = |port| all.iter().any(|(_, other, _)| other.is_ipv4() && other.port() == port);
     let bind = |(name, address, tls): &(&'static str, SocketAddr, Option<Arc<ServerTls>>)| {
         let settings = ListenerSettings {
             socket: SocketSettings::allowing(limits.handshake_timeout().max(limits.connect_timeout())),
             pending_handshakes_max: limits.handshakes_max,
             proxies: Arc::clone(&proxies),
-            is_only_v6: address.port() != 0 && has_v4(address.port()),
+            is_only_v6: is_only_v6(config, *address),
             is_closed: is_closed.clone(),
             ..ListenerSettings::new(name, limit.clone())
         };
@@ -221,6 +220,12 @@ fn bind_mqtt(
         Ok(MqttListener { name, listener: bind(*address, settings, tls.clone())?, admits_anonymous })
     };
     all.iter().map(bind).collect()
+}
+
+/// Whether an IPv6 address must leave IPv4 to another MQTT listener on the same port.
+pub fn is_only_v6(config: &Config, address: SocketAddr) -> bool {
+    let mut others = config.listen.mqtts.iter().chain(&config.listen.mqtt);
+    address.port() != 0 && others.any(|other| other.is_ipv4() && other.port() == address.port())
 }
 
 fn bind(

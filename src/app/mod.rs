@@ -75,13 +75,13 @@ use setup::certificates::CertificateState;
 pub use setup::release::release;
 use setup::threads::Threads;
 use setup::token_file::HeldToken;
-use setup::{first_start, peers};
+use setup::{first_start, peers, preflight};
 use time_sync::TimeSync;
 use tokio::sync::watch;
 use trust::SharedTrust;
 
 use crate::api::publish::Publisher as _;
-use crate::config::{Config, Limits};
+use crate::config::{Config, Confinement, Limits};
 use crate::fleet::rollouts::task::{RolloutSettings, RolloutTask};
 
 /// Why the node cannot start.
@@ -103,7 +103,7 @@ pub enum NodeStartError {
     #[error("password verification")]
     Passwords(#[from] VerifierError),
     /// A listener cannot bind its address.
-    #[error("listener {name} at {address}: {error} (--{name} gives it another address)")]
+    #[error("listener {name} at {address}: {error} ({})", bind_advice(.name, .address, .error))]
     Bind {
         /// The listener's name, such as `mqtts`.
         name: &'static str,
@@ -135,6 +135,12 @@ impl NodeStartError {
         let what = what.into();
         move |error| Self::System { what, error }
     }
+}
+
+fn bind_advice(name: &str, address: &SocketAddr, error: &std::io::Error) -> String {
+    Confinement::detect()
+        .and_then(|unit| unit.port_advice(address.port(), error))
+        .unwrap_or_else(|| format!("--{name} gives it another address"))
 }
 
 /// A running node.
@@ -183,8 +189,10 @@ pub async fn start(
     let effects = store::Effects::new();
     let observer = foundation.observer(&effects, subscriptions.topics);
 
+    let peer_options = peers::options(config, veto, &service)?;
+    preflight::check(config, &origin)?;
     let opening = store::open(
-        store_options(config, release, &origin, peers::options(config, veto, &service)?),
+        store_options(config, release, &origin, peer_options),
         Arc::new(observer),
         effects,
         Arc::<Peers>::clone(&peers),
@@ -235,6 +243,8 @@ pub async fn start(
         identities: &conditions.identities,
     };
     let listeners = listeners::open(config, &parts, &service, &acceptor).await?;
+    conditions.time.note_listeners_open();
+    service.spawn(task::optional("clock file", Arc::clone(&conditions.time).keep_saved()).boxed());
     let trust = conditions.trust.run(listeners.certificates_wanted());
     service.spawn(task::essential("cluster CA", trust).boxed());
     let (outputs, history) = (conditions.outputs, conditions.history);
@@ -382,7 +392,6 @@ fn watch(
     let warnings = foreign_cluster::log_changes(Arc::clone(store), config.clone(), origin);
     service.spawn(task::optional("membership warnings", warnings).boxed());
     service.spawn(task::essential("cluster time", Arc::clone(&conditions.time).run()).boxed());
-    service.spawn(task::optional("clock file", Arc::clone(&conditions.time).keep_saved()).boxed());
     let sampling = Arc::clone(&conditions.replicas).run(Arc::clone(store), is_new);
     service.spawn(task::essential("replica check", sampling).boxed());
     let rebalancing = Arc::clone(&conditions.rebalancer).run(Arc::clone(&conditions.drain));

@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -30,6 +30,9 @@ const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
 /// A limit for [`TimeSync::until_ready`], in case the disk hangs.
 const START_WAIT: Duration = Duration::from_secs(10);
+/// The interval doubles up to [`SAVE_INTERVAL`]. Time after the last save counts as downtime, so with a fixed interval
+/// nothing would expire on a node that restarts more often.
+const FIRST_SAVE_INTERVAL: Duration = Duration::from_secs(1);
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
 enum VoterClock {
@@ -47,6 +50,7 @@ pub struct TimeSync {
     newest_format: u32,
     /// See [`PauseRecorder::served_at`].
     served_ns: AtomicI64,
+    are_listeners_open: AtomicBool,
     has_polled: watch::Sender<bool>,
     save_now: Notify,
 }
@@ -61,6 +65,7 @@ impl TimeSync {
             saved_ns,
             newest_format,
             served_ns: AtomicI64::new(saved_ns),
+            are_listeners_open: AtomicBool::new(false),
             has_polled: watch::Sender::new(false),
             save_now: Notify::new(),
         }
@@ -72,7 +77,19 @@ impl TimeSync {
             system_ns: clock::system_ns(),
             cluster_ns: clock::cluster_ns(),
             saved_ns: self.saved_ns,
-            served_ns: Some(self.served_ns.load(Ordering::Relaxed)),
+            served_ns: Some(self.last_served_ns()),
+        }
+    }
+
+    /// Call this once clients can connect. A start that fails earlier remains part of the downtime.
+    pub fn note_listeners_open(&self) {
+        self.are_listeners_open.store(true, Ordering::Relaxed);
+    }
+
+    fn last_served_ns(&self) -> i64 {
+        match self.are_listeners_open.load(Ordering::Relaxed) {
+            true => self.served_ns.load(Ordering::Relaxed),
+            false => self.saved_ns,
         }
     }
 
@@ -120,10 +137,14 @@ impl TimeSync {
 
     /// Keeps the clock file current. It is a task of its own because the disk may hang.
     pub async fn keep_saved(self: Arc<Self>) {
+        let mut interval = FIRST_SAVE_INTERVAL;
         loop {
-            let _elapsed = timeout(SAVE_INTERVAL, self.save_now.notified()).await;
+            interval = match timeout(interval, self.save_now.notified()).await {
+                Ok(()) => FIRST_SAVE_INTERVAL,
+                Err(_elapsed) => (2 * interval).min(SAVE_INTERVAL),
+            };
             let Some(offset_ms) = clock::offset_ms() else { continue };
-            let cluster_ns = self.served_ns.load(Ordering::Relaxed);
+            let cluster_ns = self.last_served_ns();
             let data_dir = self.data_dir.clone();
             let saving =
                 tokio::task::spawn_blocking(move || SavedClock { cluster_ns, offset_ms }.write(&data_dir));

@@ -27,7 +27,8 @@ impl AnonymousAccess {
     /// # Errors
     /// An I/O error, or `InvalidData` if the file does not have exactly one line of text.
     pub fn read_password(&self) -> io::Result<Zeroizing<String>> {
-        let text = file::text(&self.password_file)?;
+        let text = file::text(&self.password_file)
+            .map_err(|error| super::confinement::explain_read(&self.password_file, error))?;
         let (line, rest) = text.split_once('\n').unwrap_or((&text, ""));
         let password = line.trim_end_matches('\r');
         if password.is_empty() || !rest.trim().is_empty() {

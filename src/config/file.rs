@@ -21,6 +21,7 @@ pub fn read(path: &Path, encoding: Option<TextEncoding>, given: &mut GivenValues
     match document::read(path, BYTES_MAX, encoding) {
         Ok(text) => parse(&name, &text, given),
         Err(error) => {
+            let error = super::confinement::explain_read(path, error);
             let rule = format!("must name a file that can be read: {error}");
             vec![Problem::new("--config", name, rule)]
         }

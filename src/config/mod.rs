@@ -6,9 +6,10 @@
 //!
 //! Reading order: [`settings`] declares the keys. `file` and [`environment`] read the sources, `value` converts each
 //! value to its key's type, and [`raw`] merges them. [`validate`] and [`listen`] check the result.
-//! [`anonymous`] reads the password of anonymous clients.
+//! [`anonymous`] reads the password of anonymous clients. [`confinement`] explains errors under systemd.
 
 mod anonymous;
+mod confinement;
 mod environment;
 mod file;
 mod listen;
@@ -22,6 +23,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use anonymous::AnonymousAccess;
+pub use confinement::Confinement;
 use ipnet::IpNet;
 pub use raw::{Flags, Sources};
 use rookery_engine::domain::placement::StorageSettings;

@@ -337,6 +337,7 @@ impl ProblemList {
     fn file(&mut self, key: &str, value: &str) -> PathBuf {
         let path = expand(Path::new(value));
         if let Err(error) = std::fs::File::open(&path) {
+            let error = super::confinement::explain_read(&path, error);
             self.add(key, value, format!("must name a file that can be read: {error}"));
         } else if !path.is_file() {
             self.add(key, value, "must name a file, not a directory");

@@ -49,11 +49,11 @@ fn only_the_journal_gets_log_priorities() {
         let stream = File::create(directory.join("log")).expect("the directory is writable");
         let found = stream.metadata().expect("it is open");
         let journal = format!("{}:{}", found.dev(), found.ino() + u64::from(!is_journal));
-        // It warns of the token, and then fails on the certificate.
+        // The node warns about the token, and then fails because its CA has no key.
+        fs::create_dir_all(directory.join("data/pki")).expect("the directory is writable");
+        fs::write(directory.join("data/pki/ca.pem"), "").expect("the directory is writable");
         let mut command = Node::command(Path::new(binary()), &directory.join("data"));
-        for flag in ["--admin-token-file", "--tls-cert", "--tls-key"] {
-            command.arg(flag).arg(&token);
-        }
+        command.arg("--admin-token-file").arg(&token);
         let ended = command.env("JOURNAL_STREAM", journal).stderr(stream).status().expect("it starts");
         assert_eq!(ended.code(), Some(1));
         fs::read_to_string(directory.join("log")).expect("it was written")

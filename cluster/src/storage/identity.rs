@@ -122,6 +122,14 @@ impl IdentityFile {
     }
 }
 
+/// Checks that no other process uses the data directory, without reading its contents.
+///
+/// # Errors
+/// [`ClusterStartError::Locked`], or an error from opening the lock file.
+pub fn check_unlocked(path: &Path) -> Result<(), ClusterStartError> {
+    DataDir::lock(path).map(drop)
+}
+
 /// The locked data directory. The lock is released on drop, or when the process exits.
 #[derive(Debug)]
 pub(crate) struct DataDir {

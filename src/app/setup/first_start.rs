@@ -16,13 +16,14 @@ use rookery_engine::store::{
     CatalogHandle, Lease, STORAGE_DIRECTORY, Store, StoreError, departure, fresh_id, rejoin,
 };
 
+use super::preflight;
 use super::secret_file::write_secret;
 use super::threads::Threads;
 use super::token_file::{HeldToken, TokenFile};
 use crate::api::access::hash_secret;
 use crate::api::grpc::token::fresh_secret;
 use crate::app::NodeStartError;
-use crate::config::{Cluster, Config, NODE_NAME_BYTES_MAX};
+use crate::config::{Cluster, Config, Confinement, NODE_NAME_BYTES_MAX};
 use crate::pki::{self, ServerIdentity, ServerNames, ServerPkiError, joint, names};
 
 /// Log filters name this target, so it does not follow the module path.
@@ -74,9 +75,16 @@ pub fn prepare_data_dir(path: &Path) -> Result<(), NodeStartError> {
     create().map_err(|error| data_dir_error(path, error))
 }
 
-/// Names the user that needs access, which is not obvious in a container.
+/// Names the systemd setting that blocks access, or else the user that needs access, which is not obvious in a
+/// container.
 fn data_dir_error(path: &Path, error: io::Error) -> NodeStartError {
     let what = format!("data directory {}", path.display());
+    if let Some(advice) = Confinement::detect().and_then(|unit| unit.data_dir_advice(path, &error)) {
+        return NodeStartError::System {
+            what,
+            error: io::Error::new(error.kind(), format!("{error}; {advice}")),
+        };
+    }
     if error.kind() != io::ErrorKind::PermissionDenied {
         return NodeStartError::System { what, error };
     }
@@ -98,7 +106,7 @@ impl NodeOrigin {
     pub fn of(config: &Config) -> Result<Self, NodeStartError> {
         let is_member = config.node.data_dir.join(STORAGE_DIRECTORY).join(IDENTITY_FILE).exists();
         if !is_member {
-            check_addresses(config)?;
+            preflight::check_addresses(config)?;
         }
         let directory = own_certificates(config);
         let founds = !is_member && config.cluster.founds_alone();
@@ -237,22 +245,4 @@ impl Administrator {
             tracing::warn!(target: LOG_TARGET, %error, "cannot activate the admin token");
         }
     }
-}
-
-/// Refuses a first start whose addresses are in use, before anything is created: afterwards the directory would already
-/// belong to a cluster.
-fn check_addresses(config: &Config) -> Result<(), NodeStartError> {
-    let listen = &config.listen;
-    let mqtts = listen.mqtts.iter().map(|address| ("mqtts", *address));
-    let mqtt = listen.mqtt.iter().map(|address| ("mqtt", *address));
-    let api = listen.api.map(|address| ("api", address));
-    let all = mqtts.chain(mqtt).chain(api).chain(listen.ops.map(|address| ("ops", address)));
-    for (name, address) in all.filter(|(_, address)| address.port() != 0) {
-        std::net::TcpListener::bind(address).map_err(|error| NodeStartError::Bind {
-            name,
-            address,
-            error,
-        })?;
-    }
-    Ok(())
 }

@@ -1,10 +1,11 @@
-//! Startup steps: data directory, runtimes, file descriptors, peer listener and secrets.
+//! Startup steps: data directory, runtimes, file descriptors, peer listener, secrets and preflight checks.
 
 pub mod anonymous;
 pub mod certificates;
 pub mod descriptors;
 pub mod first_start;
 pub mod peers;
+pub mod preflight;
 pub mod release;
 pub mod secret_file;
 pub mod threads;

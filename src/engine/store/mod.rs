@@ -78,7 +78,7 @@ pub use rookery_cluster::{
     AskError, Barrier, BoxFuture, ClusterEvent, ClusterMember, DiskReserve, EffectGuard, Effects, FileOwner,
     Formats, FoundingVeto, Lease, LeaseState, LinkLoad, LinkSource, Links, MemberRole, MembershipError,
     NoPeers, NodeState, NodeStatus, PacedWriter, PeerOptions, PeerService, ReadError, Recovered, Release,
-    SharedSecret, SnapshotProgress, Urgency, node_name, now_ns,
+    SharedSecret, SnapshotProgress, Urgency, check_unlocked, node_name, now_ns,
 };
 pub use sessions::{ChangedSubscriptions, OpenedSession};
 
