@@ -15,6 +15,7 @@ use rookery_cli::output::terminal;
 use rookery_cli::{Cli, CliCommand, next};
 use rookery_engine::domain::plain_text;
 use rookery_engine::store::{FileOwner, Release, STORAGE_DIRECTORY};
+use sd_notify::NotifyState;
 
 use crate::app::{self, HangUps, Signals};
 use crate::config::{self, Config, Flags, LogFormat, Sources};
@@ -117,6 +118,8 @@ async fn serve(config: &Config, release: &Release, is_log_only: bool) -> anyhow:
     }
     let mut signals = Signals::register().context("signals")?;
     let mut hang_ups = HangUps::register().context("signals")?;
+    // The packaged unit has no start timeout, but a drop-in may set one that a long replay would exceed.
+    notify_systemd(NotifyState::ExtendTimeoutUsec(u32::MAX));
     // Replaying a long log is slow, so a stop signal may interrupt the startup.
     let is_first = !config.node.data_dir.join(STORAGE_DIRECTORY).exists();
     let guard = FoundingGuard::new(&config.cluster);
@@ -138,6 +141,8 @@ async fn serve(config: &Config, release: &Release, is_log_only: bool) -> anyhow:
             guide(config, &node);
         }
     }
+    // Readiness must not wait for a quorum, because operators start the nodes of a cluster one at a time.
+    notify_systemd(NotifyState::Ready);
     let recording = OptionFuture::from(guard.as_ref().map(|guard| guard.run(node.status())));
     tokio::select! {
         () = signals.wait() => {}
@@ -153,6 +158,13 @@ async fn serve(config: &Config, release: &Release, is_log_only: bool) -> anyhow:
     #[cfg(feature = "otlp")]
     tokio::task::spawn_blocking(rookery_engine::observe::otlp::shutdown).await.context("the last traces")?;
     Ok(())
+}
+
+/// Does nothing unless systemd has set `NOTIFY_SOCKET`.
+fn notify_systemd(state: NotifyState<'_>) {
+    if let Err(error) = sd_notify::notify(&[state]) {
+        tracing::warn!(%error, "cannot notify systemd through NOTIFY_SOCKET");
+    }
 }
 
 /// Gives new files to the owner of the data directory. If root starts the node by hand, the service user must still be
