@@ -41,6 +41,21 @@ jobs:
           name: test-logs-${{ matrix.part }}
           path: target/test-logs
 
+  macos:
+    # macOS is for development only, so it does not block a release.
+    if: github.ref_type != 'tag'
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
+      - run: cargo run --locked -- demo --once
+
   deny:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
