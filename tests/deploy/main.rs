@@ -55,3 +55,18 @@ fn a_device_outlives_its_node_in_a_cluster_on_fresh_machines() {
 fn the_commands_of_the_manual_work_on_a_real_kubernetes_and_lose_nothing() {
     python("kubernetes/main.py", &[binary()]);
 }
+
+#[test]
+fn the_package_works_under_systemd() {
+    python("platforms/systemd.py", &[binary()]);
+}
+
+/// The script imported `tomllib`, which RHEL 9 and Ubuntu 22.04 lack.
+#[test]
+fn the_package_script_runs_on_python_3_9() {
+    let directory = janitor::new_directory("python-");
+    let mut command = Command::new(path("tests/.cache/python-3.9/bin/python3.9"));
+    command.args(["-B", &path("deploy/packages/build"), "--quick", "--binary", binary(), "--output"]);
+    let printed = script::finish(command.arg(directory), "").output;
+    assert!(printed.contains(concat!("rookery_", env!("CARGO_PKG_VERSION"), "_")), "{printed}");
+}

@@ -23,6 +23,16 @@ macro_rules! cases {
     };
 }
 
+cases!(startup {
+    a_failed_start_changes_nothing,
+    a_restart_loop_expires_nothing,
+    sessions_expire_between_frequent_restarts,
+    readiness_needs_listeners_but_no_quorum,
+    errors_name_the_confinement_only_under_systemd,
+    the_local_cli_trusts_its_node,
+    a_full_disk_blocks_neither_start_nor_renewal,
+});
+
 cases!(commands {
     waiting_sent_delivered,
     deadline,

@@ -41,6 +41,13 @@ TOOLS = {
     "cc": Tool({"gcc": "cc", "libc6-dev": "/usr/include/stdio.h"}),
     # Commands that the harness runs for every node.
     "server": Tool({"openssl": "openssl", "procps": "kill", "util-linux": "setpriv"}),
+    "arm64": Tool(
+        {
+            "gcc-aarch64-linux-gnu": "aarch64-linux-gnu-gcc",
+            "libc6-dev-arm64-cross": "/usr/aarch64-linux-gnu/include/stdio.h",
+            "qemu-user": "qemu-aarch64",
+        }
+    ),
     "balancers": Tool(
         {"haproxy": "haproxy", "nginx": "nginx", "libnginx-mod-stream": "/usr/lib/nginx/modules/ngx_stream_module.so"}
     ),
@@ -85,6 +92,7 @@ TOOLS = {
     "postgresql": Tool({"postgresql": "pg_ctlcluster"}),
     "prometheus": Tool({"prometheus": "promtool"}),
     "python": Tool(pip="clients"),
+    "python-3.9": Tool(),
     "python-linters": Tool(pip="lint"),
     "rustfmt": Tool(),
     "sketch-libraries": Tool({"libcjson-dev": "/usr/include/cjson", "libmosquitto-dev": "/usr/include/mosquitto.h"}),
@@ -92,6 +100,9 @@ TOOLS = {
     "tinyproxy": Tool({"tinyproxy-bin": "tinyproxy"}),
     "typescript": Tool(NODE, npm="clients"),
     "valgrind": Tool({"valgrind": "valgrind"}),
+    "virtual-machine": Tool(
+        {"mmdebstrap": "mmdebstrap", "openssh-client": "ssh", "qemu-system-x86": "qemu-system-x86_64"}
+    ),
     # The runner builds these.
     "instruction-guard": Tool(),
     "other-release": Tool(),
@@ -175,6 +186,7 @@ class Installer:
             "go": self._install_go,
             "grpcurl": self._install_grpcurl,
             "keycloak": self._install_keycloak,
+            "python-3.9": self._install_old_python,
         }
         if TOOLS[name].npm:
             folder = TESTS / TOOLS[name].npm
@@ -214,6 +226,16 @@ class Installer:
         package = f"github.com/fullstorydev/grpcurl/cmd/grpcurl@v{GRPCURL_VERSION}"
         command = ["env", f"GOBIN={home / 'bin'}", "go", "install", package]
         return self._install_go() and self._execute("grpcurl", command).has_passed
+
+    def _install_old_python(self) -> bool:
+        """Debian has only one Python, so this uses an installed `python3.9` or the one from conda-forge."""
+        home = TESTS / ".cache/python-3.9"
+        if (home / "bin/python3.9").exists():
+            return True
+        command = ["python3.9", "-m", "venv", "--without-pip", str(home)]
+        if shutil.which("micromamba"):
+            command = from_conda_forge("python=3.9", home)
+        return bool(shutil.which(command[0])) and self._execute("Python 3.9", command).has_passed
 
     def _install_keycloak(self) -> bool:
         """The test cannot download Keycloak itself, because browser tests run without network access."""

@@ -12,7 +12,17 @@ SETTINGS = ROOT / "tests/suites.toml"
 TIERS = ("default", "full", "all")
 # Every test and check is in exactly one part. The first parts make up --full, and --all adds the others.
 PARTS_OF_FULL = ("checks", "clippy", "unit", "cluster", "suites")
-PARTS_OF_ALL = ("faults", "strict", "upgrades", "integrations", "deployment", "instructions", "tools", "slow")
+PARTS_OF_ALL = (
+    "faults",
+    "strict",
+    "upgrades",
+    "integrations",
+    "deployment",
+    "platforms",
+    "instructions",
+    "tools",
+    "slow",
+)
 
 
 class SettingsError(Exception):
