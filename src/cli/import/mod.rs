@@ -33,6 +33,7 @@ use self::report::{ImportReport, code, codes};
 use super::arguments::ClientArguments;
 use super::arguments::import::{Destination, ImportCommand, RegistryArguments};
 use super::error::CliError;
+use super::next::quoted;
 use super::output::progress::ProgressLine;
 use super::output::value::Value;
 use super::output::{grouped, note, print_object};
@@ -82,7 +83,7 @@ pub fn run(command: &ImportCommand, client: &ClientArguments) -> Result<(), CliE
         ("report".to_owned(), Value::Text(file.clone())),
     ]);
     print_object(client.format, &summary)?;
-    for line in report.summary(&file) {
+    for line in report.summary(&file, &apply_command(destination)) {
         note(&line);
     }
     Ok(())
@@ -199,16 +200,15 @@ fn title(space: &ImportedSpace) -> String {
     codes([space.id.as_str(), space.name.as_str()].into_iter().filter(|text| !text.is_empty()))
 }
 
+fn apply_command(destination: &Destination) -> String {
+    let secrets = if destination.generate_passwords { " --secrets-out secrets.csv" } else { "" };
+    format!("rookery apply -f {}{secrets}", quoted(&destination.out.display().to_string()))
+}
+
 fn report_steps(fleet: &ImportedFleet, destination: &Destination, report: &mut ImportReport) {
-    let folder = code(&destination.out.display().to_string());
     report.step("Review the missing items above.");
-    let secrets = match destination.generate_passwords {
-        true => ", and `--secrets-out secrets.csv` for the new passwords",
-        false => "",
-    };
-    report.step(format!(
-        "Preview with `rookery apply -f DIR --dry-run`, then run `rookery apply -f DIR`; DIR is {folder}{secrets}."
-    ));
+    report
+        .step(format!("Run {}. To preview the changes, add `--dry-run`.", code(&apply_command(destination))));
     let mut folders: Vec<&str> = fleet
         .registries
         .iter()

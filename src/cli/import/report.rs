@@ -11,6 +11,9 @@ const TEXT_CHARACTERS_MAX: usize = 200;
 /// The terminal shows at most this many entries of a section.
 const PRINTED_ENTRIES_MAX: usize = 20;
 
+const LAST_STEP: &str = "Move a few clients, and check `rookery refused` and `rookery status`. TLS clients must \
+    trust the node's `pki/ca.pem`, unless the node serves your own certificate.";
+
 /// The parts of the report in their order.
 #[derive(Debug, Default)]
 pub struct ImportReport {
@@ -32,13 +35,23 @@ struct ReportSection {
     emphasis: Emphasis,
 }
 
+impl ReportSection {
+    /// The commands and entries, as lines for the terminal.
+    fn details(&self) -> impl Iterator<Item = String> {
+        let commands = self.commands.iter().map(|command| format!("    {}", one_line(command)));
+        let entries = self.entries.iter().take(PRINTED_ENTRIES_MAX).map(|entry| format!("  - {entry}"));
+        let omitted = self.entries.len().saturating_sub(PRINTED_ENTRIES_MAX);
+        commands.chain(entries).chain((omitted > 0).then(|| format!("  - and {omitted} more")))
+    }
+}
+
 /// How much of a section the terminal shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Emphasis {
     /// Only the heading.
     Heading,
-    /// Everything, because the user has to act.
-    Whole,
+    /// Everything, as a numbered step.
+    Step,
     /// Everything, as a warning, because access differs from that in the source.
     Warning,
 }
@@ -64,10 +77,10 @@ impl ImportReport {
         self.add(Emphasis::Warning, heading, advice, entries);
     }
 
-    /// Adds a subsection with shell commands to run after `rookery apply`. The terminal shows it too.
+    /// Adds a subsection with shell commands to run after `rookery apply`. The terminal shows it as the next step.
     pub fn commands(&mut self, heading: &str, advice: &str, entries: Vec<String>, commands: Vec<String>) {
         let (heading, advice) = (heading.to_owned(), advice.to_owned());
-        self.missing.push(ReportSection { heading, advice, entries, commands, emphasis: Emphasis::Whole });
+        self.missing.push(ReportSection { heading, advice, entries, commands, emphasis: Emphasis::Step });
     }
 
     fn add(&mut self, emphasis: Emphasis, heading: &str, advice: &str, entries: Vec<String>) {
@@ -87,24 +100,25 @@ impl ImportReport {
         self.steps.push(step.into());
     }
 
-    /// The summary of "Missing or changed" for the terminal, with the warnings last. `file` is the report's path.
-    pub fn summary(&self, file: &str) -> Vec<String> {
+    /// The text for the terminal: the warnings, and then one numbered list of steps. `file` is the report's path, and
+    /// `apply` is the command of the first step.
+    pub fn summary(&self, file: &str, apply: &str) -> Vec<String> {
+        let sections = |emphasis| self.missing.iter().filter(move |section| section.emphasis == emphasis);
         let (mut lines, file) = (Vec::new(), one_line(file));
-        for emphasis in [Emphasis::Heading, Emphasis::Whole, Emphasis::Warning] {
-            for section in self.missing.iter().filter(|section| section.emphasis == emphasis) {
-                let prefix = if emphasis == Emphasis::Warning { "warning: " } else { "" };
-                lines.push(format!("{prefix}{}; see {file}", section.heading));
-                if emphasis == Emphasis::Heading {
-                    continue;
-                }
-                lines.push(format!("  {}", section.advice));
-                lines.extend(section.entries.iter().take(PRINTED_ENTRIES_MAX).map(|it| format!("  - {it}")));
-                if section.entries.len() > PRINTED_ENTRIES_MAX {
-                    lines.push(format!("  - and {} more", section.entries.len() - PRINTED_ENTRIES_MAX));
-                }
-                lines.extend(section.commands.iter().map(|command| format!("    {}", one_line(command))));
-            }
+        lines.extend(sections(Emphasis::Heading).map(|section| format!("{}; see {file}", section.heading)));
+        for section in sections(Emphasis::Warning) {
+            lines.push(format!("warning: {}; see {file}", section.heading));
+            lines.push(format!("  {}", section.advice));
+            lines.extend(section.details());
         }
+        lines.extend([String::new(), "Next steps:".to_owned()]);
+        lines.push("1. Apply the files to a running node:".to_owned());
+        lines.push(format!("    {}", one_line(apply)));
+        for (number, section) in (2..).zip(sections(Emphasis::Step)) {
+            lines.push(format!("{number}. {}. {}", section.heading, section.advice));
+            lines.extend(section.details());
+        }
+        lines.push(format!("{}. {LAST_STEP}", sections(Emphasis::Step).count() + 2));
         lines
     }
 
@@ -198,7 +212,7 @@ mod tests {
         let expected = "# Import from a test\n\n## Imported\n\n- 1 device\n\n## Missing or changed\n\n\
                         ### Devices without a credential: 1\n\nSet a password.\n\n- `pump-1`\n\n## What to do\n\n1. Look.\n";
         assert_eq!(report.to_markdown(), expected);
-        assert_eq!(report.summary("report.md"), ["Devices without a credential: 1; see report.md"]);
+        assert_eq!(report.summary("report.md", "apply")[0], "Devices without a credential: 1; see report.md");
     }
 
     /// Restrictions that an import dropped were at best a count on the terminal.
@@ -211,11 +225,13 @@ mod tests {
             (0..22).map(|number| number.to_string()).collect(),
         );
         report.commands("Next", "Run:", Vec::new(), vec!["echo 'a\nb'".to_owned()]);
-        let lines = report.summary("r.md");
-        let expected =
-            ["Next; see r.md", "  Run:", "    echo 'a\\nb'", "warning: Lost restrictions: 22; see r.md"];
-        assert_eq!(lines[..4], expected);
-        assert_eq!(lines[lines.len() - 2..], ["  - 19", "  - and 2 more"]);
+        let lines = report.summary("r.md", "apply");
+        assert_eq!(lines[0], "warning: Lost restrictions: 22; see r.md");
+        assert_eq!(lines[21..25], ["  - 19", "  - and 2 more", "", "Next steps:"]);
+        assert_eq!(
+            lines[26..],
+            ["    apply", "2. Next. Run:", "    echo 'a\\nb'", &format!("3. {LAST_STEP}")]
+        );
         assert!(report.to_markdown().contains("Run:\n\n    echo 'a\\nb'\n"));
     }
 }

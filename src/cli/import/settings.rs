@@ -4,7 +4,7 @@ use super::fleet::ImportedSpace;
 use super::report::ImportReport;
 
 /// The default of `limits.payload_bytes_max`.
-const PAYLOAD_BYTES_DEFAULT: u64 = 256 << 10;
+pub const PAYLOAD_BYTES_DEFAULT: u64 = 256 << 10;
 /// The highest value of `limits.payload_bytes_max`.
 const PAYLOAD_BYTES_MAX: u64 = 4 << 20;
 
@@ -26,18 +26,35 @@ pub fn report_payload(source_bytes_max: Option<u64>, report: &mut ImportReport) 
     }
 }
 
+/// How to give one new device its topics.
+pub fn own_rule_advice(registry: &ImportedSpace) -> String {
+    format!(
+        "to give a device its own topics, run `rookery registry rule add {} --devices id=ID --publish TOPIC \
+         --subscribe TOPIC`; `rookery device rights NAME` shows those of an imported device",
+        owner_flag(registry)
+    )
+}
+
+/// The flag that selects the registry. Its name and ID have no characters that need quotes.
+pub fn owner_flag(registry: &ImportedSpace) -> String {
+    match registry.id.is_empty() {
+        true => format!("--registry-name {}", registry.name),
+        false => format!("--registry-id {}", registry.id),
+    }
+}
+
 /// For a table, which may come from any product. Its registry keeps the defaults, which a Yandex fleet needs.
 pub fn report_topic_settings(registry: &ImportedSpace, report: &mut ImportReport) {
     let update = format!("rookery registry update {}", registry.reference());
     report.commands(
         "Devices can see each other",
         "Without `private_monitoring`, every device can read the IDs, IP addresses and activity of all others on \
-         `$monitoring/#`. Unless your devices need that, run this after `rookery apply`:",
+         `$monitoring/#`. Unless your devices need that, run:",
         Vec::new(),
         vec![format!("{update} --private-monitoring")],
     );
     report.commands(
-        "If the users come from EMQX or a similar broker",
+        "Users from EMQX or a similar broker",
         "These settings make `devices/ID/commands` an ordinary topic, and keep a client connected after a forbidden \
          publish. Skip them if your devices use Yandex IoT Core's topics.",
         vec![

@@ -6,6 +6,8 @@ import itertools
 import json
 import os
 import random
+import re
+import shlex
 import signal
 import time
 
@@ -307,7 +309,7 @@ def tiny_thresholds(stage):
     compare(stage, 0, {"ROOKERY_TEST_THRESHOLDS": "tiny"})
 
 
-CLIENT_IDS = {"ann": "c1", "bob": "!c2"}
+CLIENT_IDS = {"ann": "c1", "bob": "!c2", "new": "a"}
 LEVELS = ["a", "b", "ann", "c1", "!c2"]
 ACL_TOPICS = ["/".join(it) for count in (1, 2) for it in itertools.product(LEVELS, repeat=count)]
 ACL_TOPICS += [f"{it}/a" for it in ACL_TOPICS[5::3]] + [f"many/{it}/{end}" for it in range(0, 40, 3) for end in "ab"]
@@ -334,7 +336,7 @@ def permitted_uses(port, users, backend):
     for client in (observer, *clients.values()):
         same(client.connack, 0)
         client.subscribe("#", qos=0)
-    topics = [it.replace("ann", users[0]) for it in ACL_TOPICS]
+    topics = sorted({it.replace("ann", user) for it in ACL_TOPICS for user in (users[0], users[-1])})
     for user, client in clients.items():
         accepted = client.publish_all([(it, user) for it in topics])
         uses |= {(user, "publish", topic) for topic, is_accepted in zip(topics, accepted) if is_accepted}
@@ -346,18 +348,28 @@ def permitted_uses(port, users, backend):
     return uses
 
 
+def follow_steps(node, printed, user):
+    """Runs the printed commands, which also add `user`, and gives that user its own topic in the printed way."""
+    commands = re.findall(r"(?m)^    rookery (.*)", printed)
+    [own_rule] = re.findall(r"`rookery (registry rule add .*?)`", printed)
+    for command in [*commands, own_rule.replace("--publish TOPIC", "").replace("TOPIC", "end")]:
+        node.run(*shlex.split(re.sub(r"\bID\b", user, command).replace("--read-password", f"--password {PASSWORD}")))
+
+
 def imports_behave_as_mosquitto(stage):
+    """The last user is in no imported file, and is added after the move."""
     node, narrower = Node(stage).up(), 0
     for seed in seeds("0..4"):
+        signal.alarm(CASE_S)
         users, registry, port = [f"{it}{seed}" for it in CLIENT_IDS], f"plant{seed}", stage.port()
-        lines = acl_lines(random.Random(seed), users)
+        lines = acl_lines(random.Random(seed), users[:-1])
         # Every user may read the marker: its own lines come before the patterns, and none of them denies it.
         lines = [it for it in lines if not (it[0] and it[1] == "deny" and matches(it[2], "end"))]
-        lines += [(user, "read", "end") for user in users]
+        lines += [(user, "read", "end") for user in users[:-1]]
         text = "".join(
             f"user {user}\ntopic {access} {it}\n" if user else f"pattern {access} {it}\n" for user, access, it in lines
         )
-        acl = stage.file("acl", f"user root\ntopic readwrite #\n{text}")
+        acl = stage.file("acl", f"user root\ntopic readwrite #\nuser {users[-1]}\ntopic read end\n{text}")
         passwords = stage.file("passwords", "".join(f"{user}:{PASSWORD}\n" for user in [*users, "root"]))
         succeed(installed("mosquitto_passwd", "mosquitto"), "-U", passwords)
         settings = (
@@ -373,8 +385,8 @@ def imports_behave_as_mosquitto(stage):
 
         passwords.write_text("".join(passwords.read_text().splitlines(keepends=True)[:2]))
         sources = ["--passwords", passwords, "--acl", stage.file("acl", text)]
-        node.run("import", "mosquitto", *sources, "--registry-name", registry, "--out", registry)
-        node.run("apply", "-f", f"{registry}/fleet.yaml")
+        printed = node.run("import", "mosquitto", *sources, "--registry-name", registry, "--out", registry)
+        follow_steps(node, printed, users[-1])
         backend = node.json("registry", "get", registry)["id"]
         Api(node).call("POST", f"{YANDEX}/registries/{backend}/passwords", {"password": PASSWORD})
         found = permitted_uses(node.ports["mqtt"], users, backend)

@@ -156,20 +156,24 @@ fn only_a_new_registry_gets_the_topic_settings_of_an_import() {
 
 /// `apply --prune` deleted the device that the import had recommended, which locked all anonymous clients out.
 #[test]
-fn pruning_keeps_the_device_of_anonymous_clients() {
+fn pruning_keeps_the_devices_that_the_printed_commands_add() {
     let migration = Migration::new("again-anonymous");
     migration.write("passwd", &format!("lobby-1:{HASH}\n"));
     migration.write("mosquitto.conf", "listener 1883\nallow_anonymous true\npassword_file passwd\n");
     let report = migration.import("mosquitto --conf mosquitto.conf");
     let commands = report.lines().filter_map(|line| line.strip_prefix("    rookery "));
     for command in commands.filter(|command| !command.starts_with("serve")) {
-        let command =
-            command.replace("--read-password < anonymous.password", &format!("--password {PASSWORD}"));
+        let command = command
+            .replace(" ID", " lobby-2")
+            .replace(" < anonymous.password", "")
+            .replace("--read-password", &format!("--password {PASSWORD}"));
         migration.must(&command.replace('\'', ""));
     }
     migration.must("apply -f fleet --prune");
-    assert!(logs_in("anonymous", PASSWORD));
-    assert_eq!(publishes("anonymous"), "#");
+    for id in ["anonymous", "lobby-2"] {
+        assert!(logs_in(id, PASSWORD));
+        assert_eq!(publishes(id), "#");
+    }
 }
 
 /// Users from a table could read each other's addresses, and the import did not say so.

@@ -25,7 +25,8 @@ use crate::{PASSWORD, Site, binary, told};
 
 /// Below the ports that the kernel assigns.
 const FIRST_PORT: u16 = 21_883;
-const TOPICS: [&str; 6] = ["news/a", "inbox/a", "dt/alice/a", "dt/bob/a", "dt/meter/a", "other"];
+const TOPICS: [&str; 7] =
+    ["dt/carol/a", "news/a", "inbox/a", "dt/alice/a", "dt/bob/a", "dt/meter/a", "other"];
 
 /// The credentials of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +36,8 @@ enum Visitor {
     Alice,
     /// Is only in the second password file.
     Bob,
+    /// Is added after the import: to both password files, and to Rookery with the printed commands.
+    Carol,
     /// Is in no password file.
     Stranger,
     /// Has a certificate with the common name `meter`.
@@ -43,7 +46,7 @@ enum Visitor {
     MeterAsAlice,
 }
 
-use Visitor::{Alice, Anonymous, Bob, Meter, MeterAsAlice, Stranger};
+use Visitor::{Alice, Anonymous, Bob, Carol, Meter, MeterAsAlice, Stranger};
 
 /// A client on the listener with this index.
 type Visit = (usize, Visitor);
@@ -129,13 +132,15 @@ impl Deployment {
     }
 
     /// Connects every kind of client to every listener, and lets each of them publish to and read every topic.
-    async fn access(&self, ca_pem: &str, meter: &Certificate) -> Access {
+    /// With both brokers, TLS clients trust only the CA of Mosquitto's certificate.
+    async fn access(&self, meter: &Certificate) -> Access {
+        let ca_pem = &fs::read_to_string(self.directory.join("ca.crt")).expect("it was copied");
         let mut clients: Vec<(Visit, Client)> = Vec::new();
         for (index, (address, is_tls)) in self.listeners.iter().enumerate() {
             if TcpStream::connect(address).is_err() {
                 continue;
             }
-            for visitor in [Anonymous, Alice, Bob, Stranger, Meter, MeterAsAlice] {
+            for visitor in [Anonymous, Alice, Bob, Carol, Stranger, Meter, MeterAsAlice] {
                 let has_certificate = matches!(visitor, Meter | MeterAsAlice);
                 let options = if has_certificate { TlsOptions::with(meter) } else { TlsOptions::default() };
                 let client = match is_tls {
@@ -149,6 +154,7 @@ impl Deployment {
                     Anonymous | Meter => connect,
                     Alice | MeterAsAlice => connect.login("alice", PASSWORD),
                     Bob => connect.login("bob", PASSWORD),
+                    Carol => connect.login("carol", PASSWORD),
                     Stranger => connect.login("DVES_USER", "DVES_PASS"),
                 };
                 client.send(&connect.encode()).await;
@@ -183,6 +189,10 @@ impl Deployment {
     }
 
     fn in_mosquitto(&self, meter: &Certificate) -> Access {
+        for path in ["alice", "both"].map(|name| self.directory.join(name)) {
+            let users = fs::read_to_string(&path).expect("the file was generated");
+            fs::write(path, format!("{users}carol:{HASH}\n")).expect("the directory is writable");
+        }
         let program = Some("/usr/sbin/mosquitto").filter(|path| Path::new(path).exists());
         let mut command = Command::new(program.unwrap_or("mosquitto"));
         command.args(["-c", "mosquitto.conf"]).current_dir(&self.directory).stderr(Stdio::piped());
@@ -191,8 +201,7 @@ impl Deployment {
         let mut log = BufReader::new(broker.0.stderr.as_mut().expect("it was asked for")).lines();
         let is_running = log.any(|line| line.is_ok_and(|line| line.ends_with(" running")));
         assert!(is_running, "mosquitto does not start: {}", self.configuration);
-        let ca_pem = fs::read_to_string(self.directory.join("ca.crt")).expect("it was copied");
-        run(self.access(&ca_pem, meter))
+        run(self.access(meter))
     }
 
     /// Imports, and runs every command on the terminal. Returns the access, and the text on the terminal.
@@ -206,13 +215,16 @@ impl Deployment {
             commands.partition(|it| it.starts_with("rookery serve"));
         let Some(serve) = serve.first() else { return (Access::default(), terminal) };
         if code == 0 {
-            commands.insert(0, "rookery apply -f fleet");
+            // The devices and rules that the commands add must survive a repeated import.
+            commands.extend(["rookery apply -f fleet", "rookery apply -f fleet --prune"]);
         }
         // The node is started only once, so its password file is written first.
         let (local, remote): (Vec<&str>, Vec<&str>) =
             commands.iter().partition(|it| !it.starts_with("rookery "));
         let shell = |commands: &[&str], site: Option<&Site>| {
             let script = format!("rookery() {{ \"$0\" \"$@\"; }}\n{}", commands.join("\n"));
+            let add_carol = format!("echo {PASSWORD} | rookery device create carol --id carol");
+            let script = script.replace("rookery device create ID --id ID", &add_carol);
             let mut shell = Command::new("sh");
             shell.args(["-ec", &script, binary()]).current_dir(&self.directory);
             if let Some(Site { node, .. }) = site {
@@ -229,7 +241,7 @@ impl Deployment {
         launch.arguments = flags.map(|flag| flag.replace("anonymous.password", &password_file)).collect();
         let site = Site { node: Node::launch(launch), folder: self.directory.clone() };
         shell(&remote, Some(&site));
-        let access = run(self.access(&site.node.ca_pem(), meter));
+        let access = run(self.access(meter));
         (access, terminal)
     }
 
@@ -247,7 +259,7 @@ impl Deployment {
             || terminal.contains("its listeners grant different permissions")
             || match visitor {
                 Anonymous => has(anonymous),
-                Alice | Bob | Stranger => has(any_username),
+                Alice | Bob | Carol | Stranger => has(any_username),
                 Meter => has(anonymous) || terminal.contains("certificates cannot connect yet"),
                 MeterAsAlice => has(any_username) || terminal.contains("ignored a password"),
             }
@@ -284,8 +296,8 @@ fn no_address_allows_more_than_in_mosquitto_and_every_loss_is_reported() {
     let (mut kept, mut deliveries) = (BTreeSet::new(), 0);
     for seed in seeds(8) {
         let deployment = Deployment::generate(seed, &pki);
-        let before = deployment.in_mosquitto(&meter);
         let (after, terminal) = deployment.in_rookery(&meter);
+        let before = deployment.in_mosquitto(&meter);
         let case = format!("seed {seed}\n{}\n{terminal}", deployment.configuration);
         assert_eq!(
             after.connected.difference(&before.connected).next(),
@@ -315,5 +327,8 @@ fn no_address_allows_more_than_in_mosquitto_and_every_loss_is_reported() {
         fs::remove_dir_all(&deployment.directory).expect("both brokers have stopped");
     }
     // An import that prints no command would pass the checks above.
-    assert!(kept.is_superset(&[Anonymous, Alice, Meter].into()) && deliveries > 50, "{kept:?}, {deliveries}");
+    assert!(
+        kept.is_superset(&[Anonymous, Alice, Carol, Meter].into()) && deliveries > 50,
+        "{kept:?}, {deliveries}"
+    );
 }

@@ -85,6 +85,12 @@ pub fn import(arguments: &AwsArguments) -> Result<(ImportedFleet, ImportReport),
          Ingest telemetry (`$aws/rules/...`), are then acknowledged and discarded.",
     );
     report.step(SHARED_USERNAMES);
+    report.commands(
+        "New devices",
+        "The imported rules do not cover devices that you add later.",
+        vec![super::settings::own_rule_advice(&registry.space)],
+        Vec::new(),
+    );
     let restrictions = [
         "a device may connect with any client ID, whatever `iot:Connect` allows",
         "a device may retain messages wherever it may publish, even without `iot:RetainPublish`",

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::entry::{ANONYMOUS, AccessEntry, Placeholders};
 use crate::import::errors::{FileLine, ImportErrors};
+use crate::import::report::{ImportReport, code};
 
 /// A parsed `acl_file`.
 #[derive(Default)]
@@ -18,6 +19,7 @@ pub(super) struct AccessList {
 
 /// A `topic` or `pattern` line.
 pub(super) struct AccessLine {
+    location: FileLine,
     entry: AccessEntry,
     is_for_publish: bool,
     is_for_read: bool,
@@ -40,6 +42,36 @@ impl AccessList {
         self.anonymous.iter().filter(|line| line.entry.is_allow).map(|line| line.entry.topic.as_str())
     }
 
+    /// Warns that the go-auth plugin gives the file another meaning, and names the lines that differ.
+    pub(super) fn report_go_auth(&self, report: &mut ImportReport) {
+        let entry = |line: &AccessLine, text: &str| {
+            format!("{}: {} {text}", code(&line.location.to_string()), code(&line.entry.topic))
+        };
+        let denials = self.patterns.iter().filter(|line| !line.entry.is_allow);
+        let denials = denials.map(|line| {
+            entry(
+                line,
+                "was always denied, but a user's own lines now win: repeat the denial below each `user` line",
+            )
+        });
+        let general = self.anonymous.iter().map(|line| match line.entry.is_allow {
+            true => entry(line, "was allowed for every user, but is not now: change `topic` to `pattern`"),
+            false => entry(
+                line,
+                "was denied to every user, but is not now: change `topic` to `pattern`, and repeat the denial below \
+                 each `user` line",
+            ),
+        });
+        let backends = "superusers and the topics that other backends allowed are missing. Home Assistant's add-on \
+                        allows all topics that way, so import its passwords without `--acl`";
+        report.warning(
+            "Differences from go-auth's ACL rules",
+            "The passwords come from go-auth, but the ACL was read with Mosquitto's rules. Edit a copy of the ACL, and \
+             import again.",
+            denials.chain(general).chain([backends.to_owned()]).collect(),
+        );
+    }
+
     /// The `pattern` lines.
     pub(super) fn patterns(&self) -> impl Iterator<Item = &AccessEntry> {
         self.patterns.iter().map(|line| &line.entry)
@@ -60,15 +92,17 @@ pub(super) fn read(text: &str, location: &FileLine, errors: &mut ImportErrors) -
                 list.users.entry(name.to_owned()).or_default();
                 user = Some(name);
             }
-            (word @ ("topic" | "pattern"), rest) => match (access(rest, word == "pattern"), user) {
-                (None, _) => errors.add(
-                    &location.at(number),
-                    "the word before the topic must be read, write, readwrite or deny",
-                ),
-                (Some(line), _) if word == "pattern" => list.patterns.push(line),
-                (Some(line), Some(user)) => list.users.entry(user.to_owned()).or_default().push(line),
-                (Some(line), None) => list.anonymous.push(line),
-            },
+            (word @ ("topic" | "pattern"), rest) => {
+                match (access(rest, word == "pattern", location.at(number)), user) {
+                    (None, _) => errors.add(
+                        &location.at(number),
+                        "the word before the topic must be read, write, readwrite or deny",
+                    ),
+                    (Some(line), _) if word == "pattern" => list.patterns.push(line),
+                    (Some(line), Some(user)) => list.users.entry(user.to_owned()).or_default().push(line),
+                    (Some(line), None) => list.anonymous.push(line),
+                }
+            }
             _ => errors.add(&location.at(number), "must begin with user, topic or pattern"),
         }
     }
@@ -79,7 +113,7 @@ pub(super) fn read(text: &str, location: &FileLine, errors: &mut ImportErrors) -
 }
 
 /// Parses `[ACCESS] TOPIC`. The topic may contain spaces.
-fn access(rest: &str, is_pattern: bool) -> Option<AccessLine> {
+fn access(rest: &str, is_pattern: bool, location: FileLine) -> Option<AccessLine> {
     let (access, topic) = match split(rest) {
         (topic, "") => ("readwrite", topic),
         (access @ ("read" | "write" | "readwrite" | "deny"), topic) => (access, topic),
@@ -87,7 +121,7 @@ fn access(rest: &str, is_pattern: bool) -> Option<AccessLine> {
     };
     let placeholders = if is_pattern { Placeholders::Replaced } else { Placeholders::Literal };
     let entry = AccessEntry { topic: topic.to_owned(), is_allow: access != "deny", placeholders };
-    Some(AccessLine { entry, is_for_publish: access != "read", is_for_read: access != "write" })
+    Some(AccessLine { location, entry, is_for_publish: access != "read", is_for_read: access != "write" })
 }
 
 fn split(text: &str) -> (&str, &str) {

@@ -5,11 +5,13 @@
 //! clients at least the same access. Every other difference becomes a warning.
 
 use std::net::{Ipv6Addr, SocketAddr};
+use std::path::Path;
 
 use super::MosquittoUsers;
 use super::entry::ANONYMOUS;
 use super::files::SecurityFiles;
 use super::listener::{CertificateUsername, Listener};
+use super::server_certificate::ListenerCertificate;
 use crate::import::names;
 use crate::import::rights::SourceRights;
 
@@ -38,16 +40,19 @@ pub(super) struct AddressPlan<'a> {
     /// The topics that every address in `anonymous` allowed. `None` if there is no such address.
     pub(super) anonymous_rights: Option<SourceRights>,
     pub(super) certificates: Option<CertificateListener<'a>>,
+    /// The certificate of the first address in `mqtts` that has one.
+    server_certificate: Option<ListenerCertificate<'a>>,
     /// Report entries for the access that cannot be kept.
     pub(super) warnings: Vec<String>,
 }
 
 impl<'a> AddressPlan<'a> {
-    /// `imported` has the users that become devices, and was read from `files`.
+    /// `imported` has the users that become devices, and was read from `files`. `folder` has the configuration.
     pub(super) fn new(
         listeners: &[ListenerUsers<'a>],
         files: &SecurityFiles,
         imported: &MosquittoUsers,
+        folder: &Path,
     ) -> Self {
         let certificates = certificate_listener(listeners, files, imported);
         let mut plan = Self { certificates, ..Self::default() };
@@ -57,7 +62,8 @@ impl<'a> AddressPlan<'a> {
         listeners.sort_by_key(|(listener, _)| listener.address().is_ok_and(|address| address.is_ipv6()));
         for (listener, users) in listeners {
             let checked = listener.address().and_then(|address| {
-                let wider = wider_for_passwords((listener, users), files, imported);
+                let wider =
+                    listener.obstacle().or_else(|| wider_for_passwords((listener, users), files, imported));
                 wider.or_else(|| plan.wider_for_others(listener, address)).map_or(Ok(address), Err)
             });
             let address = match checked {
@@ -70,14 +76,33 @@ impl<'a> AddressPlan<'a> {
             };
             let addresses = if listener.is_tls() { &mut plan.mqtts } else { &mut plan.mqtt };
             addresses.push(address);
-            if listener.admits_anonymous() && !listener.is_tls() && !listener.options.is_websocket {
+            if listener.admits_anonymous() && !listener.is_tls() && !listener.options.is_websocket() {
                 plan.anonymous.push(address);
                 anonymous.push((listener, users.rights_of_unlisted(ANONYMOUS)));
+            }
+            if plan.server_certificate.is_none() {
+                plan.server_certificate = ListenerCertificate::of(listener, folder);
             }
             plan.warn_of_losses(listener, files, imported);
         }
         plan.share_anonymous_rights(&anonymous);
         plan
+    }
+
+    /// Reports the listeners whose protocol is not MQTT.
+    pub(super) fn leave_out(&mut self, listeners: &[Listener]) {
+        self.warnings.extend(listeners.iter().map(|listener| {
+            format!(
+                "{} is left out, and grants nothing: its `protocol` is neither `mqtt` nor `websockets`. Point health \
+                 checks at Rookery's `listen.ops` address",
+                listener.title()
+            )
+        }));
+    }
+
+    /// Report entries about the server certificate.
+    pub(super) fn certificate_advice(&self) -> Vec<String> {
+        self.server_certificate.iter().flat_map(ListenerCertificate::advice).collect()
     }
 
     /// Why an address would admit more clients without a password than its listener did.
@@ -106,7 +131,7 @@ impl<'a> AddressPlan<'a> {
             self.warnings.extend(is_lost.then(|| format!("{}: {text}", listener.title())));
         };
         warn(
-            listener.admits_anonymous() && (listener.is_tls() || listener.options.is_websocket),
+            listener.admits_anonymous() && (listener.is_tls() || listener.options.is_websocket()),
             "anonymous clients are rejected, because Rookery admits none over TLS or WebSocket. Give them credentials",
         );
         warn(
@@ -122,6 +147,16 @@ impl<'a> AddressPlan<'a> {
             imported.has_passwords() && !listener.files.has_same_permissions(files),
             "users get fewer topics, because Mosquitto had no ACL there, and Rookery applies a user's ACL on every \
              address",
+        );
+        let own = &listener.options.certificate_file;
+        warn(
+            own.is_some()
+                && self
+                    .server_certificate
+                    .as_ref()
+                    .is_some_and(|it| it.listener.options.certificate_file != *own),
+            "clients get the server certificate of another listener, because a node has only one. Use a certificate \
+             that all clients accept",
         );
         let trusted = self.certificates.as_ref().filter(|_| listener.is_tls());
         warn(
@@ -168,6 +203,9 @@ impl<'a> AddressPlan<'a> {
                 format!("rookery serve --mqtts {} --mqtt {}", list(&self.mqtts), list(&self.mqtt))
             }
         };
+        if let Some(flags) = self.server_certificate.as_ref().and_then(ListenerCertificate::usable_flags) {
+            command.extend([" ", flags]);
+        }
         if !self.anonymous.is_empty() {
             command.push_str(&format!(
                 " --anonymous-addresses {} --anonymous-username {anonymous_username} --anonymous-password-file \

@@ -6,7 +6,7 @@ use rookery_engine::input::document::{self, TextEncoding};
 use rookery_engine::input::file;
 
 use super::files::{PluginKind, SecurityFiles};
-use super::listener::{Listener, ListenerOptions, ListenerOrigin, is_true};
+use super::listener::{Listener, ListenerOptions, ListenerOrigin, boolean, is_true};
 use super::options::{self, OptionEffect};
 use super::paths;
 use super::sessions::SessionOptions;
@@ -19,22 +19,19 @@ const BY_HAND: &str = "import each listener separately, with --passwords, --acl 
 
 const OTHER_PLUGIN: &str = "this plugin may deny what the files allow, and cannot be imported: for JWTs, create an \
     issuer (docs/security/jwt.md); for a database or an HTTP service, an authenticator \
-    (docs/security/http-authentication.md); import any files, including go-auth's, with --passwords, --acl and \
-    --dynsec";
-
-/// The options that make a configuration without files worth importing, because certificates identify its clients.
-const CERTIFICATE_OPTIONS: [&str; 3] =
-    ["require_certificate", "use_identity_as_username", "use_subject_as_username"];
+    (docs/security/http-authentication.md); import any files with --passwords, --acl and --dynsec, but note that \
+    go-auth reads an ACL differently (docs/migration/mosquitto.md#go-auth)";
 
 /// What a configuration and its included files say.
 #[derive(Default)]
 pub(super) struct MosquittoConfiguration {
     /// The files from which the users are imported.
     pub(super) files: SecurityFiles,
+    /// The MQTT and WebSocket listeners.
     pub(super) listeners: Vec<Listener>,
+    /// The listeners with another protocol, which contribute no addresses, users or certificates.
+    pub(super) other_listeners: Vec<Listener>,
     pub(super) sessions: SessionOptions,
-    /// Whether any of [`CERTIFICATE_OPTIONS`] is set.
-    pub(super) has_certificates: bool,
     /// The smaller of `message_size_limit` and `max_packet_size`, if either limits anything.
     pub(super) message_bytes_max: Option<u64>,
     /// Each option that is not imported: its position, its name, and the effect.
@@ -42,9 +39,9 @@ pub(super) struct MosquittoConfiguration {
 }
 
 impl MosquittoConfiguration {
-    /// Lists the options that were not imported. Values are omitted, because they may be secrets.
+    /// Lists the options that were not imported. Only limits have their values, because others may be secrets.
     pub(super) fn report(&self, report: &mut ImportReport) {
-        let (mut different, mut wider) = (Vec::new(), Vec::new());
+        let (mut different, mut wider, mut bridges) = (Vec::new(), Vec::new(), Vec::new());
         for (location, option, effect) in &self.skipped {
             let entry = |advice: &str| format!("{}: {}: {advice}", code(&location.to_string()), code(option));
             match effect {
@@ -52,16 +49,15 @@ impl MosquittoConfiguration {
                 _ if option == "require_certificate" && !self.files.has_passwords() => {
                     different.push(entry("see \"Clients with certificates\""));
                 }
+                OptionEffect::Differs(advice) if option == "connection" => bridges.push(entry(advice)),
+                OptionEffect::Limit(setting, value) => {
+                    wider.push(entry(&format!("set `{setting}` to {value}")))
+                }
                 OptionEffect::Differs(advice) => different.push(entry(advice)),
                 OptionEffect::Widens(advice) => wider.push(entry(advice)),
             }
         }
-        if self.listeners.iter().any(|listener| listener.origin == ListenerOrigin::LocalOnly) {
-            wider.push(format!(
-                "there is no `listener`, so Mosquitto 2 accepts only local clients: {}",
-                options::ADDRESS
-            ));
-        }
+        report.warning("Bridges that were not imported", "No messages cross these bridges yet.", bridges);
         report.warning(
             "Restrictions that were not imported",
             "Rookery allows more than Mosquitto did, unless you act on each item.",
@@ -82,6 +78,8 @@ struct SecurityScope {
     /// Indexes of [`ConfigurationReader::plugins`].
     plugins: Vec<usize>,
     allows_anonymous: Option<bool>,
+    /// `listener_allow_anonymous false`, which overrides even a later `allow_anonymous`.
+    denies_anonymous: bool,
 }
 
 /// A listener as it is written, before the global options apply.
@@ -106,7 +104,8 @@ struct ConfigurationReader<'a> {
     /// The directory of the main configuration file.
     folder: &'a Path,
     encoding: Option<TextEncoding>,
-    is_per_listener: bool,
+    /// `None` if the value of `per_listener_settings` is unknown.
+    is_per_listener: Option<bool>,
     has_client_id_prefix: bool,
     global: SecurityScope,
     /// The first one is the default listener, which has `port`, `bind_address`, and the options before any `listener`.
@@ -128,7 +127,7 @@ pub(super) fn read(
     let mut reader = ConfigurationReader {
         folder: path.parent().unwrap_or(Path::new("")),
         encoding,
-        is_per_listener: false,
+        is_per_listener: Some(false),
         has_client_id_prefix: false,
         global: SecurityScope::default(),
         listeners: vec![WrittenListener::default()],
@@ -139,10 +138,13 @@ pub(super) fn read(
     };
     reader.file(&path, true);
     let location = FileLine::file(path.display().to_string());
-    let listeners = reader.effective_listeners(&location);
-    let found = reader.found;
-    let files = files_of_users(&listeners, &location, errors);
-    MosquittoConfiguration { files, listeners, ..found }
+    let (listeners, other_listeners): (Vec<_>, Vec<_>) =
+        reader.effective_listeners(&location).into_iter().partition(|listener| listener.options.is_mqtt());
+    let files = match listeners.is_empty() {
+        true => reader.files_of(&SecurityScope::default(), &location),
+        false => files_of_users(&listeners, &location, reader.errors),
+    };
+    MosquittoConfiguration { files, listeners, other_listeners, ..reader.found }
 }
 
 /// The passwords of all listeners, with the one set of permissions that a user can have in Rookery.
@@ -190,7 +192,7 @@ impl ConfigurationReader<'_> {
     fn option(&mut self, option: &str, value: &str, location: &FileLine) {
         let plugin_option = option.strip_prefix("plugin_opt_").or_else(|| option.strip_prefix("auth_opt_"));
         match option {
-            "per_listener_settings" => self.is_per_listener = is_true(value),
+            "per_listener_settings" => self.is_per_listener = boolean(value),
             "password_file" => {
                 self.scope(location).files.passwords = self.resolve(value, location).into_iter().collect();
             }
@@ -264,7 +266,9 @@ impl ConfigurationReader<'_> {
             }
             "allow_anonymous" => self.scope(location).allows_anonymous = Some(is_true(value)),
             "listener_allow_anonymous" => {
-                self.listener(location).security.allows_anonymous = Some(is_true(value))
+                let security = &mut self.listener(location).security;
+                security.allows_anonymous = Some(is_true(value));
+                security.denies_anonymous = !is_true(value);
             }
             "clientid_prefixes" => self.has_client_id_prefix = true,
             "message_size_limit" | "max_packet_size" => {
@@ -272,7 +276,7 @@ impl ConfigurationReader<'_> {
                 let limits = self.found.message_bytes_max.into_iter().chain(bytes.filter(|bytes| *bytes > 0));
                 self.found.message_bytes_max = limits.min();
             }
-            _ => self.found.has_certificates |= CERTIFICATE_OPTIONS.contains(&option) && is_true(value),
+            _ => {}
         }
         let index = if ["port", "bind_address"].contains(&option) { 0 } else { self.current };
         let listener = &mut self.listeners[index];
@@ -292,7 +296,11 @@ impl ConfigurationReader<'_> {
 
     /// Where a security option applies.
     fn scope(&mut self, location: &FileLine) -> &mut SecurityScope {
-        if self.is_per_listener { &mut self.listener(location).security } else { &mut self.global }
+        if self.is_per_listener == Some(true) {
+            &mut self.listener(location).security
+        } else {
+            &mut self.global
+        }
     }
 
     /// The listeners that Mosquitto opens, each with the global options applied.
@@ -300,7 +308,7 @@ impl ConfigurationReader<'_> {
         let written = std::mem::take(&mut self.listeners);
         let is_alone = written.len() == 1;
         let mut listeners = Vec::new();
-        for WrittenListener { location, options, security } in written {
+        for WrittenListener { location, mut options, security } in written {
             let has_settings = options != ListenerOptions::default()
                 || !security.files.is_empty()
                 || !security.plugins.is_empty()
@@ -314,8 +322,9 @@ impl ConfigurationReader<'_> {
             let location = location.unwrap_or_else(|| whole.clone());
             let files = self.files_of(&security, &location);
             let by_default = origin == ListenerOrigin::LocalOnly && !files.has_passwords();
-            let allows_anonymous =
-                security.allows_anonymous.or(self.global.allows_anonymous).unwrap_or(by_default);
+            let allows_anonymous = !security.denies_anonymous
+                && security.allows_anonymous.or(self.global.allows_anonymous).unwrap_or(by_default);
+            options.has_unknown_value |= self.is_per_listener.is_none();
             let has_client_id_prefix = self.has_client_id_prefix;
             listeners.push(Listener {
                 location,

@@ -19,6 +19,16 @@ pub(super) enum CertificateUsername {
     CommonName,
 }
 
+/// The value of `protocol`.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum ListenerProtocol {
+    #[default]
+    Mqtt,
+    WebSocket,
+    /// `http_api`, or a protocol that the import does not know.
+    Other,
+}
+
 /// The options that belong to a listener even without `per_listener_settings`.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct ListenerOptions {
@@ -26,8 +36,13 @@ pub(super) struct ListenerOptions {
     host: Option<String>,
     has_interface: bool,
     is_only_ipv6: bool,
-    pub(super) is_websocket: bool,
-    has_server_certificate: bool,
+    pub(super) protocol: ListenerProtocol,
+    is_behind_proxy: bool,
+    /// Whether an option that decides who may connect has a value that the import does not know.
+    pub(super) has_unknown_value: bool,
+    /// `certfile` and `keyfile`, as written.
+    pub(super) certificate_file: Option<String>,
+    pub(super) key_file: Option<String>,
     has_psk: bool,
     requires_certificate: bool,
     uses_identity: bool,
@@ -49,20 +64,47 @@ impl ListenerOptions {
             "port" => self.port = words.next(),
             "bind_address" => self.host = words.next(),
             "bind_interface" => self.has_interface = true,
-            "socket_domain" => self.is_only_ipv6 = value.starts_with("ipv6"),
-            "protocol" => self.is_websocket = value.starts_with("websockets"),
-            "certfile" => self.has_server_certificate = true,
+            "socket_domain" => self.is_only_ipv6 = words.next().as_deref() != Some("ipv4"),
+            "protocol" => {
+                self.protocol = match words.next().as_deref() {
+                    Some("mqtt") => ListenerProtocol::Mqtt,
+                    Some("websockets") => ListenerProtocol::WebSocket,
+                    _ => ListenerProtocol::Other,
+                }
+            }
+            "enable_proxy_protocol" => self.is_behind_proxy = true,
+            "certfile" => self.certificate_file = Some(value.to_owned()),
+            "keyfile" => self.key_file = Some(value.to_owned()),
             "psk_hint" => self.has_psk = true,
-            "require_certificate" => self.requires_certificate = is_true(value),
-            "use_identity_as_username" => self.uses_identity = is_true(value),
-            "use_subject_as_username" => self.uses_subject = is_true(value),
+            "require_certificate" => self.requires_certificate = self.read_restriction(value),
+            "use_identity_as_username" => self.uses_identity = self.read_restriction(value),
+            "use_subject_as_username" => self.uses_subject = self.read_restriction(value),
             "cafile" => value.clone_into(&mut self.authorities[0]),
             "capath" => value.clone_into(&mut self.authorities[1]),
             "crlfile" => self.has_crl = true,
             "disable_client_cert_date_checks" => self.accepts_expired = is_true(value),
-            "use_username_as_clientid" => self.needs_username = is_true(value),
+            "use_username_as_clientid" => self.needs_username = self.read_restriction(value),
             _ => {}
         }
+    }
+
+    /// Reads a boolean whose `false` admits more clients, so that an unknown value must not pass for `false`.
+    fn read_restriction(&mut self, value: &str) -> bool {
+        self.has_unknown_value |= boolean(value).is_none();
+        is_true(value)
+    }
+
+    /// Whether certificates may identify clients, which makes a configuration without files worth importing.
+    pub(super) fn has_client_certificates(&self) -> bool {
+        self.requires_certificate || self.uses_identity || self.uses_subject
+    }
+
+    pub(super) fn is_mqtt(&self) -> bool {
+        self.protocol != ListenerProtocol::Other
+    }
+
+    pub(super) fn is_websocket(&self) -> bool {
+        self.protocol == ListenerProtocol::WebSocket
     }
 
     /// Whether a port or a host is given.
@@ -125,6 +167,19 @@ impl Listener {
         Ok(SocketAddr::new(host, port))
     }
 
+    /// Why the address must stay closed, whoever the listener's users are.
+    pub(super) fn obstacle(&self) -> Option<&'static str> {
+        if self.options.has_unknown_value {
+            return Some(
+                "a security option is neither `true` nor `false`. Correct the value, and import again",
+            );
+        }
+        self.options.is_behind_proxy.then_some(
+            "Mosquitto required a PROXY header there, but Rookery also accepts direct connections. Set \
+             `listen.proxies`, and add the address once only the proxy can reach it",
+        )
+    }
+
     /// The listener's name in the report.
     pub(super) fn title(&self) -> String {
         match self.address() {
@@ -134,14 +189,13 @@ impl Listener {
     }
 
     pub(super) fn is_tls(&self) -> bool {
-        self.options.has_server_certificate || self.options.requires_certificate || self.options.has_psk
+        self.options.certificate_file.is_some() || self.options.requires_certificate || self.options.has_psk
     }
 
     /// Whether Mosquitto rejects every client that has neither a certificate nor a pre-shared key.
     pub(super) fn needs_key(&self) -> bool {
-        let ListenerOptions {
-            requires_certificate, uses_identity, uses_subject, has_server_certificate, ..
-        } = self.options;
+        let ListenerOptions { requires_certificate, uses_identity, uses_subject, .. } = self.options;
+        let has_server_certificate = self.options.certificate_file.is_some();
         self.is_tls() && (requires_certificate || uses_identity || uses_subject || !has_server_certificate)
     }
 
@@ -181,6 +235,14 @@ impl Listener {
 }
 
 /// Mosquitto reads only the first word of a value.
+pub(super) fn boolean(value: &str) -> Option<bool> {
+    match value.split_whitespace().next()? {
+        "true" | "1" => Some(true),
+        "false" | "0" => Some(false),
+        _ => None,
+    }
+}
+
 pub(super) fn is_true(value: &str) -> bool {
-    matches!(value.split_whitespace().next(), Some("true" | "1"))
+    boolean(value) == Some(true)
 }

@@ -73,6 +73,25 @@ fn each_listener_keeps_its_access_or_has_a_warning() {
             "--mqtts off --mqtt 0.0.0.0:1",
             "",
         ),
+        (format!("{users}{open}listener 1\nenable_proxy_protocol 2\n"), "", "required a PROXY header"),
+        (format!("{users}{open}listener 1\nprotocol http_api\n"), "", "neither `mqtt` nor"),
+        (format!("{users}{open}listener 1\nsocket_domain IPv6\n"), "", "`socket_domain`"),
+        (format!("{users}listener 1\n{TLS}require_certificate yes\n"), "", "neither `true` nor"),
+        (
+            format!("per_listener_settings True\nlistener 1\n{users}listener 2\n{open}"),
+            "",
+            "neither `true` nor",
+        ),
+        (
+            format!("{each}listener 1\n{users}listener_allow_anonymous false\n{open}"),
+            "--mqtts off --mqtt 0.0.0.0:1",
+            "",
+        ),
+        (
+            format!("{users}listener 1\n{TLS}listener 2\ncertfile b.crt\nkeyfile b.key\n"),
+            "--mqtts 0.0.0.0:1,0.0.0.0:2",
+            "`0.0.0.0:2`: clients get the server certificate of another",
+        ),
         (users.to_owned(), "--mqtts off --mqtt 127.0.0.1:1883", ""),
         (
             format!("{each}{open}listener 1\n{users}"),
@@ -178,4 +197,40 @@ fn the_payload_limit_is_named_unless_mosquitto_had_a_lower_one() {
     assert!(with("message_size_limit 0").contains("`payload_bytes_max = 4194304`"));
     assert!(with("max_packet_size 1000000").contains("`payload_bytes_max = 1000000`"));
     assert!(!with("message_size_limit 1024").contains("Large messages"));
+}
+
+/// The anonymous dashboard of Mosquitto 2.1 became an anonymous MQTT port with access to all topics.
+#[test]
+fn a_listener_that_is_not_mqtt_opens_and_grants_nothing() {
+    let mqtt = "per_listener_settings true\nlistener 1883\npassword_file passwd\nacl_file acl\n";
+    for protocol in ["http_api", "mqttsn", "websockets2", ""] {
+        for options in
+            ["listener_allow_anonymous true\n", "password_file other\n", &format!("{TLS}{IDENTITY}")]
+        {
+            let report = said(&format!("{mqtt}listener 9883\n{options}protocol {protocol}\n"));
+            assert_eq!(flags(&report), "--mqtts off --mqtt 0.0.0.0:1883", "{report}");
+            assert!(section(&report, WARNINGS).contains("`0.0.0.0:9883` is left out"), "{report}");
+            for part in ["### Anonymous", "authority add mosquitto", "/other`", "--tls-cert"] {
+                assert!(!report.contains(part), "{part}: {report}");
+            }
+        }
+    }
+    let error = said("listener 1883\nlistener 9883\nprotocol http_api\nlistener_allow_anonymous true\n");
+    assert!(error.contains("9883` is left out") && !error.contains("rookery "), "{error}");
+}
+
+/// The printed command served a new CA, which locked all TLS clients out.
+#[test]
+fn the_server_certificate_is_in_the_command_or_beside_it() {
+    let configuration =
+        "password_file passwd\nlistener 8883\ncertfile /not/here/my cert\nkeyfile /not/here/key\n";
+    let report = said(configuration);
+    assert_eq!(flags(&report), "--mqtts 0.0.0.0:8883");
+    assert!(
+        section(&report, "Listeners").contains("--tls-cert '/not/here/my cert' --tls-key /not/here/key"),
+        "{report}"
+    );
+    let files = [("mosquitto.conf", configuration), ("passwd", PASSWORDS), ("my cert", ""), ("key", "")];
+    let (_, report) = imported(&files).unwrap();
+    assert!(flags(&report).contains("/my cert' --tls-key /") && !report.contains("/not/here"), "{report}");
 }

@@ -4,7 +4,7 @@
 //! lines. [`passwords`] and [`access_list`] parse the broker's own files, and [`dynamic`] parses the dynamic security
 //! plugin's. Both ACL formats become an ordered list that [`entry`] evaluates. [`sessions`] converts the persistent
 //! session limits. [`addresses`] decides which listeners Rookery can serve, and [`unlisted`] prints the commands for
-//! those, and for clients that no file lists.
+//! those, and for clients that no file lists. [`server_certificate`] adds the TLS flags.
 
 mod access_list;
 mod addresses;
@@ -16,6 +16,7 @@ mod listener;
 mod options;
 mod passwords;
 mod paths;
+mod server_certificate;
 mod sessions;
 mod unlisted;
 
@@ -23,6 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use rookery_engine::input::document::{self, TextEncoding};
+use rookery_engine::input::file;
 use zeroize::Zeroizing;
 
 use self::access_list::AccessList;
@@ -45,8 +47,11 @@ use crate::arguments::import::MosquittoArguments;
 use crate::error::CliError;
 use crate::source::SourcePart;
 
-/// Stands for the username of any client that only a certificate identifies.
+/// Stands for the username of any client that no file lists.
 const ANY_NAME: &str = "name-in-certificate";
+
+const SESSION_QUOTA: &str = "If more than 10 clients with persistent sessions share a username, or are anonymous, \
+    raise `quotas.sessions_per_device_max`.";
 
 /// The combined contents of the password, ACL and plugin files.
 #[derive(Default)]
@@ -85,10 +90,12 @@ pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportRe
     errors.check()?;
     let listeners: Vec<_> =
         listeners.iter().map(|it| (it, of_listeners.get(&it.files).unwrap_or(&users))).collect();
-    let plan = AddressPlan::new(&listeners, &files, &users);
+    let conf = arguments.conf.as_deref().map(file::expand).unwrap_or_default();
+    let mut plan = AddressPlan::new(&listeners, &files, &users, conf.parent().unwrap_or(Path::new("")));
     let message_bytes_max = configuration.as_ref().and_then(|it| it.message_bytes_max);
     if let Some((configuration, path)) = configuration.as_ref().zip(arguments.conf.as_ref()) {
-        if files.is_empty() && !configuration.has_certificates {
+        plan.leave_out(&configuration.other_listeners);
+        if files.is_empty() && !listeners.iter().any(|(it, _)| it.options.has_client_certificates()) {
             let file = path.display().to_string();
             return Err(CliError::NotDone(unlisted::without_users(&file, &plan, message_bytes_max)));
         }
@@ -96,12 +103,25 @@ pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportRe
         report_configuration(configuration, &mut report);
     }
     users.add_to(&mut registry, &mut report);
-    users.report(&mut report);
+    users.report(configuration.is_some(), &mut report);
     match configuration {
-        Some(_) => report_listeners(&plan, &registry, &mut report),
+        Some(_) => report_unlisted_clients(&plan, &registry, &mut report),
         None => users.report_likely_clients(&registry, &mut report),
     }
+    // The settings come before the restart that applies them.
     settings::report_payload(message_bytes_max, &mut report);
+    report.commands("Shared usernames", SESSION_QUOTA, Vec::new(), Vec::new());
+    unlisted::report_addresses(&registry, &plan, &mut report);
+    if users.has_passwords() {
+        let rights = users.rights_of_unlisted(ANY_NAME);
+        unlisted::report_new_devices(
+            &registry,
+            rights,
+            users.has_denials(),
+            !files.is_unrestricted(),
+            &mut report,
+        );
+    }
     report.step(SHARED_USERNAMES);
     Ok((ImportedFleet { registries: vec![registry], brokers: Vec::new() }, report))
 }
@@ -114,8 +134,8 @@ fn report_configuration(configuration: &MosquittoConfiguration, report: &mut Imp
     configuration.report(report);
 }
 
-/// Reports the commands for certificates, for anonymous clients and for the addresses, in the order to run them.
-fn report_listeners(plan: &AddressPlan<'_>, registry: &ImportedRegistry, report: &mut ImportReport) {
+/// Reports the commands for clients with certificates, and for anonymous clients.
+fn report_unlisted_clients(plan: &AddressPlan<'_>, registry: &ImportedRegistry, report: &mut ImportReport) {
     if let Some(CertificateListener { listener, users, username, obstacle }) = plan.certificates {
         let accepts_expired = listener.options.accepts_expired;
         let clients = CertificateClients { accepts_expired, obstacle, ..users.certificate_clients(username) };
@@ -124,7 +144,6 @@ fn report_listeners(plan: &AddressPlan<'_>, registry: &ImportedRegistry, report:
     if let Some(rights) = &plan.anonymous_rights {
         unlisted::report_anonymous(registry, true, rights.clone(), report);
     }
-    unlisted::report_addresses(registry, plan, report);
 }
 
 fn read(
@@ -133,7 +152,13 @@ fn read(
     errors: &mut ImportErrors,
 ) -> Option<(Zeroizing<String>, FileLine)> {
     let location = FileLine::file(path.display().to_string());
-    let text = document::read(path, FILE_BYTES_MAX, encoding).map_err(|error| errors.add(&location, error));
+    let hint = if path.exists() {
+        ""
+    } else {
+        "; if the configuration names this file, copy it next to the configuration"
+    };
+    let text = document::read(path, FILE_BYTES_MAX, encoding)
+        .map_err(|error| errors.add(&location, format!("{error}{hint}")));
     Some((text.ok()?, location))
 }
 
@@ -202,17 +227,18 @@ impl MosquittoUsers {
             }
             registry.devices.push(device);
         }
-        if self.hashes.values().flatten().any(|hash| hashes::is_of_go_auth(hash)) {
+        if self.is_from_go_auth() {
             hashes::report_go_auth(report);
+            self.access_list.iter().for_each(|list| list.report_go_auth(report));
         }
-        report.missing(
+        report.warning(
             "Passwords that cannot be kept",
             "If you know these passwords, list them in a table with the columns `id` and `password`, and import it \
              with `rookery import csv --registry-id ID`, which accepts any length. Otherwise these devices need new \
              ones.",
             unusable,
         );
-        report.missing(
+        report.warning(
             "Usernames that had to change",
             "IDs have letters, digits and characters of `._:@-`, at most 50. These devices must log in with the \
              second name. Their topics keep the first.",
@@ -247,9 +273,12 @@ impl MosquittoUsers {
         first_match(entries, is_allowed, action == PluginAction::Subscribe, login)
     }
 
-    fn report(&self, report: &mut ImportReport) {
+    fn report(&self, has_configuration: bool, report: &mut ImportReport) {
         if self.access_list.is_none() && self.plugin.is_none() {
-            report.warning(
+            // The configuration would name an ACL, so the operator cannot have forgotten one.
+            let add = if has_configuration { ImportReport::missing } else { ImportReport::warning };
+            add(
+                report,
                 "Missing ACL",
                 "If Mosquitto had an `acl_file`, add it to the import. Otherwise this is the same as before.",
                 vec!["no ACL was found, so every device may use all topics".to_owned()],
@@ -307,12 +336,20 @@ impl MosquittoUsers {
         self.access_list.iter().flat_map(AccessList::patterns)
     }
 
+    fn has_denials(&self) -> bool {
+        self.patterns().any(|entry| !entry.is_allow)
+    }
+
+    fn is_from_go_auth(&self) -> bool {
+        self.hashes.values().flatten().any(|hash| hashes::is_of_go_auth(hash))
+    }
+
     fn certificate_clients(&self, username: CertificateUsername) -> CertificateClients {
         let name = if username == CertificateUsername::Unrelated { ANONYMOUS } else { ANY_NAME };
         CertificateClients {
             username,
             rights: self.rights_of_unlisted(name),
-            has_denials: self.patterns().any(|entry| !entry.is_allow),
+            has_denials: self.has_denials(),
             accepts_expired: false,
             obstacle: None,
         }
@@ -324,7 +361,8 @@ impl MosquittoUsers {
             let clients = self.certificate_clients(CertificateUsername::CommonName);
             unlisted::report_certificates(registry, clients, report);
         }
-        if !self.anonymous_topics().is_empty() {
+        // In go-auth, these topics belong to all users instead.
+        if !self.anonymous_topics().is_empty() && !self.is_from_go_auth() {
             unlisted::report_anonymous(registry, false, self.rights_of_unlisted(ANONYMOUS), report);
         }
     }

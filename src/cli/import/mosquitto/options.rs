@@ -12,9 +12,13 @@ pub(super) enum OptionEffect {
     Differs(&'static str),
     /// Rookery may allow what Mosquitto rejected. Has the advice for the report.
     Widens(&'static str),
+    /// Rookery allows more, unless this setting of the node gets this value.
+    Limit(&'static str, u64),
 }
 
-use OptionEffect::{Differs, Harmless, Widens};
+use OptionEffect::{Differs, Harmless, Limit, Widens};
+
+use crate::import::settings::PAYLOAD_BYTES_DEFAULT;
 
 /// Logging, storage, and tuning of the process.
 const HARMLESS: [&str; 25] = [
@@ -74,12 +78,13 @@ const OF_A_BRIDGE: [&str; 24] = [
 ];
 
 /// Options with the value at which Mosquitto behaves like Rookery, or restricts nothing.
-const NEUTRAL_VALUES: [(&str, &str); 23] = [
+const NEUTRAL_VALUES: [(&str, &str); 27] = [
     ("allow_anonymous", "false"),
     ("allow_duplicate_messages", "false"),
     ("allow_zero_length_clientid", "true"),
     ("check_retain_source", "true"),
     ("disable_client_cert_date_checks", "false"),
+    ("enable_control_api", "false"),
     ("global_max_clients", "-1"),
     ("global_max_connections", "-1"),
     ("listener_allow_anonymous", "false"),
@@ -90,38 +95,43 @@ const NEUTRAL_VALUES: [(&str, &str); 23] = [
     ("max_qos", "2"),
     ("memory_limit", "0"),
     ("protocol", "mqtt"),
+    ("proxy_protocol_v2_require_tls", "false"),
     ("queue_qos0_messages", "false"),
     ("require_certificate", "false"),
     ("retain_available", "true"),
+    ("socket_domain", "ipv4"),
     ("sys_interval", "0"),
+    ("tls_version", "tlsv1.2"),
     ("upgrade_outgoing_qos", "false"),
     ("use_identity_as_username", "false"),
     ("use_subject_as_username", "false"),
     ("use_username_as_clientid", "false"),
 ];
 
-const PORT: &str = "set the port in `listen.mqtts`, or without TLS in `listen.mqtt`; see \"Listeners\"";
-pub(super) const ADDRESS: &str = "Rookery listens on all addresses by default; use the flags under \"Listeners\", \
-    or set `listen.mqtts` and `listen.mqtt`";
+/// The printed `rookery serve` keeps each address, or the listener has its own warning.
+const ADDRESS: &str =
+    "addresses are set in `listen.mqtts`, or without TLS in `listen.mqtt`; see \"Listeners\"";
 
 /// The effect of not importing an option that has this value.
 pub(super) fn effect(option: &str, value: &str) -> OptionEffect {
-    let mut words = value.split_whitespace();
-    let (first, second) = (words.next().unwrap_or_default(), words.next());
+    let first = value.split_whitespace().next().unwrap_or_default();
+    let limit = first.parse::<u64>().ok().filter(|limit| *limit > 0);
     let is_harmless = HARMLESS.contains(&option)
         || OF_A_BRIDGE.contains(&option)
         || option.starts_with("bridge_")
         || NEUTRAL_VALUES.contains(&(option, first));
     match option {
         _ if is_harmless => Harmless,
-        "listener" if second.is_some_and(|it| !["0.0.0.0", "::"].contains(&it) && !it.starts_with('#')) => {
-            Widens(ADDRESS)
+        "listener" | "port" | "bind_address" | "bind_interface" | "socket_domain" => Differs(ADDRESS),
+        "message_size_limit" | "max_packet_size" => match limit {
+            Some(bytes @ ..PAYLOAD_BYTES_DEFAULT) => Limit("limits.payload_bytes_max", bytes),
+            _ => Differs("Rookery limits the size of messages with `limits.payload_bytes_max`"),
+        },
+        "global_max_connections" | "global_max_clients" if let Some(count) = limit => {
+            Limit("limits.connections_max", count)
         }
-        "listener" | "port" => Differs(PORT),
-        "bind_address" | "bind_interface" | "socket_domain" => Widens(ADDRESS),
-        "message_size_limit" | "max_packet_size" if first == "0" => {
-            Differs("Rookery always limits the size of messages; check `limits.payload_bytes_max`")
-        }
+        "tls_version" if ["tlsv1", "tlsv1.1"].contains(&first) => Differs("Rookery needs TLS 1.2 or later"),
+        "protocol" if first != "websockets" => Differs("this listener is not MQTT, so it was skipped"),
         _ => of_authentication(option)
             .or_else(|| of_messages(option))
             .unwrap_or(Widens("the import does not know this option; check whether it restricts clients")),
@@ -156,22 +166,25 @@ fn of_authentication(option: &str) -> Option<OptionEffect> {
         "psk_file" | "psk_hint" => {
             Differs("TLS-PSK is not supported; give these clients passwords or certificates")
         }
-        "tls_version" | "ciphers" | "ciphers_tls1.3" => {
-            Widens("Rookery accepts TLS 1.2 and 1.3, with a fixed list of cipher suites")
+        "tls_version" => {
+            Widens("Rookery also accepts TLS 1.2; to require 1.3, terminate TLS at a load balancer")
         }
+        "ciphers" | "ciphers_tls1.3" => Differs("Rookery has a fixed list of cipher suites"),
         "tls_engine" | "tls_engine_kpass_sha1" | "tls_keyform" => {
             Differs("Rookery reads the server's private key from the file in `security.tls_key`")
         }
-        "clientid_prefixes" | "allow_zero_length_clientid" => Widens("Rookery accepts any client ID"),
+        "allow_zero_length_clientid" => Differs("Rookery accepts an empty client ID"),
+        "clientid_prefixes" => Widens("Rookery accepts any client ID"),
         "use_username_as_clientid" => Widens(
             "Rookery keeps the client's own ID, so one username can connect several times; a client still cannot take \
              over the session of another username",
         ),
-        "accept_protocol_versions" => Widens("Rookery accepts MQTT 3.1, 3.1.1 and 5"),
+        "accept_protocol_versions" => Differs("Rookery accepts MQTT 3.1, 3.1.1 and 5"),
         "websockets_origin" => Widens("Rookery accepts a valid password from web pages of any origin"),
         "max_connections" | "global_max_connections" | "global_max_clients" => {
             Widens("set `limits.connections_max`, which applies to all listeners of a node")
         }
+        "proxy_protocol_v2_require_tls" => Widens("make the load balancer reject clients without TLS"),
         "enable_proxy_protocol" => Differs("list the load balancers in `listen.proxies`"),
         _ => return None,
     })
@@ -186,10 +199,10 @@ fn of_messages(option: &str) -> Option<OptionEffect> {
         ),
         "protocol" => Differs("Rookery serves WebSocket on all its MQTT ports, but not to anonymous clients"),
         "http_dir" => Differs("Rookery serves no files; use a web server"),
-        "message_size_limit" | "max_packet_size" => Widens("set `limits.payload_bytes_max`"),
-        "max_qos" => Widens("Rookery allows QoS 0, 1 and 2"),
+        "enable_control_api" => Differs("Rookery has no `$CONTROL` topics; use its API"),
+        "max_qos" => Differs("Rookery allows QoS 0, 1 and 2"),
         "retain_available" => Widens("a Rookery device may retain messages wherever it may publish"),
-        "max_keepalive" => Widens("Rookery accepts any keep-alive"),
+        "max_keepalive" => Differs("Rookery accepts any keep-alive"),
         "max_inflight_messages" | "max_inflight_bytes" => Differs("set `limits.in_flight_messages_max`"),
         "max_topic_alias" | "max_topic_alias_broker" => {
             Differs("Rookery has a fixed limit of MQTT 5 topic aliases")
@@ -226,19 +239,22 @@ mod tests {
             ("require_certificate true", "widens"),
             ("listener 1883", "differs"),
             ("listener 1883 0.0.0.0", "differs"),
-            ("listener 1883 127.0.0.1", "widens"),
-            ("listener 0 /run/mosquitto.sock", "widens"),
+            ("listener 1883 127.0.0.1", "differs"),
+            ("listener 0 /run/mosquitto.sock", "differs"),
+            ("tls_version tlsv1.2", "harmless"),
+            ("tls_version tlsv1.3", "widens"),
+            ("max_packet_size 1000000", "differs"),
             ("message_size_limit 0", "differs"),
             ("message_size_limit 1024", "widens"),
             ("max_qos 2", "harmless"),
-            ("max_qos 1", "widens"),
+            ("max_qos 1", "differs"),
             ("option_of_a_later_release 1", "widens"),
         ] {
             let (option, value) = line.split_once(' ').unwrap();
             let found = match effect(option, value) {
                 Harmless => "harmless",
                 Differs(_) => "differs",
-                Widens(_) => "widens",
+                Widens(_) | Limit(..) => "widens",
             };
             assert_eq!(found, expected, "{line}");
         }

@@ -4,16 +4,21 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 /// Resolves a path in a configuration whose directory is `folder`. A path that does not exist is replaced by its
-/// longest suffix that exists in `folder`, which is where a copy of the configuration has it.
+/// longest suffix that exists in `folder`, which is where a copy of the configuration has it, or else in a directory
+/// next to `folder`.
 ///
 /// # Errors
 /// The message for the user if both exist and differ. Reading the wrong one could skip the ACL.
 pub(super) fn resolve(folder: &Path, written: &str) -> Result<PathBuf, String> {
     let path = folder.join(written);
     let parts: Vec<_> = Path::new(written).iter().collect();
-    let mut copies =
-        (1..parts.len()).map(|skipped| folder.join(parts[skipped..].iter().collect::<PathBuf>()));
-    let Some(copy) = copies.find(|copy| copy.exists()) else { return Ok(path) };
+    let suffixes = (1..parts.len()).map(|skipped| parts[skipped..].iter().collect::<PathBuf>());
+    let Some(copy) = suffixes.clone().map(|suffix| folder.join(suffix)).find(|copy| copy.exists()) else {
+        // A bare file name is not enough here: above `/etc/mosquitto`, `passwd` would be the system's file.
+        let with_directory = suffixes.filter(|suffix| suffix.iter().count() > 1);
+        let mut siblings = with_directory.map(|suffix| folder.join("..").join(suffix));
+        return Ok(siblings.find(|sibling| !path.exists() && sibling.exists()).unwrap_or(path));
+    };
     if !path.exists() {
         return Ok(copy);
     }

@@ -216,14 +216,17 @@ connection cloud
 remote_password Bridge-secret
 ";
     let (_, report) = imported(&[("mosquitto.conf", configuration), ("passwd", PASSWORDS)]).unwrap();
-    let wider = section(&report, "Restrictions that were not imported: 4");
-    for part in
-        [":4`: `listener`", ":6`: `require_certificate`", ":8`: `message_size_limit`", ":9`: `future_option`"]
-    {
+    let wider = section(&report, "Restrictions that were not imported: 3");
+    for part in [
+        ":6`: `require_certificate`",
+        ":8`: `message_size_limit`: set `limits.payload_bytes_max` to 1024",
+        ":9`: `future_option`",
+    ] {
         assert!(wider.contains(part), "{part}: {wider}");
     }
     let others = section(&report, "Options that were not imported: 2");
-    assert!(others.contains("`security.tls_cert`") && others.contains("create an MQTT bridge"), "{others}");
+    assert!(others.contains("`security.tls_cert`") && others.contains(":4`: `listener`"), "{others}");
+    assert!(section(&report, "Bridges that were not imported: 1").contains("create an MQTT bridge"));
     assert!(report.contains("### Missing ACL") && report.contains("sessions_per_device_max"), "{report}");
     assert!(!report.contains("Bridge-secret") && !report.contains("authority add"), "{report}");
 }
@@ -281,4 +284,38 @@ fn anonymous_clients_get_commands_with_their_own_permissions_only() {
     assert!(commands.contains("--subscribe='news/#' --subscribe='{except}news/internal'\n"), "{commands}");
     assert!(report.contains("--anonymous-addresses 0.0.0.0:1883 "), "{report}");
     assert!(!with("allow_anonymous false").1.contains("--anonymous-username"));
+}
+
+/// A denial of go-auth was dropped, and the ACL of Home Assistant's add-on granted nothing, both without a warning.
+#[test]
+fn an_acl_of_go_auth_gets_warnings() {
+    let passwords = PASSWORDS.replace("$7$", "PBKDF2$sha512$");
+    let with = |passwords: &str, list: &str| imported(&[("passwd", passwords), ("acl", list)]).unwrap().1;
+    let list =
+        "topic read news\ntopic deny doors/#\npattern deny %u/key\npattern %u/#\nuser pump-1\ntopic #\n";
+    let report = with(&passwords, list);
+    let warning = section(&report, "Differences from go-auth's ACL rules: 4");
+    for part in ["acl:1`: `news` was allowed", "acl:2`: `doors/#` was denied", "acl:3`: `%u/key` was always"]
+    {
+        assert!(warning.contains(part), "{part}: {warning}");
+    }
+    assert!(!report.contains("### Anonymous") && !report.contains("No topic is granted"), "{report}");
+    assert!(!with(PASSWORDS, list).contains("go-auth"));
+    assert!(with(PASSWORDS, "user pump-1\n").contains("No topic is granted"));
+}
+
+/// With `config/` and `secrets/` copied from a container, the password file was not found.
+#[test]
+fn files_are_found_in_a_directory_next_to_the_configuration() {
+    let copy = tempfile::tempdir().unwrap();
+    let [config, secrets] = ["config", "secrets"].map(|name| copy.path().join(name));
+    fs::create_dir(&config).and(fs::create_dir(&secrets)).unwrap();
+    fs::write(secrets.join("users"), "wanted")
+        .and(fs::write(copy.path().join("users"), "unrelated"))
+        .unwrap();
+    let read = |written| fs::read_to_string(paths::resolve(&config, written).unwrap()).ok();
+    assert_eq!(read("/not/here/secrets/users").as_deref(), Some("wanted"));
+    assert_eq!(read("/not/here/users"), None);
+    let error = imported(&[("mosquitto.conf", "password_file /not/here/users")]).unwrap_err();
+    assert!(error.contains("copy it next to the configuration"), "{error}");
 }

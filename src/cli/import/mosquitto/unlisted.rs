@@ -1,18 +1,19 @@
-//! The commands that admit clients which no file lists: anonymous clients, and those named by their certificates.
+//! The commands that admit clients which no file lists: anonymous clients, those named by their certificates, and
+//! future users.
 //!
-//! An import only prints these commands. Both kinds of client widen who can connect, which the operator must decide.
+//! An import only prints these commands. They widen who can connect, which the operator must decide.
 //! [`super::addresses`] makes sure that no command admits a client which Mosquitto rejected.
 
 use std::collections::BTreeSet;
 
 use super::addresses::AddressPlan;
 use super::listener::CertificateUsername;
-use crate::import::fleet::{ImportedRegistry, ImportedSpace};
+use crate::import::fleet::ImportedRegistry;
 use crate::import::report::{ImportReport, code};
 use crate::import::rights::SourceRights;
 use crate::import::rights::lists::{ImportedPattern, RuleLists, is_valid_pattern, pack};
 use crate::import::rights::topics::{PartialFilter, TopicSet};
-use crate::import::settings::{PAYLOAD_ADVICE, payload_line};
+use crate::import::settings::{PAYLOAD_ADVICE, own_rule_advice, owner_flag, payload_line};
 use crate::source::SOURCE_LABEL;
 
 /// More patterns are split into several commands, for readability.
@@ -26,6 +27,9 @@ const CA_LABEL: &str = "ca=mosquitto";
 
 /// The ID of the device or broker namespace of anonymous clients.
 const ANONYMOUS_ID: &str = "anonymous";
+
+const DENIALS: &str =
+    "the ACL has `pattern deny` lines: check that none of them denies the topics of a particular name";
 
 const SUBJECT: &str =
     "`%u` was the certificate's whole subject, but Rookery knows only its common name, as `{name}`";
@@ -53,6 +57,7 @@ pub(super) fn without_users(file: &str, plan: &AddressPlan<'_>, message_bytes_ma
              the last command:\n    {WRITE_PASSWORD}\n    rookery broker create {ANONYMOUS_ID} --id {ANONYMOUS_ID} \
              --read-password < anonymous.password\n    {serve}"
         ));
+        lines.extend(plan.certificate_advice().iter().map(|entry| format!("  - {entry}")));
     }
     lines.extend(payload_line(message_bytes_max).map(|line| format!("{PAYLOAD_ADVICE} {line}")));
     lines.extend(plan.warnings.iter().map(|warning| format!("warning: {warning}")));
@@ -76,7 +81,7 @@ pub(super) fn report_anonymous(
     report: &mut ImportReport,
 ) {
     let (owner, id) = (owner_flag(&registry.space), anonymous_id(registry));
-    let (rules, mut entries) = rule_commands(&owner, &format!("id={id}"), rights);
+    let (rules, mut entries) = rule_commands(&owner, &format!("id={id}"), "{id}", rights);
     // `apply --prune` spares the devices of other sources.
     let label = format!("{SOURCE_LABEL}={}-anonymous", registry.source.name);
     let create = format!(
@@ -91,9 +96,7 @@ pub(super) fn report_anonymous(
     }
     report.commands(
         "Anonymous clients",
-        "Rookery rejects clients without credentials by default. To create the device that they log in as, run these \
-         commands after `rookery apply`. The clients share that device, so raise `quotas.sessions_per_device_max` if \
-         many have persistent sessions.",
+        "Create the device that all clients without credentials log in as:",
         entries,
         [WRITE_PASSWORD.to_owned(), create].into_iter().chain(rules).collect(),
     );
@@ -108,9 +111,8 @@ pub(super) fn report_addresses(
     if let Some(serve) = plan.serve_command(&anonymous_id(registry)) {
         report.commands(
             "Listeners",
-            "To serve Mosquitto's addresses, run any commands above, and then restart every node with these flags. \
-             `0.0.0.0` covers only IPv4, so add `[::]:PORT` for IPv6 clients.",
-            Vec::new(),
+            "Restart every node with these flags. `0.0.0.0` covers only IPv4, so add `[::]:PORT` for IPv6 clients.",
+plan.certificate_advice(),
             vec![serve],
         );
     }
@@ -143,12 +145,10 @@ pub(super) fn report_certificates(
         }
     }
     let owner = owner_flag(&registry.space);
-    let (rules, mut entries) = rule_commands(&owner, &format!("label.{CA_LABEL}"), rights);
+    // A provisioned device has a generated ID, and its Mosquitto username as its name.
+    let (rules, mut entries) = rule_commands(&owner, &format!("label.{CA_LABEL}"), "{name}", rights);
     let mut note = |applies: bool, text: &str| entries.extend(applies.then(|| text.to_owned()));
-    note(
-        has_denials,
-        "the ACL has `pattern deny` lines: check that none of them denies the topics of a particular name",
-    );
+    note(has_denials, DENIALS);
     note(
         true,
         "each common name must be unique, and have at most 50 letters, digits and characters of `._:@-`: otherwise \
@@ -177,9 +177,8 @@ pub(super) fn report_certificates(
         obstacle.is_none().then_some(trust).into_iter().chain((!accepts_expired).then_some(expiry));
     report.commands(
         "Clients with certificates",
-        "No file lists the clients that only a certificate identifies. If Mosquitto had such clients, run these \
-         commands after `rookery apply`, where `ca.crt` is the CA that issued the certificates. A trusted CA creates \
-         each device when it first connects, and the common name becomes the device name, which rules call `{name}`.",
+        "Trust the CA that issued the client certificates, here `ca.crt`. Each device is then created when it first \
+         connects, with the common name as its `{name}`:",
         entries,
         commands.chain(rules).collect(),
     );
@@ -193,21 +192,46 @@ pub(super) fn report_certificates(
     );
 }
 
-/// The flag that selects the registry. Its name and ID have no characters that need quotes.
-fn owner_flag(registry: &ImportedSpace) -> String {
-    match registry.id.is_empty() {
-        true => format!("--registry-name {}", registry.name),
-        false => format!("--registry-id {}", registry.id),
-    }
+/// Reports how to add a device with `rights`, which Mosquitto gave to any new user. The imported rules select only the
+/// imported devices, because other sources may share the registry, and because users may have denials of their own.
+pub(super) fn report_new_devices(
+    registry: &ImportedRegistry,
+    rights: SourceRights,
+    has_denials: bool,
+    has_own_topics: bool,
+    report: &mut ImportReport,
+) {
+    // With a source of their own, a repeated import neither misses these devices nor prunes them.
+    let label = format!("{SOURCE_LABEL}={}-added", registry.source.name);
+    let owner = owner_flag(&registry.space);
+    let (mut commands, mut entries) = rule_commands(&owner, &format!("label.{label}"), "{id}", rights);
+    entries.extend(has_denials.then(|| DENIALS.to_owned()));
+    entries.extend(has_own_topics.then(|| own_rule_advice(&registry.space)));
+    let advice = match commands.is_empty() {
+        true => "A device that you add later needs a rule, or its messages are dropped. ID is its username:",
+        false => {
+            "A device that you add later needs a rule, or its messages are dropped. Run `rule add` once, and the last \
+             command for each new device, with its username as ID:"
+        }
+    };
+    commands.push(format!("rookery device create ID --id ID {owner} --labels {label} --read-password"));
+    report.commands("New devices", advice, entries, commands);
 }
 
 /// The commands that grant `rights` to the selected devices, and report entries for the topics that they do not cover.
-fn rule_commands(owner: &str, selector: &str, rights: SourceRights) -> (Vec<String>, Vec<String>) {
+/// `username` is the placeholder that replaces `%u`.
+fn rule_commands(
+    owner: &str,
+    selector: &str,
+    username: &str,
+    rights: SourceRights,
+) -> (Vec<String>, Vec<String>) {
+    let with_username = |template: &str| template.replace("{id}", username);
     let (mut patterns, mut entries) = (BTreeSet::new(), Vec::new());
     for (action, mut topics) in [("publish", rights.publish), ("subscribe", rights.subscribe)] {
         topics.simplify();
         let mut skip = |template: &str, reason: &str| {
-            entries.push(format!("no rule allows {action} {}: {reason}", code(&by_name(template))));
+            entries.push(format!("no rule allows {action} {}: {reason}", code(&with_username(template))));
         };
         for granted in topics.granted() {
             match ImportedPattern::new(action == "subscribe", granted, is_valid_pattern) {
@@ -228,7 +252,7 @@ fn rule_commands(owner: &str, selector: &str, rights: SourceRights) -> (Vec<Stri
     let command = |lists: RuleLists| {
         let lists = ["publish", "subscribe"].into_iter().zip(lists);
         let flags = lists.flat_map(|(action, list)| {
-            list.into_iter().map(move |entry| format!("--{action}={}", quoted(&by_name(&entry))))
+            list.into_iter().map(move |entry| format!("--{action}={}", quoted(&with_username(&entry))))
         });
         format!(
             "rookery registry rule add {owner} --devices {selector} {}",
@@ -236,11 +260,6 @@ fn rule_commands(owner: &str, selector: &str, rights: SourceRights) -> (Vec<Stri
         )
     };
     (pack(&patterns, PATTERNS_PER_COMMAND_MAX).into_iter().map(command).collect(), entries)
-}
-
-/// A provisioned device has a generated ID, and its Mosquitto username as its name.
-fn by_name(template: &str) -> String {
-    template.replace("{id}", "{name}")
 }
 
 /// Quotes text from an ACL for a POSIX shell.

@@ -87,6 +87,14 @@ pub fn grant(registry: &mut ImportedRegistry, rights: Vec<SourceRights>, report:
          or split the registry.",
         errors.iter().map(|invalid| invalid.error.to_string()).collect(),
     );
+    if rules.is_empty() && !registry.devices.is_empty() {
+        report.warning(
+            "No topic is granted",
+            "The devices can connect, but cannot publish or subscribe to your topics. If a plugin or another file \
+             granted the topics, add rules to `fleet.yaml` (docs/security/acl.md).",
+            vec!["the imported files give no device a topic that a rule can express".to_owned()],
+        );
+    }
     registry.rules = Some(rules);
 }
 

@@ -31,7 +31,7 @@ pub struct SourceFilter {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PartialFilter {
     pub filter: SourceFilter,
-    /// Each overlaps the filter, and none depends on the client ID.
+    /// Sorted. Each overlaps the filter, and none depends on the client ID.
     pub exceptions: Vec<SourceFilter>,
 }
 
@@ -221,12 +221,24 @@ impl TopicSet {
         let mut touched: Vec<_> =
             touched.map(|filter| PartialFilter { filter, exceptions: Vec::new() }).collect();
         touched.extend(self.partial.extract_if(.., |it| denied.touches(&it.filter)));
-        for PartialFilter { filter, exceptions } in touched {
+        for PartialFilter { filter, mut exceptions } in touched {
             let (exception, is_exact) = denied.as_exception();
             if !(is_certain && is_exact) {
                 self.lose(filter.intersect(&exception).unwrap_or_else(|| filter.clone()), DENIED);
             }
-            self.grant(filter, exceptions.iter().chain([&exception]));
+            // The earlier exceptions are already checked. Checking them again would make an import cubic in denials.
+            if exception.touches(&filter) {
+                if exception.covers(&filter) {
+                    continue;
+                }
+                if let Err(position) = exceptions.binary_search(&exception) {
+                    exceptions.insert(position, exception);
+                }
+            }
+            match exceptions.is_empty() {
+                true => self.sure.push(filter),
+                false => self.partial.push(PartialFilter { filter, exceptions }),
+            }
         }
         self.lost.retain(|lost| !(is_certain && denied.covers(&lost.filter)));
     }

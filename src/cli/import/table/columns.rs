@@ -6,6 +6,10 @@ use crate::error::CliError;
 use crate::import::errors::{FileLine, ImportErrors};
 use crate::import::labels;
 
+/// `user_id` is not mapped automatically, because it can also be the ID of a device's owner.
+const NO_ID_COLUMN: &str = "no column is called id or name: choose the MQTT usernames with --map id=COLUMN (for \
+    EMQX, --map id=user_id), or get generated usernames with --map name=COLUMN";
+
 /// The `--map` arguments. One column may fill several fields.
 pub struct Mapping(Vec<(Field, String)>);
 
@@ -59,7 +63,7 @@ pub fn read<'a>(
         Err(NoHeader::Unknown(line, names)) => {
             let asked: Vec<&str> = mapping.0.iter().map(|(_, column)| column.as_str()).collect();
             let missing = match asked.is_empty() {
-                true => "no column is called name or id: choose one with --map name=COLUMN".to_owned(),
+                true => NO_ID_COLUMN.to_owned(),
                 false => {
                     format!(
                         "no header row has an id or name column and the columns in --map ({})",

@@ -78,7 +78,19 @@ pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport),
     for (device, hash) in hashed(&passwords, &earlier)? {
         registry.devices[device].passwords.push(ImportedPassword::Hash(hash));
     }
+    report_generated_usernames(&registry.devices, &mut report);
     Ok((ImportedFleet { registries: vec![registry], brokers: Vec::new() }, report))
+}
+
+/// A row with a password usually describes a client that already has a username.
+fn report_generated_usernames(devices: &[ImportedDevice], report: &mut ImportReport) {
+    let affected = devices.iter().filter(|device| device.id.is_empty() && !device.passwords.is_empty());
+    report.warning(
+        "Devices with a password but no ID",
+        "The ID is the MQTT username. A new device gets a generated one, which cannot be changed. To keep your \
+         usernames, import again with `--map id=COLUMN --overwrite` before you apply the files.",
+        affected.map(|device| code(&device.name)).collect(),
+    );
 }
 
 /// Whether a column's name suggests that it says which devices may connect.
@@ -245,7 +257,7 @@ impl RowReader<'_> {
             "Review these lines, and import again if you change the table.",
             table.notes.iter().map(|(line, remark)| format!("line {line}: {}", code(remark))).collect(),
         );
-        report.missing(
+        report.warning(
             "Password hashes that cannot be kept",
             "Hashes of other kinds, such as bcrypt or salted SHA-256, are left out. These devices need new passwords: \
              import with `--generate-passwords`, or from a column `password`.",

@@ -124,3 +124,14 @@ fn a_skipped_column_that_may_restrict_access_is_a_warning() {
     let (_, report) = import_bytes(b"name,colour,Is Enabled\np1,red,no\n", &[]).unwrap();
     assert!(report.contains("Columns that may restrict access: 1"), "{report}");
 }
+
+/// The advice was `--map name=COLUMN`, which silently replaced every username with a generated ID.
+#[test]
+fn a_user_table_of_emqx_keeps_its_usernames_or_gets_a_warning() {
+    let table = b"user_id,password,is_superuser\nmeter-1,secret,false\n";
+    let error = import_bytes(table, &[]).unwrap_err();
+    assert!(error.split_once("--map ").unwrap().1.starts_with("id="), "{error}");
+    let (devices, report) = import_bytes(table, &["id=user_id"]).unwrap();
+    assert!(devices[0].id == "meter-1" && !report.contains("but no ID"), "{report}");
+    assert!(import_bytes(table, &["name=user_id"]).unwrap().1.contains("password but no ID: 1"));
+}

@@ -263,7 +263,7 @@ fn nothing_about_an_object_is_dropped_silently() {
     let (fleet, report) = import(&arguments(folder.path(), &[], &[])).unwrap();
     let space = &fleet.registries[0].space;
     assert!(space.disabled && space.labels["a"] == "b", "{space:?}");
-    let printed = report.summary("report.md").join("\n");
+    let printed = report.summary("report.md", "apply").join("\n");
     assert!(
         printed.contains("warning: Objects that were not active: 1") && printed.contains(FIRST),
         "{printed}"
