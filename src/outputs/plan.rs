@@ -13,6 +13,7 @@ use rookery_engine::domain::output::Output;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::store::Feature;
 use serde_json::Value as Json;
+use smol_str::SmolStr;
 
 use crate::definition::Definition;
 use crate::definition::secret_url::{SECRET_URL, fill_origin};
@@ -21,6 +22,9 @@ use crate::definition::target::TargetKeys;
 use crate::error::OutputError;
 use crate::host::OutputHost;
 use crate::targets;
+
+/// How many removed filters a bridge remembers. The oldest are forgotten first.
+const REMOVED_FILTERS_MAX: usize = 64;
 
 /// A request to create or update an output.
 pub struct WantedOutput {
@@ -111,6 +115,10 @@ pub(crate) async fn plan(
     let needs_format_4 = definition.needs_format_4();
     let needs_format_5 = definition.needs_format_5();
     let format_7_feature = definition.format_7_feature();
+    let removed_filters = before
+        .filter(|_| host.environment.catalog.supports(Feature::REMOVED_BRIDGE_FILTERS))
+        .map(|before| removed_filters(before, &definition.target))
+        .unwrap_or_default();
     let output = Output {
         id: before.map_or_else(|| Output::id_of(rand::random()), |it| it.id),
         space,
@@ -118,6 +126,7 @@ pub(crate) async fn plan(
         created_at: before.map_or_else(clock::now, |it| it.created_at),
         revision: before.map_or(0, |it| it.revision) + 1,
         reads_client_id,
+        removed_filters,
         intake: definition.intake,
         limits: definition.queue,
         is_paused: before.is_some_and(|it| it.is_paused),
@@ -135,6 +144,20 @@ pub(crate) async fn plan(
         format_7_feature,
         secrets,
     })
+}
+
+/// The filters that a bridge had in earlier revisions, and no longer has. They outlast a change of the URL, which may
+/// be another address of the same broker.
+fn removed_filters(before: &Output, target: &TargetKeys) -> Vec<SmolStr> {
+    let TargetKeys::Mqtt(keys) = target else { return Vec::new() };
+    let (mut removed, current) = (before.removed_filters.clone(), keys.remote_filters());
+    if let Ok(Definition { target: TargetKeys::Mqtt(earlier), .. }) =
+        Definition::of_stored(&before.definition, &before.space)
+    {
+        removed.extend(earlier.remote_filters().into_iter().map(SmolStr::from));
+    }
+    removed.retain(|filter| current.iter().all(|it| it != filter.as_str()));
+    removed.split_off(removed.len().saturating_sub(REMOVED_FILTERS_MAX))
 }
 
 /// Rejects forbidden targets early, as far as that is possible without a DNS lookup.

@@ -111,6 +111,9 @@ cases!(bridge in bridge {
     two_rookeries,
 });
 
+cases!(bridge_replies in bridge_replies { copied_properties(mosquitto), ring_with_fields });
+cases!(bridge_filters in bridge_filters { widened_filter(mosquitto) });
+
 cases!(recipes in recipes {
     webhook_when_silent,
     edge_to_centre,

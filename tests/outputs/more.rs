@@ -34,3 +34,5 @@ cases!(containment in containment { outputs_take_turns });
 cases!(upgrade in upgrade { held_format(postgres), from_previous_release(postgres) });
 cases!(faults in faults { all_targets_at_once, full_disk });
 cases!(recipes in recipes { rows_in_clickhouse(clickhouse) });
+cases!(bridge_replies in bridge_replies { node_red(mosquitto), ring_with_previous_release });
+cases!(bridge_filters in bridge_filters { backlog_in_rookery, remote_that_rejects_unsubscribe(mosquitto) });

@@ -86,6 +86,7 @@ TOOLS = {
     "mosquitto": Tool({"mosquitto": "mosquitto", "mosquitto-clients": "mosquitto_pub"}),
     "mqttjs": Tool(NODE, npm="clients"),
     "namespaces": Tool({"iproute2": "ip", "mount": "mount"}),
+    "node-red": Tool(NODE, npm="outputs/node-red"),
     "openid-provider": Tool(NODE, pip="identity", npm="identity"),
     "openssl": Tool({"openssl": "openssl"}),
     "paho-c": Tool({"paho.mqtt.c-examples": "paho_c_pub"}),

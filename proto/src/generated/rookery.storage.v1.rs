@@ -1860,6 +1860,9 @@ pub struct Output {
     /// Whether an expression reads `client_id`. From format 4 on.
     #[prost(bool, tag = "80")]
     pub reads_client_id: bool,
+    /// The remote filters that a bridge unsubscribes from, oldest first. From format 8 on.
+    #[prost(string, repeated, tag = "81")]
+    pub removed_filters: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The settings, as JSON with the field names of `rookery.outputs.v1.Output`.
     #[prost(string, tag = "13")]
     pub definition: ::prost::alloc::string::String,

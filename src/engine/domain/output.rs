@@ -37,6 +37,8 @@ pub struct Output {
     pub is_trusted: bool,
     /// Whether an expression reads `client_id`. Never set before format 4.
     pub reads_client_id: bool,
+    /// The filters that a bridge no longer receives, but that its remote session may still have. From format 8 on.
+    pub removed_filters: Vec<SmolStr>,
     /// The settings as JSON, without secret values.
     pub definition: Arc<str>,
     /// The encrypted secrets, by setting name.

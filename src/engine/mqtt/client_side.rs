@@ -127,8 +127,7 @@ pub fn encode_subscribe<'a>(
 ///
 /// # Errors
 /// [`EncodeError`]; `out` is left unchanged.
-#[cfg(test)]
-pub(crate) fn encode_unsubscribe<'a>(
+pub fn encode_unsubscribe<'a>(
     out: &mut Vec<u8>,
     version: Version,
     packet_identifier: PacketIdentifier,

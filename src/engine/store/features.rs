@@ -196,4 +196,8 @@ impl Feature {
 impl Feature {
     /// Subscribe patterns that let applications read `config` topics.
     pub const CONFIG_RULES: Self = Self::since(FORMAT_8, "topic rules that let applications read config");
+    /// Issuers with a shared secret that match tokens without `iss` or `aud`.
+    pub const OMITTED_CLAIMS: Self = Self::since(FORMAT_8, "issuers without url or audience");
+    /// Remembering the filters that a bridge has to unsubscribe from.
+    pub const REMOVED_BRIDGE_FILTERS: Self = Self::since(FORMAT_8, "removed filters of bridges");
 }

@@ -9,7 +9,7 @@ use rookery_engine::domain::output::Intake;
 use rookery_engine::mqtt::topic::intersect;
 
 use super::Definition;
-use super::target::{TargetKeys, split_shared};
+use super::target::{TargetKeys, is_shared, split_shared};
 
 /// A bridge removes the leading `$` of a topic.
 fn first_overlap<'a>(topics: &'a [impl AsRef<str>], filter: &str) -> Option<&'a str> {
@@ -27,10 +27,6 @@ pub(super) fn sent_topic<'a>(topics: &'a [impl AsRef<str>], filter: &str) -> Opt
 pub(super) fn forbidden(topics: &[String], filter: &str) -> Option<String> {
     let topic = first_overlap(topics, filter).filter(|_| is_shared(filter))?;
     Some(format!("is a shared subscription and overlaps {topic:?} of `topics`, which would be a loop"))
-}
-
-fn is_shared(filter: &str) -> bool {
-    !split_shared(filter).0.is_empty()
 }
 
 impl Definition {

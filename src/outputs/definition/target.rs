@@ -395,7 +395,17 @@ pub(crate) fn split_shared(filter: &str) -> (&str, &str) {
     filter.split_at(shared.map_or(0, |(_, topic_filter)| filter.len() - topic_filter.len()))
 }
 
+pub(crate) fn is_shared(filter: &str) -> bool {
+    !split_shared(filter).0.is_empty()
+}
+
 impl MqttKeys {
+    /// The `receive` filters as the remote broker sees them.
+    pub fn remote_filters(&self) -> Vec<String> {
+        let parts = self.receive.iter().map(|filter| split_shared(filter));
+        parts.map(|(group, filter)| format!("{group}{}{filter}", self.prefix)).collect()
+    }
+
     fn check(&self) -> Result<(), InvalidKey> {
         require(self.url.path().is_empty() && !self.url.has_query(), "url", "must end after the port")?;
         self.client_id.iter().try_for_each(|it| check_name("client_id", it))?;

@@ -16,6 +16,7 @@ use rookery_engine::clock;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::queue::QueuedMessage;
+use rookery_engine::mqtt::properties::Properties;
 use serde_json::{Map, Value as Json};
 
 use self::subject::RenderedMessage;
@@ -27,9 +28,7 @@ use crate::definition::keys::RecordFormat;
 use crate::definition::target::{InfluxKeys, TargetKeys};
 use crate::expression::{Expression, NoValue, Variables};
 use crate::line_protocol;
-
-/// The user property with which a bridge marks messages, to detect loops.
-pub(crate) const VIA: &str = "rookery-via";
+use crate::loops::BridgeTrail;
 
 /// Maximum total size of the records computed from one message.
 const RECORDS_BYTES_MAX: usize = 1 << 20;
@@ -88,7 +87,8 @@ impl Renderer {
     /// Device names and labels come from `catalog`.
     pub fn render(&self, message: &QueuedMessage, catalog: &Catalog) -> Result<Rendering, RenderError> {
         if let TargetKeys::Mqtt(_) = self.definition.target {
-            if user_properties(message).any(|property| property == (VIA, &self.id)) {
+            let trail = BridgeTrail::of(Properties::from_checked(&message.properties), &message.payload);
+            if trail.has_passed(&self.id) {
                 return Ok(Rendering { skipped: "it has passed this bridge before", ..Rendering::default() });
             } else if message.properties_at(clock::now()).is_none() {
                 return Ok(Rendering { skipped: "it has expired", ..Rendering::default() });

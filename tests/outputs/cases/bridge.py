@@ -1,6 +1,7 @@
 """Bridges to Mosquitto and to another Rookery."""
 
 import json
+import re
 from collections import Counter
 
 from clients import PASSWORD, Client, properties
@@ -22,6 +23,13 @@ def until_subscribed(remote, device, topic):
     until(is_heard, "the bridge has subscribed")
 
 
+def pause(plant, mosquitto):
+    """Returns once the bridge has disconnected, so that Mosquitto queues its messages."""
+    start = len(mosquitto.log.read_text())
+    plant.node.run("output", "pause", "out")
+    until(lambda: re.search(r"Client rookery\w+ ", mosquitto.log.read_text()[start:]), "the bridge disconnects")
+
+
 def commands(device):
     return without_repeats(payload for _, payload in device.heard() if payload != b"knock")
 
@@ -38,7 +46,7 @@ def both_ways(stage, mosquitto):
         (message.qos, message.properties.ContentType, message.properties.CorrelationData),
         (1, "text/plain", b"\x00\x01"),
     )
-    same(sorted(name for name, _ in message.properties.UserProperty), ["rookery-via", "unit"])
+    same(sorted(name for name, _ in message.properties.UserProperty), ["rookery-hash", "rookery-via", "unit"])
 
     until_subscribed(centre, device, "site/devices/d1/commands")
     centre.publish(
@@ -82,13 +90,16 @@ def remote_without_mqtt_5(stage, mosquitto):
 
 
 def shared_subscription(stage, mosquitto):
-    """Its messages used to be discarded. Those for a filter that was removed still are, and are counted."""
+    """Its messages used to be discarded. Those queued for a filter that was removed still are, and are counted."""
     plant = Plant(stage)
     plant.apply(out=mosquitto.output(receive=["$share/sites/devices/+/commands", "old"]) | {"topics": []})
     device = plant.client().subscribe("$devices/d1/commands")
     until_subscribed(mosquitto.centre, device, "site/devices/d1/commands")
+    pause(plant, mosquitto)
+    mosquitto.centre.publish(b"x", topic="site/old")
     plant.apply(out=mosquitto.output(receive=COMMANDS) | {"topics": []})
-    until(lambda: mosquitto.centre.publish(b"x", topic="site/old") or plant.status().get("discarded"), plant.status)
+    plant.node.run("output", "resume", "out")
+    until(lambda: plant.status().get("discarded"), plant.status)
 
 
 def overlap_needs_mqtt_5_and_format_7(stage, mosquitto):

@@ -93,6 +93,7 @@ fn output() -> Arc<Output> {
         is_paused: false,
         is_trusted: true,
         reads_client_id: false,
+        removed_filters: Vec::new(),
         definition: "{}".into(),
         secrets: [("password".into(), "sealed".into())].into(),
     })

@@ -52,6 +52,7 @@ pub(super) fn output_to_wire(output: &Output) -> pb::Output {
         is_paused: output.is_paused,
         is_trusted: output.is_trusted,
         reads_client_id: output.reads_client_id,
+        removed_filters: output.removed_filters.iter().map(ToString::to_string).collect(),
         definition: output.definition.to_string(),
         secrets: secrets_to_wire(&output.secrets),
     }
@@ -78,6 +79,7 @@ pub(super) fn output_from_wire(output: pb::Output) -> Result<Arc<Output>, WireEr
         is_paused: output.is_paused,
         is_trusted: output.is_trusted,
         reads_client_id: output.reads_client_id,
+        removed_filters: output.removed_filters.into_iter().map(Into::into).collect(),
         definition: output.definition.into(),
         secrets: secrets_from_wire(output.secrets),
     }))

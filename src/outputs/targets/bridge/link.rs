@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rookery_egress::dial::{TargetDialer, TargetStream};
 use rookery_egress::failure::SendFailure;
-use rookery_engine::mqtt::client_side::{ServerPacket, encode_connect, encode_subscribe};
+use rookery_engine::mqtt::client_side::{ServerPacket, encode_connect, encode_subscribe, encode_unsubscribe};
 use rookery_engine::mqtt::frame::FrameLimits;
 use rookery_engine::mqtt::packet::connect::{ConnectProperties, ConnectRef};
 use rookery_engine::mqtt::packet::subscribe::{RetainHandling, SubscribeOptions, SubscribeRequest};
@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
-use crate::definition::target::{MqttKeys, split_shared};
+use crate::definition::target::{MqttKeys, is_shared};
 
 /// The incoming packet limit: the largest payload that Rookery supports, plus the topic and properties.
 const LIMITS: FrameLimits = FrameLimits { packet_bytes_max: (4 << 20) + (64 << 10) };
@@ -25,7 +25,7 @@ const KEEP_ALIVE_S: u16 = 30;
 const SESSION_EXPIRY_S: u32 = 7 * 24 * 3600;
 pub(super) const RECEIVE_MAXIMUM: u16 = 256;
 const CONNACK_WAIT: Duration = Duration::from_secs(10);
-/// Reserved for SUBSCRIBE. Publishes count up from 1.
+/// Reserved for SUBSCRIBE and UNSUBSCRIBE. Publishes count up from 1.
 const SUBSCRIBE_IDENTIFIER: PacketIdentifier = PacketIdentifier::new(u16::MAX).expect("it is not 0");
 
 /// The settings and credentials for connecting to the remote broker.
@@ -72,13 +72,11 @@ impl BridgeLink {
             }
             Err(_older) => Self::connect(login, Version::V3_1_1, client_id, is_kept).await??,
         };
-        let MqttKeys { prefix, receive, .. } = &login.keys;
-        let parts = receive.iter().map(|filter| split_shared(filter));
-        let filters: Vec<String> = parts.map(|(group, filter)| format!("{group}{prefix}{filter}")).collect();
+        let filters = login.keys.remote_filters();
         // Without `SendIfNew`, retained messages would be republished locally after each reconnect.
         let options = |filter: &str| SubscribeOptions {
             // MQTT-3.8.3-4 forbids No Local for a shared subscription.
-            no_local: split_shared(filter).0.is_empty(),
+            no_local: !is_shared(filter),
             retain_as_published: true,
             retain_handling: RetainHandling::SendIfNew,
         };
@@ -172,6 +170,12 @@ impl BridgeLink {
             keep_alive: Duration::from_secs(keep_alive_s.into()),
         };
         Ok(Ok(link))
+    }
+
+    /// No SUBSCRIBE or UNSUBSCRIBE may be in flight, because they share one packet identifier.
+    pub fn unsubscribe(&mut self, filter: &str) {
+        encode_unsubscribe(&mut self.out, self.remote.version, SUBSCRIBE_IDENTIFIER, [filter])
+            .expect("the filter was a valid setting");
     }
 
     pub fn failure(&self, step: &'static str, what: &str) -> SendFailure {

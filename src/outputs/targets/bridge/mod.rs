@@ -1,10 +1,12 @@
-//! The MQTT bridge: [`sending`] to and [`receiving`] from another broker over one [`link`].
+//! The MQTT bridge: [`sending`] to and [`receiving`] from another broker over one [`link`]. [`removed`] unsubscribes
+//! from the filters of earlier settings.
 //!
 //! The client is built on the engine's codec. Client libraries either acknowledge incoming messages automatically, or
 //! hide which message a PUBACK belongs to. The bridge needs control of both to avoid losing messages.
 
 mod link;
 mod receiving;
+mod removed;
 mod sending;
 
 use std::collections::VecDeque;
@@ -29,11 +31,13 @@ use tokio::time::{interval_at, sleep};
 
 use self::link::{BridgeLink, BridgeLogin, RECEIVE_MAXIMUM};
 use self::receiving::LocalSide;
+use self::removed::RemovedFilters;
 use self::sending::{BridgeBatch, RemoteMessage};
 use super::contract::{BatchEntry, OutputTarget, SendFuture, SendReceipts};
 use crate::definition::target::MqttKeys;
 use crate::health::{OngoingFailure, OutputHealth};
 use crate::host::OutputHost;
+use crate::loops::BridgeTrail;
 
 /// The reconnect backoff for a bridge with `receive` filters.
 const RECONNECT: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(15));
@@ -82,6 +86,7 @@ impl BridgeTarget {
     async fn keep_connected(&self) {
         let (receives, mut waiting) = (!self.login.keys.receive.is_empty(), self.waiting.lock().await);
         let (mut backoff, mut pause, mut trouble) = (RECONNECT, Duration::ZERO, None);
+        let mut removed = RemovedFilters::new(&self.local.output.removed_filters);
         loop {
             let mut batch = tokio::select! {
                 batch = waiting.recv() => batch.filter(|batch| !batch.reply.is_closed()),
@@ -90,7 +95,8 @@ impl BridgeTarget {
             let failure = match BridgeLink::open(&self.login, &self.client_id, receives).await {
                 Ok(mut link) => {
                     let (begun, is_subscribed) = (clock::monotonic(), || trouble = None);
-                    let Err(failure) = self.serve(&mut link, &mut batch, &mut waiting, is_subscribed).await;
+                    let Err(failure) =
+                        self.serve(&mut link, &mut batch, &mut waiting, &mut removed, is_subscribed).await;
                     if begun.elapsed() > link.remote.keep_alive {
                         backoff.reset();
                     }
@@ -115,12 +121,14 @@ impl BridgeTarget {
         link: &mut BridgeLink,
         batch: &mut Option<BridgeBatch>,
         waiting: &mut mpsc::Receiver<BridgeBatch>,
+        removed: &mut RemovedFilters,
         mut is_subscribed: impl FnMut(),
     ) -> Result<std::convert::Infallible, SendFailure> {
         let (mut publishing, mut publishing_bytes, mut is_heard) = (Publishing::new(), 0, true);
         let mut pings =
             interval_at((clock::monotonic() + link.remote.keep_alive / 2).into(), link.remote.keep_alive / 2);
         pings.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        removed.note_connected();
         loop {
             batch.iter_mut().for_each(|batch| batch.write(link));
             batch.take_if(|batch| batch.is_over()).into_iter().for_each(|batch| batch.finish(None));
@@ -128,14 +136,18 @@ impl BridgeTarget {
                 return Err(link.failure("send", "keeps sending without reading the acknowledgements"));
             }
             let reads = publishing.len() < RECEIVE_MAXIMUM.into() && publishing_bytes < RECEIVED_BYTES_MAX;
-            let is_idle = batch.is_none();
+            let (is_idle, is_publishing) = (batch.is_none(), !publishing.is_empty());
             tokio::select! {
                 packet = link.next_packet(reads) => {
                     let packet = packet?;
                     is_heard = true;
                     match link.decode(&packet)? {
                         ServerPacket::Puback(answer) => batch.iter_mut().for_each(|batch| batch.answered(answer, link)),
-                        ServerPacket::Suback(_) => is_subscribed(),
+                        ServerPacket::Suback(_) => {
+                            is_subscribed();
+                            removed.note_subscribed();
+                        }
+                        ServerPacket::Unsuback(_) => removed.note_unsubscribed(),
                         ServerPacket::Publish(publish, _) => {
                             let (message, done) = (self.local.local(&self.login.keys, &publish), (publish.packet_identifier, packet.body().len()));
                             publishing_bytes += packet.body().len();
@@ -150,8 +162,10 @@ impl BridgeTarget {
                 Some(published) = publishing.next() => {
                     let (identifier, bytes) = published?;
                     publishing_bytes -= bytes;
+                    removed.note_message();
                     identifier.into_iter().for_each(|identifier| encode_puback(&mut link.out, identifier));
                 }
+                () = removed.until_due(is_publishing) => removed.unsubscribe_next(link),
                 next = waiting.recv(), if is_idle => *batch = next,
                 () = given_up(batch) => return Err(link.failure("send", "does not answer")),
                 _ = pings.tick() => {
@@ -185,12 +199,12 @@ impl OutputTarget for BridgeTarget {
                 Arc::from(format!("{}{}", self.login.keys.prefix, name.strip_prefix('$').unwrap_or(&name)));
             let properties: Bytes =
                 message.properties_at(now).unwrap_or_else(|| message.properties_with_expiry(1));
-            let properties = self.local.marked(Properties::from_checked(&properties));
+            let trail = BridgeTrail::of(Properties::from_checked(&properties), &message.payload);
             for entry in entries {
                 messages.push_back(RemoteMessage {
                     index: messages.len(),
                     topic: Arc::clone(&topic),
-                    properties: properties.clone(),
+                    properties: trail.stamped(&self.local.via, &entry.record.body),
                     payload: entry.record.body.clone(),
                     retain: message.retain,
                 });

@@ -12,32 +12,24 @@ use rookery_engine::domain::placement::home_of_topic;
 use rookery_engine::domain::queue::QueuedMessage;
 use rookery_engine::domain::queue::command::QueueCommand;
 use rookery_engine::mqtt::packet::publish::PublishRef;
-use rookery_engine::mqtt::properties::{Properties, Property};
 use rookery_engine::mqtt::topic;
 
 use crate::dead_letters::{self, NotPublished};
 use crate::definition::target::{MqttKeys, split_shared};
 use crate::health::OutputHealth;
 use crate::host::OutputHost;
-use crate::record::VIA;
+use crate::loops::BridgeTrail;
 
 /// This side of a bridge.
 pub(super) struct LocalSide {
     pub host: Arc<OutputHost>,
     pub output: Arc<Output>,
     pub health: Arc<OutputHealth>,
-    /// The id of the output, as the value of [`VIA`].
+    /// The ID of the output, with which the bridge tags messages.
     pub via: String,
 }
 
 impl LocalSide {
-    /// Adds the bridge's loop detection marker to a message's properties.
-    pub fn marked(&self, properties: Properties<'_>) -> Bytes {
-        let mut marked = properties.without_unsendable().unwrap_or_else(|| properties.to_vec());
-        Property::UserProperty(VIA, &self.via).write(&mut marked).expect("an id is short");
-        marked.into()
-    }
-
     /// The message to publish locally. `None` if it has already passed through this bridge, or if the persistent
     /// session delivered it for a filter that has since been removed.
     pub fn local(&self, keys: &MqttKeys, packet: &PublishRef<'_>) -> Option<QueuedMessage> {
@@ -48,15 +40,18 @@ impl LocalSide {
 
     fn wanted(&self, keys: &MqttKeys, packet: &PublishRef<'_>) -> Option<QueuedMessage> {
         let name = packet.topic.strip_prefix(&keys.prefix)?;
+        let trail = BridgeTrail::of(packet.properties, packet.payload);
         let is_wanted = keys.receive.iter().any(|filter| topic::matches(split_shared(filter).1, name))
-            && !packet
-                .properties
-                .iter()
-                .any(|it| matches!(it, Property::UserProperty(VIA, via) if via == self.via));
+            && !trail.has_passed(&self.via);
         is_wanted.then(|| {
             let [name, payload] = [name.as_bytes(), packet.payload].map(Bytes::copy_from_slice);
-            let message =
-                QueuedMessage::new(clock::now(), name, packet.qos, self.marked(packet.properties), payload);
+            let message = QueuedMessage::new(
+                clock::now(),
+                name,
+                packet.qos,
+                trail.stamped(&self.via, packet.payload),
+                payload,
+            );
             QueuedMessage { retain: packet.retain, ..message }
         })
     }

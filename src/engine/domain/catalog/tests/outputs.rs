@@ -24,6 +24,7 @@ pub(super) fn output(registry: &str, topics: &[&str]) -> Output {
         is_paused: false,
         is_trusted: true,
         reads_client_id: false,
+        removed_filters: Vec::new(),
         definition: "{}".into(),
         secrets: [("password".into(), "sealed".into())].into(),
     }
