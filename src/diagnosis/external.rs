@@ -26,7 +26,8 @@ pub(super) fn in_english(refusal: Refusal) -> Option<(&'static str, &'static str
         ),
         Refusal::TokenIssuer => (
             "the token's issuer (iss) is not trusted",
-            "Add an issuer whose url equals iss exactly, including any trailing slash.",
+            "Add an issuer whose url equals iss exactly, including any trailing slash. For tokens without iss, add one \
+             with a shared_secret and no url.",
         ),
         Refusal::TokenAudience => (
             "the token's audience (aud) matches no MQTT binding",
@@ -106,7 +107,8 @@ pub(super) fn in_russian(refusal: Refusal) -> Option<(&'static str, &'static str
         }
         Refusal::TokenIssuer => (
             "издатель токена (iss) не входит в число доверенных",
-            "Добавьте издателя, у которого url в точности равен iss, включая косую черту в конце.",
+            "Добавьте издателя, у которого url в точности равен iss, включая косую черту в конце. Для токенов без \
+             iss добавьте издателя с shared_secret и без url.",
         ),
         Refusal::TokenAudience => (
             "аудитория токена (aud) не соответствует ни одной привязке MQTT",

@@ -21,7 +21,7 @@ fn is_for_single_sign_on(issuer: &Issuer, claims: &Claims) -> bool {
 /// The first binding whose audience and `require` match. Failing that, the first one for the token's audience, which
 /// explains the rejection.
 pub(crate) fn select<'a>(issuer: &'a Issuer, claims: &Claims) -> Result<&'a MqttBinding, ExternalRefusal> {
-    let mut named = issuer.mqtt.iter().filter(|binding| claims.audiences().any(|it| it == binding.audience));
+    let mut named = issuer.mqtt.iter().filter(|binding| claims.is_for(&binding.audience));
     let first = named.clone().next().ok_or(InvalidJwt::Audience)?;
     if is_for_single_sign_on(issuer, claims) {
         return Err(ExternalRefusal::new(

@@ -22,6 +22,7 @@ use rookery_engine::verify::shared_secret::HmacAlgorithm;
 use crate::binding;
 use crate::id_token::{check_id_token, describe_role_claims};
 use crate::issuer::{FetchCause, IssuerClient};
+use crate::settings::plan::authenticator_precedence;
 use crate::sources::Identities;
 
 /// The result of one step of a test.
@@ -60,6 +61,11 @@ impl Identities {
             true => failed("keys", "no keys are stored, so every token is rejected"),
             false => passed("keys", format!("tokens are verified with {}", ids.join(", "))),
         });
+        checks.extend(
+            self.catalog()
+                .read(|catalog| authenticator_precedence(catalog, issuer))
+                .map(|it| passed("username", it)),
+        );
         if issuer.sso.is_some() {
             checks.push(check_endpoints(&client).await);
         }
@@ -83,7 +89,7 @@ impl Identities {
             Arc::new(SignedJwt::parse_any_size(text.as_bytes()).map_err(|error| failed("token", error))?);
         let explained =
             |refusal: ExternalRefusal| failed("claims", explain(issuer, token.claims(), &refusal));
-        if token.claims().issuer() != Some(issuer.endpoint.url.as_str()) {
+        if !token.claims().is_from(&issuer.endpoint.url) {
             return Err(explained(InvalidJwt::Issuer.into()));
         }
         client.verify_signature(&token).await.map_err(|error| failed("signature", error))?;
@@ -227,6 +233,12 @@ fn check_roles(sso: &SingleSignOn, claims: &Claims) -> IdentityCheck {
 fn explain(issuer: &Issuer, claims: &Claims, refusal: &ExternalRefusal) -> String {
     let now = || format!("the cluster time is {}", clock::now().seconds());
     let compared = match refusal.why {
+        Refusal::TokenIssuer if issuer.endpoint.url.is_empty() => {
+            Some(("iss", "expected none, because the issuer has no url".to_owned()))
+        }
+        Refusal::TokenAudience if issuer.binding("").is_some() && issuer.mqtt.len() == 1 => {
+            Some(("aud", "expected none, because the binding has no audience".to_owned()))
+        }
         Refusal::TokenIssuer => Some(("iss", format!("expected {:?}", issuer.endpoint.url))),
         Refusal::TokenAmbiguous => Some(("azp", "expected another client than sso.client_id".to_owned())),
         Refusal::TokenName => match binding::select(issuer, claims).map(|binding| &binding.identity) {

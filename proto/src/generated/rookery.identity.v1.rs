@@ -8,7 +8,7 @@
 pub struct Issuer {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Equals the `iss` claim.
+    /// Equals the `iss` claim. With `shared_secret`, empty matches only tokens without `iss`.
     #[prost(string, tag = "2")]
     pub url: ::prost::alloc::string::String,
     /// Static public keys: `{"json": "…"}` with a JWKS or JWK, or `{"pem": "…"}`. `url` is then never contacted.
@@ -47,7 +47,7 @@ pub mod issuer {
     #[derive(Clone, PartialEq, ::prost::Message)]
     #[prost(skip_debug)]
     pub struct Binding {
-        /// The value that `aud` must equal or contain.
+        /// The value that `aud` must equal or contain. With `shared_secret`, empty matches only tokens without `aud`.
         #[prost(string, tag = "1")]
         pub audience: ::prost::alloc::string::String,
         /// An ID or a name, optionally after `FOLDER/`. Responses have the ID.

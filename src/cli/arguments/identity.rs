@@ -14,9 +14,10 @@ pub enum IssuerCommand {
     Create {
         /// Issuer name
         name: String,
-        /// The value of the `iss` claim; keys are found there by OIDC discovery
-        #[arg(long)]
-        url: String,
+        /// The value of the `iss` claim; keys are found there by OIDC discovery. With a shared secret, omit it for
+        /// tokens without `iss`
+        #[arg(long, required_unless_present = "shared_secret_file")]
+        url: Option<String>,
         /// Allow an http:// URL that is not on loopback; use only on a trusted network
         #[arg(long)]
         no_tls: bool,
@@ -29,9 +30,9 @@ pub enum IssuerCommand {
         /// Allow a shared secret that is shorter than the algorithm's hash (32, 48 or 64 bytes)
         #[arg(long, requires = "shared_secret_file")]
         allow_short_secret: bool,
-        /// The value that the `aud` claim must have
-        #[arg(long)]
-        audience: String,
+        /// The value that the `aud` claim must have. With a shared secret, omit it for tokens without `aud`
+        #[arg(long, required_unless_present = "shared_secret_file")]
+        audience: Option<String>,
         /// A claim that tokens must have; repeatable. Needed if anybody can get a token from the issuer
         #[arg(long, value_name = "CLAIM=VALUE")]
         require: Vec<String>,

@@ -4,6 +4,7 @@ use std::io::{IsTerminal as _, stdin};
 use std::path::Path;
 
 use prost_reflect::DynamicMessage;
+use rookery_engine::domain::identity::NO_AUDIENCE_WARNING;
 use rookery_engine::domain::plain_text::one_line;
 use rookery_engine::input::{file, text};
 use rookery_engine::store::Feature;
@@ -19,7 +20,7 @@ use crate::arguments::target::OwnerArguments as _;
 use crate::error::CliError;
 use crate::output::table::{Column, NAME};
 use crate::output::value::Value;
-use crate::output::{print_facts, print_list, print_message, write};
+use crate::output::{note, print_facts, print_list, print_message, write};
 use crate::resource::{REGISTRY, entries, typed};
 use crate::resource_keys::jwks_from_file;
 use crate::{pairs, secret};
@@ -58,6 +59,7 @@ impl CommandContext {
                 require,
                 devices,
             } => {
+                let [url, audience] = [url, audience].map(|it| it.as_deref().unwrap_or_default());
                 let mut binding = self.admitted(devices).await?;
                 binding["audience"] = json!(audience);
                 binding["require"] = json!(pairs::parse("--require", require)?);
@@ -73,7 +75,11 @@ impl CommandContext {
                 if *no_tls {
                     request["tls"] = json!(false);
                 }
-                self.create_identity(ISSUERS, request).await
+                self.create_identity(ISSUERS, request).await?;
+                if audience.is_empty() && require.is_empty() {
+                    note(&format!("warning: {NO_AUDIENCE_WARNING}"));
+                }
+                Ok(())
             }
             IssuerCommand::List => {
                 let issuers = entries(&self.client.call(ISSUERS, "List", json!({})).await?, "issuers");

@@ -70,7 +70,7 @@ function card(kind, source, all) {
     'section.card.keys',
     { 'aria-label': name },
     make('h3', name),
-    facts([['URL', make('code', source.url)], ...summary(kind, source, all)]),
+    facts([['URL', make('code', source.url || '—')], ...summary(kind, source, all)]),
     make('details', make('summary', t('identity.settings')), settingsList(source)),
     make(
       'div.actions',
@@ -98,7 +98,7 @@ function summary(kind, source, all) {
   }
   const { keyIds, fetchedAt } = source.status;
   /** @param {Settings} binding */
-  const line = ({ audience, registry, broker }) => make('div', `${audience} → ${spaceName(registry || broker)}`);
+  const line = ({ audience, registry, broker }) => make('div', `${audience || '—'} → ${spaceName(registry || broker)}`);
   const keys = keyIds.length > 0 ? String(keyIds.length) : [make('span.dot.bad'), t('identity.no_keys')];
   return [
     ['MQTT', source.mqtt.length > 0 ? source.mqtt.map(line) : ''],

@@ -87,6 +87,20 @@ impl Claims {
         self.0.get("iss")?.as_str()
     }
 
+    /// Whether `iss` equals `url`. An empty `url` matches only a token without that claim.
+    pub fn is_from(&self, url: &str) -> bool {
+        if url.is_empty() { !self.0.contains_key("iss") } else { self.issuer() == Some(url) }
+    }
+
+    /// Whether `audience` is one of [`Self::audiences`]. An empty one matches only a token without `aud`.
+    pub fn is_for(&self, audience: &str) -> bool {
+        if audience.is_empty() {
+            !self.0.contains_key("aud")
+        } else {
+            self.audiences().any(|it| it == audience)
+        }
+    }
+
     /// The claim `aud`, which is a string or a list of strings. Amazon Cognito's access tokens have `client_id`
     /// instead.
     pub fn audiences(&self) -> impl Iterator<Item = &str> {

@@ -26,13 +26,18 @@ pub const CLIENT_SECRET: &str = "sso.client_secret";
 /// The key of an issuer's HMAC secret in [`IdentityEndpoint::secrets`]. From format 7 on.
 pub const SHARED_SECRET: &str = "shared_secret";
 
+/// The warning for an issuer that matches tokens without `aud`.
+pub const NO_AUDIENCE_WARNING: &str = "without an audience, other tokens that are signed with this secret can \
+    connect too, such as those for password resets; use `require` to tell them apart";
+
 /// Claim names, each with the value that the claim must equal or contain.
 pub type RequiredClaims = BTreeMap<SmolStr, SmolStr>;
 
 /// How to reach an issuer or an authentication service.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct IdentityEndpoint {
-    /// For an issuer it equals the `iss` claim, and with static keys it may be any text.
+    /// For an issuer it equals the `iss` claim, and with static keys it may be any text. Empty for the issuer of
+    /// tokens without `iss`.
     pub url: SmolStr,
     /// The full URL of an issuer's discovery document, if it is not below `url`. From format 5 on.
     pub discovery_url: Option<SmolStr>,
@@ -99,6 +104,11 @@ impl Issuer {
         self.endpoint.secrets.contains_key(SHARED_SECRET)
     }
 
+    /// Whether the issuer matches tokens without `iss` or `aud`, which needs a shared secret. From format 8 on.
+    pub fn omits_claims(&self) -> bool {
+        self.endpoint.url.is_empty() || self.mqtt.iter().any(|binding| binding.audience.is_empty())
+    }
+
     /// Whether the keys are fetched by OIDC discovery, instead of being part of the settings.
     pub fn uses_discovery(&self) -> bool {
         self.jwks.is_none() && !self.has_shared_secret()
@@ -129,7 +139,7 @@ impl Issuer {
 /// Lets the tokens for one audience connect over MQTT.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MqttBinding {
-    /// The value that `aud` must equal or contain.
+    /// The value that `aud` must equal or contain. Empty for tokens without `aud`.
     pub audience: SmolStr,
     pub identity: BoundIdentity,
     /// Never empty for a registry or broker.

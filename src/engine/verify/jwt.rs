@@ -164,7 +164,8 @@ impl SignedJwt {
         hmac::verify(key, self.signed_part.as_bytes(), &self.signature).map_err(|_| InvalidJwt::Signature)
     }
 
-    /// Checks `iss`, `aud`, `exp` and `nbf`, and returns when the token expires.
+    /// Checks `iss`, `aud`, `exp` and `nbf`, and returns when the token expires. If `issuer` or `audience` is empty,
+    /// the token must lack that claim.
     ///
     /// # Errors
     /// [`InvalidJwt`] with the first check that fails.
@@ -174,10 +175,10 @@ impl SignedJwt {
         audience: &str,
         now: Timestamp,
     ) -> Result<Timestamp, InvalidJwt> {
-        if self.claims().issuer() != Some(issuer) {
+        if !self.claims().is_from(issuer) {
             return Err(InvalidJwt::Issuer);
         }
-        if !self.claims().audiences().any(|listed| listed == audience) {
+        if !self.claims().is_for(audience) {
             return Err(InvalidJwt::Audience);
         }
         let expiry_s = self.claims().get("exp").and_then(Value::as_f64).ok_or(InvalidJwt::NoExpiry)?;

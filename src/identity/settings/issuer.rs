@@ -129,7 +129,7 @@ pub(super) fn read(
         require(keys.tls.is_none(), "tls", rule)?;
         require(keys.proxy.is_none(), "proxy", rule)?;
         require(keys.discovery_url.is_none(), "discovery_url", rule)?;
-        IdentityEndpoint { url: text("url", &keys.url)?, ..IdentityEndpoint::default() }
+        IdentityEndpoint { url: claim_value("url", &keys.url, has_secret)?, ..IdentityEndpoint::default() }
     } else if let Some(address) = &keys.discovery_url {
         let endpoint = endpoint::read(address, keys.tls, keys.proxy).map_err(|error| {
             if error.key == "url" { InvalidKey::new("discovery_url", error.rule) } else { error }
@@ -141,10 +141,17 @@ pub(super) fn read(
         require(!keys.url.contains('?') && !keys.url.contains("/.well-known/"), "url", rule)?;
         endpoint::read(&keys.url, keys.tls, keys.proxy)?
     };
+    if let Some(other) =
+        spaces.catalog.issuer_by_url("").filter(|it| endpoint.url.is_empty() && it.name != name)
+    {
+        let rule =
+            format!("is required, because issuer {} already takes the tokens without `iss`", other.name);
+        return Err(InvalidKey::new("url", rule));
+    }
     let sso = keys.sso.as_ref().map(sso).transpose().map_err(|error| error.within("sso"))?;
     let before = spaces.catalog.issuer(name);
     let stored = before.map_or(&[][..], |it| &it.mqtt);
-    let mqtt = list("mqtt", &keys.mqtt, |keys| binding(keys, stored, spaces))?;
+    let mqtt = list("mqtt", &keys.mqtt, |keys| binding(keys, has_secret, stored, spaces))?;
     for (index, binding) in mqtt.iter().enumerate() {
         let key = format!("mqtt[{index}].audience");
         let hides = |earlier: &MqttBinding| {
@@ -169,6 +176,12 @@ pub(super) fn read(
     })
 }
 
+/// The expected `iss` or `aud`. Only a shared secret may go without, because a provider's keys also sign the tokens of
+/// other applications.
+fn claim_value(key: &str, value: &str, has_secret: bool) -> Result<SmolStr, InvalidKey> {
+    if has_secret && value.is_empty() { Ok(SmolStr::default()) } else { text(key, value) }
+}
+
 fn list<K, T>(
     key: &str,
     entries: &[K],
@@ -190,10 +203,11 @@ fn static_keys(jwks: &Json) -> Result<Arc<str>, InvalidKey> {
 
 fn binding(
     keys: &BindingKeys,
+    has_secret: bool,
     stored: &[MqttBinding],
     spaces: &SpaceResolver<'_>,
 ) -> Result<MqttBinding, InvalidKey> {
-    let audience = text("audience", &keys.audience)?;
+    let audience = claim_value("audience", &keys.audience, has_secret)?;
     let require = text_map("require", &keys.require)?;
     let current = stored
         .iter()

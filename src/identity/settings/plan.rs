@@ -15,7 +15,9 @@ use rookery_egress::settings::secret_keys::{GivenSecrets, merge_secrets, take_se
 use rookery_egress::url::TargetUrl;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Catalog, Command};
-use rookery_engine::domain::identity::{CLIENT_SECRET, IdentityEndpoint, MqttBinding, SHARED_SECRET};
+use rookery_engine::domain::identity::{
+    CLIENT_SECRET, IdentityEndpoint, Issuer, MqttBinding, NO_AUDIENCE_WARNING, SHARED_SECRET,
+};
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::store::Feature;
 use rookery_engine::verify::shared_secret::HmacAlgorithm;
@@ -83,6 +85,9 @@ pub(crate) async fn plan(
     if resource.endpoint().needs_format_5() {
         egress.environment.catalog.until_supported(Feature::IDENTITY_SETTINGS_0_5).await?;
     }
+    if matches!(&resource, IdentityResource::Issuer(issuer) if issuer.omits_claims()) {
+        egress.environment.catalog.until_supported(Feature::OMITTED_CLAIMS).await?;
+    }
     check_reach(egress, resource.endpoint()).await?;
     let before = wanted.kind.find(catalog, &wanted.name);
     let stored = before.as_ref().map(|it| it.endpoint().clone()).unwrap_or_default();
@@ -109,8 +114,24 @@ pub(crate) async fn plan(
         }
         None => resource.endpoint_mut().secrets = stored.secrets,
     }
-    let warnings = before.map(|before| type_warnings(&before, &resource)).unwrap_or_default();
+    let mut warnings = before.map(|before| type_warnings(&before, &resource)).unwrap_or_default();
+    if let IdentityResource::Issuer(issuer) = &resource {
+        let is_open = issuer.mqtt.iter().any(|it| it.audience.is_empty() && it.require.is_empty());
+        warnings.extend(is_open.then(|| NO_AUDIENCE_WARNING.to_owned()));
+        warnings.extend(authenticator_precedence(catalog, issuer));
+    }
     Ok(IdentityPlan { command: Some(resource.put()), differences: changed.into_iter().collect(), warnings })
+}
+
+/// Names the authenticators that receive tokens instead of an issuer without a URL.
+pub(crate) fn authenticator_precedence(catalog: &Catalog, issuer: &Issuer) -> Option<String> {
+    let names: Vec<_> = catalog.authenticators().map(|it| it.name.as_str()).collect();
+    (issuer.endpoint.url.is_empty() && !names.is_empty()).then(|| {
+        format!(
+            "this issuer has no url, so it gets no tokens from usernames that match an authenticator ({})",
+            names.join(", ")
+        )
+    })
 }
 
 /// A device's type never changes, so a new `as` locks out the devices that were admitted with the old one.

@@ -9,7 +9,7 @@ from cases.http_authentication import EXTERNAL, Service
 from mqtt_fleet import AUDIENCE, BAD_LOGIN, REGISTRY, UNAVAILABLE, MqttFleet, issuer
 from nodes import Node
 from provider import Provider
-from stage import same
+from stage import HOST, same
 
 ISSUER, SECRET, SHORT_SECRET = "my-backend", "Zq7w" * 12, "Kx9Lm2-short"
 
@@ -20,6 +20,7 @@ def encoded(content):
 
 def token(secret, bits=256, **claims):
     claims = {"iss": ISSUER, "aud": AUDIENCE, "sub": "app", "exp": int(time.time()) + 3600} | claims
+    claims = {name: value for name, value in claims.items() if value is not None}
     content = ".".join(encoded(json.dumps(it).encode()) for it in ({"alg": f"HS{bits}", "typ": "JWT"}, claims))
     return f"{content}.{encoded(hmac.digest(secret.encode(), content.encode(), f'sha{bits}'))}"
 
@@ -63,6 +64,44 @@ def shared_secret(stage):
     fleet.check_no_secret_leaked()
 
 
+def omitted_claims(stage):
+    """Tokens without `iss` or `aud`, as backends for EMQX sign them, could not be admitted."""
+
+    def bare(secret=SECRET, **claims):
+        return token(secret, **{"iss": None, "aud": None} | claims)
+
+    service, binding = Service(stage), {"registry": REGISTRY, "admit": "any"}
+    named = {"name": "named", "url": ISSUER, "shared_secret": stage.secret(SECRET)}
+    named["mqtt"] = [binding | {"audience": AUDIENCE}]
+    fleet = MqttFleet(stage, issuers=[named], authenticators=[service.authenticator(username_prefix="old-")])
+    node = fleet.node
+    fleet.check_rejected("token-issuer", BAD_LOGIN, bare())
+    create = ("--registry-id", REGISTRY, "--admit", "any", "--shared-secret-file", stage.file("secret.txt", SECRET))
+    assert "password resets" in node.run("issuer", "create", "bare", *create)
+    assert "bare already takes" in node.run("issuer", "create", "second", *create, code=1)
+    assert fleet.connect(bare(client_id="phone")).publish("users/app/a")
+    assert "(legacy)" in node.run("issuer", "test", "bare", "--jwt-file", stage.file("token.jwt", bare()))
+    for code, password in [
+        ("signature", bare(SECRET.lower())),
+        ("no-expiry", bare(exp=None)),
+        *(("issuer", bare(iss=it)) for it in ("other", "", 7)),
+        *(("audience", bare(aud=it)) for it in (AUDIENCE, "", [])),
+        ("audience", bare(iss=ISSUER)),
+    ]:
+        fleet.check_rejected(f"token-{code}", BAD_LOGIN, password)
+    for password in (bare(), bare(iss="")):
+        fleet.check_rejected("authenticator-denied", BAD_LOGIN, password, "old-meter")
+
+    public = {"name": "public", "url": f"http://{HOST}:{stage.port()}", "mqtt": [binding]}
+    assert "audience" in node.run("apply", "-f", stage.file("public.yaml", json.dumps({"issuers": [public]})), code=1)
+    fleet.apply(issuers=[named | {"mqtt": [binding]}])
+    assert "nothing changes" in node.run("apply", "-f", stage.file("exported.yaml", node.attempt("export").stdout))
+    node.stop()
+    node.up()
+    fleet.connect(bare())
+    fleet.connect(bare(iss=ISSUER, sub="other"))
+
+
 def status_only(stage):
     service = Service(stage)
     fleet = MqttFleet(stage, authenticators=[service.authenticator(cache="0s")])
@@ -94,3 +133,11 @@ def before_format_7(stage):
         ("issuers/backend", {"url": ISSUER, "sharedSecret": {"value": SECRET}}),
     ]:
         assert "format 7" in node.rest("PUT", f"/rookery/v1/{path}", settings)[1]["message"]
+
+
+def before_format_8(stage):
+    """A node of release 0.7 would reject the tokens that other nodes accept."""
+    node = Node(stage, settings={"ROOKERY_CLUSTER__HOLD_FORMAT": "7"}).up()
+    settings = {"sharedSecret": {"value": SECRET}}
+    assert "format 8" in node.rest("PUT", "/rookery/v1/issuers/backend", settings)[1]["message"]
+    same(node.rest("PUT", "/rookery/v1/issuers/backend", settings | {"url": ISSUER})[0], 200)

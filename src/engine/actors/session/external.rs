@@ -66,8 +66,14 @@ impl ExternalRoute {
         let token = looks_like_jwt(text).then(|| SignedJwt::parse(text));
         catalog.read(|catalog| {
             let service = service_for(catalog, request.username);
+            let issuer_of = |token: &SignedJwt| match token.issuer.as_deref() {
+                // Adding the issuer without a URL must not take tokens away from a service.
+                None if service.is_none() => catalog.issuer_by_url(""),
+                None | Some("") => None,
+                Some(url) => catalog.issuer_by_url(url),
+            };
             let invalid = match token.filter(|_| catalog.issuers().next().is_some()) {
-                Some(Ok(token)) => match token.issuer.as_deref().and_then(|url| catalog.issuer_by_url(url)) {
+                Some(Ok(token)) => match issuer_of(&token) {
                     // Adding single sign-on must not take tokens away from a service that checks them.
                     Some(issuer) if issuer.mqtt.is_empty() && service.is_some() => None,
                     Some(issuer) => return Ok(Some(Self::Token(Arc::clone(issuer), Arc::new(token)))),
