@@ -387,11 +387,14 @@ def certificate_rules_and_warnings():
         certify(folder, "factory")
         certify(folder, "0123EE ATECC", "-CA", "factory.pem", "-CAkey", "factory.key")
 
-        def subscribe():
+        def run_client(*command):
             server = ["-h", "localhost", "-p", str(PLAN["mqtts"]), "--cafile", PLAN["ca"]]
             login = ["--cert", "0123EE ATECC.pem", "--key", "0123EE ATECC.key"]
-            words = ["mosquitto_sub", *server, *login, "-E", "-t", HOSTILE]
+            words = [*command, *server, *login, "-t", HOSTILE]
             subprocess.run(words, cwd=folder, check=False, capture_output=True, timeout=60)
+
+        def subscribe():
+            run_client("mosquitto_sub", "-E")
 
         browser.open(f"registries/{registry}")
         browser.named("input", "Reject clients with an expired certificate", lambda box: box.click())
@@ -429,9 +432,12 @@ def certificate_rules_and_warnings():
         submit(browser, "Allow this device")
         closed(browser)
         subscribe()
+        call("PATCH", f"/rookery/v1/spaces/{registry}/settings", {"refusedPublish": "DROP"})
+        run_client("mosquitto_pub", "-q", "1", "-n")
         browser.open()
         browser.heading("1 problem needs attention")
         has_row(browser, 'Rejected subscriptions device 0123EE: "<img src=x', ".warnings li")
+        has_row(browser, 'Messages acknowledged and dropped device 0123EE: no rule allows "<img', ".warnings li")
         looks_right(browser)
         browser.press("device 0123EE")
         browser.heading("0123EE")

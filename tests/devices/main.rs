@@ -304,6 +304,7 @@ cases!(status {
     full_mailboxes_and_exit_codes,
     stray_bytes,
     stalls_and_drops,
+    dropped_publishes,
     quotas,
     rejected_subscriptions_across_nodes_and_folders,
 });

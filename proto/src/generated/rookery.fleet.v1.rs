@@ -2959,6 +2959,10 @@ pub struct ListWarningsResponse {
     /// Partitions that did not respond. The warnings about their queues are missing.
     #[prost(uint32, repeated, tag = "3")]
     pub silent_partitions: ::prost::alloc::vec::Vec<u32>,
+    /// Conditions that may be intended, and so do not fail `rookery status --strict`. The only kind is
+    /// `publishes_dropped`, but later releases may add others.
+    #[prost(message, repeated, tag = "10")]
+    pub notices: ::prost::alloc::vec::Vec<Warning>,
 }
 impl ::prost::Name for ListWarningsResponse {
     const NAME: &'static str = "ListWarningsResponse";

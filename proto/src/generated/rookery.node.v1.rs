@@ -220,6 +220,8 @@ impl ::prost::Name for AskWarnings {
 pub struct NodeWarnings {
     #[prost(message, repeated, tag = "1")]
     pub warnings: ::prost::alloc::vec::Vec<super::super::fleet::v1::Warning>,
+    #[prost(message, repeated, tag = "2")]
+    pub notices: ::prost::alloc::vec::Vec<super::super::fleet::v1::Warning>,
 }
 impl ::prost::Name for NodeWarnings {
     const NAME: &'static str = "NodeWarnings";

@@ -17,7 +17,7 @@ use super::set::{Affected, WarningSet};
 use crate::diagnosis::language::{self, Language};
 
 /// How long a warning about a past event lasts.
-const RECENT_S: u64 = 15 * 60;
+pub(super) const RECENT_S: u64 = 15 * 60;
 /// A clean session is stalled if messages wait behind one that has been unacknowledged for this long.
 const STALLED_S: u32 = 30;
 /// How many of an entity's connections are searched for a filter that was rejected earlier.
@@ -84,6 +84,7 @@ pub fn add_incidents(warnings: &mut WarningSet<'_>, catalog: &Catalog, incidents
                 }
                 continue;
             }
+            IncidentKind::PublishDropped => continue,
             _ if age_s(*at) > RECENT_S => continue,
             IncidentKind::QueueDisplaced { messages, limit } => {
                 let count =
@@ -175,11 +176,11 @@ fn still_unsubscribed<'a>(
     (!others.iter().any(|session| has_filter(session.id))).then_some(Affected::Entity(&incident.principal))
 }
 
-fn age_s(at: Timestamp) -> u64 {
+pub(super) fn age_s(at: Timestamp) -> u64 {
     clock::now().seconds().saturating_sub(at.seconds())
 }
 
-fn duration(seconds: u64) -> String {
+pub(super) fn duration(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} s"),
         120..7200 => format!("{} min", seconds / 60),

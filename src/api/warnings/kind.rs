@@ -29,6 +29,7 @@ pub(super) const KINDS: &[&WarningKind] = &[
     &WarningKind::SESSION_LIMIT,
     &WarningKind::MAILBOX_FULL,
     &WarningKind::SUBSCRIPTION_REJECTED,
+    &WarningKind::PUBLISHES_DROPPED,
 ];
 
 impl WarningKind {
@@ -229,6 +230,20 @@ impl WarningKind {
         russian: [
             "Отклонённые подписки",
             "Проверьте фильтр, правила и лимит. Затем клиент должен подписаться заново.",
+        ],
+    };
+
+    /// A device's forbidden messages are dropped without an error. This is a notice.
+    pub const PUBLISHES_DROPPED: Self = Self {
+        code: "publishes_dropped",
+        english: [
+            "Messages acknowledged and dropped",
+            "Unless this is intended, add a topic rule or the label that a rule selects. Run `rookery device why`.",
+        ],
+        russian: [
+            "Сообщения подтверждены и отброшены",
+            "Если так не задумано, добавьте правило или метку, по которой оно выбирает устройства. Выполните \
+             `rookery device why`.",
         ],
     };
 

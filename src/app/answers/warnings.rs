@@ -5,9 +5,9 @@ use rookery_identity::Identities;
 use rookery_identity::settings::resource::IdentityKind;
 use rookery_proto::rookery::node::v1::{AskWarnings, Backlog, NodeWarnings};
 
-use crate::api::warnings::clients;
 use crate::api::warnings::kind::WarningKind;
 use crate::api::warnings::set::{Affected, WarningSet};
+use crate::api::warnings::{clients, dropped};
 use crate::diagnosis::language::Language;
 
 /// Collects this node's warnings. Runs on a blocking thread, and must not wait for the disk or the network.
@@ -23,7 +23,9 @@ pub fn collect(
     clients::add_incidents(&mut warnings, &catalog, &environment.event_log.incidents);
     clients::add_refused(&mut warnings, &catalog);
     failing_identity_sources(identities, &mut warnings);
-    NodeWarnings { warnings: warnings.finish(Language::English) }
+    let mut notices = WarningSet::new(&catalog, query);
+    dropped::add_publishes(&mut notices, &catalog, &environment.event_log.dropped_publishes);
+    NodeWarnings { warnings: warnings.finish(Language::English), notices: notices.finish(Language::English) }
 }
 
 fn failing_identity_sources(identities: &Identities, warnings: &mut WarningSet<'_>) {

@@ -209,7 +209,11 @@ impl Summary<'_> {
             say("warning", &headline(warning));
             say("  fix", &warning.advice);
         }
-        if !self.report.warnings.is_empty() {
+        for notice in &self.report.notices {
+            say("notice", &headline(notice));
+            say("  fix", &notice.advice);
+        }
+        if !self.report.warnings.is_empty() || !self.report.notices.is_empty() {
             say("details", "rookery status --warnings");
         }
         if let Some(gap) = &self.report.gap {
@@ -267,6 +271,7 @@ impl Summary<'_> {
             ("problems", texts(problems)),
             ("warnings", texts(self.warnings())),
             ("warning_details", Value::List(self.report.details.clone())),
+            ("notices", Value::List(self.report.notice_details.clone())),
             ("leader", Value::Text(self.status.text("leader").to_owned())),
             ("nodes", Value::Object(of_nodes)),
             ("connections", number(self.connections())),

@@ -21,6 +21,10 @@ pub(super) struct WarningReport {
     pub(super) warnings: Vec<pb::Warning>,
     /// The same warnings for JSON and YAML.
     pub(super) details: Vec<Value>,
+    /// Conditions that may be intended, which `--strict` ignores.
+    pub(super) notices: Vec<pb::Warning>,
+    /// The same notices for JSON and YAML.
+    pub(super) notice_details: Vec<Value>,
     /// Why some warnings may be missing.
     pub(super) gap: Option<String>,
 }
@@ -43,12 +47,15 @@ impl CommandContext {
             }
         };
         let list: pb::ListWarningsResponse = typed(&answer)?;
-        let details = entries(&answer, "warnings");
-        let details = details.iter().map(|warning| Value::facts(warning, self.format.spelling()));
+        let details = |field| -> Result<Vec<_>, _> {
+            entries(&answer, field).iter().map(|entry| Value::facts(entry, self.format.spelling())).collect()
+        };
         Ok(WarningReport {
             gap: gap(&list),
             warnings: list.warnings,
-            details: details.collect::<Result<_, _>>()?,
+            details: details("warnings")?,
+            notices: list.notices,
+            notice_details: details("notices")?,
         })
     }
 
@@ -96,8 +103,12 @@ fn gap(list: &pb::ListWarningsResponse) -> Option<String> {
 
 fn listing(list: &pb::ListWarningsResponse) -> String {
     let mut lines = Vec::new();
-    for warning in &list.warnings {
-        lines.push(format!("{} ({})", warning.summary, warning.total));
+    if list.warnings.is_empty() && gap(list).is_none() {
+        lines.push("no warnings".to_owned());
+    }
+    let notices = list.notices.iter().map(|notice| ("notice: ", notice));
+    for (prefix, warning) in list.warnings.iter().map(|warning| ("", warning)).chain(notices) {
+        lines.push(format!("{prefix}{} ({})", warning.summary, warning.total));
         for case in &warning.cases {
             let ids = [("ID", &case.entity_id), ("session", &case.session_id), ("node", &case.node)];
             let ids: Vec<_> = ids
@@ -114,8 +125,5 @@ fn listing(list: &pb::ListWarningsResponse) -> String {
         lines.push(format!("  fix: {}", warning.advice));
     }
     lines.extend(gap(list));
-    if lines.is_empty() {
-        lines.push("no warnings".to_owned());
-    }
     lines.iter().map(|line| one_line(line).into_owned() + "\n").collect()
 }

@@ -1,14 +1,16 @@
 // Warnings about clients and quotas: who is affected, and what to do.
 
 import { get, staleSince } from '../api.js';
-import { fill, make, withCode } from '../dom.js';
+import { fill, make } from '../dom.js';
 import { language, t } from '../i18n.js';
-import { pageOf } from '../kinds.js';
+import { noticesCard } from './notices.js';
 import { keepingFocus, pause, poll } from './poll.js';
+import { warningRow } from './warning_row.js';
 
-/** @typedef {{subject: string, detail: string, node: string, entityKind: string, entityId: string}} WarningCase */
-/** @typedef {{summary: string, advice: string, total: number, cases: WarningCase[]}} Warning */
-/** @typedef {{warnings: Warning[], silentNodes: string[], silentPartitions: number[]}} WarningList */
+/** @typedef {import('./warning_row.js').Warning} Warning */
+/**
+ * @typedef {{warnings: Warning[], notices?: Warning[], silentNodes: string[], silentPartitions: number[]}} WarningList
+ */
 
 const EVERY_S = 15;
 // A node that does not respond delays the answer, and must not delay the page.
@@ -27,7 +29,7 @@ export async function watchWarnings(place, signal) {
       /** @type {WarningList} */
       const list = await get('/rookery/v1/warnings', { limit: CASES_SHOWN, language }, signal);
       count = list.warnings.length;
-      keepingFocus(() => fill(place, card(list)));
+      keepingFocus(() => fill(place, card(list), noticesCard(list.notices)));
     } catch (error) {
       // The page already says if the node does not respond or serve.
       if (signal.aborted || staleSince || error.status === 0) return;
@@ -45,18 +47,6 @@ export async function watchWarnings(place, signal) {
 function card({ warnings, silentNodes, silentPartitions }) {
   const gap = silentNodes.length + silentPartitions.length > 0 && make('p.hint', t('warnings.incomplete'));
   if (!warnings.length) return gap;
-  return make('section.card.warnings', make('h2', t('warnings')), make('ul.rows', warnings.map(row)), gap);
-}
-
-/** @param {Warning} warning */
-function row({ summary, advice, total, cases }) {
-  const more = total > cases.length && make('p.soft', withCode(t('warnings.more', { n: total - cases.length })));
-  const title = make('p.strong', make('span.dot.warn'), summary);
-  return make('li.tall', make('div', title, cases.map(affected), more, make('p.hint', withCode(advice))));
-}
-
-/** @param {WarningCase} warningCase */
-function affected({ subject, detail, node, entityKind, entityId }) {
-  const who = entityId ? make('a', { href: pageOf(entityKind, entityId) }, subject) : subject || node;
-  return make('p', { lang: 'en' }, who && [who, ': '], detail, subject && node && make('span.soft', ` · ${node}`));
+  const rows = warnings.map((warning) => warningRow(warning, make('span.dot.warn')));
+  return make('section.card.warnings', make('h2', t('warnings')), make('ul.rows', rows), gap);
 }

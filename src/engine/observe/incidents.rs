@@ -34,6 +34,8 @@ pub enum IncidentKind {
         /// `None` if no setting raises the limit, as for a full disk.
         limit: Option<Refusal>,
     },
+    /// A forbidden publish was discarded without an error for the client.
+    PublishDropped,
     /// A client was disconnected because its buffer was full.
     SlowSubscriber,
     /// A persistent session with queued messages was deleted to make room for another one of the same username.

@@ -68,6 +68,31 @@ def quotas(stage):
     same(fleet.api.get("warnings")["warnings"], [])
 
 
+def dropped_publishes(stage):
+    fleet = Fleet(stage)
+    fleet.change(refused_publish="drop", rules=[{"devices": {"id": "d1"}, "publish": ["meters/d1"]}])
+
+    def named(api=fleet.api):
+        return [case["entityId"] for it in api.get("warnings")["notices"] for case in it["cases"]]
+
+    # This client sees the error in its PUBACK.
+    assert fleet.connect("d3", version=5).verdict_on({}, "meters/d3") >= 0x80
+    first, second = (fleet.connect(it, version=4) for it in ("d1", "d2"))
+    first.publish(b"1", topic="meters/d1")
+    same(named(), [])
+    for client, topic in ((second, "meters/d2"), (second, "meters/all"), (first, "debug")):
+        client.publish(b"1", topic=topic)
+    same(named(), ["d2", "d1"])
+    same(named(fleet.caller(grants=[{"folderId": "elsewhere", "role": "ADMIN"}])), [])
+    for options in ([], ["--warnings"]):
+        text = " ".join(fleet.node.run("status", "--strict", *options).split())
+        assert "acknowledged and dropped (2)" in text and 'pump-2: no rule allows "meters/all"' in text, text
+    status = fleet.node.json("status")
+    same((status["warning_details"], status["notices"][0]["kind"]), ([], "publishes_dropped"))
+    fleet.change(rules=[{"publish": ["meters/#"]}])
+    same(named(), ["d1"])
+
+
 def stalls_and_drops(stage):
     settings = {"ROOKERY_LIMITS__IN_FLIGHT_MESSAGES_MAX": "2", "ROOKERY_LIMITS__QUEUE_MESSAGES_MAX": "20"}
     fleet = Fleet(stage, Node(stage, settings=settings).up())

@@ -29,7 +29,7 @@ pub async fn list(
     let language = Language::of_tag(&request.language);
     let question = question::Question::Warnings(query.clone());
     let nodes = ask_all(&*backend.operators, &question, |answer| match answer {
-        answer::Answer::Warnings(found) => Some(found.warnings),
+        answer::Answer::Warnings(found) => Some(found),
         _ => None,
     });
     let catalog = backend.catalog.view();
@@ -47,12 +47,19 @@ pub async fn list(
         for (owner, report) in &queues.found {
             clients::add_queue(&mut warnings, *owner, report);
         }
+        let mut notices = WarningSet::new(&catalog, &query);
         for (node, found) in responses {
-            warnings.merge(&node, found);
+            warnings.merge(&node, found.warnings);
+            notices.merge(&node, found.notices);
         }
         usage::collect(&catalog, &reports.responses, &mut warnings);
         let warnings = warnings.finish(language);
-        pb::ListWarningsResponse { warnings, silent_nodes, silent_partitions: queues.silent_partitions }
+        pb::ListWarningsResponse {
+            warnings,
+            notices: notices.finish(language),
+            silent_nodes,
+            silent_partitions: queues.silent_partitions,
+        }
     })
     .await
 }

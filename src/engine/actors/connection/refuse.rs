@@ -21,6 +21,7 @@ use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::{PacketIdentifier, QoS};
 use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
+use crate::observe::incidents::IncidentKind;
 use crate::store::{StoreError, now_ns};
 
 /// The minimum overhead of an MQTT 5 PUBLISH: type, length, a one-byte topic, and empty properties.
@@ -152,11 +153,11 @@ impl LiveSession {
     ) -> Flow {
         shard.note_traced(slot.into(), |notes| notes.rejection = Some(refusal.reason_string(packet.topic)));
         let is_bridge_state = is_bridge_state(packet.topic);
-        let stays = is_bridge_state
-            || matches!(
-                self.response(environment, version(shard, slot), packet, &refusal),
-                RefusalResponse::ReasonCode | RefusalResponse::Drop
-            );
+        let response = match is_bridge_state {
+            true => RefusalResponse::Drop,
+            false => self.response(environment, version(shard, slot), packet, &refusal),
+        };
+        let stays = matches!(response, RefusalResponse::ReasonCode | RefusalResponse::Drop);
         if stays && !self.is_within_rate(&environment.settings) {
             return self.over_rate(environment, shard, slot, packet.qos);
         }
@@ -168,7 +169,10 @@ impl LiveSession {
                 return Flow::Close(CloseReason::PublishNotAllowed { topic: packet.topic.into() });
             }
             let (principal, session) = (&self.identity.principal, self.session_lease.id);
-            environment.event_log.message_refused(principal, session, packet.topic, &refusal);
+            let is_logged = environment.event_log.message_refused(principal, session, packet.topic, &refusal);
+            if is_logged && response == RefusalResponse::Drop && refusal == MessageRefusal::NotAllowed {
+                environment.event_log.incident(principal, IncidentKind::PublishDropped, packet.topic);
+            }
         }
         if !stays {
             return Flow::Close(CloseReason::MessageRefused(Box::new(refusal)));

@@ -80,6 +80,8 @@ pub struct EventLog {
     pub records: ConnectionLog,
     /// The events that status warnings report.
     pub incidents: IncidentTable,
+    /// Kept apart from `incidents`, so that a fleet which drops messages on purpose displaces no warnings.
+    pub dropped_publishes: IncidentTable,
     /// The queue sizes of the sessions that may be deleted at a quota.
     pub displaced_queues: DisplacedQueues,
     repeats: Mutex<Repeats>,
@@ -92,6 +94,7 @@ impl EventLog {
             catalog,
             records,
             incidents: IncidentTable::default(),
+            dropped_publishes: IncidentTable::default(),
             displaced_queues: DisplacedQueues::default(),
             repeats: Mutex::default(),
         }
@@ -136,7 +139,9 @@ impl EventLog {
 
     /// Records an event for status warnings.
     pub fn incident(&self, principal: &Principal, kind: IncidentKind, topic: &str) {
-        self.incidents.record(Incident {
+        let table =
+            if kind == IncidentKind::PublishDropped { &self.dropped_publishes } else { &self.incidents };
+        table.record(Incident {
             principal: principal.clone(),
             folder: self.folder_of(principal.id()).into(),
             kind,
@@ -225,17 +230,18 @@ impl EventLog {
         self.note_session(level, identity, entry);
     }
 
-    /// Logs a rejected message. Rate-limited, because the publisher may keep sending such messages.
+    /// Logs a rejected message. Rate-limited, because the publisher may keep sending such messages. Returns whether
+    /// the message was logged.
     pub fn message_refused(
         &self,
         principal: &Principal,
         session: SessionId,
         topic: &str,
         refusal: &MessageRefusal,
-    ) {
+    ) -> bool {
         let fault = refusal.fault();
         if !self.repeats.lock().is_due(clock::monotonic(), session, (topic, fault)) {
-            return;
+            return false;
         }
         if fault == MessageFault::OverQuota {
             self.publish_over_quota(principal, session, topic, refusal);
@@ -244,6 +250,7 @@ impl EventLog {
         let message = format!("message refused: publish to topic \"{subject}\" {refusal}");
         let event = Some(ConnectionEvent::MessageRefused(fault));
         self.note(Level::Warn, principal.id(), EventRecord { message, event, subject });
+        true
     }
 
     /// Logs filters that were rejected in a SUBACK.
