@@ -146,3 +146,18 @@ fn haproxy_and_nginx_pass_by_a_node_that_drains_is_fenced_or_leaves() {
         });
     });
 }
+
+/// With Linux's default interval of 75 s, unanswered probes disconnected a sleeping modem after 16 minutes.
+#[test]
+fn the_probes_of_the_examples_outlast_their_idle_timeouts() {
+    const LINUX_PROBES: u32 = 9;
+    let number_after = |prefix: &str| -> u32 {
+        let (_, rest) = PAGE.split_once(prefix).expect(prefix);
+        rest.chars().take_while(char::is_ascii_digit).collect::<String>().parse().expect(prefix)
+    };
+    let haproxy_s = number_after("clitcpka-idle ") + LINUX_PROBES * number_after("clitcpka-intvl ");
+    assert!(haproxy_s > 60 * number_after("timeout client "));
+    let idle_s = number_after("so_keepalive=");
+    let nginx_s = idle_s + LINUX_PROBES * number_after(&format!("so_keepalive={idle_s}s:"));
+    assert!(nginx_s > 60 * number_after("proxy_timeout "));
+}
