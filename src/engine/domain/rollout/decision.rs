@@ -66,6 +66,16 @@ pub struct DeviceObservation {
     /// When the device's judged connection was opened; `None` if no such connection is open.
     pub connected_since: Option<Timestamp>,
     pub history: ConnectionHistory,
+    /// Set only if the judged connection ended with DISCONNECT, as that of a separate updater does.
+    pub others: Option<OtherConnections>,
+}
+
+/// The activity of a device apart from its judged connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OtherConnections {
+    pub is_any_open: bool,
+    /// When the device last sent any packet.
+    pub active_at: Option<Timestamp>,
 }
 
 /// The new status of a device, or `None` if the status stays. `elected_at` is when the leader took over.
@@ -142,6 +152,9 @@ fn judge_health(
     if now < deadline {
         return None;
     }
+    // Other connections count only now, because a sleeper's next wake may still show that it has reverted.
+    let is_alive =
+        is_alive || device.others.is_some_and(|it| it.is_any_open || it.active_at >= Some(watched_at));
     match device.connected_since {
         // The keep-alive may be longer than the deadline, so an open connection passes.
         Some(_) if !is_looping || steady_at <= Some(now) => Some(RolloutStatus::Succeeded),

@@ -272,3 +272,24 @@ fn healthy_firmware_always_passes_and_bad_firmware_only_where_it_is_undetectable
         }
     }
 }
+
+/// A device failed as `silent` after its updater had disconnected, although its application stayed online.
+#[test]
+fn other_connections_prove_health_only_after_the_updater_has_sent_disconnect() {
+    let spec = RolloutSpec::new(patch_spec("100%").payload, false);
+    let record = RolloutRecord::new(RolloutStatus::Watching, 0, at(102), 1);
+    let verdict = |end: Option<BlamelessEnd>, open: &[DeviceConnection], active: u64| {
+        let mut judged = JudgedConnections::default();
+        judged.note(&connection(100, "updater"), end.map(|end| (end, at(105))), 0);
+        let monitoring =
+            MonitoringRecord { last_online_time: Some(at(active)), ..MonitoringRecord::default() };
+        let seen = DeviceObservation { done: ConditionValue::Holds, ..judged.observe(open, &monitoring, 0) };
+        decide(&spec, &record, &seen, at(APPROVAL_S), at(0)).unwrap()
+    };
+    let application = [DeviceConnection { is_subscribed: false, ..connection(0, "application") }];
+    let orderly = Some(BlamelessEnd::Orderly);
+    assert_eq!(verdict(orderly, &application, 105), RolloutStatus::Succeeded);
+    assert_eq!(verdict(orderly, &[], 2000), RolloutStatus::Succeeded);
+    assert_eq!(verdict(orderly, &[], 105), RolloutStatus::Silent);
+    assert_eq!(verdict(None, &application, 2000), RolloutStatus::Silent, "the updater crashed");
+}

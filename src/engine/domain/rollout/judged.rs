@@ -6,7 +6,7 @@
 
 use smol_str::SmolStr;
 
-use super::decision::DeviceObservation;
+use super::decision::{DeviceObservation, OtherConnections};
 use super::health::{self, BlamelessEnd, ConnectionHistory, ConnectionNews};
 use crate::domain::monitoring::MonitoringRecord;
 use crate::domain::session::SessionId;
@@ -111,6 +111,11 @@ impl JudgedConnections {
             true => monitoring.last_online_time,
             false => monitoring.last_auth_time.filter(|_| steady_s == 0),
         };
-        DeviceObservation { active_at, connected_since, history, ..DeviceObservation::default() }
+        let has_exited = history.latest.disconnected_at > history.latest.opened_at;
+        let others = has_exited.then_some(OtherConnections {
+            is_any_open: !open.is_empty(),
+            active_at: monitoring.last_online_time,
+        });
+        DeviceObservation { active_at, connected_since, history, others, ..DeviceObservation::default() }
     }
 }
