@@ -21,7 +21,6 @@ use rookery_engine::domain::twin::topic;
 use rookery_engine::store::rollout_inbox::ConnectionSignal;
 use rookery_thresholds::Threshold;
 
-use super::candidates::Candidates;
 use super::plan::{DeviceInView, RolloutPlan};
 use crate::fleet::twin::document;
 
@@ -214,11 +213,10 @@ impl<'a> Round<'a> {
     pub fn examine(
         &self,
         rollout: &Rollout,
-        candidates: &Candidates<'_>,
+        plan: &RolloutPlan,
         device: &DeviceId,
         judged: &mut JudgedConnections,
     ) -> Option<RolloutStep> {
-        let plan = candidates.plan();
         let record = rollout.records.get(device).filter(|it| {
             it.status.is_active() || it.status == RolloutStatus::Succeeded && self.rechecks_successes(rollout)
         })?;
@@ -249,13 +247,6 @@ impl<'a> Round<'a> {
             RolloutStatus::Replaced if !self.view.has(Gate::REPLACED_STATUS) => RolloutStatus::Error,
             to => to,
         };
-        // A newer patch explains why a device does not report this patch's values, but does not excuse a boot loop.
-        if matches!(to, RolloutStatus::TimedOut | RolloutStatus::Reverted)
-            && !observation.history.is_looping()
-            && let Some(overridden) = seen.and_then(|it| candidates.overridden(it))
-        {
-            return Some(RolloutStep::Start(device.clone(), overridden));
-        }
         Some(RolloutStep::Move { device: device.clone(), from: record.status, to })
     }
 }

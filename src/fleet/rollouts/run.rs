@@ -15,7 +15,7 @@ use rookery_thresholds::Threshold;
 
 use super::bulk::BulkPass;
 use super::candidates::{Candidates, Eligibility};
-use super::plan::{DeviceInView, PlanCache};
+use super::plan::{DeviceInView, PlanCache, RolloutPlan};
 use super::ready::ReadyDevices;
 use super::round::{Readiness, Round, RoundSteps};
 use super::survey::Survey;
@@ -124,7 +124,7 @@ impl RolloutRun {
                     self.connections.entry(device.clone()).or_default(),
                 );
             }
-            self.examine(round, rollout, candidates, device, steps);
+            steps.results.extend(self.examine(round, rollout, candidates.plan(), device));
         } else if !rollout.is_applying() {
             self.ready.remove(rollout, device);
             match ready_to_start(round, rollout, candidates, device) {
@@ -141,19 +141,13 @@ impl RolloutRun {
         &mut self,
         round: &Round<'_>,
         rollout: &Rollout,
-        candidates: &Candidates<'_>,
+        plan: &RolloutPlan,
         device: &DeviceId,
-        steps: &mut RoundSteps,
-    ) {
-        let is_active = rollout.records.get(device).is_some_and(|it| it.status.is_active());
-        let judged = match is_active && rollout.spec.watch_s > 0 {
-            true => self.connections.entry(device.clone()).or_default(),
-            false => &mut JudgedConnections::default(),
-        };
-        match round.examine(rollout, candidates, device, judged) {
-            // A node without free memory refuses a proposal with a start, and must still store the results.
-            Some(RolloutStep::Start(device, overridden)) => steps.add_start(device, overridden),
-            result => steps.results.extend(result),
+    ) -> Option<RolloutStep> {
+        let is_checked = rollout.spec.watch_s > 0 && rollout.records.get(device)?.status.is_active();
+        match is_checked {
+            true => round.examine(rollout, plan, device, self.connections.entry(device.clone()).or_default()),
+            false => round.examine(rollout, plan, device, &mut JudgedConnections::default()),
         }
     }
 
@@ -255,7 +249,7 @@ impl RolloutRun {
         plans: &mut PlanCache,
         steps: &mut RoundSteps,
     ) -> bool {
-        let Some(candidates) = Candidates::new(round.view, rollout, plans) else { return false };
+        let Some(plan) = plans.get(rollout) else { return false };
         let slice_len = SLICE_DEVICES.get();
         self.phase = match std::mem::take(&mut self.phase) {
             ScanPhase::Idle => self.begin_scan(round, rollout),
@@ -263,7 +257,7 @@ impl RolloutRun {
                 let slice: Vec<_> = rollout.records.active_after(position).take(slice_len).collect();
                 let was_resumed = rollout.bulk.resumed_index > 0 && !rollout.holds_commands();
                 for (_, device) in &slice {
-                    self.examine(round, rollout, &candidates, device, steps);
+                    steps.results.extend(self.examine(round, rollout, &plan, device));
                     if was_resumed && round.can_release(rollout, device) {
                         steps.add_release(device.clone());
                     }
@@ -279,7 +273,7 @@ impl RolloutRun {
                 for (device, _) in
                     slice.iter().filter(|(_, record)| record.status == RolloutStatus::Succeeded)
                 {
-                    self.examine(round, rollout, &candidates, device, steps);
+                    steps.results.extend(self.examine(round, rollout, &plan, device));
                 }
                 match slice.get(slice_len - 1).copied() {
                     Some((last, _)) => ScanPhase::Succeeded(last.clone()),

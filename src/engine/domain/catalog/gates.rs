@@ -121,4 +121,7 @@ impl Gate {
     /// A device counts as expiring by the certificate that it last used.
     /// Before: by its certificate that expires last.
     pub const EXPIRY_OF_USED_CERTIFICATE: Self = Self::since(8);
+    /// A device that has started keeps its place in the wave if it is disabled or deleted, and cannot be overridden.
+    /// Before: another device took the place.
+    pub const KEPT_WAVE_PLACES: Self = Self::since(8);
 }

@@ -74,7 +74,7 @@ pub enum DeviceStart {
     /// Fails a device whose config cannot be patched.
     Unpatchable,
     /// Skips a device that has taken the newer change `by`, which replaces all of this change or a part. Needs no room,
-    /// and also works while the rollout is paused. In a rollout of a patch, the device may be started or watched.
+    /// and also works while the rollout is paused. Only logs of format 7 have this for a started or watched device.
     Overridden { by: SmolStr, is_whole: bool },
 }
 

@@ -126,6 +126,9 @@ pub struct Rollout {
     pub accepted_failures: u64,
     /// The succeeded devices at that time.
     pub accepted_successes: u64,
+    /// The devices that were given the change and then removed, so that no record fills their place in a wave. The
+    /// records cannot tell, because a reused ID loses its record. 0 before format 8.
+    pub kept_places: u64,
     pub bulk: BulkProgress,
     pub overrides: Overrides,
     pub records: RolloutRecords,
@@ -163,6 +166,7 @@ impl Rollout {
             pending: PendingCount::default(),
             accepted_failures: 0,
             accepted_successes: 0,
+            kept_places: 0,
             bulk: BulkProgress::default(),
             overrides: Overrides::default(),
             records: RolloutRecords::default(),
@@ -284,7 +288,7 @@ impl Rollout {
         if opened >= self.spec.waves.len() {
             return u64::MAX;
         }
-        self.size_of_waves(opened).saturating_sub(self.records.total().unskipped())
+        self.size_of_waves(opened).saturating_sub(self.records.total().unskipped() + self.kept_places)
     }
 
     /// How many devices may start now.
@@ -301,6 +305,15 @@ impl Rollout {
     /// Whether the current wave is full and final, and the next wave has devices to expect.
     pub fn can_advance(&self) -> bool {
         self.is_idle() && self.room_in_wave() == 0 && (self.pending.devices > 0 || self.spec.keep_open)
+    }
+
+    /// Whether all devices of the current wave, which must be full, were removed. Such a wave says nothing about the
+    /// change: an operator may have disabled the devices because the change broke them.
+    pub fn is_wave_untested(&self) -> bool {
+        let wave = usize::from(self.wave);
+        self.kept_places > 0
+            && self.size_of_waves(wave + 1) > self.size_of_waves(wave)
+            && self.records.of_wave(wave).unskipped() == 0
     }
 
     /// Whether the rollout is done, provided that no device is pending.

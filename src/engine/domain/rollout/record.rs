@@ -31,7 +31,8 @@ pub enum RolloutStatus {
     Replaced = 12,
     /// An operator has canceled the device's copy of a bulk command. This and the following exist from format 7 on.
     Canceled = 13,
-    /// The device took newer changes that replace all of this change, before it started or before a patch succeeded.
+    /// The device took newer changes that replace all of this change, before it started. In format 7, also before a
+    /// patch succeeded.
     Overridden = 14,
     /// As `Overridden`, but a part of the patch was not replaced. The device lacks that part.
     PartlyOverridden = 15,
@@ -100,6 +101,11 @@ impl RolloutStatus {
         self.as_str() == "failed"
     }
 
+    /// Whether the device counts as skipped, for any reason.
+    pub fn is_skipped(self) -> bool {
+        self.as_str() == "skipped"
+    }
+
     /// Whether the device has yet to succeed or fail.
     pub const fn is_active(self) -> bool {
         matches!(self, Self::Started | Self::Watching)
@@ -153,7 +159,7 @@ pub struct StatusCounts {
 }
 
 impl StatusCounts {
-    /// The devices that fill waves.
+    /// The devices whose records fill waves.
     pub fn unskipped(self) -> u64 {
         self.started + self.watching + self.succeeded + self.failed
     }

@@ -70,6 +70,7 @@ fn bulk_changes_and_archived_rollouts_read_back() {
     let counts = StatusCounts { started: 1, watching: 2, succeeded: 3, failed: 4, skipped: 5 };
     let rollout = Rollout {
         independent_of: vec![3, u64::MAX],
+        kept_places: 2,
         bulk: BulkProgress {
             applied_at: Some(NOW),
             has_deferred: true,

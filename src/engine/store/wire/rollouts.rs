@@ -46,6 +46,7 @@ pub(super) fn rollout_to_wire(rollout: &Rollout) -> pb::Rollout {
         resumed_index: rollout.bulk.resumed_index,
         overrides: rollout.overrides.all().iter().map(override_to_wire).collect(),
         discarded_successes: rollout.records.discarded_successes(),
+        kept_places: rollout.kept_places,
     }
 }
 
@@ -96,6 +97,7 @@ pub(super) fn rollout_from_wire(rollout: pb::Rollout) -> Result<Rollout, WireErr
         pending: pending_from_wire(rollout.pending)?,
         accepted_failures: rollout.accepted_failures,
         accepted_successes: rollout.accepted_successes,
+        kept_places: rollout.kept_places,
         independent_of: rollout.independent_of,
         bulk: BulkProgress {
             applied_at: rollout.applied_at.map(time),

@@ -36,6 +36,10 @@ pub enum Property {
     OneConnection,
     /// Open bulk commands give up their records before a named rollout does.
     History,
+    /// The open waves bound the number of devices that have received the change, whatever became of them.
+    WaveBound,
+    /// The manual's rollback reaches every device that has received the change and was not removed.
+    Rollback,
     /// With all devices online, every change finishes.
     Finishes,
 }
@@ -74,7 +78,7 @@ impl World {
         self.violations.push((property, text));
     }
 
-    fn require(&mut self, holds: bool, property: Property, text: impl FnOnce() -> String) {
+    pub fn require(&mut self, holds: bool, property: Property, text: impl FnOnce() -> String) {
         if !holds {
             self.violate(property, text());
         }
@@ -88,7 +92,7 @@ impl World {
         self.devices.iter().rposition(|it| it.id == *id).unwrap()
     }
 
-    fn expected(&self, device: usize, change: usize) -> Option<&ExpectedCommand> {
+    pub fn expected(&self, device: usize, change: usize) -> Option<&ExpectedCommand> {
         self.devices[device].commands.iter().find(|it| it.change == change)
     }
 
@@ -214,6 +218,7 @@ impl World {
                 format!("{targets} targets: {rollout:?}")
             });
         }
+        self.check_wave_bound(rollout);
         for (id, record) in rollout.records.after("") {
             let device = &self.devices[self.device_with(id)];
             let is_wrong = match record.status {
@@ -230,6 +235,7 @@ impl World {
     fn check_finished(&mut self, rollout: &Rollout) {
         let number = self.number_of(&rollout.name);
         self.check_progress(rollout);
+        self.check_rollback(rollout);
         for device in self.changes[number].targets.clone() {
             let id = self.devices[device].id.clone();
             let describe = || format!("{id} in {rollout:?}");
@@ -297,29 +303,6 @@ impl World {
         let is_replaced =
             |key| self.newer_changes(device, number).any(|it| self.changes[it].keys.contains(key));
         self.devices[device].taken.contains(&number) || keys.iter().all(is_replaced)
-    }
-
-    /// Only a boot loop lets a device time out or revert after a newer patch has contradicted its rollout. Call this
-    /// before [`Self::observe`], because the leader could not know the patches that its own round has stored.
-    pub fn check_new_failures(&mut self, before: &[Arc<Rollout>]) {
-        for old in before.iter().filter(|it| !it.state.is_finished()) {
-            let Some(rollout) = self.cluster.rollout(&old.name) else { continue };
-            let number = self.number_of(&old.name);
-            let keys = self.changes[number].keys;
-            for (_, id) in old.records.active_after(None) {
-                let status = rollout.records.get(id).map(|it| it.status);
-                if !matches!(status, Some(RolloutStatus::TimedOut | RolloutStatus::Reverted)) {
-                    continue;
-                }
-                let device = self.device_with(id);
-                let is_overridden = self
-                    .newer_changes(device, number)
-                    .map(|it| &self.changes[it])
-                    .any(|it| it.scope != Scope::Single && it.keys.iter().any(|key| keys.contains(key)));
-                let is_right = !is_overridden || self.devices[device].was_unhealthy;
-                self.require(is_right, Property::Counted, || format!("{id} is overridden in {rollout:?}"));
-            }
-        }
     }
 
     /// `before` has the rollouts as they were before the leader's round.

@@ -6,22 +6,24 @@ use std::time::{Duration, Instant};
 
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{
-    Catalog, Change, Command, CreateDevice, CreateRegistry, Event, Mutation, NewCredentials, NewPassword,
-    Outcome, Rejection, TopicAliases,
+    Catalog, Change, Command, CreateDevice, CreateRegistry, Event, Gate, Mutation, NewCredentials,
+    NewPassword, Outcome, Rejection, TopicAliases,
 };
 use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::id::{DeviceId, FolderId, OperationId, PasswordId, RegistryId};
 use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::quota::CatalogLimits;
 use rookery_engine::domain::resolve::TopicOptions;
-use rookery_engine::domain::rollout::change::{RolloutAction, RolloutChange};
+use rookery_engine::domain::rollout::change::{RolloutAction, RolloutChange, RolloutStep};
 use rookery_engine::domain::rollout::progress::Rollout;
+use rookery_engine::domain::rollout::record::RolloutStatus;
 use rookery_engine::domain::rollout::spec::RolloutSpec;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::store::rollout_inbox::RolloutInbox;
 
+use crate::fleet::rollouts::candidates::Candidates;
 use crate::fleet::rollouts::overlap::NewRollout;
-use crate::fleet::rollouts::plan::RolloutPlan;
+use crate::fleet::rollouts::plan::{PlanCache, RolloutPlan};
 use crate::fleet::rollouts::round::{RolloutSettings, Round};
 use crate::fleet::rollouts::schedule::{ROUND_GAP, RolloutSchedule};
 
@@ -47,6 +49,21 @@ pub fn labels(is_pump: bool) -> Labels {
     Labels::parse([("role", if is_pump { "pump" } else { "fan" })]).unwrap()
 }
 
+/// Imitates the leader of release 0.7.0, which skipped a failing device that had taken a newer patch.
+fn override_started_devices(round: &Round<'_>, change: &mut RolloutChange) {
+    let Some(rollout) = round.view.rollout(&change.registry, &change.name) else { return };
+    let RolloutAction::Steps { steps, .. } = &mut change.action else { return };
+    for step in steps {
+        if let RolloutStep::Move { device, to: RolloutStatus::TimedOut | RolloutStatus::Reverted, .. } =
+            step.clone()
+            && let Some(candidates) = Candidates::new(round.view, rollout, &mut PlanCache::default())
+            && let Some(start) = round.see(&device).and_then(|seen| candidates.overridden(seen))
+        {
+            *step = RolloutStep::Start(device, start);
+        }
+    }
+}
+
 pub struct SimulatedCluster {
     pub catalog: Catalog,
     pub now: Timestamp,
@@ -63,12 +80,9 @@ pub struct SimulatedCluster {
 }
 
 impl SimulatedCluster {
-    pub fn new(limits: CatalogLimits, has_format_7: bool) -> Self {
+    pub fn new(limits: CatalogLimits, format: u32) -> Self {
         let mut catalog = Catalog::new();
-        catalog.enter_format(6);
-        if has_format_7 {
-            catalog.enter_format(7);
-        }
+        catalog.enter_format(format);
         catalog.node_changed(1, NODE, Some(EPOCH), &mut Vec::new());
         let mut cluster = Self {
             catalog,
@@ -178,7 +192,10 @@ impl SimulatedCluster {
             leader: (NODE, self.elected_at),
             settings: RolloutSettings { config_bytes_max: 1000, topics: TopicOptions::default() },
         };
-        let (changes, wait) = self.schedule.decide(&round, &signals);
+        let (mut changes, wait) = self.schedule.decide(&round, &signals);
+        if !self.catalog.has(Gate::KEPT_WAVE_PLACES) {
+            changes.iter_mut().for_each(|change| override_started_devices(&round, change));
+        }
         self.last_proposal = changes;
         self.repeat_proposal();
         self.advance(wait.max(ROUND_GAP));

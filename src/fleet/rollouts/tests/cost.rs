@@ -9,7 +9,7 @@ use super::cluster::SimulatedCluster;
 /// All devices are offline, so each bulk command stays open. Most are deferred.
 fn rollout_time_ms(bulk_commands: usize) -> u64 {
     let mut cluster =
-        SimulatedCluster::new(CatalogLimits { commands_per_device_max: 8, ..CatalogLimits::default() }, true);
+        SimulatedCluster::new(CatalogLimits { commands_per_device_max: 8, ..CatalogLimits::default() }, 8);
     for number in 0..40 {
         cluster.create_device(&DeviceId::new(format!("d{number}")), number < 3);
     }

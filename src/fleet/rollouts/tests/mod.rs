@@ -3,6 +3,7 @@
 //! The test looks for bugs in the interaction of rules that are correct alone. An [`operator`] and the [`devices`]
 //! act at random on a [`cluster`] with a driven clock, small quotas and changing leaders. The [`checker`] compares what
 //! the devices are sent with a loop over unlimited mailboxes. [`cost`] tests that bulk commands do not delay rollouts.
+//! [`exposure`] checks that waves and rollbacks limit the damage of a bad change.
 //! [`overrides`] tests a newer patch for a device that has already started, and [`upgrade`] the switch to format 7.
 //!
 //! `ROOKERY_ROLLOUT_RUNS` sets the number of seeds, and `ROOKERY_TEST_SEED` the first one. Even seeds use the tiny
@@ -12,6 +13,7 @@ mod checker;
 mod cluster;
 mod cost;
 mod devices;
+mod exposure;
 mod operator;
 mod overrides;
 mod upgrade;
@@ -47,7 +49,7 @@ struct World {
 }
 
 impl World {
-    fn new(seed: u64, has_format_7: bool) -> Self {
+    fn new(seed: u64, format: u32) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let usual = CatalogLimits::default();
         let limits = CatalogLimits {
@@ -56,7 +58,7 @@ impl World {
             rollout_records_max: [20, usual.rollout_records_max][random.random_range(0..2_usize)],
             ..usual
         };
-        let cluster = SimulatedCluster::new(limits, has_format_7);
+        let cluster = SimulatedCluster::new(limits, format);
         let mut world =
             Self { random, cluster, devices: Vec::new(), changes: Vec::new(), violations: Vec::new() };
         for number in 0..DEVICES {
@@ -80,7 +82,6 @@ impl World {
     fn lead(&mut self) -> bool {
         let before = self.cluster.catalog.rollouts_of(&cluster::registry()).to_vec();
         let wait = self.cluster.round();
-        self.check_new_failures(&before);
         self.observe();
         self.check_history(&before);
         wait.is_zero()
@@ -131,9 +132,9 @@ impl World {
     }
 }
 
-fn violations(seed: u64, has_format_7: bool) -> Vec<(Property, String)> {
+fn violations(seed: u64, format: u32) -> Vec<(Property, String)> {
     let _thresholds = rookery_thresholds::select_on_this_thread(seed.is_multiple_of(2));
-    World::new(seed, has_format_7).run()
+    World::new(seed, format).run()
 }
 
 #[test]
@@ -142,7 +143,7 @@ fn rollouts_and_bulk_changes_account_for_every_device() {
         |name, default: u64| std::env::var(name).map_or(default, |value| value.parse().expect(name));
     let first = variable("ROOKERY_TEST_SEED", 1);
     let fails = |seed: &u64| {
-        let found = std::panic::catch_unwind(|| violations(*seed, true).into_iter().next());
+        let found = std::panic::catch_unwind(|| violations(*seed, 8).into_iter().next());
         let first = found.unwrap_or_else(|_| Some((Property::Finishes, "the run has panicked".to_owned())));
         first.inspect(|violation| eprintln!("seed {seed}: {violation:?}")).is_some()
     };
@@ -156,19 +157,21 @@ fn the_model_finds_the_faults_of_format_6() {
     use Property::{
         Counted, ExitCode, History, NewerWins, OneConnection, Paused, SameDevices, SameEnd, SameOrder,
     };
-    let mut missing = BTreeSet::from([
-        Counted,
-        ExitCode,
-        SameDevices,
-        SameOrder,
-        SameEnd,
-        Paused,
-        NewerWins,
-        OneConnection,
-        History,
-    ]);
+    expect_violations(
+        6,
+        &[Counted, ExitCode, SameDevices, SameOrder, SameEnd, Paused, NewerWins, OneConnection, History],
+    );
+}
+
+#[test]
+fn the_model_finds_the_faults_of_format_7() {
+    expect_violations(7, &[Property::WaveBound, Property::Rollback]);
+}
+
+fn expect_violations(format: u32, properties: &[Property]) {
+    let mut missing: BTreeSet<Property> = properties.iter().copied().collect();
     for seed in 1..=300 {
-        for (property, text) in violations(seed, false) {
+        for (property, text) in violations(seed, format) {
             if missing.remove(&property) {
                 println!("seed {seed}: {property:?}: {text}");
             }

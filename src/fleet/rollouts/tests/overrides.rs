@@ -30,7 +30,7 @@ fn run(cluster: &mut SimulatedCluster, device: &DeviceId, version: Option<usize>
 /// The device's reason and overriding change. The device reports the versions `before` and `after` the bulk patch.
 fn outcome(before: Option<usize>, bulk_patch: &str, after: Option<usize>) -> [String; 2] {
     let patch = |json: &str| RolloutPayload::Patch { part: "".into(), patch: json.to_owned() };
-    let (mut cluster, device) = (SimulatedCluster::new(CatalogLimits::default(), true), DeviceId::new("d0"));
+    let (mut cluster, device) = (SimulatedCluster::new(CatalogLimits::default(), 8), DeviceId::new("d0"));
     cluster.create_device(&device, true);
     let failed_when = "state.version > 8".to_owned();
     let spec =
@@ -52,11 +52,12 @@ fn outcome(before: Option<usize>, bulk_patch: &str, after: Option<usize>) -> [St
     [record.status.reason(), rollout.overrides.name_for(record)].map(str::to_owned)
 }
 
+/// Such a device was skipped, so its wave took another device and the rollback missed it.
 #[test]
-fn a_newer_patch_overrides_a_started_or_watched_device_unless_it_has_failed() {
+fn a_newer_patch_does_not_override_a_started_or_watched_device() {
     let (whole, part) = (r#"{"interval":1,"version":2}"#, r#"{"version":2}"#);
-    assert_eq!(outcome(None, whole, None), ["overridden", "fix"]);
-    assert_eq!(outcome(Some(1), part, Some(2)), ["partly_overridden", "fix"]);
+    assert_eq!(outcome(None, whole, None), ["timeout", ""]);
+    assert_eq!(outcome(Some(1), part, Some(2)), ["reverted", ""]);
     assert_eq!(outcome(Some(1), whole, Some(9)), ["reported", ""]);
     assert_eq!(outcome(None, r#"{"other":2}"#, None), ["timeout", ""]);
 }

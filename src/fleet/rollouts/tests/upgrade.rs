@@ -10,7 +10,7 @@ use super::cluster::SimulatedCluster;
 /// A cluster of format 6 with two offline devices, each with room for two commands.
 fn cluster_of_format_6() -> SimulatedCluster {
     let limits = CatalogLimits { commands_per_device_max: 2, ..CatalogLimits::default() };
-    let mut cluster = SimulatedCluster::new(limits, false);
+    let mut cluster = SimulatedCluster::new(limits, 6);
     for id in ["d0", "d1"] {
         cluster.create_device(&DeviceId::new(id), true);
     }

@@ -188,7 +188,7 @@ impl Catalog {
     }
 
     /// Removes the records that unfinished rollouts have of a deleted device, when its ID is used again. The new device
-    /// is then pending like any other.
+    /// is then pending like any other, and the deleted one keeps its place in the wave.
     pub(in crate::domain::catalog) fn forget_predecessor(&mut self, device: &Device) {
         if !self.has(Gate::REUSED_DEVICE_IDS) || !self.has_unfinished_rollout(&device.registry_id) {
             return;
@@ -196,6 +196,8 @@ impl Catalog {
         let open = self.rollouts_of(&device.registry_id).iter().filter(|it| !it.state.is_finished());
         let stale = open.filter(|it| !it.spec.bulk && it.records.stored(&device.id).is_some());
         for mut rollout in stale.map(|it| Rollout::clone(it)).collect::<Vec<_>>() {
+            let fills_wave = rollout.records.get(&device.id).is_some_and(|it| !it.status.is_skipped());
+            rollout.kept_places += u64::from(fills_wave && self.has(Gate::KEPT_WAVE_PLACES));
             rollout.remove_record(&device.id);
             self.put_rollout(&Arc::new(rollout));
         }

@@ -41,7 +41,8 @@ impl Catalog {
             let is_running = rollout.state == RolloutState::Running;
             match step {
                 RolloutStep::Start(device, DeviceStart::Overridden { by, is_whole })
-                    if rollout.records.get(&device).is_some_and(|it| it.status.is_active()) =>
+                    if !self.has(Gate::KEPT_WAVE_PLACES)
+                        && rollout.records.get(&device).is_some_and(|it| it.status.is_active()) =>
                 {
                     override_active_device(rollout, &device, &by, is_whole, at);
                 }
@@ -64,7 +65,9 @@ impl Catalog {
                 }
                 RolloutStep::Advance { wave } if wave == rollout.wave && rollout.can_advance() => {
                     match rollout.spec.waves.get(usize::from(wave) + 1) {
-                        Some(next) if next.needs_approval => rollout.state = RolloutState::PausedForApproval,
+                        Some(next) if next.needs_approval || rollout.is_wave_untested() => {
+                            rollout.state = RolloutState::PausedForApproval
+                        }
                         _ => rollout.wave += 1,
                     }
                 }
@@ -238,6 +241,9 @@ impl Catalog {
             .filter(|it| it.status == from && (from.is_active() || is_late_failure));
         let Some(record) = record.copied() else { return };
         rollout.put_record(device, RolloutRecord { status: to, at, ..record });
+        if to == RolloutStatus::Removed && self.has(Gate::KEPT_WAVE_PLACES) {
+            rollout.kept_places += 1;
+        }
         // The result is known, so a command that waits for another attempt must not be sent again.
         let is_command = matches!(rollout.spec.payload, RolloutPayload::Command(_));
         let command = self.mailboxes.get(device, record.command).filter(|_| is_command);
@@ -247,7 +253,7 @@ impl Catalog {
     }
 }
 
-/// Skips a started or watched device of a patch. The device keeps its wave and `start_index`, and needs no new record.
+/// Skips a started or watched device of a patch, as logs of format 7 do. The record keeps its wave and `start_index`.
 fn override_active_device(rollout: &mut Rollout, device: &DeviceId, by: &str, is_whole: bool, at: Timestamp) {
     let record = rollout.records.get(device).filter(|_| rollout.template().is_none());
     let Some(record) = record.copied() else { return };

@@ -353,3 +353,41 @@ fn a_bulk_command_is_canceled_in_pieces() {
     assert_eq!(fixture.steps([send("e0")]).state, RolloutState::Canceled);
     assert_eq!(fixture.catalog.command_totals().0, 0);
 }
+
+/// Disabling, recreating or overriding a broken device made the rollout give the change to another one.
+#[test]
+fn a_started_device_keeps_its_place_in_the_wave_from_format_8_on() {
+    for format in [7, 8] {
+        let mut fixture = Fixture::with_rollout(patch_spec("3 100%"));
+        fixture.catalog.enter_format(format);
+        fixture.steps(["e0", "e1", "e2"].map(patch));
+        let overridden = DeviceStart::Overridden { by: "fix".into(), is_whole: true };
+        fixture.steps([
+            finish("e0", RolloutStatus::Removed),
+            RolloutStep::Start(DeviceId::new("e2"), overridden),
+        ]);
+        for id in ["e0", "e1"] {
+            fixture.done(Change::DeleteDevice { id: DeviceId::new(id) });
+            fixture.done(Change::CreateDevice(device(id, "r")));
+        }
+        let rollout = fixture.steps(["e3", "e4", "e5"].map(patch));
+        assert_eq!(["e3", "e4", "e5"].map(|it| fixture.has_config(it)), [format == 7; 3]);
+        assert_eq!(rollout.kept_places, if format == 7 { 0 } else { 2 });
+    }
+}
+
+#[test]
+fn a_wave_needs_approval_if_all_its_devices_were_removed() {
+    let after_first_wave = |second: RolloutStatus| {
+        // Of ten devices, 10% add none to the first wave.
+        let mut fixture = Fixture::with_rollout(patch_spec("2 10% 100%"));
+        fixture.catalog.enter_format(8);
+        fixture.steps([patch("e0"), patch("e1"), finish("e0", RolloutStatus::Removed), finish("e1", second)]);
+        (fixture.steps([RolloutStep::Advance { wave: 0 }]), fixture)
+    };
+    assert_eq!(after_first_wave(RolloutStatus::Succeeded).0.wave, 1);
+    let (rollout, mut fixture) = after_first_wave(RolloutStatus::Removed);
+    assert_eq!((rollout.state, rollout.wave), (RolloutState::PausedForApproval, 0));
+    fixture.act("a", RolloutAction::Resume { accept_failures: false }).unwrap();
+    assert_eq!(fixture.steps([RolloutStep::Advance { wave: 1 }]).wave, 2, "an empty wave needs no approval");
+}
