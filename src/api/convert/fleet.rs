@@ -50,6 +50,8 @@ pub struct Context {
     pub is_dry_run: bool,
     /// Whether to remove unlisted credentials.
     pub is_prune: bool,
+    /// The keys of the labels that existing devices keep.
+    pub kept_labels: Vec<SmolStr>,
     /// Whether the caller may add CAs.
     pub is_administrator: bool,
     /// The ID for the next object if it has none and is created. If empty, an ID is generated.
@@ -176,7 +178,7 @@ impl Context {
             DeviceType::parse_optional(&device.r#type).map_err(|error| FieldViolation::new("type", error))?;
         let topic_aliases = device.topic_aliases.map(|aliases| topic_aliases(aliases.pairs));
         Ok((
-            attributes,
+            PutAttributes { kept_labels: self.kept_labels.clone(), ..attributes },
             credentials,
             PutEntity::Device { registry, device_type, topic_aliases, disabled: device.disabled },
         ))

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use rookery_engine::domain::labels::{LabelError, Labels};
 
 use super::text::TextArguments;
 
@@ -40,11 +41,18 @@ pub struct ApplyArguments {
     /// Also add the listed certificates that were revoked in a registry with a CA [default: skip them]
     #[arg(long, conflicts_with = "no_revive")]
     pub restore_revoked: bool,
+    /// Leave these labels of existing devices as they are, whether present or absent
+    #[arg(long, value_name = "KEY,...", value_delimiter = ',', value_parser = label_key)]
+    pub keep_labels: Vec<String>,
     /// CSV file to append generated passwords to (`generate: true`); readable only by its owner
     #[arg(long, value_name = "PATH")]
     pub secrets_out: Option<PathBuf>,
     #[command(flatten)]
     pub text: TextArguments,
+}
+
+fn label_key(key: &str) -> Result<String, LabelError> {
+    Labels::parse([(key, "")]).map(|_| key.to_owned())
 }
 
 /// Export all registries, devices and brokers as a fleet file

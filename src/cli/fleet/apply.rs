@@ -10,7 +10,7 @@ use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::read::{self, FleetFile, Object};
 use super::results::{self, ApplyResults, Supplement};
-use super::{imported, imported_topics, report, secrets};
+use super::{imported, imported_topics, report, revivals, secrets};
 use crate::arguments::fleet::ApplyArguments;
 use crate::client::folder::DEFAULT_FOLDER;
 use crate::commands::CommandContext;
@@ -50,6 +50,9 @@ impl CommandContext {
         if fleet.errors.count() == 0 && arguments.no_revive {
             self.client.require_feature(Feature::REMOVAL_RECORDS).await?;
         }
+        if fleet.errors.count() == 0 && !arguments.keep_labels.is_empty() {
+            self.client.require_feature(Feature::KEPT_LABELS).await?;
+        }
         let replaced = imported::compare(&mut self.client, &mut fleet, arguments.prune).await?;
         let objects = Arc::new(std::mem::take(&mut fleet.objects));
         let folder_id = match self.client.folder_id().await {
@@ -65,6 +68,7 @@ impl CommandContext {
             no_revive: arguments.no_revive,
             passed_dry_run: false,
             restore_revoked: arguments.restore_revoked,
+            keep_labels: arguments.keep_labels.clone(),
             lists_all_issuers: fleet.lists_issuers,
             lists_all_authenticators: fleet.lists_authenticators,
         };
@@ -82,6 +86,7 @@ impl CommandContext {
             if !arguments.dry_run {
                 report::summary(self.format, &planned, planned.unchanged, &fleet.errors)?;
             }
+            revivals::check_credentials(&planned.revivals)?;
             return Ok(if planned.changes.is_empty() {
                 ExitCode::SUCCESS
             } else {
@@ -90,12 +95,12 @@ impl CommandContext {
         }
         let supplement = prepare(arguments, &objects, &planned, &passwords)?;
         let order = changed(&objects, &planned, arguments.prune);
-        let revivals = std::mem::take(&mut planned.revivals);
+        let planned_revivals = std::mem::take(&mut planned.revivals);
         drop(planned);
         let options = pb::ApplyOptions { dry_run: false, passed_dry_run: true, ..options };
         let made = results::call(&mut self.client, &mut fleet, &objects, order, options, supplement);
         let mut made = made.await?;
-        made.revivals = revivals;
+        made.revivals = revivals::merge(planned_revivals, std::mem::take(&mut made.revivals));
         secrets::note_unused(&mut fleet, &objects, &passwords, &made);
         if made.ended.is_none() && fleet.errors.count() == 0 {
             replaced.remove(&mut self.client).await?;
@@ -148,6 +153,7 @@ impl CommandContext {
             return Err(CliError::NotDone(text));
         }
         report::summary(self.format, made, all - changed, &fleet.errors)?;
+        revivals::check_credentials(&made.revivals)?;
         Ok(ExitCode::SUCCESS)
     }
 

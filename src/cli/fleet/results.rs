@@ -39,7 +39,7 @@ pub(super) struct ApplyResults {
     pub(super) unchanged: usize,
     /// Whether the cluster can store fast hashes of generated passwords.
     pub(super) accepts_fast_hashes: bool,
-    /// The deleted devices and credentials that the dry run found in the file, in file order.
+    /// The deleted devices and credentials that the file lists, in file order.
     pub(super) revivals: Vec<ObjectRevival>,
     /// Why the server ended the call early.
     pub(super) ended: Option<CliError>,
@@ -101,16 +101,19 @@ pub(super) async fn call(
             if answer.revivals.is_empty() {
                 warn_of_topics(fleet, &objects[object], &answer.topic_warnings);
             }
-            for revival in answer.revivals.iter().cloned() {
-                answers.revivals.push(ObjectRevival {
-                    object,
-                    title: objects[object].title.clone(),
-                    revival,
-                });
-            }
             warn_of_expressions(fleet, &objects[object], &answer);
             warn_of_superseded(fleet, &objects[object], &answer.superseded_certificates);
             warn_of_permissions(fleet, &objects[object], &answer.permission_warnings);
+        }
+        if let Some(object) = object {
+            // The real run adds only failures, which a concurrent `apply --prune` can cause.
+            let found = answer.revivals.iter().filter(|it| is_dry_run || it.leaves_no_credential).cloned();
+            let title = &objects[object].title;
+            answers.revivals.extend(found.map(|revival| ObjectRevival {
+                object,
+                title: title.clone(),
+                revival,
+            }));
         }
         answers.accepts_fast_hashes |= answer.accepts_fast_hashes;
         match (answer.change(), answer.error) {
@@ -140,7 +143,9 @@ pub(super) async fn call(
         .changes
         .sort_by_cached_key(|answer| (answer.object.is_none(), answer.object, answer.name.clone()));
     answers.revivals.sort_by_key(|it| it.object);
-    revivals::warn(&answers.revivals, objects, &fleet.errors);
+    if is_dry_run {
+        revivals::warn(&answers.revivals, objects, &fleet.errors);
+    }
     note_refusals(fleet, objects, &answers, refusals);
     Ok(answers)
 }

@@ -162,6 +162,21 @@ impl Rule {
         self.patterns().filter_map(|pattern| Some(split_condition(pattern).1?.0))
     }
 
+    /// Whether the value of a device's own label can change what the rule grants to that device.
+    pub fn reads_label_of(&self, device: &DeviceAttributes<'_>, key: &str) -> bool {
+        let could_apply = (!device.device_type.is_application() || self.devices.contains_key(TYPE))
+            && self.devices.iter().all(|(selector, value)| match selector.as_str() {
+                TYPE => device.device_type.as_str() == value,
+                _ => selector.starts_with(LABEL) || device.value(selector) == Some(value),
+            });
+        if !could_apply {
+            return false;
+        }
+        let placeholder = format!("{{{LABEL}{key}}}");
+        self.devices.keys().any(|selector| selector.strip_prefix(LABEL) == Some(key))
+            || self.publish.iter().chain(&self.subscribe).any(|entry| entry.contains(&placeholder))
+    }
+
     /// The device ID and the device name in the rule's selector.
     pub(super) fn selected_id_and_name(&self) -> (Option<&SmolStr>, Option<&SmolStr>) {
         (self.devices.get(ID), self.devices.get(NAME))

@@ -200,4 +200,8 @@ impl Feature {
     pub const OMITTED_CLAIMS: Self = Self::since(FORMAT_8, "issuers without url or audience");
     /// Remembering the filters that a bridge has to unsubscribe from.
     pub const REMOVED_BRIDGE_FILTERS: Self = Self::since(FORMAT_8, "removed filters of bridges");
+    /// Labels that a fleet file leaves as they are.
+    pub const KEPT_LABELS: Self = Self::since(FORMAT_8, "fleet files applied with --keep-labels");
+    /// Operations that tell a pruned device from one that was deleted explicitly.
+    pub const PRUNE_RECORDS: Self = Self::since(FORMAT_8, "records of pruned devices");
 }

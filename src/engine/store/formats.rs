@@ -83,7 +83,7 @@ impl CatalogHandle {
         let written = self.proposer().format();
         (written + 1..=super::FORMATS.newest()).rev().find_map(|format| {
             let name = match format {
-                FORMAT_8 => of_config_rules(command),
+                FORMAT_8 => of_config_rules(command).or_else(|| of_fleet_files(command)),
                 FORMAT_7 => of_existing_credentials(command)
                     .or_else(|| of_permissions(command))
                     .or_else(|| of_reader_role(command)),
@@ -94,6 +94,17 @@ impl CatalogHandle {
             };
             name.map(|name| Feature::since(format, name)).or_else(|| of_settings(command, format))
         })
+    }
+}
+
+/// A node of an older release would overwrite kept labels, and cannot decode the pruning of a device.
+fn of_fleet_files(command: &Command) -> Option<&'static str> {
+    match command {
+        Command::Put(put) if !put.attributes.kept_labels.is_empty() => Some(Feature::KEPT_LABELS.name),
+        Command::Mutate(it) if matches!(it.change, Change::PruneDevice { .. }) => {
+            Some(Feature::PRUNE_RECORDS.name)
+        }
+        _ => None,
     }
 }
 

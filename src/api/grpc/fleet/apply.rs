@@ -184,7 +184,10 @@ impl ApplyContext {
     }
 
     async fn delete(self, device: Arc<Device>, subject: SmolStr) -> Result<Arc<Device>, StoreError> {
-        let change = Change::DeleteDevice { id: device.id.clone() };
+        let change = match self.catalog.supports(Feature::PRUNE_RECORDS) {
+            true => Change::PruneDevice { id: device.id.clone() },
+            false => Change::DeleteDevice { id: device.id.clone() },
+        };
         let (at, operation_id) = (clock::now(), OperationId::new(fresh_id()));
         let mutation = Mutation { at, operation_id, subject, idempotency_key: None, change };
         match self.machine.make(&Command::Mutate(mutation)).await {
@@ -250,6 +253,7 @@ impl Apply {
             registry: None,
             is_dry_run: self.options.dry_run,
             is_prune: self.options.prune,
+            kept_labels: self.options.keep_labels.iter().map(SmolStr::new).collect(),
             is_administrator: self.shared.author.token.allows(ApiAction::Administer),
             new_id: String::new(),
         };

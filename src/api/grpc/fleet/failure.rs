@@ -54,6 +54,7 @@ pub(super) fn field_of(error: &ApiError) -> &str {
         Some(Rejection::IdTaken { resource: Resource::Password, .. }) => "passwords",
         Some(Rejection::IdTaken { .. }) => "id",
         Some(Rejection::NameTaken { .. }) => "name",
+        Some(Rejection::InvalidLabels(_)) => "labels",
         Some(Rejection::OtherType { .. }) => "type",
         Some(Rejection::SettingTaken { setting, .. }) => setting,
         Some(Rejection::CertificateTaken { .. }) => "certificates",

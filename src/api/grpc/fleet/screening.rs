@@ -4,7 +4,7 @@ use rookery_engine::domain::catalog::{Catalog, Command, NewCertificate};
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_proto::rookery::fleet::v1 as pb;
 
-use crate::api::revivals::describe;
+use crate::api::revivals::{describe, mark_last_credential};
 use crate::api::validate::FieldViolation;
 
 /// The field of the error for an object that `no_revive` rejects.
@@ -34,6 +34,8 @@ pub(super) struct Screening {
     pub revivals: Vec<pb::Revival>,
     /// The revoked certificates that were removed from the command.
     skipped: Vec<NewCertificate>,
+    /// Whether the command was changed to keep the credentials that it would have pruned.
+    suspends_pruning: bool,
 }
 
 impl Screening {
@@ -44,15 +46,26 @@ impl Screening {
         let mut found = catalog.revivals(put, policy.started_at, generated);
         if policy.restores_revoked {
             found.revoked.clear();
+            found.pruned.clear();
         }
         put.credentials.certificates.retain(|it| !found.revoked.contains(it));
-        Self { revivals: describe(put, &found), skipped: found.revoked }
+        let mut revivals = describe(put, &found);
+        // A reverted file lists only pruned certificates. Pruning the current ones too would lock the device out.
+        let leaves_no_credential = !found.pruned.is_empty()
+            && put.credentials.certificates.is_empty()
+            && put.credentials.passwords.is_empty();
+        if leaves_no_credential {
+            revivals.iter_mut().filter(|it| it.is_pruned).for_each(|it| mark_last_credential(put, it));
+        }
+        let suspends_pruning = leaves_no_credential && std::mem::take(&mut put.credentials.is_all);
+        Self { revivals, skipped: found.revoked, suspends_pruning }
     }
 
-    /// Puts the revoked certificates back into a command that failed, so that a retry reports them too.
+    /// Restores a command that failed, so that a retry is screened like the first attempt.
     pub fn undo(self, command: &mut Command) {
         if let Command::Put(put) = command {
             put.credentials.certificates.extend(self.skipped);
+            put.credentials.is_all |= self.suspends_pruning;
         }
     }
 

@@ -3,6 +3,8 @@
 
 use futures::{FutureExt as _, StreamExt as _, stream};
 use prost::Message as _;
+use rookery_engine::domain::labels::Labels;
+use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1 as pb;
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
@@ -11,7 +13,9 @@ use super::ANSWERS_MAX;
 use super::apply::{self, Answers, ApplyRequests};
 use super::author::Author;
 use super::screening::NO_REVIVE;
+use crate::api::error::ApiError;
 use crate::api::grpc::call::Backend;
+use crate::api::validate::FieldViolation;
 
 /// Maximum size of the requests that one call keeps between its dry run and its changes.
 const BUFFERED_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -32,6 +36,7 @@ pub(super) async fn run(
                 "fleet files need format 2, which is enabled automatically once all nodes are upgraded";
             Status::failed_precondition(format!("the cluster still writes format {format}: {text}"))
         })?;
+        check_kept_labels(&backend, &options.keep_labels).await?;
         let requests = if options.no_revive && !options.dry_run && !options.passed_dry_run {
             let buffered = buffer(requests).await?;
             reject_revivals(&backend, &author, &options, replay(buffered.clone()), &answers).await?;
@@ -45,6 +50,16 @@ pub(super) async fn run(
         // The client may have disconnected.
         let _gone = answers.send(Err(status)).await;
     }
+}
+
+/// Fails before the first object, because registries and brokers would otherwise be applied.
+async fn check_kept_labels(backend: &Backend, keys: &[String]) -> Result<(), ApiError> {
+    if keys.is_empty() {
+        return Ok(());
+    }
+    Labels::parse(keys.iter().map(|key| (key, "")))
+        .map_err(|error| FieldViolation::new("keep_labels", error))?;
+    Ok(backend.catalog.until_supported(Feature::KEPT_LABELS).await?)
 }
 
 /// Reads all requests. They are kept in encoded form, which is several times smaller.

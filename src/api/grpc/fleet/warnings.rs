@@ -3,6 +3,7 @@
 use rookery_engine::domain::catalog::{Catalog, Command, Difference, PutChange, PutEntity, PutResult};
 use rookery_engine::domain::id::RegistryId;
 use rookery_engine::domain::names::Names as _;
+use rookery_engine::domain::pattern::DeviceAttributes;
 
 use crate::api::convert::rule::selector_warnings;
 
@@ -18,13 +19,29 @@ pub(super) fn of_put(catalog: &Catalog, command: &Command, result: &PutResult) -
     }
 }
 
-/// A file replaces all labels, so an outdated file can return a sold device to its former owner.
+/// A file replaces all labels, so an outdated file can return a sold device to its former owner, or a removed user to
+/// a home. The warning has the old value, so that the operator can restore it.
 fn of_labels(catalog: &Catalog, result: &PutResult) -> Vec<String> {
-    let device = || catalog.device(&result.id).filter(|it| !it.device_type.is_application());
+    let Some(device) = catalog.device(&result.id) else { return Vec::new() };
+    let Some(rules) = catalog.all_rules_of(&device.registry_id) else { return Vec::new() };
+    let attributes = DeviceAttributes {
+        device_type: device.device_type,
+        ..DeviceAttributes::new(device.id.as_str(), &device.name, &device.labels)
+    };
     let warning = |difference: &Difference| {
-        let Difference::Entry { word: "label", key, .. } = difference else { return None };
-        let is_used = catalog.all_rules_of(&device()?.registry_id)?.condition_keys().contains(key);
-        is_used.then(|| format!("{difference}: this changes which applications have access to the device"))
+        let Difference::Entry { word: "label", key, before, after } = difference else { return None };
+        let effect = if device.device_type.is_application() {
+            let is_read = rules.list().iter().any(|rule| rule.reads_label_of(&attributes, key));
+            is_read.then_some("what the application has access to")
+        } else {
+            rules.condition_keys().contains(key).then_some("which applications have access to the device")
+        }?;
+        let old_value = match (before, after) {
+            (None, _) => " (was not set)".to_owned(),
+            (Some(before), None) => format!(" (was {before:?})"),
+            (Some(_), Some(_)) => String::new(),
+        };
+        Some(format!("{difference}{old_value}: this changes {effect} (--keep-labels {key} prevents that)"))
     };
     result.differences.iter().filter_map(warning).collect()
 }

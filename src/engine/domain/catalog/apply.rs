@@ -107,7 +107,7 @@ impl Catalog {
             Change::EnableRegistry { id } => self.enable_registry(id),
             Change::CreateDevice(input) => self.create_device(at, input, events),
             Change::UpdateDevice(input) => self.update_device_by_operator(input, events),
-            Change::DeleteDevice { id } => self.delete_device(at, id, events),
+            Change::DeleteDevice { id } | Change::PruneDevice { id } => self.delete_device(at, id, events),
             Change::CreateBroker(input) => self.create_broker(at, input, events),
             Change::UpdateBroker(input) => self.update_broker(input, events),
             Change::DeleteBroker { id } => self.delete_broker(id, events),

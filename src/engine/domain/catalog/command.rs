@@ -161,6 +161,8 @@ pub enum Change {
     UpdateDevice(UpdateDevice),
     /// Deletes a device with its credentials, aliases, stored messages and monitoring data.
     DeleteDevice { id: DeviceId },
+    /// As `DeleteDevice`, but records that a fleet file pruned the device. From format 8 on.
+    PruneDevice { id: DeviceId },
     /// Creates a broker.
     CreateBroker(CreateBroker),
     /// Changes fields of a broker.

@@ -43,6 +43,7 @@ pub(super) fn change_to_wire(change: &Change) -> WireChange {
             })
         }
         Change::DeleteDevice { id } => WireChange::DeleteDevice(id.to_string()),
+        Change::PruneDevice { id } => WireChange::PruneDevice(id.to_string()),
         Change::CreateBroker(input) => WireChange::CreateBroker(create_broker_to_wire(input)),
         Change::UpdateBroker(input) => WireChange::UpdateBroker(pb::UpdateBroker {
             id: input.id.to_string(),
@@ -100,6 +101,7 @@ pub(super) fn change_from_wire(change: WireChange) -> Result<Change, WireError> 
             disabled: input.disabled,
         }),
         WireChange::DeleteDevice(id) => Change::DeleteDevice { id: DeviceId::new(id) },
+        WireChange::PruneDevice(id) => Change::PruneDevice { id: DeviceId::new(id) },
         WireChange::CreateBroker(input) => Change::CreateBroker(create_broker_from_wire(input)?),
         WireChange::UpdateBroker(input) => Change::UpdateBroker(UpdateBroker {
             id: BrokerId::new(input.id),

@@ -58,6 +58,7 @@ fn removal_to_wire(removal: &Removal) -> pb::OperationRemoval {
         registry_name: registry.map(|(_, name)| name.to_string()).unwrap_or_default(),
         certificates: removal.certificates.iter().map(|digest| digest.to_vec().into()).collect(),
         passwords: removal.passwords.iter().map(password).collect(),
+        is_pruned_device: removal.is_pruned_device,
     }
 }
 
@@ -78,6 +79,7 @@ fn removal_from_wire(removal: pb::OperationRemoval) -> Result<Removal, WireError
             .then(|| (RegistryId::new(&removal.registry_id), removal.registry_name.as_str().into())),
         certificates: removal.certificates.iter().map(|it| digest(&it[..])).collect::<Result<_, _>>()?,
         passwords: passwords.collect::<Result<_, _>>()?,
+        is_pruned_device: removal.is_pruned_device,
         response: OperationResponse::Empty,
     })
 }
@@ -207,6 +209,7 @@ mod tests {
             let removal = Removal {
                 folder_id: FolderId::new("f"),
                 name: "pump".into(),
+                is_pruned_device: registry.is_some(),
                 registry,
                 certificates: vec![[1; 32]],
                 passwords: vec![RemovedPassword { id: PasswordId::new("p"), hash_digest: [2; 32] }],

@@ -159,6 +159,8 @@ pub struct Removal {
     /// The removed certificates.
     pub certificates: Vec<CertificateDigest>,
     pub passwords: Vec<RemovedPassword>,
+    /// Whether a fleet file pruned the whole device. Before format 8, that was recorded as an explicit deletion.
+    pub is_pruned_device: bool,
     /// See [`OperationResponse::public`].
     pub response: OperationResponse,
 }

@@ -38,6 +38,8 @@ pub struct PutAttributes {
     pub description: Option<SmolStr>,
     /// Replaces all labels.
     pub labels: Option<Labels>,
+    /// The keys of the labels that an existing device keeps, whether present or absent. From format 8 on.
+    pub kept_labels: Vec<SmolStr>,
     /// The original creation time of an imported entity. Defaults to now for a new entity.
     pub created_at: Option<Timestamp>,
     /// Only for registries and brokers. From format 3 on.

@@ -19,6 +19,9 @@ impl Catalog {
         match change {
             Change::DeleteRegistry { id } => whole(Owner::Registry(id.clone())),
             Change::DeleteDevice { id } => whole(Owner::Device(id.clone())),
+            Change::PruneDevice { id } => {
+                whole(Owner::Device(id.clone())).map(|it| Removal { is_pruned_device: true, ..it })
+            }
             Change::DeleteBroker { id } => whole(Owner::Broker(id.clone())),
             Change::DeleteCertificate { owner, fingerprint } => {
                 self.removal_from(owner, |held| held == fingerprint, |_| false)
@@ -65,6 +68,7 @@ impl Catalog {
             passwords: passwords
                 .map(|it| RemovedPassword { id: it.id.clone(), hash_digest: hash_digest(&it.hash) })
                 .collect(),
+            is_pruned_device: false,
             response: OperationResponse::Empty,
         })
     }

@@ -32,6 +32,8 @@ pub struct Revivals {
     pub revived: Vec<(Revived, Timestamp)>,
     /// The certificates that provisioning has recorded as revoked. The caller must leave them out.
     pub revoked: Vec<NewCertificate>,
+    /// Those of `revoked` that a fleet file pruned, as far as the operation history shows.
+    pub pruned: Vec<Fingerprint>,
 }
 
 /// The entity that a put creates or updates.
@@ -64,6 +66,9 @@ impl Catalog {
                 && !last.is_some_and(|(operation, removal)| self.is_teardown(operation, removal))
             {
                 found.revoked.push(certificate.clone());
+                if last.is_some_and(|(operation, removal)| self.is_only_pruned(operation, removal)) {
+                    found.pruned.push(certificate.fingerprint.clone());
+                }
                 continue;
             }
             let at = last.map(|(operation, _)| operation.created_at).or_else(|| {
@@ -93,6 +98,19 @@ impl Catalog {
             found.revived.extend(at.map(|at| (Revived::Password(password.id.clone()), at)));
         }
         found
+    }
+
+    /// Whether a fleet file made this removal, and nobody has explicitly deleted the device since. The earlier
+    /// certificates of a stolen device must not look safe to restore.
+    fn is_only_pruned(&self, operation: &Operation, removal: &Removal) -> bool {
+        let keys = owner_keys(&removal.folder_id, operation.metadata.entity_id(), "", None);
+        let newest_first =
+            keys.into_iter().flat_map(|key| self.index.removals.find(key)).take(REMOVALS_READ_MAX);
+        let mut later = newest_first.take_while(|(it, _)| it.created_at >= operation.created_at);
+        (removal.is_by_prune() || removal.is_pruned_device)
+            && !later.any(|(it, removed)| {
+                matches!(it.metadata, OperationMetadata::DeleteDevice { .. }) && !removed.is_pruned_device
+            })
     }
 
     /// Whether an operation deleted a device whose registry was deleted afterwards. Scripts do this to recreate a

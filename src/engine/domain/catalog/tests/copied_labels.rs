@@ -252,3 +252,31 @@ fn a_copy_from_format_4_stays_a_copy_without_its_binding_once_the_device_has_rec
     fixture.apply(Command::ChangeIdentity(IdentityChange::PutIssuer(Arc::new(unbound)))).unwrap();
     assert_eq!(condition_labels(&fixture.catalog), [None, Some("gold")]);
 }
+
+#[test]
+fn a_kept_copy_stays_a_copy() {
+    let mut fixture = with_authenticator(true);
+    fixture.catalog.enter_format(8);
+    connect(&mut fixture, Some("riga"), false);
+    delete_authenticator(&mut fixture);
+    let mut entry = put::device("meter");
+    entry.attributes.labels = Some(Labels::parse([("site", "riga"), ("tier", "gold")]).unwrap());
+    entry.attributes.kept_labels = vec!["site".into()];
+    fixture.apply(Command::Put(entry.clone())).unwrap();
+    assert_eq!(Some(&fixture.catalog.device(METER).unwrap().labels), entry.attributes.labels.as_ref());
+    assert!(!is_granted(&fixture));
+}
+
+#[test]
+fn a_label_that_changes_after_the_plan_is_kept() {
+    let mut fixture = Fixture::new();
+    apply_file(&mut fixture, &[("owner", "seller")]);
+    let mut entry = put::device("meter");
+    entry.attributes.labels = Some(Labels::parse([("model", "a60")]).unwrap());
+    entry.attributes.kept_labels = vec!["owner".into()];
+    assert!(!fixture.catalog.plan_put(&entry).unwrap().is_unchanged());
+    edit(&mut fixture, "owner", Some("buyer"));
+    fixture.apply(Command::Put(entry)).unwrap();
+    let expected = Labels::parse([("model", "a60"), ("owner", "buyer")]).unwrap();
+    assert_eq!(fixture.catalog.device(METER).unwrap().labels, expected);
+}

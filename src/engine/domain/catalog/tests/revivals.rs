@@ -172,7 +172,7 @@ fn a_revoked_certificate_is_listed_unless_it_is_registered_or_moving() {
     let put = with_id("d1", pump("x", 1));
     make(&mut fixture, put.clone());
     fixture.done(delete_certificate("d1", 1));
-    let revoked = Revivals { revived: Vec::new(), revoked: vec![certificate(1)] };
+    let revoked = Revivals { revoked: vec![certificate(1)], ..Revivals::default() };
     assert_eq!(fixture.catalog.revivals(&put, Timestamp::default(), &[]), revoked);
     fixture.done(add_certificate("d1", 1));
     assert_eq!(fixture.catalog.revivals(&put, fixture.now(), &[]), Revivals::default());
@@ -180,5 +180,6 @@ fn a_revoked_certificate_is_listed_unless_it_is_registered_or_moving() {
     let started_at = fixture.now();
     make(&mut fixture, pruning(put::device("x")));
     assert_eq!(fixture.catalog.revivals(&pump("y", 1), started_at, &[]), Revivals::default());
-    assert_eq!(fixture.catalog.revivals(&pump("y", 1), fixture.now(), &[]), revoked);
+    let pruned = Revivals { pruned: vec![certificate(1).fingerprint], ..revoked };
+    assert_eq!(fixture.catalog.revivals(&pump("y", 1), fixture.now(), &[]), pruned);
 }

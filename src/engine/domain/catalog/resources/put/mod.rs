@@ -4,8 +4,9 @@
 //! dry runs, and an unchanged entity needs no log entry.
 //!
 //! The input is in [`super::put_command`] and the result in [`super::put_result`]. [`credentials`] are planned alike
-//! for all entities, [`authorities`] for registries, and [`plan`] does the rest.
+//! for all entities, [`authorities`] for registries, [`labels`] for devices, and [`plan`] does the rest.
 
 mod authorities;
 mod credentials;
+mod labels;
 mod plan;

@@ -113,7 +113,9 @@ impl Catalog {
             _ => None,
         };
         let ending_copies = match (&entity, &attributes.labels) {
-            (Entity::Device(Some(before), _), Some(labels)) => self.plan_copies(before, labels, &mut found),
+            (Entity::Device(Some(before), after), Some(_)) => {
+                self.plan_copies(before, &after.labels, &attributes.kept_labels, &mut found)
+            }
             _ => Vec::new(),
         };
         let change = match (entity.is_new(), found.is_empty()) {
@@ -246,7 +248,7 @@ impl Catalog {
             device.device_type = wanted;
         }
         let mut description = SmolStr::new(&device.description);
-        attributes.put(
+        attributes.with_kept_labels(before.map(|it| &it.labels))?.put(
             &mut device.name,
             &mut description,
             &mut device.labels,
@@ -267,23 +269,6 @@ impl Catalog {
             device.is_disabled = disabled;
         }
         Ok(Entity::Device(before.cloned(), Arc::new(device)))
-    }
-
-    /// The copies of claims that end. A copy that becomes the operator's label is a difference despite its equal value.
-    fn plan_copies(&self, device: &Device, labels: &Labels, found: &mut Vec<Difference>) -> Vec<SmolStr> {
-        let ending = self.ending_copies(device, labels, |_| true);
-        for key in &ending {
-            if let Some(value) = labels.get(key).filter(|value| self.is_copied_label(device, key, value)) {
-                let (before, after) = (format!("{value} (from a claim)").into(), value.into());
-                found.push(Difference::Entry {
-                    word: "label",
-                    key: key.clone(),
-                    before: Some(before),
-                    after: Some(after),
-                });
-            }
-        }
-        ending
     }
 
     fn plan_broker(
