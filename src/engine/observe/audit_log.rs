@@ -2,10 +2,14 @@
 
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::record_log::RecordLog;
+
+/// How long a record may wait for its fsync, which it shares with the records that follow.
+const SYNC_DELAY: Duration = Duration::from_secs(1);
 
 /// One API call. Contains no secrets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,7 +95,7 @@ impl AuditLog {
     /// # Errors
     /// If the directory or the writer thread cannot be created.
     pub fn open(directory: &Path) -> io::Result<Self> {
-        Self::open_named(directory, "audit log")
+        Self::open_named(directory, "audit log", Some(SYNC_DELAY))
     }
 
     /// The records that a query asks for, oldest first. Blocks on disk.

@@ -85,7 +85,7 @@ impl ConnectionLog {
     /// # Errors
     /// If the directory or the writer thread cannot be created.
     pub fn open(directory: &Path) -> io::Result<Self> {
-        Self::open_named(directory, "connection log")
+        Self::open_named(directory, "connection log", None)
     }
 
     /// The records that a query asks for, oldest first. Blocks on disk.

@@ -69,11 +69,16 @@ enum WriterInput<R> {
 
 impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
     /// Opens the log in a directory for appending, and creates the directory with mode 0700 if necessary. `name`, such
-    /// as `connection log`, appears in error messages and the thread name.
+    /// as `connection log`, appears in error messages and the thread name. With `sync_delay`, the writer fsyncs each
+    /// record within about that time.
     ///
     /// # Errors
     /// If the directory or the writer thread cannot be created.
-    pub fn open_named(directory: &Path, name: &'static str) -> io::Result<Self> {
+    pub fn open_named(
+        directory: &Path,
+        name: &'static str,
+        sync_delay: Option<Duration>,
+    ) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
         let lost = Arc::new(AtomicU64::new(0));
         let (sender, receiver) = sync_channel(WAITING_MAX);
@@ -85,6 +90,9 @@ impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
             reopens: Arc::clone(&reopens),
             file: None,
             unwritten: 0,
+            sync_delay,
+            until_sync: None,
+            is_name_synced: false,
         };
         let thread = thread::Builder::new().name(name.replace(' ', "-"));
         let writer = thread.spawn(move || writer.run(&receiver))?.thread().clone();
@@ -224,6 +232,11 @@ struct RecordWriter {
     file: Option<(BufWriter<File>, u64)>,
     /// Records in the buffer of the file.
     unwritten: u64,
+    sync_delay: Option<Duration>,
+    /// The time until waiting records are fsynced. Each batch takes one [`BATCH_INTERVAL`] off it.
+    until_sync: Option<Duration>,
+    /// Whether the directory entries that lead to the file are durable.
+    is_name_synced: bool,
 }
 
 impl RecordWriter {
@@ -232,15 +245,19 @@ impl RecordWriter {
         let mut fails = false;
         while let Ok(first) = entries.recv() {
             let mut gathered = vec![first];
-            while !gathered.is_empty() {
+            while !gathered.is_empty() || self.until_sync.is_some() {
                 for entry in gathered.drain(..) {
                     if self.reopens.swap(false, Ordering::Relaxed) {
-                        fails = self.note(Self::flush, fails);
+                        fails = self.note(Self::sync, fails);
                         self.file = None;
                     }
                     fails = self.note(|writer| writer.take(entry), fails);
                 }
                 fails = self.note(Self::flush, fails);
+                self.until_sync = self.until_sync.map(|left| left.saturating_sub(BATCH_INTERVAL));
+                if self.until_sync == Some(Duration::ZERO) {
+                    fails = self.note(Self::sync, fails);
+                }
                 // Sending to a parked thread does not wake it.
                 thread::park_timeout(BATCH_INTERVAL);
                 gathered.extend(entries.try_iter().take(WAITING_MAX));
@@ -266,6 +283,19 @@ impl RecordWriter {
         Ok(())
     }
 
+    /// Flushes the file, and fsyncs it if records wait for that.
+    fn sync(&mut self) -> io::Result<()> {
+        let is_needed = self.until_sync.take().is_some();
+        self.flush()?;
+        let Some((file, _)) = self.file.as_ref().filter(|_| is_needed) else { return Ok(()) };
+        file.get_ref().sync_data()?;
+        if !std::mem::replace(&mut self.is_name_synced, true) {
+            File::open(&self.directory)?.sync_all()?;
+            File::open(self.directory.join(".."))?.sync_all()?;
+        }
+        Ok(())
+    }
+
     /// Counts the records lost to an error, and logs it unless the previous write failed too. Returns whether writing
     /// is still failing.
     fn note(&mut self, write: impl FnOnce(&mut Self) -> io::Result<()>, failed_before: bool) -> bool {
@@ -287,12 +317,12 @@ impl RecordWriter {
         line.push(b'\n');
         if self.file.as_ref().is_none_or(|(_, bytes)| *bytes >= FILE_BYTES_MAX) {
             // After the flush, only the current record is unwritten.
-            if let Some((mut full, _)) = self.file.take() {
-                full.flush()?;
-                self.unwritten = 1;
-            }
+            self.sync()?;
+            self.unwritten = 1;
             self.file = Some(self.next_file()?);
+            self.is_name_synced = false;
         }
+        self.until_sync = self.until_sync.or(self.sync_delay);
         let (file, bytes) = self.file.as_mut().expect("it was opened above");
         *bytes += line.len() as u64;
         file.write_all(&line)
@@ -330,7 +360,7 @@ mod tests {
     use super::*;
 
     fn open(directory: &Path) -> RecordLog<String> {
-        RecordLog::open_named(directory, "test log").unwrap()
+        RecordLog::open_named(directory, "test log", Some(Duration::ZERO)).unwrap()
     }
 
     fn read(log: &RecordLog<String>) -> Vec<String> {
