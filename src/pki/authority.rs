@@ -79,8 +79,13 @@ pub fn open_or_create(
                 missing: paths.authority_certificate,
             });
         }
-        // The certificate is written last, so a key without one means that the first start was interrupted.
-        (false, _) => create_authority(&paths)?,
+        // The certificate is written last, so the first start was interrupted, or all certificates were deleted.
+        (false, true) => {
+            let kept = files::keep_unusable_key(&paths.authority_key)?;
+            tracing::warn!(old_key = %kept.display(), "the CA's key has no certificate; generating a new CA");
+            create_authority(&paths)?;
+        }
+        (false, false) => create_authority(&paths)?,
         (true, false) => {
             return Err(ServerPkiError::HalfAuthority {
                 present: paths.authority_certificate,

@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::ServerPkiError;
 
@@ -15,11 +15,32 @@ pub const PUBLIC: u32 = 0o644;
 
 /// Creates the directory (mode 0700) and its parents unless it exists.
 pub fn create_directory(path: &Path) -> Result<(), ServerPkiError> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|error| ServerPkiError::File {
+    if path.is_dir() {
+        return Ok(());
+    }
+    let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
+    created.and_then(|()| sync_directory(&path.join(".."))).map_err(|error| ServerPkiError::File {
         action: "create",
         path: path.to_owned(),
         error,
     })
+}
+
+/// Makes the creation, renaming and removal of a directory's files durable.
+pub fn sync_directory(path: &Path) -> io::Result<()> {
+    fs::File::open(path)?.sync_all()
+}
+
+/// Renames a key that is about to be replaced to `NAME.unusable`, or to a numbered name if that file exists.
+pub fn keep_unusable_key(path: &Path) -> Result<PathBuf, ServerPkiError> {
+    let (mut kept, mut number) = (path.with_extension("key.unusable"), 1);
+    while kept.exists() {
+        number += 1;
+        kept = path.with_extension(format!("key.unusable-{number}"));
+    }
+    let failed = |error| ServerPkiError::File { action: "rename", path: path.to_owned(), error };
+    fs::rename(path, &kept).map_err(failed)?;
+    Ok(kept)
 }
 
 /// Reads a whole file.
@@ -47,5 +68,5 @@ pub fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
     let written = file.write_all(content).and_then(|()| file.sync_all());
     written.and_then(|()| fs::rename(&temporary, path)).inspect_err(|_| drop(fs::remove_file(&temporary)))?;
-    path.parent().map_or(Ok(()), |parent| fs::File::open(parent)?.sync_all())
+    path.parent().map_or(Ok(()), sync_directory)
 }

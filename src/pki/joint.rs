@@ -57,7 +57,7 @@ pub fn has_clients(directory: &Path) -> bool {
 /// Makes the current CA permanent.
 pub fn settle(directory: &Path) -> Result<(), ServerPkiError> {
     let mark = directory.join(MARK);
-    match fs::remove_file(&mark) {
+    match fs::remove_file(&mark).and_then(|()| files::sync_directory(directory)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(ServerPkiError::File { action: "remove", path: mark, error })
         }

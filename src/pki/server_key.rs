@@ -44,12 +44,7 @@ impl ServerKey {
             Ok(key) => return Ok(key),
             Err(error) if path.exists() => {
                 // The key may be intact, for example if it was restored with the wrong owner.
-                let kept = path.with_extension("key.unusable");
-                std::fs::rename(path, &kept).map_err(|error| ServerPkiError::File {
-                    action: "rename",
-                    path: path.to_owned(),
-                    error,
-                })?;
+                let kept = files::keep_unusable_key(path)?;
                 tracing::warn!(
                     %error,
                     old_key = %kept.display(),

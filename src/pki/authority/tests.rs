@@ -144,6 +144,21 @@ fn an_unusable_server_key_is_kept_beside_its_replacement() {
     assert_eq!(fs::read(directory.path().join("server.key.unusable")).unwrap(), b"unusable");
 }
 
+/// Deleting the certificates made the next start overwrite the key of the CA that devices trust.
+#[test]
+fn every_ca_key_that_lost_its_certificates_is_kept() {
+    let directory = tempfile::tempdir().unwrap();
+    open_or_create(directory.path(), &names(&[]), at(0)).unwrap();
+    for kept in ["ca.key.unusable", "ca.key.unusable-2"] {
+        let key = fs::read(directory.path().join("ca.key")).unwrap();
+        for certificate in ["ca.pem", "server.pem"] {
+            fs::remove_file(directory.path().join(certificate)).unwrap();
+        }
+        open_or_create(directory.path(), &names(&[]), at(0)).unwrap();
+        assert_eq!(fs::read(directory.path().join(kept)).unwrap(), key);
+    }
+}
+
 #[test]
 fn a_damaged_server_pair_is_replaced() {
     let directory = tempfile::tempdir().unwrap();
