@@ -20,7 +20,9 @@ use rookery_cli::output::{print_object, terminal, write};
 use rookery_engine::clock;
 use rookery_engine::domain::cluster_time::{EARLIEST_S, OFFSET_MAX_MS, describe_offset};
 use rookery_engine::store::clock_file::SavedClock;
-use rookery_engine::store::{DiskReserve, STORAGE_DIRECTORY, foreign_cluster, pending_compaction_bytes};
+use rookery_engine::store::{
+    DiskReserve, STORAGE_DIRECTORY, foreign_cluster, pending_compaction_bytes, remedies,
+};
 use rustix::process::{Resource, getrlimit};
 
 use crate::config::{self, Config, Sources};
@@ -114,6 +116,7 @@ fn examine(config: &Config) -> Vec<CheckResult> {
         certificate(config),
     ];
     findings.extend(compaction_bytes.err().filter(|_| data_dir.is_dir()).as_ref().map(unreadable_manifest));
+    findings.extend(catalog(data_dir));
     findings.extend(rsa_certificate(config));
     findings.extend(config.notes.iter().map(|note| finding("configuration", CheckStatus::Warning, note)));
     findings.extend(names(config));
@@ -182,6 +185,14 @@ fn is_volume_with_closed_storage(path: &Path, directory: &fs::Metadata) -> bool 
 /// The directory itself, or the nearest one above it that exists.
 fn existing(path: &Path) -> &Path {
     path.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new("."))
+}
+
+/// Reports damage that would prevent the node's next start.
+fn catalog(data_dir: &Path) -> Option<CheckResult> {
+    match data_dir.is_dir().then(|| remedies::catalog_damage(data_dir))? {
+        Ok(damage) => damage.map(|damage| finding("catalog", CheckStatus::Problem, damage)),
+        Err(error) => Some(finding("catalog", CheckStatus::Warning, format!("not checked: {error}"))),
+    }
 }
 
 fn unreadable_manifest(error: &io::Error) -> CheckResult {

@@ -40,9 +40,9 @@ pub fn main(release: &Release) -> ExitCode {
                 Err(error) if arguments.log_only && tracing::enabled!(tracing::Level::ERROR) => {
                     tracing::error!("{error:#}");
                     logging::finish();
-                    ExitCode::FAILURE
+                    exit_code(&error)
                 }
-                Err(error) => complain(&format!("error: {error:#}"), ExitCode::FAILURE),
+                Err(error) => complain(&format!("error: {error:#}"), exit_code(&error)),
             },
             Err(problems) => complain(&problems.to_string(), ExitCode::from(EXIT_CONFIGURATION)),
         },
@@ -55,6 +55,14 @@ pub fn main(release: &Release) -> ExitCode {
             Ok(ExitCode::SUCCESS)
         })),
         _ => report(system().block_on(async { Ok(rookery_cli::run(&command_line, release.formats).await?) })),
+    }
+}
+
+/// A clone of a running node exits like a misconfigured node, so that systemd does not restart it.
+fn exit_code(error: &anyhow::Error) -> ExitCode {
+    match error.downcast_ref() {
+        Some(app::NodeStartError::Storage(error)) if error.is_clone() => ExitCode::from(EXIT_CONFIGURATION),
+        _ => ExitCode::FAILURE,
     }
 }
 
@@ -146,6 +154,7 @@ async fn serve(config: &Config, release: &Release, is_log_only: bool) -> anyhow:
     let recording = OptionFuture::from(guard.as_ref().map(|guard| guard.run(node.status())));
     tokio::select! {
         () = signals.wait() => {}
+        error = node.until_duplicate() => return Err(error.into()),
         (never, _) = join(hang_ups.renew(&node), recording) => match never {},
     }
     signals.exit_on_next_signal(&node);

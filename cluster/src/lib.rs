@@ -54,7 +54,8 @@ pub use interface::barrier::Barrier;
 pub use interface::disk_space::{DiskProbe, DiskReserve, DiskSpace};
 pub use interface::effects::{EffectGuard, Effects};
 pub use interface::error::{
-    AskError, ClusterStartError, CommandOutcome, NodeSnapshotError, ProposeError, UnavailableReason,
+    AskError, ClusterStartError, CommandOutcome, DuplicateNode, NodeSnapshotError, ProposeError,
+    UnavailableReason,
 };
 pub use interface::events::{ClusterEvent, ClusterEventKind, ClusterEvents};
 pub use interface::formats::{Formats, Release};
@@ -76,6 +77,8 @@ pub use node::ClusterNode;
 pub use proposer::Proposer;
 pub use reader::{ReadError, StateReader};
 pub use recovery::recover::{Recovered, unsafe_new_cluster};
+pub use recovery::stopped::{MemberIdentity, StoppedNode};
+pub use storage::files::{create_directory, sync_parent, unused_path};
 pub use storage::identity::check_unlocked;
 pub use storage::ownership::FileOwner;
 pub use storage::paced_writer::PacedWriter;

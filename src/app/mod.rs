@@ -119,7 +119,9 @@ pub enum NodeStartError {
         formats: Formats,
     },
     /// The node is marked to rejoin its cluster, but has no address to join and would found a new one.
-    #[error("this node is marked to rejoin its cluster (rookery node rejoin), so it needs --join")]
+    #[error(
+        "this node is marked to rejoin its cluster (rookery node rejoin), so it needs --join; to keep its data instead, delete the file `rejoin` in the data directory"
+    )]
     RejoinNowhere,
     /// A file operation failed, or a thread cannot be started.
     #[error("{what}: {error}")]
@@ -172,6 +174,7 @@ pub async fn start(
     let data_dir = &config.node.data_dir;
     first_start::rejoin(data_dir, &config.cluster)?;
     first_start::prepare_data_dir(data_dir)?;
+    setup::departure::settle(data_dir).await?;
     let origin = first_start::NodeOrigin::of(config)?;
     // One thread would make an unbatched log entry 20% cheaper, but a slow entry would delay heartbeats and leases.
     let service = Threads::start("service", 2)?;
@@ -255,6 +258,11 @@ impl RunningNode {
     /// The listeners and their bound addresses, in the documented order.
     pub fn listeners(&self) -> &[(&'static str, SocketAddr)] {
         &self.listeners.addresses
+    }
+
+    /// Completes if another process turns out to run as this node. This process must then exit without a drain.
+    pub async fn until_duplicate(&self) -> NodeStartError {
+        self.store.until_duplicate().await.into()
     }
 
     /// Watches the node's status in the cluster.
@@ -388,6 +396,8 @@ fn watch(
     service.spawn(task::essential("memory", Arc::clone(&conditions.sharing).watch_memory()).boxed());
     service.spawn(task::essential("fair shares", Arc::clone(&conditions.sharing).watch_shares()).boxed());
     service.spawn(task::optional("disk warnings", disk::watch(store.status(), store.queues())).boxed());
+    let cleanup = setup::departure::delete_when_confirmed(Arc::clone(store), config.node.data_dir.clone());
+    service.spawn(task::optional("departed data", cleanup).boxed());
     let is_new = !origin.is_member;
     let warnings = foreign_cluster::log_changes(Arc::clone(store), config.clone(), origin);
     service.spawn(task::optional("membership warnings", warnings).boxed());

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+pub use rookery_engine::domain::plain_text::shell_word as quoted;
 use rookery_engine::input::host::hosts;
 
 use super::arguments::ClientArguments;
@@ -120,15 +121,6 @@ fn mqtt_server(arguments: &ClientArguments) -> String {
         _ if is_here || is_known || host.is_empty() => String::new(),
         Ok(IpAddr::V6(address)) => format!(" --server '[{address}]:8883'"),
         _ => format!(" --server {host}:8883"),
-    }
-}
-
-/// Quotes a word for a POSIX shell, if necessary.
-pub fn quoted(word: &str) -> String {
-    let is_plain = |character: char| character.is_ascii_alphanumeric() || "-_./:,=@%+".contains(character);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
     }
 }
 

@@ -1,19 +1,42 @@
 //! `rookery cluster recover` and `rookery node rejoin`: work on a data directory, not on a running server.
 
+use std::env;
 use std::path::Path;
+use std::time::Duration;
 
-use rookery_engine::store::{self, rejoin};
+use rookery_engine::store::{self, MemberIdentity, STORAGE_DIRECTORY, rejoin};
 
+use super::arguments::ClientArguments;
 use super::arguments::cluster::{Confirmed, RecoverArguments};
+use super::commands::CommandContext;
+use super::commands::node_target::DirectoryOwner;
 use super::error::CliError;
-use super::output::note;
+use super::output::{counted, note};
+
+/// How long `node rejoin` waits for an endpoint, whose node is often stopped.
+const ENDPOINT_WAIT: Duration = Duration::from_secs(8);
 
 /// Makes a new cluster out of one node's data directory.
 ///
 /// # Errors
 /// [`CliError`]; either the directory is unchanged, or a retry completes the recovery.
 pub fn run(arguments: &RecoverArguments) -> Result<(), CliError> {
-    let recovered = store::recover(&arguments.from).map_err(|error| CliError::NotDone(error.to_string()))?;
+    let recovered = store::recover(&arguments.from, arguments.accept_data_loss)
+        .map_err(|error| CliError::NotDone(error.to_string()))?;
+    if let Some(loss) = &recovered.loss {
+        note(&format!(
+            "the catalog was damaged, and is kept up to log index {}; dropped {} of its log, with at least {} of the \
+             later entries; the damaged files are in {STORAGE_DIRECTORY}/{}",
+            recovered.last_log_index,
+            counted(loss.bytes, "byte"),
+            loss.entries_min,
+            loss.aside.display()
+        ));
+        note(
+            "warning: later changes are undone, so deleted devices and revoked credentials may work again; compare \
+             with `rookery audit`",
+        );
+    }
     note(&format!(
         "the directory now holds a single-node cluster: cluster {}, node {}, log index {}",
         recovered.cluster_id, recovered.node_id, recovered.last_log_index
@@ -26,6 +49,34 @@ pub fn run(arguments: &RecoverArguments) -> Result<(), CliError> {
     Ok(())
 }
 
+/// The data directory, if it comes from the environment while the command line names an endpoint. The user then
+/// probably means the node at that endpoint.
+pub fn implicit_directory(arguments: &ClientArguments) -> Option<&Path> {
+    let has_flag =
+        |flag: &str| env::args_os().any(|word| word.to_string_lossy().split('=').next() == Some(flag));
+    arguments.data_dir.as_deref().filter(|_| has_flag("--endpoint") && !has_flag("--data-dir"))
+}
+
+/// Compares a data directory with the node at the endpoint, if that node answers.
+///
+/// # Errors
+/// [`CliError::NotDone`] if the directory belongs to another node.
+pub async fn refuse_other_node(context: Option<CommandContext>, data_dir: &Path) -> Result<(), CliError> {
+    let comparison = Box::pin(async {
+        let mut context = context?;
+        let node = context.endpoint_node().await.ok()?;
+        Some((context.owner_of(data_dir, &node).await.ok()?, node.name))
+    });
+    match tokio::time::timeout(ENDPOINT_WAIT, comparison).await {
+        Ok(Some((DirectoryOwner::OtherNode(other), name))) => Err(CliError::NotDone(format!(
+            "--endpoint reaches {name}, but ROOKERY_DATA_DIR ({}) belongs to another node ({other}); nothing was \
+             changed. Name the directory of the node that should rejoin with --data-dir",
+            data_dir.display()
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// Marks a data directory so that the node joins the cluster as a new node on its next start.
 ///
 /// # Errors
@@ -36,13 +87,17 @@ pub fn rejoin(data_dir: Option<&Path>, confirmed: Confirmed) -> Result<(), CliEr
             "--data-dir must name the data directory of the node, on its own machine".to_owned(),
         )
     })?;
-    let place = data_dir.display();
+    // A damaged identity file is one of the reasons to rejoin.
+    let identity = MemberIdentity::of(&data_dir.join(STORAGE_DIRECTORY)).ok().flatten();
+    let place =
+        format!("{}{}", data_dir.display(), identity.map(|it| format!(" ({it})")).unwrap_or_default());
     confirmed.ask(&format!("The node in {place} will replace its state with the cluster's. Continue?"))?;
     rejoin::mark(data_dir).map_err(|error| CliError::File {
         action: "mark",
         path: data_dir.to_owned(),
         error,
     })?;
+    note(&format!("marked the node in {place}"));
     note("restart the node with --join: it will set its data aside and join the cluster as a new node");
     Ok(())
 }

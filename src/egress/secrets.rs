@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
 
 use base64::Engine as _;
@@ -111,7 +111,7 @@ impl KeyRing {
     /// Replaces the key file atomically.
     fn write(&self, keys: &[Key]) -> io::Result<()> {
         let (temporary, directory) = (self.path.with_extension("new"), self.path.with_file_name(""));
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
+        rookery_engine::store::create_directory(&directory)?;
         let mut file =
             OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
         keys.iter().try_for_each(|key| writeln!(file, "{}", *Zeroizing::new(STANDARD.encode(&key[..]))))?;

@@ -25,16 +25,9 @@ pub enum ClusterStartError {
         /// The data directory.
         path: PathBuf,
     },
-    /// The data directory is a copy, and the original node is running.
-    #[error(
-        "node {name} is already running at {address}, and this data directory is a copy of its own; stop that node first, or use `rookery cluster recover` to make the copy a separate cluster"
-    )]
-    AlreadyRunning {
-        /// The node's name in the cluster.
-        name: String,
-        /// The peer address of the original.
-        address: std::net::SocketAddr,
-    },
+    /// Another process runs as this node.
+    #[error(transparent)]
+    Duplicate(#[from] DuplicateNode),
     /// The identity file exists but is invalid.
     #[error("identity file {} is not valid: {rule}", path.display())]
     IdentityInvalid {
@@ -78,7 +71,7 @@ pub enum ClusterStartError {
         reason: String,
     },
     /// The identity file says that this node took part in a cluster, but its log holds no vote: files were removed.
-    #[error("the log in {} is empty although this node has run before; restore the directory or remove the whole data directory to start as a new cluster", path.display())]
+    #[error("the log in {} is empty although this node has run before", path.display())]
     LogMissing {
         /// The directory of the log database.
         path: PathBuf,
@@ -94,7 +87,7 @@ pub enum ClusterStartError {
         found: u64,
     },
     /// The log starts after the newest snapshot, so entries between them are lost.
-    #[error("no snapshot in {} reaches log index {purged_index}, where the log begins; the node cannot use this data directory: start it with an empty one to rejoin the cluster, or restore a backup", path.display())]
+    #[error("no snapshot in {} reaches log index {purged_index}, where the log begins; the node cannot use this data directory", path.display())]
     SnapshotMissing {
         /// The directory of the snapshots.
         path: PathBuf,
@@ -102,7 +95,7 @@ pub enum ClusterStartError {
         purged_index: u64,
     },
     /// The newest snapshot is damaged or of an unknown format.
-    #[error("snapshot {} is not usable: {rule}; move it away only if you accept losing its data", path.display())]
+    #[error("snapshot {} is not usable: {rule}", path.display())]
     SnapshotInvalid {
         /// The snapshot file.
         path: PathBuf,
@@ -123,6 +116,26 @@ pub enum ClusterStartError {
         /// The Raft core's error.
         reason: String,
     },
+}
+
+/// Another process runs as this node, which is called `name`, at the peer address `address`.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum DuplicateNode {
+    /// This process advertises the other's address, so it can never serve with its present settings.
+    #[error(
+        "node {name} is already running at {address}, and this process is a clone with the same data and address; give the clone an empty data directory and its own name and address, or use `rookery cluster recover` to make it a separate cluster"
+    )]
+    Cloned { name: String, address: String },
+    /// This process has a new address, and can start once the other has stopped.
+    #[error(
+        "node {name} is already running at {address}, and this data directory is a copy of its own; stop that node first, or use `rookery cluster recover` to make the copy a separate cluster"
+    )]
+    Moved { name: String, address: String },
+    /// The other process has moved the node to a new address. This process can start once the other has stopped.
+    #[error(
+        "node {name} is already running at {address}, where a copy of this data directory has taken its place; stop the copy and start this node again, or disable this node if the move was intended"
+    )]
+    Replaced { name: String, address: String },
 }
 
 /// Why a command was not confirmed.

@@ -49,7 +49,7 @@ pub(crate) async fn run(router: Router, mut me: RaftMember, keeps_name: bool, wa
     }
 }
 
-fn announcement(node_id: u64, me: &RaftMember) -> Change {
+pub(super) fn announcement(node_id: u64, me: &RaftMember) -> Change {
     let RaftMember { name, address, never_votes } = me.clone();
     Change::SetAddress(SetAddress { node_id, name, address, never_votes })
 }

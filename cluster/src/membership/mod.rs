@@ -7,13 +7,14 @@
 //! On a member, [`service`] forwards change requests to the leader, which checks the [`rules`] and performs them
 //! ([`change`], [`transfer`]). The [`controller`] makes the automatic changes. [`address_discovery`] finds members
 //! after all addresses have changed, and [`foreign_clusters`] detects `join` addresses that belong to another cluster.
-//! A copy of a data directory does not start while its [`original`] runs.
+//! A copy of a data directory does not start while its [`original`] runs, or else [`duplicate_watch`] ends it.
 
 mod address_discovery;
 mod bootstrap;
 mod change;
 mod controller;
 mod dial;
+mod duplicate_watch;
 pub mod foreign_clusters;
 mod introduction;
 mod obtain;
@@ -101,7 +102,7 @@ impl MembershipModule {
             },
         );
         let release = context.release.clone();
-        let router = Router::new(Arc::new(Changer::new(context)));
+        let router = Router::new(Arc::new(Changer::new(context)), introducer.me().instance.clone().into());
         introducer.set_host(Arc::new(router.clone()));
         let PeerSettings { expect_voters, voters, never_votes, .. } = *settings;
         let voters_wanted = rules::voters_wanted(expect_voters, voters);

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use rookery_proto::rookery::cluster::v1::change_request::Change;
 use rookery_proto::rookery::cluster::v1::membership_client::MembershipClient;
 use rookery_proto::rookery::cluster::v1::membership_server::{Membership, MembershipServer};
 use rookery_proto::rookery::cluster::v1::{
-    ChangeRequest, ChangeResponse, JoinRequest, JoinResponse, TakeOverRequest, TakeOverResponse,
+    ChangeRequest, ChangeResponse, IdentifyRequest, IdentifyResponse, JoinRequest, JoinResponse,
+    LocateRequest, LocateResponse, TakeOverRequest, TakeOverResponse,
 };
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
@@ -29,11 +31,13 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(25);
 #[derive(Clone)]
 pub(crate) struct Router {
     changer: Arc<Changer>,
+    /// The random ID of this process.
+    pub(super) instance: Bytes,
 }
 
 impl Router {
-    pub(crate) fn new(changer: Arc<Changer>) -> Router {
-        Router { changer }
+    pub(crate) fn new(changer: Arc<Changer>, instance: Bytes) -> Router {
+        Router { changer, instance }
     }
 
     pub(crate) fn changer(&self) -> &Arc<Changer> {
@@ -142,6 +146,18 @@ impl Membership for Router {
             return Err(Status::permission_denied("a node may only change its own address"));
         }
         self.route(request).await.map(Response::new)
+    }
+
+    async fn identify(
+        &self,
+        request: Request<IdentifyRequest>,
+    ) -> Result<Response<IdentifyResponse>, Status> {
+        authenticated(&request)?;
+        Ok(Response::new(IdentifyResponse { instance: self.instance.clone() }))
+    }
+
+    async fn locate(&self, request: Request<LocateRequest>) -> Result<Response<LocateResponse>, Status> {
+        self.changer.locate(authenticated(&request)?).await.map(Response::new)
     }
 
     async fn take_over(

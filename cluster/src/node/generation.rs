@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use openraft::ServerState;
+use openraft::{ServerState, StoredMembership};
 use tokio::sync::watch;
 
 use crate::consensus::config::config;
@@ -127,13 +127,16 @@ async fn begin(
     log: &LogStore,
     number: u64,
 ) -> Result<NodeTasks, ClusterStartError> {
-    let members = raft.with_raft_state(|state| state.membership_state.effective().membership().clone());
+    let members = raft.with_raft_state(|state| {
+        let effective = state.membership_state.effective();
+        StoredMembership::new(*effective.log_id(), effective.membership().clone())
+    });
     let members = members.await.map_err(raft_error)?;
-    // No call reaches another member before `attach` has published the addresses.
-    if let (Some(membership), Some(credentials)) = (&shared.membership, &shared.local_member().credentials) {
-        membership.refuse_copy(credentials.identity(), &members).await?;
+    // Only these probes reach another member before `attach` has published the addresses.
+    if let Some(membership) = &shared.membership {
+        membership.refuse_copy(&members).await?;
     }
-    let voters: BTreeSet<u64> = members.voter_ids().collect();
+    let voters: BTreeSet<u64> = members.membership().voter_ids().collect();
     shared.attach(raft, number);
     let is_only_voter = voters == BTreeSet::from([shared.local_member().node_id]);
     if is_only_voter {

@@ -35,7 +35,7 @@ use zeroize::Zeroizing;
 
 use crate::interface::barrier::Barrier;
 use crate::interface::effects::Effects;
-use crate::interface::error::{AskError, ClusterStartError, NodeSnapshotError, ProposeError};
+use crate::interface::error::{AskError, ClusterStartError, DuplicateNode, NodeSnapshotError, ProposeError};
 use crate::interface::events::ClusterEvents;
 use crate::interface::health::DiskHealth;
 use crate::interface::lease::Lease;
@@ -153,6 +153,19 @@ impl<R: Replica> ClusterNode<R> {
     #[must_use]
     pub fn is_removed(&self) -> bool {
         self.shared.machine.applied().is_removed()
+    }
+
+    /// Whether this node has applied the removal of another node.
+    #[must_use]
+    pub fn has_removed(&self, node_id: u64) -> bool {
+        self.shared.machine.nodes().is_removed(node_id)
+    }
+
+    /// Completes if another process turns out to run as this node. This process must then exit without a drain.
+    pub async fn until_duplicate(&self) -> DuplicateNode {
+        let mut duplicate = self.shared.duplicate.subscribe();
+        let found = duplicate.wait_for(Option::is_some).await.ok().and_then(|found| found.clone());
+        found.expect("the sender lives as long as the node")
     }
 
     /// A handle for waiting until an entry is in effect on all serving nodes.

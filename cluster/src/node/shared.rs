@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use crate::consensus::ElectionContext;
 use crate::consensus::leader_contact::lost_quorum;
 use crate::entries::raft::{Metrics, Raft};
-use crate::interface::error::ClusterStartError;
+use crate::interface::error::{ClusterStartError, DuplicateNode};
 use crate::interface::options::{NodeOptions, PeerSettings};
 use crate::interface::peer::PeerService;
 use crate::interface::replica::AnyResponse;
@@ -63,6 +63,8 @@ pub(crate) struct SharedNode {
     pub(crate) elections: ElectionContext,
     pub(crate) liveness: LivenessControl,
     pub(crate) view: NodeView,
+    /// Set if another process turns out to run as this node.
+    pub(crate) duplicate: watch::Sender<Option<DuplicateNode>>,
 }
 
 impl SharedNode {

@@ -133,6 +133,7 @@ fn assemble(
         },
         liveness: LivenessControl::new(applied, lease, options.release.clone()),
         view,
+        duplicate: watch::channel(None).0,
         local_member,
         channels,
         options,

@@ -133,8 +133,17 @@ pub(crate) async fn start(
     }
     if let Some(membership) = &shared.membership {
         tasks.spawn(task::essential("membership", membership.controller()).boxed());
+        let watching = report_duplicate(Arc::clone(shared), raft.clone());
+        tasks.spawn(task::optional("search for duplicates", watching).boxed());
     }
     Ok(NodeTasks { tasks, liveness: shared.liveness.clone(), _leases: leases })
+}
+
+/// Tells the application if another process runs as this node.
+async fn report_duplicate(shared: Arc<SharedNode>, raft: Raft) {
+    let Some(membership) = &shared.membership else { return };
+    let duplicate = Box::pin(membership.watch_duplicates(&raft, &shared.elections)).await;
+    shared.duplicate.send_replace(Some(duplicate));
 }
 
 /// Reports to `liveness` which members this node has no working link to.

@@ -6,7 +6,6 @@
 
 use std::fs;
 use std::io::{self, BufRead, Read};
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -211,9 +210,6 @@ fn create_member_directory(
     let covered = covered.ok_or_else(|| invalid("it must cover at least one log entry".to_owned()))?;
     let members = header.membership.iter().flat_map(|membership| &membership.peers);
     let node_id = members.map(|peer| peer.node_id).min().unwrap_or(FOUNDER_NODE_ID);
-    // The directory will hold password hashes and stored messages.
-    let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
-    made.map_err(io_error("create", directory))?;
     let data_dir = DataDir::lock(directory)?;
     let guard = DiskGuard::new(Arc::new(StatvfsProbe), directory, None)
         .map_err(io_error("measure free space of", directory))?;

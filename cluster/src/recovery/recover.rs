@@ -6,7 +6,7 @@
 //! again with an empty data directory.
 //!
 //! An interrupted recovery must be repeated before the node can start; `recover.json` stores the plan. The files are
-//! rewritten in this order: snapshot, log, certificates, identity.
+//! rewritten in this order: damaged files (only in [`salvage_new_cluster`]), snapshot, log, certificates, identity.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -20,10 +20,12 @@ use serde::{Deserialize, Serialize};
 use crate::entries::command::{AdmitNode, CommandBatch, RemoveNode, SystemChange, SystemCommand};
 use crate::entries::nodes::Nodes;
 use crate::entries::raft::{Entry, LogId, LogPayload, Membership, RaftMember, Vote};
+use crate::entries::record::stored_membership;
 use crate::interface::disk_space::StatvfsProbe;
 use crate::interface::error::ClusterStartError;
 use crate::interface::replica::SnapshotView;
 use crate::pki::{PeerCredentials, PeerIdentity};
+use crate::recovery::damage::{self, CatalogLoss};
 use crate::storage::credentials;
 use crate::storage::disk::DiskGuard;
 use crate::storage::files::{io_error, sync_parent, write_atomically};
@@ -47,6 +49,8 @@ pub struct Recovered {
     pub removed: Vec<u64>,
     /// The last log entry that was kept.
     pub last_log_index: u64,
+    /// What was dropped, if files were damaged.
+    pub loss: Option<CatalogLoss>,
 }
 
 /// Makes a stopped node the only member of a new cluster. The node can then be started as usual, and has all the data
@@ -58,6 +62,23 @@ pub struct Recovered {
 /// # Errors
 /// If the directory is locked, belongs to no cluster, or has damaged files. Repeat the call after an error.
 pub fn unsafe_new_cluster(data_dir: &Path, owner: FileOwner) -> Result<Recovered, ClusterStartError> {
+    recover(data_dir, owner, Plan::make)
+}
+
+/// Like [`unsafe_new_cluster`], but keeps a damaged log up to its first damaged record, and falls back from a damaged
+/// snapshot to the previous one. **All later changes are lost.** The damaged files are set aside.
+///
+/// # Errors
+/// If the directory is locked, or nothing in it is intact. Repeat the call after an error.
+pub fn salvage_new_cluster(data_dir: &Path, owner: FileOwner) -> Result<Recovered, ClusterStartError> {
+    recover(data_dir, owner, Plan::make_despite_damage)
+}
+
+fn recover(
+    data_dir: &Path,
+    owner: FileOwner,
+    make_plan: impl FnOnce(&Path, &NodeIdentity, &Arc<DiskGuard>) -> Result<Plan, ClusterStartError>,
+) -> Result<Recovered, ClusterStartError> {
     let data_dir = DataDir::lock(data_dir)?;
     let Some(former) = data_dir.read_identity()? else {
         return Err(ClusterStartError::NothingToRecover { path: data_dir.path.clone() });
@@ -67,7 +88,7 @@ pub fn unsafe_new_cluster(data_dir: &Path, owner: FileOwner) -> Result<Recovered
     let guard = Arc::new(guard);
     let plan = match Plan::load(&data_dir.path)? {
         Some(plan) => plan,
-        None => Plan::make(&data_dir.path, &former, &guard)?,
+        None => make_plan(&data_dir.path, &former, &guard)?,
     };
     tracing::warn!(
         former_cluster_id = plan.former_cluster_id,
@@ -75,6 +96,10 @@ pub fn unsafe_new_cluster(data_dir: &Path, owner: FileOwner) -> Result<Recovered
         node_id = plan.node_id,
         "this node becomes a new cluster; changes that only the other nodes had are lost"
     );
+    if let Some(loss) = &plan.loss {
+        loss.exchange_files(&data_dir.path)
+            .map_err(io_error("replace the damaged files in", &data_dir.path))?;
+    }
     plan.rewrite_snapshot(&data_dir.path, former.node_id, &guard)?;
     plan.extend_log(&data_dir.path)?;
     plan.take_identity(&data_dir, &former)?;
@@ -87,6 +112,7 @@ pub fn unsafe_new_cluster(data_dir: &Path, owner: FileOwner) -> Result<Recovered
         node_id: plan.node_id,
         removed: plan.removed,
         last_log_index: plan.last_log_index,
+        loss: plan.loss,
     })
 }
 
@@ -108,10 +134,14 @@ struct Plan {
     former_cluster_id: String,
     node_id: u64,
     request_id: Vec<u8>,
+    /// Admissions that use up Raft IDs, if the log ends before this node's own admission.
+    #[serde(default)]
+    skipped_requests: Vec<Vec<u8>>,
     removed: Vec<u64>,
     name: String,
     address: String,
     last_log_index: u64,
+    loss: Option<CatalogLoss>,
 }
 
 impl Plan {
@@ -133,17 +163,58 @@ impl Plan {
     ) -> Result<Plan, ClusterStartError> {
         let (_, snapshot) =
             SnapshotStore::open(data_dir, &former.cluster_id, former.node_id, Arc::clone(guard))?;
-        let covered = snapshot.as_ref().and_then(|snapshot| snapshot.header.last_log_id).map(LogId::from);
-        let log = OfflineLog::open(&data_dir.join("log"), covered.as_ref())?;
-        let known = Known::read(data_dir, &log, snapshot.as_ref())?;
+        Plan::save_new(
+            data_dir,
+            former,
+            &Known::open(data_dir, &data_dir.join("log"), snapshot.as_ref())?,
+            None,
+        )
+    }
+
+    fn make_despite_damage(
+        data_dir: &Path,
+        former: &NodeIdentity,
+        guard: &Arc<DiskGuard>,
+    ) -> Result<Plan, ClusterStartError> {
+        if damage::find(data_dir).map_err(io_error("check the catalog in", data_dir))?.is_none() {
+            return Plan::make(data_dir, former, guard);
+        }
+        let plan = CatalogLoss::stage(data_dir).and_then(|(loss, snapshot)| {
+            // The previous snapshot may date from before an earlier recovery.
+            let mut former = former.clone();
+            if let Some(snapshot) = &snapshot {
+                former.cluster_id.clone_from(&snapshot.header.cluster_id);
+            }
+            let known = Known::open(data_dir, &CatalogLoss::staged_log(data_dir), snapshot.as_ref())?;
+            Plan::save_new(data_dir, &former, &known, Some(loss))
+        });
+        if plan.is_err() && !is_unfinished(data_dir) {
+            let _next_attempt_does_it = CatalogLoss::discard_staged(data_dir);
+        }
+        plan
+    }
+
+    fn save_new(
+        data_dir: &Path,
+        former: &NodeIdentity,
+        known: &Known,
+        loss: Option<CatalogLoss>,
+    ) -> Result<Plan, ClusterStartError> {
         let Some(last_log_index) = known.last_index else {
             return Err(ClusterStartError::NothingToRecover { path: data_dir.to_owned() });
         };
-        let request_id = new_request_id();
-        let mut nodes = known.nodes.clone();
-        nodes.apply(last_log_index + 1, &admit(&request_id, ""));
-        let node_id = nodes.admitted(&request_id).expect("it was admitted one line before");
-        let mut removed: Vec<u64> = known.nodes.all().chain(known.peers.keys().copied()).collect();
+        let (mut nodes, mut skipped_requests) = (known.nodes.clone(), Vec::new());
+        let (request_id, node_id) = loop {
+            let request_id = new_request_id();
+            nodes.apply(last_log_index + 1, &admit(&request_id, ""));
+            let node_id = nodes.admitted(&request_id).expect("it was admitted one line before");
+            if node_id > former.node_id {
+                break (request_id, node_id);
+            }
+            skipped_requests.push(request_id);
+        };
+        let mut removed: Vec<u64> =
+            nodes.all().filter(|old| *old != node_id).chain(known.peers.keys().copied()).collect();
         removed.push(former.node_id);
         removed.sort_unstable();
         removed.dedup();
@@ -153,10 +224,12 @@ impl Plan {
             former_cluster_id: former.cluster_id.clone(),
             node_id,
             request_id,
+            skipped_requests,
             removed,
             name: own.name,
             address: own.address,
             last_log_index,
+            loss,
         };
         let path = recovery_plan_path(data_dir);
         let bytes = serde_json::to_vec_pretty(&plan).expect("a plan is valid JSON");
@@ -204,7 +277,9 @@ impl Plan {
         };
         let peer = RaftMember { name: self.name.clone(), address: self.address.clone(), never_votes: false };
         let alone = Membership::new(vec![[self.node_id].into()], BTreeMap::from([(self.node_id, peer)]));
-        let mut payloads = vec![system(admit(&self.request_id, &self.name))];
+        let mut payloads: Vec<_> =
+            self.skipped_requests.iter().map(|request| system(admit(request, ""))).collect();
+        payloads.push(system(admit(&self.request_id, &self.name)));
         payloads.extend(self.removed.iter().map(|node_id| system(remove(*node_id))));
         payloads.push(EntryPayload::Membership(alone));
         let entries: Vec<Entry> = (self.last_log_index + 1..)
@@ -236,13 +311,25 @@ impl Plan {
 }
 
 /// The old cluster's nodes, according to the snapshot and the log.
-struct Known {
-    nodes: Nodes,
-    peers: BTreeMap<u64, RaftMember>,
+pub(super) struct Known {
+    pub(super) nodes: Nodes,
+    /// The present and former members.
+    pub(super) peers: BTreeMap<u64, RaftMember>,
+    /// The latest membership.
+    pub(super) membership: Membership,
     last_index: Option<u64>,
 }
 
 impl Known {
+    pub(super) fn open(
+        data_dir: &Path,
+        log: &Path,
+        snapshot: Option<&Verified>,
+    ) -> Result<Known, ClusterStartError> {
+        let covered = snapshot.and_then(|snapshot| snapshot.header.last_log_id).map(LogId::from);
+        Known::read(data_dir, &OfflineLog::open(log, covered.as_ref())?, snapshot)
+    }
+
     fn read(
         data_dir: &Path,
         log: &OfflineLog,
@@ -260,6 +347,10 @@ impl Known {
                 .map(Nodes::from_record)
                 .unwrap_or_default(),
             peers: BTreeMap::new(),
+            membership: header
+                .and_then(|header| stored_membership(header).ok())
+                .map(|stored| stored.membership().clone())
+                .unwrap_or_default(),
             last_index: log.last().map(|id| id.index).max(covered),
         };
         let listed = header.and_then(|header| header.membership.as_ref());
@@ -282,6 +373,7 @@ impl Known {
             // Accumulate, so that members of earlier configurations are included.
             EntryPayload::Membership(membership) => {
                 self.peers.extend(membership.nodes().map(|(node_id, peer)| (*node_id, peer.clone())));
+                self.membership = membership.clone();
             }
         }
     }

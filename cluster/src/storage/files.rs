@@ -1,8 +1,9 @@
 //! File helpers: crash-safe writes, and errors that include the file's path.
 
 use std::fmt::Display;
-use std::fs::File;
+use std::fs::{DirBuilder, File};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
@@ -20,10 +21,47 @@ pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Makes the directory entry of `path` durable.
-pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
+///
+/// # Errors
+/// If the parent cannot be opened or synced.
+pub fn sync_parent(path: &Path) -> io::Result<()> {
     match path.parent() {
-        Some(parent) => File::open(parent)?.sync_all(),
+        Some(parent) => File::open(Path::new(".").join(parent))?.sync_all(),
         None => Ok(()),
+    }
+}
+
+/// Durably creates a directory and its missing parents, with mode 0700.
+///
+/// # Errors
+/// If a directory cannot be created or synced.
+pub fn create_directory(path: &Path) -> io::Result<()> {
+    let is_missing = |place: &&Path| !place.as_os_str().is_empty() && !place.exists();
+    let missing: Vec<&Path> = path.ancestors().take_while(is_missing).collect();
+    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    missing.into_iter().try_for_each(|created| match sync_parent(created) {
+        // The parent of a data directory may be unreadable, or on a file system that cannot sync directories.
+        Err(error)
+            if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidInput) =>
+        {
+            Ok(())
+        }
+        synced => synced,
+    })
+}
+
+/// The first of `<stem>-1`, `<stem>-2` and so on that does not exist in `directory`.
+///
+/// # Errors
+/// If the directory cannot be searched.
+pub fn unused_path(directory: &Path, stem: &str) -> io::Result<PathBuf> {
+    let mut number = 1_u64;
+    loop {
+        let path = directory.join(format!("{stem}-{number}"));
+        if !path.try_exists()? {
+            return Ok(path);
+        }
+        number += 1;
     }
 }
 

@@ -4,8 +4,7 @@
 //! ID belongs to the directory, not to the node's name, so a node with an empty directory is a new node. A node that
 //! kept its ID but lost its vote could vote twice and elect two leaders.
 
-use std::fs::{DirBuilder, File, OpenOptions};
-use std::os::unix::fs::DirBuilderExt;
+use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
@@ -17,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::entries::nodes::FOUNDER_NODE_ID;
 use crate::interface::error::ClusterStartError;
 use crate::pki::PeerIdentity;
-use crate::storage::files::{io_error, write_atomically};
+use crate::storage::files::{create_directory, io_error, write_atomically};
 
 /// The format of a directory that every release can open.
 const FIRST_IDENTITY_FORMAT: u32 = 1;
@@ -147,7 +146,7 @@ impl Drop for DataDir {
 impl DataDir {
     /// Locks the directory, creating it with mode 0700 if it is missing.
     pub(crate) fn lock(path: &Path) -> Result<DataDir, ClusterStartError> {
-        DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(io_error("create", path))?;
+        create_directory(path).map_err(io_error("create", path))?;
         let lock_path = path.join("lock");
         let file = OpenOptions::new()
             .create(true)

@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown};
+use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::Path;
 
 /// A user and a group.
@@ -83,7 +83,7 @@ impl FileOwner {
         if let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             self.make_directory(parent)?;
         }
-        fs::DirBuilder::new().mode(0o700).create(path)?;
+        super::files::create_directory(path)?;
         self.take(path)
     }
 }

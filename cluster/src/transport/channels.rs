@@ -146,6 +146,16 @@ impl Channels {
         Ok(lazy_channel(self.target(&self.inner.state.lock(), node_id)?))
     }
 
+    /// A dedicated channel to a node at exactly this address. It works before the members' addresses are set.
+    ///
+    /// # Errors
+    /// [`ChannelError::NoIdentity`].
+    pub(crate) fn channel_at(&self, node_id: u64, address: &str) -> Result<Channel, ChannelError> {
+        let tls = self.inner.state.lock().tls.clone().ok_or(ChannelError::NoIdentity)?;
+        let (address, name) = (address.to_owned(), server_name(node_id));
+        Ok(lazy_channel(DialTarget { address, elsewhere: None, name, tls, source: self.inner.source }))
+    }
+
     fn target(&self, state: &State, node_id: u64) -> Result<DialTarget, ChannelError> {
         let tls = state.tls.clone().ok_or(ChannelError::NoIdentity)?;
         let known = state.addresses.get(&node_id).ok_or(ChannelError::UnknownNode(node_id))?;

@@ -623,6 +623,71 @@ impl ::prost::Name for TakeOverResponse {
         "type.googleapis.com/rookery.cluster.v1.TakeOverResponse".into()
     }
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IdentifyRequest {}
+impl ::prost::Name for IdentifyRequest {
+    const NAME: &'static str = "IdentifyRequest";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.IdentifyRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.IdentifyRequest".into()
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IdentifyResponse {
+    /// The random ID of the responding process.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub instance: ::prost::bytes::Bytes,
+}
+impl ::prost::Name for IdentifyResponse {
+    const NAME: &'static str = "IdentifyResponse";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.IdentifyResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.IdentifyResponse".into()
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LocateRequest {}
+impl ::prost::Name for LocateRequest {
+    const NAME: &'static str = "LocateRequest";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.LocateRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.LocateRequest".into()
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LocateResponse {
+    /// The caller's address in the receiver's membership.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// The log index of that membership.
+    #[prost(uint64, tag = "2")]
+    pub membership_index: u64,
+    /// The process that answers there as the caller's node. Absent if none does, and empty if the process lacks Identify.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub instance: ::core::option::Option<::prost::bytes::Bytes>,
+    /// Whether a process of the caller's node has an epoch, and so may hold a lease.
+    #[prost(bool, tag = "4")]
+    pub registered: bool,
+}
+impl ::prost::Name for LocateResponse {
+    const NAME: &'static str = "LocateResponse";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.LocateResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.LocateResponse".into()
+    }
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HelloRequest {
     #[prost(string, tag = "1")]
@@ -1606,6 +1671,53 @@ pub mod membership_client {
                 .insert(GrpcMethod::new("rookery.cluster.v1.Membership", "TakeOver"));
             self.inner.unary(req, path, codec).await
         }
+        /// Tells which process answers. Copies of a data directory have the same certificate, but different instance IDs.
+        pub async fn identify(
+            &mut self,
+            request: impl tonic::IntoRequest<super::IdentifyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::IdentifyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.cluster.v1.Membership/Identify",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.cluster.v1.Membership", "Identify"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Asks the receiver to call Identify at the caller's recorded address.
+        pub async fn locate(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LocateRequest>,
+        ) -> std::result::Result<tonic::Response<super::LocateResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.cluster.v1.Membership/Locate",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.cluster.v1.Membership", "Locate"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 pub mod membership_server {
@@ -1630,6 +1742,20 @@ pub mod membership_server {
     > {
         crate::server::UnaryCodec::new()
     }
+    #[inline(never)]
+    fn identify_codec() -> crate::server::UnaryCodec<
+        super::IdentifyRequest,
+        super::IdentifyResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn locate_codec() -> crate::server::UnaryCodec<
+        super::LocateRequest,
+        super::LocateResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Membership changes and leadership transfer.
     pub trait Membership: Send + Sync + 'static {
         /// Forwards a change to the leader, which alone can make it.
@@ -1645,6 +1771,20 @@ pub mod membership_server {
             request: Request<super::TakeOverRequest>,
         ) -> impl Future<
             Output = Result<Response<super::TakeOverResponse>, Status>,
+        > + Send;
+        /// Tells which process answers. Copies of a data directory have the same certificate, but different instance IDs.
+        fn identify(
+            &self,
+            request: Request<super::IdentifyRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::IdentifyResponse>, Status>,
+        > + Send;
+        /// Asks the receiver to call Identify at the caller's recorded address.
+        fn locate(
+            &self,
+            request: Request<super::LocateRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::LocateResponse>, Status>,
         > + Send;
     }
     pub struct MembershipServer<T> {
@@ -1704,6 +1844,18 @@ pub mod membership_server {
                     call.unary(
                         take_over_codec(),
                         |it, request| async move { it.take_over(request).await },
+                    )
+                }
+                "/rookery.cluster.v1.Membership/Identify" => {
+                    call.unary(
+                        identify_codec(),
+                        |it, request| async move { it.identify(request).await },
+                    )
+                }
+                "/rookery.cluster.v1.Membership/Locate" => {
+                    call.unary(
+                        locate_codec(),
+                        |it, request| async move { it.locate(request).await },
                     )
                 }
                 _ => unknown_method(),

@@ -1,6 +1,6 @@
 //! Creates the data directory, the certificates and the admin token on a node's first start.
 
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -13,7 +13,7 @@ use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::input::host::hosts;
 use rookery_engine::net::server_keys::ServerKeys;
 use rookery_engine::store::{
-    CatalogHandle, Lease, STORAGE_DIRECTORY, Store, StoreError, departure, fresh_id, rejoin,
+    CatalogHandle, Lease, STORAGE_DIRECTORY, Store, StoreError, create_directory, fresh_id, rejoin,
 };
 
 use super::preflight;
@@ -57,19 +57,12 @@ pub fn rejoin(data_dir: &Path, cluster: &Cluster) -> Result<(), NodeStartError> 
     Ok(())
 }
 
-/// Empties the storage of a node that has left its cluster, and creates the data and storage directories with mode
-/// 0700. The storage holds credential hashes and stored messages, so it stays private even if the operator has made the
-/// data directory accessible to other users.
+/// Creates the data and storage directories with mode 0700. The storage holds credential hashes and stored messages, so
+/// it stays private even if the operator has made the data directory accessible to other users.
 pub fn prepare_data_dir(path: &Path) -> Result<(), NodeStartError> {
     let storage = path.join(STORAGE_DIRECTORY);
     let create = || {
-        if departure::clean(path)? {
-            tracing::info!(
-                target: LOG_TARGET,
-                "this node has left its cluster: its storage was emptied, and it joins as a new node"
-            );
-        }
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&storage)?;
+        create_directory(&storage)?;
         fs::set_permissions(&storage, fs::Permissions::from_mode(0o700))
     };
     create().map_err(|error| data_dir_error(path, error))

@@ -2,6 +2,7 @@
 
 pub mod anonymous;
 pub mod certificates;
+pub mod departure;
 pub mod descriptors;
 pub mod first_start;
 pub mod peers;

@@ -13,7 +13,8 @@ use crate::pki;
 /// directory reports the lock. A generated certificate is left for later, because loading it may write files.
 pub fn check(config: &Config, origin: &NodeOrigin) -> Result<(), NodeStartError> {
     if origin.is_member {
-        store::check_unlocked(&config.node.data_dir.join(STORAGE_DIRECTORY)).map_err(OpenError::from)?;
+        let storage = config.node.data_dir.join(STORAGE_DIRECTORY);
+        store::check_unlocked(&storage).map_err(|error| OpenError::with_remedy(error, &storage))?;
     }
     if let Some((certificate, key)) = &config.security.tls {
         pki::load(certificate, key)?;

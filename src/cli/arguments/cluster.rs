@@ -85,6 +85,9 @@ pub struct RecoverArguments {
     /// Confirm that the old cluster is gone, and accept losing data that only its other nodes had
     #[arg(long, required = true)]
     pub unsafe_new_cluster: bool,
+    /// If the catalog is damaged, keep it up to the damage and lose all later changes
+    #[arg(long)]
+    pub accept_data_loss: bool,
     /// Data directory of the surviving node
     #[arg(long, value_name = "DIR")]
     pub from: PathBuf,
@@ -190,6 +193,20 @@ pub enum NodeCommand {
         #[arg(long)]
         node: Option<String>,
     },
+}
+
+impl NodeCommand {
+    /// The node names or IDs that the user has given.
+    pub fn selectors(&self) -> &[String] {
+        match self {
+            Self::Status(node) | Self::Drain { node, .. } | Self::Undrain(node) | Self::Snapshot(node) => {
+                node.node.as_slice()
+            }
+            Self::LogLevel { node, .. } => node.as_slice(),
+            Self::Evacuate(arguments) => &arguments.nodes,
+            Self::Leave { .. } | Self::Rejoin(_) => &[],
+        }
+    }
 }
 
 /// List, inspect and disconnect MQTT clients

@@ -72,6 +72,13 @@ impl CommandContext {
             ClusterCommand::TransferLeader { node } => {
                 let request = json!({ "node": node.as_deref().unwrap_or_default() });
                 let answer = self.client.call(CLUSTER, "TransferLeadership", request).await?;
+                if node.as_deref() == Some("") {
+                    let facts = Value::facts(&answer, self.format.spelling())?;
+                    note(&format!(
+                        "warning: the node argument is empty, so the cluster chose {}",
+                        facts.text("leader")
+                    ));
+                }
                 print_facts(self.format, &answer)
             }
             ClusterCommand::SetLease { lease_ms } => {
@@ -124,12 +131,19 @@ impl CommandContext {
     }
 
     pub async fn node(&mut self, command: &NodeCommand, data_dir: Option<&Path>) -> Result<(), CliError> {
+        if command.selectors().iter().any(String::is_empty) {
+            self.warn_of_empty_node().await;
+        }
         match command {
             NodeCommand::Status(node) => self.node_call("GetStatus", node).await,
             NodeCommand::Drain { node, rate, no_wait, timeout } => {
                 let wait = (!no_wait).then(|| Duration::from_secs(*timeout));
                 let answer = self.drain(name(node), *rate, wait).await?;
-                print_facts(self.format, &answer)
+                let mut facts = Value::facts(&answer, self.format.spelling())?;
+                if let Value::Object(fields) = &mut facts {
+                    fields.push(("node".to_owned(), Value::Text(self.resolved_name(name(node)).await)));
+                }
+                print_object(self.format, &facts)
             }
             NodeCommand::Leave { rate, timeout, if_scaled_down, confirmed } => {
                 let (rate, limit, confirmed) = (*rate, Duration::from_secs(*timeout), *confirmed);
@@ -138,11 +152,24 @@ impl CommandContext {
             }
             NodeCommand::Evacuate(arguments) => self.evacuate(arguments).await,
             NodeCommand::Rejoin(_) => Ok(()),
-            NodeCommand::Undrain(node) => self.node_call("Undrain", node).await,
-            NodeCommand::Snapshot(node) => self.snapshot(name(node)).await,
+            NodeCommand::Undrain(node) => {
+                self.node_call("Undrain", node).await?;
+                self.remark_on_node(name(node), "is no longer draining").await;
+                Ok(())
+            }
+            NodeCommand::Snapshot(node) => {
+                self.snapshot(name(node)).await?;
+                self.remark_on_node(name(node), "has a current snapshot").await;
+                Ok(())
+            }
             NodeCommand::LogLevel { filter, node } => {
                 let request = json!({ "node": node.as_deref().unwrap_or_default(), "filter": filter });
                 self.client.call(NODE, "SetLogFilter", request).await?;
+                self.remark_on_node(
+                    node.as_deref().unwrap_or_default(),
+                    "uses this log level until it restarts",
+                )
+                .await;
                 print_object(self.format, &Value::Object(Vec::new()))
             }
         }

@@ -12,6 +12,7 @@ use rookery_engine::store::departure;
 use serde_json::json;
 
 use self::retry::is_retryable;
+use super::node_target::{DirectoryOwner, EndpointNode};
 use super::{CLUSTER, CommandContext};
 use crate::arguments::cluster::Confirmed;
 use crate::error::CliError;
@@ -51,10 +52,13 @@ impl CommandContext {
         let begun = clock::monotonic();
         let patience = QUERY_TIMEOUT.min(leave.limit / 4);
         // Only the hook retries. An interactive user should see a failure immediately.
-        let node = self.own_name(if if_scaled_down { patience } else { Duration::ZERO }).await?;
+        let target = self.own_node(if if_scaled_down { patience } else { Duration::ZERO }).await?;
+        let node = target.name.clone();
+        let mut owner = None;
         let fate = if if_scaled_down {
             self.ask_kubernetes(&node, leave, patience).await
         } else {
+            owner = self.check_directory(leave, &target).await.ok();
             let question = format!(
                 "{node} will leave its cluster permanently, and its clients will have to reconnect to other \
                      nodes. Continue?"
@@ -76,6 +80,10 @@ impl CommandContext {
             self.report_progress(leave, &format!("{node} is drained and stays a member")).await;
             return Ok(());
         }
+        if owner.is_none() {
+            // The hook checks only now, so that the check never delays a drain.
+            owner = self.check_directory(leave, &target).await.ok();
+        }
         if fate == PodFate::Dispensable {
             let brief = Leave { limit: leave.limit.min(begun.elapsed() + DISPENSABLE_MAX), ..*leave };
             if self.remove_with_retries(&node, &brief, begun).await.is_err() {
@@ -86,21 +94,48 @@ impl CommandContext {
             self.remove_with_retries(&node, leave, begun).await?;
         }
         note(&format!("{node} was removed from its cluster"));
-        match leave.data_dir {
-            Some(data_dir) => departure::mark(data_dir, &node).map_err(|error| CliError::File {
-                action: "mark",
-                path: data_dir.to_owned(),
-                error,
-            }),
-            None => {
+        let owner = match owner {
+            Some(owner) => owner,
+            None => self.check_directory(leave, &target).await.map_err(|error| {
+                CliError::NotDone(format!(
+                    "the data directory was not marked, because its node is unknown: {error}; run the command again"
+                ))
+            })?,
+        };
+        match (leave.data_dir, owner) {
+            (Some(data_dir), DirectoryOwner::SameNode(identity)) => {
+                departure::mark(data_dir, &node, &identity).map_err(|error| CliError::File {
+                    action: "mark",
+                    path: data_dir.to_owned(),
+                    error,
+                })
+            }
+            _ => {
                 note("its data directory is now obsolete: empty it before a node with this name joins again");
                 Ok(())
             }
         }
     }
-}
 
-impl CommandContext {
+    /// Finds out whose data the directory holds, and warns if that is not the leaving node.
+    async fn check_directory(
+        &mut self,
+        leave: &Leave<'_>,
+        target: &EndpointNode,
+    ) -> Result<DirectoryOwner, CliError> {
+        let Some(data_dir) = leave.data_dir else { return Ok(DirectoryOwner::Nobody) };
+        let owner = self.owner_of(data_dir, target).await?;
+        if let DirectoryOwner::OtherNode(other) = &owner {
+            note(&format!(
+                "warning: this command acts on {}, which --endpoint reaches; {} belongs to another node ({other}) \
+                 and stays unchanged",
+                target.name,
+                data_dir.display()
+            ));
+        }
+        Ok(owner)
+    }
+
     async fn ask_kubernetes(&mut self, node: &str, leave: &Leave<'_>, patience: Duration) -> PodFate {
         self.report_progress(
             leave,

@@ -12,14 +12,14 @@ use crate::output::{print_object, remark, terminal};
 impl CommandContext {
     /// Removes a node; asks for confirmation if it serves clients.
     pub(super) async fn remove(&mut self, node: &str, confirmed: Confirmed) -> Result<(), CliError> {
-        if confirmed.must_ask() {
+        let name = self.resolved_name(node).await;
+        // The server rejects an empty name.
+        if confirmed.must_ask() && !node.is_empty() {
             let status = self.status_of_all().await?;
-            let is_meant = |found: &&Value| {
-                found.text("name") == node || found.number("id").is_some_and(|id| id.to_string() == node)
-            };
+            let is_meant = |found: &&Value| found.text("name") == name;
             let serves = |found: &&Value| matches!(found.text("state"), "leader" | "follower" | "learner");
             if let Some(found) = nodes(&status).iter().find(is_meant).filter(serves) {
-                let (name, sessions) = (found.text("name"), found.number("sessions").unwrap_or(0));
+                let sessions = found.number("sessions").unwrap_or(0);
                 confirmed.ask(&format!(
                     "{name} is still serving {sessions} sessions, which will all disconnect at once; run \
                      `rookery node drain {name}` to move them first. Removal is permanent. Remove it now?"
@@ -27,7 +27,7 @@ impl CommandContext {
             }
         }
         self.change_member("RemoveMember", node).await?;
-        remark(&format!("{node} was removed; it needs an empty data directory to rejoin"));
+        remark(&format!("{name} was removed; it needs an empty data directory to rejoin"));
         Ok(())
     }
 
@@ -37,7 +37,8 @@ impl CommandContext {
         if terminal::is_watched() {
             let status = self.status_of_all().await?;
             let voters = nodes(&status).iter().filter(|node| node.text("role") == "voter").count();
-            remark(&format!("{node} is now a voter{}", voter_tolerance(voters)));
+            let name = self.resolved_name(node).await;
+            remark(&format!("{name} is now a voter{}", voter_tolerance(voters)));
         }
         Ok(())
     }

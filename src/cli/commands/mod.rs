@@ -31,6 +31,7 @@ pub mod login;
 mod logs;
 mod members;
 pub mod message;
+pub mod node_target;
 mod output;
 mod partition;
 mod presence;

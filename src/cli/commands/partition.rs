@@ -154,6 +154,8 @@ impl CommandContext {
         for node in if nodes.is_empty() { &own[..] } else { nodes } {
             names.push(self.set_evacuated(node, (!cancel).then(|| duration.unwrap_or(0).into())).await?);
         }
+        let action = if *cancel { "cancelled the evacuation of" } else { "evacuating" };
+        crate::output::remark(&format!("{action} {}", names.join(", ")));
         if !(*cancel || *no_wait) {
             self.wait_until_evacuated(&names, Duration::from_secs(*timeout)).await?;
         }

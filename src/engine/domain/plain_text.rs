@@ -42,6 +42,15 @@ pub fn escaped(text: &str, stays: impl Fn(char) -> bool, escape: impl Fn(char, &
     Cow::Owned(out)
 }
 
+/// Quotes a word for a POSIX shell, if necessary.
+pub fn shell_word(word: &str) -> String {
+    let is_plain = |character: char| character.is_ascii_alphanumeric() || "-_./:,=@%+".contains(character);
+    match !word.is_empty() && word.chars().all(is_plain) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -17,8 +17,8 @@ use rookery_cluster::{
 };
 use sha2::{Digest as _, Sha256};
 
-use super::departure;
 use super::hashing::hash_of;
+use super::markers;
 use super::open::{STORAGE_DIRECTORY, Store};
 use super::queues::{QueueError, Queues, check_record};
 use super::replica::{View, read_catalog, restore_error};
@@ -252,8 +252,8 @@ pub fn restore(
     let unpack =
         |directory: &Path, queues: &mut dyn BufRead| pieces::restore(directory, queues, &held.borrow());
     let target = RestoreTarget { storage: &storage, owner, aside };
-    // Remove any `departed` marker first: it would make the next start wipe the restored directory.
-    let mark = departure::lift(data_dir).map_err(using)?;
+    // Remove the markers first: they would make the next start discard the restored directory.
+    let mark = markers::lift(data_dir).map_err(using)?;
     let restored = backup::restore(target, path, check, unpack);
     if restored.is_err() {
         mark.put_back().map_err(using)?;

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rookery_cluster::recovery::recover::{is_unfinished, salvage_new_cluster, unsafe_new_cluster};
 use rookery_cluster::{
     AskError, ChangeReport, ClusterEvents, ClusterMember, ClusterStartError, FileOwner, Liveness,
     MembershipError, Recovered,
@@ -13,7 +14,8 @@ use rookery_cluster::{
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
-use super::departure;
+use super::error::OpenError;
+use super::markers;
 use super::open::{STORAGE_DIRECTORY, Store};
 use super::planner::replica_hosts;
 use super::recovery::{self, PartitionRecovery};
@@ -23,6 +25,11 @@ impl Store {
     /// The members, now and whenever they change.
     pub fn members(&self) -> watch::Receiver<Arc<Vec<ClusterMember>>> {
         self.node.members()
+    }
+
+    /// Completes if another process turns out to run as this node.
+    pub async fn until_duplicate(&self) -> OpenError {
+        OpenError::Start(self.node.until_duplicate().await.into())
     }
 
     /// The liveness of this node and, on the leader, of the others.
@@ -117,11 +124,11 @@ impl Store {
 }
 
 /// Turns a stopped node into a new single-node cluster. `directory` is the node's data directory, or the storage
-/// directory inside it. All files keep the directory's owner.
+/// directory inside it. All files keep the directory's owner. A damaged catalog needs `accepts_data_loss`.
 ///
 /// # Errors
-/// [`ClusterStartError`]. The call can safely be repeated.
-pub fn recover(directory: &Path) -> Result<Recovered, ClusterStartError> {
+/// [`OpenError`]. The call can safely be repeated.
+pub fn recover(directory: &Path, accepts_data_loss: bool) -> Result<Recovered, OpenError> {
     let using = |source| ClusterStartError::Io { action: "use", path: directory.to_owned(), source };
     let directory = fs::canonicalize(directory).map_err(using)?;
     let storage = Some(directory.join(STORAGE_DIRECTORY)).filter(|storage| storage.is_dir());
@@ -131,11 +138,14 @@ pub fn recover(directory: &Path) -> Result<Recovered, ClusterStartError> {
     };
     let storage = storage.as_ref().unwrap_or(&directory);
     let owner = FileOwner::of_node(data_dir, storage).map_err(using)?;
-    // Remove any `departed` marker first. Otherwise a start after an interruption would wipe the storage.
-    let mark = departure::lift(data_dir).map_err(using)?;
-    let recovered = rookery_cluster::recovery::recover::unsafe_new_cluster(storage, owner);
-    if recovered.is_err() && !rookery_cluster::recovery::recover::is_unfinished(storage) {
+    // Remove the markers first. Otherwise a start after an interruption would discard the storage.
+    let mark = markers::lift(data_dir).map_err(using)?;
+    let recovered = match accepts_data_loss {
+        true => salvage_new_cluster(storage, owner),
+        false => unsafe_new_cluster(storage, owner),
+    };
+    if recovered.is_err() && !is_unfinished(storage) {
         mark.put_back().map_err(using)?;
     }
-    recovered
+    recovered.map_err(|error| OpenError::with_remedy(error, storage))
 }

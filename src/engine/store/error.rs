@@ -123,4 +123,25 @@ pub enum OpenError {
     /// The data directory or its files cannot be used.
     #[error(transparent)]
     Start(#[from] ClusterStartError),
+    /// The same, with advice for the operator.
+    #[error("{error}. {remedy}")]
+    Advised { error: Box<ClusterStartError>, remedy: String },
+}
+
+impl OpenError {
+    /// Adds the way back to an error about the directory `storage`. Blocks on disk.
+    pub fn with_remedy(error: ClusterStartError, storage: &std::path::Path) -> Self {
+        match super::remedies::for_error(&error, storage) {
+            Some(remedy) => Self::Advised { error: Box::new(error), remedy },
+            None => Self::Start(error),
+        }
+    }
+
+    /// Whether this process is a clone of a running node, which no restart can change.
+    pub fn is_clone(&self) -> bool {
+        matches!(
+            self,
+            Self::Start(ClusterStartError::Duplicate(rookery_cluster::DuplicateNode::Cloned { .. }))
+        )
+    }
 }

@@ -42,7 +42,7 @@ fn explain(data_dir: &Path, cluster_id: &str, foreign_clusters: &ForeignClusters
         return None;
     }
     let directory = fs::canonicalize(data_dir).unwrap_or_else(|_| data_dir.to_owned());
-    let directory = directory.display();
+    let directory = crate::domain::plain_text::shell_word(&directory.to_string_lossy());
     Some(format!(
         "not in the cluster of --join: {directory} belongs to cluster {} since an earlier start, {}; to join, run `rookery node \
          rejoin --data-dir {directory}` and start the node again, unless this node has the devices you want to keep",

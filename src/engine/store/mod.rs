@@ -19,8 +19,9 @@
 //! * The leader's work: [`leading`] proposes timer ticks and the [`planner`]'s placement changes. These include the
 //!   [`recovery`] of lost partitions, whose [`losses`] are recorded. [`evacuation`] moves replicas off a node.
 //!   [`tick_pacing`] keeps a mass disconnect from filling the spool.
-//! * The data directory: [`backup`] creates and restores backups. [`departure`] and [`rejoin`] leave markers for the
+//! * The data directory: [`backup`] creates and restores backups. [`departure`] and [`rejoin`] leave [`markers`] for the
 //!   next start, [`foreign_cluster`] detects a directory of another cluster, and [`clock_file`] saves the cluster time.
+//!   [`remedies`] names the way back when the directory cannot be opened.
 //!
 //! Invariants: storage wire types stay in [`wire`]. Raft is not visible above this module, and this module uses no
 //! actors or sockets. Lock order: the catalog's lock comes before any lock of a [`replica::ApplyObserver`].
@@ -45,6 +46,7 @@ pub mod isolation;
 mod leading;
 mod limits;
 mod losses;
+mod markers;
 pub mod memory_guard;
 pub mod open;
 mod pauses;
@@ -52,6 +54,7 @@ mod planner;
 pub mod queues;
 mod recovery;
 pub mod rejoin;
+pub mod remedies;
 pub mod replica;
 pub mod rollout_inbox;
 mod rollouts;
@@ -76,9 +79,10 @@ pub use replica::ApplyObserver;
 pub use rookery_cluster::partitions::pending_compaction_bytes;
 pub use rookery_cluster::{
     AskError, Barrier, BoxFuture, ClusterEvent, ClusterMember, DiskReserve, EffectGuard, Effects, FileOwner,
-    Formats, FoundingVeto, Lease, LeaseState, LinkLoad, LinkSource, Links, MemberRole, MembershipError,
-    NoPeers, NodeState, NodeStatus, PacedWriter, PeerOptions, PeerService, ReadError, Recovered, Release,
-    SharedSecret, SnapshotProgress, Urgency, check_unlocked, node_name, now_ns,
+    Formats, FoundingVeto, Lease, LeaseState, LinkLoad, LinkSource, Links, MemberIdentity, MemberRole,
+    MembershipError, NoPeers, NodeState, NodeStatus, PacedWriter, PeerOptions, PeerService, ReadError,
+    Recovered, Release, SharedSecret, SnapshotProgress, Urgency, check_unlocked, create_directory, node_name,
+    now_ns, sync_parent, unused_path,
 };
 pub use sessions::{ChangedSubscriptions, OpenedSession};
 

@@ -115,7 +115,9 @@ pub async fn open(
     peers: Arc<dyn PeerService>,
 ) -> Result<Store, OpenError> {
     let replica = Arc::new(CatalogReplica::new(observer, options.node.release.formats));
-    let node = ClusterNode::start(options.node, Arc::clone(&replica), Arc::clone(&effects), peers).await?;
+    let storage = options.node.data_dir.clone();
+    let node = ClusterNode::start(options.node, Arc::clone(&replica), Arc::clone(&effects), peers).await;
+    let node = node.map_err(|error| OpenError::with_remedy(error, &storage))?;
     let own_id = node.status().borrow().node_id;
     let has_peers = node.members().borrow().iter().any(|member| member.node_id != own_id);
     let serves_alone = !has_peers && node.lease().is_valid();

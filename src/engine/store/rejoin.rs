@@ -6,10 +6,13 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::STORAGE_DIRECTORY;
+use rookery_cluster::{StoppedNode, sync_parent, unused_path};
 
-/// The file, in the data directory.
-const FILE: &str = "rejoin";
+use super::STORAGE_DIRECTORY;
+use super::error::OpenError;
+use super::markers::{self, StartMarker};
+
+const MARKER: StartMarker = StartMarker::Rejoin;
 
 /// Marks the directory of a node, which may be running.
 ///
@@ -20,10 +23,10 @@ pub fn mark(data_dir: &Path) -> io::Result<()> {
         let reason = format!("it holds no {STORAGE_DIRECTORY}/, so it is not the data directory of a node");
         return Err(io::Error::new(io::ErrorKind::NotFound, reason));
     }
-    let file = data_dir.join(FILE);
-    fs::write(&file, format!("the next start keeps {STORAGE_DIRECTORY}/ aside and joins as a new node\n"))?;
-    fs::File::open(&file)?.sync_all()?;
-    fs::File::open(data_dir)?.sync_all()
+    MARKER.write(
+        data_dir,
+        &format!("the next start keeps {STORAGE_DIRECTORY}/ aside and joins as a new node\n"),
+    )
 }
 
 /// Whether the marker exists.
@@ -31,29 +34,30 @@ pub fn mark(data_dir: &Path) -> io::Result<()> {
 /// # Errors
 /// If the directory cannot be read.
 pub fn is_marked(data_dir: &Path) -> io::Result<bool> {
-    data_dir.join(FILE).try_exists()
+    MARKER.exists(data_dir)
 }
 
 /// Moves the storage aside, then removes the marker. Returns the storage's new path, or `None` if an interrupted
 /// attempt has already moved it.
 ///
 /// # Errors
-/// If disk I/O fails. The next start tries again.
+/// If a node runs in the directory, or disk I/O fails. The next start tries again.
 pub fn set_aside(data_dir: &Path) -> io::Result<Option<PathBuf>> {
     let storage = data_dir.join(STORAGE_DIRECTORY);
     let mut moved = None;
-    if storage.try_exists()? {
-        let mut number = 1;
-        let mut aside = data_dir.join(format!("{STORAGE_DIRECTORY}.aside-{number}"));
-        while aside.try_exists()? {
-            number += 1;
-            aside = data_dir.join(format!("{STORAGE_DIRECTORY}.aside-{number}"));
-        }
-        fs::rename(&storage, &aside)?;
-        moved = Some(aside);
+    let lock = storage.try_exists()?.then(|| StoppedNode::lock(&storage)).transpose();
+    let lock = lock.map_err(|error| io::Error::other(OpenError::with_remedy(error, &storage)))?;
+    if lock.is_some() && is_marked(data_dir)? {
+        let aside = unused_path(data_dir, &format!("{STORAGE_DIRECTORY}.aside"))?;
+        // A symlink must keep leading to its disk, and a mount point cannot be renamed.
+        let stays = storage.is_symlink() || markers::is_half_moved(&storage)?;
+        moved = match stays || fs::rename(&storage, &aside).is_err() {
+            true => MARKER.set_aside_within(&storage)?,
+            false => Some(aside),
+        };
     }
-    fs::File::open(data_dir)?.sync_all()?;
-    fs::remove_file(data_dir.join(FILE))?;
+    sync_parent(&storage)?;
+    MARKER.remove(data_dir)?;
     Ok(moved)
 }
 
@@ -76,7 +80,7 @@ mod tests {
             assert_eq!(fs::read_to_string(aside.join("identity.json")).unwrap(), round.to_string());
             assert!(!storage.exists() && !is_marked(dir.path()).unwrap());
         }
-        fs::write(dir.path().join(FILE), "").unwrap();
+        fs::write(dir.path().join("rejoin"), "").unwrap();
         assert_eq!(set_aside(dir.path()).unwrap(), None, "cut off before the mark was taken away");
         assert!(!is_marked(dir.path()).unwrap());
     }

@@ -10,7 +10,7 @@ use super::disk_tests::Counter;
 use super::membership_tests::{self, Peer, listener, settings, start_release, three};
 use super::testbed::{Machines, copy_files, until};
 use crate::interface::effects::Effects;
-use crate::interface::error::ClusterStartError;
+use crate::interface::error::{ClusterStartError, DuplicateNode};
 use crate::interface::formats::Formats;
 use crate::interface::options::{NodeOptions, PeerOptions};
 use crate::interface::peer::NoPeers;
@@ -54,12 +54,28 @@ async fn a_copy_starts_at_a_new_address_only_after_the_original_has_stopped() {
         NodeOptions { peers: Some(settings(listener().0, &[], None)), ..NodeOptions::new(copy.path()) };
     let started =
         ClusterNode::start(options, Arc::new(Counter::default()), Effects::new(), Arc::new(NoPeers)).await;
-    let Err(ClusterStartError::AlreadyRunning { name, address: found }) = started else {
+    let Err(ClusterStartError::Duplicate(DuplicateNode::Moved { name, address: found })) = started else {
         panic!("the copy was not refused: {:?}", started.err());
     };
-    assert_eq!((name.as_str(), found), ("c", address));
-    original.propose().await;
+    assert_eq!((name.as_str(), found), ("c", address.to_string()));
     assert_eq!(original.node.lease().epoch(), epoch);
+
+    let same_address = PeerOptions { advertise: address.to_string(), ..settings(listener().0, &[], None) };
+    let options = NodeOptions { peers: Some(same_address), ..NodeOptions::new(copy.path()) };
+    let started =
+        ClusterNode::start(options, Arc::new(Counter::default()), Effects::new(), Arc::new(NoPeers)).await;
+    let duplicate = match started {
+        Err(ClusterStartError::Duplicate(duplicate)) => duplicate,
+        // On a starved machine the brief probe times out, and the running clone finds its original.
+        started => {
+            let clone = started.unwrap();
+            let duplicate = clone.until_duplicate().await;
+            clone.die().await;
+            duplicate
+        }
+    };
+    assert!(matches!(duplicate, DuplicateNode::Cloned { .. }), "{duplicate}");
+    original.propose().await;
 
     original.node.die().await;
     let moved = start_release("c", copy.path(), settings(listener().0, &[], None), Formats::new(1, 1)).await;

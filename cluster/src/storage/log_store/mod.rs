@@ -10,6 +10,7 @@
 //! After [`LogStore::close`] the files are closed even if handles still exist; those return errors.
 //!
 //! [`raft_storage`] implements openraft's storage traits. [`offline`] opens the log of a stopped node, for recovery.
+//! [`salvage`] checks a log without changing it, and copies what is intact.
 
 mod backend;
 mod conversion;
@@ -18,6 +19,7 @@ mod latency;
 mod legacy;
 mod offline;
 mod raft_storage;
+pub(crate) mod salvage;
 mod segment_log;
 #[cfg(test)]
 mod segment_tests;

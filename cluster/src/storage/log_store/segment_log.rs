@@ -25,18 +25,18 @@ const SEGMENT_BYTES: Threshold<u64> = Threshold::new(if cfg!(test) { 4096 } else
 
 /// One group commit. The fields take effect in this order.
 #[derive(Clone, PartialEq, Message)]
-struct CommitRecord {
+pub(super) struct CommitRecord {
     #[prost(uint64, optional, tag = "1")]
-    truncate_from: Option<u64>,
+    pub(super) truncate_from: Option<u64>,
     #[prost(message, optional, tag = "2")]
     purged: Option<LogIdRecord>,
     /// The index of the first of `entries`.
     #[prost(uint64, tag = "3")]
-    first_index: u64,
+    pub(super) first_index: u64,
     #[prost(bytes = "bytes", repeated, tag = "4")]
-    entries: Vec<Bytes>,
+    pub(super) entries: Vec<Bytes>,
     #[prost(message, optional, tag = "5")]
-    vote: Option<VoteRecord>,
+    pub(super) vote: Option<VoteRecord>,
     #[prost(message, optional, tag = "6")]
     committed: Option<LogIdRecord>,
 }

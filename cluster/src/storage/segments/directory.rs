@@ -124,7 +124,7 @@ impl SegmentFiles for SegmentDirectory {
     }
 }
 
-fn read_range(file: &File, offset: u64, bytes: usize) -> io::Result<Bytes> {
+pub(super) fn read_range(file: &File, offset: u64, bytes: usize) -> io::Result<Bytes> {
     let rest = usize::try_from(file.metadata()?.len().saturating_sub(offset)).unwrap_or(usize::MAX);
     let mut content = vec![0; bytes.min(rest)];
     file.read_exact_at(&mut content, offset)?;

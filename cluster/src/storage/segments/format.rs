@@ -22,7 +22,7 @@ const MAGIC: &[u8; 8] = b"RKQLOG1\0";
 pub(crate) const HEADER_BYTES: u64 = 24;
 const LENGTH_BYTES: usize = 4;
 const CHECKSUM_BYTES: usize = 8;
-const RECORD_HEAD_BYTES: usize = LENGTH_BYTES + CHECKSUM_BYTES;
+pub(crate) const RECORD_HEAD_BYTES: usize = LENGTH_BYTES + CHECKSUM_BYTES;
 
 /// Where a record is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

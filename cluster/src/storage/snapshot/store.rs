@@ -19,7 +19,7 @@ use crate::entries::record::{self, SnapshotHeader};
 use crate::interface::error::{ClusterStartError, NodeSnapshotError};
 use crate::interface::replica::SnapshotView;
 use crate::storage::disk::DiskGuard;
-use crate::storage::files::{io_error, sync_parent};
+use crate::storage::files::{create_directory, io_error, sync_parent};
 
 /// Complete snapshots kept: the newest and, for manual recovery, the one before.
 const KEPT: usize = 2;
@@ -104,7 +104,7 @@ impl SnapshotStore {
         guard: Arc<DiskGuard>,
     ) -> Result<(SnapshotStore, Vec<Name>), ClusterStartError> {
         let directory = data_dir.join("snapshots");
-        std::fs::create_dir_all(&directory).map_err(io_error("create", &directory))?;
+        create_directory(&directory).map_err(io_error("create", &directory))?;
         let names = list(&directory, true).map_err(io_error("read", &directory))?;
         let last_serial = names.iter().map(|(_, serial)| *serial).max().unwrap_or(0);
         let store = SnapshotStore {
@@ -325,9 +325,27 @@ impl SnapshotStore {
         (index, state.last_serial)
     }
 
-    fn path(&self, (index, serial): Name) -> PathBuf {
-        self.directory.join(format!("{index:020}-{serial:010}.snap"))
+    fn path(&self, name: Name) -> PathBuf {
+        path_in(&self.directory, name)
     }
+}
+
+fn path_in(directory: &Path, (index, serial): Name) -> PathBuf {
+    directory.join(format!("{index:020}-{serial:010}.snap"))
+}
+
+/// The log indexes and paths of a node's snapshots, oldest first. Only reads.
+pub(crate) fn files(data_dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+    let directory = data_dir.join("snapshots");
+    let names = if directory.try_exists()? { list(&directory, false)? } else { Vec::new() };
+    Ok(names.into_iter().map(|name| (name.0, path_in(&directory, name))).collect())
+}
+
+/// Verifies a node's newest snapshot. Only reads.
+pub(crate) fn read_newest(data_dir: &Path) -> Result<Option<Verified>, ClusterStartError> {
+    let Some((_, path)) = files(data_dir).map_err(io_error("read", data_dir))?.pop() else { return Ok(None) };
+    let verified = Verified::open(&path).map(Some);
+    verified.map_err(|error| ClusterStartError::SnapshotInvalid { path, rule: error.to_string() })
 }
 
 fn full(below: crate::storage::disk::BelowReserve) -> NodeSnapshotError {

@@ -12,9 +12,9 @@ use tonic::Code;
 use super::{Leave, NODE, RETRY_DELAY};
 use crate::client::Client;
 use crate::commands::CommandContext;
+use crate::commands::node_target::EndpointNode;
 use crate::error::CliError;
 use crate::output::note;
-use crate::output::value::Value;
 
 /// Maximum length of the `note` in a drain request, in characters.
 const NOTE_MAX: usize = 1000;
@@ -38,20 +38,18 @@ impl CommandContext {
         }
     }
 
-    /// Returns the name of the node at the endpoint. Retries transient errors for up to `patience`.
-    pub(super) async fn own_name(&mut self, patience: Duration) -> Result<String, CliError> {
+    /// Returns the node at the endpoint. Retries transient errors for up to `patience`.
+    pub(super) async fn own_node(&mut self, patience: Duration) -> Result<EndpointNode, CliError> {
         let begun = clock::monotonic();
-        let details = loop {
-            match self.client.call(NODE, "GetStatus", json!({})).await {
+        loop {
+            match self.endpoint_node().await {
                 Err(error) if is_retryable(&error) && begun.elapsed() < patience => {
                     note(&format!("{error}; trying again"));
                     self.pause_and_reconnect().await;
                 }
-                answer => break Value::facts(&answer?, self.format.spelling())?,
+                answer => return answer,
             }
-        };
-        let name = details.get("status").map(|status| status.text("name")).filter(|name| !name.is_empty());
-        name.map(str::to_owned).ok_or_else(|| CliError::Answer("a node without a name".to_owned()))
+        }
     }
 
     /// Drains the node, retrying until the command's timeout.

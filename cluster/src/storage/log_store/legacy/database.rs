@@ -101,6 +101,8 @@ impl Database {
         };
         let log = database.keyspace("log", options(LOG_MEMTABLE_BYTES))?;
         let meta = database.keyspace("meta", options(META_MEMTABLE_BYTES))?;
+        // fjall does not sync the directory in which it creates a keyspace.
+        std::fs::File::open(path.join("keyspaces"))?.sync_all()?;
         Ok(Database { database, log, meta })
     }
 

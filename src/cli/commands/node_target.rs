@@ -1,0 +1,93 @@
+//! Finds out which node a command acts on, and whether a data directory belongs to that node.
+
+use std::path::Path;
+
+use rookery_engine::store::{MemberIdentity, STORAGE_DIRECTORY};
+use rookery_proto::rookery::admin::v1 as pb;
+use serde_json::json;
+
+use super::cluster::NODE;
+use super::{CLUSTER, CommandContext};
+use crate::error::CliError;
+use crate::output::{note, remark, terminal};
+use crate::resource::typed;
+
+/// The node that the endpoint reaches.
+pub struct EndpointNode {
+    pub id: u64,
+    /// The node's name, or its ID if the node was removed and has forgotten its name.
+    pub name: String,
+}
+
+/// Whose data a directory holds, compared with the node at the endpoint.
+pub enum DirectoryOwner {
+    SameNode(MemberIdentity),
+    OtherNode(MemberIdentity),
+    /// The directory holds no node's data. It may only supply a token and a CA.
+    Nobody,
+}
+
+impl CommandContext {
+    pub async fn endpoint_node(&mut self) -> Result<EndpointNode, CliError> {
+        let details: pb::NodeDetails = typed(&self.client.call(NODE, "GetStatus", json!({})).await?)?;
+        match details.status {
+            Some(status) if !status.name.is_empty() => Ok(EndpointNode { id: status.id, name: status.name }),
+            Some(status) if details.removed => {
+                Ok(EndpointNode { id: status.id, name: status.id.to_string() })
+            }
+            _ => Err(CliError::Answer("a node without a name".to_owned())),
+        }
+    }
+
+    /// Compares the node ID and the cluster ID. Every release reports both, even on a node that was removed.
+    pub async fn owner_of(
+        &mut self,
+        data_dir: &Path,
+        node: &EndpointNode,
+    ) -> Result<DirectoryOwner, CliError> {
+        let stored = MemberIdentity::of(&data_dir.join(STORAGE_DIRECTORY));
+        let Some(stored) = stored.map_err(|error| CliError::NotDone(error.to_string()))? else {
+            return Ok(DirectoryOwner::Nobody);
+        };
+        if stored.node_id == node.id {
+            let cluster: pb::ClusterStatus =
+                typed(&self.client.call(CLUSTER, "GetStatus", json!({})).await?)?;
+            if cluster.cluster_id == stored.cluster_id {
+                return Ok(DirectoryOwner::SameNode(stored));
+            }
+        }
+        Ok(DirectoryOwner::OtherNode(stored))
+    }
+
+    /// The name of the node that a name, an ID or an empty selector stands for. The name is only displayed, so a failed
+    /// lookup does not fail the command.
+    pub(super) async fn resolved_name(&mut self, selector: &str) -> String {
+        if selector.is_empty() {
+            return self
+                .endpoint_node()
+                .await
+                .map_or_else(|_| "the endpoint's node".to_owned(), |it| it.name);
+        }
+        let Ok(id) = selector.parse::<u64>() else { return selector.to_owned() };
+        let answer = self.client.call(CLUSTER, "ListMembers", json!({})).await;
+        let listed = answer.and_then(|answer| typed::<pb::ListMembersResponse>(&answer));
+        let members = listed.unwrap_or_default().members;
+        // As on the server, a name takes precedence over an ID.
+        let named = members.iter().find(|member| member.name == selector);
+        let found = named.or_else(|| members.iter().find(|member| member.id == id));
+        found.map_or(selector, |member| &member.name).to_owned()
+    }
+
+    /// Warns that an empty argument, which usually comes from an unset variable, selects the endpoint's node.
+    pub(super) async fn warn_of_empty_node(&mut self) {
+        let name = self.resolved_name("").await;
+        note(&format!("warning: the node argument is empty, so it selects {name}, which --endpoint reaches"));
+    }
+
+    /// Tells a user at a terminal what has happened to which node.
+    pub(super) async fn remark_on_node(&mut self, selector: &str, predicate: &str) {
+        if terminal::is_watched() {
+            remark(&format!("{} {predicate}", self.resolved_name(selector).await));
+        }
+    }
+}
