@@ -39,7 +39,25 @@ cases!(matrix {
 
 cases!(directories { written_by_the_previous_release, deleted_on_a_single_node });
 
-cases!(first_start { killed_at_every_step });
+cases!(first_start { killed_at_every_step, directories_and_audit_records_are_synced });
+
+cases!(catalog { damaged_record, damaged_header_and_snapshot, recovery_killed_at_every_step });
+
+cases!(markers {
+    only_the_named_node_is_marked,
+    written_by_the_previous_release,
+    old_markers_need_the_clusters_confirmation,
+    a_single_node_keeps_its_data,
+    rejoin_keeps_a_linked_storage_on_its_disk,
+});
+
+cases!(copies {
+    clones_are_refused,
+    copy_of_a_single_node_starts,
+    original_returns_after_its_copy,
+    ordinary_restarts_are_unharmed,
+    upgrade_from_the_previous_release,
+});
 
 cases!(blocks { one_block_stops_one_partition });
 

@@ -1,4 +1,4 @@
-"""A node that is killed while it creates its data directory."""
+"""A node that is killed, or loses power, while it creates its data directory."""
 
 import itertools
 import pathlib
@@ -28,3 +28,19 @@ def killed_at_every_step(stage):
         node.stop()
         shutil.rmtree(node.data)
     assert step > 30, f"a first start has only {step} steps"
+
+
+def directories_and_audit_records_are_synced(stage):
+    """A power cut could lose the data directory, a new log's keyspaces, and half a minute of audit records."""
+    library = stage.folder / "log_syncs.so"
+    succeed("cc", "-shared", "-fPIC", pathlib.Path(__file__).parents[1] / "log_syncs.c", "-o", library)
+    node = Node(stage, settings={"LD_PRELOAD": str(library)}).up()
+
+    def syncs(path):
+        return node.log.read_text().count(f"synced {path}\n")
+
+    assert syncs(stage.folder) and syncs(node.data / "raft/log/keyspaces")
+    for count in (1, 2):
+        node.run("registry", "create", f"plant-{count}")
+        until(lambda count=count: syncs(node.data / "audit/0000000001.log") == count, "the record is synced")
+    same(syncs(node.data / "audit"), 1)
