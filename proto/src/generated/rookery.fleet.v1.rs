@@ -909,6 +909,10 @@ pub struct ApplyOptions {
     /// Adds the certificates that provisioning has recorded as revoked, instead of skipping them.
     #[prost(bool, tag = "52")]
     pub restore_revoked: bool,
+    /// Up to 64 label keys. On existing devices, these labels stay as they are, whether present or absent. Needs data
+    /// format 8. Servers before release 0.8 ignore this field, so check `CallerDetails.data_format` first.
+    #[prost(string, repeated, tag = "53")]
+    pub keep_labels: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// With `prune`, also removes the issuers that are not among the objects.
     #[prost(bool, tag = "150")]
     pub lists_all_issuers: bool,
@@ -1422,6 +1426,14 @@ pub struct Revival {
     /// The warning, in English.
     #[prost(string, tag = "5")]
     pub text: ::prost::alloc::string::String,
+    /// With `is_skipped`: whether the operation history shows that `prune` removed the certificate, alone or with its
+    /// device.
+    #[prost(bool, tag = "6")]
+    pub is_pruned: bool,
+    /// With `is_pruned`: whether the device is left with none of the object's credentials. The device then keeps its
+    /// current credentials despite `prune`, and the rest of the object is applied. Treat this as a failure.
+    #[prost(bool, tag = "7")]
+    pub leaves_no_credential: bool,
 }
 impl ::prost::Name for Revival {
     const NAME: &'static str = "Revival";

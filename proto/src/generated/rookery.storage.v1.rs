@@ -905,6 +905,9 @@ pub struct OperationRemoval {
     pub certificates: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(message, repeated, tag = "6")]
     pub passwords: ::prost::alloc::vec::Vec<operation_removal::RemovedPassword>,
+    /// Whether a fleet file pruned the whole device. From format 8 on.
+    #[prost(bool, tag = "7")]
+    pub is_pruned_device: bool,
 }
 /// Nested message and enum types in `OperationRemoval`.
 pub mod operation_removal {
@@ -2443,6 +2446,9 @@ pub struct Rollout {
     /// The succeeded devices whose records were discarded.
     #[prost(uint64, tag = "233")]
     pub discarded_successes: u64,
+    /// The places in waves that removed devices keep. From format 8 on.
+    #[prost(uint64, tag = "234")]
+    pub kept_places: u64,
 }
 /// Nested message and enum types in `Rollout`.
 pub mod rollout {
@@ -3647,7 +3653,7 @@ pub struct Mutation {
     pub idempotency_key: ::core::option::Option<IdempotencyKey>,
     #[prost(
         oneof = "mutation::Change",
-        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22"
+        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23"
     )]
     pub change: ::core::option::Option<mutation::Change>,
 }
@@ -3692,6 +3698,9 @@ pub mod mutation {
         /// From format 2 on.
         #[prost(message, tag = "22")]
         SetRules(super::RegistryRules),
+        /// From format 8 on.
+        #[prost(string, tag = "23")]
+        PruneDevice(::prost::alloc::string::String),
     }
 }
 impl ::prost::Name for Mutation {
@@ -4522,6 +4531,9 @@ pub struct PutAttributes {
     /// The default session expiry, if the entity is created. From format 3 on.
     #[prost(uint32, tag = "9")]
     pub new_session_expiry_s: u32,
+    /// The keys of the labels that an existing device keeps, whatever `labels` has. From format 8 on.
+    #[prost(string, repeated, tag = "10")]
+    pub kept_labels: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for PutAttributes {
     const NAME: &'static str = "PutAttributes";
