@@ -15,9 +15,10 @@ use rookery_engine::net::server_keys::ServerKeys;
 use rookery_engine::store::{
     CatalogHandle, Lease, STORAGE_DIRECTORY, Store, StoreError, create_directory, fresh_id, rejoin,
 };
+use zeroize::Zeroizing;
 
+use super::admin_token::save_admin_token;
 use super::preflight;
-use super::secret_file::write_secret;
 use super::threads::Threads;
 use super::token_file::{HeldToken, TokenFile};
 use crate::api::access::hash_secret;
@@ -185,7 +186,10 @@ pub async fn ensure_admin_token(
     let (held, data_dir) = (HeldToken::default(), &config.node.data_dir);
     let Some(path) = &config.security.admin_token_file else {
         let path = data_dir.join(ADMIN_TOKEN_FILE);
-        Administrator { catalog: store.catalog(), own_node, path }.appoint(&store.lease(), service).await?;
+        let secret = Zeroizing::new(fresh_secret(&fresh_id()));
+        Administrator { catalog: store.catalog(), own_node, path, secret }
+            .appoint(&store.lease(), service)
+            .await?;
         return Ok(held);
     };
     let mut file = TokenFile::open(path, data_dir, Arc::clone(store), held.clone())?;
@@ -202,6 +206,8 @@ struct Administrator {
     own_node: OwnNode,
     /// Where the generated token is written.
     path: PathBuf,
+    /// The same in every attempt, so that retries set no further token files aside.
+    secret: Zeroizing<String>,
 }
 
 impl Administrator {
@@ -211,14 +217,13 @@ impl Administrator {
         if self.own_node.get() != Some(FOUNDER) || self.catalog.read(Catalog::has_administrator) {
             return Ok(());
         }
-        let secret = fresh_secret(&fresh_id());
         // Written first: a crash in between leaves a file that the next start replaces, never a valid token without a
         // file.
-        write_secret(&self.path, &secret).map_err(|error| StoreError::Unavailable {
+        save_admin_token(&self.path, &self.secret).map_err(|error| StoreError::Unavailable {
             reason: error.to_string(),
             may_have_applied: false,
         })?;
-        self.catalog.ensure_administrator(hash_secret(secret.as_bytes())).await.map(|_| ())
+        self.catalog.ensure_administrator(hash_secret(self.secret.as_bytes())).await.map(|_| ())
     }
 
     /// Creates the admin token now if the node has a lease, and otherwise in the background.

@@ -1,5 +1,6 @@
 //! Startup steps: data directory, runtimes, file descriptors, peer listener, secrets and preflight checks.
 
+pub mod admin_token;
 pub mod anonymous;
 pub mod certificates;
 pub mod departure;

@@ -31,8 +31,8 @@ use tokio::time::{sleep, timeout};
 use zeroize::Zeroizing;
 
 use self::decision::{TrustDecision, TrustReply, TrustSituation};
+use super::setup::admin_token::save_admin_token;
 use super::setup::first_start::{ADMIN_TOKEN_FILE, FOUNDER, own_certificates};
-use super::setup::secret_file::write_secret;
 use crate::api::access::hash_secret;
 use crate::config::Config;
 use crate::pki::ServerPkiError;
@@ -234,12 +234,7 @@ impl SharedTrust {
         else {
             return;
         };
-        let path = self.data_dir.join(ADMIN_TOKEN_FILE);
-        // The file may already contain the token, while the local catalog has not caught up yet.
-        if input::file::text(&path).is_ok_and(|known| known.trim() == token) {
-            return;
-        }
-        if let Err(error) = write_secret(&path, token) {
+        if let Err(error) = save_admin_token(&self.data_dir.join(ADMIN_TOKEN_FILE), token) {
             tracing::warn!(%error, "cannot save the admin token");
         }
     }
