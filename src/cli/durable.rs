@@ -4,13 +4,19 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
+/// The directory that contains `path`.
+pub(crate) fn parent_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
 /// Fsyncs the directory that contains `path`. Does nothing where that is impossible: in a directory that the user may
 /// write but not read, and on some network file systems.
 pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(parent).and_then(|directory| directory.sync_all()).or_else(|error| match error.kind() {
-        ErrorKind::PermissionDenied | ErrorKind::InvalidInput | ErrorKind::Unsupported => Ok(()),
-        _ => Err(error),
+    File::open(parent_of(path)).and_then(|directory| directory.sync_all()).or_else(|error| {
+        match error.kind() {
+            ErrorKind::PermissionDenied | ErrorKind::InvalidInput | ErrorKind::Unsupported => Ok(()),
+            _ => Err(error),
+        }
     })
 }
 

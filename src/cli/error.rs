@@ -82,6 +82,12 @@ pub enum CliError {
     /// A name or ID could refer to resources in different folders.
     #[error("{name:?} is the name or ID of a {kind} in each of the {}", folder_list(.folders))]
     SeveralFolders { kind: &'static str, name: String, folders: Vec<String> },
+    /// A change would leave the selected folder.
+    #[error("{subject} is in folder {folder:?}, outside the selected folder {selected:?}")]
+    OutsideFolder { subject: String, folder: String, selected: String },
+    /// This flag names no folder.
+    #[error("{0} is empty, which --strict-folder does not allow")]
+    EmptyFolder(&'static str),
     /// Several resources of this name.
     #[error("{} {kind}s have the name {name:?}: {}", ids.len(), ids.join(", "))]
     Ambiguous {
@@ -164,6 +170,10 @@ impl CliError {
                  `broker get` also accept --all-folders",
             ),
             Self::SeveralFolders { .. } => Some("select the folder with --folder-id or ROOKERY_FOLDER_ID"),
+            Self::OutsideFolder { .. } => Some(
+                "--strict-folder or ROOKERY_STRICT_FOLDER prevented this change; if you intend the change, select \
+                 its folder with --folder-id",
+            ),
             Self::Ambiguous { .. } => Some("use the ID"),
             Self::Password(_) => Some("use --generate-password to get a strong password"),
             Self::File { action: "read", path, error }

@@ -2,9 +2,8 @@
 //!
 //! The files are written before the certificate is registered, so a registered certificate always has its key.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair};
@@ -12,6 +11,7 @@ use tonic::Code;
 use zeroize::Zeroizing;
 
 use crate::error::CliError;
+use crate::new_file::{NewFile, PRIVATE_MODE};
 use crate::output::note;
 
 /// A certificate whose files are written, and that still has to be registered.
@@ -44,7 +44,7 @@ impl GeneratedCertificate {
         })?;
         let [certificate_file, key_file] =
             ["pem", "key"].map(|extension| directory.join(format!("{name}.{extension}")));
-        write_new(&key_file, &key, 0o600)?;
+        write_new(&key_file, &key, PRIVATE_MODE)?;
         write_new(&certificate_file, &pem, 0o644).inspect_err(|_| remove(&key_file))?;
         Ok(Self { pem, certificate_file, key_file })
     }
@@ -89,11 +89,9 @@ fn is_rejection(error: &CliError) -> bool {
 
 fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), CliError> {
     let failed = |error| CliError::File { action: "create", path: path.to_owned(), error };
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path).map_err(failed)?;
-    file.write_all(text.as_bytes())
-        .and_then(|()| file.sync_all())
-        .inspect_err(|_| remove(path))
-        .map_err(failed)
+    let new = NewFile::create(path, mode).map_err(failed)?;
+    new.file().write_all(text.as_bytes()).map_err(failed)?;
+    new.finish().map_err(failed)
 }
 
 fn remove(path: &Path) {

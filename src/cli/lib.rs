@@ -12,7 +12,7 @@
 //! [`confirm`] prompts for confirmation, [`next`] suggests follow-up commands, [`sealed`] encrypts backups,
 //! [`kubernetes`] calls the Kubernetes API, and [`resource_keys`] converts the settings of outputs, issuers and
 //! authenticators. [`generated_certificate`] creates client certificates. [`registry_settings`] lists the settings
-//! that only registries have.
+//! that only registries have. [`new_file`] creates files atomically, and [`empty_selectors`] warns about empty flags.
 //!
 //! Exit codes: 0 success; 1 failure; 2 usage error; 3 `apply --dry-run` found changes.
 
@@ -22,6 +22,7 @@ pub mod client;
 mod commands;
 mod confirm;
 mod durable;
+mod empty_selectors;
 mod entity;
 pub mod error;
 mod fleet;
@@ -31,6 +32,7 @@ mod import;
 pub mod kubernetes;
 pub mod mqtt;
 mod name_scope;
+mod new_file;
 pub mod next;
 pub mod output;
 mod pairs;
@@ -95,6 +97,9 @@ pub struct Cli {
     /// Whether the command is one of [`READ_ONLY_COMMANDS`].
     #[arg(skip)]
     is_read_only: bool,
+    /// The warnings about empty selectors.
+    #[arg(skip)]
+    warnings: Vec<String>,
 }
 
 /// The last words of the commands that accept names and change nothing. Only these find a name in another folder.
@@ -211,9 +216,16 @@ impl Cli {
     /// Parses the command line. Prints and exits on a usage error, `--help` or `--version`.
     pub fn from_command_line() -> Self {
         let matches = command().try_get_matches().unwrap_or_else(|error| help::with_hint(error).exit());
-        let last = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand()).last();
-        let is_read_only = last.is_some_and(|(name, _)| READ_ONLY_COMMANDS.contains(&name));
-        Self { is_read_only, ..Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()) }
+        let levels = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
+        let (words, arguments): (Vec<_>, Vec<_>) = levels.unzip();
+        let is_read_only = words.last().is_some_and(|word| READ_ONLY_COMMANDS.contains(word));
+        let warnings =
+            empty_selectors::warnings(&words.join(" "), arguments.last().copied().unwrap_or(&matches));
+        Self {
+            is_read_only,
+            warnings,
+            ..Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+        }
     }
 }
 
@@ -262,12 +274,13 @@ fn refer_to_common_flags(command: clap::Command) -> clap::Command {
 }
 
 /// The [`ClientArguments`] that do not apply to `serve` and `demo`, as clap ID and long name.
-const CLIENT_FLAGS: [(&str, &str); 8] = [
+const CLIENT_FLAGS: [(&str, &str); 9] = [
     ("endpoint", "endpoint"),
     ("token_file", "token-file"),
     ("ca_file", "ca-file"),
     ("tls_name", "tls-name"),
     ("folder_id", "folder-id"),
+    ("strict_folder", "strict-folder"),
     ("format", "format"),
     ("retry", "retry"),
     ("stale", "stale"),
@@ -377,6 +390,11 @@ async fn with_id_flags(
 fn session(cli: &Cli, formats: Formats) -> Result<CommandContext, CliError> {
     let (arguments, format) = (cli.client.clone(), cli.client.format);
     let mut client = Client::new(&arguments)?;
+    client.guard.is_change =
+        !cli.is_read_only && !matches!(cli.command, CliCommand::Output(OutputCommand::Test(_)));
+    client.guard.is_strict = arguments.strict_folder;
+    client.check_empty_folder()?;
+    cli.warnings.iter().for_each(|warning| output::note(warning));
     if cli.is_read_only {
         client.name_search = self::arguments::target::NameSearch::UnlessSelected;
     }

@@ -17,6 +17,8 @@ pub struct LookupScope {
     pub selected: Vec<String>,
     /// Whether the user selected the folder.
     pub is_explicit: bool,
+    /// Whether a flag for names must not match an ID that a user chose in another folder.
+    pub confines_names: bool,
     pub search: NameSearch,
 }
 
@@ -34,7 +36,10 @@ impl LookupScope {
         let text = reference.text();
         let folders: BTreeSet<&String> = matches.iter().map(|found| &found.folder_id).collect();
         let selected = self.selected.iter().find(|folder| folders.contains(folder));
-        let of_id = matches.iter().find(|found| found.id == text).map(|found| &found.folder_id);
+        let is_only_name =
+            self.confines_names && matches!(reference, Reference::Name(_)) && !is_generated_id(text);
+        let of_id =
+            matches.iter().find(|found| found.id == text && !is_only_name).map(|found| &found.folder_id);
         let searches_everywhere = match self.search {
             NameSearch::SelectedFolder => false,
             NameSearch::UnlessSelected => !self.is_explicit,
@@ -96,7 +101,8 @@ mod tests {
             ResourceMatch { kind: "device".to_owned(), id, name, folder_id }
         });
         let search = if is_read_only { NameSearch::UnlessSelected } else { NameSearch::SelectedFolder };
-        let scope = LookupScope { selected: vec!["own".to_owned()], is_explicit, search };
+        let scope =
+            LookupScope { selected: vec!["own".to_owned()], is_explicit, confines_names: false, search };
         let reference = Reference::Either(text.to_owned());
         let matches = scope.narrow("device", &reference, &matches.collect::<Vec<_>>()).ok()?;
         choose(&reference, matches).ok().map(|found| found.id)

@@ -6,6 +6,7 @@ use serde_json::{Value as Json, json};
 
 use super::arguments::target::Reference;
 use super::client::Client;
+use super::client::affected::title;
 use super::error::CliError;
 use super::name_scope::{LookupScope, choose, is_generated_id};
 use super::output::remark;
@@ -77,7 +78,7 @@ impl ResourceKind {
         }
     }
 
-    /// Resolves a reference to an ID. An explicit ID is returned without calling the server.
+    /// Resolves a reference to an ID. The server is asked about an explicit ID only to check the folder of a change.
     pub async fn id_of(
         &'static self,
         client: &mut Client,
@@ -85,6 +86,9 @@ impl ResourceKind {
     ) -> Result<String, CliError> {
         if let Reference::Id(id) = reference {
             client.literal_id = Some((self.word, id.clone()));
+            if client.guards_folder() {
+                client.check_folder_of(&[self], id).await?;
+            }
             return Ok(id.clone());
         }
         Ok(choose(reference, lookup(client, &[self], reference).await?)?.id)
@@ -127,6 +131,7 @@ pub async fn lookup(
     let scope = LookupScope {
         selected: client.folder_spellings().await?,
         is_explicit: client.has_explicit_folder(),
+        confines_names: client.guards_folder(),
         search: client.name_search,
     };
     let mut matches = match client.matching_resources(reference.text()).await? {
@@ -134,16 +139,48 @@ pub async fn lookup(
         None => Box::pin(matches_by_listing(client, kinds, &scope, reference)).await?,
     };
     matches.retain(|found| kinds.iter().any(|kind| kind.word == found.kind));
-    let noun = match kinds {
+    let matches = scope.narrow(noun_of(kinds), reference, &matches)?;
+    client.guard.remember(&matches);
+    let found = matches.iter().find(|found| found.id == reference.text()).or(matches.first());
+    if let Some(found) = found.filter(|found| !scope.selected.contains(&found.folder_id)) {
+        // Even if the user selected no folder, an ID that is also a name may have been meant for the default folder.
+        if client.guards_folder() || (client.guard.is_change && found.name == reference.text()) {
+            client.check_folder(&title(found), &found.folder_id).await?;
+        } else {
+            remark(&format!("note: {} is in folder {:?}", reference.text(), found.folder_id));
+        }
+    }
+    Ok(matches)
+}
+
+/// The noun for a resource of one of these kinds.
+pub fn noun_of(kinds: &[&ResourceKind]) -> &'static str {
+    match kinds {
         [only] => only.word,
         [_, _] => "registry or broker",
         _ => "registry, device or broker",
-    };
-    let matches = scope.narrow(noun, reference, &matches)?;
-    if let Some(found) = matches.first().filter(|found| !scope.selected.contains(&found.folder_id)) {
-        remark(&format!("note: {} is in folder {:?}", reference.text(), found.folder_id));
     }
-    Ok(matches)
+}
+
+/// The readable resource with this ID, in any folder. On a server before 0.5.0, only these kinds are found.
+pub async fn match_by_id(
+    client: &mut Client,
+    kinds: &[&ResourceKind],
+    id: &str,
+) -> Result<Option<ResourceMatch>, CliError> {
+    if let Some(matches) = client.matching_resources(id).await? {
+        return Ok(matches.into_iter().find(|found| found.id == id));
+    }
+    for kind in kinds {
+        let Some(resource) = kind.get(client, id).await? else { continue };
+        let registry = match text_of(&resource, "registry_id")?.as_str() {
+            "" => None,
+            id => REGISTRY.get(client, id).await?,
+        };
+        let folder = text_of(registry.as_ref().unwrap_or(&resource), "folder_id")?;
+        return kind.to_match(&resource, folder).map(Some);
+    }
+    Ok(None)
 }
 
 /// For servers before 0.5.0: finds the resource with this ID, and those with this name in the selected folder.
@@ -154,15 +191,10 @@ async fn matches_by_listing(
     reference: &Reference,
 ) -> Result<Vec<ResourceMatch>, CliError> {
     let (text, mut matches) = (reference.text(), Vec::new());
-    for kind in kinds {
-        let Some(resource) = kind.get(client, text).await? else { continue };
-        let registry = match text_of(&resource, "registry_id")?.as_str() {
-            "" => None,
-            id => REGISTRY.get(client, id).await?,
-        };
-        let folder = text_of(registry.as_ref().unwrap_or(&resource), "folder_id")?;
-        let is_decisive = scope.selected.contains(&folder) || (is_generated_id(text) && !scope.is_explicit);
-        matches.push(kind.to_match(&resource, folder)?);
+    if let Some(found) = match_by_id(client, kinds, text).await? {
+        let is_decisive =
+            scope.selected.contains(&found.folder_id) || (is_generated_id(text) && !scope.is_explicit);
+        matches.push(found);
         if is_decisive && !matches!(reference, Reference::Name(_)) {
             return Ok(matches);
         }
@@ -196,6 +228,7 @@ async fn matches_by_listing(
 /// would let a script that deletes by ID delete a different resource.
 pub async fn explain_name(client: &mut Client, outcome: Result<(), CliError>) -> Result<(), CliError> {
     let Err(error) = outcome else { return Ok(()) };
+    client.guard.is_change = false;
     if (is_not_found(&error) || matches!(error, CliError::NotFound { .. }))
         && let Some((word, text)) = client.literal_id.take()
         && let Some(kind) = [&REGISTRY, &DEVICE, &BROKER].into_iter().find(|kind| kind.word == word)

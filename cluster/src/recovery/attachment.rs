@@ -9,9 +9,8 @@
 //! | 8 | magic `RKMORE\r\n` |
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read as _, Seek as _, SeekFrom};
+use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
 
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
@@ -50,15 +49,15 @@ pub(super) struct Attachment {
 
 impl Attachment {
     /// Locates and verifies the attachment of a backup file, if there is one. Reads the whole attachment.
-    pub(super) fn find(path: &Path) -> io::Result<Option<Attachment>> {
-        let (file, mut trailer) = (File::open(path)?, [0; TRAILER_BYTES]);
+    pub(super) fn find(file: File) -> io::Result<Option<Attachment>> {
+        let mut trailer = [0; TRAILER_BYTES];
         let Some(end) = file.metadata()?.len().checked_sub(TRAILER_BYTES as u64) else { return Ok(None) };
         file.read_exact_at(&mut trailer, end)?;
         let Some(bytes) = trailer.first_chunk().filter(|_| trailer.ends_with(MAGIC)) else { return Ok(None) };
         let bytes = u64::from_le_bytes(*bytes);
         let mismatch = || io::Error::other("the checksum of its queues does not match");
         let attachment = Attachment { file, offset: end.checked_sub(bytes).ok_or_else(mismatch)?, bytes };
-        let (mut source, mut sum) = (attachment.read()?, AttachmentWriter::default());
+        let (mut source, mut sum) = (attachment.read(), AttachmentWriter::default());
         while let chunk @ [_, ..] = source.fill_buf()? {
             let count = chunk.len();
             sum.add(chunk);
@@ -68,9 +67,22 @@ impl Attachment {
         if sum.trailer() == trailer[..] { Ok(Some(attachment)) } else { Err(mismatch()) }
     }
 
-    pub(super) fn read(&self) -> io::Result<impl BufRead + '_> {
-        let mut file = &self.file;
-        file.seek(SeekFrom::Start(self.offset))?;
-        Ok(BufReader::with_capacity(64 * 1024, file).take(self.bytes))
+    pub(super) fn read(&self) -> impl BufRead + '_ {
+        BufReader::with_capacity(64 * 1024, OffsetReader { file: &self.file, offset: self.offset })
+            .take(self.bytes)
+    }
+}
+
+/// Reads without moving the file's position, which the reader of the snapshot uses.
+struct OffsetReader<'a> {
+    file: &'a File,
+    offset: u64,
+}
+
+impl Read for OffsetReader<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.file.read_at(buffer, self.offset)?;
+        self.offset += count as u64;
+        Ok(count)
     }
 }

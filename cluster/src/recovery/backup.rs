@@ -5,7 +5,7 @@
 //! directory of a former member, and turns it into a single-node cluster with [`crate::recovery::recover`].
 
 use std::fs;
-use std::io::{self, BufRead, Read};
+use std::io::{self, BufRead, Read, Seek as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -53,6 +53,15 @@ pub enum BackupError {
     Start(#[from] ClusterStartError),
 }
 
+/// An open, unencrypted backup.
+#[derive(Debug, Clone, Copy)]
+pub struct BackupSource<'a> {
+    /// The content. The plaintext of an encrypted backup is in a file without a name.
+    pub file: &'a fs::File,
+    /// The name to use in errors.
+    pub path: &'a Path,
+}
+
 /// The metadata of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupFacts {
@@ -69,13 +78,14 @@ pub struct BackupFacts {
 /// # Errors
 /// If the file is invalid, or `content` fails.
 pub fn verify(
-    path: &Path,
+    source: BackupSource<'_>,
     content: impl FnOnce(&mut dyn Read, Option<&mut dyn BufRead>) -> Result<(), RestoreError>,
 ) -> Result<BackupFacts, BackupError> {
-    let (verified, attachment) = open(path)?;
+    let BackupSource { file, path } = source;
+    let (verified, attachment) = open(source)?;
     read(path, (&verified, attachment.as_ref()), content)?;
     let log_index = verified.header.last_log_id.map_or(0, |id| LogId::from(id).index);
-    let bytes = fs::metadata(path).map_err(io_error("read", path))?.len();
+    let bytes = file.metadata().map_err(io_error("read", path))?.len();
     Ok(BackupFacts { cluster_id: verified.header.cluster_id, log_index, bytes })
 }
 
@@ -101,7 +111,7 @@ pub struct RestoreTarget<'a> {
 /// See [`BackupError`]. The directory is left unchanged.
 pub fn restore(
     target: RestoreTarget<'_>,
-    backup: &Path,
+    backup: BackupSource<'_>,
     content: impl FnOnce(
         &mut dyn Read,
         Option<&mut dyn BufRead>,
@@ -126,17 +136,17 @@ pub fn restore(
     // The lock prevents moving the directory of a running node.
     let _old = aside.as_ref().map(|_| DataDir::lock(storage)).transpose()?;
     let (verified, attachment) = open(backup)?;
-    let replaced = read(backup, (&verified, attachment.as_ref()), content)?;
+    let replaced = read(backup.path, (&verified, attachment.as_ref()), content)?;
     let unfinished = storage.with_extension("restoring");
     remove(&unfinished)?;
     let made = create_member_directory(
         &unfinished,
-        backup,
+        backup.path,
         &verified,
         replaced.as_deref().unwrap_or(&Copied(&verified)),
     )
     .and_then(|()| {
-        let unpacked = attachment.map_or(Ok(()), |it| unpack(&unfinished, &mut it.read()?));
+        let unpacked = attachment.map_or(Ok(()), |it| unpack(&unfinished, &mut it.read()));
         Ok(unpacked.map_err(io_error("write the queues to", &unfinished))?)
     })
     .and_then(|()| Ok(unsafe_new_cluster(&unfinished, owner)?))
@@ -178,10 +188,15 @@ fn put_in_place(new: &Path, storage: &Path, aside: Option<&Path>) -> io::Result<
     sync_parent(storage)
 }
 
-fn open(path: &Path) -> Result<(Verified, Option<Attachment>), BackupError> {
-    let open = || -> Result<_, FormatError> {
-        let Some(attachment) = Attachment::find(path)? else { return Ok((Verified::open(path)?, None)) };
-        Ok((Verified::within(fs::File::open(path)?, attachment.offset)?, Some(attachment)))
+fn open(
+    BackupSource { mut file, path }: BackupSource<'_>,
+) -> Result<(Verified, Option<Attachment>), BackupError> {
+    let mut open = || -> Result<_, FormatError> {
+        let attachment = Attachment::find(file.try_clone()?)?;
+        let snapshot_bytes =
+            attachment.as_ref().map_or(file.metadata()?.len(), |attachment| attachment.offset);
+        file.rewind()?;
+        Ok((Verified::within(file.try_clone()?, snapshot_bytes)?, attachment))
     };
     open().map_err(|error| BackupError::Invalid { path: path.to_owned(), rule: error.to_string() })
 }
@@ -192,7 +207,7 @@ fn read<T>(
     content: impl FnOnce(&mut dyn Read, Option<&mut dyn BufRead>) -> Result<T, RestoreError>,
 ) -> Result<T, BackupError> {
     let mut body = verified.body().map_err(io_error("read", path))?;
-    let mut attached = attachment.map(Attachment::read).transpose().map_err(io_error("read", path))?;
+    let mut attached = attachment.map(Attachment::read);
     content(&mut body, attached.as_mut().map(|it| it as _))
         .map_err(|error| BackupError::Content { path: path.to_owned(), error })
 }

@@ -11,7 +11,7 @@ pub enum BackupCommand {
     #[command(after_help = "\
 The backup is consistent at one log index, and is verified before the file gets its final name.
 It contains stored messages and hashes of passwords and tokens, so only its owner can read it.
-With --key-file it is encrypted (ChaCha20-Poly1305), and the temporary plain file is deleted.")]
+With --key-file it is encrypted (ChaCha20-Poly1305), and leaves no plaintext file if interrupted.")]
     Create(CreateArguments),
     /// Verify every record of a backup and summarize the contents
     Verify(VerifyArguments),
@@ -33,7 +33,8 @@ pub struct CreateArguments {
     /// Write `rookery-YYYYMMDDThhmmssZ.backup` in this directory; useful for scheduled backups
     #[arg(long, value_name = "DIR", conflicts_with = "file")]
     pub directory: Option<PathBuf>,
-    /// After a successful backup, keep only the newest N timestamped backups in the directory
+    /// After a successful backup, keep only the newest N timestamped backups in the directory. After a backup
+    /// with no registry or broker, only backups of the same cluster are deleted
     #[arg(long, value_name = "N", requires = "directory", value_parser = clap::value_parser!(u16).range(1..))]
     pub keep: Option<u16>,
     /// Include persistent sessions, shared subscriptions and their queued messages
@@ -74,6 +75,12 @@ pub struct RestoreArguments {
     /// Move existing node data to `raft.replaced-YYYYMMDDThhmmssZ` in the same directory
     #[arg(long)]
     pub replace: bool,
+    /// Pause all outputs. Use this while the original cluster is running, as in a restore drill
+    ///
+    /// Otherwise the bridges of the copy take over the remote sessions of the original, and consume its messages.
+    /// Paused outputs still queue messages. Start each one with `rookery output resume`.
+    #[arg(long)]
+    pub pause_outputs: bool,
     /// Encryption.
     #[command(flatten)]
     pub key: KeyArguments,

@@ -40,6 +40,7 @@ pub mod usage;
 
 use std::path::PathBuf;
 
+use clap::builder::FalseyValueParser;
 use clap::{Args, ValueEnum};
 use rookery_engine::input::host::hosts;
 
@@ -71,6 +72,11 @@ pub struct ClientArguments {
     /// [default: default]
     #[arg(long, global = true, env = "ROOKERY_FOLDER_ID", value_name = "ID", hide_env_values = true)]
     pub folder_id: Option<String>,
+
+    /// Fail instead of warning if a change would leave the selected folder, or if the folder ID is empty
+    #[arg(long, global = true, env = "ROOKERY_STRICT_FOLDER", hide_env_values = true,
+          value_parser = FalseyValueParser::new())]
+    pub strict_folder: bool,
 
     /// Output format
     #[arg(short = 'o', long, alias = "output", global = true, value_enum, default_value_t = Format::Text)]

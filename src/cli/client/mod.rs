@@ -6,8 +6,9 @@
 //! Reading order: [`trust`] says how the server is verified, [`tls`] connects, [`codec`] encodes messages by their
 //! descriptors, [`operation`] waits for the result of a change, [`fleet`] streams fleets through the generated client.
 //! [`saved_login`] stores the result of `rookery login`, and [`folder`] selects the folder of a command.
-//! [`features`] asks what the cluster supports.
+//! [`features`] asks what the cluster supports. [`affected`] detects changes outside the selected folder.
 
+pub(crate) mod affected;
 pub mod codec;
 mod features;
 mod fleet;
@@ -37,6 +38,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 use zeroize::Zeroizing;
 
+use self::affected::FolderGuard;
 use self::codec::DynamicCodec;
 use self::tls::TlsConnection;
 use self::trust::{ServerTrust, TrustedFiles};
@@ -90,6 +92,7 @@ pub struct Client {
     caller: Option<Box<CallerDetails>>,
     /// Whether the command finds names outside the selected folder.
     pub name_search: NameSearch,
+    pub(crate) guard: FolderGuard,
     /// Whether the passwords in requests come from the generator, so that the server may store a fast hash.
     pub sends_generated_passwords: bool,
     /// The type of the device that this command creates.
@@ -136,6 +139,7 @@ impl Client {
             given_folder: arguments.folder_id.clone(),
             caller: None,
             name_search: NameSearch::SelectedFolder,
+            guard: FolderGuard::default(),
             sends_generated_passwords: false,
             new_device_type: DeviceType::Device,
             attempts: arguments.retry,

@@ -1,16 +1,15 @@
 //! `rookery backup`: downloads and verifies backups, and restores one into a node's data directory.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{BufReader, Read as _, Seek as _, SeekFrom, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use prost_reflect::DynamicMessage;
 use rookery_engine::clock;
 use rookery_engine::domain::hex;
 use rookery_engine::input::file::expand;
 use rookery_engine::input::text;
-use rookery_engine::store::backup::{self, BackupContent, BackupError};
+use rookery_engine::store::backup::{self, BackupContent, BackupError, BackupSource, RestoreOptions};
 use rookery_engine::store::{FileOwner, Formats, PacedWriter, Recovered, STORAGE_DIRECTORY};
 use serde_json::json;
 use zeroize::Zeroizing;
@@ -18,8 +17,9 @@ use zeroize::Zeroizing;
 use super::{CommandContext, series};
 use crate::arguments::Format;
 use crate::arguments::backup::{CreateArguments, KeyArguments, RestoreArguments, VerifyArguments};
-use crate::durable::sync_parent;
+use crate::durable::parent_of;
 use crate::error::{CliError, using};
+use crate::new_file::{NewFile, PRIVATE_MODE};
 use crate::output::progress::ProgressLine;
 use crate::output::value::Value;
 use crate::output::{grouped, note, print_object};
@@ -37,31 +37,58 @@ impl CommandContext {
     pub async fn create_backup(&mut self, arguments: &CreateArguments) -> Result<(), CliError> {
         let CreateArguments { file, directory, keep, .. } = arguments;
         match (file, directory) {
-            (Some(file), _) => self.create_backup_file(file, arguments).await,
+            (Some(file), _) => self.create_backup_file(file, arguments).await.map(drop),
             (None, Some(directory)) => {
                 let file = series::next_file(directory, clock::now());
-                self.create_backup_file(&file, arguments).await?;
+                let content = self.create_backup_file(&file, arguments).await?;
                 note(&format!("the backup is {}", file.display()));
-                keep.map_or(Ok(()), |keep| series::remove_oldest(directory, keep.into()))
+                let Some(keep) = *keep else { return Ok(()) };
+                series::remove_oldest(directory, keep.into(), |old| match old == file {
+                    true => Some("this is the new backup, but others have later timestamps; check the clock"),
+                    false => self.reason_to_keep(old, &content, &arguments.key),
+                })
             }
             (None, None) => Ok(()),
         }
     }
 
-    /// Downloads a backup to a temporary file, and renames it once it is verified.
-    async fn create_backup_file(&mut self, file: &Path, arguments: &CreateArguments) -> Result<(), CliError> {
+    /// A node that has lost its data founds an empty cluster, whose backups must not displace the useful ones.
+    fn reason_to_keep(&self, old: &Path, new: &BackupContent, key: &KeyArguments) -> Option<&'static str> {
+        if new.registries + new.brokers > 0 {
+            return None;
+        }
+        let file = open_plaintext(old, key, parent_of(old)).ok().or_else(|| File::open(old).ok());
+        let content = file.and_then(|file| {
+            backup::verify_as_stream(BackupSource { file: &file, path: old }, self.formats).ok()
+        });
+        match content {
+            Some(content) if content.facts.cluster_id == new.facts.cluster_id => None,
+            Some(_) => Some("the new backup is empty, and this backup is of another cluster"),
+            None => Some("the new backup is empty, and this backup's cluster ID cannot be read"),
+        }
+    }
+
+    /// Downloads a backup, which gets its name once it is verified.
+    async fn create_backup_file(
+        &mut self,
+        file: &Path,
+        arguments: &CreateArguments,
+    ) -> Result<BackupContent, CliError> {
         if file.exists() {
             let rule = "must name a file that does not exist".to_owned();
             return Err(CliError::Argument { flag: "FILE", rule, value: file.display().to_string() });
         }
         let secret = secret(&arguments.key)?;
-        let unfinished = Unfinished::create(file, "unfinished")?;
+        let target = NewFile::create(file, PRIVATE_MODE).map_err(using(file))?;
+        let scratch = secret.as_ref().map(|_| unnamed_file(parent_of(file))).transpose()?;
+        let mut plaintext = scratch.as_ref().unwrap_or(target.file());
         let mut chunks = self.client.watch(BACKUP, "Create", json!({ "queues": arguments.queues })).await?;
         let (progress, mut bytes) = (ProgressLine::new(), 0);
-        let mut writer = unfinished.writer();
+        // Syncs in pieces, because a node's log may be on the same disk.
+        let mut writer = PacedWriter::new(plaintext);
         while let Some(chunk) = chunks.next().await? {
             let data = data(&chunk)?;
-            writer.write_all(&data).map_err(using(&unfinished.path))?;
+            writer.write_all(&data).map_err(using(file))?;
             let before = bytes / MIB;
             bytes += data.len();
             if bytes / MIB > before {
@@ -71,26 +98,27 @@ impl CommandContext {
         if bytes >= MIB {
             progress.set(&format!("verifying {} MiB", grouped(bytes / MIB)));
         }
-        unfinished.file.sync_all().map_err(using(&unfinished.path))?;
-        let content = backup::verify_as_stream(&unfinished.path, self.formats);
+        let content = backup::verify_as_stream(BackupSource { file: plaintext, path: file }, self.formats);
         let content = content.map_err(|error| CliError::NotDone(error.to_string()))?;
         if arguments.queues && content.queues.is_none() {
             return Err(CliError::NotDone(
                 "the node runs an older release that cannot back up queues".to_owned(),
             ));
         }
-        let complete = match secret {
-            Some(secret) => encrypted(&secret, &unfinished, file)?,
-            None => unfinished,
-        };
+        if let Some(secret) = secret {
+            plaintext.rewind().map_err(using(file))?;
+            sealed::seal(&secret, &mut BufReader::new(plaintext), &mut PacedWriter::new(target.file()))
+                .map_err(using(file))?;
+        }
+        target.finish().map_err(using(file))?;
         // A backup in a node's directory belongs to the node's user, whichever user creates it.
         if let Some(data_dir) = file.parent().filter(|parent| parent.join(STORAGE_DIRECTORY).is_dir()) {
             let owner = FileOwner::of_node(data_dir, &data_dir.join(STORAGE_DIRECTORY));
-            owner.and_then(|owner| owner.take(&complete.path)).map_err(using(&complete.path))?;
+            owner.and_then(|owner| owner.take(file)).map_err(using(file))?;
         }
-        fs::rename(&complete.path, file).and_then(|()| sync_parent(file)).map_err(using(file))?;
         progress.clear();
-        print(self.format, &content)
+        print(self.format, &content)?;
+        Ok(content)
     }
 }
 
@@ -100,8 +128,9 @@ impl CommandContext {
 /// [`CliError`], which names the rule that the file breaks.
 pub fn verify(arguments: &VerifyArguments, formats: Formats, format: Format) -> Result<(), CliError> {
     let VerifyArguments { file, key } = arguments;
-    let plain = Plain::of(file, key, file)?;
-    print(format, &checked(plain.path(), formats)?)
+    let plaintext = open_plaintext(file, key, parent_of(file))?;
+    let content = backup::verify(BackupSource { file: &plaintext, path: file }, formats);
+    print(format, &content.map_err(|error| CliError::NotDone(error.to_string()))?)
 }
 
 /// Restores a backup into a node's data directory. Needs no server.
@@ -153,18 +182,41 @@ fn restore_into(
     if newest.is_some() {
         note(&format!("the newest backup is {}", file.display()));
     }
-    let plain = Plain::of(file, key, &to.join("backup"))?;
-    backup::restore(plain.path(), to, aside, formats).map_err(|error| {
+    let plaintext = open_plaintext(file, key, to)?;
+    let source = BackupSource { file: &plaintext, path: file };
+    let options = RestoreOptions { aside, pauses_outputs: arguments.pause_outputs };
+    let (restored, content) = backup::restore(source, to, options, formats).map_err(|error| {
         let way_out = match &error {
             BackupError::NotEmpty(_) => "; use --replace to move the existing data aside",
             _ => "",
         };
         CliError::NotDone(format!("{error}{way_out}"))
-    })
+    })?;
+    let (registries, devices, brokers) = content.counts;
+    note(&format!("restored registries: {registries}, devices: {devices}, brokers: {brokers}"));
+    if newest.is_some() && registries + brokers == 0 {
+        note(
+            "warning: the newest backup is empty: it has no registry or broker. Find an older one with `rookery \
+             backup verify`, and restore that file with --replace",
+        );
+    }
+    note_outputs(&content.active_outputs, arguments.pause_outputs);
+    Ok(restored)
 }
 
-fn checked(file: &Path, formats: Formats) -> Result<BackupContent, CliError> {
-    backup::verify(file, formats).map_err(|error| CliError::NotDone(error.to_string()))
+/// Lists the outputs that were active in the backup.
+fn note_outputs(outputs: &[String], are_paused: bool) {
+    if outputs.is_empty() {
+        return;
+    }
+    note(match are_paused {
+        true => "these outputs are paused until you run `rookery output resume`:",
+        false => "these outputs will start with the node:",
+    });
+    outputs.iter().for_each(|output| note(&format!("  {output}")));
+    if !are_paused {
+        note("if the original cluster is still running, restore again with --replace --pause-outputs");
+    }
 }
 
 fn print(format: Format, content: &BackupContent) -> Result<(), CliError> {
@@ -193,62 +245,40 @@ fn data(chunk: &DynamicMessage) -> Result<Vec<u8>, CliError> {
     bytes.map(|bytes| bytes.to_vec()).ok_or_else(|| CliError::Answer("a chunk without data".to_owned()))
 }
 
-/// An unencrypted backup: the original file, or a temporary decrypted copy.
-enum Plain<'file> {
-    Itself(&'file Path),
-    Decrypted(Unfinished),
+/// A file for plaintext, which disappears however the process ends.
+fn unnamed_file(directory: &Path) -> Result<File, CliError> {
+    tempfile::tempfile_in(directory).map_err(using(directory))
 }
 
-impl<'file> Plain<'file> {
-    /// Decrypts the file if it is encrypted, to a file beside `beside`.
-    fn of(file: &'file Path, key: &KeyArguments, beside: &Path) -> Result<Self, CliError> {
-        let mut input = File::open(file).map_err(CliError::reading(file))?;
-        let mut magic = Vec::new();
-        let read = (&mut input).take(sealed::MAGIC.len() as u64).read_to_end(&mut magic);
-        read.map_err(CliError::reading(file))?;
-        let refused = |rule: &str| CliError::Argument {
-            flag: "--key-file",
-            rule: rule.to_owned(),
-            value: file.display().to_string(),
-        };
-        match (magic == sealed::MAGIC, secret(key)?) {
-            (false, None) => Ok(Self::Itself(file)),
-            (false, Some(_)) => Err(refused("must be omitted for a backup that is not encrypted")),
-            (true, None) => Err(refused("must be given for a backup that is encrypted")),
-            (true, Some(secret)) => {
-                let mut refusal = None;
-                for secret in spellings(&secret) {
-                    input
-                        .seek(SeekFrom::Start(sealed::MAGIC.len() as u64))
-                        .map_err(CliError::reading(file))?;
-                    let plain = Unfinished::create(beside, "decrypted")?;
-                    match sealed::unseal(&secret, &mut BufReader::new(&input), &mut plain.writer()) {
-                        Ok(()) => return Ok(Self::Decrypted(plain)),
-                        Err(error) => refusal = refusal.or(Some(error)),
-                    }
+/// Opens a backup. An encrypted backup is decrypted to an unnamed file in `directory`.
+fn open_plaintext(file: &Path, key: &KeyArguments, directory: &Path) -> Result<File, CliError> {
+    let mut input = File::open(file).map_err(CliError::reading(file))?;
+    let mut magic = Vec::new();
+    let read = (&mut input).take(sealed::MAGIC.len() as u64).read_to_end(&mut magic);
+    read.map_err(CliError::reading(file))?;
+    let refused = |rule: &str| CliError::Argument {
+        flag: "--key-file",
+        rule: rule.to_owned(),
+        value: file.display().to_string(),
+    };
+    match (magic == sealed::MAGIC, secret(key)?) {
+        (false, None) => Ok(input),
+        (false, Some(_)) => Err(refused("must be omitted for a backup that is not encrypted")),
+        (true, None) => Err(refused("must be given for a backup that is encrypted")),
+        (true, Some(secret)) => {
+            let mut refusal = None;
+            for secret in spellings(&secret) {
+                input.seek(SeekFrom::Start(sealed::MAGIC.len() as u64)).map_err(CliError::reading(file))?;
+                let plain = unnamed_file(directory)?;
+                match sealed::unseal(&secret, &mut BufReader::new(&input), &mut PacedWriter::new(&plain)) {
+                    Ok(()) => return Ok(plain),
+                    Err(error) => refusal = refusal.or(Some(error)),
                 }
-                let reason = refusal.map(|error| error.to_string()).unwrap_or_default();
-                Err(CliError::NotDone(format!("{} {reason}", file.display())))
             }
+            let reason = refusal.map(|error| error.to_string()).unwrap_or_default();
+            Err(CliError::NotDone(format!("{} {reason}", file.display())))
         }
     }
-
-    fn path(&self) -> &Path {
-        match self {
-            Self::Itself(path) => path,
-            Self::Decrypted(file) => &file.path,
-        }
-    }
-}
-
-/// Encrypts a complete backup to a second file.
-fn encrypted(secret: &[u8], plain: &Unfinished, file: &Path) -> Result<Unfinished, CliError> {
-    let sealed = Unfinished::create(file, "sealed")?;
-    let mut input = BufReader::new(File::open(&plain.path).map_err(using(&plain.path))?);
-    sealed::seal(secret, &mut input, &mut sealed.writer())
-        .and_then(|()| sealed.file.sync_all())
-        .map_err(using(&sealed.path))?;
-    Ok(sealed)
 }
 
 /// The secret as it is in the file, and with the byte-order mark added or removed: an editor may have changed that
@@ -271,36 +301,4 @@ fn secret(key: &KeyArguments) -> Result<Option<Zeroizing<Vec<u8>>>, CliError> {
         return Err(CliError::Argument { flag: "--key-file", rule, value: path.display().to_string() });
     }
     Ok(Some(secret))
-}
-
-/// A temporary file that is deleted on drop, unless it was renamed.
-struct Unfinished {
-    path: PathBuf,
-    file: File,
-}
-
-impl Unfinished {
-    /// Creates `FILE.SUFFIX` with mode 0600.
-    fn create(file: &Path, suffix: &str) -> Result<Self, CliError> {
-        let mut name = file.file_name().unwrap_or_default().to_owned();
-        name.push(format!(".{suffix}"));
-        let path = file.with_file_name(name);
-        // Remove any file left by an interrupted command, or a symlink that would redirect the write.
-        let _nothing_there = fs::remove_file(&path);
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
-        let file = file.map_err(using(&path))?;
-        Ok(Self { path, file })
-    }
-
-    /// Syncs in pieces, because a node's log may be on the same disk.
-    fn writer(&self) -> PacedWriter<&File> {
-        PacedWriter::new(&self.file)
-    }
-}
-
-impl Drop for Unfinished {
-    fn drop(&mut self) {
-        // Fails harmlessly if the file was renamed.
-        let _ = fs::remove_file(&self.path);
-    }
 }

@@ -16,7 +16,7 @@ use crate::arguments::target::Reference;
 use crate::error::CliError;
 use crate::generated_certificate::GeneratedCertificate;
 use crate::output::value::{Spelling, Value};
-use crate::output::{print_message, print_object};
+use crate::output::{print_message, print_object, remark};
 use crate::resource::{ResourceKind, id_in};
 use crate::secret::{self, RequestPassword};
 use crate::{certificate, next, pairs};
@@ -112,10 +112,14 @@ impl CommandContext {
     ) -> Result<(), CliError> {
         let references = arguments.resources.targets.references();
         let ids = self.ids_of(kind, &references).await?;
-        let names: Vec<_> =
-            references.iter().map(|reference| format!("{} {}", kind.word, reference.text())).collect();
-        arguments.confirmed.ask(&format!("Permanently delete {}?", names.join(", ")))?;
-        self.change_ids(kind, "Delete", ids, arguments.resources.wait.no_wait).await
+        let mut targets = Vec::new();
+        for id in &ids {
+            targets.push(self.client.describe(&[kind], id).await?);
+        }
+        arguments.confirmed.ask(&format!("Permanently delete {}?", targets.join("; ")))?;
+        self.change_ids(kind, "Delete", ids, arguments.resources.wait.no_wait).await?;
+        targets.iter().for_each(|target| remark(&format!("deleted {target}")));
+        Ok(())
     }
 
     /// `enable`, `disable`

@@ -17,7 +17,7 @@ use crate::output::value::{Spelling, Value};
 use crate::output::{note, print_facts, print_object, write};
 use crate::resource::{Pages, entries, typed};
 
-const GROUPS: &str = "rookery.admin.v1.GroupService";
+pub(super) const GROUPS: &str = "rookery.admin.v1.GroupService";
 
 const GROUP_COLUMNS: &[Column] = &[
     ID,

@@ -1,5 +1,6 @@
 //! `rookery issuer` and `rookery authenticator`.
 
+use std::collections::BTreeSet;
 use std::io::{IsTerminal as _, stdin};
 use std::path::Path;
 
@@ -17,6 +18,7 @@ use super::CommandContext;
 use crate::arguments::Format;
 use crate::arguments::identity::{AdmittedDevices, AuthenticatorCommand, IssuerCommand};
 use crate::arguments::target::OwnerArguments as _;
+use crate::client::affected::is_interactive;
 use crate::error::CliError;
 use crate::output::table::{Column, NAME};
 use crate::output::value::Value;
@@ -99,7 +101,9 @@ impl CommandContext {
                 self.test_identity(ISSUERS, json!({ "name": name, "jwt": *jwt.unwrap_or_default() })).await
             }
             IssuerCommand::Delete { name, confirmed } => {
-                confirmed.ask(&format!("Delete issuer {name}, close its connections and end its logins?"))?;
+                let target = self.affected_identity(ISSUERS, name).await?;
+                confirmed
+                    .ask(&format!("Delete issuer {target}, close its connections and end its logins?"))?;
                 self.client.call(ISSUERS, "Delete", json!({ "name": name })).await.map(drop)
             }
         }
@@ -152,10 +156,40 @@ impl CommandContext {
                 self.test_identity(AUTHENTICATORS, request).await
             }
             AuthenticatorCommand::Delete { name, confirmed } => {
-                confirmed.ask(&format!("Delete authenticator {name} and close its connections?"))?;
+                let target = self.affected_identity(AUTHENTICATORS, name).await?;
+                confirmed.ask(&format!("Delete authenticator {target}, and close its connections?"))?;
                 self.client.call(AUTHENTICATORS, "Delete", json!({ "name": name })).await.map(drop)
             }
         }
+    }
+
+    /// Checks the folders of the registries that an issuer or authenticator serves, and returns a description for a
+    /// prompt.
+    async fn affected_identity(&mut self, service: &'static str, name: &str) -> Result<String, CliError> {
+        let is_guarded = self.client.guards_folder();
+        let found = match is_guarded || is_interactive() {
+            true => self.client.call(service, "Get", json!({ "name": name })).await.map(Some),
+            false => Ok(None),
+        };
+        let registries: BTreeSet<String> = match self.client.guard.best_effort(found)? {
+            Some(found) if service == ISSUERS => {
+                typed::<pb::Issuer>(&found)?.mqtt.into_iter().map(|binding| binding.registry).collect()
+            }
+            Some(found) => [typed::<pb::Authenticator>(&found)?.registry].into(),
+            None => BTreeSet::new(),
+        };
+        let mut parts = vec![format!("{name:?}")];
+        for id in registries {
+            if is_guarded {
+                match self.client.check_folder_of(&[&REGISTRY], &id).await {
+                    // A deleted registry is in no folder.
+                    Err(CliError::NotFound { .. }) => continue,
+                    outcome => outcome?,
+                }
+            }
+            parts.push(format!("used by {}", self.client.describe(&[&REGISTRY], &id).await?));
+        }
+        Ok(parts.join(", "))
     }
 
     /// Fails if the server is too old for issuers and authenticators. The next call reports any other problem.

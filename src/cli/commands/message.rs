@@ -67,7 +67,15 @@ impl CommandContext {
             }
             MessageCommand::Delete { stored, confirmed } => {
                 let request = self.stored(stored).await?;
-                confirmed.ask(&format!("Permanently delete stored messages of {}?", stored.space))?;
+                let ids =
+                    ["publisher_id", "space_id"].map(|field| request[field].as_str().unwrap_or_default());
+                let owner = ids.into_iter().find(|id| !id.is_empty()).unwrap_or_default();
+                let owner = self.client.describe(ENTITIES, owner).await?;
+                let topics = match stored.topic.as_deref() {
+                    None | Some("") => "all topics".to_owned(),
+                    Some(filter) => format!("{filter:?}"),
+                };
+                confirmed.ask(&format!("Permanently delete the stored messages on {topics} of {owner}?"))?;
                 let mut deleted = 0;
                 loop {
                     let answer = self.client.call(MESSAGES, "DeleteStored", request.clone()).await?;

@@ -18,11 +18,12 @@ use crate::arguments::output::{
     DeadLetterCommand, NamedOutput, OutputCommand, OutputOwner, PreviewArguments, SomeDeadLetters,
 };
 use crate::arguments::target::Reference;
+use crate::entity::SPACES;
 use crate::error::CliError;
 use crate::mqtt::properties::object;
 use crate::output::table::{Column, ID, NAME};
 use crate::output::value::{Spelling, Value};
-use crate::output::{counted, note, print_facts, print_object, write};
+use crate::output::{counted, note, print_facts, print_object, remark, write};
 use crate::resource::{BROKER, Pages, REGISTRY, entries, id_in, typed};
 
 const OUTPUTS: &str = "rookery.outputs.v1.OutputService";
@@ -86,24 +87,34 @@ impl CommandContext {
                 self.list_dead_letters(letters, limit.limit).await
             }
             OutputCommand::Dead(DeadLetterCommand::Retry(letters)) => {
-                self.change_dead_letters("RetryDeadLetters", letters).await
+                let request = self.name_output(&letters.output).await?;
+                self.change_dead_letters("RetryDeadLetters", request, &letters.ids).await
             }
             OutputCommand::Dead(DeadLetterCommand::Delete { letters, confirmed }) => {
                 let which = if letters.ids.is_empty() { "all" } else { "these" };
-                confirmed
-                    .ask(&format!("Delete {which} dead letters of {}?", one_line(&letters.output.name)))?;
-                self.change_dead_letters("DeleteDeadLetters", letters).await
+                let request = self.name_output(&letters.output).await?;
+                let target = self.describe_output(&request).await?;
+                confirmed.ask(&format!("Delete {which} dead letters of {target}?"))?;
+                self.change_dead_letters("DeleteDeadLetters", request, &letters.ids).await
             }
             OutputCommand::Delete { output, discard, confirmed } => {
                 let mut request = self.name_output(output).await?;
+                let target = self.describe_output(&request).await?;
                 if *discard {
-                    confirmed
-                        .ask(&format!("Delete {} and all its queued messages?", one_line(&output.name)))?;
+                    confirmed.ask(&format!("Delete {target}, and all its queued messages?"))?;
                 }
                 request["discard"] = json!(discard);
-                self.client.call(OUTPUTS, "Delete", request).await.map(drop)
+                self.client.call(OUTPUTS, "Delete", request).await?;
+                remark(&format!("deleted {target}"));
+                Ok(())
             }
         }
+    }
+
+    /// Describes a result of [`Self::name_output`].
+    async fn describe_output(&mut self, request: &Json) -> Result<String, CliError> {
+        let owner = self.client.describe(SPACES, request["space_id"].as_str().unwrap_or_default()).await?;
+        Ok(format!("output {} of {owner}", request["name"]))
     }
 
     /// The ID of the registry or broker, if one is given.
@@ -142,7 +153,12 @@ impl CommandContext {
         }
         match &outputs[..] {
             [] => Err(CliError::NotDone(format!("there is no output {name:?}; see `rookery output list`"))),
-            [only] => Ok(json!({ "space_id": only.space_id, "name": name })),
+            [only] => {
+                if self.client.guard.is_change {
+                    self.client.check_folder_of(SPACES, &only.space_id).await?;
+                }
+                Ok(json!({ "space_id": only.space_id, "name": name }))
+            }
             several => {
                 let owners = several.iter().map(owner_word).collect::<Vec<_>>().join(", ");
                 let text =
@@ -279,9 +295,13 @@ impl CommandContext {
         Ok(())
     }
 
-    async fn change_dead_letters(&mut self, method: &str, letters: &SomeDeadLetters) -> Result<(), CliError> {
-        let mut request = self.name_output(&letters.output).await?;
-        request["ids"] = json!(letters.ids);
+    async fn change_dead_letters(
+        &mut self,
+        method: &str,
+        mut request: Json,
+        ids: &[String],
+    ) -> Result<(), CliError> {
+        request["ids"] = json!(ids);
         let answer = self.client.call(OUTPUTS, method, request).await?;
         print_facts(self.format, &answer)?;
         // Do not loop on `more`: dead letters that fail again would be retried forever.

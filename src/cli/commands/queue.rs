@@ -89,13 +89,15 @@ impl CommandContext {
                 self.print_rows(MESSAGE_COLUMNS, rows)
             }
             QueuesCommand::Remove { id, message_id, confirmed } => {
-                let question = format!("Delete message {message_id} from the queue of {id}?");
+                let target = self.affected_session(id).await?;
+                let question = format!("Delete message {message_id} from the queue of {target}?");
                 confirmed.ask(&plain_text::one_line(&question))?;
                 let request = json!({ "session_id": id, "message_id": message_id });
                 print_facts(self.format, &self.client.call(QUEUES, "RemoveMessage", request).await?)
             }
             QueuesCommand::Purge { id, confirmed } => {
-                confirmed.ask(&format!("Delete all messages queued for {}?", plain_text::one_line(id)))?;
+                let target = self.affected_session(id).await?;
+                confirmed.ask(&format!("Delete all messages queued for {target}?"))?;
                 let answer = self.client.call(QUEUES, "Purge", json!({ "session_id": id })).await?;
                 print_facts(self.format, &answer)
             }

@@ -53,6 +53,11 @@ impl CommandContext {
                     let rule = format!("must be the number of one of the {} rules", list.len());
                     return Err(CliError::Argument { flag: "NUMBER", rule, value: number.to_string() });
                 }
+                let removed: Vec<_> = (1..)
+                    .zip(list.iter())
+                    .filter(|(number, _)| numbers.contains(number))
+                    .map(|(number, rule)| format!("removed rule {number}: {rule}"))
+                    .collect();
                 let mut number = 0;
                 list.retain(|_| {
                     number += 1;
@@ -60,6 +65,8 @@ impl CommandContext {
                 });
                 // No retry if the rules have changed: the numbers may now mean other rules.
                 let rules = self.client.call(RULES, "SetRules", rules).await?;
+                // Later rules move up, so a repeated command removes another rule. This lets the user add it again.
+                remark(&removed.join("\n"));
                 self.print_rules(&rules)
             }
         }

@@ -47,15 +47,24 @@ fn backups(directory: &Path) -> Result<Vec<String>, CliError> {
     Ok(backups)
 }
 
-/// Deletes all timestamped backups except the newest `keep`. Other files are not touched.
+/// Deletes all timestamped backups except the newest `keep`, and those for which `reason_to_keep` returns a reason.
+/// Other files are not touched.
 ///
 /// # Errors
 /// [`CliError::File`]; some backups may already have been deleted.
-pub fn remove_oldest(directory: &Path, keep: usize) -> Result<(), CliError> {
+pub fn remove_oldest(
+    directory: &Path,
+    keep: usize,
+    reason_to_keep: impl Fn(&Path) -> Option<&'static str>,
+) -> Result<(), CliError> {
     let backups = backups(directory)?;
     let old = backups.len().saturating_sub(keep);
     for name in &backups[..old] {
         let path = directory.join(name);
+        if let Some(reason) = reason_to_keep(&path) {
+            note(&format!("warning: {} was kept despite --keep {keep}: {reason}", path.display()));
+            continue;
+        }
         fs::remove_file(&path).map_err(using(&path))?;
         note(&format!("{} was removed: --keep {keep}", path.display()));
     }
@@ -93,9 +102,9 @@ mod tests {
             fs::write(file, "x").unwrap();
         }
         assert_eq!(newest(directory.path()).unwrap(), files[0]);
-        remove_oldest(directory.path(), 2).unwrap();
+        remove_oldest(directory.path(), 2, |_| None).unwrap();
         assert!(files[0].exists() && !files[1].exists() && files[2].exists());
-        remove_oldest(directory.path(), 7).unwrap();
+        remove_oldest(directory.path(), 7, |_| None).unwrap();
         assert_eq!(directory.path().read_dir().unwrap().count(), 2 + foreign.len());
     }
 }

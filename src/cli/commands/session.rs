@@ -110,10 +110,15 @@ impl CommandContext {
                 print_object(self.format, &Value::Object(Vec::new()))
             }
             SessionCommand::Delete { ids, confirmed } => {
-                let sessions = counted(ids.len() as u64, "persistent session");
-                confirmed.ask(&format!("Permanently delete {sessions} and all queued messages?"))?;
+                let mut targets = Vec::new();
                 for id in ids {
+                    targets.push(self.affected_session(id).await?);
+                }
+                confirmed
+                    .ask(&format!("Permanently delete {}, and all queued messages?", targets.join("; ")))?;
+                for (id, target) in ids.iter().zip(targets) {
                     self.client.call(SESSIONS, "Delete", json!({ "session_id": id })).await?;
+                    remark(&format!("deleted {target}"));
                 }
                 print_object(self.format, &Value::Object(Vec::new()))
             }

@@ -1,4 +1,5 @@
-//! Resolves a device or a client ID to session IDs, for `session show` and `session kick`.
+//! Resolves a device or a client ID to session IDs, for `session show` and `session kick`, and finds the owners of
+//! sessions and queues.
 //!
 //! A session ID is tried first, then a device, then a client ID. Clients choose their own IDs, so a client ID must not
 //! be able to hide a device. Text that matches nothing is passed on as a session ID, for the server to reject.
@@ -9,8 +10,10 @@ use serde_json::json;
 use tonic::Code;
 
 use super::CommandContext;
+use super::group::GROUPS;
 use super::session::{PAGE_MAX, SESSIONS};
-use crate::entity;
+use crate::client::affected::is_interactive;
+use crate::entity::{self, ENTITIES};
 use crate::error::CliError;
 use crate::resource::{DEVICE, typed};
 
@@ -38,6 +41,9 @@ impl CommandContext {
         let mut ids = Vec::new();
         for text in texts {
             let found = if text.is_empty() || SessionId::parse(text).is_some() {
+                if self.client.guards_folder() {
+                    self.affected_session(text).await?;
+                }
                 vec![text.clone()]
             } else if let Some(device) = self.device_id_if_known(text).await? {
                 let sessions = self.sessions_named(text, Some(&device), json!({})).await?;
@@ -55,6 +61,40 @@ impl CommandContext {
             }
         }
         Ok(ids)
+    }
+
+    /// Checks the folder of the session or shared subscription with this ID, and returns a description for a prompt.
+    pub(super) async fn affected_session(&mut self, id: &str) -> Result<String, CliError> {
+        let is_guarded = self.client.guards_folder();
+        let found = if is_guarded || is_interactive() {
+            self.session_and_owner(id).await.map(Some)
+        } else {
+            Ok(None)
+        };
+        let Some((title, owner)) = self.client.guard.best_effort(found)? else {
+            return Ok(format!("session {id:?}"));
+        };
+        if is_guarded {
+            self.client.check_folder_of(ENTITIES, &owner).await?;
+        }
+        Ok(format!("{title} of {}", self.client.describe(ENTITIES, &owner).await?))
+    }
+
+    /// The title of a session or shared subscription, and the ID of the resource that its clients authenticate as.
+    async fn session_and_owner(&mut self, id: &str) -> Result<(String, String), CliError> {
+        match self.client.call(SESSIONS, "Get", json!({ "session_id": id })).await {
+            Ok(answer) => {
+                let session = typed::<pb::SessionDetails>(&answer)?.session.unwrap_or_default();
+                Ok((format!("session {id} (client ID {:?})", session.client_id), session.entity_id))
+            }
+            Err(error @ CliError::Refused { code: Code::NotFound | Code::InvalidArgument, .. }) => {
+                let answer =
+                    self.client.call(GROUPS, "Get", json!({ "group_id": id })).await.or(Err(error))?;
+                let group = typed::<pb::GroupDetails>(&answer)?.group.unwrap_or_default();
+                Ok((format!("shared subscription {:?} (ID {id})", group.name), group.entity_id))
+            }
+            Err(error) => Err(error),
+        }
     }
 
     async fn client_in_folder(&mut self, client_id: &str) -> Result<String, CliError> {

@@ -83,6 +83,11 @@ impl CommandContext {
                 json!({ "folder_id": folder, "remove": SharedResource::ALL.map(SharedResource::as_str) })
             }
         };
+        if let QuotaCommand::Set { folder, .. } | QuotaCommand::Clear { folder } = command
+            && self.client.guards_folder()
+        {
+            self.client.check_folder("the quota", folder).await?;
+        }
         let answer = self.client.call(USAGE, "UpdateQuotas", request).await?;
         print_facts(self.format, &answer)?;
         if let QuotaCommand::Set { folder, .. } = command {

@@ -39,6 +39,7 @@ impl CommandContext {
             }
         }
         if fleet.errors.count() == 0 {
+            super::folders::check(&mut self.client, &fleet.objects).await?;
             self.require_features_of(&fleet.objects).await?;
         }
         if fleet.lists_issuers || fleet.lists_authenticators {

@@ -1,8 +1,6 @@
 //! `rookery export`: streams all resources into a fleet file.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{BufWriter, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::io::Write as _;
 use std::path::PathBuf;
 
 use pb::fleet_object::Object as Message;
@@ -17,6 +15,7 @@ use crate::arguments::Format;
 use crate::arguments::fleet::ExportArguments;
 use crate::commands::CommandContext;
 use crate::error::CliError;
+use crate::new_file::{NewFile, PRIVATE_MODE};
 use crate::output::progress::ProgressLine;
 use crate::output::settings::{registry_fields, session_fields};
 use crate::output::value::{Spelling, Value};
@@ -32,21 +31,12 @@ impl CommandContext {
     /// Writes all registries, devices and brokers.
     ///
     /// # Errors
-    /// [`CliError`]; the partial file is deleted.
+    /// [`CliError`]; no file is created.
     pub async fn export_fleet(&mut self, arguments: &ExportArguments) -> Result<(), CliError> {
-        let mut output = ExportTarget::open(arguments.out.as_deref().map(file::expand))?;
-        let written = self.write_fleet(arguments, &mut output).await;
-        if written.is_err() {
-            output.discard();
+        if self.client.guard.is_strict && arguments.only_folder.as_deref() == Some("") {
+            return Err(CliError::EmptyFolder("--only-folder"));
         }
-        written
-    }
-
-    async fn write_fleet(
-        &mut self,
-        arguments: &ExportArguments,
-        output: &mut ExportTarget,
-    ) -> Result<(), CliError> {
+        let output = ExportTarget::open(arguments.out.as_deref().map(file::expand))?;
         let folder_id = match &arguments.only_folder {
             Some(folder) => folder.clone(),
             None => self.client.only_folder().await?.unwrap_or_default(),
@@ -76,42 +66,32 @@ impl CommandContext {
 /// Where the file goes.
 enum ExportTarget {
     Standard,
-    File(PathBuf, BufWriter<File>),
+    File(PathBuf, NewFile),
 }
 
 impl ExportTarget {
     fn open(path: Option<PathBuf>) -> Result<Self, CliError> {
         let Some(path) = path else { return Ok(Self::Standard) };
-        let file = OpenOptions::new().create_new(true).write(true).mode(0o600).open(&path);
-        match file {
-            Ok(file) => Ok(Self::File(path, BufWriter::new(file))),
+        match NewFile::create(&path, PRIVATE_MODE) {
+            Ok(file) => Ok(Self::File(path, file)),
             Err(error) => Err(CliError::File { action: "create", path, error }),
         }
     }
 
     /// Returns whether the output still has a reader.
-    fn write(&mut self, text: &str) -> Result<bool, CliError> {
+    fn write(&self, text: &str) -> Result<bool, CliError> {
         match self {
             Self::Standard => write_bytes(text.as_bytes()),
-            Self::File(path, file) => {
-                let written = file.write_all(text.as_bytes()).map(|()| true);
+            Self::File(path, new) => {
+                let written = new.file().write_all(text.as_bytes()).map(|()| true);
                 written.map_err(|error| CliError::File { action: "write", path: path.clone(), error })
             }
         }
     }
 
-    fn end(&mut self) -> Result<(), CliError> {
+    fn end(self) -> Result<(), CliError> {
         let Self::File(path, file) = self else { return Ok(()) };
-        let synced = file.flush().and_then(|()| file.get_ref().sync_all());
-        synced.map_err(|error| CliError::File { action: "write", path: path.clone(), error })
-    }
-
-    /// Deletes a partial file, which could be mistaken for a full export and would block the next attempt.
-    fn discard(&self) {
-        if let Self::File(path, _) = self {
-            // If that fails, the error names the file that is left.
-            let _ = fs::remove_file(path);
-        }
+        file.finish().map_err(|error| CliError::File { action: "write", path, error })
     }
 }
 

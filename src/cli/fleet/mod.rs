@@ -5,9 +5,11 @@
 //! [`results`] collects the results and [`report`] prints them. Registries written by `rookery import` first pass
 //! through [`imported`] and [`imported_topics`]. [`export`] writes fleet files, and [`preview`] tests an output without
 //! applying its file. [`revivals`] warns about deleted devices and credentials that a file brings back.
+//! [`folders`] checks that a file stays in the selected folder.
 
 mod apply;
 mod export;
+mod folders;
 mod imported;
 mod imported_topics;
 mod preview;

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rookery_cluster::partitions::backup as pieces;
 use rookery_cluster::recovery::attachment::AttachmentWriter;
-pub use rookery_cluster::recovery::backup::BackupError;
 use rookery_cluster::recovery::backup::{self, BackupFacts, RestoreTarget};
+pub use rookery_cluster::recovery::backup::{BackupError, BackupSource};
 use rookery_cluster::{
     ClusterStartError, FileOwner, Formats, NodeSnapshotError, Recovered, RestoreError, SnapshotView,
 };
@@ -148,9 +148,9 @@ pub struct BackupContent {
 ///
 /// # Errors
 /// If the backup is unreadable or invalid.
-pub fn verify(path: &Path, formats: Formats) -> Result<BackupContent, BackupError> {
+pub fn verify(backup: BackupSource<'_>, formats: Formats) -> Result<BackupContent, BackupError> {
     let (mut content, mut messages) = (Catalog::new(), None);
-    let facts = backup::verify(path, |body, queues| {
+    let facts = backup::verify(backup, |body, queues| {
         (content, _) = read_catalog(body, formats)?;
         messages = queues.map(|queues| check_queues(content.placements(), queues)).transpose()?;
         Ok(())
@@ -176,9 +176,9 @@ pub fn verify(path: &Path, formats: Formats) -> Result<BackupContent, BackupErro
 ///
 /// # Errors
 /// If the backup is unreadable or invalid.
-pub fn verify_as_stream(path: &Path, formats: Formats) -> Result<BackupContent, BackupError> {
+pub fn verify_as_stream(backup: BackupSource<'_>, formats: Formats) -> Result<BackupContent, BackupError> {
     let (mut summary, mut messages) = (RecordSummary::default(), None);
-    let facts = backup::verify(path, |body, queues| {
+    let facts = backup::verify(backup, |body, queues| {
         wire::scan_snapshot(body, formats.newest(), |record| summary.add(record)).map_err(restore_error)?;
         messages = queues.map(|queues| check_queues(&summary.placements, queues)).transpose()?;
         Ok(())
@@ -217,26 +217,61 @@ impl RecordSummary {
     }
 }
 
+/// How to restore a backup.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct RestoreOptions<'a> {
+    /// The name of a sibling directory to which existing storage is moved. If `None`, existing storage is an error.
+    pub aside: Option<&'a str>,
+    /// Whether all outputs start paused.
+    pub pauses_outputs: bool,
+}
+
+/// What a restored backup contained.
+#[derive(Debug, Default)]
+pub struct RestoredContent {
+    /// The numbers of registries, devices and brokers.
+    pub counts: (usize, usize, usize),
+    /// The outputs that were not paused in the backup, each as `FOLDER/OWNER/NAME`.
+    pub active_outputs: Vec<String>,
+}
+
+impl RestoredContent {
+    fn of(catalog: &Catalog) -> Self {
+        let active = catalog.outputs().filter(|output| !output.is_paused).map(|output| {
+            let folder = catalog.folder_of_space(&output.space).map_or("", |folder| folder.as_str());
+            let owner = match catalog.name_of(&output.space.owner()) {
+                "" => output.space.as_str(),
+                name => name,
+            };
+            format!("{folder}/{owner}/{}", output.name)
+        });
+        Self { counts: catalog.counts(), active_outputs: active.collect() }
+    }
+}
+
 /// Restores a backup into the data directory of a new cluster's first node. All files get the directory's owner.
-/// Existing storage is moved to a sibling directory named `aside`. Without `aside`, existing storage is an error.
 ///
 /// # Errors
 /// [`BackupError`]; the directory's content is unchanged.
 pub fn restore(
-    path: &Path,
+    backup: BackupSource<'_>,
     data_dir: &Path,
-    aside: Option<&str>,
+    RestoreOptions { aside, pauses_outputs }: RestoreOptions<'_>,
     formats: Formats,
-) -> Result<Recovered, BackupError> {
+) -> Result<(Recovered, RestoredContent), BackupError> {
     let storage = data_dir.join(STORAGE_DIRECTORY);
     let using = |source| ClusterStartError::Io { action: "use", path: data_dir.to_owned(), source };
     let owner = FileOwner::of_node(data_dir, &storage).map_err(using)?;
     let deadline = clock::now().plus_seconds(RECONNECT_TIME_S);
     let held = RefCell::new(BTreeMap::new());
+    let mut content = RestoredContent::default();
     let check = |body: &mut dyn Read, queues: Option<&mut dyn BufRead>| {
         let (catalog, format) = read_catalog(body, formats)?;
+        content = RestoredContent::of(&catalog);
+        let catalog = if pauses_outputs { catalog.with_outputs_paused() } else { catalog };
         // A restore drops last wills, whose connections ended long ago, pauses rollouts and restarts silence timers.
-        let is_changed = catalog.has_wills()
+        let is_changed = pauses_outputs
+            || catalog.has_wills()
             || catalog.unfinished_rollouts().next().is_some()
             || catalog.listening_clock().is_some();
         // Keep sessions only if the backup has their queues.
@@ -254,11 +289,11 @@ pub fn restore(
     let target = RestoreTarget { storage: &storage, owner, aside };
     // Remove the markers first: they would make the next start discard the restored directory.
     let mark = markers::lift(data_dir).map_err(using)?;
-    let restored = backup::restore(target, path, check, unpack);
+    let restored = backup::restore(target, backup, check, unpack);
     if restored.is_err() {
         mark.put_back().map_err(using)?;
     }
-    restored
+    Ok((restored?, content))
 }
 
 /// Clears a token's last-use time. Taking a backup uses a token, and that alone must not change the hash.

@@ -33,6 +33,16 @@ impl Catalog {
         self.outputs.by_name.values()
     }
 
+    /// A copy in which every output is paused, for a restore beside the original cluster.
+    #[must_use]
+    pub fn with_outputs_paused(&self) -> Self {
+        let mut paused = self.clone();
+        for output in self.outputs() {
+            paused.outputs.insert(Arc::new(Output { is_paused: true, ..Output::clone(output) }));
+        }
+        paused
+    }
+
     /// The outputs of a registry or broker, sorted by name.
     pub fn outputs_of<'a>(&'a self, space: &'a SpaceId) -> impl Iterator<Item = &'a Arc<Output>> {
         let from_first = self.outputs.by_name.range((space.clone(), SmolStr::default())..);

@@ -1,0 +1,144 @@
+//! Tells the user which resource a change affects, and detects changes that leave the selected folder.
+//!
+//! IDs work in every folder, so such a change causes only a warning, unless the user passed `--strict-folder`. This
+//! protects against mistakes. Access control is the server's job.
+
+use std::collections::{HashMap, HashSet};
+
+use rookery_proto::rookery::admin::v1::ResourceMatch;
+
+use super::Client;
+use crate::error::CliError;
+use crate::output::{note, terminal};
+use crate::resource::{ResourceKind, match_by_id, noun_of};
+
+/// The state of one command's folder checks. The collections grow only with the command's arguments.
+#[derive(Default)]
+pub(crate) struct FolderGuard {
+    /// Whether the command changes the resources that it resolves.
+    pub is_change: bool,
+    /// Whether the user passed `--strict-folder`.
+    pub is_strict: bool,
+    /// The resources that the command has resolved, by ID.
+    resolved: HashMap<String, ResourceMatch>,
+    /// The subjects of earlier warnings, because a command may resolve a reference several times.
+    warned: HashSet<String>,
+}
+
+impl FolderGuard {
+    pub fn remember(&mut self, matches: &[ResourceMatch]) {
+        self.resolved.extend(matches.iter().map(|found| (found.id.clone(), found.clone())));
+    }
+
+    /// Ignores the server's refusal of a lookup that only a message needs, so that the change itself is still tried.
+    pub fn best_effort<T>(&self, lookup: Result<Option<T>, CliError>) -> Result<Option<T>, CliError> {
+        match lookup {
+            Err(CliError::Refused { .. }) if !self.is_strict => Ok(None),
+            lookup => lookup,
+        }
+    }
+}
+
+impl Client {
+    /// Whether the command is a change that the user expects to stay in one folder.
+    pub(crate) fn guards_folder(&self) -> bool {
+        self.guard.is_change && (self.has_explicit_folder() || self.guard.is_strict)
+    }
+
+    /// Warns if `--folder-id` is empty, or fails with `--strict-folder`.
+    pub(crate) fn check_empty_folder(&self) -> Result<(), CliError> {
+        if self.given_folder.as_ref().is_some_and(|folder| folder.trim().is_empty()) {
+            if self.guard.is_strict {
+                return Err(CliError::EmptyFolder("--folder-id or ROOKERY_FOLDER_ID"));
+            }
+            note(
+                "warning: --folder-id or ROOKERY_FOLDER_ID is empty, so IDs and output names select resources in \
+                 all folders",
+            );
+        }
+        Ok(())
+    }
+
+    /// Warns if `subject` is outside the selected folder, or fails with `--strict-folder`.
+    pub(crate) async fn check_folder(&mut self, subject: &str, folder: &str) -> Result<(), CliError> {
+        let Some(selected) = self.selected_instead_of(folder).await? else { return Ok(()) };
+        let error =
+            CliError::OutsideFolder { subject: subject.to_owned(), folder: folder.to_owned(), selected };
+        if self.guard.is_strict {
+            return Err(error);
+        }
+        if self.guard.warned.insert(subject.to_owned()) {
+            note(&format!("warning: {error}"));
+        }
+        Ok(())
+    }
+
+    /// As [`Self::check_folder`], for the resource with this ID. `--strict-folder` also rejects an unknown ID.
+    pub(crate) async fn check_folder_of(
+        &mut self,
+        kinds: &[&ResourceKind],
+        id: &str,
+    ) -> Result<(), CliError> {
+        match self.resolve_id(kinds, id).await? {
+            Some(found) => self.check_folder(&title(&found), &found.folder_id).await,
+            None if self.guard.is_strict => Err(CliError::NotFound {
+                kind: noun_of(kinds),
+                name: id.to_owned(),
+                other_folders: Vec::new(),
+            }),
+            None => Ok(()),
+        }
+    }
+
+    /// The name, ID and folder of a resource, for a prompt or a result. Calls the server only on a terminal.
+    pub(crate) async fn describe(&mut self, kinds: &[&ResourceKind], id: &str) -> Result<String, CliError> {
+        let found = if is_interactive() { self.resolve_id(kinds, id).await? } else { None };
+        let Some(found) = found else { return Ok(format!("{} {id:?}", noun_of(kinds))) };
+        let text = format!("{} in folder {:?}", title(&found), found.folder_id);
+        Ok(match self.selected_instead_of(&found.folder_id).await? {
+            Some(selected) => format!("{text}, outside the selected folder {selected:?}"),
+            None => text,
+        })
+    }
+
+    /// The selected folder, unless that is `folder`.
+    async fn selected_instead_of(&mut self, folder: &str) -> Result<Option<String>, CliError> {
+        let spellings = self.folder_spellings().await?;
+        let is_selected = spellings.iter().any(|spelling| spelling == folder);
+        Ok(spellings.into_iter().next().filter(|_| !is_selected))
+    }
+
+    async fn resolve_id(
+        &mut self,
+        kinds: &[&ResourceKind],
+        id: &str,
+    ) -> Result<Option<ResourceMatch>, CliError> {
+        if !self.guard.resolved.contains_key(id) {
+            // A stale read could miss a resource that the change then finds.
+            let stale = self.set_stale(false);
+            let found = Box::pin(match_by_id(self, kinds, id)).await;
+            self.set_stale(stale);
+            let found = self.guard.best_effort(found)?;
+            self.guard.remember(found.as_slice());
+        }
+        Ok(self
+            .guard
+            .resolved
+            .get(id)
+            .filter(|found| kinds.iter().any(|kind| kind.word == found.kind))
+            .cloned())
+    }
+}
+
+/// Whether a user sees prompts or results on a terminal.
+pub(crate) fn is_interactive() -> bool {
+    terminal::can_answer() || terminal::is_watched()
+}
+
+/// Formats a resource for a message: `device "pump-1" (ID are1)`.
+pub(crate) fn title(found: &ResourceMatch) -> String {
+    match found.name.as_str() {
+        "" => format!("unnamed {} (ID {})", found.kind, found.id),
+        name => format!("{} {name:?} (ID {})", found.kind, found.id),
+    }
+}
