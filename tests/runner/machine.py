@@ -65,6 +65,7 @@ TOOLS = {
         }
     ),
     "curl": Tool({"curl": "curl"}),
+    "jq": Tool({"jq": "jq"}),
     "embedded-tls": Tool(
         {
             "libbearssl-dev": "/usr/include/bearssl.h",
