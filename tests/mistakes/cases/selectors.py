@@ -1,0 +1,75 @@
+"""Arguments that select more than the operator intended."""
+
+import raw_mqtt
+from folder_fixture import PASSWORD, connect, create_output
+from nodes import Node
+from stage import same
+
+STAGING = "--folder-id", "staging"
+
+
+def production(stage):
+    node = Node(stage).up()
+    node.run("registry", "create", "plant", "--id", "plant", "--folder-id", "production")
+    node.run("device", "create", "pump", "--id", "pump", "--registry-id", "plant")
+    return node
+
+
+def stderr_of(node, *arguments):
+    ended = node.attempt(*arguments)
+    assert ended.returncode == 0, ended
+    return ended.stderr
+
+
+def other_folder(stage):
+    """IDs and unique output names changed another folder silently, and so did flags for names."""
+    node = production(stage)
+    create_output(node, "archive", "plant")
+    node.run("broker", "create", "--id", "bus", "--password", PASSWORD, "--folder-id", "production")
+    worker = connect(node, "bus", "worker", is_clean=False)
+    worker.send(raw_mqtt.subscribe("$share/workers/jobs"))
+    worker.skip_to(raw_mqtt.SUBACK)
+    (group,) = node.json("group", "list")
+
+    for line in "device delete --name pump", "output delete archive --registry-name plant", "broker delete --name bus":
+        assert "production" in node.run(*line.split(), *STAGING, code=1)
+    changes = ["device disable pump", "device enable --id pump", "output pause archive"]
+    changes += ["registry rule add plant --subscribe news", f"queue purge {group['id']}"]
+    for line in changes:
+        same(stderr_of(node, *line.split(), *STAGING).count('"production", outside the selected folder "staging"'), 1)
+    same(stderr_of(node, "device", "enable", "--id", "pump"), "")
+    assert 'selected folder "default"' in stderr_of(node, "device", "enable", "--name", "pump")
+
+    stage.environment["ROOKERY_STRICT_FOLDER"] = "1"
+    Node(stage, "ignores-the-variable").up()
+    for line in changes:
+        assert "--strict-folder" in node.run(*line.split(), *STAGING, code=1)
+    node.run("device", "delete", "--id", "pump", code=1)
+    same(stderr_of(node, "device", "get", "pump", *STAGING), "")
+    node.run("device", "enable", "--id", "pump", token=node.token("--grant", "production=editor"))
+    for disabled in "", "0":
+        stage.environment["ROOKERY_STRICT_FOLDER"] = disabled
+        node.run("device", "enable", "pump", *STAGING)
+
+
+def empty_values(stage):
+    """An unset shell variable silently selected all devices, topics or folders."""
+    node = production(stage)
+    for line, meaning in {
+        "registry rule add --registry-id plant --subscribe keys --devices": "all devices",
+        "registry rule add --registry-id plant --subscribe news --devices name=pump --devices": "the other values",
+        "message delete pump --topic": "all topics",
+        "message list plant --topic": "all topics",
+        "device find pump --registry-id": "all registries",
+        "certificate list --registry-id": "all registries",
+        "output list --registry-id": "all outputs",
+        "export --only-folder": "all folders",
+        "device enable pump --folder-id": "all folders",
+    }.items():
+        warning = stderr_of(node, *line.split(), "").splitlines()[0]
+        assert all(it in warning for it in (line.split()[-1], "is empty", meaning)), warning
+    same(node.json("export", "--only-folder", ""), node.json("export"))
+    same(stderr_of(node, "device", "update", "--id", "pump", "--labels", ""), "")
+    assert "is empty" in node.run("export", "--strict-folder", "--only-folder", "", code=1)
+    stage.environment["ROOKERY_FOLDER_ID"] = ""
+    assert "is empty" in node.run("--strict-folder", "device", "delete", "pump", code=1)

@@ -1,0 +1,93 @@
+"""A folder with one of everything that a command can destroy."""
+
+import json
+
+import raw_mqtt
+from stage import HOST, PATIENCE_S, same, until
+
+NAMES = {"registry": "plant", "device": "pump", "broker": "bus"}
+PASSWORD = "A-password-of-the-tests-1"
+
+
+def create_output(node, name, registry_id):
+    """Creates a webhook output to a reserved port, on which nothing listens."""
+    node.run("output", "create", name, "--registry-id", registry_id, "--http", f"http://{HOST}:{node.stage.port()}/")
+
+
+def connect(node, username, client_id, *, is_clean=True):
+    client = raw_mqtt.Connection(HOST, node.ports["mqtt"], PATIENCE_S)
+    node.stage.callback(client.socket.close)
+    client.send(raw_mqtt.connect(client_id, username, PASSWORD, is_clean=is_clean))
+    same(client.skip_to(raw_mqtt.CONNACK)[1], 0)
+    return client
+
+
+def queue_message(node, broker_id):
+    """Leaves an offline session with one queued message, which is also retained. Returns the session's ID."""
+    client = connect(node, broker_id, "sleeper", is_clean=False)
+    client.send(raw_mqtt.subscribe("setpoint"))
+    client.skip_to(raw_mqtt.SUBACK)
+    client.send(raw_mqtt.packet(raw_mqtt.DISCONNECT))
+    same(client.receive(), None)
+    node.run("message", "publish", broker_id, "-t", "setpoint", "-m", "21", "-q", "1", "--retain")
+    (session,) = until(lambda: node.json("queue", "list", "--space", broker_id), "the queue is listed")
+    return session["persistence"]["session_id"]
+
+
+class Folder:
+    """All folders use the same names. A resource's ID is its name after `id_prefix`."""
+
+    def __init__(self, node, folder, id_prefix):
+        self.node, self.folder = node, folder
+        self.values = NAMES | {"folder": folder, "registry_id": id_prefix + "plant"}
+        for kind, name in NAMES.items():
+            settings = "--registry plant" if kind == "device" else "--session-expiry 1d"
+            self.run(f"{kind} create {name} --id {id_prefix}{name} --labels site=a {settings}")
+            self.values[f"{kind}_password"] = self.run(f"{kind} password add {name} --password {PASSWORD}")["id"]
+            certificate = self.run(f"{kind} certificate add {name} --generate-certificate {folder}")
+            self.values[f"{kind}_certificate"] = certificate["fingerprint"]
+        self.add_settings()
+        self.add_files()
+        self.values["command"] = self.run("command send pump -m start")["id"]
+        self.values["session"] = session = queue_message(node, id_prefix + "bus")
+        self.values["message"] = self.run(f"queue peek {session}")[0]["id"]
+        self.client = connect(node, id_prefix + "bus", "online")
+        self.values["connection"] = self.run("session list --space bus --client-id online")[0]["id"]
+
+    def run(self, line):
+        return self.node.json(*line.split(), "--folder-id", self.folder, "--strict-folder")
+
+    def add_settings(self):
+        stage, folder = self.node.stage, self.folder
+        url, secret = f"http://{HOST}:{stage.port()}/", stage.file("shared.secret", "0123456789abcdef" * 4)
+        create_output(self.node, "archive", self.values["registry_id"])
+        for line in (
+            "registry rule add plant --subscribe news",
+            f"registry authority add factory --registry plant --admit any --certificate-file {stage.certificate()[0]}",
+            "registry yds-export add plant --name stream --database d --stream s --stream-service-account-id a",
+            f"issuer create {folder} --registry plant --url {url} --audience a --shared-secret-file {secret}",
+            f"authenticator create {folder} --registry plant --url {url} --username-prefix {folder}",
+            f"quota set {folder} --outputs 5",
+            'twin set pump {"speed":1}',
+        ):
+            self.run(line)
+
+    def add_files(self):
+        def write(name, content):
+            return self.node.stage.file(f"{self.folder}/{name}.json", json.dumps(content))
+
+        rollout = {"registry": "plant", "config": {"speed": 2}}
+        self.run(f"rollout start -f {write('update', rollout | {'name': 'update'})}")
+        self.values["rollout_file"] = write("next", rollout | {"name": "next"})
+        self.values["empty_fleet_file"] = write("fleet", {"registries": [{"name": "plant", "folder": self.folder}]})
+
+    def state(self):
+        lines = ["export --only-folder {folder}", "registry yds-export list plant", "message list bus"]
+        lines += ["queue peek {session}", "command list pump", "issuer get {folder}", "authenticator get {folder}"]
+        state = {line: self.run(line.format(**self.values)) for line in lines}
+        return state | {
+            "config": self.run("twin get pump")["config"],
+            "rollouts": [(it["name"], it["state"]) for it in self.run("rollout list --registry plant")],
+            "is_paused": self.run("output get archive")["status"]["state"] == "paused",
+            "quotas": [it["quotas"] for it in self.run("quota list") if it["folder_id"] == self.folder],
+        }
