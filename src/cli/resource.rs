@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 
 use super::arguments::target::Reference;
 use super::client::Client;
-use super::client::affected::title;
+use super::client::affected::{is_interactive, title};
 use super::error::CliError;
 use super::name_scope::{LookupScope, choose, is_generated_id};
 use super::output::remark;
@@ -119,6 +119,57 @@ impl ResourceKind {
     }
 }
 
+impl Client {
+    /// As [`Self::check_folder`], for the resource with this ID. `--strict-folder` also rejects an unknown ID.
+    pub(crate) async fn check_folder_of(
+        &mut self,
+        kinds: &[&ResourceKind],
+        id: &str,
+    ) -> Result<(), CliError> {
+        match self.resolve_id(kinds, id).await? {
+            Some(found) => self.check_folder(&title(&found), &found.folder_id).await,
+            None if self.guard.is_strict => Err(CliError::NotFound {
+                kind: noun_of(kinds),
+                name: id.to_owned(),
+                other_folders: Vec::new(),
+            }),
+            None => Ok(()),
+        }
+    }
+
+    /// The name, ID and folder of a resource, for a prompt or a result. Calls the server only on a terminal.
+    pub(crate) async fn describe(&mut self, kinds: &[&ResourceKind], id: &str) -> Result<String, CliError> {
+        let found = if is_interactive() { self.resolve_id(kinds, id).await? } else { None };
+        let Some(found) = found else { return Ok(format!("{} {id:?}", noun_of(kinds))) };
+        let text = format!("{} in folder {:?}", title(&found), found.folder_id);
+        Ok(match self.selected_instead_of(&found.folder_id).await? {
+            Some(selected) => format!("{text}, outside the selected folder {selected:?}"),
+            None => text,
+        })
+    }
+
+    async fn resolve_id(
+        &mut self,
+        kinds: &[&ResourceKind],
+        id: &str,
+    ) -> Result<Option<ResourceMatch>, CliError> {
+        if !self.guard.resolved.contains_key(id) {
+            // A stale read could miss a resource that the change then finds.
+            let stale = self.set_stale(false);
+            let found = Box::pin(match_by_id(self, kinds, id)).await;
+            self.set_stale(stale);
+            let found = self.guard.best_effort(found)?;
+            self.guard.remember(found.as_slice());
+        }
+        Ok(self
+            .guard
+            .resolved
+            .get(id)
+            .filter(|found| kinds.iter().any(|kind| kind.word == found.kind))
+            .cloned())
+    }
+}
+
 /// Finds the resources of these kinds that a name or ID can refer to. All results are in one folder.
 ///
 /// # Errors
@@ -154,7 +205,7 @@ pub async fn lookup(
 }
 
 /// The noun for a resource of one of these kinds.
-pub fn noun_of(kinds: &[&ResourceKind]) -> &'static str {
+fn noun_of(kinds: &[&ResourceKind]) -> &'static str {
     match kinds {
         [only] => only.word,
         [_, _] => "registry or broker",
@@ -163,7 +214,7 @@ pub fn noun_of(kinds: &[&ResourceKind]) -> &'static str {
 }
 
 /// The readable resource with this ID, in any folder. On a server before 0.5.0, only these kinds are found.
-pub async fn match_by_id(
+async fn match_by_id(
     client: &mut Client,
     kinds: &[&ResourceKind],
     id: &str,

@@ -65,7 +65,6 @@ TOOLS = {
         }
     ),
     "curl": Tool({"curl": "curl"}),
-    "jq": Tool({"jq": "jq"}),
     "embedded-tls": Tool(
         {
             "libbearssl-dev": "/usr/include/bearssl.h",

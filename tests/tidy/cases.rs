@@ -12,7 +12,14 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 fn every_python_case_is_run() {
     let files = files(&[".rs", ".py"]);
     let mut findings = Vec::new();
-    for suite in ["tests/api/", "tests/console/", "tests/damage/", "tests/devices/", "tests/outputs/"] {
+    for suite in [
+        "tests/api/",
+        "tests/console/",
+        "tests/damage/",
+        "tests/devices/",
+        "tests/mistakes/",
+        "tests/outputs/",
+    ] {
         let (rust, python): (Vec<&File>, Vec<&File>) = files
             .iter()
             .filter(|file| file.path.starts_with(suite))

@@ -10,7 +10,6 @@ use rookery_proto::rookery::admin::v1::ResourceMatch;
 use super::Client;
 use crate::error::CliError;
 use crate::output::{note, terminal};
-use crate::resource::{ResourceKind, match_by_id, noun_of};
 
 /// The state of one command's folder checks. The collections grow only with the command's arguments.
 #[derive(Default)]
@@ -20,7 +19,7 @@ pub(crate) struct FolderGuard {
     /// Whether the user passed `--strict-folder`.
     pub is_strict: bool,
     /// The resources that the command has resolved, by ID.
-    resolved: HashMap<String, ResourceMatch>,
+    pub resolved: HashMap<String, ResourceMatch>,
     /// The subjects of earlier warnings, because a command may resolve a reference several times.
     warned: HashSet<String>,
 }
@@ -73,60 +72,11 @@ impl Client {
         Ok(())
     }
 
-    /// As [`Self::check_folder`], for the resource with this ID. `--strict-folder` also rejects an unknown ID.
-    pub(crate) async fn check_folder_of(
-        &mut self,
-        kinds: &[&ResourceKind],
-        id: &str,
-    ) -> Result<(), CliError> {
-        match self.resolve_id(kinds, id).await? {
-            Some(found) => self.check_folder(&title(&found), &found.folder_id).await,
-            None if self.guard.is_strict => Err(CliError::NotFound {
-                kind: noun_of(kinds),
-                name: id.to_owned(),
-                other_folders: Vec::new(),
-            }),
-            None => Ok(()),
-        }
-    }
-
-    /// The name, ID and folder of a resource, for a prompt or a result. Calls the server only on a terminal.
-    pub(crate) async fn describe(&mut self, kinds: &[&ResourceKind], id: &str) -> Result<String, CliError> {
-        let found = if is_interactive() { self.resolve_id(kinds, id).await? } else { None };
-        let Some(found) = found else { return Ok(format!("{} {id:?}", noun_of(kinds))) };
-        let text = format!("{} in folder {:?}", title(&found), found.folder_id);
-        Ok(match self.selected_instead_of(&found.folder_id).await? {
-            Some(selected) => format!("{text}, outside the selected folder {selected:?}"),
-            None => text,
-        })
-    }
-
     /// The selected folder, unless that is `folder`.
-    async fn selected_instead_of(&mut self, folder: &str) -> Result<Option<String>, CliError> {
+    pub(crate) async fn selected_instead_of(&mut self, folder: &str) -> Result<Option<String>, CliError> {
         let spellings = self.folder_spellings().await?;
         let is_selected = spellings.iter().any(|spelling| spelling == folder);
         Ok(spellings.into_iter().next().filter(|_| !is_selected))
-    }
-
-    async fn resolve_id(
-        &mut self,
-        kinds: &[&ResourceKind],
-        id: &str,
-    ) -> Result<Option<ResourceMatch>, CliError> {
-        if !self.guard.resolved.contains_key(id) {
-            // A stale read could miss a resource that the change then finds.
-            let stale = self.set_stale(false);
-            let found = Box::pin(match_by_id(self, kinds, id)).await;
-            self.set_stale(stale);
-            let found = self.guard.best_effort(found)?;
-            self.guard.remember(found.as_slice());
-        }
-        Ok(self
-            .guard
-            .resolved
-            .get(id)
-            .filter(|found| kinds.iter().any(|kind| kind.word == found.kind))
-            .cloned())
     }
 }
 
