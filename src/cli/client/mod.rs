@@ -430,8 +430,10 @@ pub(crate) fn missing_files(arguments: &ClientArguments) -> Vec<PathBuf> {
         return client.missing_token_file.into_iter().collect();
     }
     let in_data_dir = || data_dir(arguments).unwrap_or_else(|| DEFAULT_DATA_DIR.into()).join("admin.token");
-    let needed =
-        ca_file(arguments).into_iter().chain([arguments.token_file.clone().unwrap_or_else(in_data_dir)]);
+    let needed = TrustedFiles::find(arguments)
+        .ca_file
+        .into_iter()
+        .chain([arguments.token_file.clone().unwrap_or_else(in_data_dir)]);
     needed.filter(|path| matches!(path.try_exists(), Ok(false))).collect()
 }
 
