@@ -6,7 +6,7 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, CWD, Mode, OFlags};
+use rustix::fs::{AtFlags, CWD};
 use rustix::io::Errno;
 use tempfile::TempPath;
 
@@ -30,10 +30,9 @@ impl NewFile {
     /// Opens the future `path` for reading and writing. Fails if `path` exists.
     pub(crate) fn create(path: &Path, mode: u32) -> io::Result<Self> {
         require_absent(path)?;
-        let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
-        match rustix::fs::open(parent_of(path), flags, Mode::from_raw_mode(mode)) {
+        match open_unnamed(parent_of(path), mode) {
             Ok(file) if Path::new(OPEN_FILES).is_dir() => {
-                Ok(Self { file: file.into(), path: path.to_owned(), temporary: None })
+                Ok(Self { file, path: path.to_owned(), temporary: None })
             }
             Err(error @ (Errno::NOENT | Errno::ACCESS | Errno::ROFS)) => Err(error.into()),
             _ => Self::with_temporary_name(path, mode),
@@ -70,6 +69,18 @@ impl NewFile {
         }
         sync_parent(&path)
     }
+}
+
+#[cfg(target_os = "linux")]
+fn open_unnamed(directory: &Path, mode: u32) -> Result<File, Errno> {
+    use rustix::fs::{Mode, OFlags};
+    let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
+    rustix::fs::open(directory, flags, Mode::from_raw_mode(mode)).map(File::from)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn open_unnamed(_directory: &Path, _mode: u32) -> Result<File, Errno> {
+    Err(Errno::NOTSUP)
 }
 
 fn require_absent(path: &Path) -> io::Result<()> {
