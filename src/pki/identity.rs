@@ -10,7 +10,7 @@ use rustls::SignatureAlgorithm;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
-use x509_parser::prelude::{FromDer, X509Certificate};
+use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
 use super::ServerPkiError;
 
@@ -74,13 +74,10 @@ impl ServerIdentity {
             Err(pem::Error::NoItemsFound) => return Err(ServerPkiError::NoKey(key_path.to_owned())),
             Err(error) => return Err(pem_error(key_path, &error)),
         };
-        let provider = rookery_tls::provider();
-        let key = CertifiedKey::from_der(chain, private_key, provider).map_err(|error| {
-            ServerPkiError::Mismatch {
-                certificate: certificate_path.to_owned(),
-                key: key_path.to_owned(),
-                error,
-            }
+        let key = certified_key(chain, private_key).map_err(|error| ServerPkiError::Mismatch {
+            certificate: certificate_path.to_owned(),
+            key: key_path.to_owned(),
+            error,
         })?;
         Ok(Self { key: Arc::new(key), not_after, rsa: None })
     }
@@ -114,6 +111,25 @@ pub fn load_rsa(certificate: &Path, key: &Path) -> Result<ServerIdentity, Server
         return Err(ServerPkiError::NotRsa(key.to_owned()));
     }
     Ok(identity)
+}
+
+/// Checks that the key belongs to the leaf. rustls cannot do that for X.509 version 1, which older releases of
+/// `openssl x509 -req` write by default, and which a fleet from another broker may depend on.
+fn certified_key(
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+) -> Result<CertifiedKey, rustls::Error> {
+    let provider = rookery_tls::provider();
+    let leaf = chain.first().and_then(|leaf| X509Certificate::from_der(leaf).ok());
+    let public_key = leaf
+        .filter(|(_, leaf)| leaf.version() == X509Version::V1)
+        .map(|(_, leaf)| leaf.public_key().raw.to_vec());
+    let Some(public_key) = public_key else { return CertifiedKey::from_der(chain, key, provider) };
+    let key = provider.key_provider.load_private_key(key)?;
+    if key.public_key().is_none_or(|own| own[..] != public_key[..]) {
+        return Err(rustls::InconsistentKeys::KeyMismatch.into());
+    }
+    Ok(CertifiedKey::new(chain, key))
 }
 
 fn is_self_issued(certificate: &CertificateDer<'_>) -> bool {

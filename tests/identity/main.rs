@@ -64,7 +64,14 @@ cases!(http_authentication {
     wrong_passwords_wait_behind_other_addresses,
     a_hanging_service_delays_no_other_client,
 });
-cases!(existing_credentials { shared_secret, omitted_claims, status_only, before_format_7, before_format_8 });
+cases!(existing_credentials {
+    shared_secret,
+    omitted_claims,
+    version_1_server_certificate,
+    status_only,
+    before_format_7,
+    before_format_8
+});
 cases!(session_claims {
     live_and_retained_messages,
     queues_and_last_wills,

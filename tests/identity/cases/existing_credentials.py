@@ -1,15 +1,18 @@
-"""Tokens with a shared secret, and services that answer with a status code only. Neither could move to Rookery."""
+"""Credentials of existing fleets that could not move to Rookery: tokens, services and server certificates."""
 
 import base64
 import hmac
 import json
+import os
+import ssl
+import subprocess
 import time
 
 from cases.http_authentication import EXTERNAL, Service
 from mqtt_fleet import AUDIENCE, BAD_LOGIN, REGISTRY, UNAVAILABLE, MqttFleet, issuer
 from nodes import Node
 from provider import Provider
-from stage import HOST, same
+from stage import HOST, PATIENCE_S, same, succeed
 
 ISSUER, SECRET, SHORT_SECRET = "my-backend", "Zq7w" * 12, "Kx9Lm2-short"
 
@@ -100,6 +103,23 @@ def omitted_claims(stage):
     node.up()
     fleet.connect(bare())
     fleet.connect(bare(iss=ISSUER, sub="other"))
+
+
+def version_1_server_certificate(stage):
+    """The node did not start with a certificate that was made without extensions, as is common for Mosquitto."""
+    key, certificate = stage.folder / "old.key", stage.folder / "old.crt"
+    request = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=broker", "-config", os.devnull]
+    # OpenSSL 3.2 changed the default version.
+    has_flag = b"-x509v1" in subprocess.check_output(["openssl", "req", "-help"], stderr=subprocess.STDOUT)
+    succeed(*request, *["-x509v1"] * has_flag, "-keyout", key, "-out", certificate)
+    assert b"Version: 1 " in subprocess.check_output(["openssl", "x509", "-text", "-in", certificate])
+
+    node = Node(stage, arguments=["--tls-cert", certificate, "--tls-key", key]).up()
+    served = ssl.get_server_certificate((HOST, node.ports["mqtts"]), ca_certs=certificate, timeout=PATIENCE_S)
+    same(served, certificate.read_text())
+    mismatched = Node(stage, "n2", arguments=["--tls-cert", certificate, "--tls-key", stage.certificate()[2]])
+    mismatched.start()
+    assert mismatched.process.wait(PATIENCE_S) != 0 and "belong to the first" in mismatched.log.read_text()
 
 
 def status_only(stage):
