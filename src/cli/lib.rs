@@ -393,7 +393,9 @@ fn session(cli: &Cli, formats: Formats) -> Result<CommandContext, CliError> {
     client.guard.is_change =
         !cli.is_read_only && !matches!(cli.command, CliCommand::Output(OutputCommand::Test(_)));
     client.guard.is_strict = arguments.strict_folder;
-    client.check_empty_folder()?;
+    if !matches!(cli.command, CliCommand::Node(_) | CliCommand::Cluster(_) | CliCommand::Backup(_)) {
+        client.check_empty_folder()?;
+    }
     cli.warnings.iter().for_each(|warning| output::note(warning));
     if cli.is_read_only {
         client.name_search = self::arguments::target::NameSearch::UnlessSelected;

@@ -73,3 +73,4 @@ def empty_values(stage):
     assert "is empty" in node.run("export", "--strict-folder", "--only-folder", "", code=1)
     stage.environment["ROOKERY_FOLDER_ID"] = ""
     assert "is empty" in node.run("--strict-folder", "device", "delete", "pump", code=1)
+    same(stderr_of(node, "--strict-folder", "node", "status"), "")
