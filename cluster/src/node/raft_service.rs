@@ -234,7 +234,10 @@ impl raft_server::Raft for RaftService {
     ) -> Result<Response<proto::RenewLeaseResponse>, Status> {
         let from = authenticated(&request)?;
         let info = ConnectionInfo::get::<PeerInfo>(request.extensions());
-        let origins = info.map(|info| info.admission.origins.to_wire()).unwrap_or_default();
+        let mut origins = info.map(|info| info.admission.origins.to_wire()).unwrap_or_default();
+        // A node's own entry comes from a search for duplicates, so it may be a loopback address or a clone's.
+        let own_id = self.elections.local_member.get().map(|own| own.node_id);
+        origins.retain(|origin| Some(origin.node_id) != own_id);
         let answer = self.liveness.answer(from, request.into_inner());
         Ok(Response::new(proto::RenewLeaseResponse { origins, ..answer }))
     }
