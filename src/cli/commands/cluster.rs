@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::health::{self, nodes};
 use super::leave::Leave;
-use super::{CLUSTER, CommandContext};
+use super::{CLUSTER, CommandContext, NODE};
 use crate::arguments::Format;
 use crate::arguments::cluster::{ClusterCommand, NodeCommand, OptionalNode};
 use crate::error::CliError;
@@ -20,8 +20,6 @@ use crate::output::{
     counted, json, note, print_facts, print_object, table, terminal, write, write_while_read,
 };
 use crate::resource::entries;
-
-pub(super) const NODE: &str = "rookery.admin.v1.NodeService";
 
 /// Polling interval for drain progress.
 const DRAIN_POLL: Duration = Duration::from_millis(500);

@@ -13,14 +13,12 @@ use serde_json::json;
 
 use self::retry::is_retryable;
 use super::node_target::{DirectoryOwner, EndpointNode};
-use super::{CLUSTER, CommandContext};
+use super::{CLUSTER, CommandContext, NODE};
 use crate::arguments::cluster::Confirmed;
 use crate::error::CliError;
 use crate::kubernetes::{self, PodFate};
 use crate::output::note;
 use crate::output::value::Value;
-
-const NODE: &str = "rookery.admin.v1.NodeService";
 
 /// Retry delay.
 const RETRY_DELAY: Duration = Duration::from_secs(1);

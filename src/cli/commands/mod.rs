@@ -59,6 +59,7 @@ use rookery_engine::store::Formats;
 use super::arguments::{ClientArguments, Format};
 use super::client::Client;
 
+const NODE: &str = "rookery.admin.v1.NodeService";
 const CLUSTER: &str = "rookery.admin.v1.ClusterService";
 
 /// The API client and the options shared by all commands.

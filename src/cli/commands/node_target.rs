@@ -6,8 +6,7 @@ use rookery_engine::store::{MemberIdentity, STORAGE_DIRECTORY};
 use rookery_proto::rookery::admin::v1 as pb;
 use serde_json::json;
 
-use super::cluster::NODE;
-use super::{CLUSTER, CommandContext};
+use super::{CLUSTER, CommandContext, NODE};
 use crate::error::CliError;
 use crate::output::{note, remark, terminal};
 use crate::resource::typed;

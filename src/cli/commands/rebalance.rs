@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::cluster::NODE;
+use super::NODE;
 use super::health::nodes;
 use super::{CLUSTER, CommandContext};
 use crate::error::CliError;

@@ -17,9 +17,10 @@ use rookery_cluster::{
 };
 use sha2::{Digest as _, Sha256};
 
+use super::STORAGE_DIRECTORY;
 use super::hashing::hash_of;
 use super::markers;
-use super::open::{STORAGE_DIRECTORY, Store};
+use super::open::Store;
 use super::queues::{QueueError, Queues, check_record};
 use super::replica::{View, read_catalog, restore_error};
 use super::wire;

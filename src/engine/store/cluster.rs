@@ -14,9 +14,10 @@ use rookery_cluster::{
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
+use super::STORAGE_DIRECTORY;
 use super::error::OpenError;
 use super::markers;
-use super::open::{STORAGE_DIRECTORY, Store};
+use super::open::Store;
 use super::planner::replica_hosts;
 use super::recovery::{self, PartitionRecovery};
 use crate::domain::catalog::Command;

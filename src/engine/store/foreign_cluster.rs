@@ -7,7 +7,8 @@ use std::sync::Arc;
 use rookery_cluster::{ClusterStartError, ForeignClusters};
 use tokio::sync::watch;
 
-use super::open::{STORAGE_DIRECTORY, Store};
+use super::STORAGE_DIRECTORY;
+use super::open::Store;
 
 /// The number of digits of a cluster ID to show.
 const ID_DIGITS: usize = 8;

@@ -19,8 +19,8 @@
 //! * The leader's work: [`leading`] proposes timer ticks and the [`planner`]'s placement changes. These include the
 //!   [`recovery`] of lost partitions, whose [`losses`] are recorded. [`evacuation`] moves replicas off a node.
 //!   [`tick_pacing`] keeps a mass disconnect from filling the spool.
-//! * The data directory: [`backup`] creates and restores backups. [`departure`] and [`rejoin`] leave [`markers`] for the
-//!   next start, [`foreign_cluster`] detects a directory of another cluster, and [`clock_file`] saves the cluster time.
+//! * The data directory: [`backup`] creates and restores backups. [`departure`] and [`rejoin`] leave [`markers`] for
+//!   a start, [`foreign_cluster`] detects a directory of another cluster, and [`clock_file`] saves the cluster time.
 //!   [`remedies`] names the way back when the directory cannot be opened.
 //!
 //! Invariants: storage wire types stay in [`wire`]. Raft is not visible above this module, and this module uses no
@@ -72,7 +72,7 @@ pub use error::{OpenError, StoreError};
 pub use evacuation::Evacuation;
 pub use features::Feature;
 pub use hashing::IndexedHash;
-pub use open::{STORAGE_DIRECTORY, Store, StoreOptions, open};
+pub use open::{Store, StoreOptions, open};
 pub use planner::replica_hosts;
 pub use recovery::PartitionRecovery;
 pub use replica::ApplyObserver;
@@ -85,6 +85,9 @@ pub use rookery_cluster::{
     now_ns, sync_parent, unused_path,
 };
 pub use sessions::{ChangedSubscriptions, OpenedSession};
+
+/// The store's subdirectory of the data directory. It holds the log, the snapshots and the node's identity.
+pub const STORAGE_DIRECTORY: &str = "raft";
 
 /// The oldest and newest data format that this release supports in the log, in snapshots and between nodes. A release
 /// that adds a format raises the second number, but writes the new format only once the cluster has switched to it

@@ -29,9 +29,6 @@ use crate::domain::placement::StorageSettings;
 use crate::domain::quota::CatalogLimits;
 use crate::observe::histogram::Histogram;
 
-/// The store's subdirectory of the data directory. It holds the log, the snapshots and the node's identity.
-pub const STORAGE_DIRECTORY: &str = "raft";
-
 /// The options for [`open`].
 pub struct StoreOptions {
     /// Options of the replication node: directory, queue limits, when to make snapshots.
