@@ -211,7 +211,7 @@ fn bind_mqtt(
             socket: SocketSettings::allowing(limits.handshake_timeout().max(limits.connect_timeout())),
             pending_handshakes_max: limits.handshakes_max,
             proxies: Arc::clone(&proxies),
-            is_only_v6: is_only_v6(config, *address),
+            is_only_v6: listen.is_only_v6(*address),
             is_closed: is_closed.clone(),
             ..ListenerSettings::new(name, limit.clone())
         };
@@ -220,12 +220,6 @@ fn bind_mqtt(
         Ok(MqttListener { name, listener: bind(*address, settings, tls.clone())?, admits_anonymous })
     };
     all.iter().map(bind).collect()
-}
-
-/// Whether an IPv6 address must leave IPv4 to another MQTT listener on the same port.
-pub fn is_only_v6(config: &Config, address: SocketAddr) -> bool {
-    let mut others = config.listen.mqtts.iter().chain(&config.listen.mqtt);
-    address.port() != 0 && others.any(|other| other.is_ipv4() && other.port() == address.port())
 }
 
 fn bind(

@@ -193,7 +193,7 @@ pub async fn start(
     let observer = foundation.observer(&effects, subscriptions.topics);
 
     let peer_options = peers::options(config, veto, &service)?;
-    preflight::check(config, &origin)?;
+    preflight::check(config, origin.is_member)?;
     let opening = store::open(
         store_options(config, release, &origin, peer_options),
         Arc::new(observer),

@@ -136,6 +136,14 @@ pub struct Listen {
     pub peer_is_given: bool,
 }
 
+impl Listen {
+    /// Whether an IPv6 address must leave IPv4 to another MQTT listener on the same port.
+    pub fn is_only_v6(&self, address: SocketAddr) -> bool {
+        let mut others = self.mqtts.iter().chain(&self.mqtt);
+        address.port() != 0 && others.any(|other| other.is_ipv4() && other.port() == address.port())
+    }
+}
+
 /// The `[cluster]` section.
 #[derive(Debug, Clone)]
 pub struct Cluster {

@@ -4,22 +4,23 @@
 use rookery_engine::net::socket::{self, SocketSettings};
 use rookery_engine::store::{self, OpenError, STORAGE_DIRECTORY};
 
-use super::first_start::{self, NodeOrigin};
-use crate::app::{NodeStartError, listeners};
+use crate::app::NodeStartError;
 use crate::config::Config;
 use crate::pki;
 
 /// Runs the checks in the order in which the rest of the start would fail, so that a second process on the same data
 /// directory reports the lock. A generated certificate is left for later, because loading it may write files.
-pub fn check(config: &Config, origin: &NodeOrigin) -> Result<(), NodeStartError> {
-    if origin.is_member {
+pub fn check(config: &Config, is_member: bool) -> Result<(), NodeStartError> {
+    if is_member {
         let storage = config.node.data_dir.join(STORAGE_DIRECTORY);
         store::check_unlocked(&storage).map_err(|error| OpenError::with_remedy(error, &storage))?;
     }
     if let Some((certificate, key)) = &config.security.tls {
         pki::load(certificate, key)?;
     }
-    first_start::rsa_identity(config)?;
+    if let Some((certificate, key)) = &config.security.tls_rsa {
+        pki::load_rsa(certificate, key)?;
+    }
     check_addresses(config)
 }
 
@@ -31,7 +32,7 @@ pub fn check_addresses(config: &Config) -> Result<(), NodeStartError> {
     let api = listen.api.map(|address| ("api", address));
     let all = mqtts.chain(mqtt).chain(api).chain(listen.ops.map(|address| ("ops", address)));
     for (name, address) in all.filter(|(_, address)| address.port() != 0) {
-        socket::reserve(address, listeners::is_only_v6(config, address), &SocketSettings::default())
+        socket::reserve(address, listen.is_only_v6(address), &SocketSettings::default())
             .map_err(|error| NodeStartError::Bind { name, address, error })?;
     }
     Ok(())
