@@ -61,6 +61,11 @@ fn the_package_works_under_systemd() {
     python("platforms/systemd.py", &[binary()]);
 }
 
+#[test]
+fn the_demo_runs_on_arm64() {
+    python("platforms/cross.py", &["arm64"]);
+}
+
 /// The script imported `tomllib`, which RHEL 9 and Ubuntu 22.04 lack.
 #[test]
 fn the_package_script_runs_on_python_3_9() {

@@ -63,9 +63,7 @@ def compiling() -> Iterator[Check]:
     yield check("load generator", ["cargo", "test", *LOAD, target], needs=["mosquitto"])
     yield check("clippy of the load generator", ["cargo", "clippy", *LOAD, target, *strictly], needs=["clippy"])
     yield check("libFuzzer targets", ["cargo", "check", "--manifest-path=tests/fuzz/Cargo.toml", target], needs=["c++"])
-    cross = ["python3", "-B", "tests/deploy/platforms/cross.py"]
-    yield check("macOS type check", [*cross, "macos"], part="platforms")
-    yield check("ARM64 demo", [*cross, "arm64"], needs=["arm64"], part="platforms")
+    yield check("macOS type check", ["python3", "-B", "tests/deploy/platforms/cross.py", "macos"], part="platforms")
 
 
 def linted(root: Path) -> list[str]:

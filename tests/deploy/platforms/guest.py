@@ -12,7 +12,7 @@ from stage import HOST, Server
 
 CACHE = Path(__file__).resolve().parents[2] / ".cache"
 # Generous, because the processor is emulated.
-TIMEOUT_S = 900
+TIMEOUT_S = 1800
 
 # Runs as root in an empty directory.
 RECIPE = r"""
@@ -24,16 +24,15 @@ chroot root mktirfs -o /boot/initrd -m no -M no --include-modules=virtio_pci,vir
 cp root/boot/vmlinuz-* image/kernel
 cp root/boot/initrd image/initrd
 ssh-keygen -q -t ed25519 -N '' -C guest -f image/key
-install -D -m 600 image/key.pub root/root/.ssh/authorized_keys
+cp image/key.pub root/etc/ssh/test.pub
+printf 'AuthorizedKeysFile /etc/ssh/test.pub\nUsePAM no\n' > root/etc/ssh/sshd_config.d/test.conf
 echo n1 > root/etc/hostname
 echo 127.0.0.1 localhost n1 > root/etc/hosts
 : > root/etc/resolv.conf
 printf '[Match]\nName=eth0\n[Network]\nAddress=10.0.2.15/24\nLinkLocalAddressing=no\n' \
     > root/etc/systemd/network/eth0.network
-# udev can exceed the default timeout on a busy host.
-echo DefaultDeviceTimeoutSec=600 >> root/etc/systemd/system.conf
 chroot root systemctl enable systemd-networkd
-chroot root systemctl mask apt-daily.timer apt-daily-upgrade.timer getty.target ldconfig.service
+chroot root systemctl mask apt-daily.timer apt-daily-upgrade.timer getty.target ldconfig.service e2scrub_reap.service
 mkfs.ext4 -q -d root image/disk 8G
 """
 
@@ -57,15 +56,17 @@ class Guest(Server):
         with (stage.folder / "second-disk").open("wb") as disk:
             disk.truncate(8 << 30)
         (stage.folder / "image").symlink_to(image)
+        # With -icount, the guest's clock follows its instructions, so a busy host causes no timeouts in the guest.
         command = f"""qemu-system-x86_64 -accel tcg -cpu qemu64 -m 2048 -nodefaults -display none -serial stdio
-            -kernel image/kernel -initrd image/initrd -device virtio-rng-pci
+            -icount shift=0 -kernel image/kernel -initrd image/initrd -device virtio-rng-pci
             -append 'root=/dev/vda rw console=ttyS0 quiet net.ifnames=0 mitigations=off no_timer_check tsc=reliable'
             -drive file=image/disk,format=raw,if=virtio,snapshot=on
             -drive file=second-disk,format=raw,if=virtio,cache=unsafe
             -netdev user,id=link,restrict=on,hostfwd=tcp:{HOST}:{port}-:22 -device virtio-net-pci,netdev=link,romfile="""
         super().__init__(stage, "guest", shlex.split(command))
         options = ["StrictHostKeyChecking=no", "UserKnownHostsFile=/dev/null", "LogLevel=error", "BatchMode=yes"]
-        options += ["IdentityAgent=none", "ConnectTimeout=60", "ServerAliveInterval=30", f"Port={port}"]
+        options += ["IdentityAgent=none", "ConnectTimeout=60", "ServerAliveInterval=60", f"Port={port}"]
+        options += ["ControlMaster=auto", "ControlPersist=600", f"ControlPath={stage.folder / 'ssh'}"]
         self.ssh = ["ssh", "-F", "none", "-i", image / "key", *(f"-o{it}" for it in options), f"root@{HOST}"]
 
     def attempt(self, script):

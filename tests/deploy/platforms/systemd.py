@@ -75,8 +75,8 @@ def wrong_setting(guest):
 
 
 def confinement(guest):
-    guest.run("install -d -o rookery -g rookery /home/data; touch /tmp/token")
-    expect_failed_start(guest, "s|/var/lib/rookery|/home/data|", "ProtectHome")
+    guest.run("chown rookery: /home; touch /tmp/token")
+    expect_failed_start(guest, "s|/var/lib/rookery|/home|", "ProtectHome")
     expect_failed_start(guest, '$a admin_token_file = "/tmp/token"', "PrivateTmp")
     remedy = "net.ipv4.ip_unprivileged_port_start = 443"
     expect_failed_start(guest, r'$a [listen]\nmqtts = "0.0.0.0:443"', remedy)
