@@ -21,6 +21,7 @@ fn the_status_says_who_is_online_and_how_much_flows() {
         "problems",
         "warnings",
         "warning_details",
+        "notices",
         "leader",
         "nodes",
         "connections",
