@@ -1,10 +1,9 @@
 //! Self-monitoring: whether the node is serving, its disk, its resource usage and its cluster membership.
-//! [`sharing`] turns measurements of [`memory`] and queues into limits.
+//! [`sharing`] turns measurements of memory and queues into limits.
 
 pub mod balancers;
 pub mod disk;
 pub mod foreign_cluster;
-pub mod memory;
 pub mod problems;
 pub mod replica_sync;
 pub mod serving;

@@ -17,12 +17,12 @@ use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::fairness::{SharedResource, UsageLedger};
 use rookery_engine::domain::memory::{CONNECTION_BYTES, MemoryUse};
 use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::observe::memory;
 use rookery_engine::store::Store;
 use rookery_proto::rookery::node::v1::{AskUsage, NodeUsage, answer, question};
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
-use super::memory;
 use crate::api::usage::{ResourceUsage, memory_of};
 use crate::app::questions::ask_node;
 

@@ -5,7 +5,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use rookery_engine::domain::memory::MemoryUse;
+use crate::domain::memory::MemoryUse;
 
 /// The names that differ between the two versions of cgroups.
 struct CgroupVersion {
