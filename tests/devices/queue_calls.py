@@ -1,11 +1,19 @@
 """A fleet with the calls for queues."""
 
+import struct
+
 from fleet_calls import Fleet
-from manual_client import ManualClient
 from plant import REGISTRY
+from raw_client import SESSION_EXPIRY, RawClient
 from stage import same, until
 
 EVENTS = "$devices/d1/events"
+
+
+def persistent_client(node, login, client_id, version, *, window=65535, packet_max=1 << 20):
+    """`window` and `packet_max` are the Receive Maximum and Maximum Packet Size of MQTT 5."""
+    properties = SESSION_EXPIRY + struct.pack(">BHBI", 0x21, window, 0x27, packet_max)
+    return RawClient.connected(node, login, client_id, version=max(version, 4), is_kept=True, properties=properties)
 
 
 class QueueFleet(Fleet):
@@ -20,10 +28,10 @@ class QueueFleet(Fleet):
         self.node.run("registry", "update", "--id", REGISTRY, "--device-queue", limits, "--backend-queue", limits)
 
     def backend(self, client_id, version=3, node=None, **limits):
-        return ManualClient(node or self.node, REGISTRY, client_id, version, **limits)
+        return persistent_client(node or self.node, REGISTRY, client_id, version, **limits)
 
     def meter(self, client_id="meter", version=3, node=None):
-        return ManualClient(node or self.node, "d1", client_id, version)
+        return persistent_client(node or self.node, "d1", client_id, version)
 
     def session_path(self, client):
         """The REST path of a connected client's persistent session."""
@@ -37,7 +45,7 @@ class QueueFleet(Fleet):
     def go_offline(self, client):
         """Closes the connection, and returns the path of its session."""
         path = self.session_path(client)
-        client.close()
+        client.drop()
         until(lambda: self.api.get(path)["session"]["persistence"].get("offlineSince"), "the session is offline")
         return path
 

@@ -117,7 +117,7 @@ class WatchedFleet(Fleet):
 
     def report_once(self, device):
         """Returns when the report is in the catalog, where a crash cannot lose it."""
-        client = RawClient(self.node, device)
+        client = RawClient.connected(self.node, device)
         client.send(client.message(1, EVENTS))
         client.skip_to(raw_mqtt.PUBACK)
         client.send(raw_mqtt.packet(raw_mqtt.DISCONNECT))

@@ -7,8 +7,8 @@ import socket
 import threading
 import time
 
-from clients import PASSWORD
-from peers import ACCEPTED, Peer, connected
+from clients import ACCEPTED, PASSWORD
+from peers import connect_once, connected
 from raw_mqtt import connect, subscribe
 from rest import OK, RESOURCE_EXHAUSTED, Api, encoded
 from stage import HOST, PATIENCE_S, same, until
@@ -103,7 +103,7 @@ class Bystander:
             self.rounds += 1
 
     def round(self, name, payload):
-        device = Peer(self.team.node, name, version=5)
+        device = connect_once(self.team.node, name, version=5)
         same(device.connack, ACCEPTED)
         device.subscribe(f"$devices/{name}/commands")
         device.publish(payload)

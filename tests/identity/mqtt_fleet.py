@@ -1,17 +1,14 @@
 """A registry with issuers or authenticators, and Paho clients that connect to it."""
 
 import json
+import ssl
 
+from clients import ACCEPTED, UNAVAILABLE, Client
 from node_files import read_if_present
 from nodes import Node
-from paho.mqtt import client as paho
-from paho.mqtt.packettypes import PacketTypes
-from paho.mqtt.properties import Properties
-from stage import HOST, PATIENCE_S, same, until
+from stage import same, until
 
 REGISTRY, AUDIENCE, PASSWORD = "plant", "plant-devices", "L0calPasswordOfTheTests"
-# Paho reports the return codes of MQTT 3.1.1 as these MQTT 5 reason codes too.
-ACCEPTED, BAD_LOGIN, NOT_AUTHORIZED, UNAVAILABLE, BANNED, MAXIMUM_CONNECT_TIME = 0, 0x86, 0x87, 0x88, 0x8A, 0xA0
 
 
 def issuer(provider, *bindings, **settings):
@@ -20,53 +17,11 @@ def issuer(provider, *bindings, **settings):
     return {"name": "company", "url": provider.url, "mqtt": [usual | it for it in bindings or [{}]]} | settings
 
 
-class MqttClient:
-    """Connects once, over TLS. A client with a `session` has a persistent one under that client ID."""
-
-    def __init__(self, node, password, username="ignored", *, version=5, transport="tcp", session=None, will=None):
-        self.connack, self.disconnect, self.received, self.answers = None, None, [], {}
-        protocol = paho.MQTTv5 if version == 5 else paho.MQTTv311
-        options = {"protocol": protocol, "transport": transport, "reconnect_on_failure": False}
-        self.paho = paho.Client(paho.CallbackAPIVersion.VERSION2, session or "", **options)
-        self.paho.tls_set(node.data / "pki/ca.pem")
-        self.paho.username_pw_set(username, password)
-        if will:
-            self.paho.will_set(will, b"offline", 1)
-        self.paho.on_connect = lambda _client, _data, _flags, reason, _: setattr(self, "connack", reason.value)
-        self.paho.on_disconnect = self.on_disconnect
-        self.paho.on_message = lambda _client, _data, message: self.received.append(message.payload)
-        self.paho.on_publish = lambda _client, _data, mid, reason, _: self.answers.update({mid: reason})
-        self.paho.on_subscribe = lambda _client, _data, mid, reasons, _: self.answers.update({mid: reasons[0]})
-        properties = Properties(PacketTypes.CONNECT)
-        properties.SessionExpiryInterval = 3600
-        persistence = {"clean_start": False, "properties": properties} if session else {}
-        self.paho.connect(HOST, node.ports["mqtts"], keepalive=PATIENCE_S, **persistence)
-        while self.connack is None and self.paho.loop(1) == paho.MQTT_ERR_SUCCESS:
-            pass
-        if self.connack == ACCEPTED:
-            self.paho.loop_start()
-            node.stage.callback(self.paho.disconnect)
-
-    def on_disconnect(self, _client, _data, _flags, reason, _properties):
-        if self.disconnect is None:
-            self.disconnect = reason.value
-
-    def succeeded(self, packet):
-        until(lambda: packet in self.answers or self.disconnect is not None, "the packet is acknowledged")
-        return packet in self.answers and not self.answers[packet].is_failure
-
-    def publish(self, topic="$me/device/events", payload=b"reading", retain=False):
-        return self.succeeded(self.paho.publish(topic, payload, 1, retain).mid)
-
-    def subscribe(self, topic):
-        return self.succeeded(self.paho.subscribe(topic, 1)[1])
-
-    def until_received(self, payload):
-        until(lambda: payload in self.received, lambda: f"{payload} in {self.received}")
-
-    def until_disconnected(self):
-        until(lambda: self.disconnect is not None, "the server closes the connection")
-        return self.disconnect
+def connect_once(node, password, username="ignored", *, session=None, **options):
+    """Connects over TLS. A client with a `session` has a persistent one under that client ID."""
+    tls = ssl.create_default_context(cafile=node.data / "pki/ca.pem")
+    options |= {"client_id": session or "", "is_kept": bool(session)}
+    return Client(node.stage, node.ports["mqtts"], username, password=password, tls=tls, once=True, **options)
 
 
 class MqttFleet:
@@ -103,7 +58,7 @@ class MqttFleet:
         self.secrets.add(password)
 
         def answered():
-            client = MqttClient(node or self.node, password, username, **options)
+            client = connect_once(node or self.node, password, username, **options)
             return (client.connack == expected or client.connack not in (None, UNAVAILABLE)) and client
 
         client = until(answered, self.rejections)

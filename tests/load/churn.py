@@ -21,7 +21,8 @@ TESTS = Path(__file__).resolve().parents[1]
 sys.path += [str(TESTS / it) for it in ("harness/python", "outputs", "devices")]
 
 from nodes import Node, cluster, until_whole
-from raw_client import PUBACK, PUBREC, RawClient, packet
+from raw_client import RawClient
+from raw_mqtt import PUBACK, PUBREC, packet
 from rest import YANDEX
 from rollout_calls import Pumps, firmware
 from stage import Stage, same
@@ -69,7 +70,7 @@ class Churn:
         """A session receives one message on a topic of its own, is sent another while offline, and then expires."""
         topic = f"jobs/{uuid.uuid4().hex}"
         publisher, subscriber = (
-            RawClient(self.nodes[at % 3], "bus", client_id=uuid.uuid4().hex, is_kept=True)
+            RawClient.connected(self.nodes[at % 3], "bus", client_id=uuid.uuid4().hex, is_kept=True)
             for at in (number, number // 3)
         )
         subscriber.subscribe(topic)
@@ -102,7 +103,7 @@ class Churn:
 
     def crash(self) -> None:
         """The third node dies with connected pumps, and with a QoS 2 exchange that is never completed."""
-        victim = RawClient(self.nodes[2], "bus", client_id=uuid.uuid4().hex, is_kept=True)
+        victim = RawClient.connected(self.nodes[2], "bus", client_id=uuid.uuid4().hex, is_kept=True)
         victim.send(victim.message(1, "unfinished", qos=2))
         same(victim.receive()[0], PUBREC)
         self.nodes[2].stop()

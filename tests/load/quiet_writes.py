@@ -21,7 +21,8 @@ sys.path += [str(TESTS / it) for it in ("harness/python", "outputs", "devices")]
 
 from isolation import Isolation
 from nodes import Node
-from raw_client import PUBACK, PUBLISH, RawClient, packet, string
+from raw_client import RawClient
+from raw_mqtt import PUBACK, PUBLISH, packet, string
 from stage import Stage, installed, same, succeed
 from swarm import cheap_password
 
@@ -37,17 +38,18 @@ def publish(client: RawClient, flags: int = 0) -> None:
 
 
 def live(node: Node) -> Step:
-    client = RawClient(node, "bus")
+    client = RawClient.connected(node, "bus")
     return lambda: publish(client)
 
 
 def retained(node: Node) -> Step:
-    client = RawClient(node, "bus")
+    client = RawClient.connected(node, "bus")
     return lambda: client.send(packet(PUBLISH | RETAIN, string("readings") + os.urandom(PAYLOAD_BYTES)))
 
 
 def queued(node: Node) -> Step:
-    publisher, subscriber = RawClient(node, "bus"), RawClient(node, "bus", client_id="backend", is_kept=True)
+    publisher = RawClient.connected(node, "bus")
+    subscriber = RawClient.connected(node, "bus", client_id="backend", is_kept=True)
     subscriber.subscribe("readings")
 
     def step() -> None:
@@ -61,7 +63,7 @@ def wake(node: Node) -> Step:
     client_ids = itertools.cycle(f"meter-{number}" for number in range(WARM_UP_STEPS))
 
     def step() -> None:
-        client = RawClient(node, "bus", client_id=next(client_ids), is_kept=True)
+        client = RawClient.connected(node, "bus", client_id=next(client_ids), is_kept=True)
         publish(client, RETAIN)
         client.send(packet(DISCONNECT, b""))
         client.socket.close()

@@ -2,11 +2,11 @@
 
 import json
 
-import raw_mqtt
-from stage import HOST, PATIENCE_S, same, until
+from clients import PASSWORD
+from raw_client import RawClient
+from stage import HOST, until
 
 NAMES = {"registry": "plant", "device": "pump", "broker": "bus"}
-PASSWORD = "A-password-of-the-tests-1"
 
 
 def create_output(node, name, registry_id):
@@ -14,21 +14,9 @@ def create_output(node, name, registry_id):
     node.run("output", "create", name, "--registry-id", registry_id, "--http", f"http://{HOST}:{node.stage.port()}/")
 
 
-def connect(node, username, client_id, *, is_clean=True):
-    client = raw_mqtt.Connection(HOST, node.ports["mqtt"], PATIENCE_S)
-    node.stage.callback(client.socket.close)
-    client.send(raw_mqtt.connect(client_id, username, PASSWORD, is_clean=is_clean))
-    same(client.skip_to(raw_mqtt.CONNACK)[1], 0)
-    return client
-
-
 def queue_message(node, broker_id):
     """Leaves an offline session with one queued message, which is also retained. Returns the session's ID."""
-    client = connect(node, broker_id, "sleeper", is_clean=False)
-    client.send(raw_mqtt.subscribe("setpoint"))
-    client.skip_to(raw_mqtt.SUBACK)
-    client.send(raw_mqtt.packet(raw_mqtt.DISCONNECT))
-    same(client.receive(), None)
+    RawClient.connected(node, broker_id, "sleeper", is_kept=True).subscribe("setpoint").leave()
     node.run("message", "publish", broker_id, "-t", "setpoint", "-m", "21", "-q", "1", "--retain")
     (session,) = until(lambda: node.json("queue", "list", "--space", broker_id), "the queue is listed")
     return session["persistence"]["session_id"]
@@ -51,7 +39,7 @@ class Folder:
         self.values["command"] = self.run("command send pump -m start")["id"]
         self.values["session"] = session = queue_message(node, id_prefix + "bus")
         self.values["message"] = self.run(f"queue peek {session}")[0]["id"]
-        self.client = connect(node, id_prefix + "bus", "online")
+        self.client = RawClient.connected(node, id_prefix + "bus", "online")
         self.values["connection"] = self.run("session list --space bus --client-id online")[0]["id"]
 
     def run(self, line):

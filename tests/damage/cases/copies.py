@@ -7,7 +7,7 @@ import shutil
 import socket
 import threading
 
-from nodes import Node, until_whole
+from nodes import Node, start_all, until_whole
 from stage import HOST, same, until
 
 SETTINGS = {
@@ -56,6 +56,8 @@ def check_exit(node, code, reason):
 
 
 def check_refusal(node, code, reason):
+    # The error of an earlier start must not satisfy the check.
+    node.log.write_text("")
     node.start()
     check_exit(node, code, reason)
 
@@ -143,10 +145,8 @@ def check_restart(what, nodes, restarted):
     for node in restarted:
         node.stop()
         node.log.write_text("")
+    start_all(restarted)
     for node in restarted:
-        node.start()
-    for node in restarted:
-        node.wait_until(node.is_ready)
         (delay_ms,) = re.findall(r"searched for another process.*elapsed_ms\D+(\d+)", node.log.read_text())
         print(f"{what}: {node.name} was delayed by {delay_ms} ms")
         assert int(delay_ms) <= 1000

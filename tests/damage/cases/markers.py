@@ -100,11 +100,26 @@ def a_single_node_keeps_its_data(stage):
     second.log = stage.folder / "second.log"
     for marker in ("departed", "rejoin"):
         (node.data / marker).write_text(old_marker("n1"))
-        second.log.write_text("")
         check_refusal(second, 1, "in use by another process. Stop that process")
         (node.data / marker).unlink()
     check_ignored(node, old_marker("n1"))
     assert "plant" in node.run("registry", "list")
+
+
+def damaged_data_of_a_departed_node_is_set_aside(stage):
+    """A node that had left its cluster refused to start if its obsolete files were damaged."""
+    node = Node(stage).up()
+    node.stop()
+    (node.data / "raft/identity.json").write_text("damaged")
+    (node.data / "departed").write_text(old_marker("n1"))
+    node.log.write_text("")
+    # Without --join, the node would replace its data with an empty cluster.
+    check_refusal(node, 1, "identity file")
+    secret = ["--join-secret-file", stage.file("join.secret", "a-join-secret-of-the-tests")]
+    member = Node(stage, "n2", arguments=secret).up()
+    node = Node(stage, arguments=[*secret, "--join", f"{HOST}:{member.ports['peer']}"]).up()
+    same(identity(node)[0], identity(member)[0])
+    same((node.data / "raft/departed-1/identity.json").read_text(), "damaged")
 
 
 def rejoin_keeps_a_linked_storage_on_its_disk(stage):

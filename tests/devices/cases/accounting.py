@@ -12,10 +12,10 @@ import os
 import random
 import re
 
-from manual_client import PUBLISH, PUBREC
 from nodes import cluster, until_whole
 from peers import VERSIONS
 from queue_calls import EVENTS, QueueFleet, id_in
+from raw_mqtt import PUBLISH, PUBREC
 from rest import NOT_FOUND, OK
 from stage import same, until
 
@@ -64,7 +64,7 @@ class Consumer:
 
     def resubscribe(self):
         if self.client:
-            self.client.subscribe(self.topic_filter, self.run.dice.choice([1, 2]))
+            assert all(self.client.try_subscribe(self.topic_filter, qos=self.run.dice.choice([1, 2])))
 
     def vanish(self):
         if self.client:

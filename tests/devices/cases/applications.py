@@ -8,6 +8,7 @@ from clients import PASSWORD
 from fleet_calls import HOLD_FORMAT, Fleet, with_quotas
 from nodes import Node, cluster, until_whole
 from plant import OUTPUTS, REGISTRY
+from raw_client import RawClient
 from receiver import Receiver
 from rest import (
     FAILED_PRECONDITION,
@@ -18,7 +19,6 @@ from rest import (
     encoded,
 )
 from stage import installed, same, succeed, until
-from stepped_client import SteppedClient
 
 from cases.onboarding import check_refused, factory
 
@@ -44,7 +44,7 @@ class Homes(Fleet):
         self.change(rules=list(rules), **settings)
 
     def open(self, login, client_id="", node=None, **options):
-        client = SteppedClient((node or self.node).ports["mqtt"], login, client_id, **options)
+        client = RawClient.recording((node or self.node).ports["mqtt"], login, client_id, **options)
         self.stage.enter_context(client.socket)
         return client
 
@@ -69,10 +69,10 @@ def nothing_without_a_rule(stage):
     for rules in ([], [everything], [everything | {"devices": USER}]):
         homes.set_rules(*rules)
         alice = homes.open("alice")
-        same(set(alice.subscribe(*built_in, "$devices/#", "$lifecycle/#", "$monitoring/#")), {False})
+        same(set(alice.try_subscribe(*built_in, "$devices/#", "$lifecycle/#", "$monitoring/#")), {False})
         same(set(alice.publish_all([(it, "x") for it in built_in])), {False})
-        same(alice.publish("custom"), "devices" in str(rules))
-    assert alice.subscribe("#") == [True] and homes.open("d1").publish("$devices/d1/events")
+        same(alice.try_publish("custom"), "devices" in str(rules))
+    assert alice.try_subscribe("#") == [True] and homes.open("d1").try_publish("$devices/d1/events")
     assert all(homes.open(REGISTRY).publish_all([(f"$registries/{REGISTRY}/commands", "all"), ("custom", "end")]))
     same(texts(alice.take_through("end")), ["end"])
 
@@ -86,8 +86,8 @@ def an_application_is_no_target(stage):
         targets = ["d1", "foreign", "alice", "absent"]
         same(client.publish_all([(f"$devices/{it}/commands", "x") for it in targets]), [True, False, False, False])
     same(homes.commands("foreign"), [])
-    same(homes.open("d1").subscribe("$monitoring/d2/json", "$monitoring/alice/json"), [True, False])
-    assert not backend.publish("custom"), "patterns for built-in topics do not turn on custom topics"
+    same(homes.open("d1").try_subscribe("$monitoring/d2/json", "$monitoring/alice/json"), [True, False])
+    assert not backend.try_publish("custom"), "patterns for built-in topics do not turn on custom topics"
 
     homes.api.refused(FAILED_PRECONDITION, "POST", "devices/alice/commands", {"payload": encoded(b"x")})
     homes.api.refused(FAILED_PRECONDITION, "PATCH", "devices/alice/twin", {"config": {"a": 1}})
@@ -105,11 +105,11 @@ def an_application_is_no_target(stage):
 def forbidden_and_absent_devices_look_alike(stage):
     alice = Homes(stage).open("alice")
     for attempt in (
-        lambda it: alice.subscribe(f"$devices/{it}/state")[0],
-        lambda it: alice.subscribe(f"$devices/{it}/state/#")[0],
-        lambda it: alice.subscribe(f"$lifecycle/{it}/+")[0],
-        lambda it: alice.subscribe(f"$monitoring/{it}/json")[0],
-        lambda it: alice.publish(f"$devices/{it}/commands/app"),
+        lambda it: alice.try_subscribe(f"$devices/{it}/state")[0],
+        lambda it: alice.try_subscribe(f"$devices/{it}/state/#")[0],
+        lambda it: alice.try_subscribe(f"$lifecycle/{it}/+")[0],
+        lambda it: alice.try_subscribe(f"$monitoring/{it}/json")[0],
+        lambda it: alice.try_publish(f"$devices/{it}/commands/app"),
     ):
         assert attempt("d1")
         answers = []
@@ -125,13 +125,14 @@ def a_sale_on_three_nodes(stage):
     lamps = {it: homes.open(it) for it in ("d1", "d2")}
     apps = {it: homes.open(it, node=nodes[1]) for it in ("alice", "bob")}
     for app in apps.values():
-        same(app.subscribe("$devices/+/state", "$devices/+/events", "$lifecycle/+/updated"), [True] * 3)
+        same(app.try_subscribe("$devices/+/state", "$devices/+/events", "$lifecycle/+/updated"), [True] * 3)
     away = homes.open("alice", "tablet", nodes[2], is_kept=True)
     away.subscribe("$devices/+/events")
-    away.close()
-    assert lamps["d1"].publish("$devices/d1/state", "on") and lamps["d1"].publish("$devices/d1/events", "before")
+    away.leave()
+    assert lamps["d1"].try_publish("$devices/d1/state", "on")
+    assert lamps["d1"].try_publish("$devices/d1/events", "before")
     same(sorted(texts(apps["alice"].take_through("on", "before"))), ["before", "on"])
-    assert apps["alice"].publish("$devices/d1/commands/app")
+    assert apps["alice"].try_publish("$devices/d1/commands/app")
 
     homes.sell("d1", "bob")
     homes.sell("d2", "alice")
@@ -139,8 +140,9 @@ def a_sale_on_three_nodes(stage):
         while not apps[owner].received:
             apps[owner].step()
         same(apps[owner].received.pop()[0], f"$lifecycle/{device}/updated")
-    same([app.publish("$devices/d1/commands/app") for app in apps.values()], [False, True])
-    assert lamps["d1"].publish("$devices/d1/events", "after") and lamps["d2"].publish("$devices/d2/events", "end")
+    same([app.try_publish("$devices/d1/commands/app") for app in apps.values()], [False, True])
+    assert lamps["d1"].try_publish("$devices/d1/events", "after")
+    assert lamps["d2"].try_publish("$devices/d2/events", "end")
     same(texts(apps["bob"].take_through("after")), ["after"])
     same([it for it in apps["alice"].take_through("end") if "d1" in it[0]], [])
     same(texts(homes.open("alice", "tablet", nodes[2], is_kept=True, resumes=True).take_through("end")), ["end"])
@@ -169,7 +171,7 @@ def events_about_devices_reach_their_owner(stage):
             client.step()
         return json.loads(dict(client.received)[topic])
 
-    same(alice.subscribe("$monitoring/+/json", "$lifecycle/#") + grafana.subscribe("$lifecycle/#"), [True] * 3)
+    same(alice.try_subscribe("$monitoring/+/json", "$lifecycle/#") + grafana.try_subscribe("$lifecycle/#"), [True] * 3)
     for login in ("d2", "bob", "d1"):
         homes.open(login)
     next_on(alice, "$monitoring/d1/json")
@@ -204,7 +206,7 @@ def limits_of_users_and_services(stage):
     same([homes.open("alice", "phone-1").connack, homes.open("bob").connack], [0, 0])
     workers = [homes.open("grafana", f"worker-{it}", is_kept=True) for it in range(3)]
     same([it.connack for it in workers], [0] * 3)
-    same([it.subscribe("$share/g/$devices/+/events")[0] for it in (phones[0], workers[0])], [False, True])
+    same([it.try_subscribe("$share/g/$devices/+/events")[0] for it in (phones[0], workers[0])], [False, True])
 
 
 def what_an_application_publishes(stage):
@@ -213,7 +215,7 @@ def what_an_application_publishes(stage):
     homes.apply(out=Receiver(stage, lambda _: 400).output(topics=["notes"]))
     alice = homes.open("alice")
     for topic in ("$devices/d1/commands/app", "$devices/d1/config/app", "notes"):
-        assert alice.publish(topic, "{}"), topic
+        assert alice.try_publish(topic, "{}"), topic
     # The command and the config belong to the device: they use its quota, and stay after a sale.
     homes.sell("d1", "bob")
     homes.api.refused(RESOURCE_EXHAUSTED, "POST", "devices/d1/commands", {"payload": encoded(b"x")})
@@ -229,7 +231,7 @@ def last_wills_and_retained_messages_with_client_ids(stage):
     backend = homes.open(REGISTRY)
     backend.subscribe("dt/#")
     first, second = (homes.open("d1", it, will=(f"dt/{it}/will", f"will of {it}")) for it in ("esp-1", "esp-2"))
-    same([it.publish("dt/esp-1/t", "kept", retain=True) for it in (first, second)], [True, False])
+    same([it.try_publish("dt/esp-1/t", "kept", retain=True) for it in (first, second)], [True, False])
     first.socket.close()
     same(texts(backend.take_through("will of esp-1")), ["kept", "will of esp-1"])
     homes.restart()
@@ -325,7 +327,7 @@ def fleet_files_exports_and_backups(stage):
     homes.change()
     homes.restore()
     same(homes.node.run("export"), exported)
-    same(homes.open("alice").subscribe("$devices/d1/state", "$devices/d2/state"), [True, False])
+    same(homes.open("alice").try_subscribe("$devices/d1/state", "$devices/d2/state"), [True, False])
 
 
 def before_format_7(stage):
@@ -346,8 +348,8 @@ def before_format_7(stage):
     assert "omitting 2 imported patterns" in node.run("apply", "-f", "old/fleet.yaml")
 
     def answers():
-        ann = SteppedClient(node.ports["mqtt"], "ann", "esp")
-        return ann.subscribe("news") + ann.publish_all([(it, "x") for it in ("a/a", "a/b", "c/esp")])
+        ann = RawClient.recording(node.ports["mqtt"], "ann", "esp")
+        return ann.try_subscribe("news") + ann.publish_all([(it, "x") for it in ("a/a", "a/b", "c/esp")])
 
     same(answers(), [True, False, False, False])
     fleet.switch_format(7)

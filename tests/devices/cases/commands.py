@@ -6,7 +6,8 @@ import re
 from fleet_calls import COMMANDS, Fleet, path_of, with_quotas
 from peers import VERSIONS
 from plant import REGISTRY
-from raw_client import PUBACK, RawClient, packet
+from raw_client import RawClient
+from raw_mqtt import PUBACK, packet
 from receiver import Receiver
 from rest import (
     FAILED_PRECONDITION,
@@ -257,7 +258,7 @@ def why_names_a_reboot_loop(stage):
 def rejected_by_the_device(stage):
     """A PUBACK with an error code counted as a delivery."""
     fleet = Fleet(stage)
-    device = RawClient(fleet.node, "d1", version=5)
+    device = RawClient.connected(fleet.node, "d1", version=5)
     device.subscribe(f"{COMMANDS}/#")
     for code, status in ((0x10, "delivered"), (0x80, "failed"), (0x87, "failed")):
         command = fleet.send(b"open", expectReply=code == 0x80)

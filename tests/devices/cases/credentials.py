@@ -1,8 +1,9 @@
 """Looking after certificates and tokens, and keeping a device out for a while."""
 
 from certificates import authority, day
+from clients import BANNED, NOT_AUTHORIZED
 from fleet_calls import Fleet
-from peers import NOT_AUTHORIZED, VERSIONS, answered
+from peers import answered
 from plant import REGISTRY
 from rest import NOT_FOUND, OK, UNAUTHENTICATED, YANDEX, Api, moment, now
 from stage import same, until
@@ -66,8 +67,8 @@ def disable_and_enable(stage):
     for connection in connections:
         connection.until_ended()
     bystander.publish(b"still here")
-    for version, login in zip(VERSIONS, ("d1", certificate), strict=True):
-        same(answered(fleet.node, login, version=version).connack, NOT_AUTHORIZED)
+    for version, login, code in ((3, "d1", NOT_AUTHORIZED), (5, certificate, BANNED)):
+        same(answered(fleet.node, login, version=version).connack, code)
     until(lambda: "refused-device-disabled" in fleet.api.text("GET", "refusedClients"), "the refusal is listed")
     same(fleet.api.get("devices/d1/status")["reason"], "DEVICE_DISABLED")
     same([it["id"] for it in fleet.search()["devices"] if it.get("disabled")], ["d1"])

@@ -28,7 +28,7 @@ def a_disconnect_is_not_a_node_failure(stage):
 
     with ThreadPoolExecutor(CALLERS) as pool:
         for _ in range(ROUNDS):
-            device = RawClient(fleet.node, "d1")
+            device = RawClient.connected(fleet.node, "d1")
             until(lambda: fleet.api.get("devices/d1/status")["reason"] == "ONLINE", "the device is online")
             sentences = pool.map(first_offline_sentence, callers, timeout=PATIENCE_S)
             polling.wait()

@@ -15,11 +15,11 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from checker import Event, violations
-from clients import PASSWORD
+from clients import PASSWORD, new_paho, session_options
 from fleet_calls import Fleet, decoded
 from nodes import cluster
 from paho.mqtt.client import MQTT_ERR_SUCCESS
-from peers import VERSIONS, made, session
+from peers import VERSIONS
 from plant import DEVICES
 from rest import FAILED_PRECONDITION, NOT_FOUND, OK, Api, encoded
 from stage import HOST, PATIENCE_S, same
@@ -127,7 +127,7 @@ class Sleeper:
         node, awake_s = self.dice.choice(self.run.nodes), self.dice.uniform(0.2, 2.5)
         pubacks, says_goodbye = self.dice.choice([0, 1, 3, 1000, 1000]), self.dice.random() < 0.3
         is_calm, replies = self.run.calm.is_set(), {}
-        client = made(self.device, version, is_kept, manual_ack=True)
+        client = new_paho(self.device, version, is_kept, manual_ack=True)
         client.username_pw_set(self.device, PASSWORD)
 
         def reply(command):
@@ -157,7 +157,7 @@ class Sleeper:
 
         client.on_connect, client.on_message, client.on_publish = on_connect, on_message, on_publish
         with contextlib.suppress(OSError):
-            client.connect(HOST, node.ports["mqtt"], PATIENCE_S, **session(version, is_kept))
+            client.connect(HOST, node.ports["mqtt"], PATIENCE_S, **session_options(version, is_kept))
             end = time.monotonic() + awake_s
             while (is_calm or time.monotonic() < end) and not self.run.over.is_set():
                 if client.loop(0.1) != MQTT_ERR_SUCCESS:

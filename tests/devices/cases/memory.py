@@ -5,7 +5,8 @@ import os
 
 from capped import CappedNode
 from exhaustion import EVENTS
-from raw_client import PUBACK, RawClient, packet
+from raw_client import RawClient
+from raw_mqtt import PUBACK, packet
 from stage import same
 from teams import Team
 
@@ -24,7 +25,7 @@ def replacements_and_retained_messages(stage):
     node = CappedNode(stage, 256 * MIB, {}).up()
     red, picture = Team(node, "red"), os.urandom(100_000)
     count = red.fill("files/{}".format, 2400, len(picture), retain=True) // len(picture) - 8
-    camera, subscriber = RawClient(node, "red-0"), RawClient(node, "red")
+    camera, subscriber = RawClient.connected(node, "red-0"), RawClient.connected(node, "red")
     for first in 2 * list(range(0, count - 4, 4)):
         publish(camera, [(f"files/{first + it}", picture) for it in range(4)], retain=True)
     print(f"{count} pictures; memory: {node.check_memory()}")
@@ -39,7 +40,7 @@ def burst_beside_stalled_senders(stage):
     node = CappedNode(stage, 192 * MIB, {}).up()
     red, payload = Team(node, "red"), os.urandom(250_000)
     red.abandon_session(EVENTS)
-    stalled, publishers = ([RawClient(node, "red-0") for _ in range(count)] for count in (50, 300))
+    stalled, publishers = ([RawClient.connected(node, "red-0") for _ in range(count)] for count in (50, 300))
     for client in stalled:
         client.send(client.message(1, EVENTS, payload)[:20_000])
     for client in publishers:

@@ -4,9 +4,10 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 
 from certificates import Certificate, authority
+from clients import ACCEPTED, NOT_AUTHORIZED, UNAVAILABLE
 from fleet_calls import AUTHORITIES, Fleet, with_quotas
 from nodes import cluster
-from peers import ACCEPTED, NOT_AUTHORIZED, SERVER_UNAVAILABLE, Peer, answered
+from peers import answered, connect_once
 from plant import DEVICES, REGISTRY
 from rest import (
     ALREADY_EXISTS,
@@ -212,7 +213,7 @@ def rate(stage):
     fleet.connect(known)
     # However slow the machine is, it tries more than two in a minute.
     certificates = (ca.issue(f"meter-{number}") for number in range(1, 10))
-    late = next(it for it in certificates if Peer(fleet.node, it).connack == SERVER_UNAVAILABLE)
+    late = next(it for it in certificates if connect_once(fleet.node, it).connack == UNAVAILABLE)
     refusal_of(fleet, late, "refused-onboarding-limit")
     assert late.name not in fleet.names()
     fleet.connect(known)
@@ -222,7 +223,7 @@ def quota(stage):
     fleet, ca = factory(stage, with_quotas(stage, devices_max=len(DEVICES) + 1))
     fleet.connect(ca.issue("meter-1"))
     late = ca.issue("meter-2")
-    same(Peer(fleet.node, late).connack, SERVER_UNAVAILABLE)
+    same(connect_once(fleet.node, late).connack, UNAVAILABLE)
     refusal_of(fleet, late, "refused-onboarding-limit")
     fleet.delete("d1")
     fleet.connect(late)

@@ -5,7 +5,7 @@ import json
 
 from fleet_calls import HOLD_FORMAT, with_quotas
 from nodes import Node, cluster
-from peers import Peer
+from peers import connect_once
 from plant import REGISTRY
 from rest import FAILED_PRECONDITION
 from stage import same, until
@@ -38,12 +38,12 @@ def presence_on_three_nodes(stage):
     nodes = cluster(stage, long_lease=True)
     homes = Homes(stage, nodes[0], rules=[OWNERS, MONITOR])
     alice, backend, worker = homes.open("alice"), homes.open(REGISTRY), homes.open("grafana", node=nodes[1])
-    assert all(alice.subscribe("$monitoring/#") + backend.subscribe("$monitoring/#"))
-    assert all(worker.subscribe("$share/workers/$monitoring/+/json"))
+    assert all(alice.try_subscribe("$monitoring/#") + backend.try_subscribe("$monitoring/#"))
+    assert all(worker.try_subscribe("$share/workers/$monitoring/+/json"))
     until_shown(alice, "d1", device_name="pump-1", online=False, silent=False)
 
     homes.open("d1", "lamp")
-    assert homes.open("d1", "lamp", nodes[2]).publish("$me/device/events")
+    assert homes.open("d1", "lamp", nodes[2]).try_publish("$me/device/events")
     until_shown(backend, "d1", "last_pub_activity_time")
     for app in (alice, worker):
         until_shown(app, "d1", "last_pub_activity_time", "last_disconnect_time", online=True)
@@ -74,7 +74,7 @@ def pending_settings_need_a_rule_and_format_8(stage):
     for rules, configs in (([OWNERS], []), ([OWNERS, SETTINGS], ["d1/config/app"])):
         homes.set_rules(*rules)
         phone = homes.open("alice")
-        same(phone.subscribe("$devices/#", "$devices/+/config/#"), [True, bool(configs)])
+        same(phone.try_subscribe("$devices/#", "$devices/+/config/#"), [True, bool(configs)])
         same(texts(phone.take_through("end")), [*configs, "end"])
 
 
@@ -98,7 +98,7 @@ def why_gives_the_reason_for_a_denial(stage):
         ("bob", "subscribe", "$share/g/$devices/+/state", "cannot join shared subscriptions"),
         ("bob", "subscribe", "$devices/d1/state", "lacks the label owner=bob"),
     ):
-        assert getattr(homes.open(login), action)(topic) in (False, [False])
+        assert getattr(homes.open(login), f"try_{action}")(topic) in (False, [False])
         check(login, reason)
     homes.sell("d1", "bob")
     check("bob", "now allowed")
@@ -107,13 +107,13 @@ def why_gives_the_reason_for_a_denial(stage):
 def a_customer_raises_no_warning(stage):
     """A user's rejected subscription, or one browser tab too many, failed `status --strict`."""
     homes = Homes(stage, with_quotas(stage, sessions_per_device_max=1))
-    same(homes.open("alice", "first").subscribe("$devices/d2/state"), [False])
+    same(homes.open("alice", "first").try_subscribe("$devices/d2/state"), [False])
     assert homes.open("alice", "second").connack != 0
     until(lambda: "sessions_per_device_max" in homes.node.run("refused"), "the second tab is listed")
     homes.node.run("status", "--warnings", "--strict")
 
-    same(homes.open("grafana").subscribe("$devices/d2/state"), [False])
-    same([Peer(homes.node, "d1", is_kept=True).connack == 0 for _ in range(2)], [True, False])
+    same(homes.open("grafana").try_subscribe("$devices/d2/state"), [False])
+    same([connect_once(homes.node, "d1", is_kept=True).connack == 0 for _ in range(2)], [True, False])
     until_affected(homes, "subscription_rejected", "grafana")
     until_affected(homes, "limit_reached", "d1")
 

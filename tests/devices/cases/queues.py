@@ -3,11 +3,12 @@
 import contextlib
 import time
 
-from manual_client import PUBLISH, PUBREC, PUBREL, Packet
 from nodes import cluster
 from peers import VERSIONS
 from plant import REGISTRY
 from queue_calls import EVENTS, QueueFleet, id_in
+from raw_client import Packet
+from raw_mqtt import PUBLISH, PUBREC, PUBREL
 from rest import INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED
 from stage import IS_STRICT, same, until
 
@@ -80,7 +81,7 @@ def acknowledged_messages_do_not_count(stage):
         for client, path in paths.items():
             client.take(10)
             fleet.until_queue(path, messages=1, drops={})
-    hung.close()
+    hung.drop()
     same(worker.take(1) + fleet.backend("single").take(1), ["held", "held"])
 
 
@@ -200,7 +201,7 @@ def unknown_pubrec(stage):
     for version in VERSIONS:
         backend = fleet.backend(f"v{version}", version)
         for identifier in (7, 8, 40_000):
-            backend.send(PUBREC, identifier)
+            backend.send_ack(PUBREC, identifier)
             same(backend.next(), Packet(PUBREL, identifier))
 
 

@@ -14,6 +14,7 @@ import time
 from clients import PASSWORD
 from nodes import Node
 from permission_model import Generator, Identity, allowed, matches
+from raw_client import RawClient
 from rest import YANDEX, Api
 from stage import (
     CASE_S,
@@ -26,7 +27,6 @@ from stage import (
     succeed,
     until,
 )
-from stepped_client import SteppedClient
 
 REGISTRY = "homes"
 # `d1-1/` sorts before `d1/`, although `d1` sorts before `d1-1`.
@@ -64,7 +64,7 @@ class Reader:
         return f"{self.mode} reader {self.who()} of {self.filters}"
 
     def connect(self, resumes):
-        client = SteppedClient(
+        client = RawClient.recording(
             self.world.port, self.login, self.client_id, is_kept=self.mode == "kept", resumes=resumes
         )
         same(client.connack, 0)
@@ -79,7 +79,7 @@ class Reader:
     def subscribe(self, wanted):
         """Returns the texts of the stored messages that are due."""
         prefix = f"$share/g{next(self.world.numbers)}/" if self.mode == "shared" else ""
-        [is_granted] = self.client.subscribe(prefix + wanted, qos=1 if self.mode != "clean" else self.world.qos)
+        [is_granted] = self.client.try_subscribe(prefix + wanted, qos=1 if self.mode != "clean" else self.world.qos)
         readable = [it for it in self.world.topics if matches(wanted, it) and self.may_read(it)]
         assert is_granted or not readable, f"{self} is refused {wanted}, but may read {readable}"
         assert not is_granted or readable or wanted not in self.world.topics, f"{self} is granted {wanted}"
@@ -132,7 +132,7 @@ class World:
         node.run("apply", "-f", stage.file("fleet.yaml", json.dumps({"registries": registries})))
         self.api, self.port, self.numbers = Api(node), node.ports["mqtt"], stage.numbers
         self.fleet = {it: Identity(it, kind, {}) for it, kind in TYPES.items()}
-        self.backend = SteppedClient(self.port, REGISTRY)
+        self.backend = RawClient.recording(self.port, REGISTRY)
         self.topics = CUSTOM + [f"$devices/{it}/{rest}" for it in DEVICES for rest in FROM_DEVICE]
         self.topics += [f"$registries/{REGISTRY}/events", *CONFIGS, *MONITORING]
         self.configs, self.presences = 0, 0
@@ -141,7 +141,7 @@ class World:
     def set_rules(self, rules):
         """Each version of the rules grants a new marker topic, which shows when a session has gained them."""
         if self.rules:
-            assert self.backend.publish(self.marker_topic, "", retain=True)
+            assert self.backend.try_publish(self.marker_topic, "", retain=True)
         self.rules, self.marker_topic = rules, f"end/{next(self.numbers)}"
         markers = [{"devices": {"type": it}, "subscribe": [self.marker_topic]} for it in ("device", "user", "service")]
         revision = self.api.get(f"registries/{REGISTRY}/rules").get("revision", 0)
@@ -168,14 +168,14 @@ class World:
     def mark(self):
         """The marker is retained, because a non-retained message can overtake the stored messages before it."""
         self.marker = f"marker {next(self.numbers)}"
-        assert self.backend.publish(self.marker_topic, self.marker, retain=True)
+        assert self.backend.try_publish(self.marker_topic, self.marker, retain=True)
 
     def until_indexed(self, readers):
         end, first = time.monotonic() + PATIENCE_S, next(self.numbers)
         for reader in readers:
             while (self.marker_topic, f"probe {first}") not in reader.client.received:
                 assert time.monotonic() < end, f"{reader} does not gain the new rules"
-                assert self.backend.publish(self.marker_topic, f"probe {first}")
+                assert self.backend.try_publish(self.marker_topic, f"probe {first}")
                 reader.client.poll(0.05)
 
     def named(self, topics, prefix="from"):
@@ -231,7 +231,7 @@ class World:
         away = [it for it in readers if it.mode == "kept" and self.generate.chance.random() < 0.5]
         present = [it for it in readers if it not in away]
         for reader in away:
-            reader.client.close()
+            reader.client.leave()
         queued = self.broadcast()
         # Stored messages are queued after their PUBACK, possibly under the new permissions.
         stored = set(self.stored.values())
@@ -258,7 +258,7 @@ class World:
         self.set_rules([self.generate.rule() for _ in range(5)])
         self.history.append((self.rules, self.fleet))
         self.recent_states = [(self.rules, self.fleet)]
-        self.writers = {it: SteppedClient(self.port, it, "writer") for it in DEVICES}
+        self.writers = {it: RawClient.recording(self.port, it, "writer") for it in DEVICES}
         self.broadcast()
         readers = [Reader(self, login, mode) for login in TYPES for mode in ("clean", "kept")]
         readers += [Reader(self, login, "shared") for login in ("d1", "s1")]
@@ -274,13 +274,13 @@ class World:
     def check_leaving(self, readers):
         """Disconnects the devices first, so that the applications see them go offline."""
         for writer in self.writers.values():
-            writer.close()
+            writer.leave()
         for reader in sorted(readers, key=lambda it: it.login not in DEVICES):
             reader.until_presence(reader.due(zip(MONITORING, MONITORING)), is_online=False)
             self.check_live([reader], [])
-            reader.client.close()
+            reader.client.leave()
             if reader.mode == "kept":
-                SteppedClient(self.port, reader.login, reader.client_id).close()
+                RawClient.recording(self.port, reader.login, reader.client_id).leave()
 
 
 def compare(stage, parity, settings):
@@ -331,8 +331,8 @@ def acl_lines(chance, users):
 
 def permitted_uses(port, users, backend):
     """The (user, action, topic) triples that a server permits."""
-    clients = {user: SteppedClient(port, user, client_id) for user, client_id in zip(users, CLIENT_IDS.values())}
-    observer, uses = SteppedClient(port, backend, "observer"), set()
+    clients = {user: RawClient.recording(port, user, client_id) for user, client_id in zip(users, CLIENT_IDS.values())}
+    observer, uses = RawClient.recording(port, backend, "observer"), set()
     for client in (observer, *clients.values()):
         same(client.connack, 0)
         client.subscribe("#", qos=0)
@@ -344,7 +344,7 @@ def permitted_uses(port, users, backend):
     for user, client in clients.items():
         uses |= {(user, "subscribe", topic) for topic, text in client.take_through("end") if text == "news"}
     for client in (observer, *clients.values()):
-        client.close()
+        client.leave()
     return uses
 
 

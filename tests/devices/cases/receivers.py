@@ -2,10 +2,10 @@
 
 import select
 
-from clients import PASSWORD, properties
+from clients import PASSWORD, new_paho, properties
 from fleet_calls import COMMANDS, Fleet, with_quotas
 from nodes import Node, cluster
-from peers import VERSIONS, made
+from peers import VERSIONS
 from plant import REGISTRY
 from raw_client import RawClient
 from stage import HOST, PATIENCE_S, same, until
@@ -16,7 +16,7 @@ class EventLoopClient:
 
     def __init__(self, node, version, transport):
         self.values, self.codes, self.acknowledged = {}, [], []
-        self.paho = made("", version, False, transport=transport)
+        self.paho = new_paho("", version, False, transport=transport)
         self.paho.on_message = lambda _client, _data, message: self.values.update({message.topic: message.payload})
         self.paho.on_subscribe = lambda _client, _data, _mid, codes, _properties: self.codes.extend(codes)
         self.paho.on_publish = lambda _client, _data, mid, *_: self.acknowledged.append(mid)
@@ -135,5 +135,5 @@ def random_client_ids(stage):
     said = "random-2 and its queue were deleted"
     until(lambda: said in fleet.api.get("devices/d1/status")["sentence"], "the diagnosis names the deleted session")
 
-    oldest, *_ = [RawClient(fleet.node, "d2", is_kept=True, client_id=f"dead-{number}") for number in range(4)]
+    oldest, *_ = [RawClient.connected(fleet.node, "d2", f"dead-{number}", is_kept=True) for number in range(4)]
     same(oldest.receive(), None)

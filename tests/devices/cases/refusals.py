@@ -7,7 +7,8 @@ from fleet_calls import COMMANDS, Fleet, with_quotas
 from nodes import Node, cluster
 from peers import connected
 from plant import REGISTRY
-from raw_client import PUBACK, PUBREC, RawClient, string
+from raw_client import RawClient
+from raw_mqtt import PUBACK, PUBREC, string
 from stage import HOST, same, until
 from teams import QUOTA_EXCEEDED, Team
 
@@ -24,11 +25,11 @@ def quota_disconnects_once(stage):
         # A resent message is recognized by DUP, or by its client ID, packet ID and content.
         for client_id, dup in (("", True), ("backend", False)):
             before = len(fleet.commands("d2"))
-            backend = RawClient(fleet.node, REGISTRY, client_id=client_id)
+            backend = RawClient.connected(fleet.node, REGISTRY, client_id=client_id)
             backend.send(backend.message(1, topic, qos=qos), backend.message(2, HEALTHY))
             same(backend.acknowledged_until_closed(), [2])
             same(len(fleet.commands("d2")), before + 1)
-            backend = RawClient(fleet.node, REGISTRY, client_id=client_id)
+            backend = RawClient.connected(fleet.node, REGISTRY, client_id=client_id)
             backend.send(backend.message(1, topic, qos=qos, dup=dup), backend.message(3, topic, b"new"))
             same(backend.receive(), (PUBACK if qos == 1 else PUBREC, b"\0\1"))
             same(backend.acknowledged_until_closed(), [])
@@ -49,12 +50,12 @@ def new_messages_over_quota_are_never_acknowledged(stage):
         ("", 1, COMMANDS, b"x"),
         ("", 1, COMMANDS, b"x"),
     ):
-        backend = RawClient(fleet.node, REGISTRY, client_id=client_id)
+        backend = RawClient.connected(fleet.node, REGISTRY, client_id=client_id)
         backend.send(backend.message(*message))
         same(backend.receive(), None)
     assert "exceeded a quota" in fleet.node.run("status", "--warnings")
     fleet.node.run("registry", "update", "plant", "--refused-publish", "drop")
-    backend = RawClient(fleet.node, REGISTRY)
+    backend = RawClient.connected(fleet.node, REGISTRY)
     backend.send(backend.message(1, COMMANDS))
     same(backend.receive(), (PUBACK, b"\0\1"))
 
@@ -72,17 +73,17 @@ def a_backlog_drops_no_state(stage):
     waiting = {}
     for qos in (1, 2):
         for dup in (False, True):
-            clean = RawClient(node, "red-0", client_id="clean")
+            clean = RawClient.connected(node, "red-0", client_id="clean")
             clean.send(clean.message(1, topic, b"1", qos=qos, dup=dup))
             same(clean.receive(), None)
         # A persistent session stays connected. A later deletion must not overtake the state.
-        kept = waiting[qos] = RawClient(node, "red-0", client_id=f"kept-{qos}", is_kept=True)
+        kept = waiting[qos] = RawClient.connected(node, "red-0", client_id=f"kept-{qos}", is_kept=True)
         kept.send(kept.message(1, topic, b"1", qos=qos, dup=True), kept.message(2, topic, b""))
         kept.subscribe("files/none")
     connected(node, "red", is_kept=True, client_id="abandoned")
     for qos, kept in waiting.items():
         same(kept.acknowledged_until_closed(), [])
-        resumed = RawClient(node, "red-0", client_id=f"kept-{qos}", is_kept=True)
+        resumed = RawClient.connected(node, "red-0", client_id=f"kept-{qos}", is_kept=True)
         resumed.send(resumed.message(1, topic, b'{"qos":%d}' % qos, qos=qos, dup=True))
         same(resumed.receive(), (PUBACK if qos == 1 else PUBREC, b"\0\1"))
         same(red.api.get("devices/red-0/twin")["state"], {"qos": qos})
@@ -95,7 +96,7 @@ def a_fair_share_takes_a_small_update(stage):
     red.device().publish(b'{"celsius":9}', topic="$devices/red-0/state")
     red.fill_stored()
     for celsius in (10, 100):
-        device, state = RawClient(node, "red-0"), b'{"celsius":%d}' % celsius + b" " * 7 * celsius
+        device, state = RawClient.connected(node, "red-0"), b'{"celsius":%d}' % celsius + b" " * 7 * celsius
         device.send(device.message(1, "$devices/red-0/state", state))
         same(device.receive(), (PUBACK, b"\0\1"))
         node.stop()
@@ -108,11 +109,11 @@ def accepted_messages_are_acknowledged_first(stage):
     fleet = Fleet(stage)
     fleet.change(mailbox="1h")
     for refused in (("$devices/d1/events", b"forbidden"), (COMMANDS, bytes(65 * 1024))):
-        backend = RawClient(fleet.node, REGISTRY, client_id="backend")
+        backend = RawClient.connected(fleet.node, REGISTRY, client_id="backend")
         backend.send(backend.message(1, HEALTHY), backend.message(2, *refused), backend.message(3, HEALTHY))
         same(backend.acknowledged_until_closed(), [1])
     same(len(fleet.commands("d2")), 2)
-    backend = RawClient(fleet.node, REGISTRY, client_id="backend")
+    backend = RawClient.connected(fleet.node, REGISTRY, client_id="backend")
     backend.send(backend.message(2, *refused))
     same(backend.receive(), (PUBACK, b"\0\2"))
 
@@ -125,7 +126,7 @@ def reason_strings(stage):
     explained = bytes([len(text) + 3, 0x1F]) + string(text)
     no_problem_information, small_packets = b"\x17\0", b"\x27" + (50).to_bytes(4)
     for properties, rest in ((no_problem_information, b""), (small_packets, b""), (b"", explained)):
-        client = RawClient(fleet.node, REGISTRY, version=5, client_id="a", properties=properties)
+        client = RawClient.connected(fleet.node, REGISTRY, version=5, client_id="a", properties=properties)
         for qos, answer in ((1, PUBACK), (2, PUBREC)):
             client.send(client.message(1, "$devices/d1/evnets", qos=qos))
             same(client.receive(), (answer, b"\0\1\x87" + rest))
@@ -146,7 +147,7 @@ def bursts(stage):
     fleet.change(mailbox="1h")
     device = fleet.listener()
     device.paho.on_message = lambda *message: (time.sleep(0.005), device.on_message(*message))
-    backends = [RawClient(node, REGISTRY, version=version) for node, version in zip(nodes, (4, 5, 5), strict=True)]
+    backends = [RawClient.connected(node, REGISTRY, version=it) for node, it in zip(nodes, (4, 5, 5), strict=True)]
     numbers = range(1, 121)
     for index, backend in enumerate(backends):
         backend.send(*(backend.message(number, COMMANDS, bytes([index, number])) for number in numbers))

@@ -1,10 +1,11 @@
 """Fair shares, folder quotas and the memory limit. One team could exhaust each shared resource for all others."""
 
 from capped import CappedNode
+from clients import UNAVAILABLE
 from exhaustion import EVENTS, exhaust_each_resource, warnings
 from isolation import Isolation
 from nodes import Node, cluster, until_serving
-from peers import SERVER_UNAVAILABLE, Peer, connected
+from peers import connect_once, connected
 from raw_client import RawClient
 from receiver import Receiver
 from rest import INVALID_ARGUMENT, PERMISSION_DENIED, RESOURCE_EXHAUSTED, Api, encoded
@@ -31,7 +32,7 @@ def memory_below_the_quotas(stage):
     """The default quota for stored messages is four times the memory of this node."""
     node = CappedNode(stage, 256 * MIB, {}).up()
     red, blue = Team(node, "red"), Team(node, "blue")
-    bystander, old = Bystander(blue), RawClient(node, "red-0")
+    bystander, old = Bystander(blue), RawClient.connected(node, "red-0")
     stored = red.fill_stored()
     bystander.check()
     print(f"stored {stored >> 20} MiB; memory: {node.check_memory()}")
@@ -90,9 +91,9 @@ def folder_quotas(stage):
     blue.api.call(*blue.output("hook", url))
 
     red.device(is_kept=True, client_id="kept")
-    same(Peer(node, "red-0", is_kept=True).connack, SERVER_UNAVAILABLE)
+    same(connect_once(node, "red-0", is_kept=True).connack, UNAVAILABLE)
     red.device()
-    same(Peer(node, "red-0").connack, SERVER_UNAVAILABLE)
+    same(connect_once(node, "red-0").connack, UNAVAILABLE)
     assert red.device(is_kept=True, client_id="kept").is_resumed, "a takeover needs no room"
 
     stored = red.usage()["used"]["storedBytes"]

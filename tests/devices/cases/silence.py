@@ -15,6 +15,7 @@ from fleet_calls import Fleet
 from isolation import Isolation
 from nodes import cluster, until_whole
 from plant import REGISTRY
+from raw_client import RawClient
 from reporters import (
     EVENTS,
     SETTINGS,
@@ -26,7 +27,6 @@ from reporters import (
 )
 from rest import moment, now
 from stage import same, until
-from stepped_client import SteppedClient
 from teams import QUOTA_EXCEEDED
 
 from cases.owners import MONITOR, until_shown
@@ -72,7 +72,7 @@ def a_device_that_only_pings_is_silent_until_it_reports(stage):
     for device, keys in (("button", {"labels": {"role": "button"}}), ("grafana", {"type": "service"})):
         fleet.registry["devices"].append({"id": device, "name": device, "passwords": passwords} | keys)
     fleet.change(rules=[MONITOR])
-    app = SteppedClient(fleet.node.ports["mqtt"], "grafana")
+    app = RawClient.recording(fleet.node.ports["mqtt"], "grafana")
     app.subscribe("$monitoring/d2/json")
     live, resume_archive = fleet.subscriber(), fleet.offline_subscriber()
     Reporter([fleet.node], "d3")

@@ -73,7 +73,7 @@ def outcome_of_each_publish(stage):
     fleet.connect(REGISTRY).subscribe("alarms/fire")
     view = stream(fleet.node, "messages:follow", spaceId=REGISTRY, filter="#")
     trace = Trace(fleet.node, entityId="d1")
-    device = RawClient(fleet.node, "d1", version=5, client_id="esp", is_kept=True, properties=b"\x11\0\0\1\0")
+    device = RawClient.connected(fleet.node, "d1", version=5, client_id="esp", is_kept=True, properties=b"\x11\0\0\1\0")
     device.subscribe("news/#")
     topics = ["alarms/fire", "alarms/other", "forbidden", "$me/device/state"]
     device.send(*(device.message(number, topic) for number, topic in enumerate(topics, 1)))
@@ -95,7 +95,7 @@ def outcome_of_each_publish(stage):
     same(next(view)["message"]["clientId"], "esp")
 
     # As without a trace, nothing is published after a packet that closes the connection.
-    device = RawClient(fleet.node, "d1")
+    device = RawClient.connected(fleet.node, "d1")
     device.send(plain("alarms/fire"), plain("forbidden"), plain("alarms/fire"))
     same([(it["kind"], it["sessions"]) for it in outcomes(trace.until_closed())], [("ROUTED", 1), ("REJECTED", 0)])
 
@@ -103,7 +103,7 @@ def outcome_of_each_publish(stage):
 def rejections_after_the_packet(stage):
     fleet = plant(stage, with_quotas(stage, commands_per_device_max=1))
     fleet.change(mailbox="1h")
-    backend = RawClient(fleet.node, REGISTRY, version=5, client_id="backend")
+    backend = RawClient.connected(fleet.node, REGISTRY, version=5, client_id="backend")
     trace = Trace(fleet.node, clientId="backend")
     for number in (1, 2):
         backend.send(backend.message(number, "$devices/d1/commands"))
@@ -168,7 +168,7 @@ def a_flood_is_counted(stage):
     fleet, count = plant(stage), 5000
     node, backend = fleet.node, fleet.connect(REGISTRY, client_id="backend").subscribe("alarms/#")
     Client(stage, node.ports["mqtt"], "d2", client_id="esp-2", will="alarms/gone")
-    device = RawClient(node, "d1", client_id="esp")
+    device = RawClient.connected(node, "d1", client_id="esp")
     trace = Trace(node, entityId="d1")
     device.send(plain("alarms/door") * count)
     until(lambda: len(backend.received) == count, "the subscriber has every message")
@@ -183,7 +183,7 @@ def a_flood_is_counted(stage):
     same((quiet["keep_alive_s"], quiet["last_will"]["topic"]), (PATIENCE_S, "alarms/gone"))
 
     assert "outside folder" in node.run("session", "kick", "esp", "--folder-id", "elsewhere", code=1)
-    namesake = RawClient(node, "d3", client_id="esp")
+    namesake = RawClient.connected(node, "d3", client_id="esp")
     assert "pump-3" in node.run("session", "kick", "esp", code=1)
     node.run("session", "kick", "pump-1")
     shown = len(trace.until_closed()) - 1
@@ -268,11 +268,11 @@ def console_finds_the_flooding_device(stage):
     nodes = cluster(stage, long_lease=True)
     fleet, passwords = plant(stage, nodes[0]), {"main": stage.secret(PASSWORD)}
     fleet.change(devices=[{"id": f"d{it}", "name": f"pump-{it}", "passwords": passwords} for it in range(1, 61)])
-    devices = {it: RawClient(nodes[it % 3], f"d{it}", client_id=f"esp-{it}") for it in range(1, 61)}
+    devices = {it: RawClient.connected(nodes[it % 3], f"d{it}", client_id=f"esp-{it}") for it in range(1, 61)}
     for device in devices.values():
         device.send(plain("alarms/door"))
     # A long client ID must not widen the table.
-    RawClient(nodes[0], REGISTRY, client_id="0" * 64)
+    RawClient.connected(nodes[0], REGISTRY, client_id="0" * 64)
     start_flood(stage, devices[41])
     new_browser, url = runpy.run_path(CONSOLE / "browser.py")["Browser"], f"https://{HOST}:{nodes[0].ports['api']}"
 

@@ -3,7 +3,8 @@
 import time
 
 from fleet_calls import Fleet
-from raw_client import PUBACK, PUBLISH, PUBREC, RawClient, packet
+from raw_client import RawClient
+from raw_mqtt import PUBACK, PUBLISH, PUBREC, packet
 from stage import same
 
 # Longer than the pause after which a connection counts as a wake.
@@ -28,7 +29,7 @@ def an_idle_queue_costs_no_commit_and_misses_nothing(stage):
     node = fleet.node
 
     def wake(device, client_id):
-        return RawClient(node, device, client_id=client_id, is_kept=True)
+        return RawClient.connected(node, device, client_id=client_id, is_kept=True)
 
     for device, client_id in (("d1", "idle"), ("d2", "listens"), ("d2", "leaves"), ("d2", "qos2")):
         client = wake(device, client_id)

@@ -97,12 +97,17 @@ def cluster(stage, hosts=(HOST,) * 3, *, long_lease=False, settings=None):
         Node(stage, f"n{at + 1}", ports={"peer": port}, arguments=joining, settings=settings, peer_host=host)
         for at, (host, port) in enumerate(peers)
     ]
+    start_all(nodes)
+    until_whole(nodes)
+    return nodes
+
+
+def start_all(nodes):
+    """Starts every node before it waits, because a member becomes ready only with a quorum."""
     for node in nodes:
         node.start()
     for node in nodes:
         node.wait_until(node.is_ready)
-    until_whole(nodes)
-    return nodes
 
 
 def until_whole(nodes):

@@ -66,10 +66,17 @@ def subscribe(*filters: str, qos: int = 1, packet_id: int = 1, properties: bytes
 
 
 def publish(
-    topic: str, payload: bytes, packet_id: int = 1, *, qos: int = 1, dup: bool = False, properties: bytes | None = None
+    topic: str,
+    payload: bytes,
+    packet_id: int = 1,
+    *,
+    qos: int = 1,
+    dup: bool = False,
+    retain: bool = False,
+    properties: bytes | None = None,
 ) -> bytes:
     header = string(topic) + (packet_id.to_bytes(2) if qos else b"") + property_list(properties)
-    return packet(PUBLISH | dup << 3 | qos << 1, header + payload)
+    return packet(PUBLISH | dup << 3 | qos << 1 | retain, header + payload)
 
 
 def packet_id_of(publish_body: bytes) -> bytes:

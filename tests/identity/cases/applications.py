@@ -3,15 +3,8 @@
 import json
 
 from cases.http_authentication import EXTERNAL, Service
-from mqtt_fleet import (
-    AUDIENCE,
-    NOT_AUTHORIZED,
-    PASSWORD,
-    REGISTRY,
-    UNAVAILABLE,
-    MqttFleet,
-    issuer,
-)
+from clients import NOT_AUTHORIZED, UNAVAILABLE
+from mqtt_fleet import AUDIENCE, PASSWORD, REGISTRY, MqttFleet, issuer
 from provider import Provider
 from stage import same
 
@@ -25,7 +18,7 @@ def a_source_admits_only_its_own_type(stage):
     fleet = MqttFleet(stage, issuers=[issuer(provider, USERS, DEVICES)])
     fleet.node.run("device", "create", "grafana", "--registry-name", REGISTRY, "--type", "service")
     alice = fleet.connect(provider.token("alice", "app"))
-    same((fleet.devices()["alice"]["type"], alice.publish()), ("user", False))
+    same((fleet.devices()["alice"]["type"], alice.try_publish()), ("user", False))
     for subject, audience in (("grafana", "app"), ("grafana", AUDIENCE), ("alice", AUDIENCE), ("listed", "app")):
         fleet.attempt(NOT_AUTHORIZED, provider.token(subject, audience))
 
@@ -33,7 +26,7 @@ def a_source_admits_only_its_own_type(stage):
     assert "`as` changes from user to device" in fleet.node.run(
         "apply", "-f", stage.file("changed.yaml", json.dumps(changed))
     )
-    alice.until_disconnected()
+    alice.until_ended()
     fleet.attempt(NOT_AUTHORIZED, provider.token("alice", "app"))
     changed = {"issuers": [issuer(provider, {"as": "service"})]}
     assert "require" in fleet.node.run("apply", "-f", stage.file("changed.yaml", json.dumps(changed)), code=1)
@@ -46,27 +39,27 @@ def only_labels_of_the_operator_meet_a_condition(stage):
     fleet.registry["devices"][1]["labels"] = {"home": "riga"}
     fleet.apply(registries=[fleet.registry])
     riga, oslo, homeless = (fleet.connect(provider.token("alice", "app", home=it)) for it in ("riga", "oslo", None))
-    same([it.subscribe("$devices/+/events") for it in (riga, oslo, homeless)], [True, True, False])
+    same([it.try_subscribe("$devices/+/events") for it in (riga, oslo, homeless)], [True, True, False])
 
     # Neither device reaches Oslo with its own claim, and the operator's label stays.
     for name in ("claimant", "listed"):
-        assert fleet.connect(provider.token(name, AUDIENCE, home="oslo")).publish(payload=name.encode())
+        assert fleet.connect(provider.token(name, AUDIENCE, home="oslo")).try_publish(payload=name.encode())
     same(fleet.devices()["listed"]["labels"], {"home": "riga"})
     fleet.node.run("device", "add-labels", "local", "--labels", "home=oslo")
-    assert fleet.connect(PASSWORD, "local-id").publish(payload=b"local")
-    riga.until_received(b"listed")
-    oslo.until_received(b"local")
-    same([riga.received, oslo.received], [[b"listed"], [b"local"]])
+    assert fleet.connect(PASSWORD, "local-id").try_publish(payload=b"local")
+    riga.message(b"listed")
+    oslo.message(b"local")
+    same([riga.payloads(), oslo.payloads()], [[b"listed"], [b"local"]])
 
     # Stored messages follow each connection's own claims too.
-    assert fleet.connect(PASSWORD, "local-id").publish("$me/device/state", b"state of oslo")
-    assert fleet.connect(provider.token("listed", AUDIENCE)).publish("$me/device/state", b"state of riga")
+    assert fleet.connect(PASSWORD, "local-id").try_publish("$me/device/state", b"state of oslo")
+    assert fleet.connect(provider.token("listed", AUDIENCE)).try_publish("$me/device/state", b"state of riga")
     for home, session in (("riga", None), ("oslo", "phone")):
         app = fleet.connect(provider.token("alice", "app", home=home), session=session)
         fleet.connect(provider.token("alice", "app", home="elsewhere"))
-        assert app.subscribe("$devices/+/state")
-        app.until_received(f"state of {home}".encode())
-        same(app.received, [f"state of {home}".encode()])
+        assert app.try_subscribe("$devices/+/state")
+        app.message(f"state of {home}".encode())
+        same(app.payloads(), [f"state of {home}".encode()])
 
     fleet.registry["rules"] = [BY_HOME | {"subscribe": ["$devices/[home=oslo]/#"]}]
     fleet.apply(registries=[fleet.registry])

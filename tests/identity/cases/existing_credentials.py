@@ -9,7 +9,8 @@ import subprocess
 import time
 
 from cases.http_authentication import EXTERNAL, Service
-from mqtt_fleet import AUDIENCE, BAD_LOGIN, REGISTRY, UNAVAILABLE, MqttFleet, issuer
+from clients import BAD_LOGIN, UNAVAILABLE
+from mqtt_fleet import AUDIENCE, REGISTRY, MqttFleet, issuer
 from nodes import Node
 from provider import Provider
 from stage import HOST, PATIENCE_S, same, succeed
@@ -34,7 +35,7 @@ def shared_secret(stage):
     fleet = MqttFleet(stage, issuers=[backend, issuer(provider)])
     node = fleet.node
     fleet.secrets |= {SECRET, SHORT_SECRET}
-    assert fleet.connect(token(SECRET)).publish("users/app/a")
+    assert fleet.connect(token(SECRET)).try_publish("users/app/a")
     fleet.connect(token(SECRET, 384))
     fleet.check_rejected("token-algorithm", BAD_LOGIN, token(SECRET, 512))
     assert "too short for HS512" in node.run("issuer", "test", "backend")
@@ -82,7 +83,7 @@ def omitted_claims(stage):
     create = ("--registry-id", REGISTRY, "--admit", "any", "--shared-secret-file", stage.file("secret.txt", SECRET))
     assert "password resets" in node.run("issuer", "create", "bare", *create)
     assert "bare already takes" in node.run("issuer", "create", "second", *create, code=1)
-    assert fleet.connect(bare(client_id="phone")).publish("users/app/a")
+    assert fleet.connect(bare(client_id="phone")).try_publish("users/app/a")
     assert "(legacy)" in node.run("issuer", "test", "bare", "--jwt-file", stage.file("token.jwt", bare()))
     for code, password in [
         ("signature", bare(SECRET.lower())),
@@ -131,7 +132,7 @@ def status_only(stage):
     fleet.apply(authenticators=[service.authenticator(cache="0s", status_only=True)])
     assert "status_only: true" in fleet.node.run("export")
     for service.response in [(200, b""), (201, b"ok")]:
-        assert fleet.connect(EXTERNAL, "meter", session="m1").publish("users/meter/a")
+        assert fleet.connect(EXTERNAL, "meter", session="m1").try_publish("users/meter/a")
     same(service.requests[-1]["clientid"], "m1")
     for status in (400, 404):
         service.response = status, {"result": "allow"}

@@ -6,7 +6,8 @@ import random
 from typing import Any
 
 from cases.http_authentication import EXTERNAL, Service
-from mqtt_fleet import AUDIENCE, BAD_LOGIN, PASSWORD, MqttFleet, issuer
+from clients import BAD_LOGIN
+from mqtt_fleet import AUDIENCE, PASSWORD, MqttFleet, issuer
 from provider import Provider
 from stage import HOST, Stage, same
 
@@ -36,7 +37,7 @@ def colliding_names_and_ids(stage: Stage) -> None:
     for file in files:
         node.run("apply", "-f", file)
     backend, lab = fleet.connect(PASSWORD, "site-id"), fleet.connect(PASSWORD, "lab-id")
-    assert backend.subscribe("$devices/+/events") and lab.subscribe("#")
+    assert backend.try_subscribe("$devices/+/events") and lab.try_subscribe("#")
     tokens = [provider.token("app", audience) for audience in (AUDIENCE, "by-id", "lab")]
     logins = [(PASSWORD, "pump-id"), (EXTERNAL, "meter-1"), (tokens[0], "jwt"), (tokens[1], "app")]
     connected = [fleet.connect(*login) for login in logins]
@@ -45,10 +46,10 @@ def colliding_names_and_ids(stage: Stage) -> None:
         results = [node.json("apply", "-f", file) for file in files]
         for client in [*connected, *(fleet.connect(*login) for login in logins)]:
             payload = generator.randbytes(8)
-            assert client.publish(payload=payload)
-            backend.until_received(payload)
-        assert fleet.connect(tokens[2], "jwt").publish("results", payload)
-        lab.until_received(payload)
+            assert client.try_publish(payload=payload)
+            backend.message(payload)
+        assert fleet.connect(tokens[2], "jwt").try_publish("results", payload)
+        lab.message(payload)
         sample = {"topic": "$devices/pump/state", "payload": "e30="}
         preview = node.rest("POST", "/rookery/v1/spaces/site-id/outputs/hook:preview", sample)[1]
         return [results, preview["records"], node.json("export", "--only-folder", "default")]
@@ -72,8 +73,8 @@ def colliding_names_and_ids(stage: Stage) -> None:
         if kinds:
             for kind, identifier in created:
                 node.run(kind, "delete", f"--id={identifier}", "--folder-id=other", "--yes", token=editor)
-    assert fleet.connect(EXTERNAL, "meter-2").publish(payload=b"a new device")
-    backend.until_received(b"a new device")
+    assert fleet.connect(EXTERNAL, "meter-2").try_publish(payload=b"a new device")
+    backend.message(b"a new device")
 
 
 def ambiguous_references(stage: Stage) -> None:

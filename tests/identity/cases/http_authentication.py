@@ -7,17 +7,8 @@ import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from mqtt_fleet import (
-    AUDIENCE,
-    BAD_LOGIN,
-    NOT_AUTHORIZED,
-    PASSWORD,
-    REGISTRY,
-    UNAVAILABLE,
-    MqttClient,
-    MqttFleet,
-    issuer,
-)
+from clients import BAD_LOGIN, NOT_AUTHORIZED, UNAVAILABLE
+from mqtt_fleet import AUDIENCE, PASSWORD, REGISTRY, MqttFleet, connect_once, issuer
 from provider import PUBLIC_CLIENT_ID, Provider
 from stage import HOST, PATIENCE_S, Stage, same, until
 
@@ -66,7 +57,7 @@ def responses_decide(stage):
     fleet.check_rejected("unknown-login", BAD_LOGIN, PASSWORD, "local")
     same(service.requests, [])
     meter = fleet.connect(EXTERNAL, "meter", session="m1")
-    assert meter.publish("users/meter/a")
+    assert meter.try_publish("users/meter/a")
     same(service.requests[-1], {"username": "meter", "password": EXTERNAL, "client_id": "m1", "address": HOST})
 
     for labels, expected in [({"site": "riga", "floor": 2}, {"site": "riga", "floor": "2"}), ({"site": "#"}, {})]:
@@ -95,7 +86,7 @@ def responses_decide(stage):
     fleet.secrets.add(KEY)
     fleet.check_no_secret_leaked()
     fleet.node.run("authenticator", "delete", "legacy", "--yes")
-    same(meter.until_disconnected(), NOT_AUTHORIZED)
+    same(meter.until_ended(), NOT_AUTHORIZED)
 
 
 def only_the_same_request_is_cached(stage):
@@ -103,7 +94,7 @@ def only_the_same_request_is_cached(stage):
     fleet = MqttFleet(stage, authenticators=[service.authenticator(cache="1h")])
     fleet.connect(EXTERNAL, "meter", session="m1")
     service.response, calls = (403, b""), len(service.requests)
-    assert fleet.connect(EXTERNAL, "meter", session="m1").publish()
+    assert fleet.connect(EXTERNAL, "meter", session="m1").try_publish()
     same(len(service.requests), calls)
     for password, username, session in [("wrong", "meter", "m1"), (EXTERNAL, "other", "m1"), (EXTERNAL, "meter", "m2")]:
         fleet.attempt(BAD_LOGIN, password, username, session=session)
@@ -113,7 +104,7 @@ def only_the_same_request_is_cached(stage):
     service.response = 200, ALLOW
     fleet.connect(EXTERNAL, "meter")
     service.response = 403, b""
-    until(lambda: MqttClient(fleet.node, EXTERNAL, "meter").connack == BAD_LOGIN, "the cached response expires")
+    until(lambda: connect_once(fleet.node, EXTERNAL, "meter").connack == BAD_LOGIN, "the cached response expires")
 
 
 def a_service_checks_tokens_until_their_issuer_has_a_binding(stage):
@@ -122,10 +113,10 @@ def a_service_checks_tokens_until_their_issuer_has_a_binding(stage):
     sso = {"client_id": PUBLIC_CLIENT_ID, "roles": [{"require": {"groups": "staff"}, "role": "viewer"}]}
     fleet = MqttFleet(stage, authenticators=[service.authenticator()], issuers=[issuer(provider, mqtt=[], sso=sso)])
     service.password = provider.token("app", AUDIENCE)
-    assert fleet.connect(service.password, "meter").publish("users/meter/a")
+    assert fleet.connect(service.password, "meter").try_publish("users/meter/a")
     fleet.apply(issuers=[issuer(provider, sso=sso)])
     service.requests.clear()
-    assert fleet.connect(service.password, "other").publish("users/app/a")
+    assert fleet.connect(service.password, "other").try_publish("users/app/a")
     same(service.requests, [])
 
 
@@ -167,7 +158,7 @@ def a_hanging_service_delays_no_other_client(stage):
         waiting = [pool.submit(fleet.connect, EXTERNAL, f"slow-{number}") for number in range(count)]
         until(lambda: len(hanging.requests) >= CONCURRENT_REQUESTS_MAX, "the service has all the requests it can get")
         for login in [(PASSWORD, "local-id"), (EXTERNAL, "meter"), (EXTERNAL, "slow-cached")]:
-            assert fleet.connect(*login).publish()
+            assert fleet.connect(*login).try_publish()
         assert not any(it.done() for it in waiting)
         # Only a timeout frees a slot for another request.
         requests, prefix = len(hanging.requests), 'requests_total{kind="authenticator",source="slow",result="failed"} '

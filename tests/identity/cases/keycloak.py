@@ -3,8 +3,9 @@
 import jwt
 from cases.console_login import Browser, arrive_at
 from cases.login import Terminal
+from clients import BAD_LOGIN
 from keycloak_server import PASSWORD, Keycloak
-from mqtt_fleet import BAD_LOGIN, REGISTRY, MqttFleet
+from mqtt_fleet import REGISTRY, MqttFleet
 from nodes import Node
 from stage import HOST, Stage, same
 
@@ -51,20 +52,20 @@ def check_tokens_and_rotation(keycloak: Keycloak, fleet: MqttFleet) -> None:
     user, old = keycloak.token("app", "operator"), keycloak.token("pump")
     claims = jwt.decode(user, options={"verify_signature": False})
     same(sorted(claims["aud"]), ["account", "mqtt-app", "rookery"])
-    assert fleet.connect(user).publish(f"users/{claims['sub']}/status") and fleet.connect(old).publish()
+    assert fleet.connect(user).try_publish(f"users/{claims['sub']}/status") and fleet.connect(old).try_publish()
 
     key = {"name": "new", "providerId": "rsa-generated", "providerType": "org.keycloak.keys.KeyProvider"}
     keycloak.admin("POST", "/iot/components", key | {"config": {"priority": ["200"], "algorithm": ["RS512"]}})
     keycloak.admin("PUT", "/iot", {"defaultSignatureAlgorithm": "RS512"})
     new = keycloak.token("pump")
     same(jwt.get_unverified_header(new)["alg"], "RS512")
-    assert fleet.connect(new).publish() and fleet.connect(old).publish()
+    assert fleet.connect(new).try_publish() and fleet.connect(old).try_publish()
 
     [withdrawn] = keycloak.admin("GET", "/iot/components?name=rsa-generated")
     keycloak.admin("DELETE", f"/iot/components/{withdrawn['id']}")
     fleet.node.run("issuer", "test", "company")
     fleet.check_rejected("token-unknown-key", BAD_LOGIN, old)
-    assert fleet.connect(new).publish()
+    assert fleet.connect(new).try_publish()
 
 
 def logins_tokens_and_rotation(stage: Stage) -> None:

@@ -4,15 +4,8 @@ import json
 import pathlib
 
 import jwt
-from mqtt_fleet import (
-    AUDIENCE,
-    BAD_LOGIN,
-    NOT_AUTHORIZED,
-    REGISTRY,
-    UNAVAILABLE,
-    MqttFleet,
-    issuer,
-)
+from clients import BAD_LOGIN, NOT_AUTHORIZED, UNAVAILABLE
+from mqtt_fleet import AUDIENCE, REGISTRY, MqttFleet, issuer
 from provider import PUBLIC_CLIENT_ID, Provider
 from sso import ROLES, Company
 from stage import Stage, same, succeed
@@ -26,8 +19,8 @@ def audiences(stage: Stage) -> None:
     backend = {"audience": AUDIENCE, "registry": REGISTRY, "as": "registry", "require": {"kubernetes.io.namespace": "iot"}}
     company["mqtt"].insert(0, backend)
     fleet = MqttFleet(stage, issuers=[company])
-    assert fleet.connect(provider.token("pod", AUDIENCE, **{"kubernetes.io": {"namespace": "iot"}})).publish("any")
-    assert not fleet.connect(provider.token("app", AUDIENCE)).publish("any")
+    assert fleet.connect(provider.token("pod", AUDIENCE, **{"kubernetes.io": {"namespace": "iot"}})).try_publish("any")
+    assert not fleet.connect(provider.token("app", AUDIENCE)).try_publish("any")
     fleet.check_rejected("token-requirement", NOT_AUTHORIZED, provider.token("app", AUDIENCE, scope="other"))
     # Keycloak adds each client in which the user has a role.
     both = [AUDIENCE, PUBLIC_CLIENT_ID]

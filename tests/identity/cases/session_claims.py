@@ -2,11 +2,11 @@
 
 Claims used to be stored on the device, so all connections had those of the token that connected last."""
 
-import socket
 from typing import Any
 
 from cases.http_authentication import ALLOW, EXTERNAL, Service
-from mqtt_fleet import AUDIENCE, PASSWORD, REGISTRY, MqttClient, MqttFleet, issuer
+from clients import Client
+from mqtt_fleet import AUDIENCE, PASSWORD, REGISTRY, MqttFleet, issuer
 from nodes import Node
 from provider import Provider
 from stage import Stage, same, until
@@ -23,31 +23,26 @@ class App:
         self.fleet = MqttFleet(stage, issuers=[issuer(self.provider, BINDING)], **options)
         self.backend = self.fleet.connect(PASSWORD, REGISTRY)
 
-    def connect(self, site: str | None, subject: str = "user", **options: Any) -> MqttClient:
+    def connect(self, site: str | None, subject: str = "user", **options: Any) -> Client:
         return self.fleet.connect(self.provider.token(subject, AUDIENCE, site=site), **options)
 
     def broadcast(self) -> None:
         for site in SITES:
-            assert self.backend.publish(f"sites/{site}/news", site.encode())
+            assert self.backend.try_publish(f"sites/{site}/news", site.encode())
 
-    def drain(self, *clients: MqttClient) -> list[list[str]]:
+    def drain(self, *clients: Client) -> list[list[str]]:
         """What each client has received before a final message on the user's own topic."""
-        assert self.backend.publish("users/user/end", b"end")
+        assert self.backend.try_publish("users/user/end", b"end")
         for client in clients:
-            client.until_received(b"end")
-        received = [[payload.decode() for payload in client.received if payload != b"end"] for client in clients]
+            client.message(b"end")
+        received = [[payload.decode() for payload in client.payloads() if payload != b"end"] for client in clients]
         for client in clients:
             client.received.clear()
         return received
 
 
-def writable_sites(client: MqttClient) -> list[str]:
-    return [site for site in SITES if client.publish(f"sites/{site}/door")]
-
-
-def disconnect(client: MqttClient) -> None:
-    client.paho.disconnect()
-    client.until_disconnected()
+def writable_sites(client: Client) -> list[str]:
+    return [site for site in SITES if client.try_publish(f"sites/{site}/door")]
 
 
 def live_and_retained_messages(stage: Stage) -> None:
@@ -55,10 +50,10 @@ def live_and_retained_messages(stage: Stage) -> None:
     tabs = [app.connect(site) for site in ("riga", None, "oslo")]
     same([writable_sites(tab) for tab in tabs], [["riga"], [], ["oslo"]])
     same(app.fleet.devices()["user"]["labels"], {"site": "oslo"})
-    same([tab.subscribe("sites/oslo/door") for tab in tabs], [False, False, True])
-    assert tabs[0].publish("sites/riga/state", b"riga retained", retain=True)
-    assert tabs[2].publish("sites/oslo/state", b"oslo retained", retain=True)
-    assert all(tab.subscribe("#") for tab in tabs)
+    same([tab.try_subscribe("sites/oslo/door") for tab in tabs], [False, False, True])
+    assert tabs[0].try_publish("sites/riga/state", b"riga retained", retain=True)
+    assert tabs[2].try_publish("sites/oslo/state", b"oslo retained", retain=True)
+    assert all(tab.try_subscribe("#") for tab in tabs)
     app.broadcast()
     same(app.drain(*tabs), [["riga retained", "riga"], [], ["oslo retained", "oslo"]])
 
@@ -71,17 +66,17 @@ def live_and_retained_messages(stage: Stage) -> None:
     app.fleet.node.up()
     reader = app.connect("riga", session="phone")
     app.connect("oslo")
-    assert reader.subscribe("#")
-    reader.until_received(b"riga retained")
-    same(reader.received, [b"riga retained"])
+    assert reader.try_subscribe("#")
+    reader.message(b"riga retained")
+    same(reader.payloads(), [b"riga retained"])
 
 
 def queues_and_last_wills(stage: Stage) -> None:
     app = App(stage)
     phone = app.connect("riga", session="phone")
-    assert phone.subscribe("#")
+    assert phone.try_subscribe("#")
     for site, queued in (("riga", ["riga"]), ("oslo", [])):
-        disconnect(phone)
+        phone.leave()
         app.connect("oslo")
         app.broadcast()
         phone = app.connect(site, session="phone")
@@ -90,14 +85,13 @@ def queues_and_last_wills(stage: Stage) -> None:
     app.broadcast()
     same(app.drain(phone), [["oslo"]])
 
-    assert app.backend.subscribe("sites/+/status")
+    assert app.backend.try_subscribe("sites/+/status")
     topics: list[str] = []
     app.backend.paho.on_message = lambda _client, _data, message: topics.append(message.topic)
     clients = [app.connect("riga", will=f"sites/{site}/status") for site in ("oslo", "riga")]
     app.connect("oslo")
     for client in clients:
-        client.paho.socket().shutdown(socket.SHUT_RDWR)
-        client.until_disconnected()
+        client.drop()
     same(until(lambda: topics, "a last will"), ["sites/riga/status"])
 
 
@@ -105,21 +99,21 @@ def shared_subscriptions(stage: Stage) -> None:
     app = App(stage)
     for sessions in ((None, None), ("first", "second")):
         riga, oslo = (app.connect(site, session=session) for site, session in zip(SITES, sessions, strict=True))
-        assert riga.subscribe("$share/tabs/#")
+        assert riga.try_subscribe("$share/tabs/#")
         app.broadcast()
         same(app.drain(riga), [["riga"]])
         # Members with different sites share only what both may read.
-        assert oslo.subscribe("$share/tabs/#")
+        assert oslo.try_subscribe("$share/tabs/#")
         app.broadcast()
-        assert app.backend.publish("users/user/inbox", b"common")
-        same(until(lambda a=riga, b=oslo: a.received + b.received, "the common message"), [b"common"])
+        assert app.backend.try_publish("users/user/inbox", b"common")
+        same(until(lambda a=riga, b=oslo: a.payloads() + b.payloads(), "the common message"), [b"common"])
         oslo.received.clear()
         riga.paho.unsubscribe("$share/tabs/#")
-        assert riga.subscribe("users/user/unused")
+        assert riga.try_subscribe("users/user/unused")
         app.broadcast()
         same([it for it in app.drain(oslo)[0] if it != "common"], ["oslo"])
         oslo.paho.unsubscribe("$share/tabs/#")
-        assert oslo.subscribe("users/user/unused")
+        assert oslo.try_subscribe("users/user/unused")
 
 
 def reassigned_messages(stage: Stage) -> None:
@@ -127,14 +121,14 @@ def reassigned_messages(stage: Stage) -> None:
     app = App(stage)
     riga, oslo = (app.connect(site) for site in SITES)
     riga.paho.manual_ack_set(True)
-    assert riga.subscribe("$share/tabs/#")
+    assert riga.try_subscribe("$share/tabs/#")
     app.broadcast()
-    assert app.backend.publish("users/user/inbox", b"common")
+    assert app.backend.try_publish("users/user/inbox", b"common")
     for payload in (b"riga", b"common"):
-        riga.until_received(payload)
-    assert oslo.subscribe("$share/tabs/#")
-    disconnect(riga)
-    oslo.until_received(b"common")
+        riga.message(payload)
+    assert oslo.try_subscribe("$share/tabs/#")
+    riga.leave()
+    oslo.message(b"common")
     same(set(app.drain(oslo)[0]), {"common"})
 
 
@@ -167,8 +161,8 @@ def before_format_5(stage: Stage) -> None:
     phone = app.connect("oslo", session="phone")
     app.connect("riga")
     same(writable_sites(phone), ["riga"])
-    assert phone.subscribe("#")
-    disconnect(phone)
+    assert phone.try_subscribe("#")
+    phone.leave()
     app.broadcast()
     for new in (issuer(app.provider, {"require": {"a": "b"}}, {}), issuer(app.provider, discovery_url=app.provider.url)):
         assert "format 5" in node.rest("PUT", "/rookery/v1/issuers/company", new)[1]["message"]
@@ -178,6 +172,6 @@ def before_format_5(stage: Stage) -> None:
     node.up()
     until(lambda: app.fleet.get("cluster")["format"] >= 5, "the cluster writes format 5")
     phone = app.connect("riga", session="phone")
-    phone.until_received(b"riga")
+    phone.message(b"riga")
     app.connect("oslo")
     same(writable_sites(phone), ["riga"])

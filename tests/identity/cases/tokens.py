@@ -7,21 +7,16 @@ import pathlib
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from mqtt_fleet import (
+from clients import (
     ACCEPTED,
-    AUDIENCE,
     BAD_LOGIN,
     BANNED,
     MAXIMUM_CONNECT_TIME,
     NOT_AUTHORIZED,
-    PASSWORD,
-    REGISTRY,
     UNAVAILABLE,
-    MqttClient,
-    MqttFleet,
-    issuer,
 )
-from nodes import Node, cluster
+from mqtt_fleet import AUDIENCE, PASSWORD, REGISTRY, MqttFleet, connect_once, issuer
+from nodes import Node, cluster, start_all
 from provider import PUBLIC_CLIENT_ID, Provider
 from stage import HOST, same, succeed, until
 
@@ -47,7 +42,7 @@ def paho_and_mqttjs_connect(stage):
     same(sorted(fleet.devices()), ["listed", "local"])
     for algorithm, version, transport in zip(provider.algorithms, (5, 5, 3, 3), ("tcp", "websockets") * 2):
         token = provider.token("app", [AUDIENCE, "unrelated"], algorithm=algorithm)
-        assert fleet.connect(token, version=version, transport=transport).publish("users/app/status")
+        assert fleet.connect(token, version=version, transport=transport).try_publish("users/app/status")
     for scheme in ("mqtts", "wss"):
         task = {"url": f"{scheme}://{HOST}:{fleet.node.ports['mqtts']}", "token": token, "topic": "users/app/echo"}
         task["ca"] = (fleet.node.data / "pki/ca.pem").read_text()
@@ -57,11 +52,11 @@ def paho_and_mqttjs_connect(stage):
     largest = provider.token("app", AUDIENCE, padding="x" * (room * 3 // 4 - 1))
     for transport in ("tcp", "websockets"):
         fleet.connect(largest, transport=transport)
-    same(MqttClient(fleet.node, largest, largest).connack, None)
+    same(connect_once(fleet.node, largest, largest).connack, None)
     fleet.connect(f"{token}\n")
     # The username selects a local password, but never the identity of a token.
-    assert fleet.connect(PASSWORD, "local-id").publish("users/local/status")
-    assert not fleet.connect(token, "local-id").publish("users/local/status")
+    assert fleet.connect(PASSWORD, "local-id").try_publish("users/local/status")
+    assert not fleet.connect(token, "local-id").try_publish("users/local/status")
     fleet.until_diagnosed("app", "online since")
     until(lambda: "issuer:company" in json.dumps(fleet.get("auditRecords?eventType=CreateDevice")), "the audit record")
     assert 'authentications_total{kind="issuer",source="company",result="accepted"} 0' not in fleet.node.metrics()
@@ -117,23 +112,23 @@ def claims_become_labels(stage):
     keys = stage.secret(json.dumps(provider.jwks()))
     fleet = MqttFleet(stage, issuers=[issuer(provider, {"labels_from": {"site": "place.site"}}, jwks=keys)])
     backend = fleet.connect(PASSWORD, REGISTRY)
-    assert backend.subscribe("$lifecycle/+/updated") and backend.subscribe("$lifecycle/+/deleted")
+    assert backend.try_subscribe("$lifecycle/+/updated") and backend.try_subscribe("$lifecycle/+/deleted")
 
     def connect(site):
         return fleet.connect(provider.token("auth0|7", AUDIENCE, place={"site": site}))
 
     first = connect("riga")
     [name] = fleet.devices().keys() - {"local", "listed"}
-    assert first.publish("sites/riga/a") and connect("riga").publish(f"users/{name}/a")
-    assert connect("oslo").publish("sites/oslo/a") and first.publish("sites/riga/a")
+    assert first.try_publish("sites/riga/a") and connect("riga").try_publish(f"users/{name}/a")
+    assert connect("oslo").try_publish("sites/oslo/a") and first.try_publish("sites/riga/a")
     for site in (None, "+", "#", "oslo/a", ["oslo"]):
-        assert not connect(site).publish("sites/oslo/a"), site
+        assert not connect(site).try_publish("sites/oslo/a"), site
         same(fleet.devices()[name]["labels"], {})
-    assert not fleet.connect(provider.token(name, AUDIENCE)).publish(f"users/{name}/a")
+    assert not fleet.connect(provider.token(name, AUDIENCE)).try_publish(f"users/{name}/a")
     # Only the change to oslo and the removal were updates.
     fleet.node.run("device", "delete", name, "--yes")
-    until(lambda: any(b"deleted" in it for it in backend.received), "the last event")
-    same(len(backend.received), 3)
+    until(lambda: any(b"deleted" in it for it in backend.payloads()), "the last event")
+    same(len(backend.payloads()), 3)
     same((provider.requests("/jwks"), provider.requests("/.well-known/openid-configuration")), (1, 0))
 
 
@@ -162,12 +157,12 @@ def devices_keep_their_owner(stage):
     foreign = {name: provider.token(name, AUDIENCE, iss=static["url"]) for name in names}
     pump, _, gone = (fleet.connect(own[name], session=name) for name in ("pump", "listed", "gone"))
     fleet.node.run("device", "disable", "gone")
-    gone.until_disconnected()
+    gone.until_ended()
     fleet.check_rejected("device-disabled", BANNED, own["gone"])
     fleet.node.run("device", "delete", "gone", "--yes")
     fleet.node.run("device", "update", "pump", "--new-name", "renamed")
     fleet.apply("--prune", registries=[fleet.registry])
-    assert pump.publish("users/renamed/a")
+    assert pump.try_publish("users/renamed/a")
 
     # A backup is a snapshot, here one with open sessions.
     backup, old = stage.folder / "cluster.backup", fleet.node
@@ -187,8 +182,8 @@ def devices_keep_their_owner(stage):
     adopters = [fleet.connect(foreign[name]) for name in ("pump", "local")]
     owners = [fleet.connect(own["pump"]), fleet.connect(PASSWORD, "local-id")]
     fleet.apply(issuers=[issuer(provider, {"per_minute": 1}, **static)])
-    same([it.until_disconnected() for it in adopters], [NOT_AUTHORIZED] * 2)
-    assert owners[0].publish("users/renamed/a") and owners[1].publish()
+    same([it.until_ended() for it in adopters], [NOT_AUTHORIZED] * 2)
+    assert owners[0].try_publish("users/renamed/a") and owners[1].try_publish()
     first, second = (provider.token(name, AUDIENCE, iss=static["url"]) for name in ("first", "second"))
     fleet.connect(first)
     fleet.check_rejected("identity-limit", UNAVAILABLE, second)
@@ -199,20 +194,20 @@ def expiry_closes_the_connection(stage):
     provider = Provider(stage)
     fleet = MqttFleet(stage, issuers=[issuer(provider, {}, {"audience": "lasting", "disconnect_on_expiry": False})])
     backend = fleet.connect(PASSWORD, REGISTRY)
-    assert backend.subscribe("users/+/status")
-    assert fleet.connect(provider.token("app", AUDIENCE), session="phone").subscribe("users/app/inbox")
+    assert backend.try_subscribe("users/+/status")
+    assert fleet.connect(provider.token("app", AUDIENCE), session="phone").try_subscribe("users/app/inbox")
     expiry = int(time.time()) + 20
     lasting = fleet.connect(provider.token("sensor", "lasting", exp=expiry))
     older = fleet.connect(provider.token("older", AUDIENCE, exp=expiry), version=3)
     app = fleet.connect(provider.token("app", AUDIENCE, exp=expiry), session="phone", will="users/app/status")
-    same(app.until_disconnected(), MAXIMUM_CONNECT_TIME)
+    same(app.until_ended(), MAXIMUM_CONNECT_TIME)
     assert time.time() > expiry - 1
-    older.until_disconnected()
-    backend.until_received(b"offline")
+    older.until_ended()
+    backend.message(b"offline")
     fleet.until_diagnosed("app", "because its token expired")
-    assert backend.publish("users/app/inbox", b"queued")
-    fleet.connect(provider.token("app", AUDIENCE), session="phone").until_received(b"queued")
-    assert lasting.publish()
+    assert backend.try_publish("users/app/inbox", b"queued")
+    fleet.connect(provider.token("app", AUDIENCE), session="phone").message(b"queued")
+    assert lasting.try_publish()
 
 
 def removing_a_binding_closes_its_connections(stage):
@@ -224,20 +219,20 @@ def removing_a_binding_closes_its_connections(stage):
     fleet.check_rejected("token-requirement", NOT_AUTHORIZED, provider.token("app", "backend"))
     tokens = [provider.token("app", it["audience"], realm_access={"roles": ["service"]}) for it in company["mqtt"]]
     device, backend, lab = map(fleet.connect, tokens)
-    assert backend.subscribe("$devices/+/events") and lab.publish("any/topic")
+    assert backend.try_subscribe("$devices/+/events") and lab.try_publish("any/topic")
 
     company["mqtt"].pop()
     company["mqtt"][0]["admit"] = "listed"
     fleet.apply(issuers=[company])
-    same(lab.until_disconnected(), NOT_AUTHORIZED)
-    assert device.publish()
-    backend.until_received(b"reading")
+    same(lab.until_ended(), NOT_AUTHORIZED)
+    assert device.try_publish()
+    backend.message(b"reading")
     company["mqtt"][1]["require"] = {"realm_access.roles": "admin"}
     fleet.apply(issuers=[company])
-    same(backend.until_disconnected(), NOT_AUTHORIZED)
-    assert device.publish()
+    same(backend.until_ended(), NOT_AUTHORIZED)
+    assert device.try_publish()
     fleet.node.run("issuer", "delete", "company", "--yes")
-    same(device.until_disconnected(), NOT_AUTHORIZED)
+    same(device.until_ended(), NOT_AUTHORIZED)
     fleet.attempt(BAD_LOGIN, tokens[0])
 
 
@@ -256,10 +251,10 @@ def rotation_and_an_outage_lock_nobody_out(stage):
     # A valid token used to be rejected as a bad password if another client had just caused a fetch.
     provider.rotate()
     newest = provider.token("pump", AUDIENCE)
-    assert MqttClient(fleet.node, newest).connack in (UNAVAILABLE, ACCEPTED)
+    assert connect_once(fleet.node, newest).connack in (UNAVAILABLE, ACCEPTED)
     for number in range(10):
         unknown = with_header(new, alg="ES256", kid=f"unknown-{number}")
-        assert MqttClient(fleet.node, unknown).connack in (UNAVAILABLE, BAD_LOGIN)
+        assert connect_once(fleet.node, unknown).connack in (UNAVAILABLE, BAD_LOGIN)
     # A starved node may have to repeat a fetch.
     assert provider.requests("/jwks") - fetches <= 3 + (time.monotonic() - started) // 60
     fleet.node.run("issuer", "test", "company")
@@ -268,10 +263,7 @@ def rotation_and_an_outage_lock_nobody_out(stage):
 
     for server in (provider, *nodes):
         server.stop()
-    for node in nodes:
-        node.start()
-    for node in nodes:
-        node.wait_until(node.is_ready)
+    start_all(nodes)
     clients = [fleet.connect(token, node=node) for node in nodes for token in (old, new)]
     until(lambda: "issuer_unreachable" in fleet.warnings(), fleet.warnings)
     assert "company" in nodes[0].attempt("status").stdout
@@ -285,7 +277,7 @@ def rotation_and_an_outage_lock_nobody_out(stage):
     fleet.check_rejected("token-unknown-key", BAD_LOGIN, old)
     fleet.node.run("issuer", "delete", "company", "--yes")
     for client in clients:
-        client.until_disconnected()
+        client.until_ended()
 
 
 def a_broken_issuer_keeps_its_keys(stage):

@@ -7,10 +7,11 @@ import pathlib
 import re
 
 import raw_mqtt
+from clients import PASSWORD
 from command_table import FILES, HARMLESS, MEMBERSHIP, PROMPTING, RESOURCES
-from folder_fixture import PASSWORD, Folder, queue_message
+from folder_fixture import Folder, queue_message
 from interruptions import at_prompt
-from nodes import Node, cluster, until_whole
+from nodes import Node, cluster, start_all, until_whole
 from stage import same, until
 
 # A unit test keeps this page equal to the command tree.
@@ -30,10 +31,7 @@ def assert_intact(nodes, state, expected):
     same(state(), expected)
     for node in nodes:
         node.stop()
-    for node in nodes:
-        node.start()
-    for node in nodes:
-        node.wait_until(node.is_ready)
+    start_all(nodes)
     same(state(), expected)
 
 

@@ -1,9 +1,12 @@
 """Arguments that select more than the operator intended."""
 
-import raw_mqtt
-from folder_fixture import PASSWORD, connect, create_output
+import json
+
+from clients import PASSWORD
+from folder_fixture import create_output
 from nodes import Node
-from stage import same
+from raw_client import RawClient
+from stage import HOST, same
 
 STAGING = "--folder-id", "staging"
 
@@ -26,9 +29,7 @@ def other_folder(stage):
     node = production(stage)
     create_output(node, "archive", "plant")
     node.run("broker", "create", "--id", "bus", "--password", PASSWORD, "--folder-id", "production")
-    worker = connect(node, "bus", "worker", is_clean=False)
-    worker.send(raw_mqtt.subscribe("$share/workers/jobs"))
-    worker.skip_to(raw_mqtt.SUBACK)
+    RawClient.connected(node, "bus", "worker", is_kept=True).subscribe("$share/workers/jobs")
     (group,) = node.json("group", "list")
 
     for line in "device delete --name pump", "output delete archive --registry-name plant", "broker delete --name bus":
@@ -50,6 +51,36 @@ def other_folder(stage):
     for disabled in "", "0":
         stage.environment["ROOKERY_STRICT_FOLDER"] = disabled
         node.run("device", "enable", "pump", *STAGING)
+
+
+def identities_in_a_fleet_file(stage):
+    """A fleet file for staging replaced and pruned production's issuers, despite --strict-folder."""
+    node = production(stage)
+    node.run("broker", "create", "--id", "bus", "--folder-id", "production")
+    secret = stage.secret("0123456789abcdef" * 4)
+
+    def issuer(**binding):
+        mqtt = [{"audience": "mqtt", "require": {"role": "a"}} | binding]
+        return {"issuers": [{"name": "login", "url": "login", "shared_secret": secret, "mqtt": mqtt}]}
+
+    def apply(fleet, *flags, code=0):
+        return node.run("apply", "-f", stage.file("fleet.json", json.dumps(fleet)), *STAGING, *flags, code=code)
+
+    def check_refused(fleet):
+        before = node.json("export")
+        assert "outside the selected folder" in apply(fleet, "--strict-folder", "--prune", code=1)
+        same(node.json("export"), before)
+
+    check_refused(issuer(registry="plant"))
+    check_refused(issuer(registry="production/plant"))
+    check_refused({"authenticators": [{"name": "a", "url": f"http://{HOST}:{stage.port()}/", "registry": "plant"}]})
+    own = issuer(registry="plant") | {"registries": [{"name": "plant"}]}
+    apply(own, "--strict-folder")
+    assert "outside the selected folder" in apply(issuer(broker="bus"))
+    apply(issuer(broker="bus"), "--strict-folder")
+    check_refused(own)
+    check_refused({"issuers": []})
+    assert "outside the selected folder" in node.run("issuer", "delete", "login", *STAGING, "--strict-folder", code=1)
 
 
 def empty_values(stage):
