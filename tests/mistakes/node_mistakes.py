@@ -1,6 +1,6 @@
 """Mistakes with commands that affect nodes. Each function gets three members, and the only node of another cluster.
 
-Only n3 is ever meant to leave. Where the exit code is not checked, a command may either refuse or do nothing.
+Only n3 is ever meant to leave.
 """
 
 from interruptions import at_prompt
@@ -30,12 +30,12 @@ def revoke_token(members, other):
 
 def recover_partitions(members, other):
     for node in members[0], members[0], other:
-        assert node.attempt("partition", "recover", "--accept-data-loss").returncode in (0, 1)
+        assert "every partition has a leader" in node.run("partition", "recover", "--accept-data-loss")
 
 
 def acknowledge_loss(members, other):
     for node in members[0], members[0], other:
-        assert node.attempt("partition", "acknowledge-loss").returncode in (0, 1)
+        assert "partitions: []" in node.run("partition", "acknowledge-loss")
 
 
 def recover_cluster(members, other):
@@ -60,7 +60,7 @@ def drain(members, other):
 def evacuate(members, other):
     other.run("node", "evacuate", "n3", "--no-wait", code=1)
     for flag in "--no-wait", "--no-wait", "--cancel":
-        assert members[0].attempt("node", "evacuate", "n3", flag).returncode in (0, 1)
+        members[0].run("node", "evacuate", "n3", flag)
 
 
 def rejoin(members, other):
@@ -81,15 +81,15 @@ def leave(members, other):
     n1, n2, n3 = members
     assert "n2" in at_prompt(n2, "node", "leave", "--data-dir", n1.data)
     n3.run("node", "leave", "--data-dir", n1.data)
-    for endpoint, directory in (n3, n2.data), (n3, other.data), (other, other.data):
-        ended = endpoint.attempt("node", "leave", "--data-dir", directory, "--timeout", "2", "--retry", "1")
-        assert ended.returncode in (0, 1)
+    for directory in n2.data, other.data:
+        assert "belongs to another node" in n3.run("node", "leave", "--data-dir", directory)
+    other.run("node", "leave", "--data-dir", other.data, "--timeout", "2", "--retry", "1", code=1)
     n3.stop()
     same(member_names(n1), ["n1", "n2"])
 
 
 def remove(members, other):
     assert "n2" in at_prompt(members[0], "cluster", "remove", "n2")
-    for node, name in (members[0], "n3"), (members[0], ""), (other, "n2"), (other, "1"):
-        assert node.attempt("cluster", "remove", name).returncode in (0, 1)
+    for node, name in (members[0], "n3"), (members[0], ""), (other, "n2"), (other, "other"):
+        node.run("cluster", "remove", name, code=1)
     same(member_names(members[0]), ["n1", "n2"])
