@@ -1,14 +1,15 @@
 """Teams that share a cluster. Each has a folder and a registry of the same name."""
 
 import concurrent.futures
+import contextlib
 import json
 import os
 import socket
 import threading
 import time
 
-from clients import ACCEPTED, PASSWORD
-from peers import connect_once, connected
+from clients import ACCEPTED, PASSWORD, Client
+from peers import connected
 from raw_mqtt import connect, subscribe
 from rest import OK, RESOURCE_EXHAUSTED, Api, encoded
 from stage import HOST, PATIENCE_S, same, until
@@ -99,11 +100,13 @@ class Bystander:
 
     def run(self):
         while not self.stopping.wait(0.2):
-            self.round(self.team.devices[0], f"{self.rounds:01000}".encode())
+            # The stage would disconnect the device in the middle of the last round, which then waits for its timeout.
+            with contextlib.ExitStack() as cleanup:
+                self.round(cleanup, self.team.devices[0], f"{self.rounds:01000}".encode())
             self.rounds += 1
 
-    def round(self, name, payload):
-        device = connect_once(self.team.node, name, version=5)
+    def round(self, cleanup, name, payload):
+        device = Client(cleanup, self.team.node.ports["mqtt"], name, client_id=f"bystander-{self.rounds}", once=True)
         same(device.connack, ACCEPTED)
         device.subscribe(f"$devices/{name}/commands")
         device.publish(payload)
