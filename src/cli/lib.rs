@@ -7,6 +7,7 @@
 //!
 //! [`fleet`] and [`import`] handle fleet files, using the parsers in [`tree`]. [`source`] tracks the
 //! origin of imported resources. [`rollout_file`] reads rollouts. [`recover`] works directly on a data directory.
+//! [`large_file`] checks that a fleet fits into memory.
 //!
 //! Utilities: [`entity`], [`pairs`], [`period`], [`certificate`], [`secret`] and [`session_settings`] parse arguments.
 //! [`confirm`] prompts for confirmation, [`next`] suggests follow-up commands, [`sealed`] encrypts backups,
@@ -30,6 +31,7 @@ mod generated_certificate;
 mod help;
 mod import;
 pub mod kubernetes;
+mod large_file;
 pub mod mqtt;
 mod name_scope;
 mod new_file;
@@ -124,7 +126,7 @@ const FIRST_STEPS: &str = "\
 First steps (run serve and subscribe in separate terminals):
   rookery serve --data-dir ./data
   export ROOKERY_DATA_DIR=\"$PWD/data\"    # where commands find the token and the CA
-  rookery registry create plant-7 --id plant-7 --generate-password
+  rookery registry create plant-7 --id plant-7 --private-monitoring --generate-password
   rookery device create pump-1 --id pump-1 --registry plant-7 --generate-password
   rookery mqtt subscribe -u plant-7 -t '$devices/+/events/#'
   rookery mqtt publish -u pump-1 -t '$me/device/events' -m 21.5
@@ -344,8 +346,9 @@ async fn perform(cli: &Cli, formats: Formats) -> Result<(), CliError> {
         CliCommand::Backup(BackupCommand::Restore(arguments)) => backup::restore(arguments, formats),
         CliCommand::Cluster(ClusterCommand::Wait { timeout, allow_no_redundancy }) => {
             let limit = std::time::Duration::from_secs((*timeout).into());
-            let spent = commands::wait::wait_for_files(&cli.client, limit).await;
-            session(cli, formats)?.wait_for_cluster(limit, spent, *allow_no_redundancy).await
+            let (mut context, spent) =
+                commands::wait::wait_for_files(&cli.client, limit, || session(cli, formats)).await?;
+            context.wait_for_cluster(limit, spent, *allow_no_redundancy).await
         }
         CliCommand::Cluster(command) => session(cli, formats)?.cluster(command).await,
         CliCommand::Node(NodeCommand::Rejoin(confirmed)) => {

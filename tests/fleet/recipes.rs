@@ -133,8 +133,7 @@ fn every_registry_in_the_manual_is_private() {
         let text = std::fs::read_to_string(&path).unwrap_or_default();
         let files = text.split("\nregistries:\n").skip(1).filter_map(|rest| rest.split("```").next());
         // The CLI reference also has a usage line.
-        let commands =
-            text.lines().filter(|line| line.contains("rookery registry create ") && !line.contains('['));
+        let commands = text.lines().filter(|line| line.contains(" registry create ") && !line.contains('['));
         for recipe in files.chain(commands) {
             let is_private =
                 recipe.contains("private_monitoring: true") || recipe.contains("--private-monitoring");

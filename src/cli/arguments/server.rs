@@ -12,7 +12,8 @@ use super::text::TextArguments;
 #[derive(Args, Clone, Debug, Default)]
 #[command(after_help = "On the first start the node generates a private CA (pki/ca.pem), a server \
 certificate and an admin token (admin.token) in the data directory.\n\n\
-Example:\n  rookery serve --data-dir ./data\n  rookery --data-dir ./data registry create my-registry")]
+Example:\n  rookery serve --data-dir ./data\n  \
+rookery --data-dir ./data registry create my-registry --private-monitoring")]
 pub struct ServeArguments {
     /// Configuration file (TOML)
     #[arg(long, value_name = "FILE")]
