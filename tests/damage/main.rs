@@ -1,30 +1,6 @@
 //! Damaged files and full disks on real nodes. The cases are written in Python; `run.py` says how to run one alone.
 
-use rookery_harness::paths::{binary, repository};
-use rookery_harness::script;
-use serde_json::json;
-
-fn run(file: &str, case: &str) {
-    let root = repository();
-    script::run_python(
-        root,
-        &root.join("tests/damage/run.py"),
-        &[file, case],
-        &json!({ "program": binary() }),
-    );
-}
-
-/// A module with a test for each case of a file in `cases/`.
-macro_rules! cases {
-    ($file:ident { $($case:ident),+ $(,)? }) => {
-        mod $file {
-            $(#[test]
-            fn $case() {
-                crate::run(stringify!($file), stringify!($case));
-            })+
-        }
-    };
-}
+use rookery_harness::cases;
 
 cases!(matrix {
     one_node_emptied,
@@ -43,11 +19,14 @@ cases!(first_start { killed_at_every_step, directories_and_audit_records_are_syn
 
 cases!(catalog { damaged_record, damaged_header_and_snapshot, recovery_killed_at_every_step });
 
+cases!(lagging { a_snapshot_hides_no_presence_change });
+
 cases!(markers {
     only_the_named_node_is_marked,
     written_by_the_previous_release,
     old_markers_need_the_clusters_confirmation,
     a_single_node_keeps_its_data,
+    damaged_data_of_a_departed_node_is_set_aside,
     rejoin_keeps_a_linked_storage_on_its_disk,
 });
 

@@ -1,27 +1,7 @@
 //! Commands, twins, search, onboarding and credentials as their users meet them: real nodes, REST and Paho. The cases
 //! are written in Python; `run.py` says how to run one without cargo.
 
-use rookery_harness::paths::{binary, repository};
-use rookery_harness::script;
-use serde_json::json;
-
-fn run(file: &str, case: &str) {
-    let root = repository();
-    let plan = json!({ "program": binary() });
-    script::run_python(root, &root.join("tests/devices/run.py"), &[file, case], &plan);
-}
-
-/// A module with a test for each case of a file in `cases/`.
-macro_rules! cases {
-    ($file:ident { $($case:ident),+ $(,)? }) => {
-        mod $file {
-            $(#[test]
-            fn $case() {
-                crate::run(stringify!($file), stringify!($case));
-            })+
-        }
-    };
-}
+use rookery_harness::cases;
 
 cases!(startup {
     a_failed_start_changes_nothing,
@@ -237,6 +217,14 @@ cases!(search {
     viewers_do_not_see_twins,
     imported_labels,
     deep_nesting,
+});
+
+cases!(paging {
+    every_listing_while_entries_change,
+    totals_and_errors,
+    a_token_grants_no_access,
+    tokens_from_before_format_8,
+    beside_the_previous_release,
 });
 
 cases!(silence {

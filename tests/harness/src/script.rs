@@ -7,8 +7,9 @@ use std::{
     process::{Command, Stdio},
 };
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use crate::paths::{binary, repository};
 use crate::skip;
 
 /// The output of a script.
@@ -33,6 +34,25 @@ pub fn python(root: &Path) -> Command {
 /// Runs a script of [`python`] with the plan on its standard input; it must exit with 0.
 pub fn run_python(root: &Path, script: &Path, arguments: &[&str], plan: &Value) {
     finish(python(root).arg(script).args(arguments), &plan.to_string());
+}
+
+/// Runs the function `case` of `tests/SUITE/cases/FILE.py` against the binary under test.
+pub fn run_case(suite: &str, file: &str, case: &str) {
+    let script = repository().join("tests").join(suite).join("run.py");
+    run_python(repository(), &script, &[file, case], &json!({ "program": binary() }));
+}
+
+/// Declares a module with a test for each listed function of the suite's `cases/FILE.py`: `FILE { CASE, CASE }`.
+#[macro_export]
+macro_rules! cases {
+    ($file:ident { $($case:ident),+ $(,)? }) => {
+        mod $file {
+            $(#[test]
+            fn $case() {
+                $crate::script::run_case(env!("CARGO_CRATE_NAME"), stringify!($file), stringify!($case));
+            })+
+        }
+    };
 }
 
 /// As [`run_python`], with any interpreter.
