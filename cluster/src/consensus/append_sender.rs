@@ -28,7 +28,7 @@ use crate::entries::record;
 use crate::transport::{ChannelError, Channels, MESSAGE_BYTES_MAX, Purpose};
 
 /// A call that is still unanswered after this long is sent again, although its connection is alive.
-const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 type Append = AppendEntriesRequest<TypeConfig>;
 type AppendResult = Result<AppendEntriesResponse<u64>, CallFailure>;

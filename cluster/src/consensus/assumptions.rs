@@ -12,7 +12,11 @@
 //! | Success of an empty append commits nothing | not sending such appends | counts as quorum contact |
 //! | Writes and triggers are enqueued on their first poll | `now_or_never` in partitions | bounded channel |
 //! | A partial success without new entries makes the leader retry at once | heartbeats during a large append | |
+//! | A late response is dated by the retry that receives it | keeping a quorum over slow links | |
 //! | The core replicates only after its own fsync | judging a leader by its disk | both overlap |
+//!
+//! Because of late responses, `millis_since_quorum_ack` can understate the time since a follower last accepted this
+//! leader. Use it to detect a lost quorum, but never to grant a lease.
 //!
 //! Nodes of earlier releases send bare votes too, so a port must translate them on arrival.
 

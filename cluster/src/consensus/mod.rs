@@ -8,6 +8,8 @@
 
 mod append_calls;
 mod append_sender;
+#[cfg(test)]
+mod append_sender_tests;
 pub(crate) mod assumptions;
 pub(crate) mod ballot;
 pub(crate) mod config;

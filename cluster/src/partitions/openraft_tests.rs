@@ -222,3 +222,39 @@ async fn a_leader_replicates_only_after_its_own_fsync() {
     fixture.settle().await;
     assert_eq!(fixture.calls.len(), 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_partial_success_without_new_entries_is_retried_at_once() {
+    let mut fixture = Fixture::leader().await;
+    let no_progress = AppendEntriesResponse::PartialSuccess(fixture.core.log.last());
+    fixture.write();
+    fixture.settle().await;
+    for _ in 0..3 {
+        let (append, response) = fixture.calls.pop().unwrap();
+        response.send(Body::Appended(convert::append_response_message(&no_progress))).unwrap();
+        fixture.settle().await;
+        assert_eq!(fixture.calls.len(), 2, "the retry, and the call to the other follower");
+        assert_eq!(fixture.calls[1].0, append);
+        assert_eq!(fixture.applied, 1);
+    }
+    fixture.agree().await;
+    assert_eq!(fixture.applied, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_response_is_dated_by_the_retry() {
+    let mut fixture = Fixture::leader().await;
+    let silence_ms = |it: &Fixture| it.core.raft.metrics().borrow().millis_since_quorum_ack.unwrap();
+    let previous = fixture.core.log.last();
+    fixture.write();
+    fixture.settle().await;
+    let_time_pass(Duration::from_secs(10)).await;
+    fixture.settle().await;
+    assert_eq!(fixture.calls.len(), 2, "the retries wait for the first calls");
+    assert!(silence_ms(&fixture) > 9000);
+    // A full success would commit the entry, and the resulting empty append would refresh the time too.
+    let late = convert::append_response_message(&AppendEntriesResponse::PartialSuccess(previous));
+    fixture.calls.pop().unwrap().1.send(Body::Appended(late)).unwrap();
+    fixture.settle().await;
+    assert!(silence_ms(&fixture) < 1000, "although the request is ten seconds old");
+}

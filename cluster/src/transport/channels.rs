@@ -138,6 +138,12 @@ impl Channels {
         Ok(channel)
     }
 
+    /// Replaces the channel to a member.
+    #[cfg(test)]
+    pub(crate) fn insert(&self, node_id: u64, purpose: Purpose, channel: Channel) {
+        self.inner.state.lock().kept.insert((node_id, purpose), channel);
+    }
+
     /// A channel to a member with a dedicated connection that ends with the channel.
     ///
     /// # Errors
