@@ -5,6 +5,7 @@ mod files;
 mod gateways;
 mod imports;
 mod kept_labels;
+mod large_files;
 mod limits;
 mod moves;
 mod onboarding;

@@ -2,8 +2,8 @@
 //! because it may contain password hashes.
 
 use std::collections::HashMap;
-use std::fs;
-use std::io::{self, Write as _};
+use std::fs::{self, File};
+use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Write as _};
 use std::path::Path;
 
 use rookery_engine::input::file::expand;
@@ -22,6 +22,36 @@ const FLEET: &str = "fleet.yaml";
 const DEVICES: &str = "devices.jsonl";
 const REPORT: &str = "report.md";
 
+enum FileContent<'a> {
+    Text(String),
+    /// JSON Lines, which are rendered one by one because they can take gigabytes.
+    Devices(&'a ImportedRegistry),
+}
+
+impl FileContent<'_> {
+    fn pieces(&self) -> Box<dyn Iterator<Item = String> + '_> {
+        match self {
+            Self::Text(text) => Box::new(std::iter::once(text.clone())),
+            Self::Devices(registry) => {
+                Box::new(registry.devices.iter().map(|device| json::line(&device.to_value(&registry.source))))
+            }
+        }
+    }
+
+    /// Whether the file has exactly this content.
+    fn is_in(&self, path: &Path) -> io::Result<bool> {
+        let (mut file, mut present) = (BufReader::new(File::open(path)?), Vec::new());
+        for piece in self.pieces() {
+            present.clear();
+            file.by_ref().take(piece.len() as u64).read_to_end(&mut present)?;
+            if present != piece.as_bytes() {
+                return Ok(false);
+            }
+        }
+        Ok(file.fill_buf()?.is_empty())
+    }
+}
+
 /// Writes all files, and returns the path of the report. Files that already have the same content are left alone.
 ///
 /// # Errors
@@ -33,30 +63,28 @@ pub fn write(
     destination: &Destination,
 ) -> Result<String, CliError> {
     let folder = expand(&destination.out);
-    let mut files: Vec<(String, String)> = Vec::new();
+    let mut files = Vec::new();
     let with_devices = || fleet.registries.iter().filter(|registry| !registry.devices.is_empty());
     let is_alone = with_devices().count() == 1;
     for registry in with_devices() {
-        let lines =
-            registry.devices.iter().map(|device| json::line(&device.to_value(&registry.source))).collect();
-        files.push((devices_file(registry, is_alone), lines));
+        files.push((devices_file(registry, is_alone), FileContent::Devices(registry)));
     }
     let file = yaml::to_yaml(&fleet.to_value(|registry| devices_file(registry, is_alone)));
-    files.push((FLEET.to_owned(), file));
-    files.push((REPORT.to_owned(), report.to_markdown()));
+    files.push((FLEET.to_owned(), FileContent::Text(file)));
+    files.push((REPORT.to_owned(), FileContent::Text(report.to_markdown())));
 
     fs::create_dir_all(&folder).map_err(writing(&folder))?;
     let mut differing = Vec::new();
     let mut changed = Vec::new();
-    for (name, text) in files {
+    for (name, content) in files {
         let path = folder.join(&name);
-        match fs::read(&path) {
-            Ok(present) if present == text.as_bytes() => continue,
-            Ok(_) => differing.push(name),
+        match content.is_in(&path) {
+            Ok(true) => continue,
+            Ok(false) => differing.push(name),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(CliError::reading(&path)(error)),
         }
-        changed.push((path, text));
+        changed.push((path, content));
     }
     if !differing.is_empty() && !destination.overwrite {
         return Err(CliError::NotDone(format!(
@@ -65,17 +93,18 @@ pub fn write(
             folder.display()
         )));
     }
-    for (path, text) in changed {
-        write_file(&folder, &path, &text).map_err(writing(&path))?;
+    for (path, content) in changed {
+        write_file(&folder, &path, &content).map_err(writing(&path))?;
     }
     Ok(folder.join(REPORT).display().to_string())
 }
 
 /// The password hashes from an earlier single-registry import, by device ID or name. Empty if unreadable.
 pub fn earlier_hashes(destination: &Destination) -> HashMap<String, Vec<String>> {
-    let text = fs::read_to_string(expand(&destination.out).join(DEVICES)).unwrap_or_default();
-    let devices = lenient::parse_lines(&text).unwrap_or_default();
-    let hashes = devices.iter().map(|device| {
+    let Ok(file) = File::open(expand(&destination.out).join(DEVICES)) else { return HashMap::new() };
+    let lines = BufReader::new(file).lines().map_while(Result::ok);
+    let devices = lines.flat_map(|line| lenient::parse_lines(&line).unwrap_or_default());
+    let hashes = devices.map(|device| {
         let passwords = device.get("passwords").map_or(&[][..], Node::fields).iter();
         let word = device.text(if device.has_any(&["id"]) { "id" } else { "name" });
         (word.to_owned(), passwords.map(|(_, password)| password.text("hash").to_owned()).collect())
@@ -97,9 +126,10 @@ fn devices_file(registry: &ImportedRegistry, is_alone: bool) -> String {
     }
 }
 
-fn write_file(folder: &Path, path: &Path, text: &str) -> io::Result<()> {
-    let mut file = NamedTempFile::new_in(folder)?;
-    file.write_all(text.as_bytes())?;
+fn write_file(folder: &Path, path: &Path, content: &FileContent<'_>) -> io::Result<()> {
+    let mut writer = BufWriter::new(NamedTempFile::new_in(folder)?);
+    content.pieces().try_for_each(|piece| writer.write_all(piece.as_bytes()))?;
+    let file = writer.into_inner()?;
     file.as_file().sync_all()?;
     file.persist(path)?;
     sync_parent(path)

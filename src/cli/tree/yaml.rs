@@ -115,10 +115,11 @@ impl Builder<'_> {
         let is_text = tag.is_some_and(|tag| tag.suffix == "str");
         match event {
             Event::Scalar(text, style, anchor, _) => {
+                // The parser's strings have up to twice the capacity that they need, so they are copied.
                 let content = match &*text {
-                    _ if is_text || style != ScalarStyle::Plain => Content::Text(text.into_owned()),
+                    _ if is_text || style != ScalarStyle::Plain => Content::Text(String::from(&*text)),
                     "" | "~" | "null" | "Null" | "NULL" => Content::Nothing,
-                    _ => Content::Word(text.into_owned()),
+                    _ => Content::Word(String::from(&*text)),
                 };
                 self.put(Node { location, content }, anchor)
             }
@@ -128,6 +129,11 @@ impl Builder<'_> {
                 let Some(mut done) = self.open.pop() else { return Ok(()) };
                 if let (Content::Map(entries), Some(maps)) = (&mut done.content, done.merged) {
                     merge(entries, maps, self.errors);
+                }
+                match &mut done.content {
+                    Content::Map(entries) => entries.shrink_to_fit(),
+                    Content::List(nodes) => nodes.shrink_to_fit(),
+                    _ => {}
                 }
                 self.put(Node { location: done.location, content: done.content }, done.anchor)
             }

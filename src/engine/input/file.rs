@@ -81,7 +81,10 @@ pub(super) fn content(path: &Path, bytes_max: u64) -> io::Result<Zeroizing<Vec<u
 }
 
 /// Reads a source to its end. `bytes_expected` is a size hint, and `bytes_max` bounds the buffer.
-pub(super) fn read_up_to(
+///
+/// # Errors
+/// An I/O error, or `InvalidData` if the content is too long.
+pub fn read_up_to(
     mut source: impl Read,
     bytes_max: u64,
     bytes_expected: u64,

@@ -1,4 +1,4 @@
-//! Measures the node's memory against the limit of its cgroup (v1 or v2), or against the memory of the machine.
+//! Measures the process's memory against the limit of its cgroup (v1 or v2), or against the memory of the machine.
 //!
 //! The page cache does not count as used, because the kernel reclaims it before it kills a process.
 
@@ -37,6 +37,17 @@ static VERSIONS: [CgroupVersion; 2] = [
 /// container can be resized.
 pub fn measure(configured: Option<u64>) -> MemoryUse {
     measure_below(Path::new("/"), configured)
+}
+
+/// How much more this process can allocate without swapping or reaching its limit. Unlimited without `/proc`.
+pub fn available_bytes() -> u64 {
+    available_below(Path::new("/"))
+}
+
+fn available_below(root: &Path) -> u64 {
+    let MemoryUse { used_bytes, limit_bytes } = measure_below(root, None);
+    let of_machine = number(&read(&root.join("proc/meminfo")), "MemAvailable:");
+    limit_bytes.saturating_sub(used_bytes).min(of_machine.map_or(u64::MAX, |kib| kib * 1024))
 }
 
 fn measure_below(root: &Path, configured: Option<u64>) -> MemoryUse {
@@ -98,8 +109,8 @@ fn number(text: &str, key: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// Used bytes and limit on a machine with 1000 KiB, of which the process has 2 KiB.
-    fn measured(memberships: &str, files: &[(&str, &str)], configured: Option<u64>) -> (u64, u64) {
+    /// A machine with 1000 KiB, of which the process has 2 KiB and 500 KiB are available.
+    fn machine(memberships: &str, files: &[(&str, &str)]) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| {
             let path = root.path().join(name);
@@ -108,10 +119,23 @@ mod tests {
         };
         write("proc/self/cgroup", memberships);
         write("proc/self/status", "VmRSS:\t 9 kB\nRssAnon:\t 2 kB\n");
-        write("proc/meminfo", "MemTotal:  1000 kB\n");
+        write("proc/meminfo", "MemTotal:  1000 kB\nMemAvailable:  500 kB\n");
         files.iter().for_each(|(name, text)| write(&format!("sys/fs/cgroup/{name}"), text));
-        let memory = measure_below(root.path(), configured);
+        root
+    }
+
+    /// Used bytes and limit.
+    fn measured(memberships: &str, files: &[(&str, &str)], configured: Option<u64>) -> (u64, u64) {
+        let memory = measure_below(machine(memberships, files).path(), configured);
         (memory.used_bytes, memory.limit_bytes)
+    }
+
+    #[test]
+    fn both_the_cgroup_and_the_machine_limit_the_available_memory() {
+        for (limit, available) in [("9000", 8900), ("900000", 512_000), ("max", 512_000)] {
+            let root = machine("0::/\n", &[("memory.max", limit), ("memory.stat", "anon 100\n")]);
+            assert_eq!(available_below(root.path()), available);
+        }
     }
 
     #[test]

@@ -3,16 +3,15 @@
 use std::io;
 use std::path::{Path as FilePath, PathBuf};
 
-use rookery_engine::input::document::{self, TextEncoding};
+use rookery_engine::input::document::TextEncoding;
 use rookery_engine::input::file;
+use zeroize::Zeroizing;
 
 use super::{FleetFile, Parent, table};
+use crate::large_file::{self, FileLayout};
 use crate::tree::location::{Location, Path};
 use crate::tree::node::Content;
 use crate::tree::{json, yaml};
-
-/// Longest file, in bytes: half a million devices with certificates.
-const FILE_BYTES_MAX: u64 = 512 * 1024 * 1024;
 
 const FILE_KEYS: [&str; 4] = ["registries", "brokers", "issuers", "authenticators"];
 
@@ -38,8 +37,8 @@ pub fn read_without_secrets(path: &FilePath, encoding: Option<TextEncoding>) -> 
 fn read_into(mut fleet: FleetFile, path: &FilePath) -> io::Result<FleetFile> {
     let encoding = fleet.encoding;
     if path.to_str() == Some("-") {
-        let text = document::read_stream(io::stdin().lock(), FILE_BYTES_MAX, encoding)?;
-        fleet.take_file("standard input", FilePath::new(""), &text);
+        let text = large_file::read_standard_input(encoding)?;
+        fleet.take_file("standard input", FilePath::new(""), text);
         return Ok(fleet);
     }
     let path = file::expand(path);
@@ -49,14 +48,14 @@ fn read_into(mut fleet: FleetFile, path: &FilePath) -> io::Result<FleetFile> {
         ));
     }
     if !path.is_dir() {
-        let text = document::read(&path, FILE_BYTES_MAX, encoding)?;
-        fleet.take_file(&path.display().to_string(), path.parent().unwrap_or(FilePath::new("")), &text);
+        let text = large_file::read(&path, FileLayout::Tree, encoding)?;
+        fleet.take_file(&path.display().to_string(), path.parent().unwrap_or(FilePath::new("")), text);
         return Ok(fleet);
     }
     for file in files_of(&path)? {
         let name = file.display().to_string();
-        match document::read(&file, FILE_BYTES_MAX, encoding) {
-            Ok(text) => fleet.take_file(&name, &path, &text),
+        match large_file::read(&file, FileLayout::Tree, encoding) {
+            Ok(text) => fleet.take_file(&name, &path, text),
             Err(error) => {
                 let file = fleet.errors.open(name);
                 fleet.errors.add(Location::new(file, 0, 0), &Path::Root, error);
@@ -103,7 +102,12 @@ impl FleetFile {
     /// Reads a `devices_from` file: a table, JSON Lines, or a JSON or YAML list. The first two are converted line by
     /// line, because the nodes of a device take kilobytes.
     pub(super) fn take_devices(&mut self, path: &FilePath, parent: &Parent) -> io::Result<()> {
-        let text = document::read(path, FILE_BYTES_MAX, self.encoding)?;
+        let layout = match extension(path).as_str() {
+            "csv" | "tsv" | "txt" => FileLayout::Table,
+            "jsonl" | "ndjson" => FileLayout::JsonLines,
+            _ => FileLayout::Tree,
+        };
+        let text = large_file::read(path, layout, self.encoding)?;
         let (file, known) = (self.errors.open(path.display().to_string()), self.errors.count());
         let mut has_devices = false;
         let mut take = |fleet: &mut Self, node| {
@@ -128,6 +132,7 @@ impl FleetFile {
             "yaml" | "yml" => lists = yaml::read(&text, file, &mut self.errors),
             _ => return Err(file::invalid("its name must end in .csv, .tsv, .jsonl, .json or .yaml")),
         }
+        drop(text);
         for list in lists {
             for node in list.into_list(&Path::Root, &mut self.errors) {
                 take(self, node);
@@ -140,12 +145,14 @@ impl FleetFile {
     }
 
     /// Reads a whole file; paths in it are relative to `directory`.
-    pub(super) fn take_file(&mut self, name: &str, directory: &FilePath, text: &str) {
+    pub(super) fn take_file(&mut self, name: &str, directory: &FilePath, text: Zeroizing<String>) {
         let (file, known) = (self.errors.open(name.to_owned()), self.errors.count());
-        let documents = match is_json(text) {
-            true => json::read(text, file, &mut self.errors).into_iter().collect(),
-            false => yaml::read(text, file, &mut self.errors),
+        let documents = match is_json(&text) {
+            true => json::read(&text, file, &mut self.errors).into_iter().collect(),
+            false => yaml::read(&text, file, &mut self.errors),
         };
+        // The objects reuse the memory of the text.
+        drop(text);
         if documents.is_empty() && self.errors.count() == known {
             self.errors.add(Location::new(file, 0, 0), &Path::Root, "is empty");
         }

@@ -186,7 +186,7 @@ proptest! {
     #[test]
     fn errors_of_a_damaged_file_are_in_its_lines(text in damaged(Just(SAMPLE.to_owned()))) {
         let mut fleet = FleetFile::default();
-        fleet.take_file("f", FilePath::new(""), &text);
+        fleet.take_file("f", FilePath::new(""), text.clone().into());
         let lines = text.split(['\r', '\n']).count();
         prop_assert!(fleet.errors.sorted().iter().all(|it| (1..=lines).contains(&(it.location.line as usize))));
         // A device sent without its registry would be assigned to the previous registry.

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use rookery_engine::domain::name::check_description;
+use rookery_engine::input::file;
 use rookery_engine::input::table::{DeviceTable, Field};
-use rookery_engine::input::{document, file};
 use rookery_engine::verify::certificate::parse_pem;
 use rookery_engine::verify::hash::{HashCost, Hasher, matches};
 use rookery_engine::verify::stored::StoredHashError;
@@ -17,7 +17,6 @@ use zeroize::Zeroizing;
 
 use self::columns::Mapping;
 use super::errors::{FileLine, ImportErrors};
-use super::files::FILE_BYTES_MAX;
 use super::fleet::{ImportedCertificate, ImportedDevice, ImportedFleet, ImportedPassword};
 use super::folder;
 use super::hashes::{self, UnusableHash};
@@ -28,6 +27,7 @@ use super::values::is_time;
 use super::{SHARED_USERNAMES, registry_of, settings};
 use crate::arguments::import::CsvArguments;
 use crate::error::CliError;
+use crate::large_file::{self, FileLayout};
 use crate::output::progress::ProgressLine;
 
 /// MQTT's maximum password length. The stricter limit for new passwords does not apply to imported ones.
@@ -42,8 +42,8 @@ pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport),
     let mut registry = registry_of(&arguments.registry)?;
     let mut report = ImportReport::new("a table");
     let path = file::expand(&arguments.file);
-    let text =
-        document::read(&path, FILE_BYTES_MAX, arguments.text.encoding).map_err(CliError::reading(&path))?;
+    let text = large_file::read(&path, FileLayout::Table, arguments.text.encoding)
+        .map_err(CliError::reading(&path))?;
     let location = FileLine::file(path.display().to_string());
     let mut errors = ImportErrors::default();
     let Some(table) = columns::read(&text, &mapping, &location, &mut errors) else {
@@ -73,7 +73,8 @@ pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport),
     report.step(SHARED_USERNAMES);
     let passwords = reader.passwords;
     errors.check()?;
-    let earlier = folder::earlier_hashes(&arguments.destination);
+    let earlier =
+        if passwords.is_empty() { HashMap::new() } else { folder::earlier_hashes(&arguments.destination) };
     let earlier: Vec<_> = registry.devices.iter().map(|device| earlier.get(device.word())).collect();
     for (device, hash) in hashed(&passwords, &earlier)? {
         registry.devices[device].passwords.push(ImportedPassword::Hash(hash));
