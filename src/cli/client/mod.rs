@@ -425,9 +425,10 @@ fn data_dir(arguments: &ClientArguments) -> Option<PathBuf> {
 }
 
 /// The CA and token files that a client needs and that do not exist, for example because the node is still starting.
-pub(crate) fn missing_files(arguments: &ClientArguments) -> Vec<PathBuf> {
-    if let Ok(client) = Client::new(arguments) {
-        return client.missing_token_file.into_iter().collect();
+/// Without a `client`, the result may include files that a saved login makes unnecessary.
+pub(crate) fn missing_files(arguments: &ClientArguments, client: Option<&Client>) -> Vec<PathBuf> {
+    if let Some(client) = client {
+        return client.missing_token_file.iter().cloned().collect();
     }
     let in_data_dir = || data_dir(arguments).unwrap_or_else(|| DEFAULT_DATA_DIR.into()).join("admin.token");
     let needed = TrustedFiles::find(arguments)

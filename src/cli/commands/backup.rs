@@ -32,20 +32,26 @@ const MIB: usize = 1 << 20;
 
 const BACKUP: &str = "rookery.admin.v1.BackupService";
 
+/// The content of `--key-file`.
+type KeySecret = Zeroizing<Vec<u8>>;
+
 impl CommandContext {
     /// Writes a backup to the given file, or to a timestamped file in `--directory`.
     pub async fn create_backup(&mut self, arguments: &CreateArguments) -> Result<(), CliError> {
         let CreateArguments { file, directory, keep, .. } = arguments;
+        // Read only once, because the key file may be a pipe.
+        let secret = secret(&arguments.key)?;
+        let secret = secret.as_ref();
         match (file, directory) {
-            (Some(file), _) => self.create_backup_file(file, arguments).await.map(drop),
+            (Some(file), _) => self.create_backup_file(file, arguments, secret).await.map(drop),
             (None, Some(directory)) => {
                 let file = series::next_file(directory, clock::now());
-                let content = self.create_backup_file(&file, arguments).await?;
+                let content = self.create_backup_file(&file, arguments, secret).await?;
                 note(&format!("the backup is {}", file.display()));
                 let Some(keep) = *keep else { return Ok(()) };
                 series::remove_oldest(directory, keep.into(), |old| match old == file {
                     true => Some("this is the new backup, but others have later timestamps; check the clock"),
-                    false => self.reason_to_keep(old, &content, &arguments.key),
+                    false => self.reason_to_keep(old, &content, secret),
                 })
             }
             (None, None) => Ok(()),
@@ -53,11 +59,16 @@ impl CommandContext {
     }
 
     /// A node that has lost its data founds an empty cluster, whose backups must not displace the useful ones.
-    fn reason_to_keep(&self, old: &Path, new: &BackupContent, key: &KeyArguments) -> Option<&'static str> {
+    fn reason_to_keep(
+        &self,
+        old: &Path,
+        new: &BackupContent,
+        secret: Option<&KeySecret>,
+    ) -> Option<&'static str> {
         if new.registries + new.brokers > 0 {
             return None;
         }
-        let file = open_plaintext(old, key, parent_of(old)).ok().or_else(|| File::open(old).ok());
+        let file = open_plaintext(old, secret, parent_of(old)).ok().or_else(|| File::open(old).ok());
         let content = file.and_then(|file| {
             backup::verify_as_stream(BackupSource { file: &file, path: old }, self.formats).ok()
         });
@@ -73,14 +84,14 @@ impl CommandContext {
         &mut self,
         file: &Path,
         arguments: &CreateArguments,
+        secret: Option<&KeySecret>,
     ) -> Result<BackupContent, CliError> {
         if file.exists() {
             let rule = "must name a file that does not exist".to_owned();
             return Err(CliError::Argument { flag: "FILE", rule, value: file.display().to_string() });
         }
-        let secret = secret(&arguments.key)?;
         let target = NewFile::create(file, PRIVATE_MODE).map_err(using(file))?;
-        let scratch = secret.as_ref().map(|_| unnamed_file(parent_of(file))).transpose()?;
+        let scratch = secret.map(|_| unnamed_file(parent_of(file))).transpose()?;
         let mut plaintext = scratch.as_ref().unwrap_or(target.file());
         let mut chunks = self.client.watch(BACKUP, "Create", json!({ "queues": arguments.queues })).await?;
         let (progress, mut bytes) = (ProgressLine::new(), 0);
@@ -107,7 +118,7 @@ impl CommandContext {
         }
         if let Some(secret) = secret {
             plaintext.rewind().map_err(using(file))?;
-            sealed::seal(&secret, &mut BufReader::new(plaintext), &mut PacedWriter::new(target.file()))
+            sealed::seal(secret, &mut BufReader::new(plaintext), &mut PacedWriter::new(target.file()))
                 .map_err(using(file))?;
         }
         target.finish().map_err(using(file))?;
@@ -128,7 +139,7 @@ impl CommandContext {
 /// [`CliError`], which names the rule that the file breaks.
 pub fn verify(arguments: &VerifyArguments, formats: Formats, format: Format) -> Result<(), CliError> {
     let VerifyArguments { file, key } = arguments;
-    let plaintext = open_plaintext(file, key, parent_of(file))?;
+    let plaintext = open_plaintext(file, secret(key)?.as_ref(), parent_of(file))?;
     let content = backup::verify(BackupSource { file: &plaintext, path: file }, formats);
     print(format, &content.map_err(|error| CliError::NotDone(error.to_string()))?)
 }
@@ -182,7 +193,7 @@ fn restore_into(
     if newest.is_some() {
         note(&format!("the newest backup is {}", file.display()));
     }
-    let plaintext = open_plaintext(file, key, to)?;
+    let plaintext = open_plaintext(file, secret(key)?.as_ref(), to)?;
     let source = BackupSource { file: &plaintext, path: file };
     let options = RestoreOptions { aside, pauses_outputs: arguments.pause_outputs };
     let (restored, content) = backup::restore(source, to, options, formats).map_err(|error| {
@@ -251,7 +262,7 @@ fn unnamed_file(directory: &Path) -> Result<File, CliError> {
 }
 
 /// Opens a backup. An encrypted backup is decrypted to an unnamed file in `directory`.
-fn open_plaintext(file: &Path, key: &KeyArguments, directory: &Path) -> Result<File, CliError> {
+fn open_plaintext(file: &Path, secret: Option<&KeySecret>, directory: &Path) -> Result<File, CliError> {
     let mut input = File::open(file).map_err(CliError::reading(file))?;
     let mut magic = Vec::new();
     let read = (&mut input).take(sealed::MAGIC.len() as u64).read_to_end(&mut magic);
@@ -261,13 +272,13 @@ fn open_plaintext(file: &Path, key: &KeyArguments, directory: &Path) -> Result<F
         rule: rule.to_owned(),
         value: file.display().to_string(),
     };
-    match (magic == sealed::MAGIC, secret(key)?) {
+    match (magic == sealed::MAGIC, secret) {
         (false, None) => Ok(input),
         (false, Some(_)) => Err(refused("must be omitted for a backup that is not encrypted")),
         (true, None) => Err(refused("must be given for a backup that is encrypted")),
         (true, Some(secret)) => {
             let mut refusal = None;
-            for secret in spellings(&secret) {
+            for secret in spellings(secret) {
                 input.seek(SeekFrom::Start(sealed::MAGIC.len() as u64)).map_err(CliError::reading(file))?;
                 let plain = unnamed_file(directory)?;
                 match sealed::unseal(&secret, &mut BufReader::new(&input), &mut PacedWriter::new(&plain)) {
@@ -292,7 +303,7 @@ fn spellings(secret: &[u8]) -> [Zeroizing<Vec<u8>>; 2] {
 }
 
 /// Reads the key file and trims surrounding whitespace.
-fn secret(key: &KeyArguments) -> Result<Option<Zeroizing<Vec<u8>>>, CliError> {
+fn secret(key: &KeyArguments) -> Result<Option<KeySecret>, CliError> {
     let Some(path) = &key.key_file else { return Ok(None) };
     let content = Zeroizing::new(fs::read(expand(path)).map_err(CliError::reading(path))?);
     let secret = Zeroizing::new(content.trim_ascii().to_vec());

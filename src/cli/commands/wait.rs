@@ -19,19 +19,33 @@ use crate::resource::typed;
 const FILES_WAIT_MAX: Duration = Duration::from_secs(30);
 const FILES_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Names the missing credential files, and waits for the node to write them. If a file stays missing, the command
-/// continues and reports that as any other command does. Returns the time that the wait took.
-pub async fn wait_for_files(arguments: &ClientArguments, limit: Duration) -> Duration {
+/// Repeats `open` while credential files are missing, and names them. A file that stays missing is reported as in any
+/// other command. Returns the last context, because a file may be a pipe that cannot be read again, and the time spent.
+pub async fn wait_for_files(
+    arguments: &ClientArguments,
+    limit: Duration,
+    open: impl Fn() -> Result<CommandContext, CliError>,
+) -> Result<(CommandContext, Duration), CliError> {
     let (begun, limit) = (clock::monotonic(), limit.min(FILES_WAIT_MAX));
-    let missing: Vec<_> = missing_files(arguments).iter().map(|path| path.display().to_string()).collect();
-    if missing.is_empty() {
-        return Duration::ZERO;
-    }
-    note(&format!("waiting up to {} s for the node to write {}", limit.as_secs(), missing.join(" and ")));
-    while begun.elapsed() < limit && !missing_files(arguments).is_empty() {
+    let mut is_announced = false;
+    loop {
+        // Looked up first, because the node may write a file right after `open` has failed.
+        let absent = missing_files(arguments, None);
+        let context = open();
+        let missing = context.as_ref().map_or(absent, |it| missing_files(arguments, Some(&it.client)));
+        if missing.is_empty() || begun.elapsed() >= limit {
+            return Ok((context?, begun.elapsed()));
+        }
+        if !std::mem::replace(&mut is_announced, true) {
+            let names: Vec<_> = missing.iter().map(|path| path.display().to_string()).collect();
+            note(&format!(
+                "waiting up to {} s for the node to write {}",
+                limit.as_secs(),
+                names.join(" and ")
+            ));
+        }
         tokio::time::sleep(FILES_POLL_INTERVAL).await;
     }
-    begun.elapsed()
 }
 
 impl CommandContext {
