@@ -60,21 +60,32 @@ pub fn implicit_directory(arguments: &ClientArguments) -> Option<&Path> {
 /// Compares a data directory with the node at the endpoint, if that node answers.
 ///
 /// # Errors
-/// [`CliError::NotDone`] if the directory belongs to another node.
+/// [`CliError::NotDone`] if another node is running in the directory.
 pub async fn refuse_other_node(context: Option<CommandContext>, data_dir: &Path) -> Result<(), CliError> {
     let comparison = Box::pin(async {
         let mut context = context?;
         let node = context.endpoint_node().await.ok()?;
         Some((context.owner_of(data_dir, &node).await.ok()?, node.name))
     });
-    match tokio::time::timeout(ENDPOINT_WAIT, comparison).await {
-        Ok(Some((DirectoryOwner::OtherNode(other), name))) => Err(CliError::NotDone(format!(
-            "--endpoint reaches {name}, but ROOKERY_DATA_DIR ({}) belongs to another node ({other}); nothing was \
-             changed. Name the directory of the node that should rejoin with --data-dir",
-            data_dir.display()
-        ))),
-        _ => Ok(()),
+    let Ok(Some((DirectoryOwner::OtherNode(other), name))) =
+        tokio::time::timeout(ENDPOINT_WAIT, comparison).await
+    else {
+        return Ok(());
+    };
+    let mismatch = format!(
+        "--endpoint reaches {name}, but ROOKERY_DATA_DIR ({}) belongs to another node ({other})",
+        data_dir.display()
+    );
+    // No endpoint can reach a stopped node, so scripts pass another member or a load balancer.
+    if store::check_unlocked(&data_dir.join(STORAGE_DIRECTORY)).is_ok() {
+        note(&format!(
+            "warning: {mismatch}; this command marks that stopped node. To undo, delete the file `rejoin` in its directory"
+        ));
+        return Ok(());
     }
+    Err(CliError::NotDone(format!(
+        "{mismatch}; nothing was changed. Name the directory of the node that should rejoin with --data-dir"
+    )))
 }
 
 /// Marks a data directory so that the node joins the cluster as a new node on its next start.
