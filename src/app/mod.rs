@@ -174,7 +174,7 @@ pub async fn start(
     let data_dir = &config.node.data_dir;
     first_start::rejoin(data_dir, &config.cluster)?;
     first_start::prepare_data_dir(data_dir)?;
-    setup::departure::settle(data_dir).await?;
+    setup::departure::settle(data_dir, !config.cluster.founds_alone()).await?;
     let origin = first_start::NodeOrigin::of(config)?;
     // One thread would make an unbatched log entry 20% cheaper, but a slow entry would delay heartbeats and leases.
     let service = Threads::start("service", 2)?;

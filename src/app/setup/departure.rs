@@ -10,8 +10,8 @@ use rookery_engine::store::{OpenError, Store};
 const LOG_TARGET: &str = "rookery::app::first_start";
 
 /// Empties the storage if this node has left its cluster.
-pub async fn settle(data_dir: &Path) -> Result<(), OpenError> {
-    match Box::pin(departure::settle(data_dir)).await? {
+pub async fn settle(data_dir: &Path, will_join: bool) -> Result<(), OpenError> {
+    match Box::pin(departure::settle(data_dir, will_join)).await? {
         None => {}
         Some(DepartureOutcome::Emptied) => tracing::info!(
             target: LOG_TARGET,

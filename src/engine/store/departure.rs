@@ -59,16 +59,21 @@ enum Removal {
 
 /// Acts on the marker, if there is one, and removes it. Blocks on disk.
 ///
+/// Unreadable data is set aside only if the node `will_join` a cluster. Any other node would start empty.
+///
 /// # Errors
 /// If a node runs in the directory, or a file cannot be read or moved. The next start tries again.
-pub async fn settle(data_dir: &Path) -> Result<Option<DepartureOutcome>, OpenError> {
+pub async fn settle(data_dir: &Path, will_join: bool) -> Result<Option<DepartureOutcome>, OpenError> {
     let storage = data_dir.join(STORAGE_DIRECTORY);
-    settle_storage(data_dir, &storage).await.map_err(|error| OpenError::with_remedy(error, &storage))
+    settle_storage(data_dir, &storage, will_join)
+        .await
+        .map_err(|error| OpenError::with_remedy(error, &storage))
 }
 
 async fn settle_storage(
     data_dir: &Path,
     storage: &Path,
+    will_join: bool,
 ) -> Result<Option<DepartureOutcome>, ClusterStartError> {
     let failed = |source| ClusterStartError::Io {
         action: "handle the `departed` marker in",
@@ -80,10 +85,11 @@ async fn settle_storage(
     }
     let node = StoppedNode::lock(storage)?;
     let Some(text) = MARKER.read(data_dir).map_err(failed)? else { return Ok(None) };
-    let removal = match MemberIdentity::of(storage)? {
-        Some(own) if !markers::is_half_moved(storage).map_err(failed)? => judge(&text, &node, &own).await?,
-        _ => Removal::Unconfirmed,
+    let removal = match MemberIdentity::of(storage) {
+        Ok(Some(own)) if !markers::is_half_moved(storage).map_err(failed)? => judge(&text, &node, &own).await,
+        identity => identity.map(|_| Removal::Unconfirmed),
     };
+    let removal = if will_join { removal.unwrap_or(Removal::Unconfirmed) } else { removal? };
     let outcome = match removal {
         Removal::Refuted(reason) => DepartureOutcome::Ignored(reason),
         _ => match MARKER.set_aside_within(storage).map_err(failed)? {
