@@ -19,6 +19,7 @@ use crate::arguments::Format;
 use crate::arguments::identity::{AdmittedDevices, AuthenticatorCommand, IssuerCommand};
 use crate::arguments::target::OwnerArguments as _;
 use crate::client::affected::is_interactive;
+use crate::entity::SPACES;
 use crate::error::CliError;
 use crate::output::table::{Column, NAME};
 use crate::output::value::Value;
@@ -27,8 +28,8 @@ use crate::resource::{REGISTRY, entries, typed};
 use crate::resource_keys::jwks_from_file;
 use crate::{pairs, secret};
 
-const ISSUERS: &str = "rookery.identity.v1.IssuerService";
-const AUTHENTICATORS: &str = "rookery.identity.v1.AuthenticatorService";
+pub(crate) const ISSUERS: &str = "rookery.identity.v1.IssuerService";
+pub(crate) const AUTHENTICATORS: &str = "rookery.identity.v1.AuthenticatorService";
 const STANDARD_INPUT: &str = "-";
 
 const ISSUER_COLUMNS: &[Column] = &[
@@ -163,31 +164,37 @@ impl CommandContext {
         }
     }
 
-    /// Checks the folders of the registries that an issuer or authenticator serves, and returns a description for a
-    /// prompt.
-    async fn affected_identity(&mut self, service: &'static str, name: &str) -> Result<String, CliError> {
+    /// Checks the folders of the registries and brokers that an issuer or authenticator serves, and returns a
+    /// description for a prompt.
+    pub(crate) async fn affected_identity(
+        &mut self,
+        service: &'static str,
+        name: &str,
+    ) -> Result<String, CliError> {
         let is_guarded = self.client.guards_folder();
         let found = match is_guarded || is_interactive() {
             true => self.client.call(service, "Get", json!({ "name": name })).await.map(Some),
             false => Ok(None),
         };
-        let registries: BTreeSet<String> = match self.client.guard.best_effort(found)? {
-            Some(found) if service == ISSUERS => {
-                typed::<pb::Issuer>(&found)?.mqtt.into_iter().map(|binding| binding.registry).collect()
-            }
+        let spaces: BTreeSet<String> = match self.client.guard.best_effort(found)? {
+            Some(found) if service == ISSUERS => typed::<pb::Issuer>(&found)?
+                .mqtt
+                .into_iter()
+                .flat_map(|it| [it.registry, it.broker])
+                .collect(),
             Some(found) => [typed::<pb::Authenticator>(&found)?.registry].into(),
             None => BTreeSet::new(),
         };
         let mut parts = vec![format!("{name:?}")];
-        for id in registries {
+        for id in spaces.into_iter().filter(|id| !id.is_empty()) {
             if is_guarded {
-                match self.client.check_folder_of(&[&REGISTRY], &id).await {
-                    // A deleted registry is in no folder.
+                match self.client.check_folder_of(SPACES, &id).await {
+                    // A deleted registry or broker is in no folder.
                     Err(CliError::NotFound { .. }) => continue,
                     outcome => outcome?,
                 }
             }
-            parts.push(format!("used by {}", self.client.describe(&[&REGISTRY], &id).await?));
+            parts.push(format!("used by {}", self.client.describe(SPACES, &id).await?));
         }
         Ok(parts.join(", "))
     }

@@ -24,7 +24,7 @@ mod device_command;
 pub mod export;
 mod group;
 mod health;
-mod identity;
+pub mod identity;
 mod leave;
 mod list;
 pub mod login;
