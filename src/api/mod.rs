@@ -13,7 +13,7 @@
 //! * [`queue_reports`], [`member_reports`] and [`output_reports`] fetch backlogs and counters from partitions and
 //!   nodes.
 //! * [`partitions`], [`problems`], [`warnings`] and [`usage`] compute health and resource usage.
-//! * [`names`] resolves names in topics, and [`offset`] paginates lists whose order changes.
+//! * [`names`] resolves names in topics, and [`page_token`] encodes the cursors of searches.
 //! * [`revivals`] describes the deleted devices and credentials that a file brings back.
 //! * [`sso`] implements single sign-on, and [`device_csv`] validates the files of the console's import.
 //!
@@ -34,10 +34,10 @@ mod headers;
 pub mod iam;
 mod member_reports;
 mod names;
-mod offset;
 pub mod operators;
 mod output_reports;
 pub mod packed;
+mod page_token;
 pub mod partitions;
 pub mod peer;
 pub mod problems;

@@ -321,7 +321,9 @@ pub struct Pages {
     /// The token for the next page; `None` after the last page.
     token: Option<String>,
     inspect: Inspector,
-    inspect_first: Inspector,
+    inspect_last: Inspector,
+    /// The latest response.
+    last: Option<DynamicMessage>,
 }
 
 /// A callback that reads a page's fields other than its entries.
@@ -347,7 +349,8 @@ impl Pages {
             request,
             token: Some(String::new()),
             inspect: |_| Ok(()),
-            inspect_first: |_| Ok(()),
+            inspect_last: |_| Ok(()),
+            last: None,
         }
     }
 
@@ -357,10 +360,10 @@ impl Pages {
         Self { inspect, ..self }
     }
 
-    /// Calls `inspect_first` on the first page only, for fields that every page repeats.
+    /// Makes [`Pages::take`] call `inspect_last` on the last page that it reads, for fields that cover earlier pages.
     #[must_use]
-    pub fn inspecting_first(self, inspect_first: Inspector) -> Self {
-        Self { inspect_first, ..self }
+    pub fn inspecting_last(self, inspect_last: Inspector) -> Self {
+        Self { inspect_last, ..self }
     }
 
     /// The next page of at most `size` entries, or `None` after the last.
@@ -375,12 +378,9 @@ impl Pages {
         request["page_token"] = json!(token);
         let answer = client.call(self.service, self.method, request).await?;
         (self.inspect)(&answer)?;
-        if token.is_empty() {
-            (self.inspect_first)(&answer)?;
-        }
         let next = text_of(&answer, "next_page_token")?;
         self.token = (!next.is_empty()).then_some(next);
-        Ok(Some(entries(&answer, self.field)))
+        Ok(Some(entries(self.last.insert(answer), self.field)))
     }
 
     /// Up to `limit` entries, and whether there are more.
@@ -395,10 +395,11 @@ impl Pages {
         while taken.len() < limit {
             let missing = u32::try_from(limit - taken.len()).unwrap_or(u32::MAX);
             let Some(page) = self.next(client, missing.min(page_size_max)).await? else {
-                return Ok((taken, false));
+                break;
             };
             taken.extend(page);
         }
+        self.last.iter().try_for_each(self.inspect_last)?;
         let more = taken.len() > limit || self.token.is_some();
         taken.truncate(limit);
         Ok((taken, more))

@@ -37,13 +37,7 @@ pub fn authority(entry: &Entry, now: Timestamp) -> Result<Authority, FieldViolat
     check_pattern(&entry.name_pattern).map_err(|error| FieldViolation::new("name_pattern", error))?;
     Ok(Authority {
         name: entry.name.as_str().into(),
-        certificate: Certificate {
-            digest,
-            fingerprint,
-            certificate_data,
-            created_at: now,
-            last_used_at: None,
-        },
+        certificate: Certificate::new(digest, fingerprint, certificate_data, now),
         subject_digest,
         key_digest,
         admits_any: match entry.admit.as_str() {

@@ -1,15 +1,15 @@
 //! `rookery.devices.v1.CredentialService`.
 
-use std::collections::HashMap;
-use std::sync::Arc;
-
-use parking_lot::Mutex;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rookery_engine::clock;
-use rookery_engine::domain::catalog::{AttributesPatch, Catalog, Change, Owner, PageRequest, UpdateDevice};
-use rookery_engine::domain::credential::{Certificate, CertificateDigest};
+use rookery_engine::domain::catalog::{
+    AttributesPatch, Catalog, CertificateFilter, CertificatePosition, Change, PageRequest, UpdateDevice,
+};
+use rookery_engine::domain::credential::Certificate;
 use rookery_engine::domain::id::DeviceId;
 use rookery_engine::domain::principal::Principal;
-use rookery_engine::domain::token::{ApiAction, ApiToken};
+use rookery_engine::store::Feature;
 use rookery_engine::verify::authority::CertificateFacts;
 use rookery_proto::rookery::devices::v1::{self as pb, credential_service_server::CredentialService};
 use tonic::{Request, Response, Status};
@@ -18,23 +18,21 @@ use super::call::{Backend, accept, run_blocking, space_of};
 use crate::api::convert::authority::details;
 use crate::api::convert::{entity_type, timestamp};
 use crate::api::error::ApiError;
-use crate::api::offset::Offset;
+use crate::api::page_token::{PageStart, keyed_token};
 
 /// Maximum number of certificates per page.
 const PAGE_SIZE_MAX: usize = 1000;
 
-/// A cache of certificate expiry times, in seconds since 1970. Parsing a whole fleet's certificates takes a second, and
-/// overview pages poll often.
-type ExpiryCache = HashMap<CertificateDigest, i64>;
+/// Marks page tokens, to distinguish them from those of other listings.
+const TOKEN_KIND: &str = "c";
 
 pub struct CredentialApi {
     backend: Backend,
-    expiries: Arc<Mutex<ExpiryCache>>,
 }
 
 impl CredentialApi {
     pub fn new(backend: Backend) -> Self {
-        Self { backend, expiries: Arc::default() }
+        Self { backend }
     }
 
     async fn set_disabled(
@@ -54,40 +52,31 @@ impl CredentialApi {
     }
 }
 
-/// Returns the certificates that match a request, earliest expiry first.
-fn selected<'a>(
-    catalog: &'a Catalog,
-    request: &pb::ListCertificatesRequest,
-    reader: &ApiToken,
-    expiries: &mut ExpiryCache,
-) -> Vec<(i64, Principal, &'a Certificate)> {
-    let until = request
-        .ends_within_s
-        .map_or(i64::MAX, |it| clock::now().plus_seconds(it.into()).seconds().cast_signed());
-    let is_selected = |owner: &Principal| {
-        (request.space_id.is_empty() || owner.space().as_str() == request.space_id)
-            && catalog.folder_of(owner).is_some_and(|folder| reader.allows_in(folder, ApiAction::Read))
-    };
-    let of_entity = |(owner, _): &(Owner, _)| request.entity_id.is_empty() || owner.id() == request.entity_id;
-    let mut found = Vec::new();
-    for (owner, certificate) in catalog.all_certificates().filter(of_entity) {
-        let Some(owner) = catalog.principal(owner.id()).filter(is_selected) else { continue };
-        let end = match &*certificate.certificate_data {
-            "" => i64::MAX,
-            text => *expiries
-                .entry(certificate.digest)
-                .or_insert_with(|| CertificateFacts::of_pem(text).map_or(i64::MAX, |it| it.not_after_s)),
-        };
-        if end <= until {
-            found.push((end, owner, &**certificate));
-        }
+/// The content of a page token.
+struct CertificateCursor {
+    last: CertificatePosition,
+    /// The total of the first page.
+    total: u64,
+}
+
+impl CertificateCursor {
+    fn encode(&self) -> String {
+        keyed_token(&[
+            &TOKEN_KIND,
+            &self.last.expiry_s,
+            &URL_SAFE_NO_PAD.encode(self.last.digest),
+            &self.total,
+        ])
     }
-    // Evict deleted certificates once they make up more than half of the cache.
-    if expiries.len() > 2 * catalog.certificate_count() {
-        expiries.retain(|digest, _| catalog.by_certificate(digest).is_some());
+
+    fn parse(fields: &[&str]) -> Option<Self> {
+        let [TOKEN_KIND, expiry_s, digest, total] = *fields else { return None };
+        let digest = URL_SAFE_NO_PAD.decode(digest).ok()?.try_into().ok()?;
+        Some(Self {
+            last: CertificatePosition { expiry_s: expiry_s.parse().ok()?, digest },
+            total: total.parse().ok()?,
+        })
     }
-    found.sort_unstable_by_key(|(end, _, certificate)| (*end, certificate.digest));
-    found
 }
 
 fn summary(catalog: &Catalog, owner: &Principal, certificate: &Certificate) -> pb::CertificateSummary {
@@ -112,22 +101,33 @@ impl CredentialService for CredentialApi {
     ) -> Result<Response<pb::ListCertificatesResponse>, Status> {
         let ((call, request), catalog) = (accept(request)?, self.backend.catalog.view());
         let size = PageRequest::parse(request.page_size, PAGE_SIZE_MAX, "").map_err(ApiError::from)?.size;
-        let offset = Offset::decode(&request.page_token).map_err(ApiError::from)?;
-        if !request.space_id.is_empty() {
-            space_of(&catalog, &request.space_id)?;
-        }
-        if !request.entity_id.is_empty() && catalog.principal(&request.entity_id).is_none() {
-            return Err(Status::not_found(format!(
-                "entity_id: there is no registry, device or broker {:?}",
-                request.entity_id
-            )));
-        }
-        let expiries = Arc::clone(&self.expiries);
+        let start =
+            PageStart::decode(&request.page_token, CertificateCursor::parse).map_err(ApiError::from)?;
+        let space = match request.space_id.as_str() {
+            "" => None,
+            id => Some(space_of(&catalog, id)?),
+        };
+        let owner = match request.entity_id.as_str() {
+            "" => None,
+            id => Some(catalog.principal(id).ok_or_else(|| {
+                Status::not_found(format!("entity_id: there is no registry, device or broker {id:?}"))
+            })?),
+        };
+        let expires_by_s =
+            request.ends_within_s.map(|it| clock::now().plus_seconds(it.into()).seconds().cast_signed());
+        let filter = CertificateFilter { space, owner, expires_by_s, reader: Some(call.caller.token) };
+        let has_keyed_tokens = self.backend.catalog.supports(Feature::KEYED_PAGE_TOKENS);
         let listing = run_blocking(move || {
-            let found = selected(&catalog, &request, &call.caller.token, &mut expiries.lock());
-            let (page, next_page_token) = offset.page(&found, size);
-            let certificates = page.iter().map(|(_, owner, it)| summary(&catalog, owner, it)).collect();
-            pb::ListCertificatesResponse { certificates, next_page_token, total: found.len() as u64 }
+            let total = start.cursor().map_or_else(|| catalog.count_certificates(&filter), |it| it.total);
+            let mut found =
+                catalog.certificates_after(&filter, start.cursor().map(|it| it.last)).skip(start.offset());
+            let page: Vec<_> = found.by_ref().take(size).collect();
+            let next = found.next().and(page.last()).map(|(_, last)| {
+                let keyed = || CertificateCursor { last: CertificatePosition::of(last), total }.encode();
+                start.next_offset_token(size).filter(|_| !has_keyed_tokens).unwrap_or_else(keyed)
+            });
+            let certificates = page.iter().map(|(owner, it)| summary(&catalog, owner, it)).collect();
+            pb::ListCertificatesResponse { certificates, next_page_token: next.unwrap_or_default(), total }
         });
         listing.await.map(Response::new)
     }

@@ -63,10 +63,8 @@ impl GroupService for SharedSubscriptionApi {
         let (filter, view) =
             (filter(&catalog, call, &request.space_id, &request.entity_id)?, catalog.clone());
         let (page, has_more, connected) = run_blocking(move || {
-            let mut selected = view.shared_subscriptions().filter(|group| {
-                after.is_none_or(|after| group.session.id > after)
-                    && group.name().starts_with(&request.name_prefix)
-                    && filter.selects(&group.session, &view)
+            let mut selected = view.shared_subscriptions_after(after).filter(|group| {
+                group.name().starts_with(&request.name_prefix) && filter.selects(&group.session, &view)
             });
             let page: Vec<_> = selected.by_ref().take(size).cloned().collect();
             let connected: BTreeSet<_> = page.iter().flat_map(|group| connections(&view, group)).collect();

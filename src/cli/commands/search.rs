@@ -29,6 +29,7 @@ const DEVICE_COLUMNS: [Column; 5] =
 
 const TYPE: Column = Column::new("TYPE", "type");
 const DISABLED: Column = Column::new("DISABLED", "disabled");
+const VIA_GATEWAY: Column = Column::new("VIA GATEWAY", "via_gateway");
 const SILENT: Column = Column::new("SILENT", "silent");
 const LAST_REPORT: Column = Column::new("LAST REPORT", "last_report_time");
 const SILENT_AFTER: Column = Column::new("SILENT AFTER", "silent_after").place(3);
@@ -60,13 +61,14 @@ impl CommandContext {
             "registry_id": registry_id,
             "where": arguments.condition.as_deref().unwrap_or_default(),
             "count_by": arguments.count_by.as_deref().unwrap_or_default(),
+            "skip_total": true,
         });
         let limit = arguments.limit.limit;
         if arguments.count_by.is_some() {
             return self.count_devices(request, limit).await;
         }
         let pages =
-            Pages::of_service(STATUS, "ListDevices", "devices", request).inspecting_first(note_left_out);
+            Pages::of_service(STATUS, "ListDevices", "devices", request).inspecting_last(note_left_out);
         let (devices, more) = pages.take(&mut self.client, limit, PAGE_MAX).await?;
         let rows = devices.iter().map(|device| Value::facts(device, self.format.spelling()));
         let reads_reports = arguments.condition.as_ref().is_some_and(|it| it.contains("last_report_s"));
@@ -95,7 +97,8 @@ impl CommandContext {
         }
         let (limit, mut rows, mut is_truncated) = (list.limit.limit, Vec::new(), false);
         for (id, folder) in registries {
-            let pages = Pages::of_service(STATUS, "ListDevices", "devices", json!({ "registry_id": id }));
+            let request = json!({ "registry_id": id, "skip_total": true });
+            let pages = Pages::of_service(STATUS, "ListDevices", "devices", request);
             let (devices, more) = pages.take(&mut self.client, limit, PAGE_MAX).await?;
             for device in &devices {
                 rows.push(self.with_folder(Value::facts(device, self.format.spelling())?, &folder, list));
@@ -192,6 +195,7 @@ fn summary_columns(rows: &[Value], extra_column: Option<Column>) -> Vec<Column> 
     let mut columns = DEVICE_COLUMNS.to_vec();
     columns.extend(rows.iter().any(|row| is_application(row.text("type"))).then_some(TYPE));
     columns.extend(has_flag("disabled").then_some(DISABLED));
+    columns.extend(has_flag("via_gateway").then_some(VIA_GATEWAY));
     if has_flag("silent") || rows.iter().any(|row| row.number("silent_after_s").is_some()) {
         columns.extend([SILENT, LAST_REPORT, SILENT_AFTER]);
     }

@@ -279,7 +279,7 @@ class List {
     const { page, order, descending } = this.wanted;
     const text = t('devices.count', { n: total });
     if (this.count.textContent !== text) this.count.textContent = text;
-    const drawn = JSON.stringify([found, page, total, order, descending]);
+    const drawn = JSON.stringify([found, page, total, nextPageToken, order, descending]);
     if (drawn === this.drawn) return;
     this.drawn = drawn;
     this.selection?.offer(found, total);
@@ -296,7 +296,8 @@ class List {
       this.isTurning = true;
       return this.change({ page: to, after: tokens[to - 1] ?? '' });
     };
-    const pages = Math.ceil(total / PAGE_SIZE);
+    // Devices may have entered or left the earlier pages, so only the token shows whether a page follows.
+    const pages = nextPageToken ? Math.max(Math.ceil(total / PAGE_SIZE), page + 1) : page;
     fill(
       this.place,
       deviceTable(found, this),
@@ -334,9 +335,9 @@ const deviceTable = (found, view) =>
       {
         ...view.sortable('PRESENCE'),
         kind: 'plain.whole',
-        cell: ({ online, since, presenceUnknown, silent, lastReportTime }) => [
-          t(presenceUnknown ? 'unknown' : online ? 'online' : since ? 'offline' : 'never'),
-          since && make('span.soft', ' · ', howLong(since)),
+        cell: ({ online, since, presenceUnknown, silent, lastReportTime, viaGateway }) => [
+          t(presenceUnknown ? 'unknown' : online ? 'online' : viaGateway ? 'via_gateway' : since ? 'offline' : 'never'),
+          (viaGateway || since) && make('span.soft', ' · ', howLong(viaGateway ? lastReportTime : since)),
           silent && make('div', silentLabel({ silent, lastReportTime })),
         ],
       },

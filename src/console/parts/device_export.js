@@ -29,14 +29,15 @@ export async function allMatching(conditions, signal, progress) {
   const found = new Map();
   let pageToken = '';
   do {
-    // Not in the order of the list: one that comes online meanwhile would change its place, and be missed.
-    const query = { ...conditions, order: 'NATURAL', descending: '', pageSize: 1000, pageToken };
+    // In the default order, a device that connects keeps its place, and later pages do not scan the whole fleet.
+    const query = { ...conditions, pageSize: 1000, pageToken };
     const answer = await get('/rookery/v1/devices', query, signal);
     for (const device of answer.devices) found.set(device.id, device);
     progress(found.size);
     pageToken = answer.nextPageToken;
   } while (pageToken);
-  return [...found.values()];
+  const { compare } = new Intl.Collator('en', { numeric: true });
+  return [...found.values()].sort((one, other) => compare(one.name, other.name));
 }
 
 /** @param {Summary[]} devices */

@@ -7,6 +7,7 @@ use sha2::{Digest as _, Sha256};
 use smol_str::SmolStr;
 
 use super::credential::{Certificate, CertificateDigest};
+use super::der::element;
 use super::device_naming::{FieldValues, NamingRule};
 use super::id::DeviceId;
 use super::labels::Labels;
@@ -180,16 +181,6 @@ pub fn identity(certificate: &Certificate) -> CertificateDigest {
     signed().unwrap_or(certificate.digest)
 }
 
-/// The lengths of the header and of the content of the DER element that `bytes` begin with.
-pub(super) fn element(bytes: &[u8]) -> Option<(usize, usize)> {
-    let first = usize::from(*bytes.get(1)?);
-    let Some(count) = first.checked_sub(0x80) else { return Some((2, first)) };
-    let mut digits = bytes.get(2..2 + count)?.iter();
-    let length =
-        digits.try_fold(0_usize, |length, byte| Some(length.checked_mul(256)? + usize::from(*byte)))?;
-    Some((2 + count, length))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -198,13 +189,12 @@ mod tests {
     fn certificate(digest: u8, der: &[u8]) -> Certificate {
         let text =
             format!("-----BEGIN CERTIFICATE-----\r\n{}\n-----END CERTIFICATE-----", STANDARD.encode(der));
-        Certificate {
-            digest: [digest; 32],
-            fingerprint: Fingerprint::from_sha1(&[digest; 20]),
-            certificate_data: text.into(),
-            created_at: Timestamp::default(),
-            last_used_at: None,
-        }
+        Certificate::new(
+            [digest; 32],
+            Fingerprint::from_sha1(&[digest; 20]),
+            text.into(),
+            Timestamp::default(),
+        )
     }
 
     #[test]

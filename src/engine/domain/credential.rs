@@ -1,13 +1,14 @@
 //! Certificates and passwords of registries, devices and brokers.
 //!
-//! This file has only the records and their validation. PEM parsing and password hashing are expensive and need
-//! libraries, so they happen before a command is proposed.
+//! This file has only the records and their validation. Verifying certificates and hashing passwords are expensive and
+//! need libraries, so they happen before a command is proposed.
 
 use std::fmt;
 use std::sync::Arc;
 
 use smol_str::SmolStr;
 
+use super::certificate_expiry::CertificateExpiry;
 use super::external_credential::ExternalCredential;
 use super::id::{PasswordId, TokenId};
 use super::label_source::LabelSource;
@@ -87,6 +88,36 @@ pub struct Certificate {
     pub created_at: Timestamp,
     /// The time of the last accepted CONNECT with this certificate. From format 3 on.
     pub last_used_at: Option<Timestamp>,
+    /// Derived from `certificate_data`, so snapshots and the state hash omit it.
+    expiry: CertificateExpiry,
+}
+
+// With the two counters of its `Arc`, a certificate must stay within the allocator's size class of 128 bytes.
+const _: () = assert!(size_of::<Certificate>() <= 112);
+
+impl Certificate {
+    /// An unused certificate. Parses the expiry.
+    pub fn new(
+        digest: CertificateDigest,
+        fingerprint: Fingerprint,
+        certificate_data: Arc<str>,
+        created_at: Timestamp,
+    ) -> Self {
+        let expiry = CertificateExpiry::of_pem(&certificate_data).unwrap_or(CertificateExpiry::UNKNOWN);
+        Self { digest, fingerprint, certificate_data, created_at, last_used_at: None, expiry }
+    }
+
+    /// A copy with another PEM text, and the expiry of that text.
+    #[must_use]
+    pub fn with_text(&self, text: Arc<str>) -> Self {
+        let unused = Self::new(self.digest, self.fingerprint.clone(), text, self.created_at);
+        Self { last_used_at: self.last_used_at, ..unused }
+    }
+
+    /// `None` if the text has no readable certificate, as after an import by digest.
+    pub fn expiry(&self) -> Option<CertificateExpiry> {
+        Some(self.expiry).filter(|expiry| *expiry != CertificateExpiry::UNKNOWN)
+    }
 }
 
 /// A password of an entity, as its salted hash only.

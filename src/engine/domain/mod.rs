@@ -21,7 +21,7 @@
 //! * external authentication: an [`identity`] source supplies [`claims`], which map to an [`external_identity`], whose
 //!   session has an [`external_credential`] with a [`label_source`];
 //! * reporting and formatting: [`monitoring`], [`lifecycle`], [`connection_event`], [`client_limit`], [`missing_rule`],
-//!   [`certificate_expiry`], [`plain_text`], [`amount`], [`hex`];
+//!   [`certificate_expiry`], [`plain_text`], [`amount`], [`hex`], [`der`];
 //! * for tests: [`visits`] counts the work that must not grow with the fleet.
 //!
 //! "Format N" in comments is the cluster's data format version. "Broker" is a broker namespace, and an "entity" is a
@@ -73,6 +73,7 @@ pub mod authority;
 pub mod certificate_expiry;
 pub mod claims;
 pub mod credential;
+mod der;
 pub mod device_command;
 pub mod device_naming;
 pub mod device_type;

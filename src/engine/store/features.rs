@@ -204,4 +204,8 @@ impl Feature {
     pub const KEPT_LABELS: Self = Self::since(FORMAT_8, "fleet files applied with --keep-labels");
     /// Operations that tell a pruned device from one that was deleted explicitly.
     pub const PRUNE_RECORDS: Self = Self::since(FORMAT_8, "records of pruned devices");
+    /// Page tokens with a sort key instead of an offset. Any node may receive the request for the next page.
+    pub const KEYED_PAGE_TOKENS: Self = Self::since(FORMAT_8, "page tokens with sort keys");
+    /// Outputs that publish for the devices behind a gateway.
+    pub const CHILD_OUTPUTS: Self = Self::since(FORMAT_8, "outputs with the target child");
 }

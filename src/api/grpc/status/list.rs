@@ -1,10 +1,9 @@
 //! Filters, sorts and paginates devices for `ListDevices`.
 
-use std::cmp::Reverse;
 use std::sync::Arc;
 
 use rookery_engine::domain::catalog::{
-    Catalog, Device, DeviceDirectory, DevicePosition, DeviceSearch, FoundDevices, PageRequest,
+    Catalog, Device, DeviceDirectory, DeviceSearch, FoundDevices, PageRequest,
 };
 use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::token::ApiToken;
@@ -13,10 +12,12 @@ use rookery_proto::rookery::fleet::v1::list_device_summaries_request::{Order, Pr
 use smol_str::SmolStr;
 use tonic::Status;
 
+use super::cursor::{DeviceCursor, SearchTotals};
+use super::order::DeviceOrder;
 use super::scan::Scan;
 use crate::api::convert;
 use crate::api::error::ApiError;
-use crate::api::offset::Offset;
+use crate::api::page_token::PageStart;
 use crate::api::validate::FieldViolation;
 
 /// Maximum number of devices per page.
@@ -31,6 +32,8 @@ pub struct DeviceListing {
     pub catalog: Catalog,
     /// Whether the node is not serving, in which case presence is unknown.
     pub is_stale: bool,
+    /// Whether every node can read a [`DeviceCursor`].
+    pub has_keyed_tokens: bool,
 }
 
 impl DeviceListing {
@@ -48,43 +51,107 @@ impl DeviceListing {
         if self.is_stale && search.is_online.take() == Some(true) {
             return Ok(pb::ListDeviceSummariesResponse::default());
         }
-        if request.order() == Order::Unspecified && !self.has_expressions() {
-            let after =
-                Some(&*request.page_token).filter(|token| !token.is_empty()).map(DevicePosition::decode);
-            let found = directory().search(
-                &DeviceSearch { after: after.transpose().map_err(ApiError::from)?, ..search },
-                &self.catalog,
-            );
-            return Ok(self.response(found));
+        let order = DeviceOrder::of(request);
+        let token = if order.by == Order::Latest { "" } else { &request.page_token };
+        let start =
+            PageStart::decode(token, |fields| DeviceCursor::parse(fields, order)).map_err(ApiError::from)?;
+        if order.by == Order::Unspecified && request.count_by.is_empty() && start.offset() == 0 {
+            let search = DeviceSearch { after: start.cursor().map(DeviceCursor::position), ..search.clone() };
+            let totals = start.cursor().map(|it| it.totals.clone()).unwrap_or_default();
+            if totals.total.is_some() || request.skip_total && self.has_keyed_tokens {
+                return self.scan_one_page(&search, &totals);
+            }
+            if !self.has_expressions() {
+                return Ok(self.response(&directory().search(&search, &self.catalog)));
+            }
         }
-        if request.order() == Order::Latest
+        if order.by == Order::Latest
             && !self.has_expressions()
             && let Some(found) = self.catalog.recently_offline(&search)
         {
-            return Ok(self.response(found));
+            return Ok(self.response(&found));
         }
-        let is_paged = request.order() != Order::Latest;
-        let offset =
-            Offset::decode(if is_paged { &request.page_token } else { "" }).map_err(ApiError::from)?;
-        let mut devices = directory()
-            .search(&DeviceSearch { size: usize::MAX - 1, ..search.clone() }, &self.catalog)
-            .devices;
-        let mut answer =
-            if self.has_expressions() { self.scan()?.run(&mut devices)? } else { Default::default() };
-        answer.total = devices.len() as u64;
-        if request.count_by.is_empty() {
-            self.sort(&mut devices);
-            let (page, next) = offset.page(&devices, search.size);
-            (answer.devices, answer.next_page_token) =
-                (self.summaries(page), if is_paged { next } else { String::new() });
-        }
-        Ok(answer)
+        let size = std::mem::replace(&mut search.size, usize::MAX - 1);
+        self.scan_all(directory().search(&search, &self.catalog).devices, &start, size)
     }
 
-    fn response(&self, found: FoundDevices) -> pb::ListDeviceSummariesResponse {
+    /// Reads in the default order from the cursor on, until the page is full.
+    fn scan_one_page(
+        &self,
+        search: &DeviceSearch,
+        earlier: &SearchTotals,
+    ) -> Result<pb::ListDeviceSummariesResponse, Status> {
+        let (catalog, mut scan) = (&self.catalog, self.scan()?);
+        // Recover the first error's message. The ID comes from the caller, who must be allowed to search that device.
+        if let Some(failed) = catalog.device(&earlier.failed_device)
+            && catalog.registry(failed.registry_id.as_str()).is_some_and(|it| search.covers(it))
+        {
+            scan.matches(failed)?;
+        }
+        scan.errors.count = earlier.errors;
+        let mut candidates = catalog.matching_devices(search);
+        let page = scan.take(&mut candidates, search.size)?;
+        let errors_of_page = scan.errors.clone();
+        let has_more = !scan.take(&mut candidates, 1)?.is_empty();
+        if has_more {
+            // The next page scans the devices after this page again.
+            scan.errors = errors_of_page;
+        }
+        if earlier.total.is_some() {
+            scan.errors.count = earlier.errors;
+        }
+        let last = page.last().filter(|_| has_more);
+        Ok(pb::ListDeviceSummariesResponse {
+            next_page_token: last
+                .map(|it| self.token_after(it, totals(earlier.total, &scan)))
+                .unwrap_or_default(),
+            devices: self.summaries(page),
+            total: earlier.total.unwrap_or_default(),
+            ..scan.into_response()
+        })
+    }
+
+    /// Evaluates and counts all candidates, and selects a page in any order.
+    fn scan_all(
+        &self,
+        candidates: Vec<Arc<Device>>,
+        start: &PageStart<DeviceCursor>,
+        size: usize,
+    ) -> Result<pb::ListDeviceSummariesResponse, Status> {
+        let (order, mut scan) = (DeviceOrder::of(&self.request), self.scan()?);
+        let found = scan.take(&mut candidates.into_iter(), usize::MAX)?;
+        let total = found.len() as u64;
+        if !self.request.count_by.is_empty() {
+            return Ok(pb::ListDeviceSummariesResponse { total, ..scan.into_response() });
+        }
+        let (after, count) = (start.cursor().map(|it| &it.last), start.offset().saturating_add(size + 1));
+        let mut sorted = order.first(&self.catalog, &found, after, count).into_iter().skip(start.offset());
+        let page: Vec<_> = sorted.by_ref().take(size).collect();
+        let next = sorted.next().and(page.last()).filter(|_| order.by != Order::Latest).map(|last| {
+            let keyed = || self.token_after(last, totals(Some(total), &scan));
+            start.next_offset_token(size).filter(|_| !self.has_keyed_tokens).unwrap_or_else(keyed)
+        });
+        Ok(pb::ListDeviceSummariesResponse {
+            devices: self.summaries(page),
+            next_page_token: next.unwrap_or_default(),
+            total,
+            ..scan.into_response()
+        })
+    }
+
+    fn token_after(&self, last: &Device, totals: SearchTotals) -> String {
+        let order = DeviceOrder::of(&self.request);
+        DeviceCursor { last: order.values(&self.catalog, last), totals }.encode(order)
+    }
+
+    fn response(&self, found: &FoundDevices) -> pb::ListDeviceSummariesResponse {
+        let totals = SearchTotals { total: Some(found.total as u64), ..SearchTotals::default() };
+        let next = found.next.as_ref().zip(found.devices.last()).map(|(position, last)| {
+            if self.has_keyed_tokens { self.token_after(last, totals) } else { position.encode() }
+        });
         pb::ListDeviceSummariesResponse {
             devices: self.summaries(&found.devices),
-            next_page_token: found.next.map(|next| next.encode()).unwrap_or_default(),
+            next_page_token: next.unwrap_or_default(),
             total: found.total as u64,
             ..Default::default()
         }
@@ -122,33 +189,11 @@ impl DeviceListing {
         Ok(scan)
     }
 
-    /// Sorts by the requested order. The input is sorted by name and ID, and the stable sort uses that to break ties.
-    fn sort(&self, devices: &mut [Arc<Device>]) {
-        let catalog = &self.catalog;
-        match self.request.order() {
-            Order::Unspecified => return,
-            Order::Latest => {
-                return devices.sort_by_cached_key(|it| {
-                    Reverse(catalog.online_since(it).or_else(|| catalog.offline_since(it)))
-                });
-            }
-            Order::Natural => devices.sort_by_cached_key(|it| natural(&it.name)),
-            Order::Registry => devices.sort_by_cached_key(|it| {
-                (natural(self.registry_name(it)), it.registry_id.clone(), natural(&it.name))
-            }),
-            Order::Presence => devices
-                .sort_by_cached_key(|it| Reverse((catalog.online_since(it), catalog.offline_since(it)))),
-        }
-        if self.request.descending {
-            devices.reverse();
-        }
-    }
-
     fn registry_name(&self, device: &Device) -> &str {
         self.catalog.registry(device.registry_id.as_str()).map_or("", |registry| &registry.attributes.name)
     }
 
-    fn summaries(&self, devices: &[Arc<Device>]) -> Vec<pb::DeviceSummary> {
+    fn summaries<'a>(&self, devices: impl IntoIterator<Item = &'a Arc<Device>>) -> Vec<pb::DeviceSummary> {
         let summary = |device: &Arc<Device>| {
             let online_since = self.catalog.online_since(device);
             let since = online_since.or_else(|| self.catalog.offline_since(device));
@@ -164,37 +209,17 @@ impl DeviceListing {
                 presence_unknown: self.is_stale,
                 disabled: device.is_disabled,
                 silent: self.catalog.is_silent(&device.id),
+                via_gateway: self.catalog.reports_via_gateway(device),
                 last_report_time: last_report.map(convert::timestamp),
                 silent_after_s: self.catalog.silence_threshold_s(device),
                 r#type: device.device_type.to_string(),
                 description: device.description.to_string(),
             }
         };
-        devices.iter().map(summary).collect()
+        devices.into_iter().map(summary).collect()
     }
 }
 
-/// A case-insensitive key for natural sort order. Each number is prefixed with its length, so 2 sorts before 10.
-fn natural(name: &str) -> Vec<u8> {
-    let mut key = Vec::with_capacity(name.len() + 4);
-    for run in name.as_bytes().chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit()) {
-        if run[0].is_ascii_digit() {
-            let digits = &run[run.iter().take_while(|digit| **digit == b'0').count()..];
-            key.extend([b'0', u8::try_from(digits.len()).unwrap_or(u8::MAX)].iter().chain(digits));
-        } else {
-            key.extend(run.iter().map(u8::to_ascii_lowercase));
-        }
-    }
-    key
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn names_sort_in_natural_order() {
-        let names = ["", "7", "meter", "meter-0", "Meter-2", "meter-003", "meter-10", "meter-10a", "pump-1"];
-        assert!(names.is_sorted_by(|one, other| natural(one) < natural(other)));
-    }
+fn totals(total: Option<u64>, scan: &Scan<'_>) -> SearchTotals {
+    SearchTotals { total, errors: scan.errors.count, failed_device: scan.errors.first_device.clone() }
 }

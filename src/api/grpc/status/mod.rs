@@ -1,15 +1,17 @@
 //! `rookery.fleet.v1.StatusService`: device presence, connection diagnosis and warnings.
 //!
-//! [`list`] finds devices in the [`directory`], with a [`scan`] for expressions. [`device`] and [`backend`] diagnose
-//! one client from the [`events`] on all nodes, and [`denied_topic`] consults the topic rules. [`warnings`] reports on
-//! the whole fleet.
+//! [`list`] finds devices in the [`directory`], with a [`scan`] for expressions, and pages through an [`order`] with a
+//! [`cursor`]. [`device`] and [`backend`] diagnose one client from the [`events`] on all nodes, and [`denied_topic`]
+//! consults the topic rules. [`warnings`] reports on the whole fleet.
 
 mod backend;
+mod cursor;
 mod denied_topic;
 mod device;
 mod directory;
 mod events;
 mod list;
+mod order;
 pub(super) mod scan;
 mod warnings;
 
@@ -19,6 +21,7 @@ use std::sync::Arc;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::connection_event::{ConnectionEvent, Refusal};
 use rookery_engine::domain::session::SessionId;
+use rookery_engine::store::Feature;
 use rookery_engine::verify::certificate;
 
 use rookery_proto::rookery::fleet::v1::{self as pb, status_service_server::StatusService};
@@ -61,8 +64,9 @@ impl StatusService for StatusApi {
         let (call, request) = accept(request)?;
         let (catalog, is_stale) =
             (self.backend.catalog.view(), self.backend.operators.stale_since().is_some());
+        let has_keyed_tokens = self.backend.catalog.supports(Feature::KEYED_PAGE_TOKENS);
         let (listing, known) = (
-            DeviceListing { request, reader: call.caller.token, catalog, is_stale },
+            DeviceListing { request, reader: call.caller.token, catalog, is_stale, has_keyed_tokens },
             Arc::clone(&self.directory),
         );
         let runtime = tokio::runtime::Handle::current();

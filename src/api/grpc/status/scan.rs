@@ -1,4 +1,4 @@
-//! Device search with CEL expressions: a full scan of a catalog snapshot, on a dedicated thread. There is no index, so
+//! Device search with CEL expressions: a scan of a catalog snapshot, on a dedicated thread. There is no index, so
 //! publishing a device state incurs no index maintenance.
 
 use std::cmp::Reverse;
@@ -13,6 +13,7 @@ use rookery_engine::domain::token::{ApiAction, ApiToken};
 use rookery_outputs::datum::{Datum, NotWritten};
 use rookery_outputs::expression::{Expression, NoValue, STACK_BYTES, Variables, Vocabulary};
 use rookery_proto::rookery::fleet::v1 as pb;
+use smol_str::SmolStr;
 use tokio::sync::{Semaphore, oneshot};
 use tonic::Status;
 
@@ -64,6 +65,14 @@ enum ScanVerdict {
     },
 }
 
+/// The devices for which an expression has failed.
+#[derive(Clone, Default)]
+pub struct ScanErrors {
+    pub count: u64,
+    pub first_device: SmolStr,
+    pub first_message: String,
+}
+
 /// The expressions of one request, and their failures.
 pub struct Scan<'a> {
     catalog: &'a Catalog,
@@ -71,7 +80,9 @@ pub struct Scan<'a> {
     counted: Option<Expression>,
     now: Timestamp,
     begun: Instant,
-    answer: pb::ListDeviceSummariesResponse,
+    time_max: Duration,
+    counts: HashMap<String, u64>,
+    pub errors: ScanErrors,
 }
 
 impl<'a> Scan<'a> {
@@ -89,7 +100,9 @@ impl<'a> Scan<'a> {
             counted,
             now: clock::now(),
             begun: clock::monotonic(),
-            answer: pb::ListDeviceSummariesResponse::default(),
+            time_max: time_limit(catalog.counts().1),
+            counts: HashMap::new(),
+            errors: ScanErrors::default(),
         })
     }
 
@@ -130,42 +143,63 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Filters `devices` in place, and returns a response with the counts and expression errors.
-    pub fn run(mut self, devices: &mut Vec<Arc<Device>>) -> Result<pb::ListDeviceSummariesResponse, Status> {
-        let mut counts: HashMap<String, u64> = HashMap::new();
-        let time_max = time_limit(devices.len());
-        for device in std::mem::take(devices) {
-            if self.begun.elapsed() > time_max {
-                let text = format!(
-                    "the search timed out after {} s: narrow it with a registry or a search text",
-                    time_max.as_secs()
-                );
-                return Err(Status::deadline_exceeded(text));
+    /// Whether a device matches. Counts the device's `count_by` value or its error.
+    pub fn matches(&mut self, device: &Device) -> Result<bool, Status> {
+        if self.expressions().next().is_none() {
+            return Ok(true);
+        }
+        if self.begun.elapsed() > self.time_max {
+            return Err(Status::deadline_exceeded(format!(
+                "the search timed out after {} s: narrow it with a registry or a search text",
+                self.time_max.as_secs()
+            )));
+        }
+        match device_variables::evaluate(self.catalog, device, self.now, |it| self.verdict(it)) {
+            Ok(ScanVerdict::Matches { label }) => {
+                if let Some(label) = label {
+                    *self.counts.entry(label).or_default() += 1;
+                }
+                return Ok(true);
             }
-            match device_variables::evaluate(self.catalog, &device, self.now, |it| self.verdict(it)) {
-                Ok(ScanVerdict::Matches { label }) => {
-                    if let Some(label) = label {
-                        *counts.entry(label).or_default() += 1;
-                    }
-                    devices.push(device);
+            Ok(ScanVerdict::Skipped) | Err(NoValue::MissingKey(_)) => {}
+            Err(why) => {
+                if self.errors.first_message.is_empty() {
+                    self.errors.first_device = device.id.as_str().into();
+                    self.errors.first_message = shortened(&format!("device {}: {why}", device.id));
                 }
-                Ok(ScanVerdict::Skipped) | Err(NoValue::MissingKey(_)) => {}
-                Err(why) => {
-                    if self.answer.errors == 0 {
-                        self.answer.error = shortened(&format!("device {}: {why}", device.id));
-                    }
-                    self.answer.errors += 1;
-                }
+                self.errors.count = self.errors.count.saturating_add(1);
             }
         }
+        Ok(false)
+    }
+
+    /// Takes devices until `count` of them match, and returns those.
+    pub fn take<D: AsRef<Device>>(
+        &mut self,
+        devices: &mut impl Iterator<Item = D>,
+        count: usize,
+    ) -> Result<Vec<D>, Status> {
+        let mut found = Vec::new();
+        while found.len() < count
+            && let Some(device) = devices.next()
+        {
+            if self.matches(device.as_ref())? {
+                found.push(device);
+            }
+        }
+        Ok(found)
+    }
+
+    /// A response with the counts and expression errors.
+    pub fn into_response(self) -> pb::ListDeviceSummariesResponse {
         let mut counts: Vec<_> =
-            counts.into_iter().map(|(value, devices)| (Reverse(devices), value)).collect();
+            self.counts.into_iter().map(|(value, devices)| (Reverse(devices), value)).collect();
         counts.sort_unstable();
-        self.answer.others =
-            counts.drain(COUNTED_MAX.min(counts.len())..).map(|(devices, _)| devices.0).sum();
-        self.answer.counts =
+        let others = counts.drain(COUNTED_MAX.min(counts.len())..).map(|(devices, _)| devices.0).sum();
+        let counts =
             counts.into_iter().map(|(Reverse(devices), value)| pb::DeviceCount { value, devices }).collect();
-        Ok(self.answer)
+        let ScanErrors { count: errors, first_message: error, .. } = self.errors;
+        pb::ListDeviceSummariesResponse { counts, others, errors, error, ..Default::default() }
     }
 
     fn verdict(&self, variables: &mut Variables<'_>) -> Result<ScanVerdict, NoValue> {

@@ -241,13 +241,12 @@ fn checked(
     });
     let applicant = Applicant {
         key_digest: authority.key_digest,
-        certificate: Certificate {
-            digest: parsed.sha256,
-            fingerprint: Fingerprint::from_sha1(&parsed.sha1),
-            certificate_data: pem::encode(pem::CERTIFICATE, der).into(),
-            created_at: now,
-            last_used_at: None,
-        },
+        certificate: Certificate::new(
+            parsed.sha256,
+            Fingerprint::from_sha1(&parsed.sha1),
+            pem::encode(pem::CERTIFICATE, der).into(),
+            now,
+        ),
         not_before_s: facts.not_before_s,
         name,
         identifiers,

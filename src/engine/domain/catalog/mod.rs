@@ -79,6 +79,8 @@ pub use provisioning::identity_table::IdentityChange;
 pub use provisioning::provisioning_table::{
     NameRecord, Provisioned, ProvisioningChange, ProvisioningItem, PutAuthorities,
 };
+pub use queries::certificate_order::CertificatePosition;
+pub use queries::certificate_query::CertificateFilter;
 pub use queries::device_search::{DeviceDirectory, DevicePosition, DeviceSearch, FoundDevices};
 pub use queries::page;
 pub use queries::page::{Page, PageError, PageRequest, PageToken};

@@ -19,6 +19,7 @@ use super::gates::{FIRST_GATED_FORMAT, Gate};
 use super::outgoing::output_table::OutputTable;
 use super::provisioning::identity_table::IdentityTable;
 use super::provisioning::provisioning_table::ProvisioningTable;
+use super::queries::certificate_order::CertificateOrder;
 use super::queries::listing::Listing;
 use super::queries::orders::{
     DevicesByAge, DevicesByName, OperationsByAge, OperationsByEntity, OperationsById,
@@ -120,6 +121,7 @@ impl NameScope {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Indices {
     pub(super) certificates: OrdMap<CertificateDigest, Owner>,
+    pub(super) certificate_order: CertificateOrder,
     pub(super) expiries: ExpiryIndex,
     pub(super) names: OrdMap<(NameScope, SmolStr), SmolStr>,
     /// Per registry: alias to device. No alias is a prefix of another in the same registry.

@@ -19,13 +19,7 @@ use crate::store::wire;
 const NOW: Timestamp = Timestamp::from_nanoseconds(7_000_000_000_000_000);
 
 fn certificate(number: u8) -> Certificate {
-    Certificate {
-        digest: [number; 32],
-        fingerprint: Fingerprint::from_sha1(&[number; 20]),
-        certificate_data: "text".into(),
-        created_at: NOW,
-        last_used_at: None,
-    }
+    Certificate::new([number; 32], Fingerprint::from_sha1(&[number; 20]), "text".into(), NOW)
 }
 
 fn mutate(operation: &str, change: Change) -> Command {

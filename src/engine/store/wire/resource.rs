@@ -236,13 +236,14 @@ pub(super) fn certificate_to_wire(certificate: &Certificate) -> pb::Certificate 
 }
 
 pub(super) fn certificate_from_wire(certificate: pb::Certificate) -> Result<Certificate, WireError> {
-    Ok(Certificate {
-        digest: digest(&certificate.digest, "certificate digest")?,
-        fingerprint: Fingerprint::from_checked(certificate.fingerprint),
-        certificate_data: certificate.certificate_data.into(),
-        created_at: time(certificate.created_at),
-        last_used_at: certificate.last_used_at.map(time),
-    })
+    let mut decoded = Certificate::new(
+        digest(&certificate.digest, "certificate digest")?,
+        Fingerprint::from_checked(certificate.fingerprint),
+        certificate.certificate_data.into(),
+        time(certificate.created_at),
+    );
+    decoded.last_used_at = certificate.last_used_at.map(time);
+    Ok(decoded)
 }
 
 pub(super) fn password_to_wire(password: &Password) -> pb::Password {

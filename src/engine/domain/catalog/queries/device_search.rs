@@ -1,19 +1,22 @@
 //! Text search over device names, IDs and labels.
 //!
 //! A search field sends several queries per second, and tens of thousands of devices are scattered in memory. The
-//! searchable text is therefore copied into one contiguous buffer, which is reused until a device changes.
+//! searchable text is therefore copied into one contiguous buffer, which is reused until a device changes. A search
+//! that needs no total instead reads the catalog from its cursor on, and stops when the page is full.
 
 use std::collections::HashMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use smol_str::SmolStr;
 
-use super::orders::DevicesByAge;
+use super::merge::merge_by_key;
+use super::orders::{DevicesByAge, DevicesByName};
 use super::page::PageError;
 use super::record_index::RecordIndex;
-use crate::domain::catalog::entity::Device;
+use crate::domain::catalog::entity::{Device, Registry};
 use crate::domain::catalog::state::Catalog;
 
 use crate::domain::external_identity::device_name;
@@ -45,6 +48,15 @@ pub struct DeviceSearch {
     pub reader: Option<Arc<ApiToken>>,
 }
 
+impl DeviceSearch {
+    /// Whether the search covers the registry, and its reader may read the registry.
+    pub fn covers(&self, registry: &Registry) -> bool {
+        let folder = &registry.attributes.folder_id;
+        self.registry.as_ref().is_none_or(|id| *id == registry.id)
+            && self.reader.as_ref().is_none_or(|token| token.allows_in(folder, ApiAction::Read))
+    }
+}
+
 /// One page of devices, by name, then ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundDevices {
@@ -58,8 +70,8 @@ pub struct FoundDevices {
 /// A pagination cursor, which stays valid if its device is deleted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DevicePosition {
-    name: SmolStr,
-    id: SmolStr,
+    pub name: SmolStr,
+    pub id: SmolStr,
 }
 
 /// Marks page tokens, to distinguish them from those of other listings.
@@ -70,7 +82,7 @@ impl DevicePosition {
         Self { name: device.name.clone(), id: device.id.as_str().into() }
     }
 
-    /// Encodes the position as a page token.
+    /// Encodes the position as a page token of releases up to 0.7.0.
     pub fn encode(&self) -> String {
         // Names and IDs cannot contain a slash.
         URL_SAFE_NO_PAD.encode(format!("{TOKEN_KIND}{}/{}", self.name, self.id))
@@ -91,6 +103,16 @@ impl DevicePosition {
 
 /// Terminates each name, ID and label in the search text. These values cannot contain it.
 const SEPARATOR: char = '\n';
+
+/// Appends the searchable text of a device.
+fn append_text(text: &mut String, device: &Device) {
+    text.extend([device.name.as_str(), "\n", device.id.as_str(), "\n"]);
+    device.labels.iter().for_each(|(key, value)| text.extend([key, "=", value, "\n"]));
+}
+
+fn contains_all(text: &str, terms: &[Vec<String>]) -> bool {
+    terms.iter().all(|term| term.iter().any(|part| text.contains(part.as_str())))
+}
 
 /// Converts each search term to substrings, one of which a device's text must contain.
 fn patterns(text: &str) -> Vec<Vec<String>> {
@@ -158,8 +180,7 @@ impl DeviceDirectory {
         sorted.sort_unstable_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
         let (mut text, mut registries) = (String::new(), HashMap::new());
         let entry = |device: &Arc<Device>| {
-            text.extend([device.name.as_str(), "\n", device.id.as_str(), "\n"]);
-            device.labels.iter().for_each(|(key, value)| text.extend([key, "=", value, "\n"]));
+            append_text(&mut text, device);
             let next_number = registries.len();
             let registry = *registries.entry(device.registry_id.clone()).or_insert(next_number);
             DirectoryEntry { device: Arc::clone(device), registry, text_end: text.len() }
@@ -210,11 +231,7 @@ impl DeviceDirectory {
             _ if text.contains(SEPARATOR) => {}
             None => (0..self.entries.len()).filter(fits).for_each(&mut found),
             Some((first, others)) => {
-                let has_others = |position: &usize| {
-                    others
-                        .iter()
-                        .all(|term| term.iter().any(|part| self.text_of(*position).contains(part.as_str())))
-                };
+                let has_others = |position: &usize| contains_all(self.text_of(*position), others);
                 let mut positions: Vec<usize> =
                     first.iter().flat_map(|part| self.positions_of(part)).collect();
                 positions.sort_unstable();
@@ -275,6 +292,33 @@ impl DeviceDirectory {
 }
 
 impl Catalog {
+    /// The matching devices after the search's cursor, by name and then ID. Needs no [`DeviceDirectory`], and reads
+    /// only as far as the caller iterates.
+    pub fn matching_devices<'a>(&'a self, search: &'a DeviceSearch) -> impl Iterator<Item = &'a Arc<Device>> {
+        let after = search.after.as_ref().map(|after| (after.name.as_str(), after.id.as_str()));
+        // Another device may have the cursor's name and a higher ID.
+        let start =
+            after.map_or(Bound::Unbounded, |(name, id)| Bound::Included(DevicesByName::position(name, id)));
+        let text = search.text.trim();
+        let registries =
+            self.registries.values().filter(move |it| !text.contains(SEPARATOR) && search.covers(it));
+        let lists = registries.map(move |it| self.index.devices_by_name.starting(it.id.as_str(), start));
+        let key =
+            |device: &&'a Arc<Device>| -> (&'a str, &'a str) { (device.name.as_str(), device.id.as_str()) };
+        let (terms, mut buffer) = (patterns(text), String::new());
+        let mut has_terms = move |device: &Device| {
+            buffer.clear();
+            append_text(&mut buffer, device);
+            buffer.make_ascii_lowercase();
+            contains_all(&buffer, &terms)
+        };
+        merge_by_key(lists, key).skip_while(move |device| Some(key(device)) <= after).filter(move |device| {
+            search.device_type.is_none_or(|wanted| device.device_type == wanted)
+                && (text.is_empty() || has_terms(device))
+                && search.is_online.is_none_or(|wanted| self.online_since(device).is_some() == wanted)
+        })
+    }
+
     /// When the device's oldest open connection began. Live views do not count.
     pub fn online_since(&self, device: &Device) -> Option<Timestamp> {
         let principal = Principal::Device { device: device.id.clone(), registry: device.registry_id.clone() };

@@ -2,11 +2,16 @@
 //!
 //! Reading order: [`query`]; [`listing`] and [`record_index`] in [`orders`], by [`page`]; [`device_search`],
 //! [`recently_offline`], [`session_query`] and [`stored_query`]. `reference` resolves text that may be an ID or a name.
-//! [`insertion_order`] makes the trees of a loaded catalog compact.
+//! [`insertion_order`] makes the trees of a loaded catalog compact. [`certificate_query`] lists certificates in their
+//! [`certificate_order`], and [`alias_query`] lists topic aliases. Listings across registries [`merge`] sorted lists.
 
+pub(super) mod alias_query;
+pub(super) mod certificate_order;
+pub(super) mod certificate_query;
 pub(super) mod device_search;
 pub(super) mod insertion_order;
 pub(super) mod listing;
+pub(super) mod merge;
 pub(super) mod orders;
 pub mod page;
 pub(super) mod query;

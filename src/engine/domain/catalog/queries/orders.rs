@@ -17,12 +17,21 @@ impl RecordOrder for DevicesByAge {
     }
 }
 
-/// Each registry's named devices.
+/// Each registry's devices by name. Unnamed devices come first, by ID.
 pub(in crate::domain::catalog) struct DevicesByName;
 
 impl DevicesByName {
+    // This order needs no time, so that part of the key separates IDs from names.
+    const UNNAMED: Timestamp = Timestamp::from_nanoseconds(0);
+    const NAMED: Timestamp = Timestamp::from_nanoseconds(1);
+
     pub(in crate::domain::catalog) fn name_key<'a>(registry: &'a str, name: &'a str) -> RecordKey<'a> {
-        (registry, Timestamp::default(), name)
+        (registry, Self::NAMED, name)
+    }
+
+    /// The part of a key that orders the devices within a registry.
+    pub(super) fn position<'a>(name: &'a str, id: &'a str) -> (Timestamp, &'a str) {
+        if name.is_empty() { (Self::UNNAMED, id) } else { (Self::NAMED, name) }
     }
 }
 
@@ -30,7 +39,8 @@ impl RecordOrder for DevicesByName {
     type Record = Device;
 
     fn key(device: &Device) -> RecordKey<'_> {
-        Self::name_key(device.registry_id.as_str(), &device.name)
+        let (section, text) = Self::position(&device.name, device.id.as_str());
+        (device.registry_id.as_str(), section, text)
     }
 }
 

@@ -21,6 +21,12 @@ pub const PAGE_TOKEN_CHARACTERS_MAX: usize = 100;
 
 const TOKEN_VERSION: u8 = 1;
 
+/// Precedes the ID in a token with [`PageToken::listed`], which would be too long with the ID in Base64.
+const ID_SEPARATOR: char = '~';
+
+/// Identifies one of the few entries of a resource.
+pub(super) type EntryHash = [u8; 6];
+
 /// Selects one page of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PageRequest {
@@ -45,6 +51,9 @@ pub struct PageToken {
     pub(in crate::domain::catalog) id: SmolStr,
     /// Distinguishes several entries of one resource, such as a device's aliases; otherwise 0.
     pub(super) ordinal: u8,
+    /// The resource's entries that were already listed. If not empty, this replaces `ordinal`, which shifts when
+    /// entries are added or removed.
+    pub(super) listed: Vec<EntryHash>,
 }
 
 /// Why a page request is rejected.
@@ -88,7 +97,13 @@ impl<T> Page<T> {
 
 impl PageToken {
     pub(in crate::domain::catalog) fn new(created_at: Timestamp, id: &str) -> Self {
-        Self { created_at, id: SmolStr::new(id), ordinal: 0 }
+        Self { created_at, id: SmolStr::new(id), ordinal: 0, listed: Vec::new() }
+    }
+
+    /// The token in the form that releases up to 0.7.0 can read.
+    #[must_use]
+    pub fn by_ordinal(self) -> Self {
+        Self { listed: Vec::new(), ..self }
     }
 
     /// The token as text for a client: opaque, URL-safe, at most 100 characters.
@@ -97,6 +112,10 @@ impl PageToken {
         bytes.push(TOKEN_VERSION);
         bytes.extend_from_slice(&self.created_at.nanoseconds.to_be_bytes());
         bytes.push(self.ordinal);
+        if !self.listed.is_empty() {
+            bytes.extend_from_slice(self.listed.as_flattened());
+            return format!("{}{ID_SEPARATOR}{}", URL_SAFE_NO_PAD.encode(bytes), self.id);
+        }
         bytes.extend_from_slice(self.id.as_bytes());
         URL_SAFE_NO_PAD.encode(bytes)
     }
@@ -105,16 +124,21 @@ impl PageToken {
         if text.len() > PAGE_TOKEN_CHARACTERS_MAX {
             return Err(PageError::BadToken);
         }
-        let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| PageError::BadToken)?;
-        let (head, id) = bytes.split_at_checked(10).ok_or(PageError::BadToken)?;
+        let (encoded, plain_id) = text.split_once(ID_SEPARATOR).unzip();
+        let bytes = URL_SAFE_NO_PAD.decode(encoded.unwrap_or(text)).map_err(|_| PageError::BadToken)?;
+        let (head, rest) = bytes.split_at_checked(10).ok_or(PageError::BadToken)?;
         let [TOKEN_VERSION, time @ .., ordinal] = head else {
             return Err(PageError::BadToken);
         };
         let time = <[u8; 8]>::try_from(time).map_err(|_| PageError::BadToken)?;
-        let id = std::str::from_utf8(id).map_err(|_| PageError::BadToken)?;
+        let (id, listed) = match (plain_id, rest.as_chunks()) {
+            (None, _) => (std::str::from_utf8(rest).map_err(|_| PageError::BadToken)?, Vec::new()),
+            (Some(id), (hashes, [])) => (id, hashes.to_vec()),
+            (Some(_), _) => return Err(PageError::BadToken),
+        };
         id::check(id).map_err(|_| PageError::BadToken)?;
         let created_at = Timestamp::from_nanoseconds(u64::from_be_bytes(time));
-        Ok(Self { created_at, id: SmolStr::new(id), ordinal: *ordinal })
+        Ok(Self { created_at, id: SmolStr::new(id), ordinal: *ordinal, listed })
     }
 }
 
@@ -128,10 +152,13 @@ mod tests {
             created_at: Timestamp::from_nanoseconds(u64::MAX),
             id: SmolStr::new("v".repeat(id::ID_CHARACTERS_MAX)),
             ordinal: 255,
+            listed: vec![[7; 6]; crate::domain::alias::ALIASES_PER_DEVICE_MAX - 1],
         };
-        let text = token.encode();
-        assert!(text.len() <= PAGE_TOKEN_CHARACTERS_MAX, "{}", text.len());
-        assert_eq!(PageRequest::parse(0, 1000, &text), Ok(PageRequest { size: 100, after: Some(token) }));
+        for token in [token.clone().by_ordinal(), token] {
+            let text = token.encode();
+            assert!(text.len() <= PAGE_TOKEN_CHARACTERS_MAX, "{}", text.len());
+            assert_eq!(PageRequest::parse(0, 1000, &text), Ok(PageRequest { size: 100, after: Some(token) }));
+        }
     }
 
     #[test]

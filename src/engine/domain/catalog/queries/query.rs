@@ -1,19 +1,17 @@
 //! Read-only queries for resources and credentials. Each result comes from one consistent state.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use smol_str::SmolStr;
 
 use super::listing::{ALL, Listing};
+use super::merge::merge_by_key;
 use super::orders::DevicesByName;
 use super::page::{Page, PageRequest, PageToken};
 use super::record_index::{RecordIndex, RecordOrder, id_key};
 use crate::domain::catalog::entity::{Broker, Device, Export, Owner, Registry, RegistryStatus, Resource};
 use crate::domain::catalog::rejection::Rejection;
-use crate::domain::catalog::resources::aliases::AliasMatch;
 use crate::domain::catalog::resources::device_table::DeviceRecord;
 use crate::domain::catalog::resources::operation::Operation;
 use crate::domain::catalog::state::{Catalog, NameScope, not_found};
@@ -196,20 +194,8 @@ impl Catalog {
     pub fn devices_of_folder(&self, folder: &FolderId, page: &PageRequest) -> Page<Arc<Device>> {
         // Devices are too numerous for a second index by folder, so merge the lists of the folder's registries.
         let registries = self.index.registries_by_folder.of(folder.as_str());
-        let mut lists: Vec<_> = registries
-            .map(|(_, registry)| {
-                listed(&self.index.devices_by_registry, registry, page).map(|(at, id, _)| (at, id))
-            })
-            .collect();
-        let heads = lists.iter_mut().enumerate();
-        let mut heads: BinaryHeap<_> =
-            heads.filter_map(|(place, list)| Some(Reverse((list.next()?, place)))).collect();
-        let merged = std::iter::from_fn(|| {
-            let Reverse((entry, place)) = heads.pop()?;
-            heads.extend(lists[place].next().map(|next| Reverse((next, place))));
-            Some(entry)
-        });
-        collect_page(merged.filter_map(|(at, id)| Some((at, id, self.device(id)?))), page.size)
+        let lists = registries.map(|(_, registry)| listed(&self.index.devices_by_registry, registry, page));
+        collect_page(merge_by_key(lists, |&(at, id, _)| (at, id)), page.size)
     }
 
     /// The operations of a registry, device or broker, oldest first. They remain after the entity is deleted.
@@ -220,34 +206,6 @@ impl Catalog {
     /// All tokens, by creation time then ID.
     pub fn tokens(&self, page: &PageRequest) -> Page<Arc<ApiToken>> {
         list(&self.index.tokens_by_time, ALL, page, |id| self.tokens.get(id))
-    }
-
-    /// The aliases of the devices of a registry: by creation time and ID of the device, then by alias.
-    pub fn aliases_page(&self, registry: &RegistryId, page: &PageRequest) -> Page<AliasMatch<'_>> {
-        let after = page.after.as_ref();
-        let start =
-            after.map_or(Bound::Unbounded, |token| Bound::Included((token.created_at, token.id.as_str())));
-        let devices = self.index.devices_by_registry.starting(registry.as_str(), start);
-        let mut aliases = devices.flat_map(|device| {
-            let begun = after.filter(|token| token.id == device.id.as_str());
-            let done = begun.map_or(0, |token| usize::from(token.ordinal) + 1);
-            let aliases = device.topic_aliases.iter().enumerate().skip(done);
-            aliases.map(move |(ordinal, (alias, target))| {
-                (device, ordinal, AliasMatch { alias, target, device: &device.id })
-            })
-        });
-        let mut items = Vec::new();
-        let mut last = None;
-        for (device, ordinal, alias) in aliases.by_ref().take(page.size) {
-            items.push(alias);
-            last = Some((device, ordinal));
-        }
-        let more = aliases.next().is_some();
-        let next = last.filter(|_| more).map(|(device, ordinal)| PageToken {
-            ordinal: u8::try_from(ordinal).unwrap_or(u8::MAX),
-            ..PageToken::new(device.created_at, device.id.as_str())
-        });
-        Page { items, next }
     }
 
     /// The certificates of an entity, in the order in which they were added.

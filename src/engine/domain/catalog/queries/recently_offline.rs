@@ -5,11 +5,10 @@ use std::collections::{BinaryHeap, HashSet};
 use std::sync::Arc;
 
 use super::device_search::{DeviceSearch, FoundDevices};
-use crate::domain::catalog::entity::{Device, Registry};
+use crate::domain::catalog::entity::Device;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::device_type::DeviceType;
 use crate::domain::timestamp::Timestamp;
-use crate::domain::token::ApiAction;
 
 impl Catalog {
     /// The first page of offline devices, latest first, and then by name and ID. Reads one time per device, so call
@@ -18,13 +17,8 @@ impl Catalog {
     /// Returns `None` if the search needs the directory, or is faster with it: if the search has a text, matches only a
     /// minority of the fleet, includes applications, or would list devices that never connected.
     pub fn recently_offline(&self, search: &DeviceSearch) -> Option<FoundDevices> {
-        let is_searched = |registry: &Registry| {
-            let folder = &registry.attributes.folder_id;
-            search.registry.as_ref().is_none_or(|id| *id == registry.id)
-                && search.reader.as_ref().is_none_or(|token| token.allows_in(folder, ApiAction::Read))
-        };
         let registries: HashSet<_> =
-            self.registries.values().filter(|it| is_searched(it)).map(|it| &it.id).collect();
+            self.registries.values().filter(|it| search.covers(it)).map(|it| &it.id).collect();
         let has_applications = || registries.iter().any(|id| self.application_count(id) > 0);
         if search.device_type.map_or_else(has_applications, DeviceType::is_application) {
             return None;

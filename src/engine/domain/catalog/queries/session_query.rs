@@ -95,8 +95,8 @@ impl Catalog {
         self.sessions.iter()
     }
 
-    /// One page of the connections that match `filter`, sorted by ID. Scans all sessions of the filter's entity, space
-    /// or node, in that order of preference, so call this on a clone of the catalog, outside the lock.
+    /// One page of the connections that match `filter`, sorted by ID. May scan all sessions, so call this on a clone of
+    /// the catalog, outside the lock.
     pub fn sessions(&self, filter: &SessionFilter, page: &PageRequest) -> Page<Arc<Session>> {
         self.select_sessions(&self.sessions, filter, page)
     }
@@ -118,12 +118,18 @@ impl Catalog {
             let sessions = ids.into_iter().filter(|id| is_later(*id)).filter_map(|id| table.get(id));
             collect_page(sessions.filter(|session| filter.selects(session, self)), page.size)
         };
-        match (&filter.entity, &filter.space) {
-            (Some(entity), _) => {
-                collect(self.principal(entity).map(|it| table.of_entity(&it)).unwrap_or_default())
+        // The index by owner is not in the order of IDs, so each page sorts all of the owner's sessions. Above this
+        // number, a scan of the table fills a page with fewer visits.
+        let sorted_max = page.size.saturating_mul(table.count()).isqrt();
+        match (filter.entity.as_ref().map(|id| self.principal(id)), &filter.space) {
+            (Some(None), _) => Page { items: Vec::new(), next: None },
+            (Some(Some(entity)), _) if table.unsorted_of_entity(&entity).nth(sorted_max).is_none() => {
+                collect(table.of_entity(&entity))
             }
-            (None, Some(space)) => collect(table.of_space(space)),
-            (None, None) => {
+            (None, Some(space)) if table.count_of_space(space) <= sorted_max as u64 => {
+                collect(table.of_space(space))
+            }
+            _ => {
                 let first = SessionId::first_of(filter.node.unwrap_or(0));
                 let last = SessionId::last_of(filter.node.unwrap_or(u32::MAX));
                 let first = after.map_or(first, |after| after.max(first));

@@ -73,7 +73,7 @@ impl Catalog {
             held.certificates.iter().position(|held| held.fingerprint == *fingerprint).ok_or_else(missing)?;
         let removed =
             self.change_certificates(owner, |held| held.remove_certificate(found)).ok_or_else(missing)?;
-        self.index.certificates.remove(&removed.digest);
+        self.unindex_certificate(owner, &removed);
         let credential = CredentialReference::Certificate(removed.digest);
         self.end_sessions_of_credential(owner, &credential, events);
         events.push(Event::CredentialRemoved { owner: owner.clone(), credential });
@@ -93,7 +93,7 @@ impl Catalog {
                 used.last_used_at = used.last_used_at.max(Some(at));
             }
         };
-        // Only a switch between certificates affects the expiry index, so other CONNECTs parse no certificate.
+        // Only a switch between certificates affects the expiry index, so other CONNECTs do not touch the index.
         let is_switch = self.change_credentials(&owner, |held| {
             let is_switch = held.certificates.len() > 1
                 && held.certificate_in_use().is_none_or(|it| held.certificates[it].digest != *digest);
@@ -162,20 +162,14 @@ impl Catalog {
         for (location, text) in input.texts {
             match location {
                 CertificateLocation::Credential { digest, created_at } => {
-                    let Some(owner) = self.index.certificates.get(&digest).cloned() else { continue };
-                    self.change_certificates(&owner, |held| {
-                        let found = held.certificates.iter_mut().find(|it| it.digest == digest);
-                        if let Some(certificate) = found.filter(|it| it.created_at == created_at) {
-                            *certificate = with_text(certificate, text);
-                        }
-                    });
+                    self.replace_certificate_text(&digest, created_at, text);
                 }
                 CertificateLocation::Operation(id) => {
                     let Some(operation) = self.operation(&id) else { continue };
                     let OperationResponse::Certificate(certificate) = &operation.response else {
                         continue;
                     };
-                    let certificate = with_text(certificate, text);
+                    let certificate = Arc::new(certificate.with_text(text));
                     let response = OperationResponse::Certificate(certificate);
                     let cleaned = Arc::new(Operation { response, ..Operation::clone(operation) });
                     self.insert_operation(&cleaned);
@@ -183,6 +177,27 @@ impl Catalog {
             }
         }
         self.certificates_are_clean |= input.is_last;
+    }
+
+    fn replace_certificate_text(
+        &mut self,
+        digest: &CertificateDigest,
+        created_at: Timestamp,
+        text: Arc<str>,
+    ) {
+        let Some(owner) = self.index.certificates.get(digest).cloned() else { return };
+        let replaced = self.change_certificates(&owner, |held| {
+            let stored = held
+                .certificates
+                .iter_mut()
+                .find(|it| it.digest == *digest && it.created_at == created_at)?;
+            let new = Arc::new(stored.with_text(text));
+            Some((std::mem::replace(stored, Arc::clone(&new)), new))
+        });
+        if let Some((old, new)) = replaced.flatten() {
+            self.unindex_certificate(&owner, &old);
+            self.index_certificate(&owner, &new);
+        }
     }
 
     /// Checks the credentials that come with a new entity.
@@ -221,7 +236,7 @@ impl Catalog {
         owner: &Owner,
         certificate: Arc<Certificate>,
     ) {
-        self.index.certificates.insert(certificate.digest, owner.clone());
+        self.index_certificate(owner, &certificate);
         self.change_certificates(owner, |held| held.add_certificate(certificate));
     }
 
@@ -233,7 +248,22 @@ impl Catalog {
     pub(super) fn remove_credentials(&mut self, owner: &Owner) {
         let held = self.change_certificates(owner, std::mem::take).unwrap_or_default();
         for certificate in &held.certificates {
-            self.index.certificates.remove(&certificate.digest);
+            self.unindex_certificate(owner, certificate);
+        }
+    }
+
+    fn index_certificate(&mut self, owner: &Owner, certificate: &Certificate) {
+        self.index.certificates.insert(certificate.digest, owner.clone());
+        if let Some(principal) = self.principal(owner.id()) {
+            self.index.certificate_order.insert(principal.space(), certificate);
+        }
+    }
+
+    /// The owner must still exist.
+    fn unindex_certificate(&mut self, owner: &Owner, certificate: &Certificate) {
+        self.index.certificates.remove(&certificate.digest);
+        if let Some(principal) = self.principal(owner.id()) {
+            self.index.certificate_order.remove(&principal.space(), certificate);
         }
     }
 
@@ -248,17 +278,7 @@ impl Catalog {
 }
 
 pub(in crate::domain::catalog) fn new_certificate(at: Timestamp, input: NewCertificate) -> Certificate {
-    Certificate {
-        digest: input.digest,
-        fingerprint: input.fingerprint,
-        certificate_data: input.certificate_data,
-        created_at: at,
-        last_used_at: None,
-    }
-}
-
-fn with_text(certificate: &Certificate, text: Arc<str>) -> Arc<Certificate> {
-    Arc::new(Certificate { certificate_data: text, ..certificate.clone() })
+    Certificate::new(input.digest, input.fingerprint, input.certificate_data, at)
 }
 
 pub(super) fn new_password(at: Timestamp, input: NewPassword) -> Password {

@@ -61,9 +61,7 @@ impl Catalog {
 
     /// Stores a device, or a new version of a device whose old name was removed from the index.
     fn store_device(&mut self, before: Option<&Device>, device: &Arc<Device>) {
-        if !device.name.is_empty() {
-            self.index.devices_by_name.insert(device);
-        }
+        self.index.devices_by_name.insert(device);
         self.index.devices_by_registry.insert(device);
         self.devices.store(device);
         self.index.labels.replace(before, Some(device));

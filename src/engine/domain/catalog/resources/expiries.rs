@@ -9,7 +9,6 @@ use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::certificate_expiry::CertificateExpiry;
 use crate::domain::timestamp::Timestamp;
-use crate::domain::visits;
 
 impl Catalog {
     /// The expiry of the device's certificate that expires last, among those whose expiry is known.
@@ -17,19 +16,8 @@ impl Catalog {
         self.expiries_of(device).map(|it| it.latest)
     }
 
-    /// Parses each of the device's certificates once.
     fn expiries_of(&self, device: &Device) -> Option<DeviceExpiries> {
-        let held = &self.devices.record(device.id.as_str())?.credentials;
-        let (used, mut latest, mut of_used) = (held.certificate_in_use(), None, None);
-        for (position, certificate) in held.certificates.iter().enumerate() {
-            visits::note();
-            let expiry = CertificateExpiry::of_pem(&certificate.certificate_data);
-            latest = expiry.max(latest);
-            if used == Some(position) {
-                of_used = expiry;
-            }
-        }
-        Some(DeviceExpiries { latest: latest?, in_use: if used.is_some() { of_used } else { latest } })
+        DeviceExpiries::of(&self.devices.record(device.id.as_str())?.credentials)
     }
 
     /// All nodes must agree during an upgrade, because a rollout can select devices by `certificate_expiring`.

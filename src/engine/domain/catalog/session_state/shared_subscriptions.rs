@@ -4,6 +4,7 @@
 //! It subscribes on their behalf, as a separate session whose filter omits `$share/NAME/`. That session is narrowed and
 //! indexed like any other subscriber. It has QoS 1 in the index if it has queues, and otherwise QoS 0.
 
+use std::ops::Bound;
 use std::sync::Arc;
 
 use smol_str::SmolStr;
@@ -53,6 +54,15 @@ impl Catalog {
     /// All shared subscriptions, sorted by ID.
     pub fn shared_subscriptions(&self) -> impl Iterator<Item = &Arc<SharedSubscription>> {
         self.groups.by_id.values()
+    }
+
+    /// The shared subscriptions with a higher ID than `after`, sorted by ID.
+    pub fn shared_subscriptions_after(
+        &self,
+        after: Option<SessionId>,
+    ) -> impl Iterator<Item = &Arc<SharedSubscription>> {
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.groups.by_id.range((start, Bound::Unbounded)).map(|(_, group)| group)
     }
 
     /// The number of shared subscriptions.

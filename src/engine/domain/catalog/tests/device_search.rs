@@ -26,8 +26,11 @@ fn search(text: &str, size: usize) -> DeviceSearch {
     DeviceSearch { text: text.into(), size, ..DeviceSearch::default() }
 }
 
+/// Also compares the directory with a scan of the catalog.
 fn find(catalog: &Catalog, search: &DeviceSearch) -> FoundDevices {
-    DeviceDirectory::new(catalog).search(search, catalog)
+    let found = DeviceDirectory::new(catalog).search(search, catalog);
+    assert!(catalog.matching_devices(search).take(search.size).eq(&found.devices), "{search:?}");
+    found
 }
 
 fn names(found: &FoundDevices) -> Vec<&str> {
@@ -138,4 +141,18 @@ fn a_token_finds_what_is_in_its_folders() {
     assert_eq!(found(None, &[(folder.as_str(), Role::Viewer)]), 8);
     assert_eq!(found(None, &[(folder.as_str(), Role::DeviceWriter)]), 0);
     assert_eq!(found(None, &[("elsewhere", Role::Administrator)]), 0);
+}
+
+#[test]
+fn equal_and_empty_names_are_ordered_by_id() {
+    let mut fixture = fleet();
+    for (id, name, registry) in [("a", "fan", "r2"), ("z", "valve", "r2"), ("valve", "", "r"), ("b", "", "r")]
+    {
+        fixture.done(Change::CreateDevice(CreateDevice { name: name.into(), ..device(id, registry) }));
+    }
+    let page = |after| find(&fixture.catalog, &DeviceSearch { after, ..search("", 1) });
+    let pages = std::iter::successors(Some(page(None)), |last| Some(page(Some(last.next.clone()?))));
+    let ids: Vec<_> = pages.map(|page| page.devices[0].id.to_string()).collect();
+    assert_eq!(ids.join(" "), "b unnamed valve d1 a d6 d3 d0 d5 d4 d2 z");
+    assert_eq!(fixture.catalog.device_by_name(&RegistryId::new("r"), "b"), None);
 }

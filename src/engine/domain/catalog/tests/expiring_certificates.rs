@@ -1,4 +1,4 @@
-//! Which devices count as having an expiring certificate, and what counting them costs.
+//! Which devices count as having an expiring certificate, and what counting and listing them costs.
 
 use rcgen::{CertificateParams, KeyPair};
 use sha2::{Digest as _, Sha256};
@@ -7,8 +7,8 @@ use time::OffsetDateTime;
 use super::{Fixture, add_certificate, add_password, device, owner};
 use crate::domain::catalog::resources::expiry_index::ExpiryIndex;
 use crate::domain::catalog::{
-    AttributesPatch, Catalog, CertificateLocation, Change, CleanCertificates, Command, NewCertificate,
-    Registry, RegistryStatus, UpdateDevice,
+    AttributesPatch, Catalog, CertificateFilter, CertificateLocation, CertificatePosition, Change,
+    CleanCertificates, Command, NewCertificate, Registry, RegistryStatus, UpdateDevice,
 };
 use crate::domain::certificate_expiry::CertificateExpiry;
 use crate::domain::credential::Fingerprint;
@@ -55,6 +55,7 @@ fn count(fixture: &Fixture, now: Timestamp) -> u64 {
     let catalog = &fixture.catalog;
     let rebuilt = Catalog::from_records(catalog.stamp(), catalog.records()).unwrap();
     assert_eq!(rebuilt.index.expiries, catalog.index.expiries);
+    assert_eq!(rebuilt.index.certificate_order, catalog.index.certificate_order);
     let devices = catalog.devices.values().filter(|it| it.registry_id.as_str() == "r");
     let scanned = devices.filter(|it| catalog.has_expiring_certificate(it, now)).count() as u64;
     assert_eq!(catalog.expiring_certificate_count(catalog.registry("r").unwrap(), now), scanned);
@@ -125,9 +126,9 @@ fn the_count_follows_the_certificate_in_use() {
     assert_eq!(count(&fixture, now), 0, "the device has used neither");
     let uses = [(&old, true, 1), (&old, false, 1), (&new, true, 0), (&new, false, 0), (&old, true, 1)];
     for (second, (used, is_switch, expected)) in (0..).zip(uses) {
-        let (parsed, ()) =
+        let (visited, ()) =
             visits::during(|| fixture.catalog.note_certificate_use(&used.digest, after(second)));
-        assert_eq!((parsed > 0, count(&fixture, now)), (is_switch, expected), "CONNECT {second}");
+        assert_eq!((visited > 0, count(&fixture, now)), (is_switch, expected), "CONNECT {second}");
     }
     let catalog = &fixture.catalog;
     assert_eq!(catalog.certificate_expiry(catalog.device("d1").unwrap()).unwrap().remaining_s(now), YEAR);
@@ -151,11 +152,12 @@ fn a_device_without_a_readable_certificate_has_no_entry() {
     assert_eq!(count(&fixture, after(0)), 1);
     let texts = vec![(CertificateLocation::Credential { digest, created_at }, "".into())];
     fixture.apply(Command::CleanCertificates(CleanCertificates { texts, is_last: true })).unwrap();
+    assert_eq!(count(&fixture, after(0)), 0);
     assert_eq!(fixture.catalog.index.expiries, ExpiryIndex::default());
 }
 
 #[test]
-fn counting_and_renewing_cost_the_same_at_any_fleet_size() {
+fn counting_listing_and_renewing_cost_the_same_at_any_fleet_size() {
     let work = [20_u32, 200].map(|devices| {
         let mut fixture = Fixture::new();
         for number in 0..devices {
@@ -170,8 +172,52 @@ fn counting_and_renewing_cost_the_same_at_any_fleet_size() {
         assert_eq!(counted, u64::from(devices));
         let (of_renewal, _) = visits::during(|| add(&mut fixture, "device-0", YEAR, YEAR));
         assert_eq!(count(&fixture, now), counted - 1);
-        (of_count, of_renewal)
+        let (catalog, all) = (&fixture.catalog, CertificateFilter::default());
+        let start = catalog.certificates_after(&all, None).nth(9).map(|(_, it)| CertificatePosition::of(it));
+        let of_one = CertificateFilter { owner: catalog.principal("device-0"), ..all.clone() };
+        let of_pages = [(all, 5), (of_one, 1)].map(|(filter, expected)| {
+            let (of_page, listed) =
+                visits::during(|| catalog.certificates_after(&filter, start).take(5).count());
+            assert_eq!(listed, expected);
+            of_page + visits::during(|| catalog.count_certificates(&filter)).0
+        });
+        (of_count, of_renewal, of_pages)
     });
     assert_eq!(work[0], work[1]);
     assert_eq!(work[0].0, 20, "one visit for each day on which certificates expire");
+}
+
+/// An import by digest can register digests that differ only in their last byte.
+#[test]
+fn certificates_with_similar_digests_are_listed_once_and_in_order() {
+    let mut fixture = Fixture::new();
+    let texts = [issue(YEAR, 2 * DAY).certificate_data, issue(YEAR, DAY).certificate_data, "".into()];
+    let fingerprint = |number: u8| Fingerprint::from_sha1(&[number; 20]);
+    for (number, id) in (0..12).zip(["d1", "d2", "d3", "r"].into_iter().cycle()) {
+        let mut digest = [0; 32];
+        digest[31] = number;
+        let certificate_data = texts[usize::from(number % 3)].clone();
+        let certificate = NewCertificate { digest, fingerprint: fingerprint(number), certificate_data };
+        fixture.done(Change::AddCertificate { owner: owner(id), certificate });
+    }
+    fixture.done(Change::DeleteCertificate { owner: owner("d1"), fingerprint: fingerprint(4) });
+    let (catalog, all) = (&fixture.catalog, CertificateFilter::default);
+    let listed = |filter: CertificateFilter| {
+        let next = |after| {
+            catalog.certificates_after(&filter, after).next().map(|(_, it)| CertificatePosition::of(it))
+        };
+        let paged: Vec<_> =
+            std::iter::successors(next(None), |last| next(Some(*last))).map(|it| it.digest[31]).collect();
+        assert_eq!(catalog.certificates_after(&filter, None).count(), paged.len());
+        assert_eq!(catalog.count_certificates(&filter), paged.len() as u64);
+        paged
+    };
+    let other_space = catalog.principal("d3").map(|it| it.space());
+    assert_eq!(listed(all()), [1, 7, 10, 0, 3, 6, 9, 2, 5, 8, 11]);
+    assert_eq!(listed(CertificateFilter { expires_by_s: Some(NOW_S + DAY), ..all() }), [1, 7, 10]);
+    assert_eq!(listed(CertificateFilter { space: other_space.clone(), ..all() }), [10, 6, 2]);
+    assert_eq!(listed(CertificateFilter { owner: catalog.principal("r"), ..all() }), [7, 3, 11]);
+    assert!(
+        listed(CertificateFilter { owner: catalog.principal("r"), space: other_space, ..all() }).is_empty()
+    );
 }

@@ -4,7 +4,8 @@ use std::collections::HashSet;
 
 use crate::domain::catalog::session_state::expiry_caps::CAPPED_AT_ONCE;
 use crate::domain::catalog::{
-    Catalog, ChangeSubscriptions, Command, Device, DeviceSearch, LastSeen, Operation, StoredMessage,
+    Catalog, ChangeSubscriptions, Command, Device, DeviceDirectory, DeviceSearch, LastSeen, Operation,
+    PageRequest, SessionFilter, StoredMessage,
 };
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::monitoring::MonitoringRecord;
@@ -196,5 +197,26 @@ fn sessions_share_equal_subscriptions_even_after_a_snapshot() {
         let copies: HashSet<_> = lists().map(|list| list.iter().next().unwrap().0.as_ptr()).collect();
         assert!(copies.len() <= 3, "{} copies", copies.len());
         assert_eq!(lists().map(|list| list.len()).sum::<usize>(), 41);
+    }
+}
+
+/// Every page of a search, and of a registry's sessions, visited the whole fleet.
+#[test]
+fn a_later_page_visits_only_its_entries() {
+    for devices in [50, 500] {
+        let fleet = SleepingFleet::new(devices, QoS::AtLeastOnce);
+        let (catalog, mut search) = (&fleet.catalog, DeviceSearch { size: 20, ..DeviceSearch::default() });
+        search.after = DeviceDirectory::new(catalog).search(&search, catalog).next;
+        let of_devices = visits::during(|| catalog.matching_devices(&search).take(5).count());
+        assert!(matches!(of_devices, (5..10, 5)), "{of_devices:?}");
+
+        let space = catalog.session(fleet.sessions[0]).map(|it| it.principal.space());
+        let filter = SessionFilter { space, ..SessionFilter::default() };
+        let page = PageRequest {
+            size: 5,
+            after: catalog.persistent_sessions(&filter, &PageRequest::first(20)).next,
+        };
+        let of_sessions = visits::during(|| catalog.persistent_sessions(&filter, &page).items.len());
+        assert!(matches!(of_sessions, (5..20, 5)), "{of_sessions:?}");
     }
 }

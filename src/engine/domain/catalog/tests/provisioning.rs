@@ -15,13 +15,7 @@ use crate::domain::timestamp::Timestamp;
 
 fn stored(number: u8) -> Certificate {
     let it = certificate(number);
-    Certificate {
-        digest: it.digest,
-        fingerprint: it.fingerprint,
-        certificate_data: it.certificate_data,
-        created_at: at(1),
-        last_used_at: None,
-    }
+    Certificate::new(it.digest, it.fingerprint, it.certificate_data, at(1))
 }
 
 pub(super) fn add_authority(registry: &str) -> Command {
