@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use x509_parser::prelude::{FromDer as _, Validity};
 
-use super::authority::element;
+use super::der::element;
 use super::timestamp::Timestamp;
 
 const HOUR_S: u32 = 3600;
@@ -28,11 +28,23 @@ const SLOTS_PER_PERIOD: u32 = 30;
 /// The tag of a certificate's version field, which version 1 certificates omit.
 const VERSION_TAG: u8 = 0xa0;
 
+/// The validity ends within this much Base64, unless the issuer has a very long name.
+const USUAL_PREFIX_BYTES: usize = 320;
+
+static IS_BASE64_DIGIT: [bool; 256] = {
+    let (mut table, mut byte) = ([false; 256], 0_u8);
+    while byte.is_ascii() {
+        table[byte as usize] = byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/');
+        byte += 1;
+    }
+    table
+};
+
 /// A warning period in seconds, and a time in slots of that period since 1970.
 pub(super) type ExpirySlot = (u32, i64);
 
 /// The expiry of one certificate. A later expiry is greater.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct CertificateExpiry {
     /// The certificate's `notAfter`, in seconds since 1970.
     pub not_after_s: i64,
@@ -40,13 +52,26 @@ pub struct CertificateExpiry {
 }
 
 impl CertificateExpiry {
+    /// Stands for `None` in a stored certificate, where an `Option` would take more memory.
+    pub(super) const UNKNOWN: Self = Self { not_after_s: i64::MAX, lifetime_s: 0 };
+
     /// Reads the first certificate of a stored PEM text. `None` if there is none, as after an import by digest.
     pub fn of_pem(text: &str) -> Option<Self> {
         let (_, rest) = text.split_once("CERTIFICATE-----")?;
-        let is_digit = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/');
-        let mut digits: Vec<u8> = rest.split('-').next()?.bytes().filter(is_digit).collect();
+        let body = rest.split('-').next()?.as_bytes();
+        body.get(..USUAL_PREFIX_BYTES).and_then(Self::of_base64).or_else(|| Self::of_base64(body))
+    }
+
+    /// Reads a certificate, or any prefix that includes its validity.
+    fn of_base64(body: &[u8]) -> Option<Self> {
+        let (mut digits, mut count) = (vec![0; body.len()], 0);
+        // Without branches, which the processor cannot predict in Base64.
+        for &byte in body {
+            digits[count] = byte;
+            count += usize::from(IS_BASE64_DIGIT[usize::from(byte)]);
+        }
         // The last bytes belong to the signature, so the padding does not matter.
-        digits.truncate(digits.len() / 4 * 4);
+        digits.truncate(count / 4 * 4);
         let der = STANDARD.decode(digits).ok()?;
         let signed = der.get(element(&der)?.0..)?;
         let mut fields = signed.get(element(signed)?.0..)?;
@@ -87,4 +112,21 @@ pub(super) fn expiring_slots(period_s: u32, now: Timestamp) -> RangeInclusive<Ex
 
 fn slot_number(period_s: u32, time_s: i64) -> i64 {
     time_s.div_euclid(i64::from(period_s / SLOTS_PER_PERIOD))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_validity_is_found_before_across_and_after_the_usual_prefix() {
+        let key = rcgen::KeyPair::generate().unwrap();
+        for length in 120..200 {
+            let mut params = rcgen::CertificateParams::default();
+            params.distinguished_name.push(rcgen::DnType::CommonName, "a".repeat(length));
+            params.not_after = rcgen::date_time_ymd(2030, 1, 1);
+            let expiry = CertificateExpiry::of_pem(&params.self_signed(&key).unwrap().pem());
+            assert_eq!(expiry.map(|it| it.not_after_s), Some(1_893_456_000), "{length}");
+        }
+    }
 }

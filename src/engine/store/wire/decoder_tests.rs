@@ -7,8 +7,8 @@ use rookery_proto::rookery::storage::v1 as pb;
 
 use super::per_device::PerDeviceDecoder;
 use super::snapshot::{encode_records, record_from_wire};
-use crate::domain::catalog::{Device, Operation, OperationResponse, Record, StoredMessage};
-use crate::domain::credential::CredentialReference;
+use crate::domain::catalog::{Device, Operation, OperationResponse, Owner, Record, StoredMessage};
+use crate::domain::credential::{Certificate, CredentialReference, Fingerprint};
 use crate::domain::device_type::DeviceType;
 use crate::domain::id::DeviceId;
 use crate::domain::labels::Labels;
@@ -62,6 +62,12 @@ fn samples() -> Vec<Record> {
         };
         samples.extend([record, variant]);
     }
+    for (text, last_used_at) in [("", None), ("PEM", Some(at))] {
+        let mut certificate = Certificate::new([7; 32], Fingerprint::from_sha1(&[8; 20]), text.into(), at);
+        certificate.last_used_at = last_used_at;
+        let owner = Owner::Device(DeviceId::new("d"));
+        samples.push(Record::Certificate { owner, certificate: certificate.into() });
+    }
     let message = StoredMessage {
         topic: "$devices/d/state".into(),
         payload: "on".into(),
@@ -109,10 +115,10 @@ fn unusual_session(session: &Session, state: &Persistence) -> Record {
 
 /// A new field in one of these items would otherwise make every restart slow without notice.
 #[test]
-fn the_fast_decoder_reads_all_six_kinds() {
+fn the_fast_decoder_reads_all_seven_kinds() {
     let (mut decoder, samples) = (PerDeviceDecoder::default(), samples());
     let kinds: std::collections::HashSet<_> = samples.iter().map(std::mem::discriminant).collect();
-    assert_eq!(kinds.len(), 6);
+    assert_eq!(kinds.len(), 7);
     for record in samples {
         let item = encoded(&record);
         // The second time, the subscriptions come from the cache.

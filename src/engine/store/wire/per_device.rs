@@ -1,4 +1,4 @@
-//! A fast decoder for the six kinds of snapshot items that every device has.
+//! A fast decoder for the seven kinds of snapshot items that a fleet has for each device.
 //!
 //! prost allocates a `String` for each text, which is then copied into a domain type and freed. That took a quarter of
 //! a restart. This decoder reads the usual forms of these items straight from the file's buffer. It returns `None` for
@@ -17,7 +17,7 @@ use super::operation::metadata_from_wire;
 use super::resource::{qos_from_wire, time};
 use super::session::{address_from_wire, options_from_wire, version_from_wire};
 use crate::domain::catalog::{Device, Operation, OperationResponse, Owner, Record, StoredMessage};
-use crate::domain::credential::{CredentialReference, Password};
+use crate::domain::credential::{Certificate, CredentialReference, Fingerprint, Password};
 use crate::domain::id::{BrokerId, DeviceId, OperationId, PasswordId, RegistryId};
 use crate::domain::labels::Labels;
 use crate::domain::monitoring::MonitoringRecord;
@@ -46,6 +46,7 @@ impl PerDeviceDecoder {
         item.finish(())?;
         let record = match number {
             5 => Record::Device(device(fields)?),
+            7 => certificate(fields)?,
             8 => password(fields)?,
             10 => operation(fields)?,
             13 => message(fields)?,
@@ -131,6 +132,18 @@ fn device(mut fields: Fields<'_>) -> Option<Arc<Device>> {
         device_type: device_type_from_wire(fields.varint(250)?).ok()?,
     };
     fields.finish(Arc::new(device))
+}
+
+fn certificate(mut outer: Fields<'_>) -> Option<Record> {
+    let (owner, mut fields) = (owner(outer.message(1)?)?, outer.message(2)?);
+    let mut certificate = Certificate::new(
+        fields.bytes(1)?.try_into().ok()?,
+        Fingerprint::from_checked(fields.text(2)?),
+        fields.text(3)?.into(),
+        time(fields.fixed(4)?),
+    );
+    certificate.last_used_at = optional_time(&mut fields, 5)?;
+    outer.finish(Record::Certificate { owner, certificate: fields.finish(Arc::new(certificate))? })
 }
 
 fn password(mut outer: Fields<'_>) -> Option<Record> {

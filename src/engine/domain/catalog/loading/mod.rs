@@ -3,8 +3,9 @@
 //! No record depends on the device indices, the operations or the stored messages. Each of these *sections* is
 //! therefore a job on a clone of the catalog, which the caller can give to another thread.
 //!
-//! Reading order: [`single`] records; [`runs`] of records; this file, which schedules both.
+//! Reading order: [`single`] records; [`runs`] of records, and of [`certificates`]; this file, which schedules them.
 
+mod certificates;
 mod runs;
 mod single;
 
@@ -82,6 +83,8 @@ impl Loader {
         if let Some(run) = take_run(records, device) {
             self.catalog.load_devices(&run)?;
             self.begin(Section::DeviceIndices, |catalog| catalog.index_devices(run))?;
+        } else if let Some(run) = take_run(records, certificates::certificate) {
+            self.catalog.load_certificates(&run)?;
         } else if let Some(run) = take_run(records, operation) {
             self.begin(Section::Operations, |catalog| catalog.load_operations(run))?;
         } else if let Some(run) = take_run(records, message) {

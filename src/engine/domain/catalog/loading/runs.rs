@@ -46,7 +46,7 @@ impl ImportError {
 }
 
 /// Records with their positions.
-type Run<T> = Vec<(u64, T)>;
+pub(super) type Run<T> = Vec<(u64, T)>;
 
 pub(super) type ActivityRun = Run<(DeviceId, PackedActivity)>;
 
@@ -121,9 +121,7 @@ impl Catalog {
     }
 
     fn index_name(&mut self, device: &Arc<Device>) -> Result<(), Rejection> {
-        if !device.name.is_empty()
-            && let Some(holder) = self.index.devices_by_name.insert(device)
-        {
+        if let Some(holder) = self.index.devices_by_name.insert(device) {
             let (name, id) = (device.name.clone(), holder.id.as_str().into());
             return Err(Rejection::NameTaken { resource: Resource::Device, name, id });
         }
@@ -212,7 +210,7 @@ impl Catalog {
 
 /// Inserts a sorted run. An error names the last record that `is_same` as the rejected one, because of two equal
 /// records the later is the wrong one.
-fn insert_all<T>(
+pub(super) fn insert_all<T>(
     run: &Run<T>,
     is_same: impl Fn(&T, &T) -> bool,
     mut insert: impl FnMut(&T) -> Result<(), Rejection>,

@@ -6,7 +6,7 @@ use crate::domain::catalog::entity::{Export, Owner, Resource};
 use crate::domain::catalog::record::Record;
 use crate::domain::catalog::rejection::Rejection;
 use crate::domain::catalog::state::{Catalog, NameScope, not_found};
-use crate::domain::credential::{Certificate, Password};
+use crate::domain::credential::Password;
 use crate::domain::running_time::PauseChange;
 use crate::domain::token::ApiToken;
 
@@ -32,9 +32,6 @@ impl Catalog {
                 let scope = NameScope::Brokers(broker.attributes.folder_id.clone());
                 self.check_name_is_free(scope, &broker.attributes.name, broker.id.as_str())?;
                 self.insert_broker(&broker);
-            }
-            Record::Certificate { owner, certificate } => {
-                self.insert_checked_certificate(&owner, certificate)?
             }
             Record::Password { owner, password } => self.insert_checked_password(&owner, password)?,
             Record::Export(export) => self.insert_checked_export(&export)?,
@@ -80,6 +77,7 @@ impl Catalog {
             Record::Will(will) => self.insert_will(will),
             Record::Spooled { stamp, entry } => self.spool.insert(stamp, entry),
             Record::Device(_)
+            | Record::Certificate { .. }
             | Record::Operation(_)
             | Record::Message { .. }
             | Record::Monitoring { .. }
@@ -87,19 +85,6 @@ impl Catalog {
                 unreachable!("these records are loaded in runs")
             }
         }
-        Ok(())
-    }
-
-    fn insert_checked_certificate(
-        &mut self,
-        owner: &Owner,
-        certificate: Arc<Certificate>,
-    ) -> Result<(), Rejection> {
-        self.check_exists(owner)?;
-        if self.index.certificates.contains_key(&certificate.digest) {
-            return Err(Rejection::CertificateTaken { fingerprint: certificate.fingerprint.clone() });
-        }
-        self.insert_certificate(owner, certificate);
         Ok(())
     }
 

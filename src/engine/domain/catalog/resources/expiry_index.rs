@@ -5,7 +5,9 @@
 
 use imbl::OrdMap;
 
+use super::held_credentials::Credentials;
 use crate::domain::catalog::entity::{Registry, RegistryStatus};
+use crate::domain::catalog::queries::insertion_order::add_counts;
 use crate::domain::certificate_expiry::{CertificateExpiry, ExpirySlot, WARNING_PERIODS_S, expiring_slots};
 use crate::domain::id::RegistryId;
 use crate::domain::timestamp::Timestamp;
@@ -22,13 +24,27 @@ pub(super) enum ExpiryBasis {
 
 /// The expiries of one device, for each [`ExpiryBasis`].
 #[derive(Debug, Clone, Copy)]
-pub(super) struct DeviceExpiries {
+pub(in crate::domain::catalog) struct DeviceExpiries {
     pub(super) latest: CertificateExpiry,
     /// `None` if the certificate in use has no known expiry.
     pub(super) in_use: Option<CertificateExpiry>,
 }
 
 impl DeviceExpiries {
+    /// `None` if no certificate has a known expiry.
+    pub(in crate::domain::catalog) fn of(held: &Credentials) -> Option<Self> {
+        let (used, mut latest, mut of_used) = (held.certificate_in_use(), None, None);
+        for (position, certificate) in held.certificates.iter().enumerate() {
+            visits::note();
+            let expiry = certificate.expiry();
+            latest = expiry.max(latest);
+            if used == Some(position) {
+                of_used = expiry;
+            }
+        }
+        Some(Self { latest: latest?, in_use: if used.is_some() { of_used } else { latest } })
+    }
+
     pub(super) fn by(self, basis: ExpiryBasis) -> Option<CertificateExpiry> {
         match basis {
             ExpiryBasis::Latest => Some(self.latest),
@@ -65,7 +81,22 @@ impl ExpiryIndex {
         }
     }
 
-    pub(super) fn remove(&mut self, registry: &RegistryId, expiries: DeviceExpiries) {
+    /// Like [`Self::add`], for many devices.
+    pub(in crate::domain::catalog) fn load(&mut self, registry: &RegistryId, devices: &[DeviceExpiries]) {
+        if devices.is_empty() {
+            return;
+        }
+        let counts = self.0.entry(registry.clone()).or_default();
+        add_counts(&mut counts.by_second, devices.iter().map(|it| it.latest.not_after_s));
+        for basis in [ExpiryBasis::Latest, ExpiryBasis::InUse] {
+            add_counts(
+                &mut counts.by_slot[basis as usize],
+                devices.iter().filter_map(|it| it.by(basis)?.slot()),
+            );
+        }
+    }
+
+    pub(in crate::domain::catalog) fn remove(&mut self, registry: &RegistryId, expiries: DeviceExpiries) {
         let Some(counts) = self.0.get_mut(registry) else { return };
         decrement(&mut counts.by_second, expiries.latest.not_after_s);
         for (basis, slot) in expiries.slots() {
