@@ -110,7 +110,10 @@ struct Output {
 /// One test, because all clusters and backups use the same addresses.
 #[test]
 fn a_cluster_and_its_backup_deliver_their_backlog() {
-    for (release, opened_at_s) in RELEASES {
+    let [oldest, .., newest] = RELEASES;
+    let is_short = std::env::var_os("ROOKERY_OLDEST_AND_NEWEST_RELEASE").is_some();
+    let releases: &[_] = if is_short { &[oldest, newest] } else { &RELEASES };
+    for &(release, opened_at_s) in releases {
         let stored = Stored::new(release, opened_at_s);
         stored.expect_backlog(&stored.start_cluster());
         stored.expect_backlog(&[stored.restore_backup()]);

@@ -36,13 +36,13 @@ use crate::{
 const FAULT_DURATION: Duration = Duration::from_secs(20);
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The faults of the default run. They hit the catalog's leader.
+/// The faults of an untimed run, or the first `ROOKERY_CLUSTER_BASIC_FAULTS` of them. They hit the catalog's leader.
 const BASIC_FAULTS: &[Sickness] = &[
-    Sickness::CrowdedDisk,
     Sickness::Clock(YEAR_S),
-    Sickness::BootsInThePast(u64::MAX),
     Sickness::Disk(DiskFault { operation: Operation::Fsync, effect: Effect::Hangs, path: ALL_STORAGE }),
     Sickness::BrokenLink,
+    Sickness::CrowdedDisk,
+    Sickness::BootsInThePast(u64::MAX),
 ];
 
 /// Two faults in a row.
@@ -78,7 +78,8 @@ fn one_sick_node_harms_nothing_else() {
         let workload = run(Workload::start(Arc::clone(cluster), seed));
         wait_until_recovered(cluster);
         if total.is_zero() {
-            for sickness in BASIC_FAULTS.iter().copied().filter(is_possible) {
+            let count = variable("ROOKERY_CLUSTER_BASIC_FAULTS", u64::MAX) as usize;
+            for sickness in BASIC_FAULTS.iter().copied().take(count).filter(is_possible) {
                 endure(&workload, &probe, sickness, cluster.leader(0));
             }
         }
