@@ -82,6 +82,9 @@ fn describe(finding: &Finding, noun: &str) -> Words {
             "The device is disabled, so it cannot connect.",
             "Enable it with `rookery device enable`.",
         ),
+        Finding::ViaGateway => {
+            Words::new("The device reports through a gateway, and has no connection of its own.", "")
+        }
         Finding::NoCredential => Words::new(
             format!("The {noun} has neither a password nor a certificate, so it cannot authenticate."),
             "Add a password or certificate, and configure the client to use it.",

@@ -7,11 +7,12 @@
 //! contains the texts about tokens and authentication services.
 //! [`handshake`] has the texts for failed TLS handshakes, [`limits`] those about limits, and [`rollouts`] those about a
 //! device's rollouts. [`reports`] says when a device last published, and whether it is silent. [`denial`] names the
-//! topic rule that withholds a topic.
+//! topic rule that withholds a topic. [`gateways`] has the advice for devices behind gateways.
 
 pub mod denial;
 mod english;
 mod external;
+pub mod gateways;
 mod handshake;
 pub mod language;
 mod limits;
@@ -82,6 +83,8 @@ pub struct DeviceFacts {
     pub may_be_provisioned: bool,
     /// When the device connected; `None` if it is offline.
     pub online_since: Option<Timestamp>,
+    /// Whether the device's latest activity is a report through a gateway.
+    pub is_via_gateway: bool,
     /// The topic filters of the device's sessions.
     pub subscriptions: Vec<String>,
     /// When the responding node was fenced, if it is. The node has no newer data.
@@ -113,6 +116,8 @@ pub enum Finding {
         registry: String,
     },
     DeviceDisabled,
+    /// The device reports through a gateway, and needs no connection.
+    ViaGateway,
     /// The device has no way to authenticate.
     NoCredential,
     /// The device is online.
@@ -208,6 +213,12 @@ pub fn diagnose(known: &DeviceFacts) -> Finding {
     }
     if known.is_device_disabled {
         return Finding::DeviceDisabled;
+    }
+    if known.is_via_gateway {
+        // The device may be moving to a connection of its own.
+        let refused = refusal_since(known, known.monitoring.last_pub_activity_time);
+        let is_own = |it: &Finding| matches!(it, Finding::Refused { who: ClientMatch::Identity, .. });
+        return refused.filter(is_own).unwrap_or(Finding::ViaGateway);
     }
     // A device that awaits provisioning has no credential until its first connection, which may have been rejected.
     let awaits_provisioning = known.may_be_provisioned && last_heard(&known.monitoring).is_none();

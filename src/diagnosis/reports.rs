@@ -6,7 +6,7 @@ use rookery_engine::domain::connection_event::{ConnectionEvent, End, MessageFaul
 use super::language::{Language, followed_by};
 use super::message::RefusedMessage;
 use super::words::{Words, minute};
-use super::{DeviceFacts, Finding, Permission};
+use super::{DeviceFacts, Finding, Permission, gateways};
 
 const ENGLISH_ADVICE: &str = "Check the device's firmware and sensors. If it normally reports less often, \
                               raise the registry's silent_after.";
@@ -29,6 +29,7 @@ pub fn with_last_report(
         Language::English => (in_english(last, threshold), ENGLISH_ADVICE),
         Language::Russian => (in_russian(last, threshold), RUSSIAN_ADVICE),
     };
+    let advice = if known.is_via_gateway { gateways::advice_on_silence(language) } else { advice };
     let Some(sentence) = sentence else { return words };
     followed_by(&words, &Words::new(sentence, if exceeded_s.is_some() { advice } else { "" }))
 }

@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use rookery_egress::error::InvalidKey;
-use rookery_engine::actors::publisher::{self, ExternalMessage, PublisherError};
+use rookery_engine::actors::publisher::{self, ExternalMessage, PublisherError, SubmittedPublish};
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::output::Output;
-use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::domain::principal::{Principal, SpaceId};
 use rookery_engine::domain::queue::command::{QueueChange, QueueCommand, Transfer};
 use rookery_engine::domain::queue::envelope::DeadLetterCause;
 use rookery_engine::domain::queue::{QueueAddress, QueuePosition, QueuedMessage};
 use rookery_engine::mqtt::qos::QoS;
-use rookery_engine::store::StoreError;
 use rookery_engine::store::queues::{QueueError, QueueRead};
+use rookery_engine::store::{StoreError, Urgency};
 use tokio::time::timeout;
 
 use crate::error::OutputError;
@@ -70,7 +70,7 @@ pub(crate) fn letter(message: &QueuedMessage, error: &str, is_received: bool) ->
     with_cause(message, Some(DeadLetterCause { at: clock::now(), error, is_received }))
 }
 
-/// Why a message that a bridge has received is not published.
+/// Why an output could not publish a message on this server.
 #[derive(Debug)]
 pub(crate) enum NotPublished {
     /// The message is rejected permanently.
@@ -85,8 +85,22 @@ pub(crate) async fn publish(
     space: &SpaceId,
     message: &QueuedMessage,
 ) -> Result<(), NotPublished> {
-    let (environment, owner) = (&host.environment, space.owner());
-    if environment.catalog.read(|catalog| catalog.admits(&owner)).is_err() {
+    let QueuedMessage { topic, payload, properties, retain, .. } = message.clone();
+    let topic = String::from_utf8_lossy(&topic);
+    let message = ExternalMessage { topic: &topic, payload, properties, qos: QoS::AtLeastOnce, retain };
+    submit(host, &space.owner(), message, Urgency::Immediate).await?.finish(&host.environment).await?;
+    Ok(())
+}
+
+/// Starts to publish a message, within the limits that apply to a connection.
+pub(crate) async fn submit(
+    host: &OutputHost,
+    principal: &Principal,
+    message: ExternalMessage<'_>,
+    urgency: Urgency,
+) -> Result<SubmittedPublish, NotPublished> {
+    let environment = &host.environment;
+    if environment.catalog.read(|catalog| catalog.admits(&principal.space().owner())).is_err() {
         return Err(NotPublished::NotNow("the registry is disabled".to_owned()));
     }
     let settings = &environment.settings;
@@ -95,17 +109,20 @@ pub(crate) async fn publish(
     {
         return Err(NotPublished::Refused("the message is larger than this server's limit".to_owned()));
     }
-    let QueuedMessage { topic, payload, properties, retain, .. } = message.clone();
-    let topic = String::from_utf8_lossy(&topic);
-    let message = ExternalMessage { topic: &topic, payload, properties, qos: QoS::AtLeastOnce, retain };
-    publisher::publish(environment, &owner, message).await.map(drop).map_err(|error| match error {
-        PublisherError::Refused(_) | PublisherError::NotStored(StoreError::Rejected(_))
-            if !is_passing(&error) =>
-        {
-            NotPublished::Refused(error.to_string())
+    Ok(publisher::submit(environment, principal, message, urgency).await?)
+}
+
+impl From<PublisherError> for NotPublished {
+    fn from(error: PublisherError) -> Self {
+        match error {
+            PublisherError::Refused(_) | PublisherError::NotStored(StoreError::Rejected(_))
+                if !is_passing(&error) =>
+            {
+                Self::Refused(error.to_string())
+            }
+            _ => Self::NotNow(error.to_string()),
         }
-        _ => NotPublished::NotNow(error.to_string()),
-    })
+    }
 }
 
 fn is_passing(error: &PublisherError) -> bool {

@@ -20,7 +20,7 @@ pub struct OutputHealth {
     pub sent: AtomicU64,
     /// Messages that the target has accepted without storing any of their records.
     pub ignored: AtomicU64,
-    /// Rows that PostgreSQL has left out, including those of partly stored messages.
+    /// Records that the target has ignored, including those of partly stored messages.
     pub ignored_rows: AtomicU64,
     /// Messages that a bridge discarded because they match no `receive` filter, or have looped back to it.
     pub discarded: AtomicU64,

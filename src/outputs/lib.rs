@@ -6,7 +6,7 @@
 //!   a [`record`], which for InfluxDB uses the [`line_protocol`].
 //! * Sending: a [`runner`] sends batches to one of the [`targets`], which connect through [`rookery_egress`].
 //!   A failure leads to a retry or to [`dead_letters`], and is reported in [`health`].
-//!   Bridges detect [`loops`].
+//!   Bridges detect [`loops`], and [`gateways`] decides who may report for a child.
 //! * Scheduling: [`pace`] adapts to the target's speed, and [`turns`] shares the rendering threads between runners.
 //! * Management: [`service`] is the interface for the rest of the node, and [`error`] has its errors. [`supervisor`]
 //!   starts runners, [`host`] gives them access to the node, [`backlog`] sums their queues, and [`preview`] renders a
@@ -25,6 +25,7 @@ pub mod decode;
 pub mod definition;
 pub mod error;
 pub mod expression;
+pub mod gateways;
 pub mod health;
 mod host;
 mod line_protocol;

@@ -49,8 +49,8 @@ pub struct OutputPlan {
     pub warnings: Vec<InvalidKey>,
     pub(crate) needs_format_4: bool,
     pub(crate) needs_format_5: bool,
-    /// The feature of format 7 that the output needs, if any.
-    pub(crate) format_7_feature: Option<Feature>,
+    /// The newest feature of format 7 or later that the output needs, if any.
+    pub(crate) newest_feature: Option<Feature>,
     /// `None` keeps the stored secrets.
     pub(crate) secrets: Option<Secrets>,
 }
@@ -114,7 +114,7 @@ pub(crate) async fn plan(
     let reads_client_id = definition.expressions().any(|(_, it)| it.variables.contains("client_id"));
     let needs_format_4 = definition.needs_format_4();
     let needs_format_5 = definition.needs_format_5();
-    let format_7_feature = definition.format_7_feature();
+    let newest_feature = definition.newest_feature();
     let removed_filters = before
         .filter(|_| host.environment.catalog.supports(Feature::REMOVED_BRIDGE_FILTERS))
         .map(|before| removed_filters(before, &definition.target))
@@ -141,7 +141,7 @@ pub(crate) async fn plan(
         differences,
         needs_format_4,
         needs_format_5,
-        format_7_feature,
+        newest_feature,
         secrets,
     })
 }

@@ -7,7 +7,7 @@ use rookery_egress::error::InvalidKey;
 use rookery_engine::clock;
 use rookery_engine::domain::address::{CanonicalTopic, DEVICES, LIFECYCLE};
 use rookery_engine::domain::catalog::Catalog;
-use rookery_engine::domain::id::DeviceId;
+use rookery_engine::domain::id::{DeviceId, RegistryId};
 use rookery_engine::domain::kind::Kind;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::queue::QueuedMessage;
@@ -15,12 +15,14 @@ use rookery_engine::domain::queue::envelope::{MessageIdGenerator, MessageIdSourc
 use rookery_engine::domain::resolve;
 use rookery_engine::mqtt::qos::QoS;
 use rookery_engine::mqtt::topic::validate_topic_name;
-use rookery_proto::rookery::outputs::v1::PreviewResponse;
+use rookery_proto::rookery::outputs::v1::{PreviewChild, PreviewResponse};
 use serde_json::Value as Json;
 
 use crate::definition::Definition;
 use crate::definition::secret_url::fill_origin;
 use crate::definition::split::take_secrets;
+use crate::definition::target::TargetKeys;
+use crate::gateways::ChildObstacle;
 use crate::record::Renderer;
 
 /// How many previews a node computes at once; further ones wait. Each can use a whole budget.
@@ -74,15 +76,45 @@ pub(crate) fn preview(catalog: &Catalog, question: PreviewInput) -> Result<Previ
     let message =
         message.enveloped(&MessageIdGenerator::default(), MessageIdSource::Node(1), device.as_ref());
     let message = QueuedMessage { retain: retained, ..message.with_client_id(&client_id) };
-    Ok(match Renderer::new(Arc::new(definition), space, String::new()).render(&message, catalog) {
-        Ok(made) => PreviewResponse {
-            records: made.records.iter().map(|it| String::from_utf8_lossy(&it.body).into_owned()).collect(),
-            skipped: if made.records.is_empty() { made.skipped } else { "" }.to_owned(),
-            missing_keys: made.missing_keys.into_iter().collect(),
-            error: String::new(),
-        },
-        Err(error) => PreviewResponse { error: error.to_string(), ..PreviewResponse::default() },
-    })
+    Ok(render(catalog, definition, space, &message))
+}
+
+fn render(
+    catalog: &Catalog,
+    definition: Definition,
+    space: SpaceId,
+    message: &QueuedMessage,
+) -> PreviewResponse {
+    let registry = RegistryId::new(space.as_str());
+    let renderer = Renderer::new(Arc::new(definition), space, String::new());
+    let made = match renderer.render(message, catalog) {
+        Ok(made) => made,
+        Err(error) => return PreviewResponse { error: error.to_string(), ..PreviewResponse::default() },
+    };
+    let mut response = PreviewResponse {
+        skipped: if made.records.is_empty() { made.skipped } else { "" }.to_owned(),
+        missing_keys: made.missing_keys.into_iter().collect(),
+        ..PreviewResponse::default()
+    };
+    for record in &made.records {
+        if let TargetKeys::Child(child) = &renderer.definition.target {
+            let ignored = match child.via.child_of(catalog, &registry, message, record) {
+                Ok(_) => String::new(),
+                Err(ChildObstacle::Invalid(error)) => {
+                    if response.error.is_empty() {
+                        response.error = record.describe_error(&error);
+                    }
+                    continue;
+                }
+                Err(obstacle) => obstacle.to_string(),
+            };
+            response
+                .children
+                .push(PreviewChild { name: record.child_name().unwrap_or_default().to_owned(), ignored });
+        }
+        response.records.push(String::from_utf8_lossy(&record.body).into_owned());
+    }
+    response
 }
 
 /// The device with this name or ID. `None` if no publisher is given, or it is the registry or broker itself.

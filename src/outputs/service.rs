@@ -131,7 +131,7 @@ impl Outputs {
             })
         };
         environment.catalog.until_writable(&put(output.clone())).await?;
-        if let Some(feature) = plan.format_7_feature {
+        if let Some(feature) = plan.newest_feature {
             environment.catalog.until_supported(feature).await?;
         } else if plan.needs_format_5 {
             environment.catalog.until_supported(Feature::OUTPUT_SETTINGS_0_5).await?;

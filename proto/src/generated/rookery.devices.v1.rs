@@ -97,7 +97,7 @@ pub struct ListCertificatesResponse {
     /// Empty on the last page.
     #[prost(string, tag = "2")]
     pub next_page_token: ::prost::alloc::string::String,
-    /// The number of matching certificates across all pages.
+    /// The number of matching certificates across all pages. Later pages may repeat the first page's number.
     #[prost(uint64, tag = "3")]
     pub total: u64,
 }
@@ -980,6 +980,9 @@ pub struct Command {
     /// command can reach the device after this one.
     #[prost(string, repeated, tag = "230")]
     pub overtakes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Only in the response to `Send`: the device reports through a gateway, so it cannot receive the command.
+    #[prost(bool, tag = "231")]
+    pub via_gateway: bool,
 }
 impl ::prost::Name for Command {
     const NAME: &'static str = "Command";
@@ -1901,6 +1904,9 @@ pub struct Rollout {
     /// whose older command can reach a device after this one.
     #[prost(string, repeated, tag = "21")]
     pub overtakes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Only in the response to `Start`: how many selected devices report through a gateway, and cannot receive the change.
+    #[prost(uint64, tag = "22")]
+    pub devices_via_gateway: u64,
 }
 impl ::prost::Name for Rollout {
     const NAME: &'static str = "Rollout";

@@ -2337,6 +2337,10 @@ pub struct ListDeviceSummariesRequest {
     /// Reverses NATURAL, REGISTRY and PRESENCE.
     #[prost(bool, tag = "9")]
     pub descending: bool,
+    /// Lets a search in the default order stop when the page is full. `total` may then be 0, and `errors` may cover only
+    /// the pages so far.
+    #[prost(bool, tag = "10")]
+    pub skip_total: bool,
     /// `device`, `user` or `service`. If empty, lists all types.
     #[prost(string, tag = "250")]
     pub r#type: ::prost::alloc::string::String,
@@ -2451,7 +2455,7 @@ pub struct ListDeviceSummariesResponse {
     /// Empty on the last page.
     #[prost(string, tag = "2")]
     pub next_page_token: ::prost::alloc::string::String,
-    /// The number of matching devices across all pages.
+    /// The number of matching devices across all pages. Later pages may repeat the first page's `total` and `errors`.
     #[prost(uint64, tag = "3")]
     pub total: u64,
     /// The result of `count_by`: up to 1000 values, most frequent first.
@@ -2537,6 +2541,9 @@ pub struct DeviceSummary {
     /// The device's threshold, from its registry's `silent_after`. Absent if the device has none.
     #[prost(uint32, optional, tag = "13")]
     pub silent_after_s: ::core::option::Option<u32>,
+    /// Whether the device is not connected, and its latest activity is a report through a gateway.
+    #[prost(bool, tag = "20")]
+    pub via_gateway: bool,
     /// `device`, `user` or `service`.
     #[prost(string, tag = "250")]
     pub r#type: ::prost::alloc::string::String,
@@ -2643,6 +2650,8 @@ pub mod device_status {
         NoMajority = 7,
         /// The device is disabled. Checked after REGISTRY_DISABLED.
         DeviceDisabled = 8,
+        /// The device reports through a gateway, and needs no connection. Checked after DEVICE_DISABLED.
+        ViaGateway = 9,
     }
     impl Reason {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -2660,6 +2669,7 @@ pub mod device_status {
                 Self::NeverSeen => "NEVER_SEEN",
                 Self::NoMajority => "NO_MAJORITY",
                 Self::DeviceDisabled => "DEVICE_DISABLED",
+                Self::ViaGateway => "VIA_GATEWAY",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2674,6 +2684,7 @@ pub mod device_status {
                 "NEVER_SEEN" => Some(Self::NeverSeen),
                 "NO_MAJORITY" => Some(Self::NoMajority),
                 "DEVICE_DISABLED" => Some(Self::DeviceDisabled),
+                "VIA_GATEWAY" => Some(Self::ViaGateway),
                 _ => None,
             }
         }

@@ -62,7 +62,7 @@ pub struct Output {
     pub created_at: ::core::option::Option<::prost_types::Timestamp>,
     #[prost(message, optional, tag = "33")]
     pub status: ::core::option::Option<OutputStatus>,
-    #[prost(oneof = "output::Target", tags = "20, 21, 22, 23, 24")]
+    #[prost(oneof = "output::Target", tags = "20, 21, 22, 23, 24, 25")]
     pub target: ::core::option::Option<output::Target>,
 }
 /// Nested message and enum types in `Output`.
@@ -370,6 +370,31 @@ pub mod output {
             "type.googleapis.com/rookery.outputs.v1.Output.Mqtt".into()
         }
     }
+    /// Devices behind a gateway. Each record is published as the device that it describes. All fields are required.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    #[prost(skip_debug)]
+    pub struct Child {
+        /// An expression that gives the child's name.
+        #[prost(string, tag = "1")]
+        pub name: ::prost::alloc::string::String,
+        /// `state` or `events`, with an optional subtopic.
+        #[prost(string, tag = "2")]
+        pub topic: ::prost::alloc::string::String,
+        /// Who may report for the child. `KEY={id}`, `KEY={name}` and `KEY={label.OTHER}` compare the child's label KEY with
+        /// the publisher. `backend` lets the registry report for any device.
+        #[prost(string, tag = "3")]
+        pub via: ::prost::alloc::string::String,
+    }
+    impl ::prost::Name for Child {
+        const NAME: &'static str = "Child";
+        const PACKAGE: &'static str = "rookery.outputs.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.outputs.v1.Output.Child".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.outputs.v1.Output.Child".into()
+        }
+    }
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     #[prost(skip_debug)]
     pub enum Target {
@@ -383,6 +408,8 @@ pub mod output {
         Kafka(Kafka),
         #[prost(message, tag = "24")]
         Mqtt(Mqtt),
+        #[prost(message, tag = "25")]
+        Child(Child),
     }
 }
 impl ::prost::Name for Output {
@@ -436,10 +463,11 @@ pub struct OutputStatus {
     pub silent_partitions: ::prost::alloc::vec::Vec<u32>,
     #[prost(string, repeated, tag = "13")]
     pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Messages for which PostgreSQL stored no row, usually because of a duplicate key. Counted since each node started.
+    /// Messages whose records were all ignored. Counted since each node started.
     #[prost(uint64, tag = "14")]
     pub ignored: u64,
-    /// Rows that PostgreSQL ignored, including rows of partly stored messages. Counted since each node started.
+    /// Rows that PostgreSQL ignored, usually because of a duplicate key, and records that are not for a child of their
+    /// publisher. Counted since each node started.
     #[prost(uint64, tag = "15")]
     pub ignored_rows: u64,
     /// Messages that a bridge received but discarded, because they matched no `receive` filter or were its own. Counted
@@ -619,7 +647,7 @@ impl ::prost::Name for PreviewRequest {
     }
 }
 /// The result of a preview.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PreviewResponse {
     /// The records, as the target would receive them.
     #[prost(string, repeated, tag = "1")]
@@ -633,6 +661,9 @@ pub struct PreviewResponse {
     /// Keys that an expression did not find, each as `EXPRESSION: KEY`.
     #[prost(string, repeated, tag = "4")]
     pub missing_keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// For the target `child`, one entry for each of `records`.
+    #[prost(message, repeated, tag = "5")]
+    pub children: ::prost::alloc::vec::Vec<PreviewChild>,
 }
 impl ::prost::Name for PreviewResponse {
     const NAME: &'static str = "PreviewResponse";
@@ -642,6 +673,25 @@ impl ::prost::Name for PreviewResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.outputs.v1.PreviewResponse".into()
+    }
+}
+/// The device that a record would be published as.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PreviewChild {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Why the record would be ignored. Empty if it would be published.
+    #[prost(string, tag = "2")]
+    pub ignored: ::prost::alloc::string::String,
+}
+impl ::prost::Name for PreviewChild {
+    const NAME: &'static str = "PreviewChild";
+    const PACKAGE: &'static str = "rookery.outputs.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.outputs.v1.PreviewChild".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.outputs.v1.PreviewChild".into()
     }
 }
 /// The test results of all nodes.

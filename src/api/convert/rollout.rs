@@ -181,6 +181,7 @@ pub fn rollout(rollout: &Rollout) -> pb::Rollout {
         archived: rollout.records.is_archived(),
         overridden_by: overridden_by.collect(),
         overtakes: Vec::new(),
+        devices_via_gateway: 0,
     }
 }
 

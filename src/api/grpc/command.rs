@@ -55,6 +55,7 @@ fn to_pb(device: &DeviceId, command: &MailboxCommand) -> pb::Command {
         expect_reply: command.expects_reply,
         payload: command.payload.slice(..command.payload.len().min(SHOWN_BYTES_MAX)),
         overtakes: Vec::new(),
+        via_gateway: false,
     }
 }
 
@@ -84,13 +85,13 @@ impl CommandService for CommandApi {
             .change_command(MailboxChange::send(device.clone(), command))
             .await;
         let sent = sent.map_err(ApiError::from)?;
-        let overtakes = self.backend.catalog.read(|catalog| {
+        let (overtakes, via_gateway) = self.backend.catalog.read(|catalog| {
             catalog
                 .device(device.as_str())
-                .map(|it| overtaken_by_command(catalog, it, &sent))
+                .map(|it| (overtaken_by_command(catalog, it, &sent), catalog.reports_via_gateway(it)))
                 .unwrap_or_default()
         });
-        Ok(Response::new(pb::Command { overtakes, ..to_pb(&device, &sent) }))
+        Ok(Response::new(pb::Command { overtakes, via_gateway, ..to_pb(&device, &sent) }))
     }
 
     async fn get(&self, request: Request<pb::GetCommandRequest>) -> Result<Response<pb::Command>, Status> {

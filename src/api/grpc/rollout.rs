@@ -166,14 +166,14 @@ impl RolloutService for RolloutApi {
                     let supported = self.backend.catalog.until_supported(Feature::SEARCH_VARIABLES);
                     supported.await.map_err(ApiError::from)?;
                 }
-                let NewRollout { rollout, overrides, overtakes } = *new;
+                let NewRollout { rollout, overrides, overtakes, devices_via_gateway } = *new;
                 let started = match is_dry_run {
                     true => Response::new(pb::Rollout { applying: false, ..convert::rollout(&rollout) }),
                     false => {
                         self.change(&call, &registry, &name, RolloutAction::Create(Box::new(rollout))).await?
                     }
                 };
-                started.map(|rollout| pb::Rollout { overrides, overtakes, ..rollout })
+                started.map(|rollout| pb::Rollout { overrides, overtakes, devices_via_gateway, ..rollout })
             }
         };
         if is_dry_run {

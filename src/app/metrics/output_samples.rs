@@ -83,7 +83,7 @@ fn ignored_rows(outputs: &Outputs) -> Family {
     });
     Family {
         name: "rookery_output_ignored_rows",
-        help: "Rows of an `output` that PostgreSQL has left out, usually because their unique key exists",
+        help: "Ignored records of an `output`: duplicate rows, or not for a gateway's own children",
         values: values.collect(),
     }
 }

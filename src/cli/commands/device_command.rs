@@ -106,6 +106,11 @@ impl CommandContext {
         let sent = self.client.call(COMMANDS, "Send", request).await?;
         let command: pb::Command = typed(&sent)?;
         warn_about_overtaken(command.overtakes.iter());
+        if command.via_gateway {
+            note(
+                "warning: the device reports through a gateway and cannot receive commands; send them to the gateway",
+            );
+        }
         if arguments.max_attempts.is_some() && command.max_attempts == 0 {
             note("warning: the server is too old for --max-attempts, and may send the command more often");
         }

@@ -66,6 +66,14 @@ fn warn_of_topics(output: &pb::Output) {
     }
 }
 
+fn preview_line(record: &str, child: Option<&pb::PreviewChild>) -> String {
+    match child {
+        None => format!("{record}\n"),
+        Some(child) if child.ignored.is_empty() => format!("{}: {record}\n", one_line(&child.name)),
+        Some(child) => format!("ignored {:?}: {}\n", child.name, one_line(&child.ignored)),
+    }
+}
+
 impl CommandContext {
     pub async fn output(&mut self, command: &OutputCommand) -> Result<(), CliError> {
         match command {
@@ -249,7 +257,9 @@ impl CommandContext {
         let answer = self.client.call(OUTPUTS, "Preview", request).await?;
         let preview: pb::PreviewResponse = typed(&answer)?;
         if self.format == Format::Text {
-            preview.records.iter().try_for_each(|record| write(&format!("{}\n", record.trim_end())))?;
+            for (index, record) in preview.records.iter().enumerate() {
+                write(&preview_line(record.trim_end(), preview.children.get(index)))?;
+            }
             if !preview.skipped.is_empty() {
                 write(&format!("no record: {}\n", one_line(&preview.skipped)))?;
             }

@@ -41,6 +41,14 @@ pub(super) fn warn_about_start(rollout: &pb::Rollout) {
             false => "no device matches",
         });
     }
+    if rollout.devices_via_gateway > 0 {
+        let has_waves = rollout.spec.as_ref().is_some_and(|spec| !spec.bulk && !spec.immediate);
+        warn(&format!(
+            "{} behind a gateway cannot receive this change{}",
+            counted(rollout.devices_via_gateway, "device"),
+            if has_waves { "; such devices stay pending and enlarge percentage waves" } else { "" }
+        ));
+    }
     if !rollout.waiting_for.is_empty() {
         warn(&format!("some devices must finish older rollouts first: {}", rollout.waiting_for.join(", ")));
     }

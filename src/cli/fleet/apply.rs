@@ -7,6 +7,7 @@ use pb::apply_response::Change;
 use pb::fleet_object::Object as Message;
 use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1 as pb;
+use rookery_proto::rookery::outputs::v1::output::Target;
 
 use super::read::{self, FleetFile, Object};
 use super::results::{self, ApplyResults, Supplement};
@@ -83,6 +84,7 @@ impl CommandContext {
         if let Some(ended) = ended {
             return Err(ended);
         }
+        Box::pin(super::folders::check_identities(self, &objects, &planned.changes)).await?;
         if planned.changes.is_empty() || arguments.dry_run {
             if !arguments.dry_run {
                 report::summary(self.format, &planned, planned.unchanged, &fleet.errors)?;
@@ -180,12 +182,17 @@ impl CommandContext {
             objects.iter().filter_map(Object::settings_feature).max_by_key(|it| it.format),
             objects.iter().any(Object::has_applications).then_some(Feature::APPLICATIONS),
             objects.iter().any(Object::renews_registered).then_some(Feature::REGISTERED_RENEWAL),
+            objects.iter().any(is_child_output).then_some(Feature::CHILD_OUTPUTS),
         ];
         for feature in features.into_iter().flatten() {
             self.client.require_feature(feature).await?;
         }
         Ok(())
     }
+}
+
+fn is_child_output(object: &Object) -> bool {
+    matches!(object.message.other(), Some(Message::Output(it)) if matches!(it.target, Some(Target::Child(_))))
 }
 
 /// Hashes new passwords and saves those that were generated here.

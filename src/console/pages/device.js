@@ -108,12 +108,13 @@ async function statusOf(device, turn, unlogged, signal) {
     turn.set(status.isDisabled);
     const isOnline = status.reason === 'ONLINE';
     const isUnknown = status.reason === 'NO_MAJORITY';
+    const isViaGateway = status.reason === 'VIA_GATEWAY';
     fill(
       place,
       make(
-        `p.presence${isOnline ? '.good' : ''}`,
-        make(`span.dot.${isOnline ? 'good' : isUnknown ? 'off' : 'bad'}`),
-        t(isOnline ? 'online' : isUnknown ? 'unknown' : 'offline'),
+        `p.presence${isOnline ? '.good' : isViaGateway ? '.neutral' : ''}`,
+        make(`span.dot.${isOnline ? 'good' : isUnknown || isViaGateway ? 'off' : 'bad'}`),
+        t(isOnline ? 'online' : isUnknown ? 'unknown' : isViaGateway ? 'via_gateway' : 'offline'),
         status.isDisabled && make('span.label.bad', t('device.disabled')),
         silentLabel(status),
       ),

@@ -126,9 +126,11 @@ export async function commandsCard({ id }, signal) {
   const build = (close) => {
     /** @param {Record<string, string>} values */
     const act = async (values) => {
-      const names = (await change('POST', commandsOf(id), commandRequest(values))).overtakes?.join(', ');
+      const { overtakes, viaGateway } = await change('POST', commandsOf(id), commandRequest(values));
+      const names = overtakes?.join(', ');
       close();
-      if (names) fill(trouble, make('p.warning', t('rollout.overtakes', { names })));
+      if (viaGateway) fill(trouble, make('p.warning', t('command.via_gateway')));
+      else if (names) fill(trouble, make('p.warning', t('rollout.overtakes', { names })));
       await read().catch(fail);
       list.scrollIntoView({ block: 'nearest' });
     };

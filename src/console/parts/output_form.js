@@ -89,6 +89,23 @@ function targetInputs(inputs) {
       inputs.lines('mqtt.receive', { label: t('editor.receive'), hint }),
       ca('mqtt'),
     ],
+    child: [
+      inputs.text('child.name', {
+        label: t('editor.child_name'),
+        hint: t('editor.child_name_hint'),
+        example: 'levels[2]',
+      }),
+      inputs.text('child.topic', {
+        label: t('editor.child_topic'),
+        hint: t('editor.child_topic_hint'),
+        example: 'state',
+      }),
+      inputs.text('child.via', {
+        label: t('editor.child_via'),
+        hint: t('editor.child_via_hint'),
+        example: 'hub={id}',
+      }),
+    ],
   };
 }
 
@@ -130,8 +147,9 @@ export function outputForm(stored) {
   const other = otherSettings(inputs.remaining);
   const targetNodes = make('div.stack');
   const showTarget = () => fill(targetNodes, nodesOf(targets[kind.value]));
-  const storedKind = Object.keys(TARGETS).find((key) => key in stored);
-  const kind = choice(Object.entries(TARGETS), storedKind ?? 'http', { onchange: showTarget });
+  const kinds = { ...TARGETS, child: t('output.child') };
+  const storedKind = Object.keys(kinds).find((key) => key in stored);
+  const kind = choice(Object.entries(kinds), storedKind ?? 'http', { onchange: showTarget });
   showTarget();
   const visible = () => [...messages, ...targets[kind.value]];
 
@@ -150,7 +168,7 @@ export function outputForm(stored) {
   const readForPreview = async () => {
     const settings = await read();
     const { url, brokers } = settings[kind.value];
-    if (url || brokers?.length > 0) return settings;
+    if (kind.value === 'child' || url || brokers?.length > 0) return settings;
     delete settings[kind.value];
     return { ...settings, http: { url: 'https://example.invalid' } };
   };

@@ -11,7 +11,8 @@ import { outputPath } from './outputs.js';
 
 /** @typedef {import('./outputs.js').Output} Output */
 /** @typedef {{node: string, ok: boolean, step: string, problem: string}} NodeTest */
-/** @typedef {{records: string[], skipped: string, error: string, missingKeys: string[]}} Preview */
+/** @typedef {{name: string, ignored: string}} Child */
+/** @typedef {{records: string[], children?: Child[], skipped: string, error: string, missingKeys: string[]}} Preview */
 
 const RECORDS_SHOWN = 20;
 
@@ -65,15 +66,24 @@ export function previewOutput(output) {
   openDialog(t('output.preview_title', { name: output.name }), () => content, { wide: true });
 }
 
+/** @param {Child} child */
+const childLine = ({ name, ignored }) =>
+  ignored
+    ? make('p.warning', t('output.child_ignored', { name, reason: ignored }))
+    : make('p', t('output.child_published', { name }));
+
 /**
  * Records are shown as they are: laying JSON out anew would round its large integers.
  * @param {Preview} preview
  */
-export const previewResult = ({ records, skipped, error, missingKeys }) => [
+export const previewResult = ({ records, children = [], skipped, error, missingKeys }) => [
   error && make('p.failure', t('output.preview_dead', { error })),
   skipped && make('p.warning', t('output.preview_skipped', { reason: skipped })),
   records.length > 0 && make('p.strong', t('output.records', { n: records.length })),
-  records.slice(0, RECORDS_SHOWN).map((record) => make('pre.payload', { tabindex: '0' }, record)),
+  records.slice(0, RECORDS_SHOWN).flatMap((record, index) => [
+    children[index] && childLine(children[index]),
+    make('pre.payload', { tabindex: '0' }, record),
+  ]),
   records.length > RECORDS_SHOWN && make('p.hint', t('sessions.more', { n: RECORDS_SHOWN })),
   missingKeys.length > 0 &&
     make(

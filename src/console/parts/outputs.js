@@ -46,6 +46,7 @@ import { silence } from './queues.js';
  * @property {{url: string}} [influx]
  * @property {{brokers: string[], topic: string}} [kafka]
  * @property {{url: string}} [mqtt]
+ * @property {{topic: string, via: string}} [child]
  */
 
 /** @typedef {{registryId: string, registryName: string, stream: string}} UnservedExport */

@@ -19,6 +19,7 @@ import { link } from '../router.js';
  * @property {string[]} waitingFor
  * @property {{name: string, devices: number, partly: number}[]} [overriddenBy]
  * @property {string[]} [overtakes]
+ * @property {number} [devicesViaGateway]
  * @property {number} errors
  * @property {string} error
  * @property {boolean} failuresExceeded
@@ -130,7 +131,9 @@ export function waveList({ waves, counts: total }, current) {
  * Warnings about devices that a rollout cannot start.
  * @param {Rollout} rollout
  */
-export const obstacles = ({ registryId, waitingFor, errors, error, counts, overriddenBy = [], overtakes = [] }) => [
+export const obstacles = ({
+  registryId, waitingFor, errors, error, counts, overriddenBy = [], overtakes = [], devicesViaGateway = 0,
+}) => [
   overriddenBy.map(({ name, devices, partly }) => {
     const change = name ? make('a', { href: rolloutLink(registryId, name) }, name) : t('rollout.single_commands');
     return partly > 0
@@ -138,6 +141,7 @@ export const obstacles = ({ registryId, waitingFor, errors, error, counts, overr
       : make('p.soft', t('rollout.overridden', { n: devices }), ' ', change);
   }),
   overtakes.length > 0 && make('p.warning', t('rollout.overtakes', { names: overtakes.join(', ') })),
+  devicesViaGateway > 0 && make('p.warning', t('rollout.via_gateway', { n: Number(devicesViaGateway) })),
   sum(counts) === 0 && make('p.warning', t('rollout.no_matches')),
   errors > 0 && make('p.warning', t('devices.errors', { n: errors, error })),
   waitingFor.length > 0 &&

@@ -72,7 +72,7 @@ pub struct Observer {
 impl ApplyObserver for Observer {
     fn applied(&self, catalog: &Catalog, index: u64, event: &Event) {
         if catalog.has_applications() {
-            self.note_presence(event);
+            self.note_presence(catalog, event);
         }
         match event {
             Event::PermanentSet { space, topic, payload, properties, qos, origin, publisher, .. } => {
@@ -225,20 +225,27 @@ impl Observer {
     }
 
     /// Schedules a monitoring message if an event may have changed what applications see of a device.
-    fn note_presence(&self, event: &Event) {
+    fn note_presence(&self, catalog: &Catalog, event: &Event) {
         let (registry, device) = match event {
             Event::SessionOpened { session } | Event::SessionClosed { session, .. } if !session.is_view() => {
                 let Principal::Device { registry, device } = &session.principal else { return };
                 (registry, device)
             }
             Event::PresenceChanged { registry, device }
+            | Event::MonitoringChanged { registry, device }
             | Event::RightsChanged { registry, device: Some(device) } => (registry, device),
             _ => return,
+        };
+        // A connected device's own node has announced its activity before storing it.
+        let is_announced = || {
+            matches!(event, Event::MonitoringChanged { .. })
+                && !catalog.device(device.as_str()).is_some_and(|it| catalog.reports_via_gateway(it))
         };
         // Without an actor, the space has no connections on this node.
         if let Some(space) = self.spaces.find(&SpaceId::Registry(registry.clone()))
             && space.is_monitored_by_applications()
             && self.space_actors.find(&space.id).is_some()
+            && !is_announced()
         {
             space.presence.note_change(device);
         }
@@ -453,8 +460,11 @@ impl Observer {
         // A will may go to any topic.
         let hides_will = catalog.last_will_index() > self.effects.effective();
         let is_kept = |session: &Session| {
-            session.subscriptions.is_empty()
-                || !(hides_will || reads_through_log(catalog, session, self.topics))
+            let misses_messages = !session.subscriptions.is_empty()
+                && (hides_will || reads_through_log(catalog, session, self.topics));
+            // Monitoring messages are not queued, so a persistent session would miss them too.
+            !misses_messages
+                && !catalog.subscriber_of(session.id).is_some_and(|it| watches_presence(it, self.topics))
         };
         let own = catalog
             .all_sessions()
@@ -477,15 +487,24 @@ impl Observer {
 fn reads_through_log(catalog: &Catalog, session: &Session, topics: TopicOptions) -> bool {
     let retains = catalog.keeps_retained(&session.principal.space());
     let is_logged = |filter: &str| match session.device_type.is_application() {
-        // An application's monitoring messages report changes of the catalog.
         true => resolve::application_bound(&session.principal, filter, topics)
-            .is_some_and(|it| it.covers_permanent() || it.is_monitoring()),
+            .is_some_and(|it| it.covers_permanent()),
         false => resolve::granted(&session.principal, filter, topics).is_some_and(|it| it.covers_permanent()),
     };
     session.subscriptions.iter().any(|(filter, _)| {
         let filter = split_shared(filter).map_or(filter, |(_, filter)| filter);
         retains && !filter.starts_with('$') || is_logged(filter)
     })
+}
+
+/// Whether an application subscribes to monitoring messages, which report changes of the catalog.
+fn watches_presence(session: &Session, topics: TopicOptions) -> bool {
+    session.device_type.is_application()
+        && session.subscriptions.iter().any(|(filter, _)| {
+            let filter = split_shared(filter).map_or(filter, |(_, filter)| filter);
+            resolve::application_bound(&session.principal, filter, topics)
+                .is_some_and(|it| it.is_monitoring())
+        })
 }
 
 #[cfg(test)]
@@ -512,7 +531,8 @@ mod tests {
             let session =
                 Session { device_type: DeviceType::Service, subscriptions, ..Session::clone(device) };
             assert_eq!(
-                reads_through_log(&fleet.catalog, &session, TopicOptions::default()),
+                reads_through_log(&fleet.catalog, &session, TopicOptions::default())
+                    || watches_presence(&session, TopicOptions::default()),
                 is_closed,
                 "{filter}"
             );

@@ -9,8 +9,10 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
+use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::actors::environment::Environment;
+use crate::actors::forward::Ticket;
 use crate::actors::mailbox_pacing::RETRY_INTERVAL;
 use crate::actors::message::OutgoingMessage;
 use crate::actors::message::route::{QueuedRoute, Route};
@@ -112,6 +114,58 @@ pub async fn publish(
     principal: &Principal,
     message: ExternalMessage<'_>,
 ) -> Result<PublishReceipt, PublisherError> {
+    submit(environment, principal, message, Urgency::Immediate).await?.finish(environment).await
+}
+
+/// A submitted message, which later messages on its topic cannot overtake.
+pub struct SubmittedPublish {
+    receipt: PublishReceipt,
+    awaited: Option<Completion>,
+}
+
+enum Completion {
+    Commit(oneshot::Receiver<Result<(), StoreError>>),
+    Delivery { tickets: Vec<Ticket>, appended: Vec<oneshot::Receiver<()>>, epoch: u64 },
+}
+
+impl SubmittedPublish {
+    /// Waits as [`publish`] does.
+    ///
+    /// # Errors
+    /// [`PublisherError`].
+    pub async fn finish(self, environment: &Environment) -> Result<PublishReceipt, PublisherError> {
+        match self.awaited {
+            None => {}
+            Some(Completion::Commit(stored)) => {
+                stored.await.map_err(|_| PublisherError::Closing)?.map_err(PublisherError::NotStored)?;
+            }
+            Some(Completion::Delivery { tickets, appended, epoch }) => {
+                let taken = async {
+                    environment.forwarding.wait_for(&tickets).await;
+                    try_join_all(appended).await.map_err(|_epoch_over| PublisherError::Fenced)
+                };
+                let taken = tokio::time::timeout(ACKNOWLEDGEMENT_TIMEOUT, taken).await;
+                taken.map_err(|_| PublisherError::NotAcknowledged)??;
+                // As for PUBACK, the route is known to be complete only if the node stayed in the same epoch.
+                if self::epoch(environment).await != Some(epoch) {
+                    return Err(PublisherError::Fenced);
+                }
+            }
+        }
+        Ok(self.receipt)
+    }
+}
+
+/// The first half of [`publish`], for a caller that keeps several messages in flight and in order.
+///
+/// # Errors
+/// [`PublisherError`].
+pub async fn submit(
+    environment: &Environment,
+    principal: &Principal,
+    message: ExternalMessage<'_>,
+    urgency: Urgency,
+) -> Result<SubmittedPublish, PublisherError> {
     let ExternalMessage { topic, payload, properties, qos, retain } = message;
     // Before the route is looked up: a route found without a lease may be stale.
     let epoch = epoch(environment).await.ok_or(PublisherError::Fenced)?;
@@ -125,7 +179,7 @@ pub async fn publish(
     if let Some(receipt) =
         to_mailbox(environment, (&route.topic, route.mailbox), &payload, &properties, qos).await?
     {
-        return Ok(receipt);
+        return Ok(SubmittedPublish { receipt, awaited: None });
     }
     let is_stored = route.is_stored(retain);
     let is_queued =
@@ -144,22 +198,22 @@ pub async fn publish(
         let message = OutgoingMessage::new(&payload, Properties::from_checked(&properties), qos);
         let author = ClientName::new(principal, &SmolStr::default());
         let message = OutgoingMessage { author: Some(&author), ..message };
-        deliver(environment, principal, route, &message, epoch).await?;
-        // As for PUBACK, the route is known to be complete only if the node stayed in the same epoch.
-        let is_same = self::epoch(environment).await == Some(epoch);
-        return if is_same { Ok(receipt) } else { Err(PublisherError::Fenced) };
+        let awaited = Some(deliver(environment, principal, &route, &message, epoch, urgency)?);
+        return Ok(SubmittedPublish { receipt, awaited });
     }
-    let (sender, receiver) = oneshot::channel();
-    let message =
-        OwnedMessage { payload, properties, qos, origin: None, tag: None, urgency: Urgency::Immediate };
+    let (sender, mut receiver) = oneshot::channel();
+    let message = OwnedMessage { payload, properties, qos, origin: None, tag: None, urgency };
     environment.dispatcher.store(&space, principal, &route.topic, message, move |result| {
         // The caller may have gone away; the message is stored all the same.
         let _ = sender.send(result);
     });
-    match receiver.await {
-        Ok(result) => result.map(|()| receipt).map_err(PublisherError::NotStored),
-        Err(_) => Err(PublisherError::Closing),
-    }
+    // The caller must learn of an immediate failure before it submits the next message.
+    let awaited = match receiver.try_recv() {
+        Ok(result) => result.map(|()| None).map_err(PublisherError::NotStored)?,
+        Err(TryRecvError::Empty) => Some(Completion::Commit(receiver)),
+        Err(TryRecvError::Closed) => return Err(PublisherError::Closing),
+    };
+    Ok(SubmittedPublish { receipt, awaited })
 }
 
 /// Builds the command for a publish to a device's `commands` topic. Message Expiry can shorten its lifetime.
@@ -237,28 +291,24 @@ async fn epoch(environment: &Environment) -> Option<u64> {
     environment.lease.epoch()
 }
 
-async fn deliver(
+fn deliver(
     environment: &Environment,
     principal: &Principal,
-    route: Route,
+    route: &Route,
     message: &OutgoingMessage<'_>,
     epoch: u64,
-) -> Result<(), PublisherError> {
+    urgency: Urgency,
+) -> Result<Completion, PublisherError> {
     if message.qos != QoS::AtMostOnce && environment.forwarding.is_congested(route.without_queues()) {
         return Err(PublisherError::Congested);
     }
-    let appended =
-        route.queued.as_deref().map(|it| append(environment, principal, it, message, epoch)).transpose()?;
-    let tickets = environment.dispatcher.deliver(&route, message);
-    drop(route);
-    let taken = async {
-        environment.forwarding.wait_for(&tickets).await;
-        try_join_all(appended.into_iter().flatten())
-            .await
-            .map(drop)
-            .map_err(|_epoch_over| PublisherError::Fenced)
-    };
-    tokio::time::timeout(ACKNOWLEDGEMENT_TIMEOUT, taken).await.map_err(|_| PublisherError::NotAcknowledged)?
+    let appended = route
+        .queued
+        .as_deref()
+        .map(|it| append(environment, principal, it, message, epoch, urgency))
+        .transpose()?;
+    let tickets = environment.dispatcher.deliver(route, message);
+    Ok(Completion::Delivery { tickets, appended: appended.unwrap_or_default(), epoch })
 }
 
 /// Appends a message to the queues of its route. Except for QoS 0, returns one receiver per partition, which completes
@@ -269,6 +319,7 @@ fn append(
     route: &QueuedRoute,
     message: &OutgoingMessage<'_>,
     epoch: u64,
+    urgency: Urgency,
 ) -> Result<Vec<oneshot::Receiver<()>>, PublisherError> {
     let (queues, is_promised) = (&environment.queues, message.qos != QoS::AtMostOnce);
     let home = home_of_message(principal.device(), &route.topic, route.partitions);
@@ -296,9 +347,7 @@ fn append(
         let commands = appends(copies, partition, home, &message, None).collect();
         route.allowance.charge(message.bytes());
         let batch = QueueBatch { stamp: route.stamp, commands };
-        queues.submit_awaited(partition, epoch, &batch, Urgency::Immediate, move || {
-            sender.send(()).unwrap_or_default()
-        });
+        queues.submit_awaited(partition, epoch, &batch, urgency, move || sender.send(()).unwrap_or_default());
         is_promised.then_some(receiver)
     };
     Ok(partitions().filter_map(submit).collect())

@@ -30,6 +30,7 @@ pub struct DevicePresence<'a> {
     pub device_name: &'a str,
     pub online: bool,
     pub silent: bool,
+    pub via_gateway: bool,
 }
 
 /// An MQTT activity of a device. Each one triggers a monitoring message (U-T23).

@@ -17,6 +17,8 @@ pub struct NewRollout {
     pub overrides: Vec<String>,
     /// The rollouts whose command can reach a device after this one.
     pub overtakes: Vec<String>,
+    /// The pending devices that report through a gateway.
+    pub devices_via_gateway: u64,
 }
 
 impl NewRollout {
@@ -39,7 +41,7 @@ impl NewRollout {
         let mut survey = Survey::new(view, Arc::new(rollout.clone()), rollout.created_at);
         survey.advance(&mut plans, usize::MAX, |_, _, _| {});
         let rollout = Rollout { initial_matches: survey.pending.devices, pending: survey.pending, ..rollout };
-        Self { rollout, overrides, overtakes }
+        Self { rollout, overrides, overtakes, devices_via_gateway: survey.devices_via_gateway }
     }
 }
 

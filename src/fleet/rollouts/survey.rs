@@ -17,12 +17,20 @@ pub struct Survey {
     last: Option<Arc<Device>>,
     /// The result so far.
     pub pending: PendingCount,
+    /// How many of the pending devices report through a gateway.
+    pub devices_via_gateway: u64,
 }
 
 impl Survey {
     /// Begins a count at `now`.
     pub fn new(view: Catalog, rollout: Arc<Rollout>, now: Timestamp) -> Self {
-        Self { view, rollout, last: None, pending: PendingCount { at: now, ..PendingCount::default() } }
+        Self {
+            view,
+            rollout,
+            last: None,
+            pending: PendingCount { at: now, ..PendingCount::default() },
+            devices_via_gateway: 0,
+        }
     }
 
     /// Examines up to `devices_max` more devices, and passes those that may start to `found`, with whether they are
@@ -33,12 +41,15 @@ impl Survey {
         devices_max: usize,
         mut found: impl FnMut(&RolloutPlan, DeviceInView<'_>, bool),
     ) -> bool {
-        let Self { view, rollout, last, pending } = self;
+        let Self { view, rollout, last, pending, devices_via_gateway } = self;
         let Some(candidates) = Candidates::new(view, rollout, plans) else { return false };
         let mut devices = view.devices_after(&rollout.registry, last.as_deref());
         for device in devices.by_ref().take(devices_max) {
             let seen = DeviceInView { catalog: view, device, now: pending.at };
-            match candidates.eligibility(seen) {
+            let eligibility = candidates.eligibility(seen);
+            let is_pending = !matches!(eligibility, Eligibility::NotPending | Eligibility::Unknown(_));
+            *devices_via_gateway += u64::from(is_pending && view.reports_via_gateway(device));
+            match eligibility {
                 Eligibility::NotPending => {}
                 Eligibility::Unknown(error) => {
                     if pending.errors == 0 {

@@ -14,17 +14,19 @@ impl TargetKeys {
             Self::Http(http) => http.secret_url.is_some(),
             Self::Influx(influx) => influx.proxy.is_some(),
             Self::Kafka(kafka) => kafka.timestamp.is_some(),
-            Self::Postgres(_) | Self::Mqtt(_) => false,
+            Self::Postgres(_) | Self::Mqtt(_) | Self::Child(_) => false,
         }
     }
 }
 
 impl Definition {
-    pub fn format_7_feature(&self) -> Option<Feature> {
+    /// The newest feature of format 7 or later that the output needs.
+    pub fn newest_feature(&self) -> Option<Feature> {
         let selects_only_silence = |filter: &str| {
             filter.starts_with(LIFECYCLE) && lifecycle_kinds(filter).all(LifecycleKind::is_about_silence)
         };
         match &self.intake {
+            _ if matches!(self.target, TargetKeys::Child(_)) => Some(Feature::CHILD_OUTPUTS),
             _ if self.receives_what_it_sends() => Some(Feature::TWO_WAY_BRIDGES),
             Intake::Topics(filters) if filters.iter().any(|it| selects_only_silence(it)) => {
                 Some(Feature::SILENCE_OUTPUTS)
@@ -43,7 +45,7 @@ impl Definition {
             TargetKeys::Postgres(postgres) => !postgres.upsert.is_empty() || postgres.url.has_query(),
             TargetKeys::Influx(influx) => !influx.integers.is_empty(),
             TargetKeys::Kafka(kafka) => kafka.key.is_some() || kafka.compression.is_some(),
-            TargetKeys::Mqtt(_) => false,
+            TargetKeys::Mqtt(_) | TargetKeys::Child(_) => false,
         };
         has_new_target_key
             || self.key_with_new_payload_feature().is_some()

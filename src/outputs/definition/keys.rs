@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
+use super::child::ChildKeys;
 use super::target::{HttpKeys, InfluxKeys, KafkaKeys, MqttKeys, PostgresKeys, TargetKeys};
 
 /// All settings of an output. Mirrors `rookery.outputs.v1.Output`.
@@ -28,6 +29,7 @@ pub(crate) struct Keys {
     pub influx: Option<InfluxKeys>,
     pub kafka: Option<KafkaKeys>,
     pub mqtt: Option<MqttKeys>,
+    pub child: Option<ChildKeys>,
 }
 
 impl Keys {
@@ -39,6 +41,7 @@ impl Keys {
             self.influx.take().map(TargetKeys::Influx),
             self.kafka.take().map(TargetKeys::Kafka),
             self.mqtt.take().map(TargetKeys::Mqtt),
+            self.child.take().map(TargetKeys::Child),
         ];
         given.into_iter().flatten()
     }

@@ -2,10 +2,11 @@
 //!
 //! Requests and the catalog use the same JSON, so there is one parser. [`split`] first extracts the secrets. [`keys`]
 //! declares the general settings, [`target`] those of each target, and [`oauth`] those for access tokens.
-//! [`secret_url`] hides a webhook's path and query.
+//! [`secret_url`] hides a webhook's path and query. [`child`] has the settings for devices behind gateways.
 //! [`formats`] detects settings that an older release cannot run.
 //! [`flaws`] detects expressions that can never work, and [`overlap`] the bridges that receive what they send.
 
+pub(crate) mod child;
 mod flaws;
 mod formats;
 pub(crate) mod keys;
@@ -19,7 +20,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use rookery_egress::error::InvalidKey;
+use rookery_egress::error::{InvalidKey, require};
 use rookery_egress::settings::resource::{time, within};
 use rookery_engine::domain::address::{DEVICES, LIFECYCLE, ME, MONITORING, REGISTRIES};
 use rookery_engine::domain::amount::{self, BYTE_UNITS};
@@ -30,6 +31,7 @@ use rookery_engine::domain::queue::{QueueLimits, WEEK_S};
 use rookery_engine::mqtt::topic::{intersect, validate_topic_filter};
 use serde_json::Value as Json;
 
+use self::child::ChildKeys;
 use self::keys::{Keys, RecordFormat, Size};
 use self::target::{HttpBody, TargetKeys};
 use crate::decode::PayloadDecoder;
@@ -70,7 +72,7 @@ pub(crate) struct Definition {
     pub when: Option<Expression>,
     pub each: Option<Expression>,
     pub fields: BTreeMap<String, Expression>,
-    /// The key of a Kafka record.
+    /// The key of a Kafka record, or the name of a child.
     pub key: Option<Expression>,
     pub format: RecordFormat,
     pub batch: BatchLimits,
@@ -90,14 +92,21 @@ impl Definition {
             InvalidKey::new(key, error.into_inner())
         })?;
         let mut target = TargetKeys::one_of(keys.take_targets())?;
+        if let TargetKeys::Child(child) = &target {
+            check_child_output(&keys, child, space)?;
+        }
         let intake = intake(&keys, &target, space)?;
         if let TargetKeys::Mqtt(mqtt) = &mut target {
             mqtt.is_two_way =
                 mqtt.receive.iter().any(|filter| overlap::sent_topic(&keys.topics, filter).is_some());
         }
         let format = format(&keys, &target, space)?;
-        let (is_trigger, is_postgres) =
-            (format == RecordFormat::Trigger, matches!(target, TargetKeys::Postgres(_)));
+        let is_trigger = format == RecordFormat::Trigger;
+        let parallel = match target {
+            TargetKeys::Postgres(_) => 2,
+            TargetKeys::Child(_) => 4,
+            _ => 16,
+        };
         let (messages, wait_ms) = if is_trigger { (1, SECOND_MS) } else { (1000, 20) };
         let batch = BatchLimits {
             messages: number("batch.messages", keys.batch.messages, messages, 1..=10_000)? as usize,
@@ -124,7 +133,7 @@ impl Definition {
             Expression::compile(source, vocabulary).map_err(|error| InvalidKey::new(key, error))
         };
         let has_item = keys.each.is_some();
-        let key = if let TargetKeys::Kafka(kafka) = &target { kafka.key.as_deref() } else { None };
+        let key = target.key_expression();
         check_fields(&keys.fields, &target)?;
         let fields = keys
             .fields
@@ -137,10 +146,10 @@ impl Definition {
             when: keys.when.as_deref().map(|it| compile("when", it, has_item)).transpose()?,
             each: keys.each.as_deref().map(|it| compile("each", it, false)).transpose()?,
             fields: fields.collect::<Result<_, InvalidKey>>()?,
-            key: key.map(|source| compile("kafka.key", source, has_item)).transpose()?,
+            key: key.map(|(setting, source)| compile(setting, source, has_item)).transpose()?,
             format,
             batch,
-            parallel: number("parallel", keys.parallel, if is_postgres { 2 } else { 16 }, 1..=64)? as usize,
+            parallel: number("parallel", keys.parallel, parallel, 1..=64)? as usize,
             timeout: time("timeout", keys.timeout.as_deref(), 30_000, 10..=HOUR_MS)?,
             retry: retry.transpose()?,
             queue: QueueLimits { messages_max: None, bytes_max, age_max_s: age.as_secs() as u32 },
@@ -158,7 +167,8 @@ impl Definition {
 
     /// All expressions, each with its key.
     pub fn expressions(&self) -> impl Iterator<Item = (String, &Expression)> {
-        let single = [("when", &self.when), ("each", &self.each), ("kafka.key", &self.key)];
+        let key_setting = self.target.key_expression().map_or("", |(setting, _)| setting);
+        let single = [("when", &self.when), ("each", &self.each), (key_setting, &self.key)];
         let single = single.into_iter().filter_map(|(key, it)| Some((key.to_owned(), it.as_ref()?)));
         single.chain(self.fields.iter().map(|(name, it)| (format!("fields.{name}"), it)))
     }
@@ -212,7 +222,7 @@ fn format(keys: &Keys, target: &TargetKeys, space: &SpaceId) -> Result<RecordFor
         (Some(format), _) => format,
         (None, _) if !keys.fields.is_empty() => RecordFormat::Json,
         (None, _) if keys.stream.is_some() => RecordFormat::Record,
-        (None, TargetKeys::Mqtt(_)) => RecordFormat::Raw,
+        (None, TargetKeys::Mqtt(_) | TargetKeys::Child(_)) => RecordFormat::Raw,
         (None, _) => RecordFormat::Json,
     };
     match (format, target) {
@@ -255,6 +265,14 @@ fn check_fields(fields: &BTreeMap<String, String>, target: &TargetKeys) -> Resul
         TargetKeys::Postgres(postgres) => postgres.check_fields(fields),
         _ => Ok(()),
     }
+}
+
+fn check_child_output(keys: &Keys, child: &ChildKeys, space: &SpaceId) -> Result<(), InvalidKey> {
+    require(matches!(space, SpaceId::Registry(_)), "child", "is for registries")?;
+    require(keys.stream.is_none(), "stream", "cannot be combined with the target child")?;
+    require(keys.format.is_none(), "format", "cannot be combined with the target child")?;
+    require(!keys.topics.is_empty(), "topics", "must be given for the target child")?;
+    check_filters("topics", &keys.topics, |filter| child.cannot_select(filter))
 }
 
 fn intake(keys: &Keys, target: &TargetKeys, space: &SpaceId) -> Result<Intake, InvalidKey> {

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value as Json;
 
+use super::child::ChildKeys;
 use super::oauth::OauthKeys;
 use super::split::TARGETS;
 
@@ -29,6 +30,7 @@ pub(crate) enum TargetKeys {
     Influx(InfluxKeys),
     Kafka(KafkaKeys),
     Mqtt(MqttKeys),
+    Child(ChildKeys),
 }
 
 /// How records become the body of a request.
@@ -189,16 +191,27 @@ impl TargetKeys {
             Self::Influx(_) => "influx",
             Self::Kafka(_) => "kafka",
             Self::Mqtt(_) => "mqtt",
+            Self::Child(_) => "child",
         }
     }
 
-    fn url_and_tls(&self) -> (Option<&TargetUrl>, &TlsKeys) {
+    /// The setting whose expression gives a record's key, and that expression.
+    pub fn key_expression(&self) -> Option<(&'static str, &str)> {
+        match self {
+            Self::Kafka(kafka) => Some(("kafka.key", kafka.key.as_deref()?)),
+            Self::Child(child) => Some(("child.name", &child.name)),
+            _ => None,
+        }
+    }
+
+    fn url_and_tls(&self) -> (Option<&TargetUrl>, Option<&TlsKeys>) {
         match self {
             Self::Http(HttpKeys { url, tls, .. })
             | Self::Postgres(PostgresKeys { url, tls, .. })
             | Self::Influx(InfluxKeys { url, tls, .. })
-            | Self::Mqtt(MqttKeys { url, tls, .. }) => (Some(url), tls),
-            Self::Kafka(kafka) => (None, &kafka.tls),
+            | Self::Mqtt(MqttKeys { url, tls, .. }) => (Some(url), Some(tls)),
+            Self::Kafka(kafka) => (None, Some(&kafka.tls)),
+            Self::Child(_) => (None, None),
         }
     }
 
@@ -226,7 +239,7 @@ impl TargetKeys {
             }
             _ => url.is_some_and(|url| matches!(url.scheme(), "http" | "mqtt")),
         };
-        Some(tls).filter(|tls| !is_plain && tls.is_wanted != Some(false))
+        tls.filter(|tls| !is_plain && tls.is_wanted != Some(false))
     }
 
     fn check(&self) -> Result<(), InvalidKey> {
@@ -243,6 +256,7 @@ impl TargetKeys {
             }
             Self::Postgres(postgres) => postgres.check(),
             Self::Kafka(kafka) => kafka.check(),
+            Self::Child(child) => child.check(),
         }
     }
 }

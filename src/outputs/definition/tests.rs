@@ -129,7 +129,7 @@ fn a_bridge_that_receives_what_it_sends_needs_mqtt_5() {
         let bridge =
             read(json!({ "topics": [topic], "mqtt": { "url": "mqtt://a", "receive": [filter] } })).unwrap();
         let TargetKeys::Mqtt(mqtt) = &bridge.target else { panic!("{bridge:?}") };
-        let found = (mqtt.is_two_way, bridge.format_7_feature().is_some(), bridge.overlap_warnings().len());
+        let found = (mqtt.is_two_way, bridge.newest_feature().is_some(), bridge.overlap_warnings().len());
         assert_eq!(found, (is_two_way, needs_format_7, warnings), "{topic} {filter}");
     }
 }
@@ -199,6 +199,6 @@ fn a_filter_for_only_the_events_about_silence_needs_format_7() {
         ("plant/silent", false),
     ] {
         let output = read(json!({ "topics": [topic], "mqtt": { "url": "mqtt://a" } })).unwrap();
-        assert_eq!(output.format_7_feature().is_some(), needs_format_7, "{topic}");
+        assert_eq!(output.newest_feature().is_some(), needs_format_7, "{topic}");
     }
 }

@@ -46,6 +46,20 @@ pub(crate) struct OutputRecord {
     pub key: Option<Bytes>,
     /// Bit `i` is set if field `i`, in the order of the names, is bytes. The body has such a field in Base64.
     pub binary_fields: u128,
+    /// Why a record for a child has no body. With other targets, an error fails the whole message.
+    pub error: Option<String>,
+}
+
+impl OutputRecord {
+    /// The key of a record for a child.
+    pub fn child_name(&self) -> Option<&str> {
+        str::from_utf8(self.key.as_ref()?).ok().filter(|name| !name.is_empty())
+    }
+
+    /// Adds the child's name to an error, because one message can report for many children.
+    pub fn describe_error(&self, error: &str) -> String {
+        self.child_name().map_or_else(|| error.to_owned(), |name| format!("child {name}: {error}"))
+    }
 }
 
 /// The result of rendering one message.
@@ -94,6 +108,11 @@ impl Renderer {
                 return Ok(Rendering { skipped: "it has expired", ..Rendering::default() });
             }
         }
+        if let TargetKeys::Child(child) = &self.definition.target
+            && !child.is_source(&message.topic)
+        {
+            return Ok(Rendering { skipped: child.sources(), ..Rendering::default() });
+        }
         let subject = RenderedMessage::new(message, catalog, &self.space, &self.definition.decoder);
         let source = |name: &str| subject.variable(name);
         let mut evaluation = Evaluation {
@@ -127,7 +146,7 @@ impl Evaluation<'_> {
             return Ok(());
         }
         let id = self.subject.message.id();
-        let Some(each) = each else { return self.add_record(id, None) };
+        let Some(each) = each else { return self.add_record(id, None, None) };
         let items = items::items_of(&self.value("each", each)?, decoder.is_binary(), &self.subject.budget)
             .map_err(|error| invalid("each", error))?;
         self.made.skipped = "`each` gives no item";
@@ -136,21 +155,50 @@ impl Evaluation<'_> {
             self.variables.set("id", Datum::Text(id.as_str().into()));
             self.variables.set("index", Datum::Int(index));
             self.variables.set("item", item.clone());
-            if self.passes(when.as_ref().filter(is_per_item))? {
-                self.add_record(id, Some(item))?;
-            }
+            self.add_record(id, Some(item), when.as_ref().filter(is_per_item))?;
         }
         Ok(())
     }
 
-    fn add_record(&mut self, id: String, item: Option<&Datum>) -> Result<(), RenderError> {
+    fn add_record(
+        &mut self,
+        id: String,
+        item: Option<&Datum>,
+        when: Option<&Expression>,
+    ) -> Result<(), RenderError> {
+        let mut record = OutputRecord { id, ..OutputRecord::default() };
+        match self.fill_record(&mut record, item, when) {
+            Ok(true) => {}
+            Ok(false) => return Ok(()),
+            // One broken sensor must not silence the other children in its gateway's message.
+            Err(RenderError::Invalid(error)) if matches!(self.definition.target, TargetKeys::Child(_)) => {
+                record.key = record.key.or_else(|| self.key().ok().flatten());
+                self.charge(&record, error.len())?;
+                record.error = Some(error);
+            }
+            Err(error) => return Err(error),
+        }
+        self.made.records.push(record);
+        Ok(())
+    }
+
+    /// Returns `false` if the record is skipped.
+    fn fill_record(
+        &mut self,
+        record: &mut OutputRecord,
+        item: Option<&Datum>,
+        when: Option<&Expression>,
+    ) -> Result<bool, RenderError> {
+        if !self.passes(when)? {
+            return Ok(false);
+        }
         let Definition { fields, target, format, .. } = self.definition;
-        let mut record = OutputRecord { id, key: self.key()?, ..OutputRecord::default() };
+        record.key = self.key()?;
         let mut is_computed = true;
         if let TargetKeys::Influx(keys) = target {
             let Some(line) = self.line(keys)? else {
                 self.made.skipped = "all its values are null";
-                return Ok(());
+                return Ok(false);
             };
             record.body = line.into();
         } else if fields.is_empty() {
@@ -158,13 +206,16 @@ impl Evaluation<'_> {
             is_computed = replacement.is_some();
             record.body = formats::formatted(*format, self.subject, &record.id, replacement);
         } else {
-            self.write_fields(&mut record)?;
+            self.write_fields(record)?;
         }
         // A message that is forwarded as it is has only the limit of its payload.
-        let body_bytes = if is_computed { record.body.len() } else { 0 };
+        self.charge(record, if is_computed { record.body.len() } else { 0 })?;
+        Ok(true)
+    }
+
+    fn charge(&mut self, record: &OutputRecord, body_bytes: usize) -> Result<(), RenderError> {
         let bytes = body_bytes + record.key.as_ref().map_or(0, Bytes::len);
         self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(RenderError::TooLarge)?;
-        self.made.records.push(record);
         Ok(())
     }
 
@@ -230,12 +281,16 @@ impl Evaluation<'_> {
     }
 
     fn key(&mut self) -> Result<Option<Bytes>, RenderError> {
-        let Some(expression) = &self.definition.key else { return Ok(None) };
-        Ok(match self.value("kafka.key", expression)? {
+        let Definition { key, target, .. } = self.definition;
+        let (Some(expression), Some((setting, _))) = (key, target.key_expression()) else { return Ok(None) };
+        Ok(match self.value(setting, expression)? {
             Datum::Null => None,
             Datum::Text(text) => Some(Bytes::copy_from_slice(text.as_bytes())),
+            other if matches!(target, TargetKeys::Child(_)) => {
+                return Err(invalid(setting, format_args!("must give a string (got {})", other.type_name())));
+            }
             Datum::Bytes(bytes) => Some(Bytes::copy_from_slice(&bytes)),
-            other => Some(self.json("kafka.key", &other)?),
+            other => Some(self.json(setting, &other)?),
         })
     }
 

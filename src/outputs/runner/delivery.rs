@@ -156,6 +156,9 @@ impl Delivery {
             }
             _ => {}
         }
+        for (index, error) in receipts.take_rejections() {
+            self.pending.note_error(range.start + index, error);
+        }
         let confirmed = self.pending.confirm(range.start, &outcomes);
         assert!(confirmed > 0 || result.is_err(), "a successful request confirms a record");
         if confirmed > 0 {

@@ -137,6 +137,7 @@ impl PendingRecords {
             let source = &mut self.messages[index.message].source;
             match outcome {
                 RecordOutcome::Stored => source.outcome = Some(outcome),
+                RecordOutcome::Rejected => {}
                 RecordOutcome::Ignored => {
                     source.outcome.get_or_insert(outcome);
                     ignored += 1;
@@ -146,6 +147,11 @@ impl PendingRecords {
         }
         self.state.health.ignored_rows.fetch_add(ignored, Ordering::Relaxed);
         self.records.drain(kept..start + outcomes.len()).len()
+    }
+
+    /// Makes the message of a record a dead letter once it is finished. The first error is kept.
+    pub fn note_error(&mut self, position: usize, error: String) {
+        self.messages[self.records[position].message].source.error.get_or_insert(error);
     }
 
     /// Removes records, whose messages will become dead letters.
@@ -179,7 +185,7 @@ impl PendingRecords {
                 let counter = match source.outcome {
                     Some(RecordOutcome::Stored) => &health.sent,
                     Some(RecordOutcome::Ignored) => &health.ignored,
-                    None => &health.skipped,
+                    Some(RecordOutcome::Rejected) | None => &health.skipped,
                 };
                 counter.fetch_add(lanes.has(source.lane).into(), Ordering::Relaxed);
             }

@@ -79,7 +79,7 @@ impl RenderedBatch {
                 self.body_bytes_left = self.body_bytes_left.saturating_sub(record.body.len());
                 // Twice, because the target copies the record into its request.
                 bytes += 2 * (record.body.len() + record.key.as_ref().map_or(0, |key| key.len()));
-                bytes += RECORD_OVERHEAD_BYTES;
+                bytes += RECORD_OVERHEAD_BYTES + record.error.as_ref().map_or(0, String::len);
             }
             self.messages.push(rendered);
             if bytes >= bytes_max || self.body_bytes_left == 0 || now() - started >= TURN {

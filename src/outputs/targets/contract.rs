@@ -62,12 +62,14 @@ pub(crate) trait TransactionalTarget: Send + Sync {
     fn dry_run<'a>(&'a self, batch: &'a [BatchEntry<'a>]) -> SendFuture<'a>;
 }
 
-/// The result for a record that the target has accepted.
+/// The result for a record that need not be sent again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RecordOutcome {
     Stored,
     /// Accepted but not stored, such as a row whose unique key exists.
     Ignored,
+    /// Permanently rejected, without affecting the other records of the request.
+    Rejected,
 }
 
 /// The progress of one call of [`OutputTarget::send`]. It survives the call's failure or cancellation.
@@ -78,12 +80,14 @@ pub(crate) struct SendReceipts {
 
 struct Confirmed {
     outcomes: Vec<Option<RecordOutcome>>,
+    rejections: Vec<(usize, String)>,
     last_at: Instant,
 }
 
 impl SendReceipts {
     pub fn new(records: usize, pace: &Arc<Pace>) -> Arc<Self> {
-        let confirmed = Mutex::new(Confirmed { outcomes: vec![None; records], last_at: now() });
+        let confirmed =
+            Mutex::new(Confirmed { outcomes: vec![None; records], rejections: Vec::new(), last_at: now() });
         Arc::new(Self { pace: Arc::clone(pace), confirmed })
     }
 
@@ -98,6 +102,18 @@ impl SendReceipts {
 
     pub fn ignored(&self, indices: Range<usize>) {
         self.confirmed.lock().outcomes[indices].fill(Some(RecordOutcome::Ignored));
+    }
+
+    /// Makes the message of a record a dead letter with this error.
+    pub fn rejected(&self, index: usize, error: String) {
+        let mut confirmed = self.confirmed.lock();
+        confirmed.last_at = now();
+        confirmed.outcomes[index] = Some(RecordOutcome::Rejected);
+        confirmed.rejections.push((index, error));
+    }
+
+    pub fn take_rejections(&self) -> Vec<(usize, String)> {
+        std::mem::take(&mut self.confirmed.lock().rejections)
     }
 
     pub fn outcomes(&self) -> Vec<Option<RecordOutcome>> {

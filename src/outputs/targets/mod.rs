@@ -1,7 +1,8 @@
-//! The targets, each behind the same [`contract`]: [`http`], [`influx`], [`postgres`], `kafka` and the [`bridge`].
-//! [`oauth`] fetches access tokens.
+//! The targets, each behind the same [`contract`]: [`http`], [`influx`], [`postgres`], `kafka`, the [`bridge`] and
+//! [`child`]. [`oauth`] fetches access tokens.
 
 mod bridge;
+mod child;
 pub(crate) mod contract;
 mod http;
 mod influx;
@@ -79,6 +80,7 @@ pub(crate) fn open_with(
         }
         #[cfg(not(feature = "kafka"))]
         TargetKeys::Kafka(_) => unreachable!("without the feature no definition has it"),
+        TargetKeys::Child(keys) => Box::new(child::ChildTarget::new(host, &output.space, keys)),
         TargetKeys::Mqtt(keys) => {
             Box::new(bridge::BridgeTarget::new(host, output, health, (keys, &secrets), dialer))
         }

@@ -13,7 +13,7 @@ from stage import same, until
 from cases.applications import OWNERS, READER, SERVICE, USER, Homes, texts
 from cases.status import until_affected
 
-PRESENCE_FIELDS = {"device_name", "online", "silent"}
+PRESENCE_FIELDS = {"device_name", "online", "silent", "via_gateway"}
 MONITOR = {"devices": SERVICE, "subscribe": ["$monitoring/#"]}
 SETTINGS = {"devices": USER, "subscribe": ["$devices/[owner={name}]/config/app"]}
 

@@ -9,6 +9,7 @@ use rookery_engine::domain::id::FolderId;
 use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::token::{ApiAction, ApiToken};
+use rookery_outputs::gateways::GatewayBinding;
 use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_thresholds::Threshold;
 use tonic::Status;
@@ -129,19 +130,24 @@ impl ExportCursor {
 
     fn take_devices(&mut self, registry: Arc<Registry>, page: &PageRequest) {
         let found = self.catalog.devices_of_registry(&registry.id, page);
+        let labels_grant_access =
+            self.catalog.may_have_other_senders(&SpaceId::Registry(registry.id.clone()))
+                || GatewayBinding::all_of(&self.catalog, &registry.id)
+                    .iter()
+                    .any(|it| it.child_label().is_some());
         for device in &found.items {
             let credentials = self.credentials(&Owner::Device(device.id.clone()));
-            self.ready.push_back(device_to_pb(&self.exported(device), credentials));
+            self.ready.push_back(device_to_pb(&self.exported(device, labels_grant_access), credentials));
         }
         let after = found.next.map(|next| PageRequest { size: DEVICES_AT_ONCE.get(), after: Some(next) });
         self.devices = after.map(|page| (registry, page));
     }
 
-    /// Applying an export makes its labels the operator's. Where labels can grant built-in topics, copies of claims are
-    /// therefore left out.
-    fn exported(&self, device: &Device) -> Device {
+    /// Applying an export makes its labels the operator's. Where labels can grant built-in topics or assign children to
+    /// gateways, copies of claims are therefore left out.
+    fn exported(&self, device: &Device, labels_grant_access: bool) -> Device {
         let mut exported = device.clone();
-        if self.catalog.may_have_other_senders(&SpaceId::Registry(device.registry_id.clone())) {
+        if labels_grant_access {
             let own = device
                 .labels
                 .iter()

@@ -1,9 +1,14 @@
 //! Warns about effects of a fleet file on permissions that its author may not intend.
 
-use rookery_engine::domain::catalog::{Catalog, Command, Difference, PutChange, PutEntity, PutResult};
+use std::cell::LazyCell;
+
+use rookery_engine::domain::catalog::{
+    Catalog, Command, Device, Difference, PutChange, PutEntity, PutResult,
+};
+use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::id::RegistryId;
 use rookery_engine::domain::names::Names as _;
-use rookery_engine::domain::pattern::DeviceAttributes;
+use rookery_outputs::gateways::GatewayBinding;
 
 use crate::api::convert::rule::selector_warnings;
 
@@ -23,19 +28,11 @@ pub(super) fn of_put(catalog: &Catalog, command: &Command, result: &PutResult) -
 /// a home. The warning has the old value, so that the operator can restore it.
 fn of_labels(catalog: &Catalog, result: &PutResult) -> Vec<String> {
     let Some(device) = catalog.device(&result.id) else { return Vec::new() };
-    let Some(rules) = catalog.all_rules_of(&device.registry_id) else { return Vec::new() };
-    let attributes = DeviceAttributes {
-        device_type: device.device_type,
-        ..DeviceAttributes::new(device.id.as_str(), &device.name, &device.labels)
-    };
+    let bindings = LazyCell::new(|| GatewayBinding::all_of(catalog, &device.registry_id));
     let warning = |difference: &Difference| {
         let Difference::Entry { word: "label", key, before, after } = difference else { return None };
-        let effect = if device.device_type.is_application() {
-            let is_read = rules.list().iter().any(|rule| rule.reads_label_of(&attributes, key));
-            is_read.then_some("what the application has access to")
-        } else {
-            rules.condition_keys().contains(key).then_some("which applications have access to the device")
-        }?;
+        let effect =
+            effect_on_rules(catalog, device, key).or_else(|| effect_on_gateways(&bindings, device, key))?;
         let old_value = match (before, after) {
             (None, _) => " (was not set)".to_owned(),
             (Some(before), None) => format!(" (was {before:?})"),
@@ -44,4 +41,26 @@ fn of_labels(catalog: &Catalog, result: &PutResult) -> Vec<String> {
         Some(format!("{difference}{old_value}: this changes {effect} (--keep-labels {key} prevents that)"))
     };
     result.differences.iter().filter_map(warning).collect()
+}
+
+fn effect_on_rules(catalog: &Catalog, device: &Device, key: &str) -> Option<&'static str> {
+    let rules = catalog.all_rules_of(&device.registry_id)?;
+    if device.device_type.is_application() {
+        let is_read = rules.list().iter().any(|rule| rule.reads_label_of(&device.traits(), key));
+        is_read.then_some("what the application has access to")
+    } else {
+        rules.condition_keys().contains(key).then_some("which applications have access to the device")
+    }
+}
+
+fn effect_on_gateways(bindings: &[GatewayBinding], device: &Device, key: &str) -> Option<&'static str> {
+    bindings.iter().find_map(|binding| match device.device_type {
+        DeviceType::Device if binding.child_label() == Some(key) => {
+            Some("which gateway may report for the device")
+        }
+        DeviceType::Device | DeviceType::Service if binding.gateway_label() == Some(key) => {
+            Some("which devices the gateway may report for")
+        }
+        _ => None,
+    })
 }

@@ -9,6 +9,7 @@ use rookery_engine::domain::principal::Principal;
 use rookery_engine::domain::resolve::TopicOptions;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::domain::token::{ApiAction, ApiToken};
+use rookery_outputs::gateways::GatewayBinding;
 use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_proto::rookery::node::v1 as node;
 use tokio::sync::Semaphore;
@@ -22,6 +23,7 @@ use crate::api::error::ApiError;
 use crate::api::grpc::call::Backend;
 use crate::api::operators::ClusterAnswers;
 use crate::api::queue_reports::QueueReports;
+use crate::diagnosis::gateways;
 use crate::diagnosis::language::{self, Language};
 use crate::diagnosis::message::{RefusedMessage, refused_message};
 use crate::diagnosis::reports::{rejected_since_last_report, with_last_report};
@@ -182,6 +184,9 @@ impl DiagnosisInput {
         {
             words.advice = denial.advice(language);
         }
+        if finding == Finding::NoCredential && self.may_be_child() {
+            words.advice = gateways::advice_before_first_report(language).to_owned();
+        }
         let twin = StoredTwin::read(&self.catalog, &self.device, "", known.now);
         if let Some(error) = twin.state_error().filter(|_| twin.expects_json()) {
             words = language::with_unreadable_state(&words, &error.to_string(), language);
@@ -228,6 +233,11 @@ impl DiagnosisInput {
         (status, matches!(finding, Finding::Ended { end: End::NodeLost, .. }))
     }
 
+    fn may_be_child(&self) -> bool {
+        !self.device.device_type.is_application()
+            && !GatewayBinding::all_of(&self.catalog, &self.device.registry_id).is_empty()
+    }
+
     fn known(&self, happenings: Vec<Happening>, silent_nodes: Vec<String>) -> DeviceFacts {
         let (catalog, device) = (&self.catalog, &self.device);
         let registry = catalog.registry(device.registry_id.as_str());
@@ -245,6 +255,7 @@ impl DiagnosisInput {
                 || catalog.admits_external_devices(&device.registry_id),
             may_be_provisioned: !catalog.authorities_of(&device.registry_id).is_empty(),
             online_since: catalog.online_since(device),
+            is_via_gateway: catalog.reports_via_gateway(device),
             subscriptions: catalog.filters_of(device),
             stale_since: self.stale_since,
             monitoring: catalog.monitoring(&device.id).unwrap_or_default(),

@@ -187,6 +187,7 @@ pub(super) fn reason(finding: &Finding) -> Reason {
     match finding {
         Finding::RegistryDisabled { .. } => Reason::RegistryDisabled,
         Finding::DeviceDisabled => Reason::DeviceDisabled,
+        Finding::ViaGateway => Reason::ViaGateway,
         Finding::NoCredential => Reason::NoCredential,
         Finding::NoMajority { .. } => Reason::NoMajority,
         Finding::Online { .. } | Finding::SubscriptionRefused { .. } => Reason::Online,

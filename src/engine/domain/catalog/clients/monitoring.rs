@@ -21,7 +21,15 @@ impl Catalog {
             device_name: &device.name,
             online: self.online_since(device).is_some(),
             silent: self.is_silent(&device.id),
+            via_gateway: self.reports_via_gateway(device),
         }
+    }
+
+    /// Whether a device is not connected, and its latest activity is a report through a gateway. Only such a report
+    /// advances the time of the last publish without the online time.
+    pub fn reports_via_gateway(&self, device: &Device) -> bool {
+        self.monitoring(&device.id).is_some_and(|it| it.last_pub_activity_time > it.offline_since())
+            && self.online_since(device).is_none()
     }
 
     /// Whether a known device connects after a long pause.
