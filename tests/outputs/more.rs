@@ -36,3 +36,6 @@ cases!(faults in faults { all_targets_at_once, full_disk });
 cases!(recipes in recipes { rows_in_clickhouse(clickhouse) });
 cases!(bridge_replies in bridge_replies { node_red(mosquitto), ring_with_previous_release });
 cases!(bridge_filters in bridge_filters { backlog_in_rookery, remote_that_rejects_unsubscribe(mosquitto) });
+cases!(children in children { records_share_commits, full_queues, previous_release });
+cases!(gateway_recipes in gateway_recipes { real_zigbee2mqtt });
+cases!(editor in editor { child_target });

@@ -100,6 +100,7 @@ TOOLS = {
     "terminal": Tool({"bsdutils": "script"}),
     "tinyproxy": Tool({"tinyproxy-bin": "tinyproxy"}),
     "typescript": Tool(NODE, npm="clients"),
+    "zigbee2mqtt": Tool(NODE, npm="outputs/zigbee2mqtt"),
     "valgrind": Tool({"valgrind": "valgrind"}),
     "virtual-machine": Tool(
         {"mmdebstrap": "mmdebstrap", "openssh-client": "ssh", "qemu-system-x86": "qemu-system-x86_64"}

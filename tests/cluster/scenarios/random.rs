@@ -16,7 +16,7 @@ use crate::{
     },
     history::{Deed, Event, History, MessageNumber, SessionNumber, What},
     nemesis::{Limits, Nemesis},
-    workload::{Workload, habits::Habits, silence::Silence, wakers::Wakers},
+    workload::{Workload, children::Children, habits::Habits, silence::Silence, wakers::Wakers},
 };
 
 /// Time of faults in a default run.
@@ -49,6 +49,7 @@ pub(super) fn seed() -> u64 {
 /// Runs a fleet under the faults of a seed and judges what it saw.
 pub(super) fn faults(cluster: &Arc<Cluster>, seed: u64, total: Duration, disks: bool) {
     let silence = run(Silence::start(cluster, total));
+    let children = run(Children::start(cluster));
     let wakers = run(Wakers::start(cluster));
     let habits = run(Habits::start(cluster));
     let workload = run(Workload::start(Arc::clone(cluster), seed));
@@ -58,6 +59,9 @@ pub(super) fn faults(cluster: &Arc<Cluster>, seed: u64, total: Duration, disks: 
     run(workload.flows());
     run(habits.finish());
     run(wakers.finish());
+    if let Some(children) = children {
+        run(children.finish());
+    }
     if let Some(silence) = silence {
         run(silence.finish());
     }

@@ -1,10 +1,14 @@
 //! What the clients that check their own histories share. A request returns `None` if a fault gets in its way.
 
-use std::time::Duration;
+use std::{
+    net::{SocketAddr, TcpStream},
+    time::Duration,
+};
 
 use rookery_harness::{
     cluster::Cluster,
     packet::{self, Connect, Message, Packet},
+    webhook::Webhook,
     wire::Wire,
 };
 use tokio::sync::watch;
@@ -60,4 +64,12 @@ pub(super) async fn request(
             answer => return Some(answer),
         }
     }
+}
+
+/// Starts a webhook that the nodes can reach.
+pub(super) async fn start_webhook(cluster: &Cluster) -> Webhook {
+    // The address by which the nodes know this process, also from a network namespace.
+    let connection = TcpStream::connect(cluster.node(0).address("ops"));
+    let host = connection.and_then(|it| it.local_addr()).expect("the node listens").ip();
+    Webhook::start(SocketAddr::new(host, 0)).await
 }

@@ -4,12 +4,7 @@
 //! Faults must not make a healthy device silent, and the dead device gets at most one `silent` event. A run that lasts
 //! for three grace periods requires that event. An output collects the events, because a subscriber would miss some.
 
-use std::{
-    collections::BTreeMap,
-    net::{SocketAddr, TcpStream},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use rookery_harness::{
     api::Entity,
@@ -24,7 +19,7 @@ use serde_json::Value;
 use tokio::{task::JoinSet, time::timeout};
 use tonic::Code;
 
-use super::requests::{PATIENCE, connect, request};
+use super::requests::{PATIENCE, connect, request, start_webhook};
 
 /// The first data format with `silent_after`.
 const SILENCE_FORMAT: u64 = 7;
@@ -228,10 +223,7 @@ fn has_stored_report(cluster: &Cluster, device: &Entity) -> bool {
 }
 
 async fn create_output(cluster: &Cluster, registry: &Entity) -> Webhook {
-    // The address by which the nodes know this process, also from a network namespace.
-    let connection = TcpStream::connect(cluster.node(0).address("ops"));
-    let host = connection.and_then(|it| it.local_addr()).expect("the node listens").ip();
-    let webhook = Webhook::start(SocketAddr::new(host, 0)).await;
+    let webhook = start_webhook(cluster).await;
     let url = webhook.url();
     let mut arguments = vec!["output", "create", "silence", "--registry-id", registry.id(), "--http", &url];
     for filter in ["$lifecycle/+/silent", "$lifecycle/+/resumed", "$lifecycle/+/deleted"] {

@@ -1,5 +1,6 @@
 """The console's output editor in a browser, with real targets."""
 
+import json
 import os
 import pathlib
 import runpy
@@ -10,6 +11,8 @@ from plant import OUTPUTS, REGISTRY, Plant
 from receiver import Receiver
 from stage import HOST, same, until
 from targets import PASSWORD, WRONG_PASSWORD
+
+from cases.children import Site
 
 CONSOLE = pathlib.Path(__file__).resolve().parents[2] / "console"
 Browser = runpy.run_path(CONSOLE / "browser.py")["Browser"]
@@ -167,3 +170,41 @@ def saving_changes_nothing_by_itself(stage):
         browser.press("Save")
         browser.heading(name)
     same(plant.node.run("export"), before)
+
+
+def child_target(stage):
+    site = Site(stage)
+    site.apply()
+    browser = signed_in(site)
+    browser.open("outputs")
+    browser.press("New output")
+    choose(browser, "Type", "child")
+    entries = {
+        "Name": "out",
+        "Topic filters": "up/+",
+        "Split into items (each)": "json",
+        "Name of the child": "item.name",
+        "Topic of the child": "state",
+        "Who may report": "hub",
+        "Topic": "up/all",
+        "Publisher": "pump-1",
+        "Payload": json.dumps([{"name": "lamp"}, {"name": MARKUP}]),
+    }
+    for label, text in entries.items():
+        browser.write(label, text)
+    browser.press("Run preview")
+    browser.says("must be KEY={id}")
+    same([it.accessible_name for it in browser.visible("[aria-invalid]")], ["Who may report"])
+    browser.write("Who may report", "hub={name}")
+    browser.press("Run preview")
+    browser.says("Would be published as lamp")
+    browser.says("the registry has no device with this name")
+    check_appearance(browser, "child-editor")
+    browser.press("Create")
+    browser.heading("out")
+    site.client().publish([{"name": "lamp"}], topic="up/all")
+    until(lambda: site.node.json("device", "why", "lamp")["reason"] == "VIA_GATEWAY", "the report")
+    for page in ("devices", "devices/lamp-id"):
+        browser.open(page)
+        browser.says("Via gateway")
+        check_appearance(browser, page.replace("/", "-"))
