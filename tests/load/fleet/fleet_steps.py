@@ -12,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+from fleet_certificates import certificates
 from fleet_clients import PASSWORD, Client, Wakes, device_id
 from fleet_data import SavedData
 from fleet_meter import MIB, Row, measured
@@ -41,7 +42,9 @@ def cheap_hash() -> str:
 
 
 class Fleet:
-    def __init__(self, cluster: Cluster, devices: int, rounds: int = 1, saved: Path | None = None) -> None:
+    def __init__(self, cluster: Cluster, devices: int, rounds: int = 1, saved: Path | None = None, key: str = "") -> None:
+        """With a `key` type, each device also has a certificate."""
+        self.key = key
         self.cluster, self.devices, self.rounds = cluster, devices, rounds
         # The directory for copies of the first node's data, and the copy from directly after the fleet was built.
         self.saved = saved or cluster.folder
@@ -67,9 +70,11 @@ class Fleet:
     def import_devices(self) -> None:
         cluster = self.cluster
         with (cluster.folder / "meters.csv").open("w") as table:
-            table.write("id,name,label.site,label.model,password_hash\n")
+            pems = certificates(self.key) if self.key else None
+            table.write(f"id,name,label.site,label.model,password_hash{',certificate_pem' if pems else ''}\n")
             for number in range(self.devices):
-                table.write(f"{device_id(number)},{device_id(number)},site-{number % 1000},m{number % 7},{cheap_hash()}\n")
+                table.write(f"{device_id(number)},{device_id(number)},site-{number % 1000},m{number % 7},{cheap_hash()}")
+                table.write(f',"{next(pems)}"\n' if pems else "\n")
         with measured(cluster, "import csv"):
             cluster.cli("import", "csv", "meters.csv", "--registry-id", "meters", "--out", "imported")
         with measured(cluster, "apply") as row:
@@ -82,6 +87,8 @@ class Fleet:
         if details := self.built.details():
             if details["devices"] != self.devices:
                 raise ValueError(f"{self.built.path} has {details['devices']} devices (--devices is {self.devices})")
+            if details.get("key", "") != self.key:
+                raise ValueError(f"{self.built.path} was built with another value of --certificates")
             self.empty_bytes = details["empty_bytes"]
             with measured(cluster, "start on the kept fleet", has_bystanders=False):
                 cluster.add_node(restore=self.built.restore)
@@ -102,14 +109,16 @@ class Fleet:
         with measured(cluster, "a snapshot", has_bystanders=False):
             self.snapshot()
         cluster.settle()
-        self.built.save(node, {"devices": self.devices, "empty_bytes": self.empty_bytes})
+        self.built.save(node, {"devices": self.devices, "key": self.key, "empty_bytes": self.empty_bytes})
         wait_for(node.is_ready, 60, "the node is ready after its pause")
 
     def join(self, nodes: int) -> None:
         cluster = self.cluster
         while len(cluster.nodes) < nodes:
-            with measured(cluster, f"node {len(cluster.nodes) + 1} joins"):
+            with measured(cluster, f"node {len(cluster.nodes) + 1} joins") as row:
                 cluster.add_node()
+            self.record("a join, s", row.seconds)
+            self.record("a join, CPU s of all nodes", row.cpu_s)
         cluster.cli("cluster", "wait", "--timeout", "900", *["--allow-no-redundancy"] * (nodes < 3))
         cluster.settle()
 

@@ -16,6 +16,7 @@ from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "harness/python"))
 
+from fleet_certificates import KEY_OPTIONS
 from fleet_meter import HEADER
 from fleet_nodes import Cluster
 from fleet_starts import starts
@@ -49,6 +50,8 @@ def main() -> None:
     parser.add_argument("steps", nargs="*", default=STEPS, help=f"by default all: {', '.join(STEPS)}")
     parser.add_argument("--before", type=Path, help="another binary to compare with; 0.4.0 skips the rollout")
     parser.add_argument("--devices", type=int, default=200_000)
+    parser.add_argument("--certificates", choices=KEY_OPTIONS, default="", help="register one with this key for each device")
+    parser.add_argument("--before-without-certificates", action="store_true", help="shows the cost of --certificates")
     parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--memory", default="0", help="node.memory_bytes_max, such as 4GiB")
     parser.add_argument("--rounds", type=int, default=1, help="repetitions of the measurements of starts and wakes")
@@ -66,7 +69,9 @@ def main() -> None:
                 label = f"{name:<7}" if arguments.before else ""
                 print(f"== {label}{program}: {arguments.devices} devices, {arguments.nodes} nodes")
                 cluster = Cluster(stages.enter_context(Stage(program.resolve())), arguments.memory, label)
-                fleets.append(Fleet(cluster, arguments.devices, arguments.rounds, arguments.keep and arguments.keep / name))
+                key = "" if name == "before" and arguments.before_without_certificates else arguments.certificates
+                saved = arguments.keep and arguments.keep / name
+                fleets.append(Fleet(cluster, arguments.devices, arguments.rounds, saved, key))
         print(" " * len(fleets[0].cluster.label) + HEADER, flush=True)
         # A step that fails must not lose the figures of earlier steps.
         stages.callback(print_summary, fleets)
