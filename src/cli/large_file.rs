@@ -32,9 +32,6 @@ const SAMPLE_PIECES: usize = 16;
 /// How `rookery export` begins YAML and JSON.
 const EXPORT_PREFIXES: [&[u8]; 2] = [b"registries:\n  - ", b"{\n\"registries\": [\n{"];
 
-/// The text and the parsed devices are in memory at the same time.
-const TEXT_COPIES: f64 = 2.1;
-
 /// How a file is parsed, which decides the memory for each value.
 #[derive(Clone, Copy)]
 pub enum FileLayout {
@@ -48,13 +45,14 @@ impl FileLayout {
     /// The peak memory for each byte of a file that resembles `sample`. The constants are fitted to measurements of
     /// fleets with passwords, and with P-256 and RSA-4096 certificates.
     fn memory_factor(self, sample: &[u8]) -> f64 {
-        let (separators, bytes_per_value): (&[u8], usize) = match self {
-            Self::Tree => (b":", 100),
-            Self::JsonLines => (b":", 100),
-            Self::Table => (b",;\t|", 400),
+        // The text and the parsed devices are in memory at the same time.
+        let (text_copies, separators, bytes_per_value): (f64, &[u8], usize) = match self {
+            Self::Tree => (1.8, b":", 145),
+            Self::JsonLines => (2.1, b":", 100),
+            Self::Table => (2.1, b",;\t|", 400),
         };
         let values = sample.iter().filter(|byte| separators.contains(byte)).count();
-        TEXT_COPIES + (values * bytes_per_value) as f64 / sample.len().max(1) as f64
+        text_copies + (values * bytes_per_value) as f64 / sample.len().max(1) as f64
     }
 }
 
@@ -155,7 +153,7 @@ mod tests {
         assert_eq!(checked(512 * MIB, 0), Ok(()));
         assert_eq!(checked(3 * GIB, 8 * GIB), Ok(()));
         let error = checked(3 * GIB, 4 * GIB).unwrap_err();
-        assert!(error.starts_with("needs about 6") && error.contains("GiB of memory, and 4"), "{error}");
+        assert!(error.starts_with("needs about 5.4") && error.contains("GiB of memory, and 4"), "{error}");
         assert_eq!(checked(17 * GIB, u64::MAX).unwrap_err(), "must have at most 16384 MiB");
     }
 
