@@ -131,10 +131,11 @@ def purge(guest):
 
 
 def upgrade_from_the_previous_release(guest):
-    """The operator's drop-in has a wrapper script that stays the node's parent."""
+    """The operator's drop-in has a wrapper script that stays the node's parent, and at first drops NOTIFY_SOCKET."""
     guest.run(rf"""
         find /var/lib/rookery -mindepth 1 -delete
-        printf '#!/bin/sh\ntrap : TERM\nrookery serve --config {SETTINGS}\nexit $?\n' > /usr/local/bin/wrapper
+        printf '#!/bin/sh\ntrap : TERM\nunset NOTIFY_SOCKET\nrookery serve --config {SETTINGS}\nexit $?\n' \
+            > /usr/local/bin/wrapper
         chmod 755 /usr/local/bin/wrapper""")
     guest.run(drop_in("[Service]\nExecStart=\nExecStart=/usr/local/bin/wrapper"))
     guest.run("dpkg --install previous/*.deb; systemctl enable --now rookery")
@@ -150,6 +151,12 @@ def upgrade_from_the_previous_release(guest):
         grep edited {SETTINGS}""")
     assert "warning: rookery" not in printed, printed
     assert release.VERSION not in guest.run(running_version)
+    guest.run(f"""
+        sed -i /NOTIFY_SOCKET/d /usr/local/bin/wrapper
+        rm {Path(DROP_IN).parent}/00-wrapper.conf
+        dpkg --install ./rookery_*.deb
+        systemctl show --property=Type rookery | grep notify
+        systemctl is-active rookery""")
 
 
 STEPS = (
