@@ -8,6 +8,7 @@ a real fleet. The run fails if a wake is rejected or its session is lost.
 """
 
 import argparse
+import contextlib
 import datetime
 import getpass
 import json
@@ -34,6 +35,7 @@ from stage import HOST, PATIENCE_S, Server, Stage, installed, listens
 PEM = serialization.Encoding.PEM
 AWAKE_MAX = 64
 RETAIN = 1
+SETTINGS = {"defaults": {}, "commit_interval_ms = 0": {"ROOKERY_QUEUES__COMMIT_INTERVAL_MS": "0"}}
 
 
 class Identity(NamedTuple):
@@ -153,21 +155,22 @@ def main() -> None:
     arguments = parser.parse_args()
     if min(arguments.devices, arguments.rate, arguments.rounds) < 1:
         parser.error("--devices, --rate and --rounds must be at least 1")
-    with Stage(arguments.binary.resolve()) as stage:
-        single, cluster = [nodes.Node(stage, "single").up()], nodes.cluster(stage)
-        certificates = Certificates(stage, [*single, *cluster])
+    with contextlib.ExitStack() as stages:
+        clusters = {}
+        for name, settings in SETTINGS.items():
+            stage = stages.enter_context(Stage(arguments.binary.resolve()))
+            clusters[f"One node, {name}"] = [nodes.Node(stage, "single", settings=settings).up()]
+            clusters[f"Three nodes, {name}"] = nodes.cluster(stage, settings=settings)
+        certificates = Certificates(stage, [node for cluster in clusters.values() for node in cluster])
         devices = [certificates.issue(f"meter-{number}") for number in range(arguments.devices)]
-        brokers = [
-            enroll("Rookery, one node", single, devices),
-            enroll("Rookery, three nodes", cluster, devices),
-            start_mosquitto(stage, certificates),
-        ]
+        brokers = [enroll(name, cluster, devices) for name, cluster in clusters.items()]
+        brokers.append(start_mosquitto(stage, certificates))
         for round_number in range(arguments.rounds + 1):
             for broker in brokers:
                 run_round(broker, devices, arguments.rate, round_number)
     for broker in brokers:
         cpu = f"{statistics.median(broker.cpu_ms):.2f} ms of CPU ({min(broker.cpu_ms):.2f} to {max(broker.cpu_ms):.2f})"
-        print(f"{broker.name:22}{cpu}; PUBACK after {statistics.median(broker.wake_ms):.0f} ms")
+        print(f"{broker.name:38}{cpu}; PUBACK after {statistics.median(broker.wake_ms):.0f} ms")
 
 
 if __name__ == "__main__":
