@@ -142,6 +142,9 @@ pub struct Scenario {
     /// Partitions of Rookery's queues, instead of its own number.
     #[serde(default)]
     pub partitions: Option<u32>,
+    /// Rookery's `queues.commit_interval_ms`, instead of the default.
+    #[serde(default)]
+    pub commit_interval_ms: Option<u32>,
     /// Version of the protocol that all clients speak.
     #[serde(default)]
     pub mqtt_version: Version,

@@ -193,6 +193,9 @@ impl Broker {
                     command.envs(
                         scenario.partitions.map(|count| ("ROOKERY_QUEUES__PARTITIONS", count.to_string())),
                     );
+                    if let Some(interval_ms) = scenario.commit_interval_ms {
+                        command.env("ROOKERY_QUEUES__COMMIT_INTERVAL_MS", interval_ms.to_string());
+                    }
                     if scenario.persistent && matches!(kind, Kind::Rookery(_)) {
                         command.env("ROOKERY_QUOTAS__SESSIONS_PER_LOGIN_MAX", SESSIONS_MAX.to_string());
                     }

@@ -2,10 +2,11 @@
 //!
 //! [`rates`] compares scenarios and brokers, [`scale`] clusters of several sizes, [`backlog`] leaves messages waiting,
 //! [`moving`] moves them to other nodes, [`failover`] kills a node under publishers, [`idle`] does nothing at all.
-//! [`ordinary`] measures clusters that are far from saturation.
+//! [`ordinary`] measures clusters that are far from saturation, and [`durable_latency`] compares them with peers.
 //! [`others`] are the clients that should not feel such work. Each part writes its rows into the [`table`].
 
 mod backlog;
+mod durable_latency;
 mod failover;
 mod idle;
 mod moving;
@@ -29,8 +30,10 @@ pub use self::table::Table;
 /// A measurement that can be run alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Part {
-    /// 600 devices at fixed rates, beside clean sessions, NATS and RabbitMQ.
+    /// 600 devices at fixed rates, to each kind of destination.
     Ordinary,
+    /// The same devices with and without group commit, beside NATS and RabbitMQ.
+    Latency,
     /// Saturated pairs on three nodes, beside `permanent` and NATS.
     Cluster,
     /// Saturated pairs on one node, beside Mosquitto.
@@ -66,6 +69,7 @@ pub fn measure(arguments: &QueuesArguments) -> Table {
     for part in Part::value_variants().iter().filter(is_chosen) {
         let measure = match part {
             Part::Ordinary => ordinary::measure,
+            Part::Latency => durable_latency::measure,
             Part::Cluster => rates::cluster,
             Part::Single => rates::single,
             Part::Partitions => rates::partitions,

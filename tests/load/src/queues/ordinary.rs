@@ -1,6 +1,7 @@
-//! The cost of durable messages at rates far below saturation, compared with clean sessions and with other brokers.
+//! The cost of durable messages at rates far below saturation, compared with clean sessions.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use anyhow::Context;
 
@@ -15,21 +16,22 @@ use crate::suite::{median, run_on};
 
 const ROOKERY: &str = "rookery";
 const CLEAN: &str = "ordinary-clean";
-const SESSION: &str = "ordinary-persistent";
+pub(super) const SESSION: &str = "ordinary-persistent";
 const GROUP: &str = "ordinary-shared";
 const STATE: &str = "ordinary-state";
 const OUTPUT: &str = "ordinary-output";
 
 /// Messages per second. The highest comes last, because a broker may not recover from falling behind.
-const RATES: [u32; 3] = [200, MAIN_RATE, HIGH_RATE];
+pub(super) const RATES: [u32; 3] = [200, MAIN_RATE, HIGH_RATE];
 const MAIN_RATE: u32 = 1000;
 const HIGH_RATE: u32 = 5000;
 
 /// Medians for all nodes together.
-struct Costs {
+pub(super) struct Costs {
     per_second: f64,
-    cores: f64,
-    p99_ms: f64,
+    pub(super) cores: f64,
+    p50_ms: f64,
+    pub(super) p99_ms: f64,
     /// Per message; NaN without a block device.
     disk_kb: f64,
 }
@@ -38,13 +40,16 @@ struct Costs {
 type AllCosts<'a> = BTreeMap<(&'a str, &'static str, u32), Costs>;
 
 impl Costs {
-    fn of(reports: &[Report]) -> Option<Self> {
+    pub(super) fn of(reports: &[Report]) -> Option<Self> {
         let median_of = |figure: fn(&Measured) -> Option<f64>| {
             median(reports.iter().filter_map(|report| figure(report.last()?)).collect())
         };
         Some(Self {
             per_second: median_of(|it| Some(it.sent as f64 / it.seconds))?,
             cores: median_of(|it| Some(it.broker?.cores))?,
+            p50_ms: median_of(|it| {
+                Some(it.latency.as_ref().or(it.acknowledge_latency.as_ref())?.p50_us as f64 / 1e3)
+            })?,
             p99_ms: median_of(|it| {
                 Some(it.latency.as_ref().or(it.acknowledge_latency.as_ref())?.p99_us as f64 / 1e3)
             })?,
@@ -53,16 +58,23 @@ impl Costs {
     }
 }
 
+impl fmt::Display for Costs {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { per_second, cores, p50_ms, p99_ms, disk_kb } = self;
+        write!(formatter, "{per_second:.0}/s, {cores:.2} cores, p50 {p50_ms:.1} ms, p99 {p99_ms:.1} ms, ")?;
+        write!(formatter, "{disk_kb:.1} kB written each")
+    }
+}
+
 pub(super) fn measure(arguments: &QueuesArguments, table: &mut Table) -> anyhow::Result<()> {
     let builds = [Some(Kind::Rookery(arguments.rookery.clone())), arguments.baseline.clone()];
-    let peers = [arguments.nats.clone().map(Kind::Nats), arguments.rabbitmq.clone().map(Kind::RabbitMq)];
     let mut all = AllCosts::new();
     for name in [CLEAN, SESSION, GROUP, STATE, OUTPUT] {
         if name == OUTPUT && arguments.postgres.is_none() {
             table.remark(name, "not measured without --postgres");
             continue;
         }
-        for kind in builds.iter().chain(peers.iter().filter(|_| name == SESSION)).flatten() {
+        for kind in builds.iter().flatten() {
             if let Err(error) = measure_rates(arguments, kind, name, &mut all, table) {
                 let note = if kind.name() == ROOKERY { Table::fault } else { Table::remark };
                 note(
@@ -73,9 +85,7 @@ pub(super) fn measure(arguments: &QueuesArguments, table: &mut Table) -> anyhow:
             }
         }
     }
-    [SESSION, GROUP]
-        .into_iter()
-        .try_for_each(|name| judge(&all, name, arguments.baseline.as_ref(), &peers, table))
+    [SESSION, GROUP].into_iter().try_for_each(|name| judge(&all, name, arguments.baseline.as_ref(), table))
 }
 
 fn measure_rates<'a>(
@@ -113,10 +123,7 @@ fn measure_rates<'a>(
             reports.push(report);
         }
         let costs = Costs::of(&reports).context("no message was acknowledged")?;
-        let Costs { per_second, cores, p99_ms, disk_kb } = costs;
-        let figures =
-            format!("{per_second:.0}/s, {cores:.2} cores, p99 {p99_ms:.1} ms, {disk_kb:.1} kB written each");
-        table.remark(&format!("`{name}` on {} at {rate}/s", kind.name()), &figures);
+        table.remark(&format!("`{name}` on {} at {rate}/s", kind.name()), &costs.to_string());
         all.insert((kind.name(), name, rate), costs);
     }
     output.map_or(Ok(()), |output| output.await_rows(sent))
@@ -126,7 +133,6 @@ fn judge(
     all: &AllCosts<'_>,
     name: &'static str,
     baseline: Option<&Kind>,
-    peers: &[Option<Kind>],
     table: &mut Table,
 ) -> anyhow::Result<()> {
     let own = |name, rate| all.get(&(ROOKERY, name, rate)).context("a measurement is missing");
@@ -143,10 +149,6 @@ fn judge(
         table.judged(&format!("`{name}` at {MAIN_RATE}/s: {what}"), value, Goal::AtMost(limit));
     };
     judged("p99 ms", costs.p99_ms, 25.0);
-    let of_peers = peers.iter().flatten().filter_map(|peer| all.get(&(peer.name(), SESSION, MAIN_RATE)));
-    if let Some(cores) = of_peers.map(|peer| peer.cores).reduce(f64::min) {
-        judged("CPU against the better peer", costs.cores / cores, 0.5);
-    }
     if let Some(before) = baseline.and_then(|kind| all.get(&(kind.name(), name, MAIN_RATE))) {
         judged("disk writes against the baseline", costs.disk_kb / before.disk_kb, 0.25);
     }
