@@ -4,7 +4,7 @@ use rookery_harness::cases;
 
 cases!(commands { all_are_classified, resources, files, membership });
 
-cases!(selectors { other_folder, identities_in_a_fleet_file, empty_values });
+cases!(selectors { other_folder, identities_in_a_fleet_file, empty_values, wildcards_in_rules });
 
 cases!(scripts { secrets_from_pipes, rejoin_with_the_clusters_endpoint });
 

@@ -1,7 +1,7 @@
 //! Converts topic rules (ACL).
 
 use rookery_engine::domain::catalog::Catalog;
-use rookery_engine::domain::id::RegistryId;
+use rookery_engine::domain::id::{RegistryId, is_value_character};
 use rookery_engine::domain::obstacle::Obstacle;
 use rookery_engine::domain::rights::Right;
 use rookery_engine::domain::rule::{Action, Rule, TYPE};
@@ -48,20 +48,39 @@ pub fn warnings(catalog: &Catalog, registry: &RegistryId, rules: &[Rule]) -> Vec
     selector_warnings(catalog, registry, rules).chain(of_entries).take(WARNINGS_MAX).collect()
 }
 
-/// Warns about each rule that names an application, but does not apply to it because the selector lacks its type.
+/// Warns about each rule whose selector cannot match what its author meant to select.
 pub fn selector_warnings<'a>(
     catalog: &'a Catalog,
     registry: &'a RegistryId,
     rules: &'a [Rule],
 ) -> impl Iterator<Item = String> {
-    rules.iter().zip(1_usize..).filter(|(rule, _)| !rule.devices.contains_key(TYPE)).filter_map(|(rule, number)| {
-        let (word, device) = match (rule.devices.get("id"), rule.devices.get("name")) {
-            (Some(id), _) => (id, catalog.device_of_registry(registry, id)?),
-            (None, name) => (name?, &**catalog.device_by_name(registry, name?)?),
-        };
-        let device_type = Some(device.device_type).filter(|it| it.is_application())?;
-        Some(format!("rule {number} grants nothing, because {word} is a {device_type}: add type={device_type} to its devices"))
+    rules.iter().zip(1_usize..).filter_map(|(rule, number)| {
+        let reason = impossible_value(rule).or_else(|| missing_type(catalog, registry, rule))?;
+        Some(format!("rule {number} grants nothing, because {reason}"))
     })
+}
+
+/// Explains a selector value that no device can have, such as `esp32*`.
+fn impossible_value(rule: &Rule) -> Option<String> {
+    let character =
+        rule.devices.values().flat_map(|value| value.chars()).find(|it| !is_value_character(*it))?;
+    Some(format!(
+        "no ID, name or label can contain {character:?}: selectors have no wildcards, so give the devices a \
+         label, and select them with label.KEY=VALUE"
+    ))
+}
+
+/// Explains a selector that names an application, but lacks the application's type.
+fn missing_type(catalog: &Catalog, registry: &RegistryId, rule: &Rule) -> Option<String> {
+    if rule.devices.contains_key(TYPE) {
+        return None;
+    }
+    let (word, device) = match (rule.devices.get("id"), rule.devices.get("name")) {
+        (Some(id), _) => (id, catalog.device_of_registry(registry, id)?),
+        (None, name) => (name?, &**catalog.device_by_name(registry, name?)?),
+    };
+    let device_type = Some(device.device_type).filter(|it| it.is_application())?;
+    Some(format!("{word} is a {device_type}: add type={device_type} to its devices"))
 }
 
 fn rule_number(position: usize) -> u32 {

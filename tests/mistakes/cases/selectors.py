@@ -105,3 +105,15 @@ def empty_values(stage):
     stage.environment["ROOKERY_FOLDER_ID"] = ""
     assert "is empty" in node.run("--strict-folder", "device", "delete", "pump", code=1)
     same(stderr_of(node, "--strict-folder", "node", "status"), "")
+
+
+def wildcards_in_rules(stage):
+    """A rule with a wildcard in its selector silently applied to no device."""
+    node = production(stage)
+    add = "registry", "rule", "add", "plant", "--folder-id", "production", "--subscribe", "news", "--devices"
+    for selector in "id=pump", "id=AA:BB.future@site_1", "label.role=":
+        same(stderr_of(node, *add, selector), "")
+    for number, selector in enumerate(("id=pu*", "name=+", "label.role=a|b"), 4):
+        assert f"rule {number} grants nothing" in stderr_of(node, *add, selector)
+    registry = {"name": "lab", "rules": [{"devices": {"id": "esp32*"}, "subscribe": ["news"]}]}
+    assert "no wildcards" in node.run("apply", "-f", stage.file("fleet.json", json.dumps({"registries": [registry]})))
