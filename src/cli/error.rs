@@ -148,6 +148,10 @@ impl CliError {
             Self::Unreachable { obstacle: Obstacle::OtherName, .. } => Some(
                 "the server's certificate does not cover this host: use a name or address that it covers",
             ),
+            Self::Unreachable { obstacle: Obstacle::Certificate, .. } => Some(
+                "check the server's certificate and this machine's clock. If the certificate is X.509 version 1 or \
+                 has no subjectAltName, set --ca-file or ROOKERY_CA_FILE to a copy of the certificate itself",
+            ),
             Self::Unreachable { .. } => Some(
                 "is the server running (rookery serve), and is this its --api address? Set it with --endpoint or \
                  ROOKERY_ENDPOINT",
@@ -246,6 +250,10 @@ impl Obstacle {
     fn of_certificate(reason: &CertificateError) -> Self {
         match reason {
             CertificateError::UnknownIssuer => Self::UnknownIssuer,
+            // Without a subjectAltName, no other host name would match either.
+            CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
+                Self::Certificate
+            }
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
                 Self::OtherName
             }

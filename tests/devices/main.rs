@@ -10,6 +10,7 @@ cases!(startup {
     readiness_needs_listeners_but_no_quorum,
     errors_name_the_confinement_only_under_systemd,
     the_local_cli_trusts_its_node,
+    the_cli_suggests_pinning_a_legacy_certificate,
     a_full_disk_blocks_neither_start_nor_renewal,
 });
 

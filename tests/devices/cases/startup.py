@@ -164,6 +164,18 @@ def the_local_cli_trusts_its_node(stage):
     node.run("registry", "get", "plant")
 
 
+def the_cli_suggests_pinning_a_legacy_certificate(stage):
+    """A CA cannot verify a certificate without a SAN, and no hint said how to connect."""
+    ca = authority(stage)
+    for version in 1, 3:
+        leaf = ca.issue("localhost", version=version)
+        node = Node(stage, f"v{version}", arguments=["--tls-cert", leaf.file, "--tls-key", leaf.key_file]).up()
+        command = "registry", "list", "--tls-name=localhost", "--ca-file"
+        node.run(*command, leaf.file)
+        refusal = node.run(*command, ca.file, code=1)
+        assert "the certificate itself" in refusal, refusal
+
+
 def a_full_disk_blocks_neither_start_nor_renewal(stage):
     node = OwnCertificateNode(stage)
     node.data.mkdir()

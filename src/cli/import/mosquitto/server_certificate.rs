@@ -57,7 +57,8 @@ impl<'a> ListenerCertificate<'a> {
         }
         entries.push(
             "the API uses the same certificate: on other machines, set `ROOKERY_CA_FILE` to its CA, and use its host \
-             name in `ROOKERY_ENDPOINT`"
+             name in `ROOKERY_ENDPOINT`. If the certificate is X.509 version 1 or has no subjectAltName, set \
+             `ROOKERY_CA_FILE` to a copy of the certificate itself"
                 .to_owned(),
         );
         entries
