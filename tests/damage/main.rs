@@ -32,6 +32,7 @@ cases!(markers {
 
 cases!(copies {
     clones_are_refused,
+    clone_takes_the_leaders_host_name,
     copy_of_a_single_node_starts,
     original_returns_after_its_copy,
     ordinary_restarts_are_unharmed,

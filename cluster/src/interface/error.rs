@@ -123,7 +123,7 @@ pub enum ClusterStartError {
 pub enum DuplicateNode {
     /// This process advertises the other's address, so it can never serve with its present settings.
     #[error(
-        "node {name} is already running at {address}, and this process is a clone with the same data and address; give the clone an empty data directory and its own name and address, or use `rookery cluster recover` to make it a separate cluster"
+        "node {name} is already running at {address}, and this process is a clone with the same data and address; give the clone an empty data directory and its own name and address, or use `rookery cluster recover` to make it a separate cluster. If this machine is the original, keep its data: stop the clone, point the host name or IP address back at this machine, and start this node again"
     )]
     Cloned { name: String, address: String },
     /// This process has a new address, and can start once the other has stopped.

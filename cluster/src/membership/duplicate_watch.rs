@@ -1,10 +1,12 @@
 //! Repeats the check of [`super::original`] while a node runs, and takes a node's place back from a stopped copy.
 //!
 //! The check at startup finds nothing if a clone boots before its network is up, or while its original restarts. So the
-//! check is repeated until a member has confirmed this process, and again whenever no leader reaches this node.
+//! check is repeated until a member has confirmed this process, and again whenever no leader reaches this node, or
+//! this node leads without a lease.
 
 use std::time::Duration;
 
+use openraft::ServerState;
 use rookery_background::Backoff;
 use tokio::time::{Instant, sleep};
 
@@ -13,6 +15,7 @@ use super::{MembershipModule, controller};
 use crate::consensus::ElectionContext;
 use crate::entries::raft::{Raft, RaftMember};
 use crate::interface::error::DuplicateNode;
+use crate::interface::lease::Lease;
 
 /// The time between two checks of a node that hears no leader.
 const ROUND: Duration = Duration::from_secs(2);
@@ -23,14 +26,22 @@ const RECLAIM_AFTER: Duration = Duration::from_secs(10);
 
 impl MembershipModule {
     /// Returns when this process must end, because another process runs as this node.
-    pub(crate) async fn watch_duplicates(&self, raft: &Raft, elections: &ElectionContext) -> DuplicateNode {
+    pub(crate) async fn watch_duplicates(
+        &self,
+        raft: &Raft,
+        elections: &ElectionContext,
+        lease: &Lease,
+    ) -> DuplicateNode {
         let (mut backoff, mut next_check) = (UNCONFIRMED, Some(Instant::now()));
         let mut abandoned_since = None;
         loop {
             sleep(ROUND).await;
             let contact = &elections.leader_contact;
             let is_cut_off = !contact.is_recent() && contact.needs_leader(raft);
-            let is_due = is_cut_off || next_check.is_some_and(|due| due <= Instant::now());
+            // If a clone has taken the leader's address, heartbeats still succeed, but lease requests reach the clone.
+            let is_fenced_leader = !lease.is_valid() && raft.metrics().borrow().state == ServerState::Leader;
+            let is_due =
+                is_cut_off || is_fenced_leader || next_check.is_some_and(|due| due <= Instant::now());
             let was_abandoned_since = abandoned_since.take();
             if !is_due || elections.applied.is_removed() {
                 continue;

@@ -142,7 +142,8 @@ pub(crate) async fn start(
 /// Tells the application if another process runs as this node.
 async fn report_duplicate(shared: Arc<SharedNode>, raft: Raft) {
     let Some(membership) = &shared.membership else { return };
-    let duplicate = Box::pin(membership.watch_duplicates(&raft, &shared.elections)).await;
+    let lease = shared.machine.applied().lease.clone();
+    let duplicate = Box::pin(membership.watch_duplicates(&raft, &shared.elections, &lease)).await;
     shared.duplicate.send_replace(Some(duplicate));
 }
 

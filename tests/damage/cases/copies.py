@@ -6,6 +6,7 @@ import re
 import shutil
 import socket
 import threading
+import time
 
 from nodes import Node, start_all, until_whole
 from stage import HOST, same, until
@@ -16,7 +17,7 @@ SETTINGS = {
 }
 
 
-def installed(stage, program=None):
+def installed(stage, program=None, hosts=None):
     """Three voters that have their own address in their settings. The third has a host name."""
     ports = [stage.port() for _ in range(3)]
     joining = ["--join", ",".join(f"{HOST}:{port}" for port in ports), "--expect-voters", "3"]
@@ -25,6 +26,8 @@ def installed(stage, program=None):
     for number, port in enumerate(ports, 1):
         arguments = [*joining, f"--advertise-peer={'localhost' if number == 3 else HOST}:{port}"]
         nodes.append(Node(stage, f"n{number}", ports={"peer": port}, arguments=arguments, settings=SETTINGS))
+        if hosts:
+            set_hosts(nodes[-1], hosts)
         set_program(nodes[-1], program or stage.program).start()
     until_whole(nodes)
     return nodes
@@ -47,6 +50,11 @@ def clone(node):
     with node.paused():
         shutil.copytree(node.data, copy.data)
     return copy
+
+
+def set_hosts(node, hosts):
+    """From its next start, the node resolves names with this file."""
+    node.command = ["unshare", "-m", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', hosts, *node.command]
 
 
 def check_exit(node, code, reason):
@@ -72,8 +80,7 @@ def clones_are_refused(stage):
     # As on Debian, the clone's host name resolves to the clone itself.
     copy = clone(original)
     set_flag(copy, "--peer", f"127.0.1.1:{original.ports['peer']}")
-    hosts = stage.file("hosts", "127.0.1.1 localhost\n")
-    copy.command = ["unshare", "-m", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', hosts, *copy.command]
+    set_hosts(copy, stage.file("hosts", "127.0.1.1 localhost\n"))
     check_refusal(copy, 78, f"running at localhost:{original.ports['peer']}, and this process is a clone")
     same(original.json("node", "status")["epoch"], epoch)
 
@@ -83,6 +90,35 @@ def clones_are_refused(stage):
         copy.start()
         copy.wait_until(lambda: "\nready\n" in copy.log.read_text())
     check_exit(copy, 78, "is a clone")
+    until_whole(nodes)
+
+
+def clone_takes_the_leaders_host_name(stage):
+    """The original kept leading while the others asked its clone for leases, so no node served."""
+    hosts = stage.file("hosts", f"{HOST} localhost\n")
+    nodes = *others, original = installed(stage, hosts=hosts)
+    copy = clone(original)
+    set_flag(copy, "--peer", f"127.0.1.1:{original.ports['peer']}")
+    set_hosts(copy, hosts)
+    if until_whole(nodes)["leader"] != original.name:
+        original.run("cluster", "transfer-leader", original.name)
+    # A new process repeats its check after 2 s, which must not be what finds the clone.
+    time.sleep(3)
+    hosts.write_text("127.0.1.1 localhost\n")
+    # A restart makes each member resolve the name again.
+    for node in (copy, *others):
+        node.stop()
+        node.log.write_text("")
+        node.start()
+        node.wait_until(lambda log=node.log: "\nready\n" in log.read_text())
+        # The original must keep its quorum, so let its heartbeats resume.
+        time.sleep(2)
+    check_exit(original, 78, "If this machine is the original, keep its data")
+    until(lambda: all(node.is_ready() for node in others), "the other members serve")
+
+    copy.stop()
+    hosts.write_text(f"{HOST} localhost\n")
+    original.up()
     until_whole(nodes)
 
 
