@@ -7,6 +7,7 @@ import signal
 import subprocess
 import tempfile
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -72,6 +73,16 @@ class Node:
         if not self.runs():
             return self.earlier_cpu_s
         return self.earlier_cpu_s + self.server.cpu_s()
+
+    def thread_cpu_us(self) -> Counter[str]:
+        """The CPU time of the running threads, by thread name."""
+        times: Counter[str] = Counter()
+        for thread in Path(f"/proc/{self.server.process.pid}/task").iterdir():
+            with contextlib.suppress(OSError):
+                name, _, fields = (thread / "stat").read_text().partition("(")[2].rpartition(")")
+                user_ticks, kernel_ticks = map(int, fields.split()[11:13])
+                times[name] += (user_ticks + kernel_ticks) * 1_000_000 // os.sysconf("SC_CLK_TCK")
+        return times
 
     def memory_bytes(self) -> int:
         with contextlib.suppress(OSError, IndexError):

@@ -234,7 +234,11 @@ def rates(fleet: Fleet) -> None:
     fleet.idle("idle")
     fleet.paced("500 a second, subscribing", subscribes=True, expected=1)
     with measured(fleet.cluster, "wakes, 500 at a time") as row:
+        first = fleet.cluster.nodes[0]
+        before = first.thread_cpu_us()
         fleet.wake(row, fleet.devices // 10)
+        busiest = (first.thread_cpu_us() - before).most_common(6)
+        row.notes.append("threads of n1: " + ", ".join(f"{name} {cpu_us / row.count:.0f} us" for name, cpu_us in busiest))
 
 
 def status(fleet: Fleet) -> None:
