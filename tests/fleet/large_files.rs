@@ -17,13 +17,13 @@ fn long_exports_apply_from_a_file_and_from_a_pipe() {
     site.must("registry create plant --id plant");
     for format in ["yaml", "json"] {
         let export = padded(&site.must(&format!("export --format {format}")));
-        assert!(site.apply(&site.write("export", &export)).contains("1 unchanged"));
+        assert!(site.apply(&site.write("export", &export)).contains("nothing changes: 1 "));
 
         let mut command = site.command(&["apply", "-f", "-"]);
         let apply = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         apply.stdin.as_ref().unwrap().write_all(export.as_bytes()).unwrap();
         let (code, output, _) = told(&apply.wait_with_output().unwrap());
-        assert!(code == 0 && output.contains("1 unchanged"), "{output}");
+        assert!(code == 0 && output.contains("nothing changes: 1 "), "{output}");
     }
 }
 
