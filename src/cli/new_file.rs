@@ -1,9 +1,9 @@
 //! Creates files that get their name only when they are complete, and never replace another file.
 
-use std::fs::{File, Permissions};
+use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD};
@@ -56,11 +56,9 @@ impl NewFile {
         let Self { file, path, temporary } = self;
         file.sync_all()?;
         if let Some(temporary) = temporary {
-            if let Err(failure) = temporary.persist_noclobber(&path) {
-                // Mounted object stores support only a plain rename.
-                require_absent(&path)?;
-                failure.path.persist(&path)?;
-            }
+            // Mounted object stores cannot read a file that is open for writing.
+            drop(file);
+            move_into_place(temporary, &path)?;
         } else {
             let source = format!("{OPEN_FILES}/{}", file.as_raw_fd());
             rustix::fs::linkat(CWD, source, CWD, &path, AtFlags::SYMLINK_FOLLOW)?;
@@ -69,6 +67,30 @@ impl NewFile {
         }
         sync_parent(&path)
     }
+}
+
+/// Uses the safest operation that the file system has. Mounted object stores have no links, and some cannot rename.
+fn move_into_place(temporary: TempPath, path: &Path) -> io::Result<()> {
+    let Err(failure) = temporary.persist_noclobber(path) else { return Ok(()) };
+    require_absent(path)?;
+    let Err(failure) = failure.path.persist(path) else { return Ok(()) };
+    match failure.error.kind() {
+        ErrorKind::Unsupported | ErrorKind::PermissionDenied | ErrorKind::CrossesDevices => {
+            copy_to_new_file(&failure.path, path)
+        }
+        _ => Err(failure.error),
+    }
+}
+
+/// Not atomic: if the process is killed meanwhile, `to` can be incomplete.
+fn copy_to_new_file(from: &Path, to: &Path) -> io::Result<()> {
+    let mut source = File::open(from)?;
+    let mode = source.metadata()?.permissions().mode();
+    let mut target = File::options().write(true).create_new(true).mode(mode).open(to)?;
+    io::copy(&mut source, &mut target).and_then(|_| target.sync_all()).inspect_err(|_| {
+        // The copy's error is the one to report.
+        let _ = fs::remove_file(to);
+    })
 }
 
 #[cfg(target_os = "linux")]
@@ -93,7 +115,6 @@ fn require_absent(path: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
     use std::io::Write as _;
 
     use super::*;
@@ -116,5 +137,28 @@ mod tests {
             assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, PRIVATE_MODE);
             assert_eq!(directory.path().read_dir().unwrap().count(), 1);
         }
+    }
+
+    /// A temporary file on another file system can be neither linked nor renamed, as on some mounted object stores.
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_file_that_cannot_be_renamed_is_copied() {
+        let (elsewhere, directory) =
+            (tempfile::tempdir_in("/dev/shm").unwrap(), tempfile::tempdir().unwrap());
+        let path = directory.path().join("fleet.yaml");
+        let new = NewFile::with_temporary_name(&elsewhere.path().join("fleet.yaml"), PRIVATE_MODE).unwrap();
+        new.file().write_all(b"complete").unwrap();
+        NewFile { path: path.clone(), ..new }.finish().unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), "complete");
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, PRIVATE_MODE);
+        assert_eq!(elsewhere.path().read_dir().unwrap().count(), 0);
+    }
+
+    #[test]
+    fn a_failed_copy_leaves_no_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("fleet.yaml");
+        assert_eq!(copy_to_new_file(directory.path(), &path).unwrap_err().kind(), ErrorKind::IsADirectory);
+        assert!(!path.exists());
     }
 }
