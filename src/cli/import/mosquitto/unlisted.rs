@@ -112,7 +112,7 @@ pub(super) fn report_addresses(
         report.commands(
             "Listeners",
             "Restart every node with these flags. `0.0.0.0` covers only IPv4, so add `[::]:PORT` for IPv6 clients.",
-plan.certificate_advice(),
+            plan.certificate_advice(),
             vec![serve],
         );
     }
