@@ -1,9 +1,9 @@
 //! Creates files that get their name only when they are complete, and never replace another file.
 
 use std::fs::{self, File, Permissions};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write as _};
 use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD};
@@ -30,6 +30,10 @@ impl NewFile {
     /// Opens the future `path` for reading and writing. Fails if `path` exists.
     pub(crate) fn create(path: &Path, mode: u32) -> io::Result<Self> {
         require_absent(path)?;
+        Self::open(path, mode)
+    }
+
+    fn open(path: &Path, mode: u32) -> io::Result<Self> {
         match open_unnamed(parent_of(path), mode) {
             Ok(file) if Path::new(OPEN_FILES).is_dir() => {
                 Ok(Self { file, path: path.to_owned(), temporary: None })
@@ -67,6 +71,13 @@ impl NewFile {
         }
         sync_parent(&path)
     }
+}
+
+/// Whether a file in `directory` can be read while it is open for writing. Some mounted object stores cannot.
+pub(crate) fn can_read_back(directory: &Path) -> io::Result<bool> {
+    let probe = NewFile::open(&directory.join("probe"), PRIVATE_MODE)?;
+    probe.file().write_all(b"?")?;
+    Ok(probe.file().read_exact_at(&mut [0], 0).is_ok())
 }
 
 /// Uses the safest operation that the file system has. Mounted object stores have no links, and some cannot rename.
@@ -115,9 +126,14 @@ fn require_absent(path: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write as _;
-
     use super::*;
+
+    #[test]
+    fn the_probe_passes_on_a_local_disk_and_leaves_no_file() {
+        let directory = tempfile::tempdir().unwrap();
+        assert!(can_read_back(directory.path()).unwrap());
+        assert_eq!(directory.path().read_dir().unwrap().count(), 0);
+    }
 
     #[test]
     fn only_the_first_finished_file_gets_the_name() {

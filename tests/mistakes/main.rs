@@ -8,4 +8,6 @@ cases!(selectors { other_folder, identities_in_a_fleet_file, empty_values, wildc
 
 cases!(scripts { secrets_from_pipes, rejoin_with_the_clusters_endpoint });
 
+cases!(mounts { without_a_cache, with_a_cache });
+
 cases!(restores { paused_outputs, replaced_admin_tokens });

@@ -95,6 +95,7 @@ TOOLS = {
     "python": Tool(pip="clients"),
     "python-3.9": Tool(),
     "python-linters": Tool(pip="lint"),
+    "rclone": Tool({"rclone": "rclone", "fuse3": "fusermount3"}),
     "rustfmt": Tool(),
     "sketch-libraries": Tool({"libcjson-dev": "/usr/include/cjson", "libmosquitto-dev": "/usr/include/mosquitto.h"}),
     "terminal": Tool({"bsdutils": "script"}),

@@ -1,7 +1,7 @@
 //! `rookery backup`: downloads and verifies backups, and restores one into a node's data directory.
 
 use std::fs::{self, File};
-use std::io::{BufReader, Read as _, Seek as _, SeekFrom, Write as _};
+use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::Path;
 
 use prost_reflect::DynamicMessage;
@@ -19,7 +19,7 @@ use crate::arguments::Format;
 use crate::arguments::backup::{CreateArguments, KeyArguments, RestoreArguments, VerifyArguments};
 use crate::durable::parent_of;
 use crate::error::{CliError, using};
-use crate::new_file::{NewFile, PRIVATE_MODE};
+use crate::new_file::{NewFile, PRIVATE_MODE, can_read_back};
 use crate::output::progress::ProgressLine;
 use crate::output::value::Value;
 use crate::output::{grouped, note, print_object};
@@ -91,8 +91,10 @@ impl CommandContext {
             return Err(CliError::Argument { flag: "FILE", rule, value: file.display().to_string() });
         }
         let target = NewFile::create(file, PRIVATE_MODE).map_err(using(file))?;
-        let scratch = secret.map(|_| unnamed_file(parent_of(file))).transpose()?;
-        let mut plaintext = scratch.as_ref().unwrap_or(target.file());
+        let directory = parent_of(file);
+        let needs_scratch = secret.is_some() || !can_read_back(directory).map_err(using(file))?;
+        let scratch = needs_scratch.then(|| scratch_file(directory)).transpose()?;
+        let plaintext = scratch.as_ref().unwrap_or(target.file());
         let mut chunks = self.client.watch(BACKUP, "Create", json!({ "queues": arguments.queues })).await?;
         let (progress, mut bytes) = (ProgressLine::new(), 0);
         // Syncs in pieces, because a node's log may be on the same disk.
@@ -116,10 +118,8 @@ impl CommandContext {
                 "the node runs an older release that cannot back up queues".to_owned(),
             ));
         }
-        if let Some(secret) = secret {
-            plaintext.rewind().map_err(using(file))?;
-            sealed::seal(secret, &mut BufReader::new(plaintext), &mut PacedWriter::new(target.file()))
-                .map_err(using(file))?;
+        if let Some(scratch) = &scratch {
+            copy_or_seal(scratch, secret, target.file()).map_err(using(file))?;
         }
         target.finish().map_err(using(file))?;
         // A backup in a node's directory belongs to the node's user, whichever user creates it.
@@ -256,12 +256,27 @@ fn data(chunk: &DynamicMessage) -> Result<Vec<u8>, CliError> {
     bytes.map(|bytes| bytes.to_vec()).ok_or_else(|| CliError::Answer("a chunk without data".to_owned()))
 }
 
-/// A file for plaintext, which disappears however the process ends.
-fn unnamed_file(directory: &Path) -> Result<File, CliError> {
-    tempfile::tempfile_in(directory).map_err(using(directory))
+/// An unnamed file for plaintext, which disappears however the process ends. The system's temporary directory is often
+/// small or read-only, so the file is there only if `directory` cannot read it back.
+fn scratch_file(directory: &Path) -> Result<File, CliError> {
+    let directory = match can_read_back(directory).map_err(using(directory))? {
+        true => directory.to_owned(),
+        false => std::env::temp_dir(),
+    };
+    tempfile::tempfile_in(&directory).map_err(using(&directory))
 }
 
-/// Opens a backup. An encrypted backup is decrypted to an unnamed file in `directory`.
+/// Writes a complete backup to `target`, encrypted if there is a secret.
+fn copy_or_seal(mut plaintext: &File, secret: Option<&KeySecret>, target: &File) -> io::Result<()> {
+    plaintext.rewind()?;
+    let (mut reader, mut writer) = (BufReader::new(plaintext), PacedWriter::new(target));
+    match secret {
+        Some(secret) => sealed::seal(secret, &mut reader, &mut writer),
+        None => io::copy(&mut reader, &mut writer).map(drop),
+    }
+}
+
+/// Opens a backup. An encrypted backup is decrypted to a [`scratch_file`].
 fn open_plaintext(file: &Path, secret: Option<&KeySecret>, directory: &Path) -> Result<File, CliError> {
     let mut input = File::open(file).map_err(CliError::reading(file))?;
     let mut magic = Vec::new();
@@ -280,7 +295,7 @@ fn open_plaintext(file: &Path, secret: Option<&KeySecret>, directory: &Path) -> 
             let mut refusal = None;
             for secret in spellings(secret) {
                 input.seek(SeekFrom::Start(sealed::MAGIC.len() as u64)).map_err(CliError::reading(file))?;
-                let plain = unnamed_file(directory)?;
+                let plain = scratch_file(directory)?;
                 match sealed::unseal(&secret, &mut BufReader::new(&input), &mut PacedWriter::new(&plain)) {
                     Ok(()) => return Ok(plain),
                     Err(error) => refusal = refusal.or(Some(error)),
