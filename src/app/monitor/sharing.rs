@@ -105,7 +105,7 @@ impl SharingMonitor {
         let budget = Arc::new(ReadBudget::default());
         let mut has_warned = false;
         loop {
-            let memory = spawn_blocking(move || memory::measure(configured)).await?;
+            let memory = spawn_blocking(move || measure_after_purge(configured)).await?;
             *self.memory.lock() = memory;
             self.environment.catalog.memory().set_use(memory, &self.peer_memory.lock());
             budget.renew(memory, self.environment.catalog.bytes_held_by_snapshot());
@@ -229,4 +229,16 @@ fn sum_by_space(amounts: impl Iterator<Item = (SpaceId, u64)>) -> HashMap<SpaceI
         *sums.entry(space).or_default() += amount;
     }
     sums
+}
+
+/// Measures the node's memory. The allocator holds freed pages for about a second, so a burst of large messages can
+/// look like a shortage. Those pages are returned once no room for data seems to be left, but no earlier, because
+/// reusing them is cheaper.
+fn measure_after_purge(configured_bytes: Option<u64>) -> MemoryUse {
+    let memory = memory::measure(configured_bytes);
+    if memory.room_for_data() > 0 {
+        return memory;
+    }
+    mimalloc::collect(true);
+    memory::measure(configured_bytes)
 }
