@@ -36,7 +36,10 @@ def replacements_and_retained_messages(stage):
 
 
 def burst_beside_stalled_senders(stage):
-    """A burst of large queued messages exceeded the limit, and its publishers were closed as slow subscribers."""
+    """A burst of large queued messages exceeded the limit, and its publishers were closed as slow subscribers.
+
+    Freed pages also counted as used, so the node sometimes closed the publishers for lack of memory.
+    """
     node = CappedNode(stage, 192 * MIB, {}).up()
     red, payload = Team(node, "red"), os.urandom(250_000)
     red.abandon_session(EVENTS)
