@@ -7,10 +7,10 @@ from pathlib import Path
 
 from .jobs import ROOT, Job, Result
 
-VERSION = "0.7.0"
-COMMIT = "ce258c6"
+VERSION = "0.8.0"
+COMMIT = "464432f"
 # The newest data format that it writes.
-FORMAT = 7
+FORMAT = 8
 BINARY = ROOT / "tests/.cache" / f"rookery-{VERSION}"
 
 

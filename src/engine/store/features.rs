@@ -17,6 +17,8 @@ pub const FORMAT_6: u32 = 6;
 pub const FORMAT_7: u32 = 7;
 /// The format of release 0.8.0.
 pub const FORMAT_8: u32 = 8;
+/// The format of release 0.9.0.
+pub const FORMAT_9: u32 = 9;
 
 /// Something that the cluster can use only from a certain data format on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
